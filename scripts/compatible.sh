@@ -29,7 +29,7 @@ RUSTC_BOOTSTRAP=1 exec rustdoc -Z unstable-options --output-format json --cap-li
 END
     chmod +x "$work/rustdoc"
     rm -rf "$target/doc"
-    RUSTDOC=$work/rustdoc "$cargo" doc "${checked[@]}" "${libraries[@]}"
+    RUSTDOC=$work/rustdoc "$cargo" doc "${suite[@]}" "${libraries[@]}"
     is_described=yes
 }
 

@@ -33,11 +33,11 @@ python() {
 }
 
 clippy() {
-    without_warnings clippy "${checked[@]}" --all-targets
+    without_warnings clippy "${suite[@]}" --all-targets
     without_warnings clippy --locked --manifest-path tests/api/Cargo.toml --target-dir "$target/compatible" --all-targets
 }
 
-docs() { without_warnings doc "${checked[@]}" "${libraries[@]}"; }
+docs() { without_warnings doc "${suite[@]}" "${libraries[@]}"; }
 
 no_default_features() { without_warnings check --profile suite -p actinic --lib --no-default-features; }
 

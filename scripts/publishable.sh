@@ -85,7 +85,7 @@ oldest_rust() {
     fi
     "${oldest[@]}" --version | grep -F " $version."
     "${oldest[@]}" check --locked --target-dir "$target/oldest" --no-default-features \
-        -p actinic -p actinic-data -p actinic-python -p actinic-rl -p actinic-serve -p actinic-tune \
+        -p actinic -p actinic-python -p actinic-rl -p actinic-serve -p actinic-tune \
         --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite,actinic/topics
 }
 

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs NumPy, Gymnasium, MuJoCo and the Atari games into a cache folder once, and prints their interpreter:
+# Installs NumPy, Gymnasium, MuJoCo, the Atari games, OpenAI's client, DuckDB and the generator of TPC-H into a cache folder once,
+# and prints their interpreter:
 #     export ACTINIC_PYTHON=$(scripts/python.sh)
 # If they cannot be had, it prints only the reason, to standard error, and fails.
 set -euo pipefail
@@ -7,9 +8,10 @@ set -euo pipefail
 packages=(
     "numpy==2.4.6; python_version >= '3.11'" "numpy==2.2.6; python_version < '3.11'"
     "gymnasium[mujoco]==1.4.0" mujoco==4.2.0 ale-py==0.12.1
+    openai==3.77.0 duckdb==2.0.1 tpchgen-cli==4.0.0
 )
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/actinic-tools
-folder=$tools/gymnasium-$(cksum <<<"${packages[*]}" | cut -d ' ' -f 1)
+folder=$tools/python-$(cksum <<<"${packages[*]}" | cut -d ' ' -f 1)
 mkdir -p "$tools"
 
 # Two runs at the same time would write into one folder.

@@ -3,9 +3,7 @@
 
 cargo=${CARGO:-cargo}
 target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
-checked=(--profile suite --workspace --all-features)
-# candle is too slow without optimisation, and too slow to compile with it. `make models` tests its users.
-suite=("${checked[@]}" --exclude actinic-candle --exclude actinic-models)
+suite=(--profile suite --workspace --all-features)
 # With an example among its targets, Cargo chooses the same features of dependencies as for the tests.
 libraries=(--no-deps --lib --example released_program)
 

@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 
 use actinic::Tensor;
 use arrow::{
-    array::{Array, AsArray},
+    array::{Array, ArrayRef, AsArray},
     datatypes::{DataType, Float32Type},
 };
 
 use crate::{
     execute::Blocks,
-    expr::column,
-    tasks::concat,
+    table::{column, concat},
     types::{cast, value_type},
     Error, RecordBatch, Result, Table,
 };
@@ -26,6 +25,7 @@ pub struct Batches {
 
 impl Batches {
     fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
+        self.blocks.keep_busy()?;
         let mut rows: usize = self.pending.iter().map(Table::num_rows).sum();
         while rows < self.rows {
             let Some(table) = self.blocks.next_table().transpose()? else { break };
@@ -54,19 +54,34 @@ impl Iterator for Batches {
     }
 }
 
+/// The numbers of a column in the order of its rows, and how many a row has.
+fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
+    let invalid = |reason: String| Error::Invalid(format!("the column `{name}` {reason}"));
+    let of = value_type(values.data_type());
+    if let DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) = of {
+        let lists = cast(values, &DataType::List(item.clone()))?;
+        let lists = lists.as_list::<i32>();
+        let width = lists.offsets().lengths().next().unwrap_or(0);
+        if lists.null_count() > 0 || lists.offsets().lengths().any(|length| length != width) {
+            return Err(invalid("has a null or lists of different lengths, and a tensor needs one length".to_owned()));
+        }
+        let (all, inner) = numbers(&lists.values().slice(lists.offsets()[0] as usize, width * lists.len()), name)?;
+        return Ok((all, width * inner));
+    }
+    if !of.is_numeric() && !of.is_null() && *of != DataType::Boolean {
+        return Err(invalid(format!("has the type {of}, and a tensor needs numbers")));
+    }
+    let floats = cast(values, &DataType::Float32)?;
+    Ok((floats.as_primitive::<Float32Type>().iter().map(|number| number.unwrap_or(f32::NAN)).collect(), 1))
+}
+
 /// The columns as a matrix with one row for each row of the table. A null becomes NaN.
 pub(crate) fn to_tensor(table: &Table, names: &[String]) -> Result<Tensor<f32>> {
-    let mut values = vec![0.0; table.num_rows() * names.len()];
-    for (at, name) in names.iter().enumerate() {
-        let numbers = column(table, name)?;
-        let of = value_type(numbers.data_type());
-        if !of.is_numeric() && !of.is_null() && *of != DataType::Boolean {
-            return Err(Error::Invalid(format!("the column `{name}` has the type {of}, and a tensor needs numbers")));
-        }
-        let numbers = cast(&numbers, &DataType::Float32)?;
-        for (row, number) in numbers.as_primitive::<Float32Type>().iter().enumerate() {
-            values[row * names.len() + at] = number.unwrap_or(f32::NAN);
-        }
+    let columns = names.iter().map(|name| numbers(&column(table, name)?, name)).collect::<Result<Vec<_>>>()?;
+    let shape = [table.num_rows(), columns.iter().map(|(_, width)| width).sum()];
+    let mut values = Vec::with_capacity(shape[0] * shape[1]);
+    for row in 0..table.num_rows() {
+        columns.iter().for_each(|(all, width)| values.extend_from_slice(&all[row * width..][..*width]));
     }
-    Tensor::from_vec([table.num_rows(), names.len()], values).map_err(|error| Error::Invalid(error.to_string()))
+    Tensor::from_vec(shape, values).map_err(|error| Error::Invalid(error.to_string()))
 }

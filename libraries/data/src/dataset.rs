@@ -1,90 +1,76 @@
-//! `Dataset`: the description of a pipeline, and its translation into a plan.
+//! `Dataset`: the description of a pipeline.
 
-use std::{collections::BTreeSet, path::Path, sync::Arc};
+mod results;
 
-use actinic::{Handle, ObjectRef, Tensor};
-use arrow::datatypes::SchemaRef;
+use std::{ops::Range, path::Path, sync::Arc};
+
+use actinic::{Handle, ObjectRef};
+use arrow::datatypes::{FieldRef, SchemaRef};
+use serde::Serialize;
+use serde_arrow::schema::{SchemaLike, TracingOptions};
 
 use crate::{
-    aggregate::phases,
-    batches::to_tensor,
-    exchange::{references, total, Exchange, Purpose},
-    execute::{Block, BlockRef, Blocks, Input, Inputs, Plan, Step},
-    read::{local, Files, Format},
-    tasks::{concat, Op},
-    write::write,
-    Aggregate, Batches, CsvOptions, Error, Expr, JoinKind, RecordBatch, Result, Written,
+    execute::{BlockRef, Limits, Map},
+    op::Op,
+    owned,
+    read::{Condition, Opened},
+    sql::Query,
+    store::Location,
+    types::unpack,
+    Aggregate, CsvOptions, Error, Expr, Files, JoinKind, RecordBatch, Result, SortKey, Table,
 };
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    pub(crate) block_bytes: u64,
-    pub(crate) memory_bytes: u64,
-    pub(crate) parallelism: Option<usize>,
-    /// Whether a write that resumes looks for changes of the functions.
-    pub(crate) checks_functions: bool,
+#[derive(Clone)]
+pub(crate) enum Source {
+    Files(Box<Files>),
+    /// Files that several scans of one query share.
+    Opened(Arc<Opened>),
+    Blocks {
+        blocks: Vec<BlockRef>,
+        empty: Option<Table>,
+        may_divide: bool,
+    },
+    /// The index and the number of shards.
+    Shard(Dataset, u64, u64),
+    Slice(Dataset, Range<u64>),
+    Repartition(Dataset, u64),
+    Shuffle(Dataset, u64),
+    Sort(Dataset, Vec<SortKey>),
+    /// Partial results, their keys or all columns, and the step that merges them.
+    Group(Dataset, Option<Vec<String>>, Op),
+    Join([Dataset; 2], Vec<String>, JoinKind),
+    Union([Dataset; 2]),
+    Sql(Query),
+    /// A method was used wrongly.
+    Invalid(String),
 }
 
 #[derive(Clone)]
-enum Source {
-    Files(Files),
-    Blocks(Vec<BlockRef>),
-    /// The index and the number of shards.
-    Shard(Dataset, u64, u64),
-    Shuffle(Dataset, u64),
-    /// Partial results, their keys, and the steps that merge them.
-    Group(Dataset, Vec<String>, Vec<Op>),
-    Join([Dataset; 2], Vec<String>, JoinKind),
+pub(crate) enum Stage {
+    Op(Op),
+    Map(Map),
+    /// A later step has this filter.
+    Hint(Condition),
 }
 
 /// Rows from a source, after some steps. It is a description: each read or write runs the pipeline again, in the runtime of its thread.
 ///
-/// Rows keep their order, except in [`shuffle`](Self::shuffle), [`group_by`](Self::group_by) and [`join`](Self::join). On a cluster, each node
-/// needs the files and the output folder at the same path.
+/// Rows keep their order, unless a step says otherwise. On a cluster, each node needs local files and output folders at the same path.
 #[derive(Clone)]
 #[must_use]
 pub struct Dataset {
-    source: Arc<Source>,
-    steps: Vec<Step>,
+    pub(crate) source: Arc<Source>,
+    pub(crate) stages: Vec<Stage>,
     pub(crate) limits: Limits,
 }
 
-type Needed = Option<BTreeSet<String>>;
-
-fn owned(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
-    names.into_iter().map(|name| name.as_ref().to_owned()).collect()
-}
-
-/// Every `count`-th input. If there is none, it gives the first one without its rows, so that later steps find their columns.
-fn shard_of(mut inputs: Inputs, index: u64, count: u64) -> Inputs {
-    let (mut at, mut first) = (0, None);
-    Box::new(std::iter::from_fn(move || {
-        for input in inputs.by_ref() {
-            at += 1;
-            if (at - 1) % count == index || input.is_err() {
-                first = None;
-                return Some(input);
-            }
-            first = first.take().or(input.ok().filter(|_| at == 1));
-        }
-        let mut empty = first.take()?;
-        empty.ops.push(Op::Filter(crate::lit(false)));
-        Some(Ok(empty))
-    }))
-}
-
 impl Dataset {
-    fn of(source: Source) -> Self {
-        let limits = Limits { block_bytes: 16 << 20, memory_bytes: 1 << 30, parallelism: None, checks_functions: true };
-        Self { source: Arc::new(source), steps: Vec::new(), limits }
+    pub(crate) fn of(source: Source) -> Self {
+        Self { source: Arc::new(source), stages: Vec::new(), limits: Limits::default() }
     }
 
-    fn of_files(path: &Path, format: Format, schema: Option<SchemaRef>) -> Self {
-        Self::of(Source::Files(Files { path: path.to_owned(), format, schema }))
-    }
-
-    fn then(mut self, op: Op) -> Self {
-        self.steps.push(Step::Op(op));
+    pub(crate) fn then(mut self, op: Op) -> Self {
+        self.stages.push(Stage::Op(op));
         self
     }
 
@@ -93,36 +79,78 @@ impl Dataset {
         Self { limits: self.limits, ..Self::of(source(self)) }
     }
 
-    /// Reads a Parquet file, or all files in a folder and below it. Names that begin with `.` or `_` are left out.
+    fn beside(mut self, other: Self, source: impl FnOnce([Self; 2]) -> Source) -> Self {
+        self.limits.actors += other.limits.actors;
+        self.within(|first| source([first, other]))
+    }
+
+    /// The files and folders that it reads.
+    pub(crate) fn locations(&self) -> Result<Vec<Location>> {
+        let inner: Vec<&Self> = match &*self.source {
+            Source::Files(files) => return files.locations(),
+            Source::Opened(_) | Source::Blocks { .. } | Source::Invalid(_) => Vec::new(),
+            Source::Shard(all, ..)
+            | Source::Slice(all, _)
+            | Source::Repartition(all, _)
+            | Source::Shuffle(all, _)
+            | Source::Sort(all, _)
+            | Source::Group(all, ..) => vec![all],
+            Source::Join(sides, ..) | Source::Union(sides) => sides.iter().collect(),
+            Source::Sql(query) => query.tables().collect(),
+        };
+        Ok(inner.into_iter().map(Self::locations).collect::<Result<Vec<_>>>()?.concat())
+    }
+
+    /// Reads files with options.
+    pub fn read(files: Files) -> Self {
+        Self::of(Source::Files(Box::new(files)))
+    }
+
+    /// Reads a file, a folder, a pattern or a URL: see [`Files`].
     pub fn read_parquet(path: impl AsRef<Path>) -> Self {
-        Self::of_files(path.as_ref(), Format::Parquet, None)
+        Self::read(Files::parquet(path))
     }
 
-    /// As [`Dataset::read_parquet`], for CSV with a header.
+    /// As [`Dataset::read_parquet`], for [CSV](Files::csv) with a header.
     pub fn read_csv(path: impl AsRef<Path>) -> Self {
-        Self::read_csv_with(path, CsvOptions::default())
+        Self::read(Files::csv(path))
     }
 
-    /// As [`Dataset::read_csv`], with options.
+    /// As [`Dataset::read_csv`], with some of the options of [`Files`].
     pub fn read_csv_with(path: impl AsRef<Path>, CsvOptions { delimiter, has_header, schema }: CsvOptions) -> Self {
-        Self::of_files(path.as_ref(), Format::Csv { delimiter, has_header }, schema)
+        Self::read(schema.into_iter().fold(Files::csv(path).delimiter(delimiter).header(has_header), Files::schema))
     }
 
-    /// As [`Dataset::read_parquet`], for one JSON object on each line. The columns are inferred from the first 10,000 rows.
-    /// Another field is an error.
+    /// As [`Dataset::read_parquet`], for [one JSON object on each line](Files::json_lines).
     pub fn read_json_lines(path: impl AsRef<Path>) -> Self {
-        Self::of_files(path.as_ref(), Format::JsonLines, None)
+        Self::read(Files::json_lines(path))
     }
 
-    /// As [`Dataset::read_json_lines`], with the names and types of all fields.
+    /// As [`Dataset::read_json_lines`], with a [schema](Files::schema).
     pub fn read_json_lines_with(path: impl AsRef<Path>, schema: SchemaRef) -> Self {
-        Self::of_files(path.as_ref(), Format::JsonLines, Some(schema))
+        Self::read(Files::json_lines(path).schema(schema))
     }
 
     /// Each object is one block. They come from `put`, or from tasks of the program. All need the same columns, so give an empty dataset
     /// one block without rows.
     pub fn from_blocks(blocks: impl IntoIterator<Item = ObjectRef<RecordBatch>>) -> Self {
-        Self::of(Source::Blocks(blocks.into_iter().collect()))
+        Self::of(Source::Blocks { blocks: blocks.into_iter().collect(), empty: None, may_divide: false })
+    }
+
+    /// One row for each struct, and a column for each of its fields.
+    ///
+    /// # Errors
+    /// If there is no row, the values have no common columns, or no runtime is running.
+    pub fn from_rows<T: Serialize>(rows: &[T]) -> Result<Self> {
+        let invalid = |error: serde_arrow::Error| Error::Invalid(format!("the rows do not form a table: {error}"));
+        let options = TracingOptions::default()
+            .allow_null_fields(true)
+            .sequence_as_large_list(false)
+            .enums_without_data_as_strings(true);
+        let fields = Vec::<FieldRef>::from_samples(rows, options).map_err(invalid)?;
+        let table = unpack(&serde_arrow::to_record_batch(&fields, &rows).map_err(invalid)?)?;
+        let empty = Some(Table::new_empty(table.schema()));
+        Ok(Self::of(Source::Blocks { blocks: vec![actinic::put(table.into())?], empty, may_divide: true }))
     }
 
     /// The intended size of a block of the whole pipeline, 1 KiB at least. The default is 16 MiB.
@@ -136,32 +164,49 @@ impl Dataset {
         self
     }
 
-    /// The memory for the blocks that run or wait for the reader, in all processes together. The default is 1 GiB.
+    /// The memory for the blocks that run or wait for the reader, in all processes together. The default is 256 MiB for each CPU of the
+    /// cluster, up to half of its memory, and 1 GiB at least.
     ///
     /// A block starts only if it and the started ones fit, judged by the largest of the last 64. One block can always run. So the limit is
     /// exceeded only by one block that is too large for it, or by the started blocks if they are suddenly larger. The rows that wait for a
-    /// shuffle, a group or a join do not count: they are in the object store, which spills to disk.
+    /// step on all rows do not count: they are in the object store, which spills to disk.
     pub fn memory_limit(mut self, bytes: u64) -> Self {
-        self.limits.memory_bytes = bytes;
+        self.limits.memory_bytes = Some(bytes);
         self
     }
 
-    /// The most blocks that run or wait for the reader. The default is twice the CPUs of the cluster.
+    /// The most blocks that run or wait for the reader. The default is twice the CPUs of the cluster, or the actors of the pools.
     pub fn parallelism(mut self, blocks: usize) -> Self {
         self.limits.parallelism = Some(blocks);
         self
     }
 
-    /// A [write](Self::write_parquet) keeps the files of an earlier run although a function may have changed. This suits a repair that does
+    /// Whether a terminal shows the rows that have passed each step, as by default. [`batches`](Self::batches) never shows them.
+    pub fn progress(mut self, is_shown: bool) -> Self {
+        self.limits.shows_progress = is_shown;
+        self
+    }
+
+    /// A [write](Self::write) keeps the files of an earlier run although a function may have changed. This suits a repair that does
     /// not affect those files.
     pub fn resume_unchecked(mut self) -> Self {
         self.limits.checks_functions = false;
         self
     }
 
-    /// Keeps these columns, in this order. Columns that no step needs are not decoded from CSV and Parquet.
+    /// Keeps these columns, in this order. Columns that no step needs are not decoded.
     pub fn select(self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.then(Op::Select(owned(columns)))
+    }
+
+    /// Keeps the other columns.
+    pub fn drop(self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.then(Op::Drop(owned(columns)))
+    }
+
+    /// Renames columns: `rename([("old", "new")])`.
+    pub fn rename(self, names: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Self {
+        self.then(Op::Rename(names.into_iter().map(|(old, new)| (old.as_ref().into(), new.as_ref().into())).collect()))
     }
 
     /// Keeps the rows for which the condition is true, and not false or null.
@@ -174,18 +219,25 @@ impl Dataset {
         self.then(Op::WithColumn(name.to_owned(), value))
     }
 
-    /// Replaces each block by the result of a remote function: `map_batches(|block| clean.remote(block))`.
+    /// Replaces each batch of rows by the result of a remote function: `map_batches(|batch| clean.remote(batch))`.
     ///
-    /// A block can have no rows. The results can have any number of rows, and must all have the same columns.
+    /// A batch is a block, or a part of one if there are too few blocks for the CPUs; see [`batch_rows`](Self::batch_rows). It can have no
+    /// rows. The results can have any number of rows, and must all have the same columns.
     pub fn map_batches(
         mut self,
         map: impl Fn(ObjectRef<RecordBatch>) -> ObjectRef<RecordBatch> + Send + Sync + 'static,
     ) -> Self {
-        self.steps.push(Step::Map(Arc::new(move |_, block| map(block))));
+        self.stages.push(Stage::Map(Map {
+            call: Arc::new(move |_, block| map(block)),
+            actors: None,
+            batch_rows: None,
+        }));
         self
     }
 
-    /// As [`Dataset::map_batches`], with a method of these actors in turn. This suits a model that takes long to load.
+    /// As [`Dataset::map_batches`], with a method of these actors. This suits a model that takes long to load.
+    ///
+    /// The next batch goes to a free actor that has its resources. The actors may hold all CPUs: the built-in steps then need none.
     ///
     /// # Panics
     /// If there is no actor.
@@ -195,14 +247,59 @@ impl Dataset {
         map: impl Fn(&H, ObjectRef<RecordBatch>) -> ObjectRef<RecordBatch> + Send + Sync + 'static,
     ) -> Self {
         assert!(!actors.is_empty(), "map_batches_on needs an actor");
-        self.steps.push(Step::Map(Arc::new(move |index, block| map(&actors[index as usize % actors.len()], block))));
+        self.limits.actors += actors.len();
+        let handles = actors.clone();
+        self.stages.push(Stage::Map(Map {
+            actors: Some((actors.len(), Arc::new(move |at| !handles[at].raw().waits_for_resources()))),
+            call: Arc::new(move |at, block| map(&actors[at], block)),
+            batch_rows: None,
+        }));
         self
     }
 
-    /// Every `count`-th block, from the one at `index`. The shards have each row once together. They differ in size, and with few blocks some
-    /// are empty; lower [`block_bytes`](Self::block_bytes) then.
+    /// The most rows in one call of the function directly before this. Only the last batch of a block is smaller.
+    pub fn batch_rows(mut self, rows: usize) -> Self {
+        match self.stages.last_mut() {
+            Some(Stage::Map(map)) if rows > 0 => map.batch_rows = Some(rows as u64),
+            _ => {
+                return Self::of(Source::Invalid(
+                    "`batch_rows` needs 1 or more, directly after `map_batches`".to_owned(),
+                ))
+            }
+        }
+        self
+    }
+
+    /// One of `count` parts, which have each row once together. They take the blocks in turn, and divide the last ones. For parts with
+    /// the same number of rows, [`repartition`](Self::repartition) first.
     pub fn shard(self, index: u64, count: u64) -> Self {
         self.within(|all| Source::Shard(all, index, count))
+    }
+
+    /// The first rows. The source is read no further than necessary.
+    pub fn limit(mut self, rows: u64) -> Self {
+        // Other rows of a block cannot be among the first ones.
+        if let (Source::Sort(all, keys), []) = (&*self.source, &self.stages[..]) {
+            let best = all.clone().then(Op::Sort(keys.clone(), Some(usize::try_from(rows).unwrap_or(usize::MAX))));
+            self.source = Arc::new(Source::Sort(best, keys.clone()));
+        }
+        self.then(Op::Slice(0..rows)).within(|all| Source::Slice(all, 0..rows))
+    }
+
+    /// All but the first rows.
+    pub fn skip(self, rows: u64) -> Self {
+        self.within(|all| Source::Slice(all, rows..u64::MAX))
+    }
+
+    /// The same rows in `blocks` blocks, whose numbers of rows differ by one at most. Each must fit into memory, and is one file of a write.
+    pub fn repartition(self, blocks: u64) -> Self {
+        self.within(|all| Source::Repartition(all, blocks))
+    }
+
+    /// The rows of this dataset, and then those of `other`. Columns are matched by name, and a missing one has nulls. After a function of
+    /// the program or `from_blocks`, both need the same columns.
+    pub fn union(self, other: Self) -> Self {
+        self.beside(other, Source::Union)
     }
 
     /// Orders all rows at random. The same seed, source, steps and block size give the same order.
@@ -210,15 +307,26 @@ impl Dataset {
         self.within(|all| Source::Shuffle(all, seed))
     }
 
-    /// One row for each combination of keys, with the keys and the aggregates. Null is a key like any other.
+    /// Orders all rows: `sort(["city"])`, or `sort([desc("km"), asc("city")])`. Nulls come last, and equal rows keep their order.
+    pub fn sort(self, keys: impl IntoIterator<Item = impl Into<SortKey>>) -> Self {
+        self.within(|all| Source::Sort(all, keys.into_iter().map(Into::into).collect()))
+    }
+
+    /// Each different row once, in any order.
+    pub fn distinct(self) -> Self {
+        self.then(Op::Distinct).within(|partials| Source::Group(partials, None, Op::Distinct))
+    }
+
+    /// One row for each combination of keys, with the keys and the aggregates, in any order. Null is a key like any other.
     pub fn group_by(
         self,
         keys: impl IntoIterator<Item = impl AsRef<str>>,
         aggregates: impl IntoIterator<Item = Aggregate>,
     ) -> Self {
         let keys = owned(keys);
-        let (partial, merge) = phases(&keys, &aggregates.into_iter().collect::<Vec<_>>());
-        self.then(partial).within(|partials| Source::Group(partials, keys, merge))
+        let reductions: Vec<_> = aggregates.into_iter().map(|aggregate| aggregate.0).collect();
+        let merge = Op::Merge(keys.clone(), reductions.clone());
+        self.then(Op::Reduce(keys.clone(), reductions)).within(|partials| Source::Group(partials, Some(keys), merge))
     }
 
     /// One row with the aggregates of all rows.
@@ -226,194 +334,23 @@ impl Dataset {
         self.group_by([""; 0], aggregates)
     }
 
-    /// Combines each row with the rows of `right` that have equal keys. A null key matches nothing. A right column with the name of a left one
-    /// gets the ending `_right`; it is an error if that name is taken, too. Both keys must be integers, or have the same type.
+    /// Combines each row with the rows of `right` that have equal keys, in any order. A null key matches nothing. A right column with the
+    /// name of a left one gets the ending `_right`; it is an error if that name is taken, too. Both keys must be integers, or have the same type.
     ///
     /// Give the smaller dataset as `right`. If it fits into one block, the left rows stream past it in their order. All right rows of one key
-    /// must fit into memory.
+    /// must fit into memory. A right or a full join does not stream, and also needs the left rows of one key in memory.
     pub fn join(self, right: Self, keys: impl IntoIterator<Item = impl AsRef<str>>, kind: JoinKind) -> Self {
-        self.within(|left| Source::Join([left, right], owned(keys), kind))
+        self.beside(right, |sides| Source::Join(sides, owned(keys), kind))
     }
 
-    /// Runs the pipeline, and keeps its blocks in the object store. Several epochs or branches then read them without running it again.
-    ///
-    /// # Errors
-    /// The first error of a file, a step or a function.
-    pub fn materialize(&self) -> Result<Self> {
-        Ok(Self { limits: self.limits, ..Self::from_blocks(references(self.run(None, false)?.0)) })
-    }
-
-    /// The rows in batches of `rows`; the last one can be smaller. Blocks start only as fast as the program reads.
-    ///
-    /// # Errors
-    /// As [`Dataset::materialize`]. The iterator gives the errors that occur later.
-    pub fn batches(&self, rows: usize) -> Result<Batches> {
-        if rows == 0 {
-            return Err(Error::Invalid("a batch needs one row or more".to_owned()));
-        }
-        Ok(Batches { blocks: Blocks::new(self.plan(None, false)?, self.limits, false)?, rows, pending: [].into() })
-    }
-
-    /// As [`Dataset::batches`], for a trainer: these columns as matrices of the shape `[rows, columns]`. A null becomes NaN.
-    ///
-    /// # Errors
-    /// As [`Dataset::batches`], and if a column has no numbers.
-    pub fn tensors<C: IntoIterator<Item: AsRef<str>>>(
-        &self,
-        columns: C,
-        rows: usize,
-    ) -> Result<impl Iterator<Item = Result<Tensor<f32>>> + Send + use<C>> {
-        let names = owned(columns);
-        Ok(self.clone().select(&names).batches(rows)?.map(move |batch| to_tensor(&*batch?, &names)))
-    }
-
-    /// All rows as one batch in this process.
-    ///
-    /// # Errors
-    /// As [`Dataset::materialize`].
-    pub fn collect(&self) -> Result<RecordBatch> {
-        let mut blocks = Blocks::new(self.plan(None, false)?, self.limits, false)?;
-        let tables = std::iter::from_fn(|| blocks.next_table()).collect::<Result<Vec<_>>>()?;
-        Ok(concat(&tables)?.into())
-    }
-
-    /// The number of rows.
-    ///
-    /// # Errors
-    /// As [`Dataset::materialize`].
-    pub fn count(&self) -> Result<u64> {
-        Blocks::new(self.clone().select([""; 0]).plan(None, false)?, self.limits, false)?
-            .map(|block| Ok(block?.stats.rows))
-            .sum()
-    }
-
-    /// Writes each block to a file `part-NUMBER.parquet` in a folder, with Snappy compression, and then the file `_SUCCESS`.
-    ///
-    /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files, the
-    /// built-in steps or the block size have changed, it starts again.
-    ///
-    /// With functions of the program, it resumes only in the same executable, and if the first block gives the same file again. It cannot
-    /// detect a changed argument that affects only other blocks.
-    ///
-    /// # Errors
-    /// As [`Dataset::materialize`]. If the folder is a URL, has other files or a complete output, another run writes to it, or a function
-    /// may have changed.
-    pub fn write_parquet(&self, folder: impl AsRef<Path>) -> Result<Written> {
-        write(self, local(folder.as_ref())?, Format::Parquet)
-    }
-
-    /// As [`Dataset::write_parquet`], as CSV with a header in each file.
-    ///
-    /// # Errors
-    /// As [`Dataset::write_parquet`].
-    pub fn write_csv(&self, folder: impl AsRef<Path>) -> Result<Written> {
-        write(self, local(folder.as_ref())?, Format::Csv { delimiter: b',', has_header: true })
-    }
-
-    /// As [`Dataset::write_parquet`], as JSON lines.
-    ///
-    /// # Errors
-    /// As [`Dataset::write_parquet`].
-    pub fn write_json_lines(&self, folder: impl AsRef<Path>) -> Result<Written> {
-        write(self, local(folder.as_ref())?, Format::JsonLines)
-    }
-
-    /// This dataset as a part of a pipeline with these limits.
-    fn under(&self, limits: Limits) -> Self {
-        Self { limits, ..self.clone() }
-    }
-
-    /// All blocks, and their signature.
-    fn run(&self, needed: Needed, is_signed: bool) -> Result<(Vec<Block>, String)> {
-        let blocks = Blocks::new(self.plan(needed, false)?, self.limits, is_signed)?.collect::<Result<Vec<_>>>()?;
-        let signature = blocks.iter().filter(|_| is_signed).map(|block| format!("{:x} ", block.stats.digest)).collect();
-        Ok((blocks, signature))
-    }
-
-    /// Runs all that comes before a shuffle, a group or a join. `needed` are the columns that the caller uses. With `is_signed`, the plan gets a
-    /// valid signature.
-    pub(crate) fn plan(&self, needed: Needed, is_signed: bool) -> Result<Plan> {
-        let needed = self.steps.iter().rev().fold(needed, |later, step| match step {
-            Step::Op(op) | Step::Join(op, _) => op.needs(later),
-            Step::Map(_) => None,
-        });
-        let mut plan = self.plan_source(needed, is_signed)?;
-        for step in &self.steps {
-            plan.signature += &if let Step::Op(op) = step { format!(" {op:?}") } else { " map".to_owned() };
-            plan.steps.push(step.clone());
-        }
-        Ok(plan)
-    }
-
-    fn plan_source(&self, needed: Needed, is_signed: bool) -> Result<Plan> {
-        let limits = self.limits;
-        let new = |inputs: Inputs, signature: String| Plan {
-            inputs,
-            steps: Vec::new(),
-            last: None,
-            signature: format!("{} {signature}", limits.block_bytes),
-        };
-        let exchange = |purpose, sides, seed| Box::new(Exchange::new(purpose, sides, seed, limits));
-        Ok(match &*self.source {
-            Source::Files(files) => {
-                let listed = files.list()?;
-                // The splits of a Parquet file depend on the needed columns, which follow from the steps.
-                let signature = format!("{:?} {:?} {listed:?}", files.format, files.schema);
-                let splits = files.splits(listed, needed.as_ref(), limits.block_bytes)?;
-                new(Box::new(splits.map(|split| Ok(Input { split: Some(split?), ..Input::default() }))), signature)
-            }
-            Source::Blocks(blocks) => {
-                let signature = if is_signed {
-                    Self { steps: Vec::new(), ..self.clone() }.run(None, true)?.1
-                } else {
-                    String::new()
-                };
-                new(
-                    Box::new(
-                        blocks.clone().into_iter().map(|block| Ok(Input { blocks: vec![block], ..Input::default() })),
-                    ),
-                    signature,
-                )
-            }
-            Source::Shard(_, index, count) if index >= count => {
-                return Err(Error::Invalid(format!("there is no shard {index} of {count}")))
-            }
-            Source::Shard(all, index, count) => {
-                // With all columns and its own block size, since the blocks must not depend on what each reader needs.
-                let limits = Limits { block_bytes: all.limits.block_bytes, ..limits };
-                let (plan, index, count) = (all.under(limits).plan(None, is_signed)?, *index, *count);
-                let signature = format!("{} shard {index}/{count}", plan.signature);
-                Plan { inputs: shard_of(plan.inputs, index, count), signature, ..plan }
-            }
-            Source::Shuffle(all, seed) => {
-                // With all columns, so that the order does not depend on later steps.
-                let (blocks, signature) = all.under(limits).run(None, is_signed)?;
-                new(exchange(Purpose::Shuffle, (blocks, Vec::new()), *seed), format!("{signature} shuffle {seed}"))
-            }
-            Source::Group(partials, keys, merge) => {
-                let (blocks, signature) = partials.under(limits).run(None, is_signed)?;
-                new(
-                    exchange(Purpose::Group(keys.clone(), merge.clone()), (blocks, Vec::new()), 0),
-                    format!("{signature} {merge:?}"),
-                )
-            }
-            Source::Join(_, keys, _) if keys.is_empty() => return Err(Error::Invalid("a join needs a key".to_owned())),
-            Source::Join([left, right], keys, kind) => {
-                let op = Op::Join(keys.clone(), *kind);
-                let (left, needed) = (left.under(limits), op.needs(needed));
-                let (right, of_right) = right.under(limits).run(needed.clone(), is_signed)?;
-                if total(&right, |stats| stats.bytes) <= limits.block_bytes {
-                    let mut plan = left.plan(needed, is_signed)?;
-                    plan.signature += &format!(" {op:?} {of_right}");
-                    plan.steps.push(Step::Join(op, references(right)));
-                    return Ok(plan);
-                }
-                let (left, of_left) = left.run(needed, is_signed)?;
-                new(
-                    exchange(Purpose::Join(keys.clone(), op.clone()), (left, right), 0),
-                    format!("{of_left} {op:?} {of_right}"),
-                )
-            }
-        })
+    /// As [`Dataset::join`], with pairs of a left and a right key. The result has them under their left names.
+    pub fn join_on(
+        self,
+        right: Self,
+        keys: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+        kind: JoinKind,
+    ) -> Self {
+        let keys: Vec<_> = keys.into_iter().collect();
+        self.join(right.rename(keys.iter().map(|(left, right)| (right, left))), keys.iter().map(|(left, _)| left), kind)
     }
 }

@@ -1,4 +1,4 @@
-//! `Exchange`: regroups all rows, for a shuffle, a group or a join. It is the partitioning of the Grace hash join (Kitsuregawa et al., 1983).
+//! `Exchange`: regroups all rows, for a shuffle, a sort, a group or a join. It is the partitioning of the Grace hash join (Kitsuregawa et al., 1983).
 //!
 //! The blocks wait in the object store, which spills to disk. A partition that is larger than a block is divided into at most [`FAN_OUT_MAX`],
 //! and these again. So the number of objects grows with the data and not with its square, and no task needs much more than a block.
@@ -9,22 +9,26 @@ use actinic::{ObjectRef, Runtime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    dataset::Limits,
-    execute::{Block, BlockRef, Input},
-    tasks::{measure, partition_rows, Op, Stats},
+    execute::{Block, BlockRef, Input, Limits, Step},
+    op::Op,
+    progress::Progress,
+    tasks::{measure, partition_rows, sort_keys, Rule, Stats},
     window::Window,
-    Result,
+    JoinKind, Result, SortKey,
 };
 
 const FAN_OUT_MAX: u64 = 32;
 /// A partition is used as it is after so many divisions that have not made it smaller: its rows have one key.
 const STALLS_MAX: u32 = 2;
+/// The sampled keys for each part of a sort.
+const SAMPLES_PER_PART: u64 = 64;
 
 pub(crate) enum Purpose {
     Shuffle,
-    /// The keys, and the steps that merge partial results.
-    Group(Vec<String>, Vec<Op>),
-    Join(Vec<String>, Op),
+    Sort(Vec<SortKey>),
+    /// The keys or all columns, and the step that merges partial results.
+    Group(Option<Vec<String>>, Op),
+    Join(Vec<String>, JoinKind),
 }
 
 struct Partition {
@@ -76,25 +80,23 @@ impl Exchange {
         Self { purpose, limits, partitions: vec![Partition { blocks, right, seed, stalls: 0 }], ready: VecDeque::new() }
     }
 
-    /// The blocks that one task must have at once.
-    fn indivisible<'a>(&self, partition: &'a Partition) -> &'a [Block] {
-        if matches!(self.purpose, Purpose::Join(..)) {
-            &partition.right
-        } else {
-            &partition.blocks
-        }
+    /// The rows and the bytes that one task must have at once.
+    fn indivisible(&self, partition: &Partition) -> (u64, u64) {
+        let streams_left = matches!(self.purpose, Purpose::Join(_, kind) if !kind.keeps_right());
+        let sides = [if streams_left { &[] } else { &partition.blocks[..] }, &partition.right];
+        let of = |of: fn(&Stats) -> u64| sides.iter().map(|blocks| total(blocks, of)).sum();
+        (of(|stats| stats.rows), of(|stats| stats.bytes))
     }
 
     fn divide(&mut self, whole: Partition) -> Result<()> {
-        let (rows, bytes) =
-            (total(self.indivisible(&whole), |stats| stats.rows), total(self.indivisible(&whole), |stats| stats.bytes));
+        let (rows, bytes) = self.indivisible(&whole);
         // A margin, since the parts differ in size.
         let count = (bytes + bytes / 4).div_ceil(self.limits.block_bytes).clamp(2, FAN_OUT_MAX) as usize;
         let (blocks, right) =
             (self.scatter(whole.blocks, whole.seed, count)?, self.scatter(whole.right, whole.seed, count)?);
         for (number, (blocks, right)) in blocks.into_iter().zip(right).enumerate().rev() {
             let mut part = Partition { blocks, right, seed: derive(whole.seed, number), stalls: 0 };
-            if total(self.indivisible(&part), |stats| stats.rows) > rows - rows / 16 - 1 {
+            if self.indivisible(&part).0 > rows - rows / 16 - 1 {
                 part.stalls = whole.stalls + 1;
             }
             self.partitions.push(part);
@@ -102,28 +104,53 @@ impl Exchange {
         Ok(())
     }
 
+    /// The rule for each run.
+    fn rules(&self, runs: &[Vec<Block>], seed: u64, count: usize) -> Result<Vec<Rule>> {
+        let keys = match &self.purpose {
+            Purpose::Shuffle => return Ok((0..runs.len()).map(|number| Rule::Random(derive(!seed, number))).collect()),
+            Purpose::Group(keys, _) => return Ok(vec![Rule::Hash(keys.clone(), seed); runs.len()]),
+            Purpose::Join(keys, _) => return Ok(vec![Rule::Hash(Some(keys.clone()), seed); runs.len()]),
+            Purpose::Sort(keys) => keys,
+        };
+        let rows: Vec<u64> = runs.iter().map(|run| total(run, |stats| stats.rows)).collect();
+        let firsts: Vec<u64> =
+            rows.iter().scan(0, |first, rows| Some(std::mem::replace(first, *first + rows))).collect();
+        // Each run with rows gives a key.
+        let step = |own: u64| (rows.iter().sum::<u64>() / (SAMPLES_PER_PART * count as u64)).min(own).max(1) as usize;
+        let sample = |((run, first), rows): ((&Vec<Block>, &u64), &u64)| {
+            let options = sort_keys.options().num_cpus(self.limits.task_cpus());
+            options.remote(references(run.clone()), keys.clone(), *first, step(*rows))
+        };
+        let mut samples = actinic::get(runs.iter().zip(&firsts).zip(&rows).map(sample).collect::<Vec<_>>())?.concat();
+        samples.sort();
+        let bounds: Vec<_> = (1..count).filter_map(|part| samples.get(samples.len() * part / count).cloned()).collect();
+        Ok(firsts.into_iter().map(|first| Rule::Range(keys.clone(), first, bounds.clone())).collect())
+    }
+
     /// Divides each run of blocks into `count` pieces, and returns the pieces of each part.
     fn scatter(&self, blocks: Vec<Block>, seed: u64, count: usize) -> Result<Vec<Vec<Block>>> {
         let rt = Runtime::current()?;
-        let keys = match &self.purpose {
-            Purpose::Shuffle => Vec::new(),
-            Purpose::Group(keys, _) | Purpose::Join(keys, _) => keys.clone(),
-        };
         let runs = runs(blocks, self.limits.block_bytes);
         let largest = runs.iter().map(|run| total(run, |stats| stats.bytes)).max();
-        let window = Window::new(self.limits.memory_bytes, self.limits.blocks_max(&rt), largest.map(|bytes| 5 * bytes));
-        let (mut runs, mut parts) = (runs.into_iter().enumerate(), vec![Vec::new(); count]);
+        let window =
+            Window::new(self.limits.memory_bytes(&rt), self.limits.blocks_max(&rt), largest.map(|bytes| 5 * bytes));
+        let mut progress = Progress::new(self.limits.shows_progress, Some(runs.len() as u64));
+        let mut runs = self.rules(&runs, seed, count)?.into_iter().zip(runs);
+        let mut parts = vec![Vec::new(); count];
         let mut started: VecDeque<(Vec<BlockRef>, Vec<ObjectRef<Stats>>)> = VecDeque::new();
+        let cpus = self.limits.task_cpus();
         loop {
-            while let Some((number, run)) = window.may_start(started.len()).then(|| runs.next()).flatten() {
-                let seed = if keys.is_empty() { derive(!seed, number) } else { seed };
+            while let Some((rule, run)) = window.may_start(started.len()).then(|| runs.next()).flatten() {
                 let pieces =
-                    partition_rows.options().num_returns(count).remote(references(run), keys.clone(), seed, count);
-                let stats = pieces.iter().map(|piece| measure.remote(piece, false)).collect();
+                    partition_rows.options().num_cpus(cpus).num_returns(count).remote(references(run), rule, count);
+                let stats = pieces.iter().map(|piece| measure.options().num_cpus(cpus).remote(piece, false)).collect();
                 started.push_back((pieces, stats));
             }
             let Some((pieces, stats)) = started.pop_front() else { return Ok(parts) };
-            for ((batch, stats), part) in pieces.into_iter().zip(rt.get(stats)?).zip(&mut parts) {
+            let stats = rt.get(stats)?;
+            progress.on_rows("exchange", stats.iter().map(|stats| stats.rows).sum());
+            progress.on_block();
+            for ((batch, stats), part) in pieces.into_iter().zip(stats).zip(&mut parts) {
                 // An empty piece is needed only for its columns.
                 if stats.rows > 0 || part.is_empty() {
                     part.push(Block { batch, stats });
@@ -134,17 +161,16 @@ impl Exchange {
 
     fn emit(&mut self, Partition { blocks, right, seed, .. }: Partition) {
         let right = references(right);
-        let (runs, ops) = match &self.purpose {
-            Purpose::Shuffle => (vec![blocks], vec![Op::Permute(seed)]),
-            Purpose::Group(_, merge) => (vec![blocks], merge.clone()),
-            Purpose::Join(_, join) => (runs(blocks, self.limits.block_bytes), vec![join.clone()]),
+        let (runs, step) = match &self.purpose {
+            Purpose::Shuffle => (vec![blocks], Step::Op(Op::Permute(seed))),
+            Purpose::Sort(keys) => (vec![blocks], Step::Op(Op::Sort(keys.clone(), None))),
+            Purpose::Group(_, merge) => (vec![blocks], Step::Op(merge.clone())),
+            Purpose::Join(keys, kind) => {
+                let runs = if kind.keeps_right() { vec![blocks] } else { runs(blocks, self.limits.block_bytes) };
+                (runs, Step::Join(Op::Join(keys.clone(), *kind), right))
+            }
         };
-        self.ready.extend(runs.into_iter().map(|run| Input {
-            split: None,
-            blocks: references(run),
-            right: right.clone(),
-            ops: ops.clone(),
-        }));
+        self.ready.extend(runs.into_iter().map(|run| Input::of(references(run)).then(step.clone())));
     }
 }
 
@@ -154,11 +180,8 @@ impl Iterator for Exchange {
     fn next(&mut self) -> Option<Result<Input>> {
         while self.ready.is_empty() {
             let next = self.partitions.pop()?;
-            let (rows, bytes) = (
-                total(self.indivisible(&next), |stats| stats.rows),
-                total(self.indivisible(&next), |stats| stats.bytes),
-            );
-            let has_one_group = matches!(&self.purpose, Purpose::Group(keys, _) if keys.is_empty());
+            let (rows, bytes) = self.indivisible(&next);
+            let has_one_group = matches!(&self.purpose, Purpose::Group(Some(keys), _) if keys.is_empty());
             if bytes <= self.limits.block_bytes || rows <= 1 || next.stalls >= STALLS_MAX || has_one_group {
                 self.emit(next);
             } else if let Err(error) = self.divide(next) {

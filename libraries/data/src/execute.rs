@@ -1,53 +1,78 @@
-//! Runs a plan: each input passes through a chain of tasks. The reader of the blocks starts the chains, so a slow reader slows the source.
+//! Runs a plan: each input passes through a [chain] of tasks. The reader of the blocks starts the chains, so a slow reader slows the source.
 //!
-//! The number of chains thus bounds the memory of all steps, and block numbers make a write resumable. A slow block
-//! delays later ones.
+//! The number of chains thus bounds the memory of all steps. If several fail, the error is that of the earliest.
 
-use std::{collections::VecDeque, sync::Arc};
+mod chain;
+mod limits;
+mod pool;
 
-use actinic::{resources::CPU, ObjectRef, Runtime, TaskError, TaskErrorKind};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use actinic::{ObjectRef, Runtime, TaskError, TaskErrorKind};
+
+use self::{
+    chain::{Chain, Shared},
+    pool::Pools,
+};
+pub(crate) use self::{limits::Limits, pool::Map};
 use crate::{
-    dataset::Limits,
-    read::Split,
-    tasks::{measure, transform, Job, Op, Stats},
+    op::Op,
+    progress::Progress,
+    read::{BadRows, Split},
+    tasks::Stats,
     window::Window,
-    RecordBatch, Result, Table,
+    write::Part,
+    Error, RecordBatch, Result, Table,
 };
 
 /// How often a chain starts again after the loss of a block.
 const RESTARTS_MAX: u32 = 3;
+/// No object shows that an actor has got its resources.
+const PLACEMENT_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type BlockRef = ObjectRef<RecordBatch>;
-/// Submits a function of the program for the block with this number.
-pub(crate) type Map = Arc<dyn Fn(u64, BlockRef) -> BlockRef + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) enum Step {
     Op(Op),
     /// A join with these right blocks.
     Join(Op, Vec<BlockRef>),
-    Map(Map),
+    /// A function, and the number of batches into which it divides a block by default.
+    Map(Map, u64),
 }
 
-/// The arguments of the next task of a chain.
+/// The source of one block, and all that happens to it.
 #[derive(Clone, Default)]
 pub(crate) struct Input {
-    pub(crate) split: Option<Split>,
+    pub(crate) split: Option<(Split, Option<BadRows>)>,
     pub(crate) blocks: Vec<BlockRef>,
-    pub(crate) right: Vec<BlockRef>,
-    pub(crate) ops: Vec<Op>,
+    pub(crate) steps: Vec<Step>,
+    pub(crate) part: Option<Part>,
+}
+
+impl Input {
+    pub(crate) fn of(blocks: Vec<BlockRef>) -> Self {
+        Self { blocks, ..Self::default() }
+    }
+
+    pub(crate) fn then(mut self, step: Step) -> Self {
+        self.steps.push(step);
+        self
+    }
 }
 
 pub(crate) type Inputs = Box<dyn Iterator<Item = Result<Input>> + Send>;
 
 pub(crate) struct Plan {
     pub(crate) inputs: Inputs,
-    pub(crate) steps: Vec<Step>,
-    /// Gives a last step to the block with this number. A block without one is skipped.
-    pub(crate) last: Option<Box<dyn Fn(u64) -> Option<Op> + Send>>,
     /// Equal for two runs only if their blocks have the same rows, given deterministic functions.
     pub(crate) signature: String,
+    /// Whether it calls functions of the program whose results the signature does not cover.
+    pub(crate) has_functions: bool,
+    /// Whether a block can be much larger than its source.
+    pub(crate) may_grow: bool,
+    /// An estimate of the number of inputs. `None` if a function must get each block whole.
+    pub(crate) blocks: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -56,154 +81,162 @@ pub(crate) struct Block {
     pub(crate) stats: Stats,
 }
 
-struct Chain {
-    batch: BlockRef,
-    /// Of each task, in their order.
-    stats: Vec<ObjectRef<Stats>>,
-    /// The results of the program's functions. Unlike `batch`, none is a block of the source, which others may need.
-    mapped: Vec<BlockRef>,
-    /// The arguments of [`Blocks::start`].
-    origin: (u64, Input, Option<Op>),
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// A slow block delays later ones.
+    OfInputs,
+    AsCompleted,
 }
 
-/// The blocks of a plan in their order. It ends after an error, and its drop cancels the started ones.
+/// The blocks of a plan. It ends after an error, and its drop cancels the started ones.
 pub(crate) struct Blocks {
-    rt: Runtime,
-    plan: Plan,
+    shared: Shared,
+    inputs: Inputs,
+    order: Order,
     window: Window,
-    started: VecDeque<Result<Chain>>,
+    /// By the numbers of their inputs.
+    chains: BTreeMap<u64, Chain>,
     next_index: u64,
-    needs_digest: bool,
-}
-
-impl Limits {
-    pub(crate) fn blocks_max(&self, rt: &Runtime) -> usize {
-        self.parallelism.unwrap_or_else(|| (2.0 * rt.cluster_resources().of(CPU).units()) as usize).max(1)
-    }
-}
-
-impl Input {
-    /// Submits the task, and makes its result the input of the next one.
-    fn submit(&mut self, stats: &mut Vec<ObjectRef<Stats>>, needs_digest: bool) -> BlockRef {
-        let Self { split, mut blocks, right, ops } = std::mem::take(self);
-        let (batch, measured) = if split.is_none() && ops.is_empty() && blocks.len() == 1 {
-            let measured = measure.remote(&blocks[0], needs_digest);
-            (blocks.swap_remove(0), measured)
-        } else {
-            transform.remote(Job { split, ops, needs_digest }, blocks, right)
-        };
-        stats.push(measured);
-        batch
-    }
+    /// The earliest one.
+    failure: Option<Error>,
 }
 
 impl Blocks {
-    pub(crate) fn new(plan: Plan, limits: Limits, needs_digest: bool) -> Result<Self> {
+    pub(crate) fn new(plan: Plan, limits: Limits, order: Order, needs_digest: bool) -> Result<Self> {
         let rt = Runtime::current()?;
-        // A function of the program or a join can make a block of any size.
-        let is_predictable = plan.steps.iter().all(|step| matches!(step, Step::Op(_)));
-        let window = Window::new(
-            limits.memory_bytes,
-            limits.blocks_max(&rt),
-            is_predictable.then_some(limits.block_bytes.saturating_mul(3)),
-        );
-        Ok(Self { rt, plan, window, started: VecDeque::new(), next_index: 0, needs_digest })
-    }
-
-    fn start(&self, index: u64, mut input: Input, last: Option<Op>) -> Chain {
-        let origin = (index, input.clone(), last.clone());
-        let (mut stats, mut mapped) = (Vec::new(), Vec::new());
-        for step in &self.plan.steps {
-            match step {
-                Step::Op(op) => input.ops.push(op.clone()),
-                Step::Join(op, right) => {
-                    if !input.right.is_empty() {
-                        input.blocks = vec![input.submit(&mut stats, false)];
-                    }
-                    input.right.clone_from(right);
-                    input.ops.push(op.clone());
-                }
-                Step::Map(map) => {
-                    let block = input.submit(&mut stats, false);
-                    input.blocks = vec![map(index, block.clone())];
-                    mapped.extend(input.blocks.iter().filter(|result| result.id() != block.id()).cloned());
-                }
-            }
-        }
-        input.ops.extend(last);
-        Chain { batch: input.submit(&mut stats, self.needs_digest), stats, mapped, origin }
+        let estimate = (!plan.may_grow).then_some(limits.block_bytes.saturating_mul(3));
+        let window = Window::new(limits.memory_bytes(&rt), limits.blocks_max(&rt), estimate);
+        let progress = Progress::new(limits.shows_progress, plan.blocks);
+        let shared = Shared { rt, limits, needs_digest, pools: Pools::default(), progress };
+        Ok(Self { shared, inputs: plan.inputs, order, window, chains: BTreeMap::new(), next_index: 0, failure: None })
     }
 
     fn fill(&mut self) {
-        while self.window.may_start(self.started.len()) && self.started.back().is_none_or(Result::is_ok) {
-            let Some(input) = self.plan.inputs.next() else { return };
-            let index = self.next_index;
+        while self.failure.is_none() && self.window.may_start(self.chains.len()) {
+            let Some(input) = self.inputs.next() else { return };
+            match input {
+                Ok(input) => drop(self.chains.insert(self.next_index, Chain::start(Arc::new(input), 0, &self.shared))),
+                Err(error) => self.failure = Some(error),
+            }
             self.next_index += 1;
-            let last = match self.plan.last.as_ref().map(|last| last(index)) {
-                Some(None) if input.is_ok() => continue,
-                last => last.flatten(),
-            };
-            let chain = input.map(|input| self.start(index, input, last));
-            self.started.push_back(chain);
         }
+        if self.window.lacks_memory(self.chains.len()) {
+            self.shared.progress.on_held_back(self.chains.len());
+        }
+    }
+
+    /// Cancels the chains from this one on.
+    fn cancel_from(&mut self, index: u64) {
+        self.inputs = Box::new(std::iter::empty());
+        let chains = self.chains.split_off(&index);
+        chains.values().for_each(|chain| chain.cancel(&self.shared.rt));
+        // No file is written after its run has returned.
+        chains.values().for_each(Chain::wait_for_write);
     }
 
     pub(crate) fn cancel(&mut self) {
-        self.plan.inputs = Box::new(std::iter::empty());
-        let chains: Vec<Chain> = self.started.drain(..).flatten().collect();
-        for chain in &chains {
-            self.rt.cancel(&chain.mapped);
-            self.rt.interrupt(&chain.stats);
-        }
-        // No file is written after its run has returned.
-        if self.plan.last.is_some() {
-            chains.iter().for_each(|chain| drop(chain.batch.get()));
+        self.cancel_from(0);
+        self.failure = None;
+    }
+
+    /// The runtime cannot compute a lost result of an actor again, so its chain restarts then.
+    fn on_error(&mut self, index: u64, chain: Chain, error: TaskError) {
+        chain.cancel(&self.shared.rt);
+        chain.wait_for_write();
+        if matches!(error.kind(), TaskErrorKind::ObjectLost { .. }) && chain.restarts < RESTARTS_MAX {
+            self.chains.insert(index, Chain::start(chain.input, chain.restarts + 1, &self.shared));
+        } else {
+            self.cancel_from(index);
+            self.failure = Some(error.into());
         }
     }
 
-    /// Waits for a chain, and reads its block. The runtime cannot compute a lost result of an actor again, so the chain restarts then.
-    fn finish<T>(&mut self, mut chain: Chain, read: impl Fn(Block) -> Result<T, TaskError>) -> Result<T> {
-        let mut restarts = 0;
-        loop {
-            let Chain { batch, stats, mapped, origin: (index, input, last) } = chain;
-            drop(mapped);
-            let block = self.rt.get(stats).and_then(|stats| {
-                self.window.on_block(stats.iter().map(|stats| stats.footprint).sum());
-                read(Block { batch, stats: stats.last().copied().unwrap_or_default() })
-            });
-            if restarts == RESTARTS_MAX
-                || !block.as_ref().is_err_and(|error| matches!(error.kind(), TaskErrorKind::ObjectLost { .. }))
+    /// Takes the results that have come, and submits what has waited for them. With `waits`, it first waits for one.
+    fn advance(&mut self, waits: bool) -> Result<()> {
+        let awaited: Vec<_> =
+            self.chains.values().flat_map(Chain::awaited).chain(self.shared.pools.calls()).cloned().collect();
+        let timeout = self.shared.pools.lacks_actors().then_some(PLACEMENT_INTERVAL);
+        if waits && awaited.is_empty() {
+            actinic::block_in_place(|| std::thread::sleep(PLACEMENT_INTERVAL));
+        }
+        let is_ready = self.shared.rt.wait_any(&awaited, usize::from(waits), timeout)?;
+        let ready =
+            awaited.iter().zip(is_ready).filter(|(_, is_ready)| *is_ready).map(|(stats, _)| stats.id()).collect();
+        self.shared.pools.on_ready(&ready);
+        for index in self.chains.keys().copied().collect::<Vec<_>>() {
+            let advanced = self.chains.get_mut(&index).map(|chain| chain.advance(&ready, &mut self.shared));
+            if let Some((Err(error), chain)) =
+                advanced.filter(Result::is_err).and_then(|of| Some((of, self.chains.remove(&index)?)))
             {
-                return Ok(block?);
+                self.on_error(index, chain, error);
             }
-            (chain, restarts) = (self.start(index, input, last), restarts + 1);
         }
+        Ok(())
     }
 
-    fn next_with<T>(&mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Option<Result<T>> {
-        let rt = self.rt.clone();
-        let _entered = rt.enter();
-        self.fill();
-        let block = self.started.pop_front()?.and_then(|chain| self.finish(chain, read));
-        match block {
-            // The next blocks run while the reader works.
-            Ok(_) => self.fill(),
-            Err(_) => self.cancel(),
+    /// Gives further batches to actors while the reader has rows left.
+    pub(crate) fn keep_busy(&mut self) -> Result<()> {
+        if self.shared.limits.actors == 0 {
+            return Ok(());
         }
-        Some(block)
+        let rt = self.shared.rt.clone();
+        let _entered = rt.enter();
+        self.advance(false)
+    }
+
+    /// The next block with the number of its input, as `read` gives it.
+    fn next_with<T>(&mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Option<Result<(u64, T)>> {
+        let rt = self.shared.rt.clone();
+        let _entered = rt.enter();
+        loop {
+            self.fill();
+            if self.chains.is_empty() {
+                return self.failure.take().map(Err);
+            }
+            let candidates = if self.order == Order::OfInputs { 1 } else { usize::MAX };
+            let done = self.chains.iter().take(candidates).find_map(|(index, chain)| Some((*index, chain.block()?)));
+            let Some(((index, block), chain)) = done.and_then(|of| self.chains.remove(&of.0).map(|chain| (of, chain)))
+            else {
+                if let Err(error) = self.advance(true) {
+                    self.cancel();
+                    return Some(Err(error));
+                }
+                continue;
+            };
+            match read(block) {
+                Ok(value) => {
+                    self.window.on_block(chain.finish());
+                    self.shared.progress.on_block();
+                    // The next blocks run while the reader works.
+                    self.fill();
+                    return Some(Ok((index, value)));
+                }
+                Err(error) => self.on_error(index, chain, error),
+            }
+        }
     }
 
     /// The rows of the next block, in this process.
     pub(crate) fn next_table(&mut self) -> Option<Result<Table>> {
-        self.next_with(|block| Ok(block.batch.get()?.into_inner()))
+        Some(self.next_with(table_of)?.map(|(_, table)| table))
     }
+
+    /// All blocks in the order of their inputs, as `read` gives them.
+    pub(crate) fn all<T>(mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Result<Vec<T>> {
+        let all = std::iter::from_fn(|| self.next_with(&read)).collect::<Result<BTreeMap<_, _>>>()?;
+        Ok(all.into_values().collect())
+    }
+}
+
+pub(crate) fn table_of(block: Block) -> Result<Table, TaskError> {
+    Ok(block.batch.get()?.into_inner())
 }
 
 impl Iterator for Blocks {
     type Item = Result<Block>;
 
     fn next(&mut self) -> Option<Result<Block>> {
-        self.next_with(Ok)
+        Some(self.next_with(Ok)?.map(|(_, block)| block))
     }
 }
 

@@ -1,7 +1,8 @@
-//! Streaming pipelines of Arrow record batches on Actinic, after Ray Data.
+//! Streaming pipelines of Arrow record batches on Actinic, after Ray Data. DataFusion computes within each task.
 //!
 //! A [`Dataset`] describes a source and the steps after it. Nothing runs until the program reads or writes it. The rows then pass through
-//! tasks in *blocks*, and only a few blocks are in memory at a time.
+//! tasks in *blocks*, and only a few blocks are in memory at a time. [`Files`] has the options of the readers, and [`Output`] those of
+//! the writers. [`sql()`] queries datasets.
 //!
 //! ```
 //! use actinic::prelude::*;
@@ -21,12 +22,20 @@
 
 mod aggregate;
 mod batches;
+mod compute;
 mod dataset;
 mod exchange;
 mod execute;
 mod expr;
 mod join;
+mod op;
+mod plan;
+mod progress;
 mod read;
+mod sort;
+mod sql;
+mod store;
+mod table;
 mod tasks;
 mod types;
 mod window;
@@ -37,15 +46,18 @@ use std::path::{Path, PathBuf};
 pub use actinic::data::RecordBatch;
 /// The version of the crate `arrow` that this one uses.
 pub use arrow;
+use datafusion::error::DataFusionError;
 
 pub use self::{
     aggregate::Aggregate,
     batches::Batches,
     dataset::Dataset,
-    expr::{col, lit, Expr},
+    expr::{call, col, lit, when, Expr},
     join::JoinKind,
-    read::CsvOptions,
-    write::Written,
+    read::{BadRows, CsvOptions, Files},
+    sort::{asc, desc, SortKey},
+    sql::sql,
+    write::{Compression, Output, Written},
 };
 
 /// Why a pipeline has failed.
@@ -93,3 +105,21 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A record batch of the crate `arrow`, as tasks use it within themselves.
 type Table = arrow::array::RecordBatch;
+
+/// Not a `From`, so that the version of DataFusion is no part of this crate's API.
+fn computed<T>(result: Result<T, DataFusionError>) -> Result<T> {
+    result.map_err(|error| match error {
+        DataFusionError::External(error) => match error.downcast() {
+            Ok(own) => *own,
+            Err(other) => Error::Invalid(other.to_string()),
+        },
+        error => match error.find_root() {
+            DataFusionError::ArrowError(cause, _) => arrow::error::ArrowError::ComputeError(cause.to_string()).into(),
+            _ => Error::Invalid(error.strip_backtrace()),
+        },
+    })
+}
+
+fn owned(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    names.into_iter().map(|name| name.as_ref().to_owned()).collect()
+}

@@ -1,49 +1,42 @@
-//! Divides files into *splits*, which tasks read with the readers of `arrow` and `parquet`.
+//! `Files`: which files a dataset reads, and how.
 //!
-//! The splits depend only on the files and on the block size, so a run that resumes gets the same ones.
+//! The driver [lists](list) the files, finds their [columns](source), and divides them into [splits](split), which tasks read. The splits
+//! depend only on the files, the steps and the block size, so a run that resumes gets the same ones.
 
-mod infer;
+mod cells;
+mod csv;
+mod guess;
+mod json;
+mod json_types;
+mod layout;
+mod list;
+mod parquet;
+mod prune;
+mod sample;
+mod source;
+mod split;
+mod text;
 
 use std::{
-    collections::BTreeSet,
-    fs::{self, File},
-    io::{Read, Seek, SeekFrom},
-    ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-    time::UNIX_EPOCH,
+    sync::Arc,
 };
 
-use arrow::{
-    array::{new_null_array, AsArray},
-    datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit},
-};
-use csv_core::ReadFieldResult;
-use parquet::arrow::{
-    arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder},
-    ProjectionMask,
-};
+use arrow::datatypes::{DataType, SchemaRef};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    tasks::{concat, describe},
-    types::{cast, fits, fixed_bytes, map_columns, plain_type},
-    Error, RecordBatch, Result, Table,
-};
+pub(crate) use self::{prune::Condition, source::Opened, split::Split};
+use crate::store::{Location, StoreOptions};
 
-/// The rows that a text reader decodes at a time.
-const DECODED_ROWS: usize = 8_192;
-/// The longest record of a text file.
-const RECORD_BYTES_MAX: u64 = 1 << 30;
-
-/// How CSV files are read. The quote is `"`, and an empty field is null.
+/// The settings of [`Dataset::read_csv_with`](crate::Dataset::read_csv_with). [`Files`] has these and more.
 #[derive(Clone, Debug)]
 pub struct CsvOptions {
     /// The default is `,`.
     pub delimiter: u8,
-    /// Whether the first line of each file has the names of the columns; the default. Otherwise they are `column_1` and so on.
+    /// See [`Files::header`].
     pub has_header: bool,
-    /// The names and types of the columns. By default they are inferred from the first 10,000 rows.
+    /// See [`Files::schema`].
     pub schema: Option<SchemaRef>,
 }
 
@@ -55,380 +48,266 @@ impl Default for CsvOptions {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Format {
-    Csv { delimiter: u8, has_header: bool },
+    Csv,
     JsonLines,
     Parquet,
+    Lines,
+    Binary,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Files {
-    pub(crate) path: PathBuf,
-    pub(crate) format: Format,
-    pub(crate) schema: Option<SchemaRef>,
-}
-
-/// One version of a file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stamp {
-    path: PathBuf,
-    bytes: u64,
-    modified_ns: u64,
-}
-
-impl Stamp {
-    fn of(path: &Path) -> Result<Self> {
-        let metadata = fs::metadata(path).map_err(Error::of_file(path))?;
-        let modified = metadata.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-        Ok(Self { path: path.to_owned(), bytes: metadata.len(), modified_ns: modified.as_nanos() as u64 })
-    }
-
-    fn is_compressed(&self) -> bool {
-        self.path.extension().is_some_and(|ending| ["gz", "zst", "bz2", "zip"].iter().any(|packed| ending == *packed))
-    }
-
-    fn open(&self) -> Result<File> {
-        let missing =
-            |error| Error::of_file(&self.path)(format!("{error}; each node needs the files at the same path"));
-        let file = File::open(&self.path).map_err(missing)?;
-        let changed = || Error::of_file(&self.path)("it has changed while the pipeline runs");
-        (Self::of(&self.path)?.bytes == self.bytes).then_some(file).ok_or_else(changed)
-    }
-
-    /// The footer of a Parquet file. The last one is kept, since most tasks of a process read the same file.
-    fn footer(&self) -> Result<ArrowReaderMetadata> {
-        static LAST: Mutex<Option<(Stamp, ArrowReaderMetadata)>> = Mutex::new(None);
-        let last = || LAST.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, footer)) = last().as_ref().filter(|(stamp, _)| stamp == self) {
-            return Ok(footer.clone());
-        }
-        let footer = ArrowReaderMetadata::load(&self.open()?, ArrowReaderOptions::new())
-            .and_then(with_wide_int96)
-            .map_err(Error::of_file(&self.path))?;
-        *last() = Some((self.clone(), footer.clone()));
-        Ok(footer)
-    }
-}
-
-/// Reads the times of Spark and Hive in microseconds. In nanoseconds, years such as 9999 would wrap around.
-fn with_wide_int96(footer: ArrowReaderMetadata) -> parquet::errors::Result<ArrowReaderMetadata> {
-    let mut fields = footer.schema().fields().to_vec();
-    for (field, stored) in fields.iter_mut().zip(footer.parquet_schema().root_schema().get_fields()) {
-        let is_int96 = stored.is_primitive() && stored.get_physical_type() == parquet::basic::Type::INT96;
-        if let (true, DataType::Timestamp(TimeUnit::Nanosecond, zone)) = (is_int96, field.data_type()) {
-            *field =
-                Arc::new(Field::clone(field).with_data_type(DataType::Timestamp(TimeUnit::Microsecond, zone.clone())));
-        }
-    }
-    if fields[..] == footer.schema().fields()[..] {
-        return Ok(footer);
-    }
-    let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
-    ArrowReaderMetadata::try_new(footer.metadata().clone(), options)
-}
-
-/// The part of a file that becomes one block.
+/// The options that tasks need.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Split {
-    file: Stamp,
+struct Settings {
     format: Format,
-    /// Bytes of a text file. For Parquet, rows from the start of the first row group.
-    range: Range<u64>,
-    row_groups: Vec<usize>,
-    /// Without rows.
-    schema: RecordBatch,
-    columns: Vec<usize>,
+    encoding: Option<String>,
+    null_texts: Vec<String>,
+    pads_rows: bool,
+    skips_bad_rows: bool,
+    path_column: Option<String>,
+}
+
+/// The options that only the driver needs.
+#[derive(Clone, Debug)]
+struct Hints {
+    delimiter: Option<u8>,
+    quote: Option<u8>,
+    escape: Option<u8>,
+    has_header: bool,
+    skipped_lines: Option<usize>,
+    has_decimal_comma: Option<bool>,
+    date_format: Option<String>,
+    sampled_rows: usize,
+    schema: Option<SchemaRef>,
+    types: Vec<(String, DataType)>,
+}
+
+/// Files with the options of their reader, for [`Dataset::read`](crate::Dataset::read).
+///
+/// A path is a file, a folder, or a pattern such as `logs/2024-*/**/*.gz`. It can be a URL of `s3`, `gs`, `az`, `abfss` or `file`, or one
+/// file at `http` or `https`. In a folder, names that begin with `.` or `_` are left out, and so are files of another kind, such as
+/// `README.md`. Folders such as `year=2024` below the path become columns. Text files can be compressed with gzip or Zstandard.
+///
+/// The columns of the files are matched by their names. A file without a column has nulls in it.
+///
+/// ```
+/// use actinic_data::{BadRows, Dataset, Files};
+///
+/// let (_rt, file) = (actinic::Runtime::init()?, tempfile::NamedTempFile::new()?);
+/// std::fs::write(&file, "code;price\n01234;1,50\nbroken\n99084;12,00\n")?;
+/// let bad = BadRows::default();
+/// assert_eq!(Dataset::read(Files::csv(&file).skip_bad_rows(&bad)).count()?, 2);
+/// assert_eq!(bad.count(), 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+#[must_use]
+pub struct Files {
+    paths: Vec<PathBuf>,
+    store_options: StoreOptions,
+    settings: Settings,
+    hints: Hints,
+    bad_rows: Option<BadRows>,
 }
 
 impl Files {
-    /// The file, or the files in the folder and below it, in the order of their names. Those that begin with `.` or `_` are left out.
-    pub(crate) fn list(&self) -> Result<Vec<Stamp>> {
-        let root = local(&self.path)?.canonicalize().map_err(Error::of_file(&self.path))?;
-        let (mut files, mut open, mut seen) = (Vec::new(), vec![root], BTreeSet::new());
-        while let Some(path) = open.pop() {
-            if !path.is_dir() {
-                files.push(Stamp::of(&path)?);
-            } else if seen.insert(path.canonicalize().map_err(Error::of_file(&path))?) {
-                crate::write::check_complete(&path)?;
-                let entries = fs::read_dir(&path)
-                    .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-                    .map_err(Error::of_file(&path))?;
-                let is_visible = |entry: &&fs::DirEntry| !entry.file_name().to_string_lossy().starts_with(['.', '_']);
-                open.extend(entries.iter().filter(is_visible).map(fs::DirEntry::path));
-            }
-        }
-        files.sort_by(|a, b| a.path.cmp(&b.path));
-        (!files.is_empty()).then_some(files).ok_or_else(|| Error::of_file(&self.path)("the folder has no files"))
-    }
-
-    /// The splits of the files, one at least for each. `needed` are the columns that later steps use.
-    pub(crate) fn splits(
-        &self,
-        files: Vec<Stamp>,
-        needed: Option<&BTreeSet<String>>,
-        block_bytes: u64,
-    ) -> Result<impl Iterator<Item = Result<Split>> + Send + use<>> {
-        if let Some(file) = files.iter().find(|file| self.format != Format::Parquet && file.is_compressed()) {
-            return Err(Error::of_file(&file.path)("compressed text files cannot be read; unpack it"));
-        }
-        let is_needed = |name: &str| needed.is_none_or(|needed| needed.contains(name));
-        let schema = self.schema.clone().map_or_else(|| infer::schema(&files, self.format, is_needed), Ok)?;
-        let columns: Vec<usize> = (0..schema.fields().len()).filter(|at| is_needed(schema.field(*at).name())).collect();
-        let (format, schema) = (self.format, RecordBatch::from(Table::new_empty(schema)));
-        Ok(files.into_iter().flat_map(move |file| -> Box<dyn Iterator<Item = Result<Split>> + Send> {
-            let whole = Split::before(file, format, &schema, &columns);
-            if format != Format::Parquet {
-                return Box::new(whole.of_text(block_bytes));
-            }
-            match whole.of_parquet(block_bytes) {
-                Ok(splits) => Box::new(splits.into_iter().map(Ok)),
-                Err(error) => Box::new(std::iter::once(Err(error))),
-            }
-        }))
-    }
-}
-
-/// Refuses a URL, which the file system would take for a relative path. The syntax of a scheme is that of RFC 3986, section 3.1.
-pub(crate) fn local(path: &Path) -> Result<&Path> {
-    let is_scheme = |name: &str| {
-        name.starts_with(|first: char| first.is_ascii_alphabetic())
-            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter))
-    };
-    match path.to_string_lossy().split_once(":/") {
-        // Without the rest of the URL, which can contain a password.
-        Some((scheme, _)) if is_scheme(scheme) => Err(Error::File {
-            path: format!("{scheme}://…").into(),
-            reason: format!("the scheme `{scheme}` is not supported; give a path that all nodes have mounted"),
-        }),
-        _ => Ok(path),
-    }
-}
-
-fn csv_format(delimiter: u8, has_header: bool) -> arrow::csv::reader::Format {
-    arrow::csv::reader::Format::default().with_delimiter(delimiter).with_header(has_header)
-}
-
-/// The end of the last complete record in `text`, which begins with a record.
-fn last_record_end(text: &[u8], format: Format) -> Option<usize> {
-    let delimiter = match format {
-        Format::Csv { delimiter, .. } if text.contains(&b'"') => delimiter,
-        _ => return text.iter().rposition(|byte| *byte == b'\n').map(|at| at + 1),
-    };
-    // A quoted field can contain the end of a line.
-    let (mut reader, mut ignored) = (csv_core::ReaderBuilder::new().delimiter(delimiter).build(), [0; 4_096]);
-    let (mut at, mut end) = (0, None);
-    while at < text.len() {
-        let (result, read, _) = reader.read_field(&text[at..], &mut ignored);
-        at += read;
-        if result == (ReadFieldResult::Field { record_end: true }) {
-            end = Some(at);
-        }
-    }
-    end
-}
-
-/// Whether a conversion would lose a time of day, or the leading zeros of a postal code.
-fn is_cut(text: &str, to: &DataType) -> bool {
-    match to {
-        DataType::Date32 => text.contains(':'),
-        _ => text.len() > 1 && text.starts_with(['0', '+']),
-    }
-}
-
-/// Replaces each escaped surrogate pair in JSON by its character. Before version 60.3, Arrow decodes those of even planes wrongly.
-fn without_surrogates(json: String) -> String {
-    let unit = |at: usize| u16::from_str_radix(json.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
-    let pair = |at| char::decode_utf16([unit(at)?, unit(at + 6)?]).next()?.ok().filter(|found| found.len_utf16() == 2);
-    let (mut plain, mut copied, mut escape_end) = (String::new(), 0, 0);
-    for (at, _) in json.match_indices('\\') {
-        if at < escape_end {
-            continue;
-        }
-        escape_end = at + 2;
-        if let Some(character) = pair(at) {
-            plain.push_str(&json[copied..at]);
-            plain.push(character);
-            (copied, escape_end) = (at + 12, at + 12);
-        }
-    }
-    if copied == 0 {
-        json
-    } else {
-        plain + &json[copied..]
-    }
-}
-
-impl Split {
-    /// The empty split at the start of a file.
-    fn before(file: Stamp, format: Format, schema: &RecordBatch, columns: &[usize]) -> Self {
-        Self { file, format, range: 0..0, row_groups: Vec::new(), schema: schema.clone(), columns: columns.to_vec() }
-    }
-
-    /// The text of this split. It follows an empty line, unless it starts the file: a reader drops the character U+FEFF at its start.
-    fn text(&self) -> Result<impl Read + use<>> {
-        let lead: &'static [u8] = if self.range.start > 0 { b"\n" } else { b"" };
-        Ok(lead.chain(self.bytes(self.range.clone())?))
-    }
-
-    /// The text of this split for the reader of JSON.
-    fn json(&self) -> Result<String> {
-        let mut json = std::io::read_to_string(self.text()?).map_err(Error::of_file(&self.file.path))?;
-        if json.starts_with('\u{feff}') {
-            json.remove(0);
-        }
-        Ok(without_surrogates(json))
-    }
-
-    /// The splits of a text file that follow this one.
-    fn of_text(&self, block_bytes: u64) -> impl Iterator<Item = Result<Self>> + use<> {
-        std::iter::successors(Some(self.next_text(block_bytes)), move |last| {
-            let last = last.as_ref().ok().filter(|last| last.range.end < last.file.bytes)?;
-            Some(last.next_text(block_bytes))
-        })
-    }
-
-    fn bytes(&self, range: Range<u64>) -> Result<impl Read + use<>> {
-        let mut file = self.file.open()?;
-        file.seek(SeekFrom::Start(range.start)).map_err(Error::of_file(&self.file.path))?;
-        Ok(file.take(range.end - range.start))
-    }
-
-    /// The split of a text file that follows this one.
-    fn next_text(&self, block_bytes: u64) -> Result<Self> {
-        let (start, mut length) = (self.range.end, block_bytes);
-        while self.file.bytes - start > length {
-            let mut text = Vec::with_capacity(length as usize);
-            self.bytes(start..start + length)?.read_to_end(&mut text).map_err(Error::of_file(&self.file.path))?;
-            if let Some(end) = last_record_end(&text, self.format) {
-                return Ok(Self { range: start..start + end as u64, ..self.clone() });
-            }
-            if length >= RECORD_BYTES_MAX {
-                return Err(Error::of_file(&self.file.path)(format!(
-                    "the record at byte {start} has no end; is a quote not closed?"
-                )));
-            }
-            length *= 2;
-        }
-        Ok(Self { range: start..self.file.bytes, ..self.clone() })
-    }
-
-    /// Joins small row groups, and divides large ones.
-    fn of_parquet(&self, block_bytes: u64) -> Result<Vec<Self>> {
-        let footer = self.file.footer()?;
-        let (expected, found) = (self.schema.schema_ref(), footer.schema());
-        let is_alike = |at: &usize| {
-            let (expected, found) = (expected.field(*at), found.fields().get(*at));
-            found.is_some_and(|found| found.name() == expected.name() && fits(found.data_type(), expected.data_type()))
+    fn of(format: Format, path: &Path) -> Self {
+        let settings = Settings {
+            format,
+            encoding: None,
+            null_texts: Vec::new(),
+            pads_rows: false,
+            skips_bad_rows: false,
+            path_column: None,
         };
-        if expected.fields().len() != found.fields().len() || !self.columns.iter().all(is_alike) {
-            let (expected, found) = (describe(expected), describe(found));
-            return Err(Error::of_file(&self.file.path)(format!(
-                "it has the columns ({found}), and the first file has ({expected})"
-            )));
-        }
-        let (mut splits, mut open_bytes) = (Vec::<Self>::new(), u64::MAX);
-        let row_bytes_min = self.columns.iter().map(|at| fixed_bytes(expected.field(*at).data_type())).sum();
-        let is_needed = |leaf: &usize| self.columns.contains(&footer.parquet_schema().get_column_root_idx(*leaf));
-        for (index, group) in footer.metadata().row_groups().iter().enumerate() {
-            // A dictionary makes a column smaller in the file than in memory.
-            let decoded = |leaf: &parquet::file::metadata::ColumnChunkMetaData| {
-                leaf.uncompressed_size()
-                    .max(8 * leaf.num_values() + leaf.unencoded_byte_array_data_bytes().unwrap_or(0))
-            };
-            let bytes = (0..group.num_columns())
-                .filter(is_needed)
-                .map(|leaf| decoded(group.column(leaf)).max(0) as u64)
-                .sum::<u64>();
-            let rows = group.num_rows().max(0) as u64;
-            let bytes = bytes.max(rows.saturating_mul(row_bytes_min));
-            if let Some(last) = splits.last_mut().filter(|_| open_bytes.saturating_add(bytes) <= block_bytes) {
-                last.row_groups.push(index);
-                (last.range.end, open_bytes) = (last.range.end + rows, open_bytes + bytes);
-                continue;
-            }
-            let parts = bytes.div_ceil(block_bytes).clamp(1, rows.max(1));
-            let part = |at| Self {
-                range: rows * at / parts..rows * (at + 1) / parts,
-                row_groups: vec![index],
-                ..self.clone()
-            };
-            splits.extend((0..parts).map(part));
-            open_bytes = if parts == 1 { bytes } else { u64::MAX };
-        }
-        Ok(if splits.is_empty() { vec![self.clone()] } else { splits })
+        let hints = Hints {
+            delimiter: None,
+            quote: Some(b'"'),
+            escape: None,
+            has_header: true,
+            skipped_lines: None,
+            has_decimal_comma: None,
+            date_format: None,
+            sampled_rows: 10_000,
+            schema: None,
+            types: Vec::new(),
+        };
+        Self { paths: vec![path.to_owned()], store_options: StoreOptions::new(), settings, hints, bad_rows: None }
     }
 
-    pub(crate) fn read(&self) -> Result<Table> {
-        let convert = |at: usize, values: arrow::array::ArrayRef| {
-            let to = &plain_type(self.schema.schema_ref().field(self.columns[at]).data_type());
-            let texts = values.as_string_opt::<i32>().filter(|_| *to == DataType::Date32 || to.is_integer());
-            match texts.and_then(|texts| texts.iter().flatten().find(|text| is_cut(text, to))) {
-                Some(text) => Err(Error::Invalid(format!("{text} is no plain {to}"))),
-                None if !to.is_null() => cast(&values, to),
-                None if values.logical_null_count() == values.len() => Ok(new_null_array(to, values.len())),
-                None => Err(Error::Invalid("it has no type, since its first value comes too late".to_owned())),
-            }
-        };
-        let hint = "names and types come from the first 10,000 rows, unless a schema is given";
-        self.decode().and_then(|table| Ok(map_columns(&table, convert)?)).map_err(|error| {
-            let reason = match error.downcast::<Error>().map(|error| *error) {
-                Ok(Error::Invalid(reason)) => reason,
-                Ok(error) => return error,
-                Err(error) => error.to_string(),
-            };
-            match self.format {
-                Format::Parquet => Error::of_file(&self.file.path)(reason),
-                _ => Error::of_file(&self.file.path)(format!("{}: {reason}; {hint}", self.origin())),
-            }
-        })
+    /// CSV. The delimiter and the title rows are found for each file, and the types from the [first rows](Self::sample_rows).
+    pub fn csv(path: impl AsRef<Path>) -> Self {
+        Self::of(Format::Csv, path.as_ref())
     }
 
-    /// The start of this split, for an error. Arrow counts lines from there.
-    fn origin(&self) -> String {
-        format!("after byte {}, from which lines are counted", self.range.start)
+    /// One JSON object on each line. A field with values of different kinds becomes their text.
+    pub fn json_lines(path: impl AsRef<Path>) -> Self {
+        Self::of(Format::JsonLines, path.as_ref())
     }
 
-    /// The schema for a text reader. It would cut a number to an integer in JSON, a time to a date, and any value to null. So these are
-    /// decoded as texts.
-    fn decoded_schema(&self) -> SchemaRef {
-        let may_be_cut = |of: &DataType| {
-            matches!(of, DataType::Date32 | DataType::Null) || (of.is_integer() && self.format == Format::JsonLines)
-        };
-        let decoded = |field: &Arc<Field>| match may_be_cut(field.data_type()) {
-            true => Arc::new(Field::clone(field).with_data_type(DataType::Utf8)),
-            false => field.clone(),
-        };
-        Arc::new(Schema::new(self.schema.schema_ref().fields().iter().map(decoded).collect::<Vec<_>>()))
+    /// Parquet. A filter at the start of the pipeline skips row groups by their statistics.
+    pub fn parquet(path: impl AsRef<Path>) -> Self {
+        Self::of(Format::Parquet, path.as_ref())
     }
 
-    fn decode(&self) -> Result<Table, Box<dyn std::error::Error>> {
-        let (schema, columns) = (self.decoded_schema(), self.columns.clone());
-        let projected = Arc::new(schema.project(&columns)?);
-        let tables: Result<Vec<Table>, _> = match self.format {
-            Format::Csv { delimiter, has_header } => {
-                // A header with other names would mean that the columns of the files are mixed up.
-                let format = csv_format(delimiter, has_header && self.range.start == 0).with_header_validation(true);
-                let reader = arrow::csv::ReaderBuilder::new(schema).with_format(format).with_projection(columns);
-                reader.with_batch_size(DECODED_ROWS).build(self.text()?)?.collect()
-            }
-            Format::JsonLines => {
-                // With all columns, a field that the schema lacks is an error, and is not dropped.
-                let reader = arrow::json::ReaderBuilder::new(schema).with_strict_mode(true).with_coerce_primitive(true);
-                let tables = reader.with_batch_size(DECODED_ROWS).build(std::io::Cursor::new(self.json()?))?;
-                tables.map(|table| table?.project(&columns)).collect()
-            }
-            Format::Parquet => {
-                let (footer, rows) = (self.file.footer()?, (self.range.end - self.range.start) as usize);
-                let mask = ProjectionMask::roots(footer.parquet_schema(), columns);
-                let reader =
-                    ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.open()?, footer).with_projection(mask);
-                let reader = reader
-                    .with_row_groups(self.row_groups.clone())
-                    .with_offset(self.range.start as usize)
-                    .with_limit(rows);
-                reader.with_batch_size(rows.max(1)).build()?.collect()
-            }
-        };
-        let tables = tables?;
-        Ok(if tables.is_empty() { Table::new_empty(projected) } else { concat(&tables)? })
+    /// Each line is a row, in the column `text`.
+    pub fn lines(path: impl AsRef<Path>) -> Self {
+        Self::of(Format::Lines, path.as_ref())
+    }
+
+    /// Each file is a row, with the columns `bytes` and `path`. A file can have up to 1 GiB.
+    pub fn binary(path: impl AsRef<Path>) -> Self {
+        Self::of(Format::Binary, path.as_ref()).path_column("path")
+    }
+
+    /// Reads these paths, too, in their order.
+    pub fn and(mut self, paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Self {
+        self.paths.extend(paths.into_iter().map(|path| path.as_ref().to_owned()));
+        self
+    }
+
+    /// A setting of the store, by its name in [`object_store`](https://docs.rs/object_store), such as `endpoint` or `access_key_id`.
+    ///
+    /// It travels to the workers. Other settings come from the variables of each process, such as `AWS_ACCESS_KEY_ID`.
+    pub fn store_option(mut self, name: &str, value: &str) -> Self {
+        self.store_options.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Adds a column with the path of each row's file.
+    pub fn path_column(mut self, name: &str) -> Self {
+        self.settings.path_column = Some(name.to_owned());
+        self
+    }
+
+    /// The names and types of the columns. Others in the files are ignored. CSV without a header has exactly these, in their order.
+    pub fn schema(mut self, schema: SchemaRef) -> Self {
+        self.hints.schema = Some(schema);
+        self
+    }
+
+    /// The type of one column. For money in text files, give a decimal.
+    pub fn column_type(mut self, name: &str, of: DataType) -> Self {
+        self.hints.types.push((name.to_owned(), of));
+        self
+    }
+
+    /// The number of rows from which the types of text files are found. The default is 10,000; `usize::MAX` reads all.
+    ///
+    /// A column without a value in those rows gets the type of its first values, if they come within 256 MiB.
+    pub fn sample_rows(mut self, rows: usize) -> Self {
+        self.hints.sampled_rows = rows.max(1);
+        self
+    }
+
+    /// Leaves out the rows of CSV and JSON that cannot be read, and counts them. All columns are checked then, also unused ones.
+    pub fn skip_bad_rows(mut self, counter: &BadRows) -> Self {
+        self.settings.skips_bad_rows = true;
+        self.bad_rows = Some(counter.clone());
+        self
+    }
+
+    /// The encoding of text, by its [label](https://encoding.spec.whatwg.org/#names-and-labels), such as `windows-1252` or `shift_jis`.
+    /// The default is UTF-8, or UTF-16 with a byte order mark.
+    pub fn encoding(mut self, label: &str) -> Self {
+        self.settings.encoding = Some(label.to_owned());
+        self
+    }
+
+    /// The delimiter of CSV. By default it is one of `,`, `;`, `|` and the tab.
+    pub fn delimiter(mut self, delimiter: u8) -> Self {
+        self.hints.delimiter = Some(delimiter);
+        self
+    }
+
+    /// The quote of CSV; `"` by default. With `None`, quotes are ordinary characters.
+    pub fn quote(mut self, quote: Option<u8>) -> Self {
+        self.hints.quote = quote;
+        self
+    }
+
+    /// The character before a quote within a quoted field of CSV, such as `\`. By default, that quote is doubled.
+    pub fn escape(mut self, escape: u8) -> Self {
+        self.hints.escape = Some(escape);
+        self
+    }
+
+    /// Whether each file of CSV has the names of the columns, as by default. Otherwise they are `column_1` and so on.
+    pub fn header(mut self, has_header: bool) -> Self {
+        self.hints.has_header = has_header;
+        self
+    }
+
+    /// The number of lines before the header of CSV. By default, those that are clearly a title or a comment.
+    pub fn skip_lines(mut self, lines: usize) -> Self {
+        self.hints.skipped_lines = Some(lines);
+        self
+    }
+
+    /// A row of CSV with too few fields gets nulls for the last columns. By default it is a bad row.
+    pub fn pad_short_rows(mut self) -> Self {
+        self.settings.pads_rows = true;
+        self
+    }
+
+    /// Texts that mean null in each column of CSV. An empty field always does. So do `NA`, `N/A`, `#N/A`, `null`, `None`, `\N`, `-` and `?`
+    /// in a column that has no other texts.
+    pub fn null_texts(mut self, texts: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.settings.null_texts = crate::owned(texts);
+        self
+    }
+
+    /// Whether `1.234,5` or `1,234.5` is a number in CSV. By default the values decide; a column that allows both stays text.
+    pub fn decimal_comma(mut self, has_decimal_comma: bool) -> Self {
+        self.hints.has_decimal_comma = Some(has_decimal_comma);
+        self
+    }
+
+    /// The [format](https://docs.rs/chrono/latest/chrono/format/strftime) of dates in CSV, such as `%d/%m/%Y`. A time can follow them.
+    /// By default the values decide; a column that allows two readings, such as `01/02/2024`, stays text.
+    pub fn date_format(mut self, format: &str) -> Self {
+        self.hints.date_format = Some(format.to_owned());
+        self
+    }
+
+    pub(crate) fn locations(&self) -> crate::Result<Vec<Location>> {
+        self.paths.iter().map(|path| Location::parse(path, &self.store_options)).collect()
+    }
+}
+
+/// Counts the rows that [`Files::skip_bad_rows`] leaves out. Each run adds those of the blocks that it has read.
+#[derive(Clone, Debug, Default)]
+pub struct BadRows(Arc<Mutex<Skipped>>);
+
+impl BadRows {
+    /// The number of rows.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.0.lock().count
+    }
+
+    /// The file, the line and the cause for up to 100 of the rows.
+    #[must_use]
+    pub fn examples(&self) -> Vec<String> {
+        self.0.lock().examples.clone()
+    }
+
+    pub(crate) fn add(&self, skipped: &Skipped) {
+        self.0.lock().add(skipped);
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Skipped {
+    count: u64,
+    examples: Vec<String>,
+}
+
+impl Skipped {
+    const EXAMPLES_MAX: usize = 100;
+
+    pub(crate) fn add(&mut self, more: &Self) {
+        self.count += more.count;
+        let room = Self::EXAMPLES_MAX - self.examples.len();
+        self.examples.extend(more.examples.iter().take(room).cloned());
     }
 }

@@ -1,159 +1,29 @@
 //! The remote functions of a pipeline. Neighbouring built-in steps run in one task.
 
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{io, ops::Range};
 
 use actinic::remote;
 use arrow::{
-    array::{ArrayRef, RecordBatchOptions, UInt32Array},
-    compute::{concat_batches, filter_record_batch, take_record_batch},
-    datatypes::{Field, Schema},
+    array::{ArrayRef, UInt32Array},
+    compute::SortColumn,
     ipc::writer::StreamWriter,
+    row::{RowConverter, Rows, SortField},
 };
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, Xxh3};
 
 use crate::{
-    aggregate::{aggregate, key_rows, Reduction},
-    expr::index_of,
-    join::{comparable_keys, join},
-    read::Split,
-    types::{unpack, used_bytes},
+    compute::{comparable_keys, sort_columns},
+    op::Op,
+    read::{Skipped, Split},
+    table::{bytes_of, concat, concat_unpacked, slice, take_rows},
     write::Part,
-    Error, Expr, JoinKind, RecordBatch, Result, Table,
+    RecordBatch, Result, SortKey, Table,
 };
 
-/// A built-in step on one block.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Op {
-    Select(Vec<String>),
-    Filter(Expr),
-    WithColumn(String, Expr),
-    Aggregate(Vec<String>, Vec<Reduction>),
-    /// With the right blocks of the task.
-    Join(Vec<String>, JoinKind),
-    /// Orders the rows at random, from this seed.
-    Permute(u64),
-    /// Leaves the number of rows, and no column.
-    Write(Part),
-}
-
-impl Op {
-    /// The columns that this step needs, if the later ones need `later`. `None` means all.
-    pub(crate) fn needs(&self, later: Option<BTreeSet<String>>) -> Option<BTreeSet<String>> {
-        let with = |mut columns: BTreeSet<String>, expr: &Expr| {
-            expr.add_columns_to(&mut columns);
-            columns
-        };
-        match self {
-            Self::Select(names) => Some(names.iter().cloned().collect()),
-            Self::Aggregate(keys, reductions) => {
-                Some(keys.iter().chain(reductions.iter().flat_map(|reduction| &reduction.1)).cloned().collect())
-            }
-            Self::Filter(condition) => Some(with(later?, condition)),
-            Self::WithColumn(name, value) => {
-                Some(with(later?.into_iter().filter(|other| other != name).collect(), value))
-            }
-            Self::Permute(_) => later,
-            Self::Join(keys, _) => {
-                // The name `x_right` depends on a column `x` on the left.
-                let with_stem = |name: String| {
-                    std::iter::successors(Some(name), |name| name.strip_suffix("_right").map(str::to_owned))
-                };
-                Some(later?.into_iter().flat_map(with_stem).chain(keys.iter().cloned()).collect())
-            }
-            Self::Write(_) => None,
-        }
-    }
-
-    fn apply(&self, table: Table, right: &[RecordBatch]) -> Result<Table> {
-        Ok(match self {
-            Self::Select(names) => table
-                .project(&names.iter().map(|name| index_of(table.schema_ref(), name)).collect::<Result<Vec<_>>>()?)?,
-            Self::Filter(condition) => filter_record_batch(&table, &condition.evaluate_condition(&table)?)?,
-            Self::WithColumn(name, value) => {
-                let names = table.schema_ref().fields().iter().map(|field| field.name().clone());
-                let mut columns: Vec<_> = names.zip(table.columns().iter().cloned()).collect();
-                match table.schema_ref().index_of(name) {
-                    Ok(at) => columns[at].1 = value.evaluate(&table)?,
-                    Err(_) => columns.push((name.clone(), value.evaluate(&table)?)),
-                }
-                table_of(columns, table.num_rows())?
-            }
-            Self::Aggregate(keys, reductions) => aggregate(&table, keys, reductions)?,
-            Self::Join(keys, kind) => join(&unpack(&table)?, &concat_unpacked(right)?, keys, *kind)?,
-            Self::Permute(seed) => {
-                let mut rows: Vec<u32> = (0..table.num_rows() as u32).collect();
-                fastrand::Rng::with_seed(*seed).shuffle(&mut rows);
-                take_rows(&table, rows)?
-            }
-            Self::Write(part) => {
-                part.write(&table)?;
-                table.project(&[])?
-            }
-        })
-    }
-}
-
-/// A table of these columns, which may all contain nulls.
-pub(crate) fn table_of(columns: Vec<(String, ArrayRef)>, rows: usize) -> Result<Table> {
-    let mut names = BTreeSet::new();
-    if let Some((name, _)) = columns.iter().find(|(name, _)| !names.insert(name)) {
-        return Err(Error::Invalid(format!("two columns would have the name `{name}`; rename one with `with_column` and `select`, or with `Aggregate::named`. The columns of a file get other names from a schema")));
-    }
-    let fields: Vec<_> =
-        columns.iter().map(|(name, values)| Field::new(name, values.data_type().clone(), true)).collect();
-    let (columns, options) =
-        (columns.into_iter().map(|(_, values)| values).collect(), RecordBatchOptions::new().with_row_count(Some(rows)));
-    Ok(Table::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)?)
-}
-
-fn take_rows(table: &Table, rows: Vec<u32>) -> Result<Table> {
-    match table.num_columns() {
-        0 => table_of(Vec::new(), rows.len()),
-        _ => Ok(take_record_batch(table, &UInt32Array::from(rows))?),
-    }
-}
-
-/// The names and types of the columns, for comparisons and errors.
-pub(crate) fn describe(schema: &Schema) -> String {
-    let columns: Vec<_> =
-        schema.fields().iter().map(|field| format!("{}: {}", field.name(), field.data_type())).collect();
-    columns.join(", ")
-}
-
-/// Joins tables with the same columns. Whether a column may contain nulls can differ.
-pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<Table> {
-    let tables: Vec<&Table> = tables.into_iter().collect();
-    let (first, others) = match &tables[..] {
-        [] => return table_of(Vec::new(), 0),
-        [only] => return Ok((*only).clone()),
-        [first, others @ ..] => (first, others),
-    };
-    let mut schema = first.schema();
-    for other in others.iter().filter(|other| other.schema_ref() != first.schema_ref()) {
-        let (expected, found) = (describe(&schema), describe(other.schema_ref()));
-        if expected != found {
-            return Err(Error::Invalid(format!("one block has the columns ({expected}), and another one ({found})")));
-        }
-        schema = Arc::new(Schema::new(
-            schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect::<Vec<_>>(),
-        ));
-    }
-    Ok(concat_batches(&schema, tables)?)
-}
-
-/// For steps that regroup rows. Each piece of a dictionary or of views would keep the values of all rows.
-fn concat_unpacked(blocks: &[RecordBatch]) -> Result<Table> {
-    concat(&blocks.iter().map(|block| unpack(block)).collect::<Result<Vec<_>>>()?)
-}
-
-/// The size with plain columns, which is the same in each process.
-fn bytes_of(table: &Table) -> u64 {
-    unpack(table).as_ref().unwrap_or(table).columns().iter().map(|values| used_bytes(values)).sum::<usize>() as u64
-}
-
-/// The size of a block.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+/// What a task reports about its block.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Stats {
     pub(crate) rows: u64,
     pub(crate) bytes: u64,
@@ -161,17 +31,21 @@ pub(crate) struct Stats {
     pub(crate) footprint: u64,
     /// A hash of its contents, if requested.
     pub(crate) digest: u64,
+    /// The files that it was written to.
+    pub(crate) files: u64,
+    pub(crate) skipped: Skipped,
 }
 
 impl Stats {
     /// `working` is the size of the largest table before it in the same task.
-    fn of(table: &Table, working: u64, needs_digest: bool) -> Result<Self> {
+    pub(crate) fn of(table: &Table, working: u64, needs_digest: bool) -> Result<Self> {
         let (bytes, mut hasher) = (bytes_of(table), Hasher::default());
         if needs_digest {
             StreamWriter::try_new(&mut hasher, table.schema_ref())?.write(table)?;
         }
         // A step has its input and its output. A result also exists in encoded form, and in the object store.
-        Ok(Self { rows: table.num_rows() as u64, bytes, footprint: 2 * working + 3 * bytes, digest: hasher.digest() })
+        let footprint = 2 * working + 3 * bytes;
+        Ok(Self { rows: table.num_rows() as u64, bytes, footprint, digest: hasher.digest(), ..Self::default() })
     }
 }
 
@@ -200,22 +74,34 @@ pub(crate) struct Job {
     /// Read instead of the blocks in the arguments.
     pub(crate) split: Option<Split>,
     pub(crate) ops: Vec<Op>,
+    /// Where the rows are written. The block then has only their columns.
+    pub(crate) part: Option<Part>,
     pub(crate) needs_digest: bool,
+}
+
+fn tables(blocks: &[RecordBatch]) -> impl Iterator<Item = &Table> {
+    blocks.iter().map(|block| &**block)
 }
 
 #[remote]
 pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBatch>) -> Result<(RecordBatch, Stats)> {
-    let mut table = match (&job.split, job.ops.first()) {
-        (Some(split), _) => split.read()?,
-        (None, Some(Op::Permute(_) | Op::Join(..))) => concat_unpacked(&blocks)?,
-        (None, _) => concat(blocks.iter().map(|block| &**block))?,
+    let mut skipped = Skipped::default();
+    let mut table = match (&job.split, &blocks[..]) {
+        (Some(split), _) => split.read(&mut skipped)?,
+        (None, [_]) => concat(tables(&blocks))?,
+        (None, _) => concat_unpacked(tables(&blocks))?,
     };
+    let right = concat_unpacked(tables(&right))?;
     let mut working = 0;
     for op in &job.ops {
         working = working.max(bytes_of(&table));
-        table = op.apply(table, &right)?;
+        table = op.apply(&table, &right)?;
     }
-    let stats = Stats::of(&table, working + right.iter().map(|block| bytes_of(block)).sum::<u64>(), job.needs_digest)?;
+    let mut stats = Stats { skipped, ..Stats::of(&table, working + bytes_of(&right), job.needs_digest)? };
+    if let Some(part) = &job.part {
+        stats.files = part.write(&table)?;
+        table = Table::new_empty(table.schema());
+    }
     Ok((table.into(), stats))
 }
 
@@ -224,22 +110,64 @@ pub(crate) fn measure(block: RecordBatch, needs_digest: bool) -> Result<Stats> {
     Stats::of(&block, 0, needs_digest)
 }
 
-/// Divides rows into `count` blocks: by a hash of their keys, or without keys at random.
 #[remote]
-pub(crate) fn partition_rows(
-    blocks: Vec<RecordBatch>,
-    keys: Vec<String>,
-    seed: u64,
-    count: usize,
-) -> Result<Vec<RecordBatch>> {
-    let (table, mut rows) = (concat_unpacked(&blocks)?, vec![Vec::new(); count]);
-    if keys.is_empty() {
-        let mut random = fastrand::Rng::with_seed(seed);
-        (0..table.num_rows() as u32).for_each(|row| rows[random.usize(..count)].push(row));
-    } else {
-        for (row, key) in key_rows(&comparable_keys(&table, &keys)?)?.iter().enumerate() {
-            rows[(xxh3_64_with_seed(key.data(), seed) % count as u64) as usize].push(row as u32);
-        }
+pub(crate) fn cut_rows(block: RecordBatch, ranges: Vec<Range<u64>>) -> Vec<RecordBatch> {
+    ranges.iter().map(|rows| slice(&block, rows).into()).collect()
+}
+
+/// How [`partition_rows`] chooses the part of a row.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Rule {
+    Random(u64),
+    /// With a seed. `None` means all columns.
+    Hash(Option<Vec<String>>, u64),
+    /// With the number of the first row, and the first [sort key](sort_keys) of each further part.
+    Range(Vec<SortKey>, u64, Vec<Bytes>),
+}
+
+/// Bytes that are equal, and ordered, as the rows are.
+fn encoded(columns: Vec<SortColumn>) -> Result<Rows> {
+    let field =
+        |of: &SortColumn| SortField::new_with_options(of.values.data_type().clone(), of.options.unwrap_or_default());
+    let converter = RowConverter::new(columns.iter().map(field).collect())?;
+    Ok(converter.convert_columns(&columns.into_iter().map(|column| column.values).collect::<Vec<ArrayRef>>())?)
+}
+
+/// The sort key of every `step`-th row. It ends with the row's number, so equal rows can be divided, too.
+#[remote]
+pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64, step: usize) -> Result<Vec<Bytes>> {
+    let table = concat_unpacked(tables(&blocks))?;
+    let chosen = UInt32Array::from_iter_values((0..table.num_rows() as u32).skip(step / 2).step_by(step));
+    let mut columns = sort_columns(&table, &keys, first)?;
+    for column in &mut columns {
+        column.values = arrow::compute::take(&column.values, &chosen, None)?;
     }
-    rows.into_iter().map(|rows| take_rows(&table, rows).map(Into::into)).collect()
+    Ok(encoded(columns)?.iter().map(|row| Bytes::copy_from_slice(row.data())).collect())
+}
+
+/// Divides rows into `count` blocks, in each of which they keep their order.
+#[remote]
+pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize) -> Result<Vec<RecordBatch>> {
+    let table = concat_unpacked(tables(&blocks))?;
+    let parts: Vec<usize> = match rule {
+        Rule::Random(seed) => {
+            let mut random = fastrand::Rng::with_seed(seed);
+            (0..table.num_rows()).map(|_| random.usize(..count)).collect()
+        }
+        Rule::Hash(keys, seed) => {
+            let keys = keys.unwrap_or_else(|| table.schema_ref().fields().iter().map(|of| of.name().clone()).collect());
+            let keys = comparable_keys(&table, &keys)?.into_iter().map(|values| SortColumn { values, options: None });
+            encoded(keys.collect())?
+                .iter()
+                .map(|key| (xxh3_64_with_seed(key.data(), seed) % count as u64) as usize)
+                .collect()
+        }
+        Rule::Range(keys, first, bounds) => {
+            let keys = encoded(sort_columns(&table, &keys, first)?)?;
+            keys.iter().map(|key| bounds.partition_point(|bound| bound[..] <= *key.data())).collect()
+        }
+    };
+    let mut rows = vec![Vec::new(); count];
+    parts.into_iter().zip(0_u32..).for_each(|(part, row)| rows[part].push(row));
+    rows.into_iter().map(|rows| take_rows(&table, &rows.into()).map(Into::into)).collect()
 }

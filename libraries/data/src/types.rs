@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{make_array, Array, ArrayData, ArrayRef, AsArray, OffsetSizeTrait},
+    array::{make_array, new_null_array, Array, ArrayData, ArrayRef, AsArray, ListArray, OffsetSizeTrait, StructArray},
     compute::{cast_with_options, CastOptions},
-    datatypes::{DataType, Field, FieldRef, Float64Type},
+    datatypes::{DataType, Field, FieldRef, Float64Type, Schema},
 };
 
-use crate::{tasks::table_of, Error, Result, Table};
+use crate::{table::with_schema, Error, Result, Table};
 
 /// A cast that fails for a value that does not fit.
 pub(crate) fn cast(array: &dyn Array, to: &DataType) -> Result<ArrayRef> {
@@ -42,7 +42,7 @@ pub(crate) fn plain_type(of: &DataType) -> DataType {
 
 /// The table with the [plain type](plain_type) for each column.
 pub(crate) fn unpack(table: &Table) -> Result<Table> {
-    map_columns(table, |_, values| cast(&values, &plain_type(values.data_type())))
+    map_columns(table, |values| cast(&values, &plain_type(values.data_type())))
 }
 
 /// The size of these rows. Arrow's own figure for a slice of lists includes the items of all other rows.
@@ -69,22 +69,65 @@ pub(crate) fn check_printable(values: &ArrayData) -> Result<()> {
     }
 }
 
-/// Whether the types are the same, except for their layout and for parts of `found` with only nulls.
-pub(crate) fn fits(found: &DataType, expected: &DataType) -> bool {
-    match (value_type(found), value_type(expected)) {
-        (DataType::Null, _) => true,
-        (DataType::List(a) | DataType::LargeList(a), DataType::List(b) | DataType::LargeList(b)) => {
-            fits(a.data_type(), b.data_type())
+/// A type that holds the values of two plain ones.
+pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
+    use DataType::{Date32, Float64, LargeList, List, Null, Struct, Timestamp};
+    let of_fields =
+        |a: &Field, b: &Field| Some(a.clone().with_data_type(wider(a.data_type(), b.data_type())?).with_nullable(true));
+    Some(match (a, b) {
+        _ if a == b => a.clone(),
+        (Null, other) | (other, Null) => other.clone(),
+        _ if a.is_numeric() && b.is_numeric() && (a.is_floating() || b.is_floating()) => Float64,
+        _ if a.is_numeric() && b.is_numeric() => {
+            datafusion::logical_expr::type_coercion::binary::binary_numeric_coercion(a, b)?
         }
-        (DataType::Struct(a), DataType::Struct(b)) => {
-            a.len() == b.len()
-                && a.iter().zip(b).all(|(a, b)| a.name() == b.name() && fits(a.data_type(), b.data_type()))
+        (Timestamp(a, zone), Timestamp(b, other)) if zone.is_some() == other.is_some() => {
+            Timestamp(*a.max(b), zone.clone())
         }
-        (a, b) => a == b,
+        (Date32, time @ Timestamp(_, None)) | (time @ Timestamp(_, None), Date32) => time.clone(),
+        (List(a) | LargeList(a), List(b) | LargeList(b)) => List(of_fields(a, b)?.into()),
+        (Struct(a), Struct(b)) => {
+            let new = b.iter().filter(|field| a.find(field.name()).is_none());
+            let both = a.iter().chain(new).map(|field| of_fields(field, b.find(field.name()).map_or(field, |of| of.1)));
+            Struct(both.collect::<Option<Vec<_>>>()?.into())
+        }
+        _ => return None,
+    })
+}
+
+/// As [`cast`], with the fields of structs by their names. It does not round an integer.
+pub(crate) fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
+    match (values.data_type(), to) {
+        (from, _) if from == to => Ok(values.clone()),
+        (DataType::Struct(_), DataType::Struct(fields)) => {
+            let field = |field: &FieldRef| match values.as_struct().column_by_name(field.name()) {
+                Some(values) => convert(values, field.data_type()),
+                None => Ok(new_null_array(field.data_type(), values.len())),
+            };
+            let columns = fields.iter().map(field).collect::<Result<_>>()?;
+            Ok(Arc::new(StructArray::try_new_with_length(
+                fields.clone(),
+                columns,
+                values.nulls().cloned(),
+                values.len(),
+            )?))
+        }
+        (DataType::List(_), DataType::List(item)) => {
+            let lists = values.as_list::<i32>();
+            let items = convert(lists.values(), item.data_type())?;
+            Ok(Arc::new(ListArray::try_new(item.clone(), lists.offsets().clone(), items, lists.nulls().cloned())?))
+        }
+        (from, _) => {
+            let converted = cast(values, to)?;
+            match from.is_integer() && to.is_floating() && cast(&converted, from)? != values.clone() {
+                true => Err(Error::Invalid(format!("an integer has too many digits for the type {to}"))),
+                false => Ok(converted),
+            }
+        }
     }
 }
 
-/// The same instants with the time zone `+00:00`, if theirs is a name. Arrow would need a database of zones for that.
+/// The same instants with the time zone `+00:00`, if theirs is a name.
 pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
     match values.data_type() {
         DataType::Timestamp(unit, Some(zone)) if !zone.starts_with(['+', '-']) => {
@@ -92,19 +135,6 @@ pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
             Ok(make_array(values.to_data().into_builder().data_type(utc).build()?))
         }
         _ => Ok(values),
-    }
-}
-
-/// Refuses a cast to a local date or time of day that would need the rules of a named zone.
-pub(crate) fn check_zone(from: &DataType, to: &DataType) -> Result<()> {
-    let is_local = matches!(to, DataType::Date32 | DataType::Date64 | DataType::Time32(_) | DataType::Time64(_));
-    match from {
-        DataType::Timestamp(_, Some(zone)) if is_local && !zone.starts_with(['+', '-']) && !zone.ends_with("UTC") => {
-            Err(Error::Invalid(format!(
-                "the rules of the zone {zone} are unknown; first cast to a time with an offset, such as +01:00"
-            )))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -124,26 +154,20 @@ pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
         return Ok(values.clone());
     }
     let numbers = cast(values, &DataType::Float64)?;
-    Ok(Arc::new(numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(|number| {
-        if number.is_nan() {
-            f64::NAN
-        } else {
-            number + 0.0
-        }
-    })))
+    let canonical = |number: f64| if number.is_nan() { f64::NAN } else { number + 0.0 };
+    cast(&numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(canonical), values.data_type())
 }
 
-/// Converts each column, given with its position. An error names the column.
-pub(crate) fn map_columns(table: &Table, convert: impl Fn(usize, ArrayRef) -> Result<ArrayRef>) -> Result<Table> {
-    let columns = table.schema_ref().fields().iter().zip(table.columns()).enumerate().map(|(at, (field, values))| {
-        let named = |error| Error::Invalid(format!("column `{}`: {error}", field.name()));
-        Ok((field.name().clone(), convert(at, values.clone()).map_err(named)?))
+/// Converts each column. An error names the column.
+pub(crate) fn map_columns(table: &Table, convert: impl Fn(ArrayRef) -> Result<ArrayRef>) -> Result<Table> {
+    let columns = table.schema_ref().fields().iter().zip(table.columns()).map(|(field, values)| {
+        let values =
+            convert(values.clone()).map_err(|error| Error::Invalid(format!("column `{}`: {error}", field.name())))?;
+        Ok((Field::clone(field).with_data_type(values.data_type().clone()).with_nullable(true), values))
     });
-    let columns = columns.collect::<Result<Vec<_>>>()?;
-    let is_unchanged = columns.iter().zip(table.columns()).all(|((_, new), old)| new.data_type() == old.data_type());
-    if is_unchanged {
-        Ok(table.clone())
-    } else {
-        table_of(columns, table.num_rows())
+    let (fields, columns): (Vec<_>, Vec<_>) = columns.collect::<Result<_>>()?;
+    if columns.iter().zip(table.columns()).all(|(new, old)| new.data_type() == old.data_type()) {
+        return Ok(table.clone());
     }
+    with_schema(Arc::new(Schema::new(fields)), columns, table.num_rows())
 }

@@ -27,8 +27,13 @@ impl Window {
 
     /// `started` counts the blocks that run, or wait for their reader. The reader has a further one.
     pub(crate) fn may_start(&self, started: usize) -> bool {
-        let fits = |largest: &u64| largest.saturating_mul(started as u64 + 2) <= self.memory_bytes;
-        started == 0 || (started < self.blocks_max && self.footprints.iter().max().is_some_and(fits))
+        started == 0 || (started < self.blocks_max && !self.footprints.is_empty() && !self.lacks_memory(started))
+    }
+
+    /// Whether only the memory keeps a further block from starting.
+    pub(crate) fn lacks_memory(&self, started: usize) -> bool {
+        let exceeds = |largest: &u64| largest.saturating_mul(started as u64 + 2) > self.memory_bytes;
+        (1..self.blocks_max).contains(&started) && self.footprints.iter().max().is_some_and(exceeds)
     }
 }
 

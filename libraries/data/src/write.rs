@@ -1,49 +1,28 @@
-//! Writes each block as one file, so that a run can resume after a crash.
+//! `Output`, and the run of a write.
 //!
-//! A file gets its name by a rename once it is on disk, and has the same name in each run. So it is either complete or missing. The file
-//! `_plan` identifies the inputs and steps, and `_program` the executable. `_SUCCESS` marks a complete output.
+//! A file appears only as a whole, and has the same name in each attempt. So a write that resumes computes only the blocks whose
+//! [files](part) are missing. The [folder] has the marks that identify the write, and commit it.
 
-use std::{
-    fs::{self, File},
-    io::{self, BufWriter, Write},
-    path::{Path, PathBuf},
-    sync::LazyLock,
-};
+mod encode;
+mod folder;
+mod part;
 
-use actinic::util::{FileLock, FormatVersion};
-use arrow::datatypes::{DataType, TimeUnit};
-use parquet::{arrow::ArrowWriter, basic::Compression, file::properties::WriterProperties};
+use std::path::{Path, PathBuf};
+
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    execute::{Blocks, Step},
-    read::Format,
-    tasks::{Hasher, Op},
-    types::{cast, check_printable, map_columns, without_named_zone},
-    Dataset, Error, Result, Table,
+use self::folder::Folder;
+pub(crate) use self::{
+    folder::check_complete,
+    part::{Part, NULL_PARTITION},
 };
-
-/// The version of the names and the marks in an output folder.
-const FOLDER_FORMAT: FormatVersion = FormatVersion(1);
-const PLAN: &str = "_plan";
-const PROGRAM: &str = "_program";
-const LOCK: &str = "_lock";
-const SUCCESS: &str = "_SUCCESS";
-const PART_PREFIX: &str = "part-";
-const TEMPORARY_PREFIX: &str = ".incomplete-";
-const REMEDY: &str = "choose another folder to start again, or keep these files with `resume_unchecked`";
-
-/// A hash of this executable. It is empty if the file cannot be read.
-static EXECUTABLE: LazyLock<String> = LazyLock::new(|| {
-    let digest = digest_of(Path::new("/proc/self/exe")).or_else(|_| digest_of(&std::env::current_exe()?));
-    digest.map(|digest| format!("{digest:016x}\n")).unwrap_or_default()
-});
-
-fn digest_of(path: &Path) -> io::Result<u64> {
-    let mut hasher = Hasher::default();
-    io::copy(&mut File::open(path)?, &mut hasher)?;
-    Ok(hasher.digest())
-}
+use crate::{
+    execute::{Blocks, Input, Inputs, Order, Plan},
+    plan::Demand,
+    store::{Location, StoreOptions},
+    table::Needed,
+    Dataset, Result,
+};
 
 /// What a run has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,197 +36,188 @@ pub struct Written {
     pub resumed_files: u64,
 }
 
-/// The file of one block.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
-    folder: PathBuf,
-    name: String,
+/// How files are compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Compression {
+    /// The default for text.
+    None,
+    /// The default for Parquet, and only for that.
+    Snappy,
+    /// A text file gets the ending `.gz`.
+    Gzip,
+    /// Zstandard. A text file gets the ending `.zst`.
+    Zstd,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Format {
+    Csv,
+    JsonLines,
+    Parquet,
+}
+
+/// The options that decide about the files of a block.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Shape {
+    compression: Option<Compression>,
+    partitions: Vec<String>,
+    file_rows: Option<usize>,
+    escapes_formulas: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Create,
+    Append,
+    Overwrite,
+}
+
+/// A folder with the options of its files, for [`Dataset::write`]. The path can be a URL, as for [`Files`](crate::Files).
+///
+/// ```
+/// use actinic_data::{Compression, Dataset, Output};
+///
+/// let (_rt, folder) = (actinic::Runtime::init()?, tempfile::tempdir()?);
+/// std::fs::write(folder.path().join("trips.csv"), "year,km\n2023,3\n2024,8\n")?;
+/// let output = Output::parquet(folder.path().join("trips")).partition_by(["year"]).compression(Compression::Zstd);
+/// Dataset::read_csv(folder.path().join("trips.csv")).write(output)?;
+/// assert_eq!(Dataset::read_parquet(folder.path().join("trips/year=2024")).count()?, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+#[must_use]
+pub struct Output {
+    path: PathBuf,
+    store_options: StoreOptions,
     format: Format,
-    /// Whether an earlier run has written it. It is only compared then.
-    is_written: bool,
-}
-
-/// Creates or replaces a file as a whole.
-fn write_whole(
-    folder: &Path,
-    name: &str,
-    write: impl FnOnce(&File) -> Result<(), Box<dyn std::error::Error>>,
-) -> Result<()> {
-    let (path, temporary) =
-        (folder.join(name), folder.join(format!("{TEMPORARY_PREFIX}{name}-{:x}", fastrand::u64(..))));
-    let written = (|| {
-        let file = File::create_new(&temporary)?;
-        write(&file)?;
-        file.sync_all()?;
-        Ok::<_, Box<dyn std::error::Error>>(fs::rename(&temporary, &path)?)
-    })();
-    written.inspect_err(|_| drop(fs::remove_file(&temporary))).map_err(Error::of_file(&path))
-}
-
-impl Part {
-    pub(crate) fn write(&self, table: &Table) -> Result<()> {
-        let table = &map_columns(table, |_, values| match (self.format, values.data_type()) {
-            // Parquet has no seconds, and other readers would show plain numbers.
-            (Format::Parquet, DataType::Timestamp(TimeUnit::Second, zone)) => {
-                cast(&values, &DataType::Timestamp(TimeUnit::Millisecond, zone.clone()))
-            }
-            (Format::Parquet, _) => Ok(values),
-            _ => without_named_zone(values),
-        })?;
-        if !self.is_written {
-            return write_whole(&self.folder, &self.name, |file| self.encode(table, file));
-        }
-        let (path, mut hasher) = (self.folder.join(&self.name), Hasher::default());
-        self.encode(table, &mut hasher).map_err(Error::of_file(&path))?;
-        match digest_of(&path).map_err(Error::of_file(&path))? == hasher.digest() {
-            true => Ok(()),
-            false => Err(Error::of_file(&self.folder)(format!(
-                "a function gives other rows than in the earlier run; {REMEDY}"
-            ))),
-        }
-    }
-
-    fn encode(&self, table: &Table, to: impl Write + Send) -> Result<(), Box<dyn std::error::Error>> {
-        let mut out = BufWriter::with_capacity(1 << 16, to);
-        match self.format {
-            Format::Csv { .. } => arrow::csv::Writer::new(&mut out).write(table)?,
-            Format::JsonLines => {
-                table.columns().iter().try_for_each(|values| check_printable(&values.to_data()))?;
-                let writer = arrow::json::WriterBuilder::new().with_explicit_nulls(true);
-                writer.build::<_, arrow::json::writer::LineDelimited>(&mut out).write(table)?;
-            }
-            Format::Parquet => {
-                let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
-                let mut writer = ArrowWriter::try_new(&mut out, table.schema(), Some(properties))?;
-                writer.write(table)?;
-                writer.close()?;
-            }
-        }
-        Ok(out.flush()?)
-    }
-}
-
-/// Refuses the output of a run that has not ended, since rows would be missing.
-pub(crate) fn check_complete(folder: &Path) -> Result<()> {
-    if folder.join(PLAN).exists() {
-        FOLDER_FORMAT.check_folder(folder).map_err(Error::of_file(folder))?;
-    }
-    match folder.join(PLAN).exists() && !folder.join(SUCCESS).exists() {
-        true => Err(Error::of_file(folder)("it is an incomplete output; run its pipeline again to complete it, and keep it outside of that pipeline's input")),
-        false => Ok(()),
-    }
-}
-
-/// An output folder that this run has locked.
-struct Output {
-    folder: PathBuf,
-    _lock: FileLock,
+    shape: Shape,
+    mode: Mode,
 }
 
 impl Output {
-    fn open(folder: &Path) -> Result<Self> {
-        let folder = fs::create_dir_all(folder).and_then(|()| folder.canonicalize()).map_err(Error::of_file(folder))?;
-        FOLDER_FORMAT.check_folder(&folder).map_err(Error::of_file(&folder))?;
-        let refuse = |reason: &str| Err(Error::of_file(&folder)(reason));
-        let is_own = |name: &String| name == LOCK || name.starts_with(TEMPORARY_PREFIX);
-        if !folder.join(PLAN).exists() && !names(&folder)?.iter().all(is_own) {
-            return refuse("it has other files; choose an empty folder");
-        }
-        let lock = File::options()
-            .create(true)
-            .append(true)
-            .open(folder.join(LOCK))
-            .map(FileLock::from)
-            .map_err(Error::of_file(&folder))?;
-        if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
-            return refuse("another run writes to it");
-        }
-        match folder.join(SUCCESS).exists() {
-            true => Err(Error::Complete(folder)),
-            false => Ok(Self { folder, _lock: lock }),
+    fn of(format: Format, path: &Path) -> Self {
+        Self {
+            path: path.to_owned(),
+            store_options: StoreOptions::new(),
+            format,
+            shape: Shape::default(),
+            mode: Mode::Create,
         }
     }
 
-    fn remove(&self, prefix: &str) -> Result<()> {
-        let remove = |name: &String| match fs::remove_file(self.folder.join(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::of_file(&self.folder)(error)),
-            _ => Ok(()),
-        };
-        names(&self.folder)?.iter().filter(|name| name.starts_with(prefix)).try_for_each(remove)
+    /// Parquet.
+    pub fn parquet(folder: impl AsRef<Path>) -> Self {
+        Self::of(Format::Parquet, folder.as_ref())
     }
 
-    /// Keeps the files of an earlier run only if it had the same plan.
-    fn adopt(&self, plan: &str) -> Result<()> {
-        if fs::read_to_string(self.folder.join(PLAN)).is_ok_and(|earlier| earlier == plan) {
-            return Ok(());
+    /// CSV with a header in each file. Null is an empty field, and an empty text is `""`.
+    pub fn csv(folder: impl AsRef<Path>) -> Self {
+        Self::of(Format::Csv, folder.as_ref())
+    }
+
+    /// One JSON object on each line. NaN and the infinities become `null`.
+    pub fn json_lines(folder: impl AsRef<Path>) -> Self {
+        Self::of(Format::JsonLines, folder.as_ref())
+    }
+
+    /// See [`Files::store_option`](crate::Files::store_option).
+    pub fn store_option(mut self, name: &str, value: &str) -> Self {
+        self.store_options.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Moves these columns into the names of folders, as in `year=2024/`. A block gives a file for each of its values, 10,000 at most. For
+    /// fewer files, sort by these columns first.
+    pub fn partition_by(mut self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.shape.partitions = crate::owned(columns);
+        self
+    }
+
+    /// The most rows in a file. For larger files, raise [`block_bytes`](Dataset::block_bytes), or [`repartition`](Dataset::repartition).
+    pub fn file_rows(mut self, rows: usize) -> Self {
+        self.shape.file_rows = Some(rows.max(1));
+        self
+    }
+
+    /// The compression of the files.
+    pub fn compression(mut self, compression: Compression) -> Self {
+        self.shape.compression = Some(compression);
+        self
+    }
+
+    /// For CSV that people open: a text that a spreadsheet would take for a formula gets a `'` before it. The file begins with a byte order
+    /// mark, by which Excel recognises UTF-8.
+    pub fn for_spreadsheets(mut self) -> Self {
+        self.shape.escapes_formulas = true;
+        self
+    }
+
+    /// Adds the files to those that the folder has. Each call that completes adds its rows once.
+    pub fn append(mut self) -> Self {
+        self.mode = Mode::Append;
+        self
+    }
+
+    /// Removes the files of earlier writes, once the new ones are complete. A folder with any other file is still refused.
+    pub fn overwrite(mut self) -> Self {
+        self.mode = Mode::Overwrite;
+        self
+    }
+
+    /// Identifies the write. Default options add nothing to it.
+    fn signature(&self, plan: &Plan) -> String {
+        match (self.shape == Shape::default(), self.mode) {
+            (true, Mode::Create) => plan.signature.clone(),
+            _ => format!("{} {:?} {:?}", plan.signature, self.shape, self.mode),
         }
-        self.remove(PART_PREFIX)?;
-        self.mark(PLAN, plan)
-    }
-
-    /// Records this executable. With `must_match`, it refuses the files of another one.
-    fn adopt_program(&self, must_match: bool) -> Result<()> {
-        match fs::read_to_string(self.folder.join(PROGRAM)) {
-            Ok(earlier) if earlier == *EXECUTABLE => Ok(()),
-            _ if must_match => {
-                Err(Error::of_file(&self.folder)(format!("another build of the program has begun it; {REMEDY}")))
-            }
-            _ => self.mark(PROGRAM, &EXECUTABLE),
-        }
-    }
-
-    /// Writes a file after all earlier changes of the folder are on disk.
-    fn mark(&self, name: &str, text: &str) -> Result<()> {
-        let sync =
-            || File::open(&self.folder).and_then(|folder| folder.sync_all()).map_err(Error::of_file(&self.folder));
-        sync()?;
-        write_whole(&self.folder, name, |mut file| Ok(file.write_all(text.as_bytes())?))?;
-        sync()
     }
 }
 
-fn names(folder: &Path) -> Result<Vec<String>> {
-    let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-    fs::read_dir(folder)
-        .and_then(|entries| entries.map(name).collect::<io::Result<_>>())
-        .map_err(Error::of_file(folder))
-}
-
-pub(crate) fn write(dataset: &Dataset, folder: &Path, format: Format) -> Result<Written> {
-    let output = Output::open(folder)?;
-    let mut plan = dataset.plan(None, true)?;
-    let ending = match format {
-        Format::Csv { .. } => "csv",
-        Format::JsonLines => "jsonl",
-        Format::Parquet => "parquet",
+pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
+    let location = Location::parse(&output.path, &output.store_options)?;
+    let mut folder = Folder::open(location, output.mode, &dataset.locations()?)?;
+    let prepared = dataset.prepare(&Demand { is_signed: true, ..dataset.demand(Needed::All) })?;
+    let first = Part::new(folder.location().clone(), output.format, output.shape.clone())?;
+    prepared.empty.iter().try_for_each(|empty| first.check(empty))?;
+    let mut plan = (prepared.start)()?;
+    let (first, done) = folder.adopt(first, &output.signature(&plan))?;
+    let mut written = Written { resumed_files: done.values().sum(), ..Written::default() };
+    let is_checked = plan.has_functions && dataset.limits.checks_functions && !done.is_empty();
+    if plan.has_functions {
+        folder.adopt_program(is_checked)?;
+    }
+    let of_blocks = first.clone();
+    let mut inputs =
+        std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty())).zip(0..).map(move |(input, index)| {
+            (index, input.map(|input| Input { part: Some(of_blocks.of_block(index)), ..input }))
+        });
+    let run = |inputs: Inputs| {
+        Blocks::new(Plan { inputs, signature: String::new(), ..plan }, dataset.limits, Order::AsCompleted, false)
     };
-    output.adopt(&format!("{ending} {:032x}\n", xxhash_rust::xxh3::xxh3_128(plan.signature.as_bytes())))?;
-    let done: std::collections::BTreeSet<String> =
-        names(&output.folder)?.into_iter().filter(|name| name.starts_with(PART_PREFIX)).collect();
-    let mut written = Written { resumed_files: done.len() as u64, ..Written::default() };
-    // The signature covers the results of functions before a shuffle, a group or a join.
-    let has_functions = plan.steps.iter().any(|step| matches!(step, Step::Map(_)));
-    let is_checked = has_functions && dataset.limits.checks_functions && !done.is_empty();
-    if has_functions {
-        output.adopt_program(is_checked)?;
+
+    // The first written block is computed again, before any other file is written.
+    let mut before = Vec::new();
+    if let Some(compared) = done.keys().next().filter(|_| is_checked) {
+        before.extend(inputs.by_ref().take(*compared as usize));
+        let again =
+            inputs.next().map(|(_, input)| input.map(|input| Input { part: input.part.map(Part::compared), ..input }));
+        run(Box::new(again.into_iter()))?.all(|_| Ok(()))?;
     }
-    let (folder, name_of) = (output.folder.clone(), move |index: u64| format!("{PART_PREFIX}{index:08}.{ending}"));
-    let compares_first = is_checked && done.contains(&name_of(0));
-    plan.last = Some(Box::new(move |index| {
-        let name = name_of(index);
-        let is_written = done.contains(&name);
-        (!is_written || (index == 0 && compares_first))
-            .then(|| Op::Write(Part { folder: folder.clone(), name, format, is_written }))
-    }));
-    let mut blocks = Blocks::new(plan, dataset.limits, false)?;
-    if compares_first {
-        // With a function, the first block runs alone.
-        blocks.next().transpose()?;
+    let missing =
+        before.into_iter().chain(inputs).filter(move |(index, input)| input.is_err() || !done.contains_key(index));
+    let mut last = None;
+    for block in run(Box::new(missing.map(|(_, input)| input)))? {
+        let block = block?;
+        written.rows += block.stats.rows;
+        written.files += block.stats.files;
+        last = Some(block.batch);
     }
-    for block in blocks {
-        (written.rows, written.files) = (written.rows + block?.stats.rows, written.files + 1);
+    // Readers need a file for the columns.
+    if let Some(empty) = last.filter(|_| written.files + written.resumed_files == 0 && !folder.keeps_files()) {
+        first.write_columns(&empty.get()?.into_inner())?;
+        written.files = 1;
     }
-    output.remove(TEMPORARY_PREFIX)?;
-    output.mark(SUCCESS, "")?;
+    folder.commit()?;
     Ok(written)
 }

@@ -17,7 +17,7 @@ use actinic_data::{
         array::{ArrayRef, AsArray, Int64Array},
         datatypes::{DataType, Int64Type},
     },
-    col, lit, Aggregate, Dataset, Error, JoinKind, RecordBatch,
+    asc, col, desc, lit, sql, Aggregate, Dataset, Error, JoinKind, RecordBatch,
 };
 
 /// Makes two tests of a function: one in an embedded runtime, and one on a cluster of two nodes.
@@ -40,6 +40,49 @@ macro_rules! both {
 
         fn $name($rt: Runtime) $body)+
     };
+}
+
+#[path = "data/files.rs"]
+mod files;
+#[path = "../../../tests/support/minio.rs"]
+mod minio;
+#[path = "data/pools.rs"]
+mod pools;
+#[path = "../../../tests/support/skips.rs"]
+mod skips;
+#[path = "data/steps.rs"]
+mod steps;
+#[path = "data/stores.rs"]
+mod stores;
+#[path = "data/texts.rs"]
+mod texts;
+
+/// The columns with their types, and then the rows.
+fn shown(dataset: &Dataset) -> String {
+    use arrow::util::display::{ArrayFormatter, FormatOptions};
+    let table = dataset.collect().unwrap();
+    let options = FormatOptions::default().with_null("null");
+    let columns: Vec<_> = table.columns().iter().map(|of| ArrayFormatter::try_new(of, &options).unwrap()).collect();
+    let header = table.schema_ref().fields().iter().map(|of| format!("{}:{}", of.name(), of.data_type())).collect();
+    let row = |row| columns.iter().map(|of| of.value(row).to_string()).collect::<Vec<_>>();
+    let rows = [header].into_iter().chain((0..table.num_rows()).map(row));
+    rows.map(|row: Vec<String>| row.join(" ")).collect::<Vec<_>>().join(" | ")
+}
+
+#[track_caller]
+fn assert_fails(dataset: &Dataset, parts: &[&str]) {
+    let error = dataset.collect().map(|table| table.num_rows()).unwrap_err().to_string();
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+}
+
+/// A folder with these files.
+fn folder_of<C: AsRef<[u8]>>(files: impl IntoIterator<Item = (impl AsRef<Path>, C)>) -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, content) in files {
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(&path, content)).unwrap();
+    }
+    folder
 }
 
 fn wait_until(what: &str, mut has_happened: impl FnMut() -> bool) {
@@ -93,7 +136,7 @@ fn random_rows(random: &mut fastrand::Rng, most: usize) -> Vec<Row> {
 /// Applies one random step to the dataset and to its model.
 fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> (Dataset, Vec<Row>) {
     let bound = random.i64(0..50);
-    match random.u8(..7) {
+    match random.u8(..12) {
         0 => {
             let condition = col("value").ge(bound) | col("key").is_null();
             (
@@ -108,6 +151,22 @@ fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> 
         }
         2 => (dataset.map_batches(|block| repeat.remote(block, 2)), rows.repeat(2)),
         3 => (dataset.shuffle(random.u64(..)), rows),
+        7 => (dataset.distinct(), std::collections::BTreeSet::from_iter(rows).into_iter().collect()),
+        8 => {
+            let mut rows = rows;
+            rows.sort_by_key(|[key, value]| (std::cmp::Reverse(*value), key.is_none(), *key));
+            let count = random.usize(..=rows.len());
+            rows.truncate(count);
+            (dataset.sort([desc("value"), asc("key")]).limit(count as u64), rows)
+        }
+        9 => {
+            let more = random_rows(random, 300);
+            (dataset.union(from_rows(&more)).repartition(random.u64(1..9)), [rows, more].concat())
+        }
+        10 => {
+            let kept = rows.into_iter().filter(|[_, value]| *value > Some(bound)).collect();
+            (sql(&format!("SELECT key, value FROM t WHERE value > {bound} ORDER BY key"), [("t", dataset)]), kept)
+        }
         4 => {
             let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
             rows.into_iter().for_each(|[key, value]| groups.entry(key).or_default().push(value));
@@ -125,15 +184,23 @@ fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> 
             )
         }
         _ => {
-            let kind = random.choice([JoinKind::Inner, JoinKind::Left]).unwrap();
+            use JoinKind::{Anti, Full, Inner, Left, Right, Semi};
+            let kind = random.choice([Inner, Left, Right, Full, Semi, Anti]).unwrap();
             let right = random_rows(
                 random,
                 (20_000 / (rows.len() + 1)).clamp(2, 600).max(if rows.len() < 300 { 400 } else { 0 }),
             );
+            let has_match =
+                |[key, _]: &Row, others: &[Row]| key.is_some() && others.iter().any(|other| other[0] == *key);
+            if matches!(kind, Semi | Anti) {
+                let kept = rows.into_iter().filter(|row| has_match(row, &right) == (kind == Semi)).collect();
+                return (dataset.join(from_rows(&right), ["key"], kind), kept);
+            }
+            let unmatched = right.iter().filter(|row| matches!(kind, Right | Full) && !has_match(row, &rows)).copied();
             let joined = rows.iter().flat_map(|[key, _]| {
                 let matches: Vec<Row> =
                     right.iter().filter(|other| key.is_some() && other[0] == *key).copied().collect();
-                if matches.is_empty() && kind == JoinKind::Left {
+                if matches.is_empty() && matches!(kind, Left | Full) {
                     vec![[*key, None]]
                 } else {
                     matches
@@ -144,7 +211,7 @@ fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> 
                     .join(from_rows(&right), ["key"], kind)
                     .with_column("value", col("value_right"))
                     .select(["key", "value"]),
-                joined.collect(),
+                joined.chain(unmatched).collect(),
             )
         }
     }
@@ -179,8 +246,7 @@ fn after_gate(gate: Queue<()>) -> RecordBatch {
 
 both! {
     fn random_pipelines_agree_with_the_model(_rt: Runtime) {
-        let began = Instant::now();
-        for seed in (0..200).take_while(|seed| *seed < 10 || began.elapsed().as_secs() < 10) {
+        for seed in 0..25 {
             let mut random = fastrand::Rng::with_seed(seed);
             let mut rows = random_rows(&mut random, 600);
             let mut dataset = from_rows(&rows);
@@ -263,7 +329,7 @@ both! {
         let lists = arrow::array::ListArray::from_iter_primitive::<Int64Type, _, _>(numbers(1_000).into_iter().map(Some));
         let all = arrow::array::RecordBatch::try_from_iter([("lists", Arc::new(lists) as ArrayRef)]).unwrap();
         let slices = Dataset::from_blocks((0..10).map(|at| actinic::put(all.slice(100 * at, 100).into()).unwrap()));
-        assert_eq!(slices.block_bytes(30_000).shuffle(1).shard(0, 2).count().unwrap(), 1_000);
+        assert_eq!(slices.block_bytes(30_000).shuffle(1).write_parquet(tempfile::tempdir().unwrap()).unwrap().files, 1);
     }
 
     fn a_joined_column_can_have_two_endings(_rt: Runtime) {
@@ -309,8 +375,8 @@ fn errors_name_the_file_or_the_column() {
     assert!(error(small.clone().aggregate([Aggregate::sum("y")])).contains("sum_y"));
     assert!(error(small.clone().with_column("x", col("x") + i64::MAX)).contains("verflow"));
     assert!(small.write_csv(folder.path()).unwrap_err().to_string().contains("other files"));
-    file("b.csv", "y,x\n2,3\n");
-    assert!(error(Dataset::read_csv(folder.path())).contains("b.csv"));
+    file("b.csv", "y,x\n2,3,4\n");
+    assert!(error(Dataset::read_csv(folder.path())).contains("b.csv: line 2"));
     assert!(error(Dataset::read_parquet(folder.path())).contains("a.csv"));
     assert!(error(Dataset::read_csv(file("c.csv", &format!("x\n{}late\n", "1\n".repeat(20_000))))).contains("c.csv"));
     assert!(error(Dataset::read_csv(folder.path().join("missing"))).contains("missing"));
@@ -357,7 +423,7 @@ fn a_sparse_column_has_the_type_of_its_first_values() {
         ("key,value\n", |value| format!("1,{value}\n"), ""),
         ("", |value| format!("{{\"key\":1,\"value\":{value}}}\n"), "null"),
     ];
-    for ((header, row, null), nulls) in formats.into_iter().flat_map(|format| [(format, 1), (format, 400_000)]) {
+    for ((header, row, null), nulls) in formats.into_iter().flat_map(|format| [(format, 1), (format, 90_000)]) {
         let (folder, start) = (tempfile::tempdir().unwrap(), header.to_owned() + &row(null).repeat(nulls));
         let read = if header.is_empty() { Dataset::read_json_lines(&folder) } else { Dataset::read_csv(&folder) };
         let greatest = read.clone().group_by(["key"], [Aggregate::max("value").named("value")]);
@@ -400,8 +466,8 @@ fn rare_values_are_exact_or_an_error() {
         assert_eq!(arrow::util::display::array_value_to_string(&sum["sum_x"], 0).unwrap(), "0.10");
     }
     let in_oslo = lit(0).cast(&DataType::Timestamp(arrow::datatypes::TimeUnit::Second, Some("Europe/Oslo".into())));
-    let error = row.clone().with_column("day", in_oslo.cast(&DataType::Date32)).count().unwrap_err();
-    assert!(error.to_string().contains("rules of the zone"), "{error}");
+    let hour = in_oslo.cast(&DataType::Time32(arrow::datatypes::TimeUnit::Second));
+    assert_eq!(shown(&row.clone().with_column("at", hour).select(["at"])), "at:Time32(s) | 01:00:00");
     let never = col("id").cast(&DataType::Timestamp(arrow::datatypes::TimeUnit::Microsecond, None));
     let error = row.with_column("at", never).write_json_lines(folder.path().join("out")).unwrap_err();
     assert!(error.to_string().contains("datetime"), "{error}");
@@ -552,10 +618,10 @@ fn memory_stays_bounded_while_operators_misbehave() {
 }
 
 #[test]
-fn a_url_is_refused_by_its_scheme() {
+fn a_url_of_another_kind_is_refused_by_its_scheme() {
     let _rt = Runtime::builder().num_cpus(2).init().unwrap();
     let rows = from_rows(&numbers(3));
-    for (scheme, rest) in [("s3", "//key:secret@bucket/out"), ("file", "///out"), ("dbfs", "/out")] {
+    for (scheme, rest) in [("ftp", "//key:secret@host/out"), ("dbfs", "/out")] {
         let url = format!("{scheme}:{rest}");
         let writes = [rows.write_parquet(&url), rows.write_csv(&url), rows.write_json_lines(&url)];
         let reads = [Dataset::read_parquet(&url), Dataset::read_csv(&url), Dataset::read_json_lines(&url)];

@@ -76,6 +76,9 @@ mod serving {}
 #[doc = include_str!("../../../docs/guide/data.md")]
 mod data {}
 
+#[doc = include_str!("../../../docs/how-to/files.md")]
+mod files {}
+
 #[doc = include_str!("../../../docs/guide/from-ray.md")]
 mod from_ray {}
 

@@ -1,0 +1,117 @@
+//! DataFusion within a task: each step is a plan of one partition on one block.
+//!
+//! The steps of a [`Dataset`](crate::Dataset) become physical operators directly. No optimiser can reorder their rows, so a retry gives
+//! the same rows in the same order.
+
+mod aggregate;
+mod expr;
+mod join;
+mod sort;
+
+use std::{
+    future::Future,
+    pin::pin,
+    sync::{Arc, LazyLock},
+    task::{Context, Poll, Wake, Waker},
+    thread::{self, Thread},
+};
+
+use datafusion::{
+    common::tree_node::{Transformed, TransformedResult, TreeNode},
+    datasource::memory::MemorySourceConfig,
+    execution::{
+        disk_manager::{DiskManagerBuilder, DiskManagerMode},
+        runtime_env::RuntimeEnvBuilder,
+        SessionState, SessionStateBuilder, SessionStateDefaults, TaskContext,
+    },
+    logical_expr::Volatility,
+    physical_plan::{collect, ExecutionPlan},
+    prelude::SessionConfig,
+};
+
+pub(crate) use self::{
+    aggregate::{distinct, merge, reduce},
+    expr::{evaluate, evaluate_condition, predicate},
+    join::{comparable_keys, join},
+    sort::{sort, sort_columns},
+};
+use crate::{computed, table::concat, Result, Table};
+
+/// The settings of all plans. `memory_bytes` limits their operators.
+pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
+    let mut config = SessionConfig::new().with_target_partitions(1);
+    let options = config.options_mut();
+    options.sql_parser.enable_ident_normalization = false;
+    options.sql_parser.parse_float_as_decimal = true;
+    options.sql_parser.map_string_types_to_utf8view = false;
+    // These share state between operators, which run in different processes.
+    options.optimizer.enable_dynamic_filter_pushdown = false;
+    options.optimizer.enable_join_dynamic_filter_pushdown = false;
+    options.optimizer.enable_topk_dynamic_filter_pushdown = false;
+    options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
+    options.optimizer.enable_physical_uncorrelated_scalar_subquery = false;
+    options.optimizer.enable_topk_aggregation = false;
+    let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
+    let mut memory = RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk);
+    if let Some(bytes) = memory_bytes {
+        memory = memory.with_memory_limit(bytes, 1.0);
+    }
+    let mut functions = SessionStateDefaults::default_scalar_functions();
+    functions.retain(|function| function.signature().volatility != Volatility::Volatile);
+    SessionStateBuilder::new()
+        .with_config(config)
+        .with_runtime_env(
+            memory.build_arc().expect("invariant: an environment without a disk needs nothing that can fail"),
+        )
+        .with_expr_planners(SessionStateDefaults::default_expr_planners())
+        .with_scalar_functions(functions)
+        .with_higher_order_functions(SessionStateDefaults::default_higher_order_functions())
+        .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
+        .with_window_functions(SessionStateDefaults::default_window_functions())
+        .build()
+}
+
+static SESSION: LazyLock<SessionState> = LazyLock::new(|| session(None));
+static CONTEXT: LazyLock<Arc<TaskContext>> = LazyLock::new(|| SESSION.task_ctx());
+
+/// Unlike the executor of `futures`, it can be nested. A thread that waits for an object can run other tasks.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    // Within a task of tokio, the operators would otherwise wait for that task's next turn.
+    let mut future = pin!(tokio::task::unconstrained(future));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => thread::park(),
+        }
+    }
+}
+
+fn source(table: &Table) -> Result<Arc<dyn ExecutionPlan>> {
+    Ok(computed(MemorySourceConfig::try_new_exec(&[vec![table.clone()]], table.schema(), None))?)
+}
+
+fn run(plan: Arc<dyn ExecutionPlan>) -> Result<Table> {
+    let schema = plan.schema();
+    let tables = computed(block_on(collect(plan, CONTEXT.clone())))?;
+    if tables.is_empty() {
+        return Ok(Table::new_empty(schema));
+    }
+    concat(&tables)
+}
+
+/// Runs an encoded plan, with the table in place of its leaf.
+pub(crate) fn run_encoded(plan: &[u8], table: &Table) -> Result<Table> {
+    let plan = computed(datafusion_proto::bytes::physical_plan_from_bytes(plan, &CONTEXT))?;
+    let source = source(table)?;
+    let with_source = |node: Arc<dyn ExecutionPlan>| {
+        Ok(if node.children().is_empty() { Transformed::yes(source.clone()) } else { Transformed::no(node) })
+    };
+    run(computed(plan.transform_up(with_source).data())?)
+}

@@ -1,0 +1,181 @@
+//! Aggregation in two phases: each block is [reduced](reduce) by itself, and the partial results of equal keys are [merged](merge).
+//!
+//! A partial result has the keys, and then the states of DataFusion's functions. The type of a function's input follows from its state.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{ArrayRef, AsArray},
+    datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Schema, SchemaRef},
+};
+use datafusion::{
+    functions_aggregate::{average, count, min_max, percentile_cont, stddev, sum},
+    physical_expr::{
+        aggregate::{AggregateExprBuilder, AggregateFunctionExpr},
+        expressions::{lit, Column},
+        PhysicalExpr,
+    },
+    physical_plan::aggregates::{AggregateExec, AggregateMode, PhysicalGroupBy},
+};
+
+use super::{run, source};
+use crate::{
+    aggregate::{Function, Reduction},
+    computed,
+    table::{column, named, table_of, with_schema},
+    types::{cast, plain_type, with_canonical_floats},
+    Error, Result, Table,
+};
+
+/// Integers are summed as decimals, since DataFusion's sum of `i64` wraps around.
+const INTEGERS: DataType = DataType::Decimal128(20, 0);
+const SUM_OF_INTEGERS: DataType = DataType::Decimal128(30, 0);
+
+fn plain(values: &ArrayRef) -> Result<ArrayRef> {
+    with_canonical_floats(&cast(values, &plain_type(values.data_type()))?)
+}
+
+/// The values as the function takes them.
+fn input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
+    let of = plain_type(values.data_type());
+    let to = match (function, &of) {
+        (Function::Count | Function::CountDistinct | Function::Min | Function::Max, _) => return plain(values),
+        _ if !of.is_numeric() && !of.is_null() && of != DataType::Boolean => {
+            return Err(Error::Invalid(format!("its column has the type {of}, and no numbers")))
+        }
+        (Function::Sum, DataType::Decimal256(_, scale)) => DataType::Decimal256(76, *scale),
+        (
+            Function::Sum,
+            DataType::Decimal32(_, scale) | DataType::Decimal64(_, scale) | DataType::Decimal128(_, scale),
+        ) => DataType::Decimal128(38, *scale),
+        (Function::Sum, DataType::Boolean) => return cast(&cast(values, &DataType::Int64)?, &INTEGERS),
+        (Function::Sum, _) if of.is_integer() => INTEGERS,
+        _ => DataType::Float64,
+    };
+    cast(values, &to)
+}
+
+/// The inverse of the type of the function's first state.
+fn input_type(function: Function, state: &DataType) -> DataType {
+    match (function, state) {
+        (Function::Sum, &SUM_OF_INTEGERS) => INTEGERS,
+        (Function::CountDistinct, DataType::List(item)) => item.data_type().clone(),
+        (Function::Mean | Function::Deviation | Function::Quantile(_), _) => DataType::Float64,
+        _ => state.clone(),
+    }
+}
+
+/// The function of the last column of `schema`.
+fn function_of(function: Function, schema: Schema) -> Result<Arc<AggregateFunctionExpr>> {
+    let at = schema.fields().len() - 1;
+    let name = schema.field(at).name().clone();
+    let mut arguments: Vec<Arc<dyn PhysicalExpr>> = vec![Arc::new(Column::new(&name, at))];
+    let definition = match function {
+        Function::Count | Function::CountDistinct => count::count_udaf(),
+        Function::Sum => sum::sum_udaf(),
+        Function::Mean => average::avg_udaf(),
+        Function::Min => min_max::min_udaf(),
+        Function::Max => min_max::max_udaf(),
+        Function::Deviation => stddev::stddev_udaf(),
+        Function::Quantile(share) if (0.0..=1.0).contains(&share) => {
+            arguments.push(lit(share));
+            percentile_cont::percentile_cont_udaf()
+        }
+        Function::Quantile(share) => return Err(Error::Invalid(format!("the quantile {share} is not from 0 to 1"))),
+    };
+    let builder = AggregateExprBuilder::new(definition, arguments).schema(Arc::new(schema)).alias(name);
+    computed(builder.with_distinct(function == Function::CountDistinct).build()).map(Arc::new)
+}
+
+/// The first `keys` columns of `table` are the keys. `inputs` has the columns before the partial aggregation.
+fn aggregate(
+    mode: AggregateMode,
+    table: &Table,
+    keys: usize,
+    functions: Vec<Arc<AggregateFunctionExpr>>,
+    inputs: SchemaRef,
+) -> Result<Table> {
+    if table.num_columns() == 0 {
+        return table_of(Vec::new(), 1);
+    }
+    let key = |at: usize| {
+        let name = table.schema_ref().field(at).name();
+        (Arc::new(Column::new(name, at)) as _, name.clone())
+    };
+    let keys = PhysicalGroupBy::new_single((0..keys).map(key).collect());
+    let filters = vec![None; functions.len()];
+    run(Arc::new(computed(AggregateExec::try_new(mode, keys, functions, filters, source(table)?, inputs))?))
+}
+
+fn key_columns(table: &Table, keys: &[String]) -> Result<Vec<(Field, ArrayRef)>> {
+    let key = |name: &String| {
+        let values = plain(&column(table, name)?)?;
+        let field = table.schema_ref().field_with_name(name)?.clone();
+        Ok((field.with_data_type(values.data_type().clone()).with_nullable(true), values))
+    };
+    keys.iter().map(key).collect()
+}
+
+pub(crate) fn reduce(table: &Table, keys: &[String], reductions: &[Reduction]) -> Result<Table> {
+    let mut columns = key_columns(table, keys)?;
+    let mut functions = Vec::new();
+    for Reduction { function, column: name_of_input, name } in reductions {
+        let values = match name_of_input {
+            Some(name_of_input) => input(*function, &column(table, name_of_input)?),
+            None => Ok(Arc::new(arrow::array::Int8Array::from_value(0, table.num_rows())) as ArrayRef),
+        };
+        let unfit = |error| match error {
+            Error::Invalid(reason) => Error::Invalid(format!("`{name}`: {reason}")),
+            other => other,
+        };
+        columns.push(named(name, values.map_err(unfit)?));
+        let schema = Schema::new(columns.iter().map(|(field, _)| field.clone()).collect::<Vec<_>>());
+        functions.push(function_of(*function, schema)?);
+    }
+    let inputs = table_of(columns, table.num_rows())?;
+    aggregate(AggregateMode::Partial, &inputs, keys.len(), functions, inputs.schema())
+}
+
+pub(crate) fn merge(partials: &Table, keys: usize, reductions: &[Reduction]) -> Result<Table> {
+    let mut inputs = partials.schema_ref().fields()[..keys].to_vec();
+    let mut functions = Vec::new();
+    let mut state = keys;
+    for Reduction { function, name, .. } in reductions {
+        inputs.push(Field::new(name, input_type(*function, partials.column(state).data_type()), true).into());
+        let function = function_of(*function, Schema::new(inputs.clone()))?;
+        state += computed(function.state_fields())?.len();
+        functions.push(function);
+    }
+    let merged = aggregate(AggregateMode::Final, partials, keys, functions, Arc::new(Schema::new(inputs)))?;
+    let mut columns = crate::table::columns_of(&merged);
+    for (Reduction { name, .. }, column) in
+        reductions.iter().zip(&mut columns[keys..]).filter(|of| of.0.function == Function::Sum)
+    {
+        let checked = match column.1.data_type() {
+            &SUM_OF_INTEGERS => cast(&column.1, &DataType::Int64),
+            DataType::Decimal128(..) => Ok(column
+                .1
+                .as_primitive::<Decimal128Type>()
+                .validate_decimal_precision(38)
+                .map(|()| column.1.clone())?),
+            DataType::Decimal256(..) => Ok(column
+                .1
+                .as_primitive::<Decimal256Type>()
+                .validate_decimal_precision(76)
+                .map(|()| column.1.clone())?),
+            _ => continue,
+        };
+        *column = named(name, checked.map_err(|error| Error::Invalid(format!("`{name}` has an overflow: {error}")))?);
+    }
+    table_of(columns, merged.num_rows())
+}
+
+/// Each different row once, in the order of the first occurrences.
+pub(crate) fn distinct(table: &Table) -> Result<Table> {
+    if table.num_columns() == 0 {
+        return with_schema(table.schema(), Vec::new(), table.num_rows().min(1));
+    }
+    let names: Vec<String> = table.schema_ref().fields().iter().map(|field| field.name().clone()).collect();
+    let keys = table_of(key_columns(table, &names)?, table.num_rows())?;
+    aggregate(AggregateMode::Single, &keys, names.len(), Vec::new(), keys.schema())
+}

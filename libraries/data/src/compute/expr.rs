@@ -1,0 +1,315 @@
+//! Translates an [`Expr`] into an expression of DataFusion. Its rules for types apply, except where those would lose a value.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{ArrayRef, AsArray, BooleanArray},
+    datatypes::{DataType, Field, Schema, TimeUnit},
+};
+use datafusion::{
+    common::{
+        tree_node::{Transformed, TransformedResult, TreeNode},
+        DFSchema, ScalarValue,
+    },
+    execution::FunctionRegistry,
+    logical_expr::{
+        self as logical, simplify::SimplifyContext, type_coercion::binary::BinaryTypeCoercer, Operator as Sign,
+        Volatility,
+    },
+    optimizer::simplify_expressions::ExprSimplifier,
+    physical_expr::{
+        expressions::{BinaryExpr, CastExpr, Column, IsNullExpr, Literal, NotExpr},
+        PhysicalExpr,
+    },
+};
+
+use super::SESSION;
+use crate::{
+    computed,
+    expr::{Node, Operator},
+    table::{columns_of, index_of, named, with_schema},
+    types::value_type,
+    Error, Expr, Result, Table,
+};
+
+/// DataFusion evaluates by recursion, so a deeper part is computed first.
+const DEPTH_MAX: usize = 48;
+
+#[derive(Clone)]
+struct Operand {
+    expr: Arc<dyn PhysicalExpr>,
+    of: DataType,
+    depth: usize,
+}
+
+fn literal(value: ScalarValue) -> Operand {
+    Operand { of: value.data_type(), expr: Arc::new(Literal::new(value)), depth: 0 }
+}
+
+impl Operand {
+    fn constant(&self) -> Option<&ScalarValue> {
+        self.expr.downcast_ref::<Literal>().map(Literal::value)
+    }
+
+    fn is_text_constant(&self) -> bool {
+        self.of == DataType::Utf8 && self.constant().is_some()
+    }
+
+    fn cast(self, to: &DataType) -> Result<Self> {
+        match self.constant() {
+            _ if self.of == *to => Ok(self),
+            Some(value) => computed(value.cast_to(to)).map(literal),
+            None => Ok(Self {
+                expr: Arc::new(CastExpr::new(self.expr, to.clone(), None)),
+                of: to.clone(),
+                depth: self.depth + 1,
+            }),
+        }
+    }
+
+    /// The same instants at `+00:00`, if its zone is a name.
+    fn in_utc(self) -> Result<Self> {
+        match self.of.clone() {
+            DataType::Timestamp(unit, Some(zone)) if !zone.starts_with(['+', '-']) => {
+                self.cast(&DataType::Timestamp(unit, Some("+00:00".into())))
+            }
+            _ => Ok(self),
+        }
+    }
+
+    fn condition(self) -> Result<Self> {
+        match value_type(&self.of) {
+            DataType::Boolean | DataType::Null => self.cast(&DataType::Boolean),
+            other => Err(Error::Invalid(format!("a condition has the type {other}; compare it with a value"))),
+        }
+    }
+
+    /// Arrow orders a NaN by its sign.
+    fn with_positive_nan(self) -> Result<Self> {
+        if !self.of.is_floating() || self.constant().is_some() {
+            return Ok(self);
+        }
+        let nan = literal(f64::NAN.into()).cast(&self.of)?;
+        call("nanvl", vec![self, nan])
+    }
+
+    fn wrap(self, wrap: impl FnOnce(Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr>) -> Self {
+        Self { expr: wrap(self.expr), of: DataType::Boolean, depth: self.depth + 1 }
+    }
+}
+
+/// Plans with DataFusion's rules, and with errors for overflows.
+fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>, DataType)> {
+    let is_unstable = |part: &logical::Expr| {
+        Ok(
+            matches!(part, logical::Expr::ScalarFunction(call) if call.func.signature().volatility != Volatility::Immutable),
+        )
+    };
+    if computed(expr.exists(is_unstable))? {
+        return Err(Error::Invalid(format!("{expr} would differ between tasks; pass the value as a constant")));
+    }
+    let columns = Arc::new(computed(DFSchema::try_from(schema.clone()))?);
+    let simplifier = ExprSimplifier::new(SimplifyContext::builder().with_schema(columns.clone()).build());
+    let expr = computed(simplifier.coerce(expr, &columns).and_then(|expr| simplifier.simplify(expr)))?;
+    let checked = |part: Arc<dyn PhysicalExpr>| match part.downcast_ref::<BinaryExpr>() {
+        Some(binary) => Ok(Transformed::yes(Arc::new(binary.clone().with_fail_on_overflow(true)) as _)),
+        None => Ok(Transformed::no(part)),
+    };
+    let expr =
+        computed(SESSION.create_physical_expr(expr, &columns).and_then(|expr| expr.transform_up(checked).data()))?;
+    Ok((expr.clone(), computed(expr.data_type(&schema))?))
+}
+
+/// Plans an operation on columns that stand for the operands, and then puts the operands in their place.
+fn of_operands(operands: Vec<Operand>, build: impl FnOnce(Vec<logical::Expr>) -> logical::Expr) -> Result<Operand> {
+    let fields: Vec<_> = operands
+        .iter()
+        .enumerate()
+        .map(|(at, of)| Field::new(format!("argument{}", at + 1), of.of.clone(), true))
+        .collect();
+    let arguments = operands.iter().zip(&fields).map(|(operand, field)| match operand.constant() {
+        Some(value) => logical::lit(value.clone()),
+        None => logical::ident(field.name()),
+    });
+    let (expr, of) = planned(build(arguments.collect()), Schema::new(fields.clone()))?;
+    let replace = |part: Arc<dyn PhysicalExpr>| match part.downcast_ref::<Column>() {
+        Some(column) => Ok(Transformed::yes(operands[column.index()].expr.clone())),
+        None => Ok(Transformed::no(part)),
+    };
+    // A function can use an operand several times.
+    let depth = operands.iter().map(|operand| operand.depth).max().unwrap_or(0) + 6;
+    Ok(Operand { expr: computed(expr.transform_up(replace).data())?, of, depth })
+}
+
+fn call(name: &str, arguments: Vec<Operand>) -> Result<Operand> {
+    let function = SESSION.udf(&name.to_ascii_lowercase());
+    let function = function
+        .map_err(|_| Error::Invalid(format!("there is no function `{name}` that always gives the same result")))?;
+    of_operands(arguments, |arguments| function.call(arguments))
+}
+
+/// The type for both sides of an operation. `None` leaves it to DataFusion.
+fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Option<DataType>> {
+    let (a, b) = (value_type(&left.of), value_type(&right.of));
+    let compares = !matches!(operator, Operator::Add | Operator::Sub | Operator::Mul | Operator::Div);
+    let is_number = |of: &DataType| of.is_numeric() || of.is_null();
+    let is_exact = |of: &DataType| of.is_integer() || of.is_decimal();
+    let is_instant = |of: &DataType| matches!(of, DataType::Timestamp(..) | DataType::Date32 | DataType::Date64);
+    let is_day = |of: &Operand| matches!(of.constant(), Some(ScalarValue::Utf8(Some(text))) if text.len() == 10);
+    Ok(Some(match (a, b) {
+        _ if is_exact(a) && is_exact(b) && compares => return Ok(None),
+        _ if a.is_integer() && b.is_integer() && operator != Operator::Div => DataType::Int64,
+        _ if is_exact(a) && is_exact(b) && operator != Operator::Div => return Ok(None),
+        // The constant 0.1 must equal the nearest `f32`.
+        (DataType::Float32, DataType::Float64) if compares && right.constant().is_some() => DataType::Float32,
+        (DataType::Float64, DataType::Float32) if compares && left.constant().is_some() => DataType::Float32,
+        _ if is_number(a) && is_number(b) => DataType::Float64,
+        (DataType::Null, other) | (other, DataType::Null) => other.clone(),
+        _ if a == b => a.clone(),
+        (DataType::Date32, _) | (_, DataType::Date32) if is_day(left) || is_day(right) => DataType::Date32,
+        // In a unit that cuts neither side.
+        _ if (is_instant(a) || left.is_text_constant()) && (is_instant(b) || right.is_text_constant()) => {
+            let has_ns = [a, b].iter().any(|of| matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)));
+            let zone =
+                [a, b]
+                    .into_iter()
+                    .find_map(|of| if let DataType::Timestamp(_, zone) = of { zone.clone() } else { None });
+            DataType::Timestamp(if has_ns { TimeUnit::Nanosecond } else { TimeUnit::Microsecond }, zone)
+        }
+        (DataType::Time32(_), DataType::Utf8) | (DataType::Utf8, DataType::Time32(_)) => {
+            DataType::Time64(TimeUnit::Nanosecond)
+        }
+        _ if right.is_text_constant() && !a.is_numeric() => a.clone(),
+        _ if left.is_text_constant() && !b.is_numeric() => b.clone(),
+        _ if a.is_temporal() && b.is_temporal() => return Ok(None),
+        _ => return Err(Error::Invalid(format!("the operation {operator:?} cannot combine the types {a} and {b}"))),
+    }))
+}
+
+/// A constant float beside a decimal means the digits with which it is written.
+fn as_written(operand: Operand, other: &DataType) -> Operand {
+    let Some(ScalarValue::Float64(Some(number))) = operand.constant().filter(|_| other.is_decimal()) else {
+        return operand;
+    };
+    let text = number.to_string();
+    let scale = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+    match text.replace('.', "").parse::<i128>() {
+        Ok(digits) if text.len() <= 20 => literal(ScalarValue::Decimal128(Some(digits), text.len() as u8, scale as i8)),
+        _ => operand,
+    }
+}
+
+fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<Operand> {
+    let sign = match operator {
+        Operator::Add => Sign::Plus,
+        Operator::Sub => Sign::Minus,
+        Operator::Mul => Sign::Multiply,
+        Operator::Div => Sign::Divide,
+        Operator::And => Sign::And,
+        Operator::Or => Sign::Or,
+        Operator::Eq => Sign::Eq,
+        Operator::Ne => Sign::NotEq,
+        Operator::Lt => Sign::Lt,
+        Operator::Le => Sign::LtEq,
+        Operator::Gt => Sign::Gt,
+        Operator::Ge => Sign::GtEq,
+    };
+    let compares = !sign.is_logic_operator() && !sign.is_numerical_operators();
+    if sign.is_logic_operator() {
+        (left, right) = (left.condition()?, right.condition()?);
+    }
+    if compares {
+        left = as_written(left, &right.of);
+        right = as_written(right, &left.of);
+    }
+    (left, right) = (left.in_utc()?, right.in_utc()?);
+    let (a, b) = match common_type(operator, &left, &right)? {
+        Some(both) => (both.clone(), both),
+        None => computed(BinaryTypeCoercer::new(value_type(&left.of), &sign, value_type(&right.of)).get_input_types())?,
+    };
+    (left, right) = (left.cast(&a)?, right.cast(&b)?);
+    if compares {
+        (left, right) = (left.with_positive_nan()?, right.with_positive_nan()?);
+    }
+    Ok(Operand {
+        of: computed(BinaryTypeCoercer::new(&a, &sign, &b).get_result_type())?,
+        depth: left.depth.max(right.depth) + 1,
+        expr: Arc::new(BinaryExpr::new(left.expr, sign, right.expr).with_fail_on_overflow(true)),
+    })
+}
+
+/// Takes its operands from the end of `operands`.
+fn translate(node: &Node, schema: &Schema, operands: &mut Vec<Operand>) -> Result<Operand> {
+    let mut take = |count: usize| operands.split_off(operands.len() - count);
+    Ok(match node {
+        Node::Column(name) => {
+            let at = index_of(schema, name)?;
+            Operand { expr: Arc::new(Column::new(name, at)), of: schema.field(at).data_type().clone(), depth: 0 }
+        }
+        Node::Integer(value) => literal((*value).into()),
+        Node::Float(value) => literal((*value).into()),
+        Node::Text(value) => literal(value.as_str().into()),
+        Node::Boolean(value) => literal((*value).into()),
+        Node::Not => take(1).remove(0).condition()?.wrap(|inner| Arc::new(NotExpr::new(inner))),
+        Node::IsNull => take(1).remove(0).wrap(|inner| Arc::new(IsNullExpr::new(inner))),
+        Node::Cast(to) => {
+            let (operand, to) = (take(1).remove(0), to.parse()?);
+            let is_local =
+                matches!(to, DataType::Date32 | DataType::Date64 | DataType::Time32(_) | DataType::Time64(_));
+            if is_local { operand } else { operand.in_utc()? }.cast(&to)?
+        }
+        Node::Binary(operator) => {
+            let right = take(1).remove(0);
+            binary(*operator, take(1).remove(0), right)?
+        }
+        Node::Call(name, count) => call(name, take(*count))?,
+        Node::When => of_operands(take(3), |parts| {
+            let [condition, then, otherwise] = [0, 1, 2].map(|at| Box::new(parts[at].clone()));
+            logical::Expr::Case(logical::Case::new(None, vec![(condition, then)], Some(otherwise)))
+        })?,
+        Node::Sql(text) => {
+            crate::sql::check_size(text)?;
+            let columns = computed(DFSchema::try_from(schema.clone()))?;
+            let (expr, of) = planned(computed(SESSION.create_logical_expr(text, &columns))?, schema.clone())?;
+            Operand { expr, of, depth: DEPTH_MAX / 2 }
+        }
+    })
+}
+
+fn values(operand: &Operand, table: &Table) -> Result<ArrayRef> {
+    computed(operand.expr.evaluate(table).and_then(|values| values.into_array(table.num_rows())))
+}
+
+/// The expression, and the table with the columns of its deep parts.
+fn translate_all(expr: &Expr, table: &Table) -> Result<(Operand, Table)> {
+    let mut operands = Vec::new();
+    let mut widened = table.clone();
+    for node in &expr.0 {
+        let mut operand = translate(node, table.schema_ref(), &mut operands)?;
+        if operand.depth > DEPTH_MAX {
+            let (at, mut columns) = (widened.num_columns(), columns_of(&widened));
+            columns.push(named("", values(&operand, &widened)?));
+            let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
+            widened = with_schema(Arc::new(Schema::new(fields)), columns, table.num_rows())?;
+            operand = Operand { expr: Arc::new(Column::new("", at)), depth: 0, ..operand };
+        }
+        operands.push(operand);
+    }
+    Ok((operands.pop().expect("invariant: an expression has a node"), widened))
+}
+
+pub(crate) fn evaluate(expr: &Expr, table: &Table) -> Result<ArrayRef> {
+    let (operand, table) = translate_all(expr, table)?;
+    values(&operand, &table)
+}
+
+pub(crate) fn evaluate_condition(expr: &Expr, table: &Table) -> Result<BooleanArray> {
+    let (operand, table) = translate_all(expr, table)?;
+    Ok(values(&operand.condition()?, &table)?.as_boolean().clone())
+}
+
+/// The condition as one expression, unless it is too deep for that.
+pub(crate) fn predicate(expr: &Expr, empty: &Table) -> Option<Arc<dyn PhysicalExpr>> {
+    let (operand, widened) = translate_all(expr, empty).ok()?;
+    (widened.num_columns() == empty.num_columns()).then_some(operand.expr)
+}

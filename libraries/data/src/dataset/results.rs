@@ -1,0 +1,171 @@
+//! The methods that run a dataset.
+
+use std::path::Path;
+
+use actinic::Tensor;
+use arrow::datatypes::SchemaRef;
+use serde::de::DeserializeOwned;
+
+use super::{Dataset, Source};
+use crate::{
+    batches::to_tensor,
+    exchange::references,
+    execute::{table_of, Blocks, Order},
+    owned,
+    table::{concat, Needed},
+    write::write,
+    Batches, Error, Output, RecordBatch, Result, Written,
+};
+
+/// The rows that [`Dataset::rows`] converts at a time.
+const CONVERTED_ROWS: usize = 4_096;
+
+impl Dataset {
+    pub(crate) fn blocks(&self, order: Order) -> Result<Blocks> {
+        Blocks::new((self.prepare(&self.demand(Needed::All))?.start)()?, self.limits, order, false)
+    }
+
+    /// Runs the pipeline, and keeps its blocks in the object store. Several epochs or branches then read them without running it again.
+    ///
+    /// # Errors
+    /// The first error of a file, a step or a function.
+    pub fn materialize(&self) -> Result<Self> {
+        let prepared = self.prepare(&self.demand(Needed::All))?;
+        let plan = (prepared.start)()?;
+        let may_divide = plan.blocks.is_some();
+        let blocks = references(Blocks::new(plan, self.limits, Order::AsCompleted, false)?.all(Ok)?);
+        Ok(Self { limits: self.limits, ..Self::of(Source::Blocks { blocks, empty: prepared.empty, may_divide }) })
+    }
+
+    /// [Materializes](Self::materialize) it, and divides it into the first rows and the others. [Shuffle](Self::shuffle) it first to get
+    /// sets for training and for tests: `shuffle(seed).split(0.8)`.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`], and if the share of the first is not from 0 to 1.
+    pub fn split(&self, share: f64) -> Result<(Self, Self)> {
+        if !(0.0..=1.0).contains(&share) {
+            return Err(Error::Invalid(format!("the share {share} of a split is not from 0 to 1")));
+        }
+        let all = self.materialize()?;
+        let rows = (all.count()? as f64 * share).round() as u64;
+        Ok((all.clone().limit(rows), all.skip(rows)))
+    }
+
+    /// The names and types of the columns. After a function of the program, this runs the first block.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`].
+    pub fn schema(&self) -> Result<SchemaRef> {
+        match self.prepare(&self.demand(Needed::All))?.empty {
+            Some(empty) => Ok(empty.schema()),
+            None => Ok(self.clone().limit(0).collect()?.schema()),
+        }
+    }
+
+    /// Prints the first rows as a table.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`].
+    pub fn show(&self, rows: u64) -> Result<()> {
+        let table = self.clone().limit(rows).collect()?.into_inner();
+        let text = arrow::util::pretty::pretty_format_batches_with_schema(table.schema(), &[table])?.to_string();
+        // A value must not command the terminal.
+        println!("{}", text.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}"));
+        Ok(())
+    }
+
+    /// The rows in batches of `rows`; the last one can be smaller. Blocks start only as fast as the program reads.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`]. The iterator gives the errors that occur later.
+    pub fn batches(&self, rows: usize) -> Result<Batches> {
+        if rows == 0 {
+            return Err(Error::Invalid("a batch needs one row or more".to_owned()));
+        }
+        Ok(Batches { blocks: self.clone().progress(false).blocks(Order::OfInputs)?, rows, pending: [].into() })
+    }
+
+    /// As [`Dataset::batches`], each row as a struct with fields of the columns' names. A date or a time needs a `cast` to text or a number.
+    ///
+    /// # Errors
+    /// As [`Dataset::batches`]. The iterator also fails for a row that does not fit `T`.
+    pub fn rows<T: DeserializeOwned>(&self) -> Result<impl Iterator<Item = Result<T>> + use<T>> {
+        let convert = |batch: Result<RecordBatch>| {
+            let unfit = |error| Error::Invalid(format!("a row is no {}: {error}", std::any::type_name::<T>()));
+            match batch.and_then(|batch| serde_arrow::from_record_batch::<Vec<T>>(&batch).map_err(unfit)) {
+                Ok(rows) => rows.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            }
+        };
+        Ok(self.batches(CONVERTED_ROWS)?.flat_map(convert))
+    }
+
+    /// As [`Dataset::batches`], for a trainer: these columns as matrices of the shape `[rows, columns]`. A null becomes NaN. A column of
+    /// lists with one length, such as embeddings, gives that many columns.
+    ///
+    /// # Errors
+    /// As [`Dataset::batches`], and if a column has no numbers.
+    pub fn tensors<C: IntoIterator<Item: AsRef<str>>>(
+        &self,
+        columns: C,
+        rows: usize,
+    ) -> Result<impl Iterator<Item = Result<Tensor<f32>>> + Send + use<C>> {
+        let names = owned(columns);
+        Ok(self.clone().select(&names).batches(rows)?.map(move |batch| to_tensor(&*batch?, &names)))
+    }
+
+    /// All rows as one batch in this process.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`].
+    pub fn collect(&self) -> Result<RecordBatch> {
+        Ok(concat(&self.blocks(Order::AsCompleted)?.all(table_of)?)?.into())
+    }
+
+    /// The number of rows.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`].
+    pub fn count(&self) -> Result<u64> {
+        self.clone().select([""; 0]).blocks(Order::AsCompleted)?.map(|block| Ok(block?.stats.rows)).sum()
+    }
+
+    /// Writes each block that has rows to a file `part-…` in a folder, and then the file `_SUCCESS`.
+    ///
+    /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files, the
+    /// built-in steps or the block size have changed, it starts again.
+    ///
+    /// With functions of the program, it resumes only in the same executable, and if the first block gives the same file again. It cannot
+    /// detect a changed argument that affects only other blocks.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`]. If the folder has other files, or a complete output that it shall not extend or replace. If another run
+    /// writes to it, the dataset reads it, or a function may have changed.
+    pub fn write(&self, output: Output) -> Result<Written> {
+        write(self, &output)
+    }
+
+    /// [Writes](Self::write) Parquet, with Snappy compression.
+    ///
+    /// # Errors
+    /// As [`Dataset::write`].
+    pub fn write_parquet(&self, folder: impl AsRef<Path>) -> Result<Written> {
+        self.write(Output::parquet(folder))
+    }
+
+    /// [Writes](Self::write) CSV, with a header in each file.
+    ///
+    /// # Errors
+    /// As [`Dataset::write`].
+    pub fn write_csv(&self, folder: impl AsRef<Path>) -> Result<Written> {
+        self.write(Output::csv(folder))
+    }
+
+    /// [Writes](Self::write) JSON lines.
+    ///
+    /// # Errors
+    /// As [`Dataset::write`].
+    pub fn write_json_lines(&self, folder: impl AsRef<Path>) -> Result<Written> {
+        self.write(Output::json_lines(folder))
+    }
+}

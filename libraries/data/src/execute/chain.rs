@@ -1,0 +1,229 @@
+//! `Chain`: the tasks of one block.
+//!
+//! It submits all tasks up to the next function that needs a free actor, or batches of the block. The results of the batches form one
+//! block again, so the files of a write do not depend on them.
+
+use std::{
+    collections::{HashSet, VecDeque},
+    sync::Arc,
+};
+
+use actinic::{ids::ObjectId, options::SchedulingStrategy, ObjectRef, Runtime, TaskError};
+
+use super::{
+    pool::{Map, Pools},
+    Block, BlockRef, Input, Limits, Step,
+};
+use crate::{
+    progress::Progress,
+    read::Skipped,
+    tasks::{cut_rows, measure, transform, Job, Stats},
+};
+
+/// The most batches that one task cuts from a block.
+const CUTS_MAX: usize = 256;
+/// A task is not worth fewer rows, unless the program asks for it.
+const TASK_ROWS_MIN: u64 = 1_000;
+
+/// What the chains of a plan have in common.
+pub(super) struct Shared {
+    pub(super) rt: Runtime,
+    pub(super) limits: Limits,
+    pub(super) needs_digest: bool,
+    pub(super) pools: Pools,
+    pub(super) progress: Progress,
+}
+
+impl Shared {
+    fn measure(&self, block: &BlockRef, needs_digest: bool) -> ObjectRef<Stats> {
+        measure.options().num_cpus(self.limits.task_cpus()).remote(block, needs_digest)
+    }
+}
+
+enum State {
+    New,
+    /// The function waits for the size of its block.
+    Measuring(Map, u64, BlockRef),
+    /// With the batches that wait for an actor, and the results of the others.
+    Mapping(Map, VecDeque<BlockRef>, Vec<BlockRef>),
+    Finishing(BlockRef),
+}
+
+pub(super) struct Chain {
+    pub(super) input: Arc<Input>,
+    pub(super) restarts: u32,
+    /// The number of steps that are submitted.
+    submitted: usize,
+    state: State,
+    /// Of the tasks that have not ended, in their order, with the names of their steps.
+    open: VecDeque<(ObjectRef<Stats>, String)>,
+    /// The results of the program's functions. None is a block of the source, which others may need.
+    mapped: Vec<BlockRef>,
+    /// Of the last task that has ended.
+    stats: Stats,
+    footprint: u64,
+    skipped: Skipped,
+}
+
+/// The arguments of the next task.
+#[derive(Default)]
+struct Next {
+    job: Job,
+    blocks: Vec<BlockRef>,
+    right: Vec<BlockRef>,
+    /// The function whose results are `blocks`.
+    after: Option<String>,
+}
+
+fn label_of(step: usize, input: &Input) -> String {
+    let count = input.steps[..step].iter().filter(|step| matches!(step, Step::Map(..))).count();
+    format!("map_batches {count}")
+}
+
+impl Chain {
+    pub(super) fn start(input: Arc<Input>, restarts: u32, shared: &Shared) -> Self {
+        let job = Job { split: input.split.clone().map(|(split, _)| split), ..Job::default() };
+        let next = Next { job, blocks: input.blocks.clone(), ..Next::default() };
+        let mut chain = Self {
+            input,
+            restarts,
+            submitted: 0,
+            state: State::New,
+            open: VecDeque::new(),
+            mapped: Vec::new(),
+            stats: Stats::default(),
+            footprint: 0,
+            skipped: Skipped::default(),
+        };
+        chain.proceed(next, shared);
+        chain
+    }
+
+    /// Submits the task, and returns its block.
+    fn submit(&mut self, Next { job, mut blocks, right, after }: Next, shared: &Shared) -> BlockRef {
+        let (read, write) = (job.split.as_ref().map(|_| "read"), job.part.as_ref().map(|_| "write"));
+        let steps =
+            after.as_deref().into_iter().chain(read).chain(job.ops.iter().filter_map(|op| op.label())).chain(write);
+        let mut steps: Vec<&str> = steps.collect();
+        steps.dedup();
+        let label = steps.join(", ");
+        if job.split.is_none() && job.ops.is_empty() && job.part.is_none() && blocks.len() == 1 {
+            self.open.push_back((shared.measure(&blocks[0], job.needs_digest), label));
+            return blocks.swap_remove(0);
+        }
+        let mut options = transform.options().num_cpus(shared.limits.task_cpus());
+        // Without a demand, all tasks would fit on the driver's node.
+        if job.split.is_some() && shared.limits.task_cpus() == 0.0 {
+            options = options.scheduling_strategy(SchedulingStrategy::Spread);
+        }
+        let (block, stats) = options.remote(job, blocks, right);
+        self.open.push_back((stats, label));
+        block
+    }
+
+    /// Submits steps until one has to wait.
+    fn proceed(&mut self, mut next: Next, shared: &Shared) {
+        let input = self.input.clone();
+        for step in &input.steps[self.submitted..] {
+            self.submitted += 1;
+            match step {
+                Step::Op(op) => next.job.ops.push(op.clone()),
+                Step::Join(op, right) => {
+                    if !next.right.is_empty() {
+                        next = Next { blocks: vec![self.submit(next, shared)], ..Next::default() };
+                    }
+                    next.right.clone_from(right);
+                    next.job.ops.push(op.clone());
+                }
+                Step::Map(map, batches) => {
+                    let block = self.submit(next, shared);
+                    if map.actors.is_some() || map.batch_rows.is_some() || *batches > 1 {
+                        self.state = State::Measuring(map.clone(), *batches, block);
+                        return;
+                    }
+                    let result = (map.call)(0, block.clone());
+                    self.mapped.extend((result.id() != block.id()).then(|| result.clone()));
+                    next =
+                        Next { blocks: vec![result], after: Some(label_of(self.submitted, &input)), ..Next::default() };
+                }
+            }
+        }
+        (next.job.part, next.job.needs_digest) = (input.part.clone(), shared.needs_digest);
+        self.state = State::Finishing(self.submit(next, shared));
+    }
+
+    fn batches(&self, map: &Map, count: u64, block: &BlockRef, shared: &Shared) -> VecDeque<BlockRef> {
+        let rows = self.stats.rows;
+        let rows_min = if map.actors.is_some() { 1 } else { TASK_ROWS_MIN };
+        let size = map.batch_rows.unwrap_or_else(|| rows.div_ceil(count.min(rows / rows_min).max(1)));
+        if rows <= size {
+            return [block.clone()].into();
+        }
+        let ranges: Vec<_> = (0..rows).step_by(size as usize).map(|start| start..start + size).collect();
+        let cut = |ranges: &[_]| {
+            cut_rows
+                .options()
+                .num_cpus(shared.limits.task_cpus())
+                .num_returns(ranges.len())
+                .remote(block, ranges.to_vec())
+        };
+        ranges.chunks(CUTS_MAX).flat_map(cut).collect()
+    }
+
+    /// The results that [`Chain::advance`] needs next.
+    pub(super) fn awaited(&self) -> Option<&ObjectRef<Stats>> {
+        self.open.front().map(|(stats, _)| stats)
+    }
+
+    pub(super) fn advance(&mut self, ready: &HashSet<ObjectId>, shared: &mut Shared) -> Result<(), TaskError> {
+        while let Some((stats, label)) = self.open.pop_front_if(|(stats, _)| ready.contains(&stats.id())) {
+            self.stats = stats.get()?;
+            self.footprint += self.stats.footprint;
+            self.skipped.add(&self.stats.skipped);
+            if !label.is_empty() {
+                shared.progress.on_rows(&label, self.stats.rows);
+            }
+        }
+        if let (State::Measuring(map, count, block), true) = (&self.state, self.open.is_empty()) {
+            self.state = State::Mapping(map.clone(), self.batches(map, *count, block, shared), Vec::new());
+        }
+        let State::Mapping(map, waiting, results) = &mut self.state else { return Ok(()) };
+        let cpus = shared.limits.task_cpus();
+        while let Some(batch) = waiting.front() {
+            let measured = |result: &BlockRef| measure.options().num_cpus(cpus).remote(result, false);
+            let Some((result, stats)) = shared.pools.submit(map, batch, measured) else { return Ok(()) };
+            self.mapped.extend((result.id() != batch.id()).then(|| result.clone()));
+            self.open.push_back((stats, label_of(self.submitted, &self.input)));
+            results.push(result);
+            waiting.pop_front();
+        }
+        let blocks = std::mem::take(results);
+        self.proceed(Next { blocks, ..Next::default() }, shared);
+        Ok(())
+    }
+
+    /// The result, once all tasks have ended.
+    pub(super) fn block(&self) -> Option<Block> {
+        let (State::Finishing(batch), true) = (&self.state, self.open.is_empty()) else { return None };
+        Some(Block { batch: batch.clone(), stats: self.stats.clone() })
+    }
+
+    /// The reader has taken the block. Returns the memory that its tasks have needed.
+    pub(super) fn finish(self) -> u64 {
+        if let Some((_, Some(bad_rows))) = &self.input.split {
+            bad_rows.add(&self.skipped);
+        }
+        self.footprint
+    }
+
+    pub(super) fn cancel(&self, rt: &Runtime) {
+        rt.cancel(&self.mapped);
+        self.open.iter().for_each(|(stats, _)| _ = rt.interrupt(stats));
+    }
+
+    pub(super) fn wait_for_write(&self) {
+        if let (State::Finishing(last), Some(_)) = (&self.state, &self.input.part) {
+            drop(last.get());
+        }
+    }
+}

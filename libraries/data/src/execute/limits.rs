@@ -1,0 +1,53 @@
+//! `Limits`: the settings of a pipeline as a whole, and their defaults on a cluster.
+
+use actinic::{
+    resources::{CPU, MEMORY},
+    Runtime,
+};
+
+/// Two blocks of the default size, each with its copies.
+const BYTES_PER_CPU: f64 = (256 << 20) as f64;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) block_bytes: u64,
+    pub(crate) memory_bytes: Option<u64>,
+    pub(crate) parallelism: Option<usize>,
+    /// The actors in all pools.
+    pub(crate) actors: usize,
+    /// Whether a write that resumes looks for changes of the functions.
+    pub(crate) checks_functions: bool,
+    pub(crate) shows_progress: bool,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            block_bytes: 16 << 20,
+            memory_bytes: None,
+            parallelism: None,
+            actors: 0,
+            checks_functions: true,
+            shows_progress: true,
+        }
+    }
+}
+
+impl Limits {
+    pub(crate) fn blocks_max(&self, rt: &Runtime) -> usize {
+        self.parallelism.unwrap_or_else(|| 2 * self.actors.max(rt.cluster_resources().of(CPU).units() as usize)).max(1)
+    }
+
+    pub(crate) fn memory_bytes(&self, rt: &Runtime) -> u64 {
+        self.memory_bytes.unwrap_or_else(|| {
+            let all = rt.cluster_resources();
+            let workers = all.of(CPU).units().max(self.actors as f64);
+            ((BYTES_PER_CPU * workers).min(all.of(MEMORY).units() / 2.0) as u64).max(1 << 30)
+        })
+    }
+
+    /// The CPUs that a built-in step requests. The actors of a pool may hold all.
+    pub(crate) fn task_cpus(&self) -> f64 {
+        f64::from(u8::from(self.actors == 0))
+    }
+}

@@ -1,0 +1,80 @@
+//! A function of the program, and the actors that run it. The next batch goes to the actor with the fewest open calls.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use actinic::{ids::ObjectId, ObjectRef};
+
+use super::BlockRef;
+use crate::tasks::Stats;
+
+/// One call runs, and one hides the way of the next.
+const CALLS_MAX: usize = 2;
+
+type Call = dyn Fn(usize, BlockRef) -> BlockRef + Send + Sync;
+type IsPlaced = dyn Fn(usize) -> bool + Send + Sync;
+
+#[derive(Clone)]
+pub(crate) struct Map {
+    /// Submits the function, for the actor with this index.
+    pub(crate) call: Arc<Call>,
+    /// The number of actors, and whether one has its resources. `None` for tasks.
+    pub(crate) actors: Option<(usize, Arc<IsPlaced>)>,
+    pub(crate) batch_rows: Option<u64>,
+}
+
+impl Map {
+    fn id(&self) -> usize {
+        Arc::as_ptr(&self.call).addr()
+    }
+}
+
+#[derive(Clone, Default)]
+struct Actor {
+    is_placed: bool,
+    /// Each is ready when its call has ended.
+    calls: Vec<ObjectRef<Stats>>,
+}
+
+#[derive(Default)]
+pub(super) struct Pools(HashMap<usize, Vec<Actor>>);
+
+impl Pools {
+    pub(super) fn calls(&self) -> impl Iterator<Item = &ObjectRef<Stats>> {
+        self.0.values().flatten().flat_map(|actor| &actor.calls)
+    }
+
+    pub(super) fn lacks_actors(&self) -> bool {
+        self.0.values().flatten().any(|actor| !actor.is_placed)
+    }
+
+    pub(super) fn on_ready(&mut self, ready: &HashSet<ObjectId>) {
+        self.0.values_mut().flatten().for_each(|actor| actor.calls.retain(|call| !ready.contains(&call.id())));
+    }
+
+    /// Submits the function for a batch, unless all its actors are busy. Returns the result, and what `measure` makes of it.
+    pub(super) fn submit(
+        &mut self,
+        map: &Map,
+        batch: &BlockRef,
+        measure: impl FnOnce(&BlockRef) -> ObjectRef<Stats>,
+    ) -> Option<(BlockRef, ObjectRef<Stats>)> {
+        let Some((count, is_placed)) = &map.actors else {
+            let result = (map.call)(0, batch.clone());
+            return Some((result.clone(), measure(&result)));
+        };
+        let actors = self.0.entry(map.id()).or_insert_with(|| vec![Actor::default(); *count]);
+        // An actor without its resources may never get them.
+        for (at, actor) in actors.iter_mut().enumerate().filter(|(_, actor)| !actor.is_placed) {
+            actor.is_placed = is_placed(at);
+        }
+        let free = actors.iter_mut().enumerate().filter(|(_, actor)| actor.is_placed && actor.calls.len() < CALLS_MAX);
+        let (at, actor) = free.min_by_key(|(_, actor)| actor.calls.len())?;
+        let result = (map.call)(at, batch.clone());
+        let stats = measure(&result);
+        actor.calls.push(stats.clone());
+        Some((result, stats))
+    }
+}

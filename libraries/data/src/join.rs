@@ -1,0 +1,28 @@
+//! `JoinKind`.
+
+use serde::{Deserialize, Serialize};
+
+/// Which rows a join gives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum JoinKind {
+    /// Each pair of rows that match.
+    Inner,
+    /// Also each left row without a match, with nulls in the right columns.
+    Left,
+    /// The pairs, and each right row without a match.
+    Right,
+    /// The pairs, and the rows of both sides without a match.
+    Full,
+    /// Each left row that has a match, once, without right columns.
+    Semi,
+    /// Each left row that has no match.
+    Anti,
+}
+
+impl JoinKind {
+    /// Whether a task needs all left rows that can match its right rows.
+    pub(crate) fn keeps_right(self) -> bool {
+        matches!(self, Self::Right | Self::Full)
+    }
+}

@@ -1,0 +1,136 @@
+//! `Op`: a built-in step on one block. Applied to a table without rows, it checks names and types.
+
+use std::ops::Range;
+
+use arrow::compute::filter_record_batch;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    aggregate::Reduction,
+    compute,
+    table::{columns_of, conform, index_of, named, slice, table_of, take_rows, Needed},
+    types::unpack,
+    Expr, JoinKind, RecordBatch, Result, SortKey, Table,
+};
+
+/// The `Debug` text identifies the steps in the folder of a write.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Op {
+    Select(Vec<String>),
+    Drop(Vec<String>),
+    /// The old and the new names.
+    Rename(Vec<(String, String)>),
+    Filter(Expr),
+    WithColumn(String, Expr),
+    /// Gives the columns of this table without rows.
+    Conform(RecordBatch),
+    Reduce(Vec<String>, Vec<Reduction>),
+    Merge(Vec<String>, Vec<Reduction>),
+    Distinct,
+    /// With the right blocks of the task.
+    Join(Vec<String>, JoinKind),
+    /// Orders the rows at random, from this seed.
+    Permute(u64),
+    /// With the number of rows to keep.
+    Sort(Vec<SortKey>, Option<usize>),
+    Slice(Range<u64>),
+    /// One of so many equal parts.
+    Share(u64, u64),
+    /// An encoded plan of DataFusion.
+    Plan(Bytes),
+}
+
+impl Op {
+    /// The columns that this step needs, if the later ones need `later`.
+    pub(crate) fn needs(&self, later: Needed) -> Needed {
+        match self {
+            Self::Select(names) => Needed::only(names.iter().cloned()),
+            Self::Drop(names) => later.and(names.iter().cloned()),
+            Self::Rename(names) => later.and(names.iter().map(|(old, _)| old.clone())),
+            Self::Filter(condition) => later.and(condition.columns()),
+            Self::WithColumn(name, value) => later.without(name).and(value.columns()),
+            Self::Conform(empty) => Needed::only(empty.schema_ref().fields().iter().map(|field| field.name().clone())),
+            Self::Reduce(keys, reductions) => {
+                Needed::only(keys.iter().chain(reductions.iter().flat_map(|reduction| &reduction.column)).cloned())
+            }
+            Self::Join(keys, _) => {
+                // The name `x_right` depends on a column `x` on the left.
+                let with_stem = |name: String| {
+                    std::iter::successors(Some(name), |name| name.strip_suffix("_right").map(str::to_owned))
+                };
+                match later {
+                    Needed::Only(names) => {
+                        Needed::only(names.into_iter().flat_map(with_stem)).and(keys.iter().cloned())
+                    }
+                    Needed::All => Needed::All,
+                }
+            }
+            Self::Sort(keys, _) => later.and(keys.iter().map(|key| key.column.clone())),
+            Self::Permute(_) | Self::Slice(_) | Self::Share(..) => later,
+            Self::Merge(..) | Self::Distinct | Self::Plan(_) => Needed::All,
+        }
+    }
+
+    /// For the display of progress. `None` for a part of another step.
+    pub(crate) fn label(&self) -> Option<&'static str> {
+        match self {
+            Self::Filter(_) => Some("filter"),
+            Self::WithColumn(..) => Some("with_column"),
+            Self::Reduce(..) => Some("reduce"),
+            Self::Merge(..) => Some("group_by"),
+            Self::Distinct => Some("distinct"),
+            Self::Join(..) => Some("join"),
+            Self::Permute(_) => Some("shuffle"),
+            Self::Sort(..) => Some("sort"),
+            Self::Plan(_) => Some("sql"),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn apply(&self, table: &Table, right: &Table) -> Result<Table> {
+        let rows = table.num_rows();
+        let positions = |names: &[String]| -> Result<Vec<_>> {
+            names.iter().map(|name| index_of(table.schema_ref(), name)).collect()
+        };
+        Ok(match self {
+            Self::Select(names) => table.project(&positions(names)?)?,
+            Self::Drop(names) => {
+                let dropped = positions(names)?;
+                table.project(&(0..table.num_columns()).filter(|at| !dropped.contains(at)).collect::<Vec<_>>())?
+            }
+            Self::Rename(names) => {
+                let mut columns = columns_of(table);
+                for (old, new) in names {
+                    columns[index_of(table.schema_ref(), old)?].0.set_name(new);
+                }
+                table_of(columns, rows)?
+            }
+            Self::Filter(condition) => filter_record_batch(table, &compute::evaluate_condition(condition, table)?)?,
+            Self::WithColumn(name, value) => {
+                let (mut columns, column) = (columns_of(table), named(name, compute::evaluate(value, table)?));
+                match table.schema_ref().fields().find(name) {
+                    Some((at, _)) => columns[at] = column,
+                    None => columns.push(column),
+                }
+                table_of(columns, rows)?
+            }
+            Self::Conform(empty) => conform(table, empty.schema())?,
+            Self::Reduce(keys, reductions) => compute::reduce(table, keys, reductions)?,
+            Self::Merge(keys, reductions) => compute::merge(table, keys.len(), reductions)?,
+            Self::Distinct => compute::distinct(table)?,
+            Self::Join(keys, kind) => compute::join(&unpack(table)?, &unpack(right)?, keys, *kind)?,
+            Self::Permute(seed) => {
+                let mut order: Vec<u32> = (0..rows as u32).collect();
+                fastrand::Rng::with_seed(*seed).shuffle(&mut order);
+                take_rows(&unpack(table)?, &order.into())?
+            }
+            Self::Sort(keys, limit) => compute::sort(&unpack(table)?, keys, *limit)?,
+            Self::Slice(range) => slice(table, range),
+            Self::Share(index, count) => {
+                slice(table, &(rows as u64 * index / count..rows as u64 * (index + 1) / count))
+            }
+            Self::Plan(plan) => compute::run_encoded(plan, table)?,
+        })
+    }
+}

@@ -1,0 +1,287 @@
+//! Translates a dataset into a [`Plan`], in two phases.
+//!
+//! [Preparing](Dataset::prepare) opens the files, and applies each step to a table without rows. So a wrong name or type fails before any
+//! task starts, unless a function of the program precedes it. Starting then runs all that comes before a step on all rows.
+
+mod rows;
+
+use std::sync::Arc;
+
+use arrow::datatypes::Schema;
+
+use crate::{
+    dataset::{Source, Stage},
+    exchange::{references, total, Exchange, Purpose},
+    execute::{Block, Blocks, Input, Inputs, Limits, Order, Plan, Step},
+    op::Op,
+    read::{Condition, Opened},
+    table::Needed,
+    types::{unpack, wider},
+    Dataset, Error, JoinKind, Result, Table,
+};
+
+/// The batches that each actor of a pool gets at least, so that a fast one can take more.
+const BATCHES_PER_ACTOR: u64 = 4;
+
+/// What the consumer of a dataset requires.
+#[derive(Clone)]
+pub(crate) struct Demand {
+    pub(crate) limits: Limits,
+    pub(crate) needed: Needed,
+    /// Whether the plan gets a valid signature.
+    pub(crate) is_signed: bool,
+}
+
+impl Demand {
+    fn of(&self, needed: Needed) -> Self {
+        Self { needed, ..self.clone() }
+    }
+}
+
+pub(crate) struct Prepared {
+    /// The columns, if they are known. Those that are not needed can lack their type.
+    pub(crate) empty: Option<Table>,
+    pub(crate) start: Box<dyn FnOnce() -> Result<Plan>>,
+}
+
+impl Prepared {
+    pub(crate) fn new(empty: Option<Table>, start: impl FnOnce() -> Result<Plan> + 'static) -> Self {
+        Self { empty, start: Box::new(start) }
+    }
+
+    /// The columns after a step that has no right side.
+    fn checked(&self, op: &Op) -> Result<Option<Table>> {
+        self.empty.as_ref().map(|empty| op.apply(empty, empty).map(|table| table.slice(0, 0))).transpose()
+    }
+
+    /// All blocks, and their signature.
+    pub(crate) fn run(self, demand: &Demand) -> Result<(Vec<Block>, String)> {
+        let blocks = Blocks::new((self.start)()?, demand.limits, Order::AsCompleted, demand.is_signed)?.all(Ok)?;
+        let signature = signature_of(&blocks);
+        Ok((blocks, signature))
+    }
+}
+
+pub(crate) fn signature_of(blocks: &[Block]) -> String {
+    blocks.iter().map(|block| format!("{:x} ", block.stats.digest)).collect()
+}
+
+impl Plan {
+    pub(crate) fn new(inputs: Inputs, limits: Limits, signature: &str, blocks: Option<u64>) -> Self {
+        let signature = format!("{} {signature}", limits.block_bytes);
+        Self { inputs, signature, has_functions: false, may_grow: false, blocks }
+    }
+
+    fn then(mut self, steps: Vec<Step>) -> Self {
+        for step in &steps {
+            match step {
+                Step::Op(op) | Step::Join(op, _) => self.signature += &format!(" {op:?}"),
+                Step::Map(..) => self.signature += " map",
+            }
+            self.has_functions |= matches!(step, Step::Map(..));
+            self.may_grow |= !matches!(step, Step::Op(_));
+        }
+        let inputs = self.inputs.map(move |input| Ok(steps.iter().cloned().fold(input?, Input::then)));
+        Self { inputs: Box::new(inputs), ..self }
+    }
+}
+
+/// The filters before any step that changes a column.
+fn conditions(stages: &[Stage]) -> Vec<Condition> {
+    let condition = |stage: &Stage| match stage {
+        Stage::Op(Op::Filter(condition)) => Some(Some(Condition::Expr(condition.clone()))),
+        Stage::Hint(condition) => Some(Some(condition.clone())),
+        Stage::Op(Op::Select(_) | Op::Drop(_)) => Some(None),
+        _ => None,
+    };
+    stages.iter().map_while(condition).flatten().collect()
+}
+
+fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, needed, .. }: Demand) -> Prepared {
+    Prepared::new(Some(opened.empty.clone()), move || {
+        // The splits also depend on the needed columns and on the conditions, which follow from the steps.
+        let (signature, blocks, bad_rows) = (opened.signature(), opened.blocks(limits.block_bytes), opened.bad_rows());
+        let splits = opened.splits(&needed, &conditions, limits.block_bytes)?;
+        let inputs = splits.map(move |split| Ok(Input { split: Some((split?, bad_rows.clone())), ..Input::default() }));
+        Ok(Plan::new(Box::new(inputs), limits, &signature, Some(blocks)))
+    })
+}
+
+fn exchange(
+    all: Prepared,
+    empty: Option<Table>,
+    demand: Demand,
+    purpose: Purpose,
+    seed: u64,
+    name: String,
+) -> Prepared {
+    Prepared::new(empty, move || {
+        let (blocks, signature) = all.run(&demand)?;
+        let count = total(&blocks, |stats| stats.bytes).div_ceil(demand.limits.block_bytes);
+        // A function after a small group may rely on getting all of it.
+        let count = (!matches!(purpose, Purpose::Group(..))).then_some(count);
+        let inputs = Box::new(Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits));
+        Ok(Plan::new(inputs, demand.limits, &format!("{signature} {name}"), count))
+    })
+}
+
+fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind, demand: &Demand) -> Result<Prepared> {
+    if keys.is_empty() {
+        return Err(Error::Invalid("a join needs a key".to_owned()));
+    }
+    let (op, keys) = (Op::Join(keys.to_vec(), kind), keys.to_vec());
+    let demand = demand.of(op.needs(demand.needed.clone()));
+    let is_filter = matches!(kind, JoinKind::Semi | JoinKind::Anti);
+    let (left, right) = (
+        left.prepare(&demand)?,
+        right.prepare(&if is_filter { demand.of(Needed::only(keys.clone())) } else { demand.clone() })?,
+    );
+    let empty = left.empty.as_ref().zip(right.empty.as_ref()).map(|(left, right)| op.apply(left, right)).transpose()?;
+    Ok(Prepared::new(empty, move || {
+        let (right, of_right) = right.run(&demand)?;
+        if !kind.keeps_right() && total(&right, |stats| stats.bytes) <= demand.limits.block_bytes {
+            let mut plan = (left.start)()?.then(vec![Step::Join(op, references(right))]);
+            plan.signature += &format!(" {of_right}");
+            return Ok(plan);
+        }
+        let (left, of_left) = left.run(&demand)?;
+        let count = left.len() as u64;
+        let inputs = Box::new(Exchange::new(Purpose::Join(keys, kind), (left, right), 0, demand.limits));
+        Ok(Plan::new(inputs, demand.limits, &format!("{of_left} {op:?} {of_right}"), Some(count)))
+    }))
+}
+
+/// The columns of both by their names.
+fn both_columns(first: &Table, second: &Table, needed: &Needed) -> Result<Table> {
+    let mut fields: Vec<_> = crate::table::columns_of(&unpack(first)?).into_iter().map(|(field, _)| field).collect();
+    for (other, _) in crate::table::columns_of(&unpack(second)?) {
+        let Some(field) = fields.iter_mut().find(|field| field.name() == other.name()) else {
+            fields.push(other);
+            continue;
+        };
+        match wider(field.data_type(), other.data_type()) {
+            Some(both) => field.set_data_type(both),
+            None if !needed.has(field.name()) => {}
+            None => {
+                let (name, a, b) = (field.name(), field.data_type(), other.data_type());
+                return Err(Error::Invalid(format!(
+                    "the column `{name}` of a union has the types {a} and {b}; `cast` one"
+                )));
+            }
+        }
+    }
+    Ok(Table::new_empty(Arc::new(Schema::new(fields))))
+}
+
+fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
+    let (mut first, mut second) = (sides[0].prepare(demand)?, sides[1].prepare(demand)?);
+    let both =
+        first.empty.as_ref().zip(second.empty.as_ref()).map(|(a, b)| both_columns(a, b, &demand.needed)).transpose()?;
+    let mut steps = Vec::new();
+    if let Some(both) = &both {
+        let needed = (0..both.num_columns()).filter(|at| demand.needed.has(both.schema_ref().field(*at).name()));
+        steps.push(Step::Op(Op::Conform(both.project(&needed.collect::<Vec<_>>())?.into())));
+    } else if demand.needed != Needed::All {
+        // Their blocks must have the same columns.
+        let demand = demand.of(Needed::All);
+        (first, second) = (sides[0].prepare(&demand)?, sides[1].prepare(&demand)?);
+    }
+    Ok(Prepared::new(both, move || {
+        let (first, second) = ((first.start)()?, (second.start)()?);
+        let both = Plan {
+            inputs: Box::new(first.inputs.chain(second.inputs)),
+            signature: format!("({}) union ({})", first.signature, second.signature),
+            has_functions: first.has_functions || second.has_functions,
+            may_grow: first.may_grow || second.may_grow,
+            blocks: first.blocks.zip(second.blocks).map(|(first, second)| first + second),
+        };
+        Ok(both.then(steps))
+    }))
+}
+
+impl Dataset {
+    pub(crate) fn demand(&self, needed: Needed) -> Demand {
+        Demand { limits: self.limits, needed, is_signed: false }
+    }
+
+    pub(crate) fn prepare(&self, demand: &Demand) -> Result<Prepared> {
+        let needed = self.stages.iter().rev().fold(demand.needed.clone(), |later, stage| match stage {
+            Stage::Op(op) => op.needs(later),
+            Stage::Map(_) => Needed::All,
+            Stage::Hint(_) => later,
+        });
+        let mut prepared = self.prepare_source(demand.of(needed))?;
+        for stage in &self.stages {
+            match stage {
+                Stage::Op(op) => prepared.empty = prepared.checked(op)?,
+                Stage::Map(_) => prepared.empty = None,
+                Stage::Hint(_) => {}
+            }
+        }
+        let (stages, limits) = (self.stages.clone(), demand.limits);
+        Ok(Prepared::new(prepared.empty, move || {
+            let plan = (prepared.start)()?;
+            let tasks = limits.blocks_max(&actinic::Runtime::current()?) as u64;
+            let step = |stage| match stage {
+                Stage::Op(op) => Some(Step::Op(op)),
+                Stage::Hint(_) => None,
+                Stage::Map(map) => {
+                    let calls = map.actors.as_ref().map_or(tasks, |(actors, _)| match *actors as u64 {
+                        1 => 1,
+                        actors => BATCHES_PER_ACTOR * actors,
+                    });
+                    Some(Step::Map(map, plan.blocks.map_or(1, |blocks| calls.div_ceil(blocks.max(1)))))
+                }
+            };
+            let steps = stages.into_iter().filter_map(step).collect();
+            Ok(plan.then(steps))
+        }))
+    }
+
+    fn prepare_source(&self, demand: Demand) -> Result<Prepared> {
+        Ok(match &*self.source {
+            Source::Files(files) => of_files(Arc::new(files.open(&demand.needed)?), conditions(&self.stages), demand),
+            Source::Opened(opened) => of_files(opened.clone(), conditions(&self.stages), demand),
+            Source::Blocks { blocks, empty, may_divide } => {
+                let count = may_divide.then_some(blocks.len() as u64);
+                let blocks = blocks.clone();
+                let inputs = move || Box::new(blocks.clone().into_iter().map(|block| Ok(Input::of(vec![block]))));
+                Prepared::new(empty.clone(), move || {
+                    let plan = |signature: &str| Plan::new(inputs(), demand.limits, signature, count);
+                    if !demand.is_signed {
+                        return Ok(plan(""));
+                    }
+                    Ok(plan(&signature_of(&Blocks::new(plan(""), demand.limits, Order::AsCompleted, true)?.all(Ok)?)))
+                })
+            }
+            Source::Shard(all, index, count) => {
+                // With all columns and its own block size, since the blocks must not depend on what each reader needs.
+                let limits = Limits { block_bytes: all.limits.block_bytes, ..demand.limits };
+                rows::shard(all.prepare(&Demand { limits, ..demand.of(Needed::All) })?, *index, *count)?
+            }
+            Source::Slice(all, range) => rows::slice(all.prepare(&demand)?, range.clone(), demand.limits),
+            Source::Repartition(all, count) => rows::repartition(all.prepare(&demand)?, *count, demand)?,
+            Source::Shuffle(all, seed) => {
+                // With all columns, so that the order does not depend on later steps.
+                let all = all.prepare(&demand.of(Needed::All))?;
+                let empty = all.checked(&Op::Permute(0))?;
+                exchange(all, empty, demand, Purpose::Shuffle, *seed, format!("shuffle {seed}"))
+            }
+            Source::Sort(all, keys) => {
+                let sort = Op::Sort(keys.clone(), None);
+                let all = all.prepare(&demand.of(sort.needs(demand.needed.clone())))?;
+                let empty = all.checked(&sort)?;
+                exchange(all, empty, demand, Purpose::Sort(keys.clone()), 0, format!("{sort:?}"))
+            }
+            Source::Group(partials, keys, merge) => {
+                let partials = partials.prepare(&demand.of(Needed::All))?;
+                let empty = partials.checked(merge)?;
+                exchange(partials, empty, demand, Purpose::Group(keys.clone(), merge.clone()), 0, format!("{merge:?}"))
+            }
+            Source::Join(sides, keys, kind) => join(sides, keys, *kind, &demand)?,
+            Source::Union(sides) => union(sides, &demand)?,
+            Source::Sql(query) => query.prepare(demand)?,
+            Source::Invalid(reason) => return Err(Error::Invalid(reason.clone())),
+        })
+    }
+}

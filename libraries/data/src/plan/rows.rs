@@ -1,0 +1,94 @@
+//! The sources that choose rows by their position: shards, slices, and blocks of equal size.
+
+use std::{collections::VecDeque, ops::Range};
+
+use super::{Demand, Prepared};
+use crate::{
+    exchange::total,
+    execute::{Blocks, Input, Inputs, Limits, Order, Plan, Step},
+    op::Op,
+    Error, Result,
+};
+
+/// Of each `count` inputs, the one at `index`. Fewer inputs at the end are divided, each among some of the shards.
+fn shard_of(mut inputs: Inputs, index: u64, count: u64) -> Inputs {
+    Box::new(std::iter::from_fn(move || {
+        let round = inputs.by_ref().take(count as usize).collect::<Result<Vec<_>>>();
+        let mut round = match round {
+            Ok(round) => round,
+            Err(error) => return Some(Err(error)),
+        };
+        let found = round.len() as u64;
+        let own = index.checked_rem(found)?;
+        let mut input = round.swap_remove(own as usize);
+        let sharing = (count - own).div_ceil(found);
+        if sharing > 1 {
+            // After a step on all rows of the block, such as a merge, but before a function, which is expensive.
+            let before = input.steps.iter().position(|step| matches!(step, Step::Map(..))).unwrap_or(input.steps.len());
+            input.steps.insert(before, Step::Op(Op::Share(index / found, sharing)));
+        }
+        Some(Ok(input))
+    }))
+}
+
+pub(super) fn shard(all: Prepared, index: u64, count: u64) -> Result<Prepared> {
+    if index >= count {
+        return Err(Error::Invalid(format!("there is no shard {index} of {count}")));
+    }
+    Ok(Prepared::new(all.empty, move || {
+        let plan = (all.start)()?;
+        let signature = format!("{} shard {index} of {count}", plan.signature);
+        let blocks = plan.blocks.map(|blocks| blocks.div_ceil(count));
+        Ok(Plan { inputs: shard_of(plan.inputs, index, count), signature, blocks, ..plan })
+    }))
+}
+
+/// Reads no further than the end of the range.
+pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepared {
+    Prepared::new(all.empty, move || {
+        let plan = (all.start)()?;
+        let signature = format!("{} rows {range:?}", plan.signature);
+        let (has_functions, count) = (plan.has_functions, if range.end == u64::MAX { plan.blocks } else { Some(1) });
+        let mut blocks = Some(Blocks::new(plan, limits, Order::OfInputs, false)?);
+        let mut passed = 0;
+        let inputs = std::iter::from_fn(move || {
+            let block = match blocks.as_mut()?.next()? {
+                Ok(block) => block,
+                Err(error) => return Some(Err(error)),
+            };
+            let own = range.start.saturating_sub(passed)..range.end.saturating_sub(passed);
+            passed += block.stats.rows;
+            blocks.take_if(|_| passed >= range.end);
+            Some(Ok(Input::of(vec![block.batch]).then(Step::Op(Op::Slice(own)))))
+        });
+        Ok(Plan { inputs: Box::new(inputs), signature, has_functions, may_grow: false, blocks: count })
+    })
+}
+
+pub(super) fn repartition(all: Prepared, count: u64, demand: Demand) -> Result<Prepared> {
+    if !(1..=1_000_000).contains(&count) {
+        return Err(Error::Invalid(format!("`repartition` needs from 1 to 1,000,000 blocks, and not {count}")));
+    }
+    Ok(Prepared::new(all.empty.clone(), move || {
+        let (blocks, signature) = all.run(&demand)?;
+        let rows = u128::from(total(&blocks, |stats| stats.rows));
+        let start_of = move |index: u64| (rows * u128::from(index) / u128::from(count)) as u64;
+        let mut blocks = VecDeque::from(blocks);
+        let mut passed = 0;
+        let inputs = (0..count).map(move |index| {
+            while blocks.len() > 1 && passed + blocks[0].stats.rows <= start_of(index) {
+                passed += blocks.pop_front().map_or(0, |block| block.stats.rows);
+            }
+            let own = start_of(index) - passed..start_of(index + 1) - passed;
+            // One at least, for its columns.
+            let needed = blocks.iter().scan(0, |rows, block| {
+                let is_needed = *rows < own.end.max(1);
+                *rows += block.stats.rows;
+                is_needed.then(|| block.batch.clone())
+            });
+            Ok(Input::of(needed.collect()).then(Step::Op(Op::Slice(own.clone()))))
+        });
+        let plan = Plan::new(Box::new(inputs), demand.limits, &format!("{signature} in {count}"), None);
+        Ok(Plan { may_grow: true, ..plan })
+    }))
+}

@@ -1,0 +1,54 @@
+//! `Progress`: a line for each step of a pipeline, if the error output is a terminal.
+
+use std::{io::IsTerminal, sync::LazyLock};
+
+use indicatif::{MultiProgress, ProgressBar, ProgressFinish, ProgressStyle};
+
+/// Pipelines can run within each other.
+static TERMINAL: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+
+/// Its drop removes the lines.
+pub(crate) struct Progress {
+    /// `None` if nothing is shown.
+    blocks: Option<ProgressBar>,
+    steps: Vec<(String, ProgressBar)>,
+    is_held_back: bool,
+}
+
+fn line(template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).expect("invariant: the templates are constants");
+    ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear)
+}
+
+impl Progress {
+    /// `blocks` is an estimate.
+    pub(crate) fn new(is_shown: bool, blocks: Option<u64>) -> Self {
+        let total = blocks.map_or_else(String::new, |blocks| format!(" of about {blocks}"));
+        let is_shown = is_shown && std::io::stderr().is_terminal();
+        let blocks = is_shown.then(|| TERMINAL.add(line("{pos}{prefix} blocks in {elapsed}{msg}")).with_prefix(total));
+        Self { blocks, steps: Vec::new(), is_held_back: false }
+    }
+
+    pub(crate) fn on_rows(&mut self, step: &str, rows: u64) {
+        let Some(blocks) = &self.blocks else { return };
+        let at = self.steps.iter().position(|(name, _)| name == step).unwrap_or_else(|| {
+            let line = TERMINAL.insert_before(blocks, line("{human_pos:>15} rows  {msg}"));
+            self.steps.push((step.to_owned(), line.with_message(step.to_owned())));
+            self.steps.len() - 1
+        });
+        self.steps[at].1.inc(rows);
+        blocks.tick();
+    }
+
+    pub(crate) fn on_block(&mut self) {
+        self.blocks.iter().for_each(|blocks| blocks.inc(1));
+    }
+
+    /// Further blocks could run, but for their memory.
+    pub(crate) fn on_held_back(&mut self, running: usize) {
+        if !std::mem::replace(&mut self.is_held_back, true) {
+            tracing::info!(running, "`memory_limit` holds blocks back; raise it, or lower `block_bytes`");
+            self.blocks.iter().for_each(|blocks| blocks.set_message("; `memory_limit` holds some back"));
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Converts texts into the values of a column.
+//!
+//! Invariant: a type that was guessed accepts only texts that lose nothing in it.
+
+use std::{borrow::Cow, sync::Arc};
+
+use arrow::{
+    array::{new_null_array, timezone::Tz, Array, ArrayRef, BooleanArray, PrimitiveArray, StringArray},
+    compute::kernels::cast_utils::string_to_datetime,
+    datatypes::{ArrowPrimitiveType, DataType, Date32Type, Float64Type, Int64Type, TimeUnit, UInt64Type},
+};
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
+use serde::{Deserialize, Serialize};
+
+use crate::{types::cast, Result};
+
+/// These mean null beside numbers, dates and truth values.
+const NULL_TEXTS: [&str; 9] = ["", "NA", "N/A", "#N/A", "null", "None", "\\N", "-", "?"];
+const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+
+/// The marks within numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Marks {
+    /// `1234.5`
+    #[default]
+    Plain,
+    /// `1,234.5`
+    Grouped,
+    /// `1.234,5`
+    Comma,
+}
+
+/// How the values of a column are written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Spelling {
+    pub(super) marks: Marks,
+    /// `None` for ISO 8601.
+    pub(super) date: Option<String>,
+    /// Whether the program has chosen the type.
+    pub(super) is_given: bool,
+}
+
+pub(super) fn is_null_text(text: &str) -> bool {
+    text.len() <= 4 && NULL_TEXTS.iter().any(|null| null.eq_ignore_ascii_case(text))
+}
+
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+impl Spelling {
+    /// The number with a decimal point, and without groups.
+    fn plain<'a>(&self, text: &'a str) -> Option<Cow<'a, str>> {
+        let digits = text.strip_prefix('-').unwrap_or(text);
+        // A postal code or a telephone number.
+        if !self.is_given && matches!(digits.as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..]) {
+            return None;
+        }
+        let (point, groups): (char, &[char]) = match self.marks {
+            Marks::Plain => return Some(text.into()),
+            Marks::Grouped => ('.', &[',']),
+            Marks::Comma => (',', &['.', '\u{a0}', '\u{202f}']),
+        };
+        let (whole, fraction) = digits.split_once(point).unwrap_or((digits, ""));
+        let mut parts = whole.split(groups);
+        let is_first = |first: &str| is_digits(first) && first.len() <= 3 && !first.starts_with('0');
+        let is_grouped = parts.next().is_some_and(is_first) && parts.all(|part| is_digits(part) && part.len() == 3);
+        let is_valid = (is_grouped || !whole.contains(groups)) && !fraction.contains(groups);
+        is_valid.then(|| text.replace(groups, "").replace(point, ".").into())
+    }
+
+    pub(super) fn integer<T: std::str::FromStr>(&self, text: &str) -> Option<T> {
+        self.plain(text)?.parse().ok()
+    }
+
+    pub(super) fn float(&self, text: &str) -> Option<f64> {
+        let plain = self.plain(text)?;
+        let number: f64 = plain.parse().ok()?;
+        let is_long_integer = plain.len() > 15 && is_digits(plain.trim_start_matches('-'));
+        let is_rounded = is_long_integer && format!("{number:.0}") != plain && number.to_string() != plain;
+        let is_too_large = number.is_infinite() && plain.ends_with(|last: char| last.is_ascii_digit());
+        (self.is_given || !(is_rounded || is_too_large)).then_some(number)
+    }
+
+    pub(super) fn boolean(text: &str) -> Option<bool> {
+        [false, true].into_iter().zip(["false", "true"]).find(|of| of.1.eq_ignore_ascii_case(text)).map(|of| of.0)
+    }
+
+    /// The date at the start of the text, and the rest.
+    fn date_and_rest<'a>(&self, text: &'a str) -> Option<(NaiveDate, &'a str)> {
+        let (date, rest) = NaiveDate::parse_and_remainder(text, self.date.as_deref().unwrap_or("%Y-%m-%d")).ok()?;
+        // The format takes `1.2.3` for a day of the year 3.
+        let has_whole_year = || text.split(|letter: char| !letter.is_ascii_digit()).any(|digits| digits.len() >= 4);
+        (self.date.as_ref().is_some_and(|format| format.contains("%y")) || has_whole_year()).then_some((date, rest))
+    }
+
+    /// In days since 1970.
+    pub(super) fn date(&self, text: &str) -> Option<i32> {
+        let has_time =
+            self.date.as_ref().is_some_and(|format| ["%H", "%I", "%T", "%R"].iter().any(|of| format.contains(of)));
+        let (date, _) = self.date_and_rest(text).filter(|(_, rest)| rest.is_empty() && !has_time)?;
+        Some(Date32Type::from_naive_date(date))
+    }
+
+    /// The time without a zone.
+    fn local_time(&self, text: &str) -> Option<NaiveDateTime> {
+        if let Some(time) = self.date.as_ref().and_then(|format| NaiveDateTime::parse_from_str(text, format).ok()) {
+            return Some(time);
+        }
+        let (date, rest) = self.date_and_rest(text)?;
+        let Some(time) = rest.trim_start_matches(',').strip_prefix([' ', 'T']) else {
+            return rest.is_empty().then(|| date.and_time(NaiveTime::MIN));
+        };
+        TIMES.iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok()).map(|time| date.and_time(time))
+    }
+
+    /// In `unit` since 1970. With a zone, a guessed type takes only times with an offset; without one, only others.
+    pub(super) fn time(&self, text: &str, unit: TimeUnit, zone: Option<&Tz>) -> Option<i64> {
+        let time: DateTime<Utc> = match (self.local_time(text), zone) {
+            (Some(local), None) => local.and_utc(),
+            (Some(local), Some(zone)) => {
+                zone.from_local_datetime(&local).earliest().filter(|_| self.is_given)?.to_utc()
+            }
+            (None, _) if zone.is_some() || self.is_given => string_to_datetime(&Utc, text).ok()?,
+            (None, _) => return None,
+        };
+        match unit {
+            TimeUnit::Second => Some(time.timestamp()),
+            TimeUnit::Millisecond => Some(time.timestamp_millis()),
+            TimeUnit::Microsecond => {
+                (self.is_given || time.timestamp_subsec_nanos().is_multiple_of(1_000)).then(|| time.timestamp_micros())
+            }
+            TimeUnit::Nanosecond => time.timestamp_nanos_opt(),
+        }
+    }
+
+    /// The column, and the rows with a text that is no value of this type.
+    pub(super) fn convert(&self, cells: &[Option<Cow<'_, str>>], to: &DataType) -> Result<(ArrayRef, Vec<usize>)> {
+        fn numbers<'a, T: ArrowPrimitiveType>(
+            texts: impl Iterator<Item = Option<&'a str>>,
+            parse: impl Fn(&str) -> Option<T::Native>,
+        ) -> ArrayRef {
+            Arc::new(texts.map(|text| parse(text?)).collect::<PrimitiveArray<T>>())
+        }
+        let texts = || cells.iter().map(|cell| cell.as_deref().map(str::trim));
+        let values = match to {
+            DataType::Utf8 => {
+                return Ok((Arc::new(cells.iter().map(Option::as_deref).collect::<StringArray>()), Vec::new()))
+            }
+            DataType::Null => new_null_array(to, cells.len()),
+            DataType::Boolean => Arc::new(texts().map(|text| Self::boolean(text?)).collect::<BooleanArray>()),
+            DataType::Int64 => numbers::<Int64Type>(texts(), |text| self.integer(text)),
+            DataType::UInt64 => numbers::<UInt64Type>(texts(), |text| self.integer(text)),
+            DataType::Float64 => numbers::<Float64Type>(texts(), |text| self.float(text)),
+            DataType::Date32 => numbers::<Date32Type>(texts(), |text| self.date(text)),
+            DataType::Timestamp(unit, zone) => {
+                let zone = zone.as_deref().map(str::parse::<Tz>).transpose()?;
+                cast(&numbers::<Int64Type>(texts(), |text| self.time(text, *unit, zone.as_ref())), to)?
+            }
+            _ if to.is_numeric() => {
+                arrow::compute::cast(&texts().map(|text| self.plain(text?)).collect::<StringArray>(), to)?
+            }
+            _ => arrow::compute::cast(&texts().collect::<StringArray>(), to)?,
+        };
+        let nulls = values.logical_nulls().filter(|nulls| nulls.null_count() > 0);
+        let rows = nulls.iter().flat_map(|nulls| nulls.iter().zip(texts()).enumerate());
+        let is_lost =
+            |(is_valid, text): &(bool, Option<&str>)| !is_valid && text.is_some_and(|text| !is_null_text(text));
+        let bad = rows.filter(|(_, row)| is_lost(row)).map(|(row, _)| row).collect();
+        Ok((values, bad))
+    }
+
+    /// Why a text does not fit its column, and what helps.
+    pub(super) fn misfit(&self, column: &str, text: &str, to: &DataType) -> String {
+        let text: String = text.chars().take(60).collect();
+        match self.is_given {
+            true => format!(
+                "{text:?} in the column `{column}` is no {to}; see `Files::null_texts`, `decimal_comma` and `date_format`"
+            ),
+            false => format!(
+                "{text:?} in the column `{column}` does not fit {to}, the type of the first rows; \
+                 use `Files::column_type`, or raise `Files::sample_rows`"
+            ),
+        }
+    }
+}

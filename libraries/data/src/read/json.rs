@@ -1,0 +1,234 @@
+//! Reads JSON lines. A value is parsed only if its column is needed, so other fields cannot fail a run.
+//!
+//! Numbers are converted from their texts, by the same rules as in CSV.
+
+use std::{borrow::Cow, collections::HashMap, fmt, sync::Arc};
+
+use arrow::{
+    array::{new_null_array, ArrayRef, ListArray, StructArray},
+    buffer::{NullBuffer, OffsetBuffer},
+    datatypes::{DataType, Field, FieldRef, Fields},
+};
+use serde::{de, Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use super::{
+    cells::Spelling,
+    text::{Chunk, Fault, NOT_UTF8},
+};
+use crate::Result;
+
+/// Python's words for floats, and the valid JSON that stands for them.
+const FLOAT_WORDS: [(&str, &str); 3] = [("-Infinity", "-1E9999"), ("Infinity", "1E9999"), ("NaN", "0E9999")];
+
+/// The text of a value. `None` for null and for a missing field.
+pub(super) type Raw<'a> = Option<&'a str>;
+
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// The fields of an object, with their values unparsed.
+pub(super) struct Object<'a>(pub(super) Vec<(Cow<'a, str>, Raw<'a>)>);
+
+fn raw(value: &RawValue) -> Raw<'_> {
+    Some(value.get()).filter(|text| *text != "null")
+}
+
+impl<'de> Deserialize<'de> for Object<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Entries;
+        impl<'de> de::Visitor<'de> for Entries {
+            type Value = Object<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("one object on each line")
+            }
+
+            fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Object<'de>, A::Error> {
+                let mut entries = Vec::new();
+                while let Some((Text(name), value)) = map.next_entry::<Text<'de>, &RawValue>()? {
+                    entries.push((name, raw(value)));
+                }
+                Ok(Object(entries))
+            }
+        }
+        deserializer.deserialize_map(Entries)
+    }
+}
+
+pub(super) fn object(text: &str) -> Option<Object<'_>> {
+    serde_json::from_str(text).ok()
+}
+
+pub(super) fn items(text: &str) -> Option<Vec<Raw<'_>>> {
+    Some(serde_json::from_str::<Vec<&RawValue>>(text).ok()?.into_iter().map(raw).collect())
+}
+
+/// The content of a string, or else the JSON. `None` for an invalid escape.
+fn text_of(value: &str) -> Option<Cow<'_, str>> {
+    match value.starts_with('"') {
+        true => serde_json::from_str(value).ok().map(|Text(text)| text),
+        false => Some(FLOAT_WORDS.iter().find(|(_, json)| *json == value).map_or(value, |(word, _)| word).into()),
+    }
+}
+
+/// Replaces [`FLOAT_WORDS`] outside of strings.
+pub(super) fn without_float_words(chunk: Chunk) -> Chunk {
+    let text = &chunk.text;
+    if !FLOAT_WORDS.iter().any(|(word, _)| memchr::memmem::find(text, word.as_bytes()).is_some()) {
+        return chunk;
+    }
+    let mut valid = Vec::with_capacity(text.len());
+    let mut is_in_string = false;
+    let mut at = 0;
+    while let Some(&byte) = text.get(at) {
+        let may_be_word = !is_in_string && matches!(byte, b'-' | b'I' | b'N');
+        if let Some((word, json)) = FLOAT_WORDS.iter().find(|of| may_be_word && text[at..].starts_with(of.0.as_bytes()))
+        {
+            valid.extend_from_slice(json.as_bytes());
+            at += word.len();
+            continue;
+        }
+        let length = if byte == b'\\' && matches!(text.get(at + 1), Some(b'"' | b'\\')) { 2 } else { 1 };
+        is_in_string = byte != b'\n' && is_in_string != (byte == b'"');
+        valid.extend_from_slice(&text[at..at + length]);
+        at += length;
+    }
+    Chunk { text: valid.into(), ..chunk }
+}
+
+/// The objects of a chunk with their positions.
+pub(super) fn objects(chunk: &Chunk) -> impl Iterator<Item = Result<(usize, Object<'_>), Fault>> {
+    let text = &chunk.text[..];
+    let mut at = chunk.first_record();
+    std::iter::from_fn(move || {
+        let start = text.len() - text[at..].trim_ascii_start().len();
+        let mut values = serde_json::Deserializer::from_slice(&text[start..]).into_iter();
+        Some(match values.next()? {
+            Ok(object) => {
+                at = start + values.byte_offset();
+                Ok((start, object))
+            }
+            Err(error) => {
+                at = memchr::memchr(b'\n', &text[start..]).map_or(text.len(), |end| start + end);
+                let error = error.to_string();
+                let reason = match std::str::from_utf8(&text[start..at]) {
+                    Ok(_) => format!("invalid JSON: {}", error.rsplit_once(" at line ").map_or(&*error, |of| of.0)),
+                    Err(_) => format!("it {NOT_UTF8}"),
+                };
+                Err(Fault { at: start, reason })
+            }
+        })
+    })
+}
+
+/// The values of some fields in many objects.
+pub(super) struct Columns<'a, 'f> {
+    positions: HashMap<&'f str, usize>,
+    pub(super) values: Vec<Vec<Raw<'a>>>,
+}
+
+impl<'a, 'f> Columns<'a, 'f> {
+    pub(super) fn new(fields: &'f Fields) -> Self {
+        let positions = fields.iter().enumerate().map(|(at, field)| (field.name().as_str(), at)).collect();
+        Self { positions, values: vec![Vec::new(); fields.len()] }
+    }
+
+    /// Returns the reason for a field with a value that has no column.
+    pub(super) fn push(&mut self, object: Option<Object<'a>>, is_strict: bool) -> Option<String> {
+        self.values.iter_mut().for_each(|values| values.push(None));
+        let mut unknown = None;
+        for (name, value) in object?.0 {
+            match self.positions.get(&*name).and_then(|at| self.values[*at].last_mut()) {
+                Some(last) => *last = value,
+                None if is_strict && value.is_some() => unknown = Some(name),
+                None => {}
+            }
+        }
+        let advice = "raise `Files::sample_rows`, add it with `Files::column_type`, or `select` the others";
+        Some(format!("the field `{}` is not in the first rows; {advice}", unknown?))
+    }
+}
+
+/// The rows that do not fit, with their reasons.
+type Misfits = Vec<(usize, String)>;
+
+pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) -> Result<(ArrayRef, Misfits)> {
+    let to = field.data_type();
+    let misfit = |row: usize| (row, spelling.misfit(field.name(), values[row].unwrap_or_default(), to));
+    match to {
+        DataType::Struct(fields) => of_objects(values, fields, spelling, misfit),
+        DataType::List(item) => of_lists(values, field.name(), item, spelling, misfit),
+        _ if to.is_nested() || to.is_binary() || (to.is_temporal() && *to != DataType::Date32) => {
+            let bad: Vec<usize> = match by_arrow(values, field) {
+                Ok(all) => return Ok((all, Vec::new())),
+                Err(_) => (0..values.len()).filter(|row| by_arrow(&values[*row..=*row], field).is_err()).collect(),
+            };
+            let mut good = values.to_vec();
+            bad.iter().for_each(|row| good[*row] = None);
+            Ok((by_arrow(&good, field)?, bad.into_iter().map(misfit).collect()))
+        }
+        _ => {
+            let texts: Vec<_> = values.iter().map(|value| text_of((*value)?)).collect();
+            let (all, bad) = spelling.convert(&texts, to)?;
+            let invalid = (0..values.len()).filter(|row| values[*row].is_some() && texts[*row].is_none());
+            let invalid = invalid
+                .map(|row| (row, format!("a text in the column `{}` has half of a surrogate pair", field.name())));
+            Ok((all, bad.into_iter().map(misfit).chain(invalid).collect()))
+        }
+    }
+}
+
+/// For types that only a schema can ask for.
+fn by_arrow(values: &[Raw<'_>], field: &Field) -> Result<ArrayRef> {
+    let json: String = values.iter().flat_map(|value| [value.unwrap_or("null"), "\n"]).collect();
+    let builder = arrow::json::ReaderBuilder::new_with_field(field.clone().with_nullable(true));
+    let mut decoder = builder.with_coerce_primitive(true).with_batch_size(values.len().max(1)).build_decoder()?;
+    decoder.decode(json.as_bytes())?;
+    Ok(decoder.flush()?.map_or_else(|| new_null_array(field.data_type(), 0), |table| table.column(0).clone()))
+}
+
+fn of_objects(
+    values: &[Raw<'_>],
+    fields: &Fields,
+    spelling: &Spelling,
+    misfit: impl Fn(usize) -> (usize, String),
+) -> Result<(ArrayRef, Misfits)> {
+    let mut columns = Columns::new(fields);
+    let mut misfits = Vec::new();
+    let mut is_valid = Vec::new();
+    for (row, value) in values.iter().enumerate() {
+        let object = value.and_then(object);
+        is_valid.push(object.is_some());
+        misfits.extend((value.is_some() && object.is_none()).then(|| misfit(row)));
+        misfits.extend(columns.push(object, !spelling.is_given).map(|reason| (row, reason)));
+    }
+    let mut children = Vec::new();
+    for (values, field) in columns.values.iter().zip(fields) {
+        let (child, bad) = convert(values, field, spelling)?;
+        children.push(child);
+        misfits.extend(bad);
+    }
+    let all =
+        StructArray::try_new_with_length(fields.clone(), children, Some(NullBuffer::from(is_valid)), values.len())?;
+    Ok((Arc::new(all), misfits))
+}
+
+fn of_lists(
+    values: &[Raw<'_>],
+    name: &str,
+    item: &FieldRef,
+    spelling: &Spelling,
+    misfit: impl Fn(usize) -> (usize, String),
+) -> Result<(ArrayRef, Misfits)> {
+    let lists: Vec<_> = values.iter().map(|value| items((*value)?)).collect();
+    let offsets = OffsetBuffer::<i32>::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
+    let all: Vec<Raw<'_>> = lists.iter().flatten().flatten().copied().collect();
+    let (all, bad) = convert(&all, &Field::clone(item).with_name(name), spelling)?;
+    let row_of = |at: usize| offsets.partition_point(|start| *start as usize <= at) - 1;
+    let no_lists = (0..values.len()).filter(|row| values[*row].is_some() && lists[*row].is_none()).map(misfit);
+    let misfits = bad.into_iter().map(|(at, reason)| (row_of(at), reason)).chain(no_lists).collect();
+    let nulls = lists.iter().map(Option::is_some).collect();
+    let lists = ListArray::try_new(item.clone(), offsets, all, Some(nulls))?;
+    Ok((Arc::new(lists), misfits))
+}

@@ -1,0 +1,99 @@
+//! `Pages`: a Parquet file in a store, for the reader of `parquet`, which asks for each page and each header by itself.
+//!
+//! It keeps one window of each column chunk. So a task makes few requests, and its memory does not grow with a row group.
+
+use std::{
+    io::{self, Read},
+    ops::Range,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use parquet::{
+    errors::ParquetError,
+    file::reader::{ChunkReader, Length},
+};
+
+use crate::{store::Stamp, Result};
+
+const WINDOW_BYTES: u64 = 4 << 20;
+/// Most footers are smaller.
+const FOOTER_BYTES: u64 = 64 << 10;
+
+struct Window {
+    chunk: Range<u64>,
+    start: u64,
+    bytes: Bytes,
+}
+
+#[derive(Clone)]
+pub(super) struct Pages {
+    stamp: Stamp,
+    /// In the order of the file.
+    windows: Arc<Mutex<Vec<Window>>>,
+}
+
+impl Pages {
+    pub(super) fn of_footer(stamp: &Stamp) -> Result<Self> {
+        Self::of_chunks(stamp, std::iter::once(stamp.bytes.saturating_sub(FOOTER_BYTES)..stamp.bytes))
+    }
+
+    /// Fetches the first window of each chunk.
+    pub(super) fn of_chunks(stamp: &Stamp, chunks: impl Iterator<Item = Range<u64>>) -> Result<Self> {
+        let mut chunks: Vec<_> = chunks.collect();
+        chunks.sort_by_key(|chunk| chunk.start);
+        let firsts: Vec<_> =
+            chunks.iter().map(|chunk| chunk.start..chunk.end.min(chunk.start + WINDOW_BYTES)).collect();
+        let windows = chunks.into_iter().zip(stamp.read_ranges(&firsts)?);
+        let windows = windows.map(|(chunk, bytes)| Window { start: chunk.start, chunk, bytes }).collect();
+        Ok(Self { stamp: stamp.clone(), windows: Arc::new(Mutex::new(windows)) })
+    }
+
+    /// At least `length` bytes from `start`.
+    fn from(&self, start: u64, length: u64) -> Result<Bytes> {
+        let end = start.saturating_add(length);
+        let mut windows = self.windows.lock();
+        let at = windows.partition_point(|window| window.chunk.start <= start);
+        let Some(window) = windows[..at].last_mut().filter(|window| end <= window.chunk.end) else {
+            return self.stamp.read(start..end);
+        };
+        if start < window.start || end > window.start + window.bytes.len() as u64 {
+            window.bytes = self.stamp.read(start..window.chunk.end.min(end.max(start + WINDOW_BYTES)))?;
+            window.start = start;
+        }
+        Ok(window.bytes.slice((start - window.start) as usize..))
+    }
+}
+
+impl Length for Pages {
+    fn len(&self) -> u64 {
+        self.stamp.bytes
+    }
+}
+
+impl ChunkReader for Pages {
+    type T = Cursor;
+
+    fn get_read(&self, start: u64) -> Result<Cursor, ParquetError> {
+        Ok(Cursor { pages: self.clone(), at: start })
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
+        let bytes = self.from(start, length as u64).map_err(|error| ParquetError::External(Box::new(error)))?;
+        Ok(bytes.slice(..length))
+    }
+}
+
+pub(super) struct Cursor {
+    pages: Pages,
+    at: u64,
+}
+
+impl Read for Cursor {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = (&self.pages.from(self.at, 1).map_err(io::Error::other)?[..]).read(buffer)?;
+        self.at += count as u64;
+        Ok(count)
+    }
+}

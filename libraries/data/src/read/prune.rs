@@ -1,0 +1,154 @@
+//! Leaves out the files and row groups in which no row can meet a filter, with DataFusion's pruning.
+//!
+//! Invariant: whatever is unknown keeps its rows. The filter itself still runs.
+
+use std::{collections::HashSet, sync::Arc};
+
+use arrow::{
+    array::{ArrayRef, BooleanArray, UInt64Array},
+    datatypes::{DataType, SchemaRef},
+};
+use datafusion::{
+    common::{pruning::PruningStatistics, Column, ScalarValue},
+    physical_expr::PhysicalExpr,
+    physical_optimizer::pruning::{PruningPredicate, PruningPredicateBuilder},
+};
+use parquet::{
+    arrow::arrow_reader::{statistics::StatisticsConverter, ArrowReaderMetadata},
+    file::{metadata::RowGroupMetaData, statistics::Statistics},
+};
+
+use super::{source::File, split::Columns};
+use crate::{compute, types::cast, Expr, Table};
+
+/// A filter on the columns of the files.
+#[derive(Clone)]
+pub(crate) enum Condition {
+    Expr(Expr),
+    /// From SQL, with the columns that it was planned for.
+    Planned(Arc<dyn PhysicalExpr>, SchemaRef),
+}
+
+pub(super) struct Pruner {
+    predicates: Vec<PruningPredicate>,
+    schema: SchemaRef,
+}
+
+impl Pruner {
+    pub(super) fn new(conditions: &[Condition], empty: &Table) -> Self {
+        let predicate = |condition: &Condition| {
+            let (condition, schema) = match condition {
+                Condition::Expr(condition) => (compute::predicate(condition, empty)?, empty.schema()),
+                Condition::Planned(condition, schema) => (condition.clone(), schema.clone()),
+            };
+            PruningPredicateBuilder::new().with_file_schema(schema).try_build(condition).ok()
+        };
+        Self { predicates: conditions.iter().filter_map(predicate).collect(), schema: empty.schema() }
+    }
+
+    fn keeps(&self, statistics: &dyn PruningStatistics) -> Vec<bool> {
+        let mut is_kept = vec![true; statistics.num_containers()];
+        for may_match in self.predicates.iter().filter_map(|predicate| predicate.prune(statistics).ok()) {
+            is_kept.iter_mut().zip(may_match).for_each(|(is_kept, may_match)| *is_kept &= may_match);
+        }
+        is_kept
+    }
+
+    /// By the values in its path.
+    pub(super) fn keeps_file(&self, file: &File, columns: &Columns) -> bool {
+        self.keeps(&OfPath { file, columns })[0]
+    }
+
+    pub(super) fn keeps_groups(&self, footer: &ArrowReaderMetadata) -> Vec<bool> {
+        self.keeps(&OfGroups { footer, schema: &self.schema })
+    }
+}
+
+struct OfPath<'a> {
+    file: &'a File,
+    columns: &'a Columns,
+}
+
+impl PruningStatistics for OfPath<'_> {
+    fn min_values(&self, column: &Column) -> Option<ArrayRef> {
+        let (at, _) = self.columns.fields().find(&column.name)?;
+        self.columns.constant(at, self.file).ok().flatten()
+    }
+
+    fn max_values(&self, column: &Column) -> Option<ArrayRef> {
+        self.min_values(column)
+    }
+
+    fn num_containers(&self) -> usize {
+        1
+    }
+
+    fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
+        Some(Arc::new(UInt64Array::from_value(self.min_values(column)?.logical_null_count() as u64, 1)))
+    }
+
+    fn row_counts(&self) -> Option<ArrayRef> {
+        Some(Arc::new(UInt64Array::from_value(1, 1)))
+    }
+
+    fn contained(&self, _: &Column, _: &HashSet<ScalarValue>) -> Option<BooleanArray> {
+        None
+    }
+}
+
+struct OfGroups<'a> {
+    footer: &'a ArrowReaderMetadata,
+    schema: &'a SchemaRef,
+}
+
+impl OfGroups<'_> {
+    fn groups(&self) -> &[RowGroupMetaData] {
+        self.footer.metadata().row_groups()
+    }
+
+    /// The statistics of a column, and its type in the dataset.
+    fn of<'a>(&'a self, column: &'a Column) -> Option<(StatisticsConverter<'a>, &'a DataType)> {
+        let to = self.schema.field_with_name(&column.name).ok()?.data_type();
+        let converter =
+            StatisticsConverter::try_new(&column.name, self.footer.schema(), self.footer.parquet_schema()).ok()?;
+        let leaf = converter.parquet_column_index()?;
+        // Old writers have ordered bytes by their sign.
+        let is_misordered = |of: &Statistics| {
+            matches!(of, Statistics::ByteArray(_) | Statistics::FixedLenByteArray(_)) && of.is_min_max_deprecated()
+        };
+        let from = &crate::types::plain_type(converter.arrow_field().data_type());
+        // Statistics omit NaN, which is greater than all numbers. Another cast could change the order.
+        let is_usable = !to.is_floating()
+            && (from == to || (from.is_integer() && to.is_integer()))
+            && !self.groups().iter().filter_map(|group| group.column(leaf).statistics()).any(is_misordered);
+        is_usable.then(|| (converter.with_missing_null_counts_as_zero(false), to))
+    }
+}
+
+impl PruningStatistics for OfGroups<'_> {
+    fn min_values(&self, column: &Column) -> Option<ArrayRef> {
+        let (converter, to) = self.of(column)?;
+        cast(&converter.row_group_mins(self.groups()).ok()?, to).ok()
+    }
+
+    fn max_values(&self, column: &Column) -> Option<ArrayRef> {
+        let (converter, to) = self.of(column)?;
+        cast(&converter.row_group_maxes(self.groups()).ok()?, to).ok()
+    }
+
+    fn num_containers(&self) -> usize {
+        self.groups().len()
+    }
+
+    fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
+        Some(Arc::new(self.of(column)?.0.row_group_null_counts(self.groups()).ok()?))
+    }
+
+    fn row_counts(&self) -> Option<ArrayRef> {
+        Some(Arc::new(self.groups().iter().map(|group| group.num_rows() as u64).collect::<UInt64Array>()))
+    }
+
+    fn contained(&self, _: &Column, _: &HashSet<ScalarValue>) -> Option<BooleanArray> {
+        None
+    }
+}

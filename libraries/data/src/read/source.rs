@@ -1,0 +1,250 @@
+//! `Opened`: the files of one run with their columns, and their division into splits.
+
+use std::{collections::HashMap, sync::Arc};
+
+use arrow::datatypes::{DataType, Field, Schema};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    cells::{Marks, Spelling},
+    guess::Reading,
+    layout::Layout,
+    list::{self, Partition},
+    parquet,
+    prune::{Condition, Pruner},
+    sample,
+    split::{Columns, Piece, Portion, Split},
+    text::{Chunks, Text},
+    BadRows, Files, Format, Settings,
+};
+use crate::{
+    store::{concurrently, Location, Stamp},
+    table::{index_of, Needed},
+    types::plain_type,
+    Error, Result, Table,
+};
+
+/// The most files in one block. Opening each takes time.
+const FILES_MAX: u64 = 64;
+/// The usual ratio of text to its compressed size.
+const COMPRESSION: u64 = 8;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct File {
+    pub(super) stamp: Stamp,
+    pub(super) partitions: Vec<Partition>,
+    /// Of CSV.
+    pub(super) layout: Option<Arc<Layout>>,
+}
+
+impl File {
+    pub(super) fn chunks(&self, settings: &Settings, chunk_bytes: u64) -> Result<Chunks> {
+        Ok(self.chunks_of(Text::open(&self.stamp, settings)?, chunk_bytes))
+    }
+
+    fn chunks_of(&self, text: Text, chunk_bytes: u64) -> Chunks {
+        Chunks::new(text, self.layout.as_ref().map(|layout| (layout.dialect, layout.start)), chunk_bytes)
+    }
+
+    /// An estimate.
+    fn unpacked_bytes(&self) -> u64 {
+        let is_packed = self.stamp.location.to_path().extension().is_some_and(|of| of == "gz" || of == "zst");
+        self.stamp.bytes * if is_packed { COMPRESSION } else { 1 }
+    }
+}
+
+pub(crate) struct Opened {
+    options: Files,
+    files: Vec<File>,
+    /// All columns. Those that the run does not need can lack their type.
+    pub(crate) empty: Table,
+    spellings: Vec<Spelling>,
+    /// An estimate.
+    pub(crate) rows: u64,
+}
+
+type Pieces = Box<dyn Iterator<Item = Result<(Piece, u64)>> + Send>;
+
+fn named((name, (of, spelling)): (String, Reading)) -> (Field, Spelling) {
+    (Field::new(name, of, true), spelling)
+}
+
+impl Files {
+    /// Lists the files, and finds their columns.
+    pub(crate) fn open(&self, needed: &Needed) -> Result<Opened> {
+        let format = self.settings.format;
+        let listed = concurrently(&self.locations()?, |location| list::files(location, format))?;
+        let listed: Vec<_> = listed.into_iter().flatten().collect();
+        let mut files = concurrently(&listed, |(stamp, partitions)| {
+            let layout =
+                (format == Format::Csv).then(|| Layout::find(stamp, &self.settings, &self.hints)).transpose()?;
+            Ok(File { stamp: stamp.clone(), partitions: partitions.clone(), layout: layout.map(Arc::new) })
+        })?;
+        let is_given = |name: &str| self.hints.schema.is_some() || self.hints.types.iter().any(|of| of.0 == name);
+        let is_needed = |name: &str| (self.settings.skips_bad_rows || needed.has(name)) && !is_given(name);
+        let mut rows = files.iter().map(File::unpacked_bytes).sum::<u64>() / 100;
+        let mut marks = Marks::Plain;
+        let mut columns: Vec<(Field, Spelling)> = match format {
+            Format::Csv => {
+                let found;
+                (found, marks) = sample::of_csv(self, &files, &is_needed)?;
+                found.into_iter().map(named).collect()
+            }
+            Format::JsonLines if self.hints.schema.is_some() => Vec::new(),
+            Format::JsonLines => sample::of_json(self, &files, &is_needed)?.into_iter().map(named).collect(),
+            Format::Parquet => {
+                let fields;
+                (fields, rows) = parquet::columns(&files, &is_needed)?;
+                fields.into_iter().map(|field| (field, Spelling::default())).collect()
+            }
+            Format::Lines => vec![(Field::new("text", DataType::Utf8, true), Spelling::default())],
+            Format::Binary => vec![(Field::new("bytes", DataType::Binary, true), Spelling::default())],
+        };
+        let has = |columns: &[(Field, Spelling)], name: &str| columns.iter().any(|(field, _)| field.name() == name);
+        // A column in the files precedes one in the names of their folders.
+        files.iter_mut().for_each(|file| file.partitions.retain(|(name, _)| !has(&columns, name)));
+        columns.extend(sample::of_partitions(self, &files).into_iter().map(named));
+        let mut columns = self.with_given_types(columns, marks, &files[0].stamp)?;
+        if let Some(name) = &self.settings.path_column {
+            if has(&columns, name) {
+                return Err(Error::Invalid(format!("the files have a column `{name}`; choose another `path_column`")));
+            }
+            columns.push((Field::new(name, DataType::Utf8, false), Spelling::default()));
+        }
+        let (fields, spellings): (Vec<_>, _) = columns.into_iter().unzip();
+        Ok(Opened {
+            options: self.clone(),
+            files,
+            empty: Table::new_empty(Arc::new(Schema::new(fields))),
+            spellings,
+            rows,
+        })
+    }
+
+    fn with_given_types(
+        &self,
+        found: Vec<(Field, Spelling)>,
+        marks: Marks,
+        first: &Stamp,
+    ) -> Result<Vec<(Field, Spelling)>> {
+        let schema = Schema::new(found.iter().map(|(field, _)| field.clone()).collect::<Vec<_>>());
+        let spellings: HashMap<_, _> = found.iter().map(|(field, spelling)| (field.name(), spelling)).collect();
+        let given = |field: Field| {
+            // JSON has no header, and an empty file has no names.
+            if self.settings.format != Format::JsonLines && !found.is_empty() {
+                index_of(&schema, field.name()).map_err(|error| first.error(error))?;
+            }
+            let shown = spellings.get(field.name()).map_or_else(Spelling::default, |shown| (*shown).clone());
+            let spelling = Spelling {
+                marks: if shown.marks == Marks::Plain && self.hints.has_decimal_comma == Some(true) {
+                    marks
+                } else {
+                    shown.marks
+                },
+                date: self.hints.date_format.clone().or(shown.date),
+                is_given: true,
+            };
+            let of = plain_type(field.data_type());
+            Ok((field.with_data_type(of).with_nullable(true), spelling))
+        };
+        let mut columns = match &self.hints.schema {
+            Some(schema) => schema.fields().iter().map(|field| given(Field::clone(field))).collect::<Result<_>>()?,
+            None => found.clone(),
+        };
+        for (name, of) in &self.hints.types {
+            let column = given(Field::new(name, of.clone(), true))?;
+            match columns.iter_mut().find(|(field, _)| field.name() == name) {
+                Some(known) => *known = column,
+                None => columns.push(column),
+            }
+        }
+        Ok(columns)
+    }
+}
+
+impl Opened {
+    /// Equal for two runs only if the files and the options are.
+    pub(crate) fn signature(&self) -> String {
+        let stamps: Vec<_> = self.files.iter().map(|file| &file.stamp).collect();
+        format!("{:?} {:?} {stamps:?}", self.options.settings, self.options.hints)
+    }
+
+    pub(crate) fn bad_rows(&self) -> Option<BadRows> {
+        self.options.bad_rows.clone()
+    }
+
+    /// An estimate of the number of splits.
+    pub(crate) fn blocks(&self, block_bytes: u64) -> u64 {
+        let bytes = self.files.iter().map(|file| file.unpacked_bytes().max(block_bytes / FILES_MAX));
+        bytes.sum::<u64>().div_ceil(block_bytes)
+    }
+
+    /// One at least. They omit files and row groups in which no row meets all `conditions`.
+    pub(crate) fn splits(
+        self: Arc<Self>,
+        needed: &Needed,
+        conditions: &[Condition],
+        block_bytes: u64,
+    ) -> Result<impl Iterator<Item = Result<Split>> + Send + use<>> {
+        let settings = self.options.settings.clone();
+        let is_read = |at: &usize| settings.skips_bad_rows || needed.has(self.empty.schema_ref().field(*at).name());
+        let read: Vec<usize> = (0..self.empty.num_columns()).filter(is_read).collect();
+        let columns = Arc::new(Columns {
+            empty: self.empty.project(&read)?.into(),
+            spellings: read.iter().map(|at| self.spellings[*at].clone()).collect(),
+            needs_all: *needed == Needed::All && self.options.hints.schema.is_none(),
+            settings,
+        });
+        let pruner = Pruner::new(conditions, &self.empty);
+        let of_files = columns.clone();
+        let pieces = (0..self.files.len()).flat_map(move |at| {
+            let pieces = pieces(&self.files[at], &of_files, &pruner, block_bytes);
+            pieces.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
+        });
+        let mut pieces = pieces.peekable();
+        let mut is_first = true;
+        Ok(std::iter::from_fn(move || {
+            let mut split = Split { columns: columns.clone(), pieces: Vec::new() };
+            let mut room = block_bytes;
+            while room > 0 {
+                let fits =
+                    |next: &Result<(Piece, u64)>| split.pieces.is_empty() || next.as_ref().is_ok_and(|of| of.1 <= room);
+                match pieces.next_if(fits) {
+                    Some(Ok((piece, bytes))) => {
+                        split.pieces.push(piece);
+                        room = room.saturating_sub(bytes.max(block_bytes / FILES_MAX));
+                    }
+                    Some(Err(error)) => return Some(Err(error)),
+                    None => break,
+                }
+            }
+            (std::mem::take(&mut is_first) || !split.pieces.is_empty()).then_some(Ok(split))
+        }))
+    }
+}
+
+/// The pieces of a file, each with its size in memory.
+fn pieces(file: &File, columns: &Columns, pruner: &Pruner, block_bytes: u64) -> Result<Pieces> {
+    let of_file = file.clone();
+    let piece = move |portion, bytes| (Piece { file: of_file.clone(), portion }, bytes);
+    let format = columns.settings.format;
+    if !pruner.keeps_file(file, columns) {
+        return Ok(Box::new(std::iter::empty()));
+    }
+    if format == Format::Parquet {
+        let portions = parquet::portions(file, columns, pruner, block_bytes)?;
+        return Ok(Box::new(portions.into_iter().map(move |(rows, bytes)| Ok(piece(Portion::Rows(rows), bytes)))));
+    }
+    if format == Format::Binary || file.unpacked_bytes() <= block_bytes {
+        return Ok(Box::new(std::iter::once(Ok(piece(Portion::Whole, file.unpacked_bytes())))));
+    }
+    let text = Text::open(&file.stamp, &columns.settings)?;
+    // Other text would be downloaded or unpacked twice.
+    let is_read_again = text.is_plain && matches!(file.stamp.location, Location::Local(_));
+    Ok(Box::new(file.chunks_of(text, block_bytes).map(move |chunk| {
+        let chunk = chunk?;
+        let portion =
+            Portion::Text { range: chunk.range(), line: chunk.line, text: (!is_read_again).then_some(chunk.text) };
+        Ok(piece(portion, block_bytes))
+    })))
+}

@@ -1,0 +1,246 @@
+//! `Split`: the pieces of files that a task reads as one block.
+
+use std::{borrow::Cow, collections::HashSet, ops::Range, sync::Arc};
+
+use arrow::{
+    array::{new_null_array, ArrayRef, BinaryArray, BooleanArray, StringArray, UInt32Array},
+    compute::{filter_record_batch, take},
+    datatypes::Fields,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    cells::Spelling,
+    json,
+    layout::Layout,
+    parquet::{self, Rows},
+    source::File,
+    text::{Chunk, Fault, NOT_UTF8, RECORD_BYTES_MAX},
+    Format, Settings, Skipped,
+};
+use crate::{
+    table::{concat, with_schema},
+    RecordBatch, Result, Table,
+};
+
+/// The rows that a text reader converts at a time.
+const DECODED_ROWS: usize = 8_192;
+const BINARY_BYTES_MAX: u64 = 1 << 30;
+
+/// What the tasks of a source read.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Columns {
+    pub(super) empty: RecordBatch,
+    pub(super) spellings: Vec<Spelling>,
+    /// Whether a further field of JSON would be lost.
+    pub(super) needs_all: bool,
+    pub(super) settings: Settings,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Portion {
+    Whole,
+    /// Without its text, the range is that in the file.
+    Text {
+        range: Range<u64>,
+        line: u64,
+        text: Option<Bytes>,
+    },
+    Rows(Rows),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Piece {
+    pub(super) file: File,
+    pub(super) portion: Portion,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Split {
+    pub(super) columns: Arc<Columns>,
+    pub(super) pieces: Vec<Piece>,
+}
+
+impl Split {
+    pub(crate) fn read(&self, skipped: &mut Skipped) -> Result<Table> {
+        let mut tables = Vec::new();
+        for piece in &self.pieces {
+            let mut reader = Reader { columns: &self.columns, file: &piece.file, tables: &mut tables, skipped };
+            reader.read(&piece.portion)?;
+        }
+        if tables.is_empty() {
+            return Ok(Table::clone(&self.columns.empty));
+        }
+        concat(&tables)
+    }
+}
+
+impl Columns {
+    pub(super) fn fields(&self) -> &Fields {
+        self.empty.schema_ref().fields()
+    }
+
+    /// The one value that a column has in all rows of a file, from its path.
+    pub(super) fn constant(&self, at: usize, file: &File) -> Result<Option<ArrayRef>> {
+        let field = &self.fields()[at];
+        let text = match file.partitions.iter().rfind(|(name, _)| name == field.name()) {
+            Some((_, value)) => value.clone(),
+            None if self.settings.path_column.as_ref() == Some(field.name()) => {
+                Some(file.stamp.location.to_path().to_string_lossy().into_owned())
+            }
+            None => return Ok(None),
+        };
+        let (value, bad) = self.spellings[at].convert(&[text.as_deref().map(Cow::from)], field.data_type())?;
+        match (text, bad.is_empty()) {
+            (Some(text), false) => {
+                Err(file.stamp.error(self.spellings[at].misfit(field.name(), &text, field.data_type())))
+            }
+            _ => Ok(Some(value)),
+        }
+    }
+}
+
+/// Reads one piece.
+struct Reader<'a> {
+    columns: &'a Columns,
+    file: &'a File,
+    tables: &'a mut Vec<Table>,
+    skipped: &'a mut Skipped,
+}
+
+impl Reader<'_> {
+    fn read(&mut self, portion: &Portion) -> Result<()> {
+        let (stamp, settings) = (&self.file.stamp, &self.columns.settings);
+        match portion {
+            Portion::Rows(rows) => {
+                let (values, count) = parquet::read(stamp, rows, self.columns.fields())?;
+                self.add(values, count, None)
+            }
+            Portion::Whole if settings.format == Format::Binary => {
+                if stamp.bytes > BINARY_BYTES_MAX {
+                    return Err(stamp.error("it has more than 1 GiB, which is the limit for a value"));
+                }
+                let content = || Ok(Arc::new(BinaryArray::from_vec(vec![&stamp.read(0..stamp.bytes)?])) as ArrayRef);
+                let values = self.columns.fields().iter().map(|of| (of.name() == "bytes").then(content).transpose());
+                self.add(values.collect::<Result<_>>()?, 1, None)
+            }
+            Portion::Whole => {
+                self.file.chunks(settings, RECORD_BYTES_MAX)?.try_for_each(|chunk| self.read_text(chunk?))
+            }
+            Portion::Text { range, line, text } => {
+                let text = text.clone().map_or_else(|| stamp.read(range.clone()), Ok)?;
+                self.read_text(Chunk { text, start: range.start, line: *line })
+            }
+        }
+    }
+
+    /// Adds rows. `values` has the columns that the file contains.
+    fn add(&mut self, values: Vec<Option<ArrayRef>>, rows: usize, is_good: Option<BooleanArray>) -> Result<()> {
+        let complete = |(at, values): (usize, Option<ArrayRef>)| match self.columns.constant(at, self.file)? {
+            Some(value) => Ok(take(&value, &UInt32Array::from_value(0, rows), None)?),
+            None => Ok(values.unwrap_or_else(|| new_null_array(self.columns.fields()[at].data_type(), rows))),
+        };
+        let values = values.into_iter().enumerate().map(complete).collect::<Result<_>>()?;
+        let table = with_schema(self.columns.empty.schema(), values, rows)?;
+        self.tables.push(is_good.map_or(Ok(table.clone()), |is_good| filter_record_batch(&table, &is_good))?);
+        Ok(())
+    }
+
+    /// Adds the rows at `starts` that have none of the `faults`, and reports those.
+    fn add_records(
+        &mut self,
+        chunk: &Chunk,
+        starts: &[usize],
+        values: Vec<Option<ArrayRef>>,
+        faults: Vec<Fault>,
+    ) -> Result<()> {
+        let bad: HashSet<usize> = faults.iter().map(|fault| fault.at).collect();
+        chunk.report(&self.file.stamp, faults, self.columns.settings.skips_bad_rows.then_some(self.skipped))?;
+        let is_good = (!bad.is_empty()).then(|| starts.iter().map(|start| Some(!bad.contains(start))).collect());
+        self.add(values, starts.len(), is_good)
+    }
+
+    fn read_text(&mut self, chunk: Chunk) -> Result<()> {
+        match (&self.file.layout, self.columns.settings.format) {
+            (Some(layout), _) => self.read_csv(&chunk, layout),
+            (None, Format::JsonLines) => self.read_json(&json::without_float_words(chunk)),
+            (None, _) => self.read_lines(&chunk),
+        }
+    }
+
+    fn read_csv(&mut self, chunk: &Chunk, layout: &Layout) -> Result<()> {
+        let Columns { spellings, settings, .. } = self.columns;
+        let fields = self.columns.fields();
+        let position = |(at, field): (usize, &Arc<arrow::datatypes::Field>)| {
+            Some((at, layout.names.iter().position(|name| name == field.name())?))
+        };
+        let (present, positions): (Vec<usize>, Vec<usize>) = fields.iter().enumerate().filter_map(position).unzip();
+        let mut cells = layout.cells(chunk, &positions, settings);
+        let mut faults = Vec::new();
+        while let Some(batch) = cells.next(DECODED_ROWS, &mut faults) {
+            let mut values = vec![None; fields.len()];
+            for (&at, texts) in present.iter().zip(&batch.columns) {
+                let (column, bad) = spellings[at].convert(texts, fields[at].data_type())?;
+                let reason = |row: usize| {
+                    spellings[at].misfit(
+                        fields[at].name(),
+                        texts[row].as_deref().unwrap_or_default(),
+                        fields[at].data_type(),
+                    )
+                };
+                faults.extend(bad.into_iter().map(|row| Fault { at: batch.starts[row], reason: reason(row) }));
+                values[at] = Some(column);
+            }
+            self.add_records(chunk, &batch.starts, values, std::mem::take(&mut faults))?;
+        }
+        Ok(())
+    }
+
+    fn read_json(&mut self, chunk: &Chunk) -> Result<()> {
+        let fields = self.columns.fields();
+        let mut objects = json::objects(chunk).peekable();
+        while objects.peek().is_some() {
+            let mut columns = json::Columns::new(fields);
+            let mut starts = Vec::new();
+            let mut faults = Vec::new();
+            for object in objects.by_ref().take(DECODED_ROWS) {
+                match object {
+                    Ok((at, object)) => {
+                        starts.push(at);
+                        faults.extend(
+                            columns.push(Some(object), self.columns.needs_all).map(|reason| Fault { at, reason }),
+                        );
+                    }
+                    Err(fault) => faults.push(fault),
+                }
+            }
+            let mut values = Vec::new();
+            for ((raw, field), spelling) in columns.values.iter().zip(fields).zip(&self.columns.spellings) {
+                let is_present = raw.iter().any(Option::is_some);
+                let (column, misfits) = is_present.then(|| json::convert(raw, field, spelling)).transpose()?.unzip();
+                faults.extend(misfits.into_iter().flatten().map(|(row, reason)| Fault { at: starts[row], reason }));
+                values.push(column);
+            }
+            self.add_records(chunk, &starts, values, faults)?;
+        }
+        Ok(())
+    }
+
+    fn read_lines(&mut self, chunk: &Chunk) -> Result<()> {
+        let mut starts = Vec::new();
+        let mut faults = Vec::new();
+        let mut at = chunk.first_record();
+        let lines = chunk.text[at..].split_inclusive(|byte| *byte == b'\n').map(|line| {
+            starts.push(at);
+            let text = std::str::from_utf8(line).ok().map(|line| line.lines().next().unwrap_or_default());
+            faults.extend(text.is_none().then(|| Fault { at, reason: format!("it {NOT_UTF8}") }));
+            at += line.len();
+            text
+        });
+        let lines: ArrayRef = Arc::new(lines.collect::<Vec<_>>().into_iter().collect::<StringArray>());
+        let values =
+            self.columns.fields().iter().map(|field| (field.name() == "text").then(|| lines.clone())).collect();
+        self.add_records(chunk, &starts, values, faults)
+    }
+}

@@ -1,0 +1,193 @@
+//! Text files as UTF-8, and their division at the ends of records.
+
+use std::{
+    io::{BufRead, BufReader, Read},
+    ops::Range,
+};
+
+use bytes::Bytes;
+use encoding_rs::Encoding;
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+use super::{csv::Dialect, Settings, Skipped};
+use crate::{store::Stamp, Result};
+
+/// The longest record, unless a block is larger.
+pub(super) const RECORD_BYTES_MAX: u64 = 64 << 20;
+pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+pub(super) const NOT_UTF8: &str = "is not UTF-8; give the encoding, as in `Files::encoding(\"windows-1252\")`";
+
+/// The first bytes of files that are no text.
+const OTHER_FILES: [(&[u8], &str); 5] = [
+    (b"PK\x03\x04", "a ZIP archive or a workbook; unpack it, or save it as CSV"),
+    (b"\xd0\xcf\x11\xe0", "a workbook; save it as CSV"),
+    (b"BZh91AY&SY", "compressed with bzip2; use gzip or Zstandard"),
+    (b"\xfd7zXZ\0", "compressed with xz; use gzip or Zstandard"),
+    (b"PAR1\x15", "Parquet; use `read_parquet`"),
+];
+
+/// A file that is unpacked and decoded while it is read.
+pub(super) struct Text {
+    stamp: Stamp,
+    reader: Box<dyn Read + Send>,
+    /// Whether its bytes are those of the file.
+    pub(super) is_plain: bool,
+}
+
+impl Text {
+    pub(super) fn open(stamp: &Stamp, settings: &Settings) -> Result<Self> {
+        let failed = |error| stamp.error(error);
+        let mut file = BufReader::with_capacity(1 << 16, stamp.stream()?);
+        let (unpacked, is_packed): (Box<dyn Read + Send>, _) = match file.fill_buf().map_err(failed)? {
+            [0x1f, 0x8b, ..] => (Box::new(flate2::bufread::MultiGzDecoder::new(file)), true),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+                (Box::new(zstd::Decoder::with_buffer(file).map_err(failed)?), true)
+            }
+            _ => (Box::new(file), false),
+        };
+        let mut unpacked = BufReader::new(unpacked);
+        let start = unpacked.fill_buf().map_err(failed)?;
+        if let Some((_, kind)) = OTHER_FILES.iter().find(|(mark, _)| start.starts_with(mark)) {
+            return Err(stamp.error(format!("it is {kind}")));
+        }
+        let given = settings.encoding.as_ref().map(|label| {
+            Encoding::for_label(label.as_bytes()).ok_or_else(|| stamp.error(format!("there is no encoding `{label}`")))
+        });
+        let encoding = Encoding::for_bom(start).map(|(marked, _)| marked).or(given.transpose()?);
+        let stamp = stamp.clone();
+        match encoding.filter(|encoding| *encoding != encoding_rs::UTF_8) {
+            None if matches!(start, [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..]) => {
+                Err(stamp.error("it seems to be UTF-16; use `Files::encoding(\"utf-16le\")`, or `utf-16be`"))
+            }
+            None => Ok(Self { stamp, reader: Box::new(unpacked), is_plain: !is_packed }),
+            encoding => {
+                let reader = DecodeReaderBytesBuilder::new().encoding(encoding).build(unpacked);
+                Ok(Self { stamp, reader: Box::new(reader), is_plain: false })
+            }
+        }
+    }
+
+    /// Reads until `buffer` has this length. False at the end of the file.
+    pub(super) fn fill(&mut self, buffer: &mut Vec<u8>, length: u64) -> Result<bool> {
+        let missing = length.saturating_sub(buffer.len() as u64);
+        let read = (&mut self.reader).take(missing).read_to_end(buffer).map_err(|error| self.stamp.error(error))?;
+        Ok(read as u64 == missing)
+    }
+}
+
+/// The number of line ends. A file has either `\n`, with or without `\r`, or only `\r`.
+pub(super) fn line_ends(text: &[u8]) -> u64 {
+    match memchr::memchr_iter(b'\n', text).count() {
+        0 => memchr::memchr_iter(b'\r', text).count() as u64,
+        count => count as u64,
+    }
+}
+
+/// Whole records of a file.
+pub(super) struct Chunk {
+    pub(super) text: Bytes,
+    /// Its position in the text of the file.
+    pub(super) start: u64,
+    /// The number of its first line, from 1.
+    pub(super) line: u64,
+}
+
+/// A record that cannot be read.
+pub(super) struct Fault {
+    /// Its position in its chunk.
+    pub(super) at: usize,
+    pub(super) reason: String,
+}
+
+impl Chunk {
+    pub(super) fn range(&self) -> Range<u64> {
+        self.start..self.start + self.text.len() as u64
+    }
+
+    /// The position of its first record.
+    pub(super) fn first_record(&self) -> usize {
+        if self.start == 0 && self.text.starts_with(BYTE_ORDER_MARK) {
+            BYTE_ORDER_MARK.len()
+        } else {
+            0
+        }
+    }
+
+    /// Fails for the first of `faults`. With `skipped`, it counts them instead. A record can have several.
+    pub(super) fn report(&self, stamp: &Stamp, mut faults: Vec<Fault>, skipped: Option<&mut Skipped>) -> Result<()> {
+        faults.sort_by_key(|fault| fault.at);
+        faults.dedup_by_key(|fault| fault.at);
+        let describe =
+            |fault: &Fault| format!("line {}: {}", self.line + line_ends(&self.text[..fault.at]), fault.reason);
+        let Some(skipped) = skipped else {
+            let error =
+                |fault| stamp.error(format!("{}. `Files::skip_bad_rows` leaves such rows out", describe(fault)));
+            return faults.first().map_or(Ok(()), |fault| Err(error(fault)));
+        };
+        skipped.count += faults.len() as u64;
+        let examples = faults.iter().take(Skipped::EXAMPLES_MAX - skipped.examples.len());
+        skipped
+            .examples
+            .extend(examples.map(|fault| format!("{}: {}", stamp.location.to_path().display(), describe(fault))));
+        Ok(())
+    }
+}
+
+/// The chunks of a file, one at least.
+pub(super) struct Chunks {
+    text: Text,
+    /// Of CSV, whose quoted fields can contain the end of a line. It applies from this position on.
+    dialect: Option<(Dialect, u64)>,
+    chunk_bytes: u64,
+    rest: Vec<u8>,
+    start: u64,
+    line: u64,
+    has_ended: bool,
+}
+
+impl Chunks {
+    pub(super) fn new(text: Text, dialect: Option<(Dialect, u64)>, chunk_bytes: u64) -> Self {
+        Self { text, dialect, chunk_bytes, rest: Vec::new(), start: 0, line: 1, has_ended: false }
+    }
+
+    fn last_record_end(&self) -> Option<usize> {
+        match &self.dialect {
+            Some((dialect, first)) => dialect.last_record_end(&self.rest, first.saturating_sub(self.start) as usize),
+            None => memchr::memrchr(b'\n', &self.rest).map(|at| at + 1),
+        }
+    }
+
+    fn cut(&mut self) -> Result<Chunk> {
+        let limit = RECORD_BYTES_MAX.max(self.chunk_bytes);
+        let mut length = self.chunk_bytes.max(self.rest.len() as u64 + 1);
+        let end = loop {
+            self.has_ended = !self.text.fill(&mut self.rest, length)?;
+            match self.has_ended.then_some(self.rest.len()).or_else(|| self.last_record_end()) {
+                Some(end) => break end,
+                None if length < limit => length = limit.min(2 * length),
+                None => {
+                    return Err(self.text.stamp.error(format!(
+                        "line {}: the record has no end within {} MiB; close its quote, or raise `block_bytes` above its size",
+                        self.line,
+                        limit >> 20
+                    )))
+                }
+            }
+        };
+        let rest = self.rest.split_off(end);
+        let chunk = Chunk { text: std::mem::replace(&mut self.rest, rest).into(), start: self.start, line: self.line };
+        self.start += end as u64;
+        self.line += line_ends(&chunk.text);
+        Ok(chunk)
+    }
+}
+
+impl Iterator for Chunks {
+    type Item = Result<Chunk>;
+
+    fn next(&mut self) -> Option<Result<Chunk>> {
+        let chunk = (!self.has_ended).then(|| self.cut())?;
+        self.has_ended |= chunk.is_err();
+        (!chunk.as_ref().is_ok_and(|chunk| chunk.text.is_empty() && chunk.start > 0)).then_some(chunk)
+    }
+}

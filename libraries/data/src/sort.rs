@@ -1,0 +1,28 @@
+//! `SortKey`.
+
+use serde::{Deserialize, Serialize};
+
+/// A column with its direction, for [`Dataset::sort`](crate::Dataset::sort). A name alone is ascending.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SortKey {
+    pub(crate) column: String,
+    pub(crate) is_descending: bool,
+}
+
+/// The smallest values first.
+#[must_use]
+pub fn asc(column: &str) -> SortKey {
+    SortKey { column: column.to_owned(), is_descending: false }
+}
+
+/// The greatest values first.
+#[must_use]
+pub fn desc(column: &str) -> SortKey {
+    SortKey { column: column.to_owned(), is_descending: true }
+}
+
+impl From<&str> for SortKey {
+    fn from(column: &str) -> Self {
+        asc(column)
+    }
+}

@@ -1,0 +1,179 @@
+//! SQL on datasets. DataFusion plans the query for one partition, and its lowest operators [move into tasks](scan).
+//!
+//! The other operators run on one thread of the driver, which gets the blocks in their order. So a query always gives the same rows in
+//! the same order.
+
+mod scan;
+
+use std::sync::Arc;
+
+use actinic::Runtime;
+use datafusion::{
+    error::DataFusionError,
+    execution::{context::SQLOptions, TaskContext},
+    physical_plan::{execute_stream, ExecutionPlan},
+    prelude::SessionContext,
+    sql::sqlparser::{
+        dialect::GenericDialect,
+        tokenizer::{Token, Tokenizer},
+    },
+};
+use futures::TryStreamExt;
+
+use self::scan::{Provider, Scan};
+use crate::{
+    compute::{block_on, session},
+    computed,
+    dataset::Source,
+    exchange::references,
+    execute::{Block, Input, Plan},
+    plan::{signature_of, Demand, Prepared},
+    table::{bytes_of, concat, Needed},
+    tasks::Stats,
+    types::unpack,
+    Dataset, Error, Result, Table,
+};
+
+/// The parser and the planner recurse for each operator in a chain.
+const TOKENS_MAX: usize = 100_000;
+const STACK_BYTES: usize = 256 << 20;
+
+/// A query of [DataFusion's SQL](https://datafusion.apache.org/user-guide/sql/select.html) on datasets with these names.
+///
+/// Scans, their filters and computed columns, and the partial aggregates directly above them run as tasks. Joins, final aggregates, sorts
+/// and windows run in the process of the program, within half of its machine's memory. The methods of [`Dataset`] distribute those, too.
+///
+/// Names of tables and columns are matched exactly, with their case. A number with a point is a decimal, and a division of integers is an
+/// integer. Pass the values of users through [`Dataset::filter`] or in a table, and not in the text.
+///
+/// ```
+/// use actinic_data::{sql, Dataset};
+///
+/// let (_rt, file) = (actinic::Runtime::init()?, tempfile::NamedTempFile::new()?);
+/// std::fs::write(&file, "city,km\nOslo,3\nRome,9\nOslo,5\n")?;
+/// let best = sql("SELECT city, sum(km) AS km FROM trips GROUP BY city ORDER BY km DESC LIMIT 1", [("trips", Dataset::read_csv(&file))]);
+/// assert_eq!(best.rows::<(String, i64)>()?.next().transpose()?, Some(("Rome".to_owned(), 9)));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn sql(query: &str, tables: impl IntoIterator<Item = (impl AsRef<str>, Dataset)>) -> Dataset {
+    let words = words(query);
+    let tables = tables.into_iter().map(|(name, table)| (name.as_ref().to_owned(), table));
+    let tables: Vec<_> = tables.filter(|(name, _)| words.contains(name)).collect();
+    let mut limits = tables.first().map(|(_, table)| table.limits).unwrap_or_default();
+    limits.actors = tables.iter().map(|(_, table)| table.limits.actors).sum();
+    Dataset { limits, ..Dataset::of(Source::Sql(Query { text: query.to_owned(), tables })) }
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = Token> {
+    let tokens = Tokenizer::new(&GenericDialect, text).tokenize().unwrap_or_default();
+    tokens.into_iter().filter(|token| !matches!(token, Token::Whitespace(_)))
+}
+
+/// The names and keywords in a text of SQL.
+pub(crate) fn words(text: &str) -> Vec<String> {
+    tokens(text).filter_map(|token| if let Token::Word(word) = token { Some(word.value) } else { None }).collect()
+}
+
+/// An expression runs on the stack of a task.
+pub(crate) fn check_size(expression: &str) -> Result<()> {
+    const OPERATORS_MAX: usize = 256;
+    let is_operand = |token: &Token| matches!(token, Token::Number(..) | Token::SingleQuotedString(_) | Token::Comma);
+    match tokens(expression).filter(|token| !is_operand(token)).count() > 2 * OPERATORS_MAX {
+        true => Err(Error::Invalid(format!(
+            "`Expr::sql` takes about {OPERATORS_MAX} operators; combine several, or use `IN`"
+        ))),
+        false => Ok(()),
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Query {
+    text: String,
+    tables: Vec<(String, Dataset)>,
+}
+
+/// Runs `f` on a thread with a large stack, and lends the CPU of the calling task meanwhile.
+fn apart<T: Send>(f: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let rt = Runtime::current()?;
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("data-sql".to_owned()).stack_size(STACK_BYTES);
+        let thread = thread.spawn_scoped(scope, || {
+            let _entered = rt.enter();
+            f()
+        });
+        let thread = thread.map_err(|error| Error::Invalid(format!("the query gets no thread: {error}")))?;
+        actinic::block_in_place(|| thread.join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+impl Query {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &Dataset> {
+        self.tables.iter().map(|(_, table)| table)
+    }
+
+    fn plan(&self, demand: &Demand) -> Result<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)> {
+        let context =
+            SessionContext::new_with_state(session(Some(actinic_actors::node::machine_memory() as usize / 2)));
+        for (name, table) in &self.tables {
+            let name = datafusion::common::TableReference::bare(name.as_str());
+            computed(context.register_table(name, Arc::new(Provider::new(table, demand.limits)?)))?;
+        }
+        let only_queries = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
+        let plan =
+            block_on(async { context.sql_with_options(&self.text, only_queries).await?.create_physical_plan().await });
+        Ok((computed(plan.and_then(scan::move_into_tasks))?, context.task_ctx()))
+    }
+
+    pub(crate) fn prepare(&self, demand: Demand) -> Result<Prepared> {
+        if tokens(&self.text).count() > TOKENS_MAX {
+            return Err(Error::Invalid(format!(
+                "the query has more than {TOKENS_MAX} words and signs; put its values into a table"
+            )));
+        }
+        let (plan, context) = apart(|| self.plan(&demand))?;
+        if let Some(scan) = plan.downcast_ref::<Scan>() {
+            return computed(scan.dataset())?.prepare(&Demand { needed: Needed::All, ..demand });
+        }
+        let empty = unpack(&Table::new_empty(plan.schema()))?;
+        Ok(Prepared::new(Some(empty), move || {
+            let blocks = apart(|| run(plan, context, &demand))?;
+            let (signature, count) = (signature_of(&blocks), blocks.len() as u64);
+            let inputs = references(blocks).into_iter().map(|block| Ok(Input::of(vec![block])));
+            Ok(Plan::new(Box::new(inputs), demand.limits, &signature, Some(count)))
+        }))
+    }
+}
+
+/// The result of the plan, as blocks in the object store.
+fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, demand: &Demand) -> Result<Vec<Block>> {
+    let put = |tables: &[Table]| {
+        let table = concat(tables)?;
+        Ok::<_, Error>(Block { stats: Stats::of(&table, 0, demand.is_signed)?, batch: actinic::put(table.into())? })
+    };
+    let explained = |error: DataFusionError| {
+        match error.find_root() {
+        DataFusionError::ResourcesExhausted(reason) => DataFusionError::Execution(format!(
+            "the query needs too much memory in one process; `Dataset::join`, `group_by` and `sort` have no such limit: {reason}"
+        )),
+        _ => error,
+    }
+    };
+    let thread =
+        tokio::runtime::Builder::new_current_thread().build().map_err(|error| Error::Invalid(error.to_string()))?;
+    thread.block_on(async {
+        let mut open = vec![unpack(&Table::new_empty(plan.schema()))?];
+        let mut tables = computed(execute_stream(plan, context))?;
+        let mut blocks = Vec::new();
+        let mut bytes = 0;
+        while let Some(table) = computed(tables.try_next().await.map_err(explained))? {
+            if bytes >= demand.limits.block_bytes {
+                blocks.push(put(&std::mem::take(&mut open))?);
+                bytes = 0;
+            }
+            bytes += bytes_of(&table);
+            open.push(unpack(&table)?);
+        }
+        blocks.push(put(&open)?);
+        Ok(blocks)
+    })
+}

@@ -1,0 +1,227 @@
+//! `Location`: a file or a folder, on the local file system or in an object store.
+
+mod local;
+mod remote;
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    io::Read,
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::{local::TEMPORARY_PREFIX, remote::Object};
+use crate::{Error, Result};
+
+/// The requests that the driver has open at a time, to look into files.
+const REQUESTS_MAX: usize = 16;
+
+/// Settings of `object_store` by their names.
+pub(crate) type StoreOptions = BTreeMap<String, String>;
+
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Location {
+    Local(PathBuf),
+    Remote(Object),
+}
+
+/// One version of a file.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    pub(crate) location: Location,
+    pub(crate) bytes: u64,
+    /// The time of its last change, or its ETag.
+    version: String,
+}
+
+/// A file below a folder.
+pub(crate) struct Entry {
+    /// The path from that folder, with `/` between its parts.
+    pub(crate) name: String,
+    pub(crate) stamp: Stamp,
+}
+
+/// The scheme of a URL and its rest. The syntax is that of RFC 3986, section 3.1.
+fn split_scheme(text: &str) -> Option<(&str, &str)> {
+    let (scheme, _) = text.split_once(":/")?;
+    let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
+        && scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter));
+    is_scheme.then(|| (scheme, &text[scheme.len() + 1..]))
+}
+
+impl Location {
+    /// A path of the local file system becomes absolute, since workers have another working folder.
+    pub(crate) fn parse(path: &Path, options: &StoreOptions) -> Result<Self> {
+        let text = path.to_string_lossy();
+        let Some((scheme, rest)) = split_scheme(&text) else {
+            return std::path::absolute(path).map(Self::Local).map_err(Error::of_file(path));
+        };
+        // Without the rest of the URL, which can contain a password.
+        let invalid = |reason: String| Error::File { path: format!("{scheme}://…").into(), reason };
+        if !scheme.eq_ignore_ascii_case("file") {
+            return Object::parse(&scheme.to_ascii_lowercase(), rest, options).map(Self::Remote).map_err(invalid);
+        }
+        let path = url::Url::parse(&text).ok().and_then(|url| url.to_file_path().ok());
+        path.map(Self::Local).ok_or_else(|| invalid("write it as file:///absolute/path".to_owned()))
+    }
+
+    /// An error about this location.
+    pub(crate) fn error(&self, reason: impl ToString) -> Error {
+        Error::File { path: self.to_path(), reason: reason.to_string() }
+    }
+
+    pub(crate) fn to_path(&self) -> PathBuf {
+        match self {
+            Self::Local(path) => path.clone(),
+            Self::Remote(object) => object.to_string().into(),
+        }
+    }
+
+    pub(crate) fn join(&self, name: &str) -> Self {
+        match self {
+            Self::Local(path) => Self::Local(path.join(name)),
+            Self::Remote(object) => Self::Remote(object.join(name)),
+        }
+    }
+
+    /// The same location without links, as far as it exists.
+    pub(crate) fn resolved(&self) -> Self {
+        match self {
+            Self::Local(path) => Self::Local(path.canonicalize().unwrap_or_else(|_| path.clone())),
+            Self::Remote(_) => self.clone(),
+        }
+    }
+
+    /// The folder before the first part with a wildcard, and the rest.
+    pub(crate) fn split_pattern(&self) -> Option<(Self, String)> {
+        let text = match self {
+            Self::Local(path) if !path.exists() => path.to_str()?,
+            Self::Remote(object) if !object.is_http() => &object.key,
+            _ => return None,
+        };
+        let start = text[..text.find(['*', '?', '[', '{'])?].rfind('/').map_or(0, |slash| slash + 1);
+        let (base, pattern) = text.split_at(start);
+        let base = match self {
+            Self::Local(_) => Self::Local(base.into()),
+            Self::Remote(object) => Self::Remote(object.with_key(base)),
+        };
+        Some((base, pattern.trim_end_matches('/').to_owned()))
+    }
+
+    /// `None` if it is a folder, or does not exist.
+    pub(crate) fn stamp(&self) -> Result<Option<Stamp>> {
+        match self {
+            Self::Local(path) => local::stamp(path),
+            Self::Remote(object) => object.stamp(),
+        }
+    }
+
+    /// The files in this folder and below it. A hidden local folder is listed as a file.
+    pub(crate) fn list(&self) -> Result<Vec<Entry>> {
+        match self {
+            Self::Local(path) => local::list(path),
+            Self::Remote(object) => object.list(),
+        }
+    }
+
+    /// The content of a small file, if it exists.
+    pub(crate) fn read(&self) -> Result<Option<Bytes>> {
+        self.stamp()?.map(|stamp| stamp.read(0..stamp.bytes)).transpose()
+    }
+
+    /// Creates or replaces the file as a whole.
+    pub(crate) fn put(&self, content: Vec<u8>) -> Result<()> {
+        match self {
+            Self::Local(path) => local::put(path, &content).map_err(|error| self.error(error)),
+            Self::Remote(object) => object.put(content.into()),
+        }
+    }
+
+    /// Waits until the names in this folder are on disk.
+    pub(crate) fn sync(&self) -> Result<()> {
+        match self {
+            Self::Local(path) => local::sync(path).map_err(|error| self.error(error)),
+            Self::Remote(_) => Ok(()),
+        }
+    }
+
+    /// A missing file is no error.
+    pub(crate) fn remove(&self) -> Result<()> {
+        match self {
+            Self::Local(path) => local::remove(path).map_err(|error| self.error(error)),
+            Self::Remote(object) => object.remove(),
+        }
+    }
+}
+
+/// Without credentials.
+impl fmt::Debug for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_path().fmt(f)
+    }
+}
+
+impl Stamp {
+    pub(crate) fn error(&self, reason: impl ToString) -> Error {
+        self.location.error(reason)
+    }
+
+    fn changed(&self) -> Error {
+        self.error("it has changed while the pipeline runs")
+    }
+
+    pub(crate) fn read(&self, range: Range<u64>) -> Result<Bytes> {
+        Ok(self.read_ranges(&[range])?.swap_remove(0))
+    }
+
+    /// Reads from a store with several requests at a time.
+    pub(crate) fn read_ranges(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
+        if ranges.iter().any(|range| range.end > self.bytes) {
+            return Err(self.error("it is cut off"));
+        }
+        match &self.location {
+            Location::Local(path) => {
+                let file = local::open(self, path)?;
+                ranges.iter().map(|range| local::read(&file, range).map_err(|error| self.error(error))).collect()
+            }
+            Location::Remote(object) => object.read_ranges(self, ranges),
+        }
+    }
+
+    /// The whole file, read as far as it is needed.
+    pub(crate) fn stream(&self) -> Result<Box<dyn Read + Send>> {
+        Ok(match &self.location {
+            Location::Local(path) => Box::new(local::open(self, path)?),
+            Location::Remote(_) => Box::new(remote::Stream::new(self.clone())),
+        })
+    }
+
+    /// The open file, if it is local.
+    pub(crate) fn file(&self) -> Result<Option<std::fs::File>> {
+        match &self.location {
+            Location::Local(path) => local::open(self, path).map(Some),
+            Location::Remote(_) => Ok(None),
+        }
+    }
+}
+
+/// Applies `request` to each item, to several at a time. The results keep their order.
+pub(crate) fn concurrently<T: Sync, R: Send>(items: &[T], request: impl Fn(&T) -> Result<R> + Sync) -> Result<Vec<R>> {
+    let of_chunk = |chunk: &[T]| chunk.iter().map(&request).collect::<Result<Vec<R>>>();
+    if items.len() <= 1 {
+        return of_chunk(items);
+    }
+    std::thread::scope(|scope| {
+        let chunks = items.chunks(items.len().div_ceil(REQUESTS_MAX));
+        let threads: Vec<_> = chunks.map(|chunk| scope.spawn(|| of_chunk(chunk))).collect();
+        let mut results = Vec::new();
+        for thread in threads {
+            results.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+        }
+        Ok(results)
+    })
+}

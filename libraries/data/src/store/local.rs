@@ -1,0 +1,104 @@
+//! The local file system. Unlike that of `object_store`, it takes each name that the system allows.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, ErrorKind, Write},
+    ops::Range,
+    os::unix::fs::FileExt,
+    path::Path,
+    time::UNIX_EPOCH,
+};
+
+use bytes::Bytes;
+
+use super::{Entry, Location, Stamp};
+use crate::{Error, Result};
+
+/// Begins the name of a file while it is written.
+pub(crate) const TEMPORARY_PREFIX: &str = ".incomplete-";
+
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+fn stamp_of(path: &Path, metadata: &fs::Metadata) -> Stamp {
+    let modified = metadata.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    Stamp {
+        location: Location::Local(path.to_owned()),
+        bytes: metadata.len(),
+        version: modified.as_nanos().to_string(),
+    }
+}
+
+pub(super) fn stamp(path: &Path) -> Result<Option<Stamp>> {
+    match fs::metadata(path) {
+        Ok(metadata) => Ok((!metadata.is_dir()).then(|| stamp_of(path, &metadata))),
+        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) => Err(Error::of_file(path)(error)),
+    }
+}
+
+pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
+    let mut files = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut open = vec![(root.to_owned(), String::new())];
+    while let Some((folder, prefix)) = open.pop() {
+        // A link can lead back.
+        if !seen.insert(folder.canonicalize().map_err(Error::of_file(&folder))?) {
+            continue;
+        }
+        for entry in fs::read_dir(&folder).map_err(Error::of_file(&folder))? {
+            let entry = entry.map_err(Error::of_file(&folder))?;
+            let (path, name) = (entry.path(), entry.file_name());
+            let name = name.to_string_lossy();
+            let is_hidden = name.starts_with(['.', '_']);
+            match fs::metadata(&path) {
+                Ok(metadata) if is_hidden || !metadata.is_dir() => {
+                    files.push(Entry { name: format!("{prefix}{name}"), stamp: stamp_of(&path, &metadata) });
+                }
+                Ok(_) => open.push((path, format!("{prefix}{name}/"))),
+                Err(error) if is_hidden && is_missing(&error) => {}
+                Err(error) => return Err(Error::of_file(&path)(error)),
+            }
+        }
+    }
+    Ok(files)
+}
+
+pub(super) fn open(stamp: &Stamp, path: &Path) -> Result<File> {
+    let file = File::open(path);
+    let file = file.map_err(|error| stamp.error(format!("{error}; each node needs the files at the same path")))?;
+    match file.metadata().map_err(|error| stamp.error(error))?.len() == stamp.bytes {
+        true => Ok(file),
+        false => Err(stamp.changed()),
+    }
+}
+
+pub(super) fn read(file: &File, range: &Range<u64>) -> io::Result<Bytes> {
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    file.read_exact_at(&mut bytes, range.start)?;
+    Ok(bytes.into())
+}
+
+/// The file gets its name once it is on disk, so it is either complete or missing.
+pub(super) fn put(path: &Path, content: &[u8]) -> io::Result<()> {
+    let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
+    let temporary = folder.join(format!("{TEMPORARY_PREFIX}{:x}", fastrand::u64(..)));
+    let write = || {
+        fs::create_dir_all(folder)?;
+        let mut file = File::create_new(&temporary)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+pub(super) fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path).or_else(|error| if is_missing(&error) { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,148 @@
+//! Tables by the names of their columns.
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+use arrow::{
+    array::{new_null_array, ArrayRef, RecordBatchOptions, UInt32Array},
+    compute::{concat_batches, take_record_batch},
+    datatypes::{Field, Schema, SchemaRef},
+};
+
+use crate::{
+    types::{convert, unpack, used_bytes},
+    Error, Result, Table,
+};
+
+/// The columns that later steps use. The set can have names that no column has.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Needed {
+    All,
+    Only(BTreeSet<String>),
+}
+
+impl Needed {
+    pub(crate) fn only(names: impl IntoIterator<Item = String>) -> Self {
+        Self::Only(names.into_iter().collect())
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(names) => names.contains(name),
+        }
+    }
+
+    pub(crate) fn and(mut self, more: impl IntoIterator<Item = String>) -> Self {
+        if let Self::Only(names) = &mut self {
+            names.extend(more);
+        }
+        self
+    }
+
+    pub(crate) fn without(mut self, name: &str) -> Self {
+        if let Self::Only(names) = &mut self {
+            names.remove(name);
+        }
+        self
+    }
+}
+
+/// The position of a column. The error lists the existing ones.
+pub(crate) fn index_of(schema: &Schema, name: &str) -> Result<usize> {
+    schema.fields().find(name).map(|(at, _)| at).ok_or_else(|| {
+        let names: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+        Error::Invalid(format!("there is no column `{name}`; the columns are: {}", names.join(", ")))
+    })
+}
+
+pub(crate) fn column(table: &Table, name: &str) -> Result<ArrayRef> {
+    Ok(table.column(index_of(table.schema_ref(), name)?).clone())
+}
+
+/// A field for these values, which may be null.
+pub(crate) fn named(name: impl Into<String>, values: ArrayRef) -> (Field, ArrayRef) {
+    (Field::new(name, values.data_type().clone(), true), values)
+}
+
+/// The columns with their fields. Those keep the extension types, such as UUID.
+pub(crate) fn columns_of(table: &Table) -> Vec<(Field, ArrayRef)> {
+    let fields = table.schema_ref().fields().iter().map(|field| Field::clone(field).with_nullable(true));
+    fields.zip(table.columns().iter().cloned()).collect()
+}
+
+pub(crate) fn with_schema(schema: SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<Table> {
+    Ok(Table::try_new_with_options(schema, columns, &RecordBatchOptions::new().with_row_count(Some(rows)))?)
+}
+
+/// A table of these columns, which need different names.
+pub(crate) fn table_of(columns: Vec<(Field, ArrayRef)>, rows: usize) -> Result<Table> {
+    let mut names = BTreeSet::new();
+    if let Some((field, _)) = columns.iter().find(|(field, _)| !names.insert(field.name())) {
+        let advice = "change one with `rename`, or with `Aggregate::named`";
+        return Err(Error::Invalid(format!("two columns would have the name `{}`; {advice}", field.name())));
+    }
+    let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
+    with_schema(Arc::new(Schema::new(fields)), columns, rows)
+}
+
+pub(crate) fn take_rows(table: &Table, rows: &UInt32Array) -> Result<Table> {
+    match table.num_columns() {
+        0 => table_of(Vec::new(), rows.len()),
+        _ => Ok(take_record_batch(table, rows)?),
+    }
+}
+
+/// The table with the columns of `schema`. Missing ones have nulls.
+pub(crate) fn conform(table: &Table, schema: SchemaRef) -> Result<Table> {
+    let column = |field: &Arc<Field>| match table.column_by_name(field.name()) {
+        Some(values) => convert(values, field.data_type())
+            .map_err(|error| Error::Invalid(format!("the column `{}`: {error}", field.name()))),
+        None => Ok(new_null_array(field.data_type(), table.num_rows())),
+    };
+    let columns = schema.fields().iter().map(column).collect::<Result<_>>()?;
+    with_schema(schema, columns, table.num_rows())
+}
+
+/// The names and types of the columns, for comparisons and errors.
+fn describe(schema: &Schema) -> String {
+    let columns: Vec<_> =
+        schema.fields().iter().map(|field| format!("{}: {}", field.name(), field.data_type())).collect();
+    columns.join(", ")
+}
+
+/// Joins tables with the same columns. Whether a column may contain nulls can differ.
+pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<Table> {
+    let tables: Vec<&Table> = tables.into_iter().collect();
+    let (first, others) = match &tables[..] {
+        [] => return table_of(Vec::new(), 0),
+        [only] => return Ok((*only).clone()),
+        [first, others @ ..] => (first, others),
+    };
+    let mut schema = first.schema();
+    for other in others.iter().filter(|other| other.schema_ref() != first.schema_ref()) {
+        let (expected, found) = (describe(&schema), describe(other.schema_ref()));
+        if expected != found {
+            return Err(Error::Invalid(format!("one block has the columns ({expected}), and another one ({found})")));
+        }
+        schema = Arc::new(Schema::new(
+            schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect::<Vec<_>>(),
+        ));
+    }
+    Ok(concat_batches(&schema, tables)?)
+}
+
+/// For steps that regroup rows. Each piece of a dictionary or of views would keep the values of all rows.
+pub(crate) fn concat_unpacked<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<Table> {
+    concat(&tables.into_iter().map(unpack).collect::<Result<Vec<_>>>()?)
+}
+
+/// The rows in this range, as far as they exist.
+pub(crate) fn slice(table: &Table, rows: &Range<u64>) -> Table {
+    let [start, end] = [rows.start, rows.end].map(|row| row.min(table.num_rows() as u64) as usize);
+    table.slice(start, end.saturating_sub(start))
+}
+
+/// The size with plain columns, which is the same in each process.
+pub(crate) fn bytes_of(table: &Table) -> u64 {
+    unpack(table).as_ref().unwrap_or(table).columns().iter().map(|values| used_bytes(values)).sum::<usize>() as u64
+}

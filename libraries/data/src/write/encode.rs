@@ -1,0 +1,120 @@
+//! The bytes of one file.
+
+use std::io::Write;
+
+use arrow::{
+    datatypes::{DataType, TimeUnit},
+    error::ArrowError,
+    util::display::{ArrayFormatter, FormatOptions},
+};
+use parquet::{arrow::ArrowWriter, basic, file::properties::WriterProperties};
+
+use super::{Compression, Format, Shape};
+use crate::{
+    types::{cast, check_printable, map_columns, value_type, without_named_zone},
+    Error, Result, Table,
+};
+
+/// The rows of a row group, which a filter can skip.
+const GROUP_ROWS_MAX: usize = 1 << 17;
+
+pub(super) fn encode(table: &Table, format: Format, shape: &Shape) -> Result<Vec<u8>> {
+    let text = match format {
+        Format::Parquet => return parquet(table, shape.compression.unwrap_or(Compression::Snappy)),
+        Format::Csv => csv(&map_columns(table, without_named_zone)?, shape.escapes_formulas)?,
+        Format::JsonLines => json(&map_columns(table, without_named_zone)?)?,
+    };
+    let packed = match shape.compression {
+        Some(Compression::Gzip) => {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            encoder.write_all(&text).and_then(|()| encoder.finish())
+        }
+        Some(Compression::Zstd) => zstd::encode_all(&text[..], 0),
+        _ => Ok(text),
+    };
+    Ok(packed.map_err(ArrowError::from)?)
+}
+
+fn parquet(table: &Table, compression: Compression) -> Result<Vec<u8>> {
+    let table = map_columns(table, |values| match values.data_type() {
+        // Parquet has no seconds, and other readers would show plain numbers.
+        DataType::Timestamp(TimeUnit::Second, zone) => {
+            cast(&values, &DataType::Timestamp(TimeUnit::Millisecond, zone.clone()))
+        }
+        _ => Ok(values),
+    })?;
+    let compression = match compression {
+        Compression::None => basic::Compression::UNCOMPRESSED,
+        Compression::Snappy => basic::Compression::SNAPPY,
+        Compression::Gzip => basic::Compression::GZIP(Default::default()),
+        Compression::Zstd => basic::Compression::ZSTD(Default::default()),
+    };
+    let properties =
+        WriterProperties::builder().set_compression(compression).set_max_row_group_row_count(Some(GROUP_ROWS_MAX));
+    let write = || {
+        let mut writer = ArrowWriter::try_new(Vec::new(), table.schema(), Some(properties.build()))?;
+        writer.write(&table)?;
+        writer.into_inner()
+    };
+    Ok(write().map_err(ArrowError::from)?)
+}
+
+fn json(table: &Table) -> Result<Vec<u8>> {
+    table.columns().iter().try_for_each(|values| check_printable(&values.to_data()))?;
+    let mut text = Vec::new();
+    let writer = arrow::json::WriterBuilder::new().with_explicit_nulls(true);
+    writer.build::<_, arrow::json::writer::LineDelimited>(&mut text).write(table)?;
+    Ok(text)
+}
+
+/// Adds a field of CSV. The signs of formulas are those that OWASP lists under "CSV Injection".
+fn push_text(line: &mut String, text: &str, escapes_formulas: bool) {
+    let is_formula =
+        escapes_formulas && (text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']));
+    // Some spreadsheets divide at semicolons, and a reader could take spaces for padding.
+    let is_quoted = text.trim_ascii().is_empty()
+        || text.contains(['"', ',', '\n', '\r'])
+        || (escapes_formulas && text.contains([';', '\t']));
+    let quote = if is_quoted { "\"" } else { "" };
+    line.extend([quote, if is_formula { "'" } else { "" }]);
+    match text.contains('"') {
+        true => line.push_str(&text.replace('"', "\"\"")),
+        false => line.push_str(text),
+    }
+    line.push_str(quote);
+}
+
+/// Arrow's writer gives null and the empty text the same field.
+fn csv(table: &Table, escapes_formulas: bool) -> Result<Vec<u8>> {
+    let options = FormatOptions::default();
+    let mut text = String::from(if escapes_formulas { "\u{feff}" } else { "" });
+    let mut columns = Vec::new();
+    for (field, values) in table.schema_ref().fields().iter().zip(table.columns()) {
+        if field.data_type().is_nested() {
+            return Err(Error::Invalid(format!(
+                "CSV cannot hold the column `{}`, which is {}",
+                field.name(),
+                field.data_type()
+            )));
+        }
+        text.push_str(if columns.is_empty() { "" } else { "," });
+        push_text(&mut text, field.name(), escapes_formulas);
+        let is_text = *value_type(field.data_type()) == DataType::Utf8;
+        columns.push((ArrayFormatter::try_new(values, &options)?, values.logical_nulls(), is_text));
+    }
+    text.push('\n');
+    let mut value = String::new();
+    for row in 0..table.num_rows() {
+        for (at, (formatter, nulls, is_text)) in columns.iter().enumerate() {
+            text.push_str(if at == 0 { "" } else { "," });
+            value.clear();
+            formatter.value(row).write(&mut value)?;
+            // Readers skip an empty line.
+            if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) || columns.len() == 1 {
+                push_text(&mut text, &value, escapes_formulas && *is_text);
+            }
+        }
+        text.push('\n');
+    }
+    Ok(text.into_bytes())
+}

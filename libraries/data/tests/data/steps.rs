@@ -1,0 +1,117 @@
+//! Expressions, aggregates, the order of rows, and SQL.
+
+use actinic_data::{call, when, Expr};
+
+use super::*;
+
+fn table(query: &str) -> Dataset {
+    sql(query, [("none", from_rows(&[]))])
+}
+
+both! {
+    fn decimals_are_exact(_rt: Runtime) {
+        let money = table("SELECT 0.10 AS net, 0.20 AS tax, 0.30 AS gross");
+        let fitting = money.filter((col("net") + col("tax")).eq(col("gross")) & col("net").eq(0.1));
+        let product = fitting.with_column("x", col("net") * col("tax") * 3).aggregate([Aggregate::sum("x")]);
+        assert_eq!(shown(&product), "sum_x:Decimal128(38, 4) | 0.0600");
+    }
+
+    fn a_sort_is_stable_across_blocks(_rt: Runtime) {
+        let mut rows = numbers(3_000);
+        let sorted = from_rows(&rows).sort([desc("key")]);
+        rows.sort_by_key(|[key, _]| std::cmp::Reverse(*key));
+        assert_eq!(rows_of(&sorted.collect().unwrap()), rows);
+        assert_eq!(rows_of(&sorted.skip(995).limit(10).collect().unwrap()), rows[995..1_005]);
+    }
+
+    fn sql_joins_groups_and_ranks(_rt: Runtime) {
+        let query = "WITH sums AS (SELECT key, sum(value) AS total, count(DISTINCT value % 2) AS kinds FROM t GROUP BY key) \
+                     SELECT name, total, kinds, rank() OVER (ORDER BY total DESC) AS place \
+                     FROM sums JOIN (SELECT 0 AS k, 'a' AS name UNION ALL SELECT 5, 'b') ON key = k \
+                     WHERE total > (SELECT min(value) FROM t) ORDER BY name";
+        let doubled = from_rows(&numbers(700)).map_batches(|block| repeat.remote(block, 2));
+        assert_eq!(shown(&sql(query, [("t", doubled)])), "name:Utf8 total:Int64 kinds:Int64 place:UInt64 | a 69300 2 2 | b 70300 2 1");
+    }
+}
+
+#[test]
+fn functions_of_texts_dates_and_fields() {
+    let _rt = Runtime::init().unwrap();
+    let rows = table("SELECT * FROM (VALUES ('7', date '2024-02-29', named_struct('x', 1)), ('n/a', NULL, NULL)) AS t(\"Text\", day, s)");
+    let value = |value: Expr| shown(&rows.clone().with_column("v", value).select(["v"]));
+    assert_eq!(value(call("upper", [col("Text")])), "v:Utf8 | 7 | N/A");
+    assert_eq!(value(call("date_part", [lit("year"), col("day")])), "v:Int32 | 2024 | null");
+    assert_eq!(value(col("s").field("x").fill_null(-1)), "v:Int64 | 1 | -1");
+    assert_eq!(value(when(col("Text").ne("n/a"), col("Text").cast(&DataType::Int64), 0)), "v:Int64 | 7 | 0");
+    assert_eq!(
+        value(Expr::sql("Text LIKE 'n%' OR day + INTERVAL '1 day' > date '2024-03-01'")),
+        "v:Boolean | false | true"
+    );
+    for (changing, reason) in
+        [("random()", "random"), ("now()", "differ between tasks"), (&"1 + ".repeat(600), "operators")]
+    {
+        assert_fails(&rows.clone().with_column("v", Expr::sql(changing)), &[reason]);
+    }
+}
+
+#[test]
+fn aggregates_merge_across_blocks() {
+    let _rt = Runtime::init().unwrap();
+    let all = [Aggregate::std("value"), Aggregate::quantile("value", 0.25), Aggregate::count_distinct("key")];
+    let found = from_rows(&numbers(1_001)).aggregate(all).rows::<(f64, f64, i64)>().unwrap().next().unwrap().unwrap();
+    assert!(
+        (found.0 - (1_001.0 * 1_002.0 / 12.0_f64).sqrt()).abs() < 1e-9 && (found.1, found.2) == (250.0, 7),
+        "{found:?}"
+    );
+    assert_fails(
+        &from_rows(&[[None, Some(i64::MAX)]; 2]).aggregate([Aggregate::sum("value")]),
+        &["`sum_value` has an overflow"],
+    );
+    let floats = from_rows(&numbers(3)).with_column("x", col("value") / col("value")).with_column("one", lit(1));
+    let extremes = floats.group_by(["one"], [Aggregate::min("x"), Aggregate::max("x")]).drop(["one"]);
+    assert_eq!(shown(&extremes), "min_x:Float64 max_x:Float64 | 1.0 NaN");
+}
+
+#[test]
+fn columns_are_renamed_joined_and_united_by_name() {
+    let _rt = Runtime::init().unwrap();
+    let (orders, people) =
+        (table("SELECT 1 AS id, 7 AS buyer"), table("SELECT * FROM (VALUES (7, 'a'), (8, 'b')) AS t(id, name)"));
+    let joined = orders.clone().join_on(people.clone(), [("buyer", "id")], JoinKind::Full);
+    assert_eq!(shown(&joined), "id:Int64 buyer:Int64 name:Utf8 | 1 7 a | null 8 b");
+    assert_eq!(
+        shown(&orders.rename([("id", "n"), ("buyer", "id")]).union(people.limit(1))),
+        "n:Int64 id:Int64 name:Utf8 | 1 7 null | null 7 a"
+    );
+    let vectors =
+        table("SELECT [1.5, 2.5] AS v, 3 AS label").tensors(["v", "label"], 9).unwrap().next().unwrap().unwrap();
+    assert_eq!(vectors.as_slice(), [1.5, 2.5, 3.0]);
+}
+
+#[test]
+fn shards_and_splits_divide_one_block() {
+    let _rt = Runtime::init().unwrap();
+    let one = Dataset::from_blocks([actinic::put(batch_of(&numbers(1_000))).unwrap()]);
+    let shards = |all: Dataset| [0, 1, 2, 3].map(|index| rows_of(&all.clone().shard(index, 4).collect().unwrap()));
+    assert_eq!(shards(one.clone()), [0, 1, 2, 3].map(|index| numbers(1_000)[250 * index..][..250].to_vec()));
+    assert_eq!(sorted(shards(one.clone().repartition(7)).concat()), sorted(numbers(1_000)));
+    let (train, test) = one.shuffle(1).split(0.8).unwrap();
+    assert_eq!((train.count().unwrap(), train.union(test).distinct().count().unwrap()), (800, 1_000));
+}
+
+#[test]
+fn a_wrong_name_fails_before_any_task() {
+    let (rt, folder) = (Runtime::init().unwrap(), folder_of([("a.csv", "city,km\nOslo,3\n")]));
+    let trips = Dataset::read_csv(&folder);
+    assert_fails(
+        &trips.clone().group_by(["City"], [Aggregate::count()]),
+        &["no column `City`; the columns are: city, km"],
+    );
+    assert_fails(
+        &trips.clone().shuffle(1).join(trips.clone(), ["city"], JoinKind::Inner).sort(["miles"]),
+        &["km_right"],
+    );
+    assert_fails(&sql("SELECT miles FROM trips", [("trips", trips.clone())]), &["miles"]);
+    assert_fails(&sql("DROP TABLE trips", [("trips", trips)]), &["not supported"]);
+    assert_eq!(rt.stats().tasks_submitted, 0);
+}

@@ -1,0 +1,165 @@
+//! Text files as people save them.
+
+use actinic_data::{
+    arrow::datatypes::{Field, Schema},
+    BadRows, Compression, Files, Output,
+};
+
+use super::*;
+
+const CLEAN: &str = "city,code,day,price,count\nKöln,01234,2024-03-15,1234.5,9\nOslo,90210,2024-01-02,0.25,\n";
+const EXPECTED: &str = "city:Utf8 code:Utf8 day:Date32 price:Float64 count:Int64 \
+                        | Köln 01234 2024-03-15 1234.5 9 | Oslo 90210 2024-01-02 0.25 null";
+
+fn read(name: &str, content: impl AsRef<[u8]>, options: impl FnOnce(Files) -> Files) -> (Dataset, tempfile::TempDir) {
+    let folder = folder_of([(name, content)]);
+    let files = if name.contains(".jsonl") { Files::json_lines(folder.path()) } else { Files::csv(folder.path()) };
+    (Dataset::read(options(files)), folder)
+}
+
+fn csv(content: impl AsRef<[u8]>) -> String {
+    shown(&read("a.csv", content, |files| files).0)
+}
+
+#[test]
+fn everyday_forms_give_the_result_of_a_clean_file() {
+    let _rt = Runtime::init().unwrap();
+    let each_field = |wrap: fn(&str) -> String| -> String {
+        CLEAN.lines().map(|line| line.split(',').map(wrap).collect::<Vec<_>>().join(",") + "\n").collect()
+    };
+    let german = CLEAN.replace(',', ";").replace("1234.5", "1.234,5").replace("0.25", "0,25");
+    let forms = [
+        CLEAN.to_owned(),
+        CLEAN.replace(',', "\t"),
+        CLEAN.replace(',', "|"),
+        CLEAN.replace(',', ", "),
+        CLEAN.replace('\n', "\r\n"),
+        CLEAN.replace('\n', "\r"),
+        CLEAN.replace('\n', ",\n"),
+        CLEAN.replace('\n', "\n\n  \n"),
+        CLEAN.trim_end().to_owned(),
+        CLEAN.replace("0.25,", "0.25,NA"),
+        CLEAN.replace("1234.5", "\"1,234.50\""),
+        CLEAN.replace("2024-03-15", "15/03/2024").replace("2024-01-02", "2/1/2024"),
+        CLEAN.replace("2024-03-15", "3/15/2024").replace("2024-01-02", "1/2/2024"),
+        CLEAN.replace("2024-03-15", "\"Mar 15, 2024\"").replace("2024-01-02", "\"January 2, 2024\""),
+        german.replace("2024-03-15", "15.03.2024").replace("2024-01-02", "02.01.2024"),
+        format!("\u{feff}sep=;\n{german}"),
+        format!("Sales report\nMarch, 2024\n\n{CLEAN}"),
+        format!("Sales report,,,,\n,,,,\n{CLEAN}"),
+        format!("# exported; do not edit\n{CLEAN}"),
+        each_field(|field| format!("\"{field}\"")),
+        each_field(|field| format!(" {field} ")),
+    ];
+    for form in forms {
+        assert_eq!(csv(&form), EXPECTED, "{form}");
+    }
+    assert_eq!(csv(format!("\u{feff}{CLEAN}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()), EXPECTED);
+    let latin: Vec<u8> = CLEAN.chars().map(|letter| letter as u8).collect();
+    let (unknown, _folder) = read("a.csv", &latin, |files| files);
+    assert_fails(&unknown, &["a.csv: line 2", "`city`", "Files::encoding"]);
+    assert_eq!(unknown.select(["price"]).collect().unwrap().num_rows(), 2);
+    assert_eq!(shown(&read("a.csv", &latin, |files| files.encoding("windows-1252")).0), EXPECTED);
+}
+
+#[test]
+fn values_with_two_readings_stay_text() {
+    let _rt = Runtime::init().unwrap();
+    assert_eq!(csv("day,n\n01/02/2024,\"1,234\"\n"), "day:Utf8 n:Utf8 | 01/02/2024 1,234");
+    assert_eq!(
+        csv("ids,tel,v,land\n\"1,2\",+4712,1.2.3,NA\n3,7,1.2.4,DE\n"),
+        "ids:Utf8 tel:Utf8 v:Utf8 land:Utf8 | 1,2 +4712 1.2.3 NA | 3 7 1.2.4 DE"
+    );
+    assert_eq!(csv("n;x\n1.234;0,5\n"), "n:Int64 x:Float64 | 1234 0.5");
+    assert_eq!(csv("tags\na;b\nc;d\n"), "tags:Utf8 | a;b | c;d");
+    assert_eq!(csv("n\n9007199254740993\n0.5\n"), "n:Utf8 | 9007199254740993 | 0.5");
+    assert_eq!(csv("at\n2024-03-01T00:30:00+02:00\n"), "at:Timestamp(µs, \"UTC\") | 2024-02-29T22:30:00Z");
+    let chosen = |files: Files| files.date_format("%d/%m/%Y").decimal_comma(true).null_texts(["none"]);
+    let (chosen, _folder) = read("a.csv", "day,n,x\n01/02/2024 13:05,\"1,234\",none\n,,a\n", chosen);
+    assert_eq!(shown(&chosen), "day:Timestamp(µs) n:Float64 x:Utf8 | 2024-02-01T13:05:00 1.234 null | null null a");
+    let (money, _folder) = read("a.csv", "a;b\n0,10;1\n", |files| files.column_type("a", DataType::Decimal128(9, 2)));
+    assert_eq!(shown(&money), "a:Decimal128(9, 2) b:Int64 | 0.10 1");
+}
+
+#[test]
+fn a_bad_row_names_its_line_and_can_be_skipped() {
+    let _rt = Runtime::init().unwrap();
+    let good = "1,\"a\nb\"\n".repeat(300);
+    let rows =
+        [("2,\"cut off", "Files::quote"), ("2", "pad_short_rows"), ("2,a,b", "3 fields"), ("2.5,a", "column_type")];
+    for (row, advice) in rows {
+        let text = format!("id,note\n{good}{row}\n3,\"c\"\n{good}");
+        let (strict, _folder) = read("a.csv", &text, |files| files.sample_rows(10));
+        assert_fails(&strict.block_bytes(1_024), &["a.csv: line 602", advice, "skip_bad_rows"]);
+        let bad = BadRows::default();
+        let (lenient, _folder) = read("a.csv", &text, |files| files.sample_rows(10).skip_bad_rows(&bad));
+        assert_eq!((lenient.block_bytes(1_024).count().unwrap(), bad.count()), (601, 1), "{row}");
+        assert!(bad.examples()[0].contains("line 602"));
+    }
+    let inches = "id\ttext\n1\t\"Well, he said\n2\tb\n3\ta 5\" nail\n4\td\n";
+    assert_fails(&read("a.tsv", inches, |files| files).0, &["line 2", "Files::quote(None)"]);
+    assert_eq!(read("a.tsv", inches, |files| files.quote(None)).0.count().unwrap(), 4);
+    let (escaped, _folder) = read("a.csv", "a,b\n\"x\\\"y\"\n", |files| files.escape(b'\\').pad_short_rows());
+    assert_eq!(shown(&escaped), "a:Utf8 b:Null | x\"y null");
+}
+
+#[test]
+fn json_keeps_each_value_and_ignores_unused_fields() {
+    let _rt = Runtime::init().unwrap();
+    let json = |text: &str| shown(&read("a.jsonl", text, |files| files).0);
+    assert_eq!(
+        json("{\"h\":18446744073709551001}\n{\"h\":18446744073709551002}"),
+        "h:UInt64 | 18446744073709551001 | 18446744073709551002"
+    );
+    assert_eq!(json("{\"m\":{\"k\":1}}\n\n{\"m\":\"none\"}\n"), "m:Utf8 | {\"k\":1} | none");
+    assert_eq!(json("{\"a\":[{\"x\":1},null]}"), "a:List(Struct(\"x\": Int64)) | [{x: 1}, null]");
+    assert_eq!(json("{\"x\":NaN,\"y\":\"NaN\"}\n{\"x\":-Infinity}"), "x:Float64 y:Utf8 | NaN NaN | -inf null");
+    assert_eq!(
+        read("a.jsonl", format!("{{\"a\":{}1{}}}", "[".repeat(5_000), "]".repeat(5_000)), |files| files)
+            .0
+            .collect()
+            .unwrap()
+            .num_rows(),
+        1
+    );
+
+    let text = "{\"a\":1,\"n\":[1]}\n{\"a\":2,\"b\":3}\n{\"a\":3,\"n\":[0.5]}\n";
+    let (late, _folder) = read("a.jsonl", text, |files| files.sample_rows(1));
+    assert_fails(&late, &["line 2", "`b`", "sample_rows"]);
+    assert_fails(&late.clone().select(["n"]), &["line 3", "0.5"]);
+    assert_eq!(shown(&late.select(["a"])), "a:Int64 | 1 | 2 | 3");
+    let schema = Arc::new(Schema::new(vec![Field::new("b", DataType::Int8, true)]));
+    assert_eq!(shown(&read("a.jsonl", text, |files| files.schema(schema)).0), "b:Int8 | null | 3 | null");
+    assert_fails(&read("a.jsonl", "{\"a\":1}\n\n\n{\"a\":\n{\"a\":2}\n", |files| files).0, &["line 4", "invalid JSON"]);
+}
+
+#[test]
+fn written_texts_come_back_unchanged() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let texts = ["", " ", "=1+1", "a\"b,\n", "01234"].map(|text| Some(text.to_owned()));
+    let rows: Vec<(Option<String>, i64)> = texts.into_iter().chain([None]).cycle().zip(-3..900).collect();
+    #[derive(serde::Serialize)]
+    struct Pair<'a> {
+        text: &'a Option<String>,
+        n: i64,
+    }
+    let dataset = Dataset::from_rows(&rows.iter().map(|(text, n)| Pair { text, n: *n }).collect::<Vec<_>>()).unwrap();
+    for (at, compression) in [Compression::None, Compression::Gzip, Compression::Zstd].into_iter().enumerate() {
+        let out = folder.path().join(at.to_string());
+        dataset.write(Output::csv(&out).compression(compression)).unwrap();
+        let read = Dataset::read_csv(&out).block_bytes(1_024).rows().unwrap();
+        assert_eq!(read.collect::<Result<Vec<(Option<String>, i64)>, _>>().unwrap(), rows);
+    }
+    dataset.limit(3).write(Output::csv(folder.path().join("sheet")).for_spreadsheets()).unwrap();
+    let sheet = fs::read_to_string(folder.path().join("sheet/part-00000000.csv")).unwrap();
+    assert_eq!(sheet, "\u{feff}text,n\n\"\",-3\n\" \",-2\n'=1+1,-1\n");
+}
+
+#[test]
+fn an_endless_line_and_a_workbook_are_refused() {
+    let _rt = Runtime::init().unwrap();
+    let folder = folder_of([("endless", "a\nb")]);
+    fs::File::options().append(true).open(folder.path().join("endless")).unwrap().set_len(1 << 40).unwrap();
+    assert_fails(&Dataset::read(Files::lines(folder.path())), &["line 2", "64 MiB"]);
+    assert_fails(&read("a.csv", b"PK\x03\x04...", |files| files).0, &["workbook"]);
+}
