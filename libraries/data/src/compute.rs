@@ -43,6 +43,7 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     let options = config.options_mut();
     options.sql_parser.enable_ident_normalization = false;
     options.sql_parser.parse_float_as_decimal = true;
+    options.sql_parser.default_null_ordering = "nulls_last".parse().expect("invariant: DataFusion has this order");
     options.sql_parser.map_string_types_to_utf8view = false;
     // These share state between operators, which run in different processes.
     options.optimizer.enable_dynamic_filter_pushdown = false;

@@ -26,7 +26,9 @@ use arrow::datatypes::{DataType, SchemaRef};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{prune::Condition, source::Opened, split::Split};
+pub(crate) use self::{
+    list::partitions, parquet::columns as parquet_columns, prune::Condition, source::Opened, split::Split,
+};
 use crate::store::{Location, StoreOptions};
 
 /// The settings of [`Dataset::read_csv_with`](crate::Dataset::read_csv_with). [`Files`] has these and more.
@@ -200,6 +202,9 @@ impl Files {
     }
 
     /// Leaves out the rows of CSV and JSON that cannot be read, and counts them. All columns are checked then, also unused ones.
+    ///
+    /// A late number or field that only the guessed types lack is still an error. To skip stray texts among numbers, give the
+    /// [type](Self::column_type).
     pub fn skip_bad_rows(mut self, counter: &BadRows) -> Self {
         self.settings.skips_bad_rows = true;
         self.bad_rows = Some(counter.clone());

@@ -130,6 +130,12 @@ impl Query {
                 "the query has more than {TOKENS_MAX} words and signs; put its values into a table"
             )));
         }
+        // DataFusion 56 plans them as semi and anti joins, which do not count the duplicates.
+        let keywords: Vec<_> = tokens(&self.text).map(|token| token.to_string().to_ascii_uppercase()).collect();
+        if keywords.windows(2).any(|pair| ["EXCEPT", "INTERSECT"].contains(&&*pair[0]) && pair[1] == "ALL") {
+            let reason = "`EXCEPT ALL` and `INTERSECT ALL` are not supported; omit `ALL`, or compare counts";
+            return Err(Error::Invalid(reason.to_owned()));
+        }
         let (plan, context) = apart(|| self.plan(&demand))?;
         if let Some(scan) = plan.downcast_ref::<Scan>() {
             return computed(scan.dataset())?.prepare(&Demand { needed: Needed::All, ..demand });

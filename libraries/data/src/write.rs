@@ -154,6 +154,8 @@ impl Output {
     }
 
     /// Adds the files to those that the folder has. Each call that completes adds its rows once.
+    ///
+    /// It needs the same partitions. In Parquet, it can add columns and widen their types, but not change them otherwise.
     pub fn append(mut self) -> Self {
         self.mode = Mode::Append;
         self
@@ -179,6 +181,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     let mut folder = Folder::open(location, output.mode, &dataset.locations()?)?;
     let prepared = dataset.prepare(&Demand { is_signed: true, ..dataset.demand(Needed::All) })?;
     let first = Part::new(folder.location().clone(), output.format, output.shape.clone())?;
+    let first = first.beside(&folder.kept_files()?)?;
     prepared.empty.iter().try_for_each(|empty| first.check(empty))?;
     let mut plan = (prepared.start)()?;
     let (first, done) = folder.adopt(first, &output.signature(&plan))?;

@@ -12,6 +12,7 @@ use arrow::{
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
 use serde::{Deserialize, Serialize};
 
+use super::text::Fault;
 use crate::{types::cast, Result};
 
 /// These mean null beside numbers, dates and truth values.
@@ -170,10 +171,13 @@ impl Spelling {
         Ok((values, bad))
     }
 
-    /// Why a text does not fit its column, and what helps.
-    pub(super) fn misfit(&self, column: &str, text: &str, to: &DataType) -> String {
+    /// Why a text in the record at `at` does not fit its column, and what helps.
+    pub(super) fn misfit(&self, at: usize, column: &str, text: &str, to: &DataType) -> Fault {
+        let is_number = [Marks::Plain, Marks::Grouped, Marks::Comma]
+            .into_iter()
+            .any(|marks| Self { marks, date: None, is_given: true }.float(text.trim()).is_some());
         let text: String = text.chars().take(60).collect();
-        match self.is_given {
+        let reason = match self.is_given {
             true => format!(
                 "{text:?} in the column `{column}` is no {to}; see `Files::null_texts`, `decimal_comma` and `date_format`"
             ),
@@ -181,6 +185,7 @@ impl Spelling {
                 "{text:?} in the column `{column}` does not fit {to}, the type of the first rows; \
                  use `Files::column_type`, or raise `Files::sample_rows`"
             ),
-        }
+        };
+        Fault { at, reason, is_sound: !self.is_given && to.is_numeric() && is_number }
     }
 }

@@ -110,8 +110,8 @@ impl Guess {
         (has_comma != self.number(false).is_some()).then_some(has_comma)
     }
 
-    /// `has_comma` is what the options or all columns show. Without it, `1,2` is a number only if `may_have_comma`.
-    pub(super) fn reading(&self, name: &str, has_comma: Option<bool>, may_have_comma: bool) -> Reading {
+    /// `has_comma` is what the options or all columns show. Without it, the delimiter tells which marks are likely.
+    pub(super) fn reading(&self, name: &str, has_comma: Option<bool>, delimiter: u8) -> Reading {
         let text = (DataType::Utf8, Spelling::default());
         let ambiguous = |option: &str| {
             tracing::warn!(
@@ -127,9 +127,10 @@ impl Guess {
             Some(first @ (DataType::Int64 | DataType::UInt64, Spelling { marks: Marks::Plain, .. })) => first.clone(),
             Some((of, _)) if of.is_numeric() => match (self.number(false), self.number(true), has_comma) {
                 (_, Some(comma), Some(true)) => comma.clone(),
-                (None, Some(comma), _) if may_have_comma => comma.clone(),
+                // Where commas divide fields, `"1,2"` is rather a list.
+                (None, Some(comma), None) if delimiter != b',' => comma.clone(),
                 (Some(point), None, _) | (Some(point), _, Some(false)) => point.clone(),
-                (Some(point), _, _) if point.1.marks == Marks::Plain => point.clone(),
+                (Some(point), _, _) if point.1.marks == Marks::Plain && delimiter != b';' => point.clone(),
                 _ => ambiguous("decimal_comma"),
             },
             Some(first) => {

@@ -116,7 +116,7 @@ pub(super) fn objects(chunk: &Chunk) -> impl Iterator<Item = Result<(usize, Obje
                     Ok(_) => format!("invalid JSON: {}", error.rsplit_once(" at line ").map_or(&*error, |of| of.0)),
                     Err(_) => format!("it {NOT_UTF8}"),
                 };
-                Err(Fault { at: start, reason })
+                Err(Fault::new(start, reason))
             }
         })
     })
@@ -150,12 +150,12 @@ impl<'a, 'f> Columns<'a, 'f> {
     }
 }
 
-/// The rows that do not fit, with their reasons.
-type Misfits = Vec<(usize, String)>;
+/// The position of each is the number of its row.
+type Misfits = Vec<Fault>;
 
 pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) -> Result<(ArrayRef, Misfits)> {
     let to = field.data_type();
-    let misfit = |row: usize| (row, spelling.misfit(field.name(), values[row].unwrap_or_default(), to));
+    let misfit = |row: usize| spelling.misfit(row, field.name(), values[row].unwrap_or_default(), to);
     match to {
         DataType::Struct(fields) => of_objects(values, fields, spelling, misfit),
         DataType::List(item) => of_lists(values, field.name(), item, spelling, misfit),
@@ -172,8 +172,9 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
             let texts: Vec<_> = values.iter().map(|value| text_of((*value)?)).collect();
             let (all, bad) = spelling.convert(&texts, to)?;
             let invalid = (0..values.len()).filter(|row| values[*row].is_some() && texts[*row].is_none());
-            let invalid = invalid
-                .map(|row| (row, format!("a text in the column `{}` has half of a surrogate pair", field.name())));
+            let invalid = invalid.map(|row| {
+                Fault::new(row, format!("a text in the column `{}` has half of a surrogate pair", field.name()))
+            });
             Ok((all, bad.into_iter().map(misfit).chain(invalid).collect()))
         }
     }
@@ -192,7 +193,7 @@ fn of_objects(
     values: &[Raw<'_>],
     fields: &Fields,
     spelling: &Spelling,
-    misfit: impl Fn(usize) -> (usize, String),
+    misfit: impl Fn(usize) -> Fault,
 ) -> Result<(ArrayRef, Misfits)> {
     let mut columns = Columns::new(fields);
     let mut misfits = Vec::new();
@@ -201,7 +202,11 @@ fn of_objects(
         let object = value.and_then(object);
         is_valid.push(object.is_some());
         misfits.extend((value.is_some() && object.is_none()).then(|| misfit(row)));
-        misfits.extend(columns.push(object, !spelling.is_given).map(|reason| (row, reason)));
+        misfits.extend(columns.push(object, !spelling.is_given).map(|reason| Fault {
+            at: row,
+            reason,
+            is_sound: true,
+        }));
     }
     let mut children = Vec::new();
     for (values, field) in columns.values.iter().zip(fields) {
@@ -219,7 +224,7 @@ fn of_lists(
     name: &str,
     item: &FieldRef,
     spelling: &Spelling,
-    misfit: impl Fn(usize) -> (usize, String),
+    misfit: impl Fn(usize) -> Fault,
 ) -> Result<(ArrayRef, Misfits)> {
     let lists: Vec<_> = values.iter().map(|value| items((*value)?)).collect();
     let offsets = OffsetBuffer::<i32>::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
@@ -227,7 +232,7 @@ fn of_lists(
     let (all, bad) = convert(&all, &Field::clone(item).with_name(name), spelling)?;
     let row_of = |at: usize| offsets.partition_point(|start| *start as usize <= at) - 1;
     let no_lists = (0..values.len()).filter(|row| values[*row].is_some() && lists[*row].is_none()).map(misfit);
-    let misfits = bad.into_iter().map(|(at, reason)| (row_of(at), reason)).chain(no_lists).collect();
+    let misfits = bad.into_iter().map(|fault| Fault { at: row_of(fault.at), ..fault }).chain(no_lists).collect();
     let nulls = lists.iter().map(Option::is_some).collect();
     let lists = ListArray::try_new(item.clone(), offsets, all, Some(nulls))?;
     Ok((Arc::new(lists), misfits))

@@ -240,7 +240,7 @@ impl<'a> Cells<'a> {
                 Record::Broken(end, reason) => (end, Some(reason.to_owned())),
                 Record::Incomplete => (self.text.len(), None),
             };
-            faults.extend(reason.map(|reason| Fault { at: start, reason }));
+            faults.extend(reason.map(|reason| Fault::new(start, reason)));
             self.at = end;
         }
         Some(batch)

@@ -16,7 +16,7 @@ const OTHER_ENDINGS: [&str; 16] = [
 ];
 
 /// The name of a column, and its value in a file.
-pub(super) type Partition = (String, Option<String>);
+pub(crate) type Partition = (String, Option<String>);
 
 /// The files in the order of their names.
 pub(super) fn files(location: &Location, format: Format) -> Result<Vec<(Stamp, Vec<Partition>)>> {
@@ -89,7 +89,8 @@ fn is_other(entry: &Entry, format: Format) -> bool {
         || tables.contains(&ending)
 }
 
-fn partitions(name: &str) -> Vec<Partition> {
+/// From the path of a file below its table.
+pub(crate) fn partitions(name: &str) -> Vec<Partition> {
     let decoded = |text: &str| percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), Into::into);
     let folders = name.rsplit_once('/').map_or("", |(folders, _)| folders).split('/');
     let pairs = folders.filter_map(|folder| folder.split_once('=')).filter(|(key, _)| !key.is_empty());

@@ -80,9 +80,9 @@ fn with_wide_int96(footer: ArrowReaderMetadata) -> parquet::errors::Result<Arrow
 }
 
 /// The columns of all files, and their number of rows.
-pub(super) fn columns(files: &[File], is_needed: &dyn Fn(&str) -> bool) -> Result<(Vec<Field>, u64)> {
+pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Result<(Vec<Field>, u64)> {
     let summaries = concurrently(files, |file| {
-        let footer = footer(&file.stamp)?;
+        let footer = footer(file)?;
         Ok((footer.schema().clone(), footer.metadata().file_metadata().num_rows().max(0) as u64))
     })?;
     let mut fields = Vec::<Field>::new();
@@ -99,7 +99,7 @@ pub(super) fn columns(files: &[File], is_needed: &dyn Fn(&str) -> bool) -> Resul
                 Some(both) => fields[at].set_data_type(both),
                 None if !is_needed(found.name()) => {}
                 None => {
-                    return Err(file.stamp.error(format!(
+                    return Err(file.error(format!(
                     "its column `{}` has the type {of}, and {} in earlier files; choose one with `Files::column_type`",
                     found.name(),
                     fields[at].data_type()

@@ -76,14 +76,13 @@ pub(super) fn of_csv(
             searched += chunk.text.len();
         }
     }
-    // Where commas divide fields, `"1,2"` is rather a list.
-    let may_have_comma = files.iter().filter_map(|file| file.layout.as_ref()).any(|of| of.dialect.delimiter != b',');
-    let may_have_comma = options.hints.has_decimal_comma.unwrap_or(may_have_comma);
+    let mut delimiters = files.iter().filter_map(|file| Some(file.layout.as_ref()?.dialect.delimiter));
+    let delimiter = delimiters.find(|delimiter| *delimiter != b',').unwrap_or(b',');
     let shows = |has_comma| columns.iter().any(|(_, guess)| guess.shows_comma() == Some(has_comma));
-    let shown = (may_have_comma && shows(true), shows(false));
+    let shown = (delimiter != b',' && shows(true), shows(false));
     let has_comma = options.hints.has_decimal_comma.or((shown.0 != shown.1).then_some(shown.0));
     let reading = |(name, guess): (String, Guess)| {
-        let reading = guess.reading(&name, has_comma, may_have_comma);
+        let reading = guess.reading(&name, has_comma, delimiter);
         (name, reading)
     };
     let marks = has_comma.map_or(Marks::Plain, |has_comma| if has_comma { Marks::Comma } else { Marks::Grouped });
@@ -147,7 +146,7 @@ pub(super) fn of_partitions(options: &Files, files: &[File]) -> Vec<(String, Rea
             columns[at].2 |= super::cells::is_null_text(value) || value.trim() != value;
         }
     }
-    let reading = |(name, guess, is_text): (&String, Guess, bool)| match guess.reading(name, None, false) {
+    let reading = |(name, guess, is_text): (&String, Guess, bool)| match guess.reading(name, None, b',') {
         (of @ (DataType::Int64 | DataType::Date32), spelling) if !is_text && spelling == Spelling::default() => {
             (name.clone(), (of, spelling))
         }

@@ -94,7 +94,8 @@ impl Files {
             Format::JsonLines => sample::of_json(self, &files, &is_needed)?.into_iter().map(named).collect(),
             Format::Parquet => {
                 let fields;
-                (fields, rows) = parquet::columns(&files, &is_needed)?;
+                (fields, rows) =
+                    parquet::columns(&files.iter().map(|file| &file.stamp).collect::<Vec<_>>(), &is_needed)?;
                 fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
             Format::Lines => vec![(Field::new("text", DataType::Utf8, true), Spelling::default())],

@@ -94,7 +94,7 @@ impl Columns {
         let (value, bad) = self.spellings[at].convert(&[text.as_deref().map(Cow::from)], field.data_type())?;
         match (text, bad.is_empty()) {
             (Some(text), false) => {
-                Err(file.stamp.error(self.spellings[at].misfit(field.name(), &text, field.data_type())))
+                Err(file.stamp.error(self.spellings[at].misfit(0, field.name(), &text, field.data_type()).reason))
             }
             _ => Ok(Some(value)),
         }
@@ -182,14 +182,9 @@ impl Reader<'_> {
             let mut values = vec![None; fields.len()];
             for (&at, texts) in present.iter().zip(&batch.columns) {
                 let (column, bad) = spellings[at].convert(texts, fields[at].data_type())?;
-                let reason = |row: usize| {
-                    spellings[at].misfit(
-                        fields[at].name(),
-                        texts[row].as_deref().unwrap_or_default(),
-                        fields[at].data_type(),
-                    )
-                };
-                faults.extend(bad.into_iter().map(|row| Fault { at: batch.starts[row], reason: reason(row) }));
+                let text = |row: usize| texts[row].as_deref().unwrap_or_default();
+                let (name, to) = (fields[at].name(), fields[at].data_type());
+                faults.extend(bad.into_iter().map(|row| spellings[at].misfit(batch.starts[row], name, text(row), to)));
                 values[at] = Some(column);
             }
             self.add_records(chunk, &batch.starts, values, std::mem::take(&mut faults))?;
@@ -208,9 +203,11 @@ impl Reader<'_> {
                 match object {
                     Ok((at, object)) => {
                         starts.push(at);
-                        faults.extend(
-                            columns.push(Some(object), self.columns.needs_all).map(|reason| Fault { at, reason }),
-                        );
+                        faults.extend(columns.push(Some(object), self.columns.needs_all).map(|reason| Fault {
+                            at,
+                            reason,
+                            is_sound: true,
+                        }));
                     }
                     Err(fault) => faults.push(fault),
                 }
@@ -219,7 +216,7 @@ impl Reader<'_> {
             for ((raw, field), spelling) in columns.values.iter().zip(fields).zip(&self.columns.spellings) {
                 let is_present = raw.iter().any(Option::is_some);
                 let (column, misfits) = is_present.then(|| json::convert(raw, field, spelling)).transpose()?.unzip();
-                faults.extend(misfits.into_iter().flatten().map(|(row, reason)| Fault { at: starts[row], reason }));
+                faults.extend(misfits.into_iter().flatten().map(|fault| Fault { at: starts[fault.at], ..fault }));
                 values.push(column);
             }
             self.add_records(chunk, &starts, values, faults)?;
@@ -234,7 +231,7 @@ impl Reader<'_> {
         let lines = chunk.text[at..].split_inclusive(|byte| *byte == b'\n').map(|line| {
             starts.push(at);
             let text = std::str::from_utf8(line).ok().map(|line| line.lines().next().unwrap_or_default());
-            faults.extend(text.is_none().then(|| Fault { at, reason: format!("it {NOT_UTF8}") }));
+            faults.extend(text.is_none().then(|| Fault::new(at, format!("it {NOT_UTF8}"))));
             at += line.len();
             text
         });

@@ -45,7 +45,7 @@ impl Text {
             }
             _ => (Box::new(file), false),
         };
-        let mut unpacked = BufReader::new(unpacked);
+        let mut unpacked = BufReader::with_capacity(1 << 16, unpacked);
         let start = unpacked.fill_buf().map_err(failed)?;
         if let Some((_, kind)) = OTHER_FILES.iter().find(|(mark, _)| start.starts_with(mark)) {
             return Err(stamp.error(format!("it is {kind}")));
@@ -53,7 +53,11 @@ impl Text {
         let given = settings.encoding.as_ref().map(|label| {
             Encoding::for_label(label.as_bytes()).ok_or_else(|| stamp.error(format!("there is no encoding `{label}`")))
         });
-        let encoding = Encoding::for_bom(start).map(|(marked, _)| marked).or(given.transpose()?);
+        // A folder can have both. Text in another encoding is hardly ever valid UTF-8.
+        let valid = &start[..Encoding::utf8_valid_up_to(start)];
+        let is_utf8 = !valid.is_ascii() && (valid.len() == start.len() || valid.len() >= (1 << 16) - 3);
+        let given = given.transpose()?.filter(|given| !(is_utf8 && given.is_single_byte()));
+        let encoding = Encoding::for_bom(start).map(|(marked, _)| marked).or(given);
         let stamp = stamp.clone();
         match encoding.filter(|encoding| *encoding != encoding_rs::UTF_8) {
             None if matches!(start, [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..]) => {
@@ -97,6 +101,14 @@ pub(super) struct Fault {
     /// Its position in its chunk.
     pub(super) at: usize,
     pub(super) reason: String,
+    /// Whether the record is sound, and only a guessed type is too narrow for it. It is never skipped then.
+    pub(super) is_sound: bool,
+}
+
+impl Fault {
+    pub(super) fn new(at: usize, reason: String) -> Self {
+        Self { at, reason, is_sound: false }
+    }
 }
 
 impl Chunk {
@@ -115,15 +127,15 @@ impl Chunk {
 
     /// Fails for the first of `faults`. With `skipped`, it counts them instead. A record can have several.
     pub(super) fn report(&self, stamp: &Stamp, mut faults: Vec<Fault>, skipped: Option<&mut Skipped>) -> Result<()> {
-        faults.sort_by_key(|fault| fault.at);
+        faults.sort_by_key(|fault| (fault.at, fault.is_sound));
         faults.dedup_by_key(|fault| fault.at);
         let describe =
             |fault: &Fault| format!("line {}: {}", self.line + line_ends(&self.text[..fault.at]), fault.reason);
-        let Some(skipped) = skipped else {
-            let error =
-                |fault| stamp.error(format!("{}. `Files::skip_bad_rows` leaves such rows out", describe(fault)));
-            return faults.first().map_or(Ok(()), |fault| Err(error(fault)));
-        };
+        if let Some(fault) = faults.iter().find(|fault| fault.is_sound || skipped.is_none()) {
+            let advice = if fault.is_sound { "" } else { ". `Files::skip_bad_rows` leaves such rows out" };
+            return Err(stamp.error(describe(fault) + advice));
+        }
+        let Some(skipped) = skipped else { return Ok(()) };
         skipped.count += faults.len() as u64;
         let examples = faults.iter().take(Skipped::EXAMPLES_MAX - skipped.examples.len());
         skipped

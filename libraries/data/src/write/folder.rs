@@ -147,6 +147,16 @@ impl Folder {
         &self.location
     }
 
+    /// The files of earlier writes that stay.
+    pub(super) fn kept_files(&self) -> Result<Vec<Entry>> {
+        let mut files = if self.keeps_files() { self.location.list()? } else { Vec::new() };
+        files.retain(|entry| {
+            let is_visible = !entry.name.split('/').any(|part| part.starts_with(['.', '_']));
+            is_visible && Name::parse(file_name(entry)).is_none_or(|name| name.write < self.earlier)
+        });
+        Ok(files)
+    }
+
     /// Whether it has the files of an earlier write, and keeps them.
     pub(super) fn keeps_files(&self) -> bool {
         self.mode == Mode::Append && self.earlier > 0

@@ -4,16 +4,21 @@
 
 use std::collections::BTreeMap;
 
-use arrow::util::display::{ArrayFormatter, FormatOptions};
+use arrow::{
+    datatypes::Schema,
+    util::display::{ArrayFormatter, FormatOptions},
+};
 use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use serde::{Deserialize, Serialize};
 
 use super::{encode::encode, Compression, Format, Shape};
 use crate::{
     op::Op,
-    store::{concurrently, Location},
+    read::{parquet_columns, partitions},
+    store::{concurrently, Entry, Location},
     table::{column, take_rows},
-    Error, Result, Table,
+    types::{plain_type, wider},
+    Error, RecordBatch, Result, Table,
 };
 
 /// Hive's name for the folder of null.
@@ -66,6 +71,8 @@ pub(crate) struct Part {
     folder: Location,
     format: Format,
     shape: Shape,
+    /// The columns of the files that it is appended to.
+    earlier: Option<RecordBatch>,
     prefix: String,
     block: u64,
     /// Whether an earlier run has written it. It is only compared then.
@@ -80,9 +87,46 @@ impl Part {
                 "only Parquet can be compressed with Snappy".to_owned()
             }
             None if shape.escapes_formulas && format != Format::Csv => "`for_spreadsheets` needs CSV".to_owned(),
-            None => return Ok(Self { folder, format, shape, prefix: String::new(), block: 0, is_written: false }),
+            None => {
+                return Ok(Self {
+                    folder,
+                    format,
+                    shape,
+                    earlier: None,
+                    prefix: String::new(),
+                    block: 0,
+                    is_written: false,
+                })
+            }
         };
         Err(Error::Invalid(refusal))
+    }
+
+    /// For a write that keeps these files. The folder must stay one table.
+    pub(super) fn beside(self, files: &[Entry]) -> Result<Self> {
+        let tables: Vec<&Entry> = files.iter().filter(|file| file.name.contains(self.kind())).collect();
+        let keys = |file: &&Entry| partitions(&file.name).into_iter().map(|(key, _)| key).collect::<Vec<_>>();
+        // A write without rows has one file outside of the partitions.
+        let earlier = tables.iter().map(keys).max_by_key(Vec::len).filter(|keys| *keys != self.shape.partitions);
+        if let Some(keys) = earlier.filter(|keys| !keys.is_empty() || tables.len() > 1) {
+            return Err(self
+                .folder
+                .error(format!("its files have the partitions {keys:?}; give `partition_by` the same")));
+        }
+        if self.format != Format::Parquet {
+            return Ok(self);
+        }
+        let (fields, _) = parquet_columns(&tables.iter().map(|file| &file.stamp).collect::<Vec<_>>(), &|_| false)?;
+        Ok(Self { earlier: Some(Table::new_empty(Schema::new(fields).into()).into()), ..self })
+    }
+
+    /// The ending without that of a compression.
+    fn kind(&self) -> &'static str {
+        match self.format {
+            Format::Csv => ".csv",
+            Format::JsonLines => ".json",
+            Format::Parquet => ".parquet",
+        }
     }
 
     pub(super) fn with_prefix(self, prefix: &str) -> Self {
@@ -112,6 +156,16 @@ impl Part {
     /// The columns that stay in the files.
     fn stored(&self, table: &Table) -> Result<Table> {
         let stored = Op::Drop(self.shape.partitions.clone()).apply(table, table)?;
+        for field in stored.schema_ref().fields() {
+            let earlier = self.earlier.as_ref().and_then(|earlier| earlier.column_by_name(field.name()));
+            let (name, found) = (field.name(), plain_type(field.data_type()));
+            if let Some(earlier) = earlier.map(|of| of.data_type()).filter(|earlier| wider(earlier, &found).is_none()) {
+                let advice = "use `Files::column_type`, or `cast` it";
+                return Err(self
+                    .folder
+                    .error(format!("its column `{name}` has the type {earlier}, and not {found}; {advice}")));
+            }
+        }
         match stored.num_columns() {
             0 => Err(Error::Invalid("a file needs a column, besides those of `partition_by`".to_owned())),
             _ => Ok(stored),

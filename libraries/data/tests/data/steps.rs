@@ -41,6 +41,7 @@ fn functions_of_texts_dates_and_fields() {
     let value = |value: Expr| shown(&rows.clone().with_column("v", value).select(["v"]));
     assert_eq!(value(call("upper", [col("Text")])), "v:Utf8 | 7 | N/A");
     assert_eq!(value(call("date_part", [lit("year"), col("day")])), "v:Int32 | 2024 | null");
+    assert_eq!(value(Expr::sql("extract(month FROM day)")), "v:Int32 | 2 | null");
     assert_eq!(value(col("s").field("x").fill_null(-1)), "v:Int64 | 1 | -1");
     assert_eq!(value(when(col("Text").ne("n/a"), col("Text").cast(&DataType::Int64), 0)), "v:Int64 | 7 | 0");
     assert_eq!(
@@ -114,4 +115,14 @@ fn a_wrong_name_fails_before_any_task() {
     assert_fails(&sql("SELECT miles FROM trips", [("trips", trips.clone())]), &["miles"]);
     assert_fails(&sql("DROP TABLE trips", [("trips", trips)]), &["not supported"]);
     assert_eq!(rt.stats().tasks_submitted, 0);
+}
+
+#[test]
+fn sql_sorts_nulls_last_and_refuses_what_it_would_miscount() {
+    let _rt = Runtime::init().unwrap();
+    assert_eq!(
+        shown(&table("SELECT x FROM (VALUES (1), (NULL), (2)) AS t(x) ORDER BY x DESC")),
+        "x:Int64 | 2 | 1 | null"
+    );
+    assert_fails(&table("SELECT x FROM (VALUES (1), (1)) AS t(x) EXCEPT ALL SELECT 1"), &["not supported"]);
 }

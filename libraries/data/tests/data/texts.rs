@@ -60,6 +60,7 @@ fn everyday_forms_give_the_result_of_a_clean_file() {
     assert_fails(&unknown, &["a.csv: line 2", "`city`", "Files::encoding"]);
     assert_eq!(unknown.select(["price"]).collect().unwrap().num_rows(), 2);
     assert_eq!(shown(&read("a.csv", &latin, |files| files.encoding("windows-1252")).0), EXPECTED);
+    assert_eq!(shown(&read("a.csv", CLEAN, |files| files.encoding("windows-1252")).0), EXPECTED);
 }
 
 #[test]
@@ -71,6 +72,7 @@ fn values_with_two_readings_stay_text() {
         "ids:Utf8 tel:Utf8 v:Utf8 land:Utf8 | 1,2 +4712 1.2.3 NA | 3 7 1.2.4 DE"
     );
     assert_eq!(csv("n;x\n1.234;0,5\n"), "n:Int64 x:Float64 | 1234 0.5");
+    assert_eq!(csv("id;n\n1;1.200\n2;950\n"), "id:Int64 n:Utf8 | 1 1.200 | 2 950");
     assert_eq!(csv("tags\na;b\nc;d\n"), "tags:Utf8 | a;b | c;d");
     assert_eq!(csv("n\n9007199254740993\n0.5\n"), "n:Utf8 | 9007199254740993 | 0.5");
     assert_eq!(csv("at\n2024-03-01T00:30:00+02:00\n"), "at:Timestamp(µs, \"UTC\") | 2024-02-29T22:30:00Z");
@@ -86,7 +88,7 @@ fn a_bad_row_names_its_line_and_can_be_skipped() {
     let _rt = Runtime::init().unwrap();
     let good = "1,\"a\nb\"\n".repeat(300);
     let rows =
-        [("2,\"cut off", "Files::quote"), ("2", "pad_short_rows"), ("2,a,b", "3 fields"), ("2.5,a", "column_type")];
+        [("2,\"cut off", "Files::quote"), ("2", "pad_short_rows"), ("2,a,b", "3 fields"), ("two,a", "column_type")];
     for (row, advice) in rows {
         let text = format!("id,note\n{good}{row}\n3,\"c\"\n{good}");
         let (strict, _folder) = read("a.csv", &text, |files| files.sample_rows(10));
@@ -96,6 +98,8 @@ fn a_bad_row_names_its_line_and_can_be_skipped() {
         assert_eq!((lenient.block_bytes(1_024).count().unwrap(), bad.count()), (601, 1), "{row}");
         assert!(bad.examples()[0].contains("line 602"));
     }
+    let (late, _folder) = read("a.csv", "n\n5\n5.5\n", |files| files.sample_rows(1).skip_bad_rows(&BadRows::default()));
+    assert_fails(&late, &["line 3", "column_type"]);
     let inches = "id\ttext\n1\t\"Well, he said\n2\tb\n3\ta 5\" nail\n4\td\n";
     assert_fails(&read("a.tsv", inches, |files| files).0, &["line 2", "Files::quote(None)"]);
     assert_eq!(read("a.tsv", inches, |files| files.quote(None)).0.count().unwrap(), 4);
