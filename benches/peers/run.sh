@@ -52,7 +52,7 @@ cargo build --release --quiet --package actinic-bench --manifest-path "$here/../
 ray() {
     local script=$1
     shift
-    timeout --signal=INT --kill-after=30 1200 "$home/bin/python" "$here/$script" "$@" --only "$only" "${bounds[@]}" >&2
+    timeout --signal=INT --kill-after=30 1200 "$home/bin/python" "$here/../local_ray.py" "$here/$script" "$@" --only "$only" "${bounds[@]}" >&2
 }
 actinic() {
     ONLY=$only cargo run --release --quiet --package actinic-bench --manifest-path "$here/../Cargo.toml" -- "$@"

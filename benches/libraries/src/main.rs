@@ -1,13 +1,16 @@
 //! Benchmarks of `actinic-serve` and `actinic-data`.
 //!
-//! Arguments: `--quick` for tiny sizes, `serve` or `data` for one section, and `--peers FOLDER` with the result of `peers/install.sh`. Without
+//! Arguments: `--quick` for tiny sizes, `serve`, `data`, `tpch` or `pool` for one section, and `--peers FOLDER` with the result of `peers/install.sh`. Without
 //! peers, the data are synthetic. `--without-ray` omits the slowest peer, and `--rounds N` sets the rounds over HTTP.
+//! `--scale S` is that of TPC-H.
 
 mod arrivals;
 mod data;
 #[path = "../../figures.rs"]
 mod figures;
+mod pool;
 mod serve;
+mod tpch;
 
 use std::{
     num::NonZeroUsize,
@@ -23,12 +26,26 @@ struct Options {
     peers: Option<PathBuf>,
     is_without_ray: bool,
     rounds: Option<NonZeroUsize>,
+    scale: Option<f64>,
+}
+
+fn peer(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(name)
+}
+
+/// What a command prints, if it succeeds.
+fn output_of(command: &mut Command) -> Outcome<String> {
+    let output = command.output()?;
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout)?),
+        false => Err(format!("{command:?} has failed: {}", String::from_utf8_lossy(&output.stderr)).into()),
+    }
 }
 
 /// The command for a script in `peers/`.
 fn script(peers: &Path, name: &str) -> Command {
     let mut command = Command::new(peers.join("bin/python"));
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(name));
+    command.arg(peer("../../local_ray.py")).arg(peer(name));
     command
 }
 
@@ -43,18 +60,20 @@ fn main() -> Outcome {
                 let rounds = arguments.next().and_then(|rounds| rounds.parse().ok());
                 options.rounds = Some(rounds.ok_or("--rounds needs a positive number")?);
             }
-            "serve" | "data" => only = Some(argument),
+            "--scale" => options.scale = Some(arguments.next().ok_or("--scale needs a number")?.parse()?),
+            "--convert" => return pool::convert(Path::new(&arguments.next().ok_or("--convert needs a file")?)),
+            "serve" | "data" | "tpch" | "pool" => only = Some(argument),
             _ => {
-                let known = "--quick, --peers FOLDER, --without-ray, --rounds N, serve or data";
+                let known = "--quick, --peers FOLDER, --without-ray, --rounds N, --scale S, serve, data, tpch or pool";
                 return Err(format!("unknown argument {argument}; use {known}").into());
             }
         }
     }
-    if only.as_deref() != Some("data") {
-        serve::run(&options)?;
-    }
-    if only.as_deref() != Some("serve") {
-        data::run(&options)?;
+    type Section = fn(&Options) -> Outcome;
+    let sections: [(&str, Section); 4] =
+        [("serve", serve::run), ("data", data::run), ("tpch", tpch::run), ("pool", pool::run)];
+    for (_, run) in sections.into_iter().filter(|(name, _)| only.as_deref().is_none_or(|only| only == *name)) {
+        run(&options)?;
     }
     Ok(())
 }
