@@ -5,7 +5,7 @@
 //! 3. PPO trains with the best ones, from Python simulators on all nodes. One node is killed on the way.
 //! 4. A deployment serves the exported policy. The program plays an episode, and asks the service for each action.
 //!
-//! `make hopper`, or `cargo run --release -p hopper` with `ACTINIC_PYTHON` set to an interpreter that has `gymnasium[mujoco]`.
+//! `make hopper`, or `cargo run --profile demo -p hopper` with `ACTINIC_PYTHON` set to an interpreter that has `gymnasium[mujoco]`.
 
 mod search;
 mod service;

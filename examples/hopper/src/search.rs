@@ -52,10 +52,10 @@ impl PpoTrial {
     }
 }
 
-/// Short trials favour high learning rates, so the space has only those that also suit a long training.
+/// Short trials favour high learning rates and a low lambda, so the space has only those that also suit a long training.
 pub(crate) fn best_settings(settings: PpoSettings, is_quick: bool, folder: &Path) -> Outcome<PpoSettings> {
     let (trials, steps, updates) = if is_quick { (2, 2, 1) } else { (6, 4, 6) };
-    let space = Space::new().log_uniform("rate", 1e-4, 6e-4).uniform("lambda", 0.92, 0.97);
+    let space = Space::new().log_uniform("rate", 1e-4, 6e-4).uniform("lambda", 0.95, 0.97);
     let tuner =
         Tuner::maximize(space).scheduler(Scheduler::Asha { grace: steps / 2, reduction: 2 }).seed(settings.seed);
     let tuner = tuner.trials(trials).steps(steps).checkpoint_every(2).folder(folder);

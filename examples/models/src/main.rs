@@ -10,6 +10,8 @@ mod convnet;
 mod embedder;
 mod files;
 mod hub;
+#[cfg(feature = "data")]
+mod index;
 mod measure;
 mod refusal;
 
@@ -57,6 +59,9 @@ enum Command {
     },
     /// Train a convolutional network on a local cluster that loses a node.
     Convnet(convnet::Settings),
+    /// Embed each line of text files with a pool of models, and write Parquet. After a crash, it resumes.
+    #[cfg(feature = "data")]
+    Index(index::Settings),
     /// Measure the embedding service beside its model alone.
     Measure(measure::Settings),
 }
@@ -130,6 +135,8 @@ fn main() -> ExitCode {
         Command::Chat { model, question: Some(question), .. } => ask(&model, question),
         Command::Chat { model, service, .. } => serve(&model, &service, |of| chat::deploy(of).map(Backend::Chat)),
         Command::Convnet(settings) => convnet::run(&settings),
+        #[cfg(feature = "data")]
+        Command::Index(settings) => index::run(&settings),
         Command::Measure(settings) => measure::run(settings),
     };
     outcome.map_or_else(
