@@ -16,7 +16,7 @@ digits: ## Train and serve a small digit recogniser on a cluster of three proces
 	$(CARGO) run --profile demo -p digits
 
 hopper: ## Tune and train PPO on MuJoCo's Hopper, on a cluster that loses a node, and serve the policy; ARGS=--help for its options.
-	python=$$(scripts/python.sh) && ACTINIC_PYTHON=$$python $(CARGO) run --release -p hopper -- $(ARGS)
+	python=$$(scripts/python.sh) && ACTINIC_PYTHON=$$python $(CARGO) run --profile demo -p hopper -- $(ARGS)
 
 chat: ## Stream an answer of SmolLM2, from the Hugging Face hub; ASK="a question".
 	$(CARGO) run --profile demo -p actinic-models -- chat "$${ASK:-What is the capital of France?}"
@@ -27,7 +27,6 @@ MODELS = $(or $(CARGO_TARGET_DIR),target)/demo/actinic-models
 models: setup ## Check embeddings, chat, training, weights and curves beside OpenAI's client, transformers, PyTorch and TensorBoard.
 	@benches/models/install.sh "$(MODEL_PEERS)"
 	$(CARGO) build --profile demo -p actinic-models
-	$(CARGO) test --profile demo -p actinic-candle -p actinic-models
 	"$(MODEL_PEERS)/bin/python" benches/models/services.py $(MODELS)
 	"$(MODEL_PEERS)/bin/python" benches/models/convnet.py $(MODELS)
 	@CARGO="$(CARGO)" scripts/setup.sh nextest
@@ -48,7 +47,7 @@ check: ## The fast loop: clippy on the libraries, and the tests of all cores, wi
 gate: setup ## Format, clippy, ruff, mypy, rustdoc, and the library without its default features.
 	@CARGO="$(CARGO)" scripts/gate.sh
 
-test: setup ## Every test and example without candle, every bench once in its short form.
+test: setup ## Every test and example; GATE=yes runs the gate beside them, BENCHES=yes adds the short form of each benchmark.
 	@CARGO="$(CARGO)" scripts/setup.sh nextest
 	@scripts/setup.sh network
 	@scripts/setup.sh browser
@@ -85,10 +84,10 @@ postgres: ## Durable calls beside a transaction for each request, and workflows 
 
 LIBRARY_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/libraries
 
-libraries: ## Serving and data beside Ray Serve, Ray Data, Polars and DataFusion; ONLY=serve or data, PEERS=no leaves those out.
+libraries: ## Serving and data beside Ray Serve, Ray Data, Polars and DataFusion; ONLY=serve, data, tpch or pool; PEERS=no leaves those out.
 	@scripts/setup.sh services
 	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
-	$(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
+	ACTINIC_PYTHON=$$(scripts/python.sh) $(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
 
 guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 	@command -v mdbook >/dev/null || $(CARGO) install --locked mdbook
@@ -170,7 +169,8 @@ hosts: setup ## Clusters across network namespaces: cuts, lost packets, narrow a
 fuzz: setup ## Every decoder under any bytes for a minute; FOR=seconds for another time, DECODER=name for one of them.
 	@CARGO="$(CARGO)" $(if $(DECODER),DECODER="$(DECODER)") scripts/fuzz.sh $(or $(FOR),60)
 
-verify: gate test ## What CI runs, and the fuzzers' types and the licences; changes nothing.
+verify: ## What CI runs, and the short benchmarks, the fuzzers' types and the licences; changes nothing.
+	@$(MAKE) --no-print-directory test GATE=yes BENCHES=yes
 	@CARGO="$(CARGO)" scripts/verify.sh
 
 fix: setup ## Format, and let clippy mend what it can.

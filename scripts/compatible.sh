@@ -11,6 +11,7 @@ set -euo pipefail
 shopt -s inherit_errexit nullglob
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/suite.sh
+use_folder_of_checks
 
 work=$target/compatible
 tool=(--quiet --locked --manifest-path tests/api/Cargo.toml --target-dir "$work")

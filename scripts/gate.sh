@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/suite.sh
+use_folder_of_checks
 
 # Runs Cargo, and fails for an error, or for a warning in a file that is not exempt.
 without_warnings() {

@@ -11,3 +11,10 @@ if [[ -z ${ROCKSDB_LIB_DIR:-} ]] && rocksdb=$(scripts/rocksdb.sh "$target/rocksd
     export ROCKSDB_LIB_DIR=$rocksdb
     if [[ -e $rocksdb/librocksdb.a ]]; then export ROCKSDB_STATIC=1; fi
 fi
+
+# Lints and rustdoc have a folder of their own, so they can run beside the build and the tests.
+use_folder_of_checks() {
+    target=$target/checks
+    export CARGO_TARGET_DIR=$target
+    mkdir -p "$target"
+}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Every test, every example once, every bench once in its short form; `make test` calls it.
+# Every test, and every example once; `make test` calls it. GATE=yes adds the gate, and BENCHES=yes the short form of each benchmark.
 # With arguments, it runs only the tests that `cargo nextest run` selects by them.
 # It goes on after a failure, counts what cargo reports, and ends with the sum.
 set -euo pipefail
@@ -83,20 +83,24 @@ if (($#)); then
     exit
 fi
 
+# The checks use the cores while the build has one crate left, and while tests wait.
+checks() {
+    [[ ${GATE:-} != yes ]] || nice -n 19 scripts/gate.sh || return
+    nice -n 19 scripts/compatible.sh examples api
+}
+checks >"$results/checks" 2>&1 &
+checks=$!
+show_checks() {
+    local status=0
+    wait "$checks" || status=$?
+    cat "$results/checks"
+    return "$status"
+}
+
 # The times of its steps are in cargo-timings/ of the target folder.
 "$cargo" build "${suite[@]}" --bins --examples --tests --timings
 tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
 tests "doctests" bounded 900 "$cargo" test "${suite[@]}" --doc --no-fail-fast
-
-# The following steps mostly wait, and need no compiler. So this one uses the idle cores.
-nice -n 19 scripts/compatible.sh examples api >"$results/compatible" 2>&1 &
-compatible=$!
-show_compatible() {
-    local status=0
-    wait "$compatible" || status=$?
-    cat "$results/compatible"
-    return "$status"
-}
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -123,13 +127,24 @@ for example in "${examples[@]}"; do
 done
 step "the end of the cluster" on_cluster "$target/suite/actinic" stop
 
+embeddings() {
+    local status=0
+    bounded 900 "$ACTINIC_PYTHON" examples/models/tests/test_client.py "$target/suite/actinic-models" || status=$?
+    ((status == 77)) || return "$status"
+    skip "embeddings through OpenAI's client" "the Hugging Face hub cannot be reached"
+    passed=$((passed - 1))
+}
+
 step "the demo" bounded 60 "$target/suite/cartpole"
 step "the digits" bounded 300 "$target/suite/digits"
 if [[ -n $ACTINIC_PYTHON ]]; then
     step "the hopper, short" bounded 300 "$target/suite/hopper" --quick --out "$results/hopper"
+    step "TPC-H beside DuckDB, small" bounded 600 "$target/suite/actinic-bench-libraries" tpch --quick
+    step "embeddings through OpenAI's client" embeddings
 else
-    skip "the hopper, short" "MuJoCo is not installed"
+    skip "the hopper, TPC-H and OpenAI's client" "their Python packages are not installed"
 fi
+step "the convolutional network, short" bounded 300 "$target/suite/actinic-models" convnet --epochs 2 --folder "$results/convnet"
 if compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null || command -v initdb >/dev/null; then
     step "the drill of the shop" bounded 600 "$target/suite/shop-drill"
 else
@@ -137,11 +152,14 @@ else
 fi
 
 step "tests of the page of benchmarks" python3 benches/test_page.py
-step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"
-# It includes the short forms of failover, recovery and flushing.
-step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
+if [[ ${BENCHES:-} == yes ]]; then
+    step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"
+    step "the pool of actors, short" bounded 600 "$target/suite/actinic-bench-libraries" pool --quick
+    # It includes the short forms of failover, recovery and flushing.
+    step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
+fi
 
-step "the examples and the API of the releases" show_compatible
+step "the checks, and the examples and the API of the releases" show_checks
 tests "tests of the comparison of APIs" scripts/compatible.sh test
 
 # Ray's side, as far as that goes without Ray.

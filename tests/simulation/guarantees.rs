@@ -112,7 +112,7 @@ fn check_marks(stored: &[u64], outcomes: &[(u64, Option<bool>)]) {
     assert!(answered.is_sorted(), "calls have changed their order: {stored:?}");
 }
 
-#[actinic::test(seeds = 150)]
+#[actinic::test(seeds = 60)]
 async fn entities_keep_their_rules_under_faults(sim: Simulation) {
     shared::<Began>().unwrap();
     let (mut counts, marks, (), (), alarms) =

@@ -113,12 +113,13 @@ fn test_names() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for file in rust_files() {
         let lines: Vec<&str> = file.text.lines().map(str::trim).collect();
+        let uses_both = file.text.contains("both! {");
         for (at, line) in lines.iter().enumerate() {
             let function = line.trim_start_matches("pub ").trim_start_matches("async ").strip_prefix("fn ");
             let attributes =
                 lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("//"));
             // The macro `both!` makes tests of the functions with this parameter.
-            let is_in_both = file.text.contains("both! {") && line.ends_with("rt: Runtime) {");
+            let is_in_both = uses_both && line.ends_with("rt: Runtime) {");
             if is_in_both || attributes.into_iter().any(|line| line.starts_with("#[") && says(line, "test")) {
                 names.extend(function.and_then(|rest| rest.split(['(', '<']).next()).map(str::to_owned));
             }

@@ -1,6 +1,6 @@
 //! Both layouts of the control store.
 
-use std::{collections::BTreeSet, os::unix::process::ExitStatusExt, path::Path, process::Command};
+use std::{os::unix::process::ExitStatusExt, path::Path, process::Command};
 
 use actinic_gcs::{
     record,
@@ -109,9 +109,8 @@ fn an_upgrade_survives_a_kill_at_each_change_of_a_file() {
         return crate::skips::passed_over(TEST, "strace is not installed, or not permitted");
     }
     let expected = contents(&data_of(FIRST).path().join("log"));
-    let mut kills = BTreeSet::new();
-    for call in ["write", "fsync", "fdatasync", "ftruncate", "fallocate", "/^rename", "/^unlink"] {
-        for number in 1.. {
+    let kills_at = |call: &str| {
+        let is_killed = |number: &u32| {
             let data = data_of(FIRST);
             let folder = data.path().join("log");
             let mut strace = Command::new("strace");
@@ -125,13 +124,14 @@ fn an_upgrade_survives_a_kill_at_each_change_of_a_file() {
             strace.arg(std::env::current_exe().unwrap()).args([TEST, "--quiet"]);
             let ended = strace.env(FOLDER, &folder).output().unwrap();
             assert_eq!(contents(&folder), expected, "killed at {call} {number}");
-            if ended.status.success() {
-                break;
-            }
-            assert_eq!(ended.status.signal(), Some(9), "{ended:?}");
-            kills.insert((call, number));
-        }
-    }
-    println!("{} kills", kills.len());
-    assert!(kills.len() > 20, "{kills:?}");
+            assert!(ended.status.success() || ended.status.signal() == Some(9), "{ended:?}");
+            !ended.status.success()
+        };
+        (1..).take_while(is_killed).count()
+    };
+    let calls = ["write", "fsync", "fdatasync", "ftruncate", "fallocate", "/^rename", "/^unlink"];
+    let kills =
+        std::thread::scope(|scope| calls.map(|call| scope.spawn(move || kills_at(call))).map(|of| of.join().unwrap()));
+    println!("kills at {calls:?}: {kills:?}");
+    assert!(kills.iter().sum::<usize>() > 20, "{kills:?}");
 }
