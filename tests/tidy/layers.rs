@@ -56,7 +56,8 @@ const API_EXCEPTIONS: &[(&str, &[&str])] = &[
     // `Error` has a variant for each of their errors.
     ("src/error.rs", &["cluster", "collective", "entity", "message", "state", "storage", "topic", "util"]),
     // Wrappers of a body, and errors that contain a `TaskError`.
-    ("src/task/task_cell.rs", &["chaos", "telemetry", "topic", "util"]),
+    ("src/task/task_cell.rs", &["chaos", "telemetry"]),
+    ("src/task/task_cell/untyped.rs", &["topic", "util"]),
     ("src/task/trace.rs", &["telemetry"]),
 ];
 

@@ -93,11 +93,9 @@ fn check_on_cluster(folder: &Path) -> Outcome {
             }
             victim.kill()
         });
-        let before = move |number| {
-            Ok(if number == KILLED_IN {
-                start.send(rt.stats().tasks_finished)?
-            } else {
-            })
+        let before = move |number| match number {
+            KILLED_IN => Ok(start.send(rt.stats().tasks_finished)?),
+            _ => Ok(()),
         };
         check("on three nodes, of which one is killed", folder, before)?;
         Ok(killer.join().map_err(|_| "the thread that kills has panicked")??)

@@ -30,7 +30,7 @@ use datafusion::{
 };
 
 pub(crate) use self::{
-    aggregate::{distinct, merge, reduce},
+    aggregate::{distinct, first_rows, merge, reduce},
     expr::{evaluate, evaluate_condition, predicate},
     join::{comparable_keys, join},
     sort::{sort, sort_columns},

@@ -270,8 +270,8 @@ impl Dataset {
         self
     }
 
-    /// One of `count` parts, which have each row once together. They take the blocks in turn, and divide the last ones. For parts with
-    /// the same number of rows, [`repartition`](Self::repartition) first.
+    /// One of `count` parts, which have each row once together. They take the blocks in turn, and divide the last ones. After
+    /// [`repartition(count)`](Self::repartition), their numbers of rows differ by one at most.
     pub fn shard(self, index: u64, count: u64) -> Self {
         self.within(|all| Source::Shard(all, index, count))
     }
@@ -291,7 +291,7 @@ impl Dataset {
         self.within(|all| Source::Slice(all, rows..u64::MAX))
     }
 
-    /// The same rows in `blocks` blocks, whose numbers of rows differ by one at most. Each must fit into memory, and is one file of a write.
+    /// The same rows in `blocks` blocks. Their numbers of rows differ by one at most. Each must fit into memory, and is one file of a write.
     pub fn repartition(self, blocks: u64) -> Self {
         self.within(|all| Source::Repartition(all, blocks))
     }
@@ -315,6 +315,13 @@ impl Dataset {
     /// Each different row once, in any order.
     pub fn distinct(self) -> Self {
         self.then(Op::Distinct).within(|partials| Source::Group(partials, None, Op::Distinct))
+    }
+
+    /// For each combination of keys, the first row that has it. These rows come in any order.
+    pub fn distinct_on(self, keys: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        let keys = owned(keys);
+        let first = Op::DistinctOn(keys.clone());
+        self.then(first.clone()).within(|partials| Source::Group(partials, Some(keys), first))
     }
 
     /// One row for each combination of keys, with the keys and the aggregates, in any order. Null is a key like any other.

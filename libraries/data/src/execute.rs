@@ -67,7 +67,7 @@ pub(crate) struct Plan {
     pub(crate) inputs: Inputs,
     /// Equal for two runs only if their blocks have the same rows, given deterministic functions.
     pub(crate) signature: String,
-    /// Whether it calls functions of the program whose results the signature does not cover.
+    /// Whether it calls functions of the program, and the signature does not cover their results.
     pub(crate) has_functions: bool,
     /// Whether a block can be much larger than its source.
     pub(crate) may_grow: bool,

@@ -28,6 +28,7 @@ pub(crate) enum Op {
     Reduce(Vec<String>, Vec<Reduction>),
     Merge(Vec<String>, Vec<Reduction>),
     Distinct,
+    DistinctOn(Vec<String>),
     /// With the right blocks of the task.
     Join(Vec<String>, JoinKind),
     /// Orders the rows at random, from this seed.
@@ -46,7 +47,7 @@ impl Op {
     pub(crate) fn needs(&self, later: Needed) -> Needed {
         match self {
             Self::Select(names) => Needed::only(names.iter().cloned()),
-            Self::Drop(names) => later.and(names.iter().cloned()),
+            Self::Drop(names) | Self::DistinctOn(names) => later.and(names.iter().cloned()),
             Self::Rename(names) => later.and(names.iter().map(|(old, _)| old.clone())),
             Self::Filter(condition) => later.and(condition.columns()),
             Self::WithColumn(name, value) => later.without(name).and(value.columns()),
@@ -79,7 +80,7 @@ impl Op {
             Self::WithColumn(..) => Some("with_column"),
             Self::Reduce(..) => Some("reduce"),
             Self::Merge(..) => Some("group_by"),
-            Self::Distinct => Some("distinct"),
+            Self::Distinct | Self::DistinctOn(_) => Some("distinct"),
             Self::Join(..) => Some("join"),
             Self::Permute(_) => Some("shuffle"),
             Self::Sort(..) => Some("sort"),
@@ -119,6 +120,7 @@ impl Op {
             Self::Reduce(keys, reductions) => compute::reduce(table, keys, reductions)?,
             Self::Merge(keys, reductions) => compute::merge(table, keys.len(), reductions)?,
             Self::Distinct => compute::distinct(table)?,
+            Self::DistinctOn(keys) => compute::first_rows(&unpack(table)?, keys)?,
             Self::Join(keys, kind) => compute::join(&unpack(table)?, &unpack(right)?, keys, *kind)?,
             Self::Permute(seed) => {
                 let mut order: Vec<u32> = (0..rows as u32).collect();

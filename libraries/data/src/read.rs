@@ -156,7 +156,8 @@ impl Files {
         Self::of(Format::Lines, path.as_ref())
     }
 
-    /// Each file is a row, with the columns `bytes` and `path`. A file can have up to 1 GiB.
+    /// Each file is a row, with the columns `bytes` and `path`. A file can have up to 1 GiB. Only a pattern chooses among the
+    /// endings, and a name with an ending can begin with `_`.
     pub fn binary(path: impl AsRef<Path>) -> Self {
         Self::of(Format::Binary, path.as_ref()).path_column("path")
     }

@@ -1,7 +1,7 @@
 //! `Output`, and the run of a write.
 //!
-//! A file appears only as a whole, and has the same name in each attempt. So a write that resumes computes only the blocks whose
-//! [files](part) are missing. The [folder] has the marks that identify the write, and commit it.
+//! A file appears only as a whole, and has the same name in each attempt. So a write that resumes computes only the blocks with
+//! missing [files](part). The [folder] has the marks that identify the write, and commit it.
 
 mod encode;
 mod folder;

@@ -60,7 +60,7 @@ pub enum Error {
         known: Vec<&'static str>,
     },
     /// An environment has returned an error, or a result of a wrong size.
-    #[error("the environment {name} has failed: {reason}")]
+    #[error("the environment {name} has failed: {}", with_causes(&**reason))]
     Env {
         /// Its name.
         name: String,
@@ -117,4 +117,10 @@ fn check_fractions(fractions: &[(&str, f32)]) -> Result<()> {
         Some((name, value)) => Err(Error::Invalid(format!("the setting `{name}` is {value}; it must be from 0 to 1"))),
         None => Ok(()),
     }
+}
+
+/// The traceback of a Python exception is its cause.
+fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

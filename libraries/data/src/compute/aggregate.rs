@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{ArrayRef, AsArray},
-    datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Schema, SchemaRef},
+    array::{ArrayRef, AsArray, UInt32Array},
+    datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Schema, SchemaRef, UInt32Type},
 };
 use datafusion::{
     functions_aggregate::{average, count, min_max, percentile_cont, stddev, sum},
@@ -22,7 +22,7 @@ use super::{run, source};
 use crate::{
     aggregate::{Function, Reduction},
     computed,
-    table::{column, named, table_of, with_schema},
+    table::{column, named, table_of, take_rows, with_schema},
     types::{cast, plain_type, with_canonical_floats},
     Error, Result, Table,
 };
@@ -178,4 +178,14 @@ pub(crate) fn distinct(table: &Table) -> Result<Table> {
     let names: Vec<String> = table.schema_ref().fields().iter().map(|field| field.name().clone()).collect();
     let keys = table_of(key_columns(table, &names)?, table.num_rows())?;
     aggregate(AggregateMode::Single, &keys, names.len(), Vec::new(), keys.schema())
+}
+
+/// The first row for each combination of keys.
+pub(crate) fn first_rows(table: &Table, keys: &[String]) -> Result<Table> {
+    let mut columns = key_columns(table, keys)?;
+    columns.push(named("\0row", Arc::new(UInt32Array::from_iter_values(0..table.num_rows() as u32))));
+    let numbered = table_of(columns, table.num_rows())?;
+    let first = function_of(Function::Min, Schema::clone(numbered.schema_ref()))?;
+    let found = aggregate(AggregateMode::Single, &numbered, keys.len(), vec![first], numbered.schema())?;
+    take_rows(table, &found.column(keys.len()).as_primitive::<UInt32Type>().iter().flatten().collect())
 }

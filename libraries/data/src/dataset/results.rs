@@ -100,8 +100,8 @@ impl Dataset {
         Ok(self.batches(CONVERTED_ROWS)?.flat_map(convert))
     }
 
-    /// As [`Dataset::batches`], for a trainer: these columns as matrices of the shape `[rows, columns]`. A null becomes NaN. A column of
-    /// lists with one length, such as embeddings, gives that many columns.
+    /// As [`Dataset::batches`], for a trainer: these columns as matrices of the shape `[rows, columns]`. A null becomes NaN, and integers
+    /// above 2²⁴ are rounded. A column of lists with one length, such as embeddings, gives that many columns.
     ///
     /// # Errors
     /// As [`Dataset::batches`], and if a column has no numbers.

@@ -71,7 +71,7 @@ struct Next {
     job: Job,
     blocks: Vec<BlockRef>,
     right: Vec<BlockRef>,
-    /// The function whose results are `blocks`.
+    /// The function that has given `blocks`.
     after: Option<String>,
 }
 

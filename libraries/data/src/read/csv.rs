@@ -83,7 +83,7 @@ impl Dialect {
         }
     }
 
-    /// The field whose content begins at `start`. `None` if it is not closed.
+    /// The field with its content at `start`. `None` if it is not closed.
     fn quoted(&self, text: &[u8], start: usize, quote: u8) -> Option<Span> {
         let mut at = start;
         loop {

@@ -1,6 +1,6 @@
 //! `Guess`: the types and spellings that all texts of a column have fitted so far.
 //!
-//! A column whose texts allow two different readings stays text.
+//! A column with two different readings stays text.
 
 use std::sync::LazyLock;
 

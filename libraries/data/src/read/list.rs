@@ -32,7 +32,11 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<(Stamp, V
     let names: HashSet<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();
     // A pattern can also match a folder.
     let is_chosen = |entry: &&Entry| {
-        let is_visible = !entry.name.split('/').any(|part| part.starts_with(['.', '_']));
+        // Cameras begin the names of some photos with `_`.
+        let name = entry.name.rsplit('/').next().unwrap_or_default();
+        let is_photo =
+            |part: &str| format == Format::Binary && part == name && part.starts_with('_') && part.contains('.');
+        let is_visible = !entry.name.split('/').any(|part| part.starts_with(['.', '_']) && !is_photo(part));
         is_visible
             && (glob.is_match(&entry.name) || parents(&entry.name).any(|of| glob.is_match(of.trim_end_matches('/'))))
     };
@@ -51,7 +55,7 @@ pub(super) fn files(location: &Location, format: Format) -> Result<Vec<(Stamp, V
             .last()
             .unwrap_or_default();
         if chosen.iter().any(|entry| entry.name.starts_with(table)) {
-            return Err(location.error("it has a table of Delta Lake or Hudi, whose files include removed rows"));
+            return Err(location.error("it has a table of Delta Lake or Hudi; such files include removed rows"));
         }
     }
     let Some(first) = chosen.first().map(|entry| entry.name.clone()) else {

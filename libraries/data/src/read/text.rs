@@ -148,7 +148,7 @@ impl Chunk {
 /// The chunks of a file, one at least.
 pub(super) struct Chunks {
     text: Text,
-    /// Of CSV, whose quoted fields can contain the end of a line. It applies from this position on.
+    /// Of CSV, where a quoted field can contain the end of a line. It applies from this position on.
     dialect: Option<(Dialect, u64)>,
     chunk_bytes: u64,
     rest: Vec<u8>,

@@ -118,7 +118,7 @@ impl Scan {
         Self { source, columns, operators, rows, properties }
     }
 
-    /// The scan with one more operator, whose input is replaced.
+    /// The scan with one more operator. The earlier ones become its input.
     fn with(&self, operator: Operator) -> Result<Self> {
         let mut source = self.source.clone();
         if let (Some(filter), true) = (operator.downcast_ref::<FilterExec>(), self.operators.children().is_empty()) {

@@ -205,6 +205,9 @@ impl Folder {
         let plan = format!("{} {hash:032x}{count}\n", part.ending());
         self.prefix = Name::prefix(self.earlier, (self.earlier > 0 || self._lock.is_none()).then_some(hash));
         if self.plan != plan {
+            if !self.plan.is_empty() && self.location.join(SUCCESS).stamp()?.is_none() {
+                tracing::warn!(folder = ?self.location, "the inputs or the steps have changed, so the write starts again");
+            }
             self.sweep(|name| name.write == self.earlier)?;
             self.mark(PLAN, &plan)?;
             self.plan = plan;

@@ -20,6 +20,7 @@ fn files_are_chosen_by_patterns_and_matched_by_their_columns() {
     let listed = Files::lines(format!("file://{}/y=2", folder.path().display())).and([folder.path().join("README.md")]);
     assert_eq!(shown(&Dataset::read(listed)), "text:Utf8 | new;x | true;2 | # Data");
     assert_fails(&Dataset::read_csv(folder.path().join("*.tsv")), &["no file matches"]);
+    assert_eq!(names(folder_of([("_DSC1.JPG", "a"), ("_SUCCESS", ""), (".DS_Store", "")]).path()), ["_DSC1.JPG"]);
     fs::create_dir(folder.path().join("_delta_log")).unwrap();
     assert_fails(&Dataset::read_csv(&folder), &["Delta Lake"]);
 }

@@ -24,6 +24,11 @@ both! {
         assert_eq!(rows_of(&sorted.skip(995).limit(10).collect().unwrap()), rows[995..1_005]);
     }
 
+    fn distinct_on_keeps_the_first_whole_row(_rt: Runtime) {
+        let rows: Vec<Row> = (0..3_000).map(|n| [Some(n * 7 % 500), Some(-n)]).collect();
+        assert_eq!(sorted(rows_of(&from_rows(&rows).distinct_on(["key"]).collect().unwrap())), sorted(rows[..500].to_vec()));
+    }
+
     fn sql_joins_groups_and_ranks(_rt: Runtime) {
         let query = "WITH sums AS (SELECT key, sum(value) AS total, count(DISTINCT value % 2) AS kinds FROM t GROUP BY key) \
                      SELECT name, total, kinds, rank() OVER (ORDER BY total DESC) AS place \
