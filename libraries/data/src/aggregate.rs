@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Its name is `count`, or the function and the column, as in `mean_km`. [`sql`](crate::sql()) has further functions.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Aggregate(pub(crate) Reduction);
+pub struct Aggregate {
+    pub(crate) reduction: Reduction,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Function {
@@ -30,12 +32,12 @@ pub(crate) struct Reduction {
 
 impl Aggregate {
     fn of(function: Function, prefix: &str, column: &str) -> Self {
-        Self(Reduction { function, column: Some(column.to_owned()), name: format!("{prefix}_{column}") })
+        Self { reduction: Reduction { function, column: Some(column.to_owned()), name: format!("{prefix}_{column}") } }
     }
 
     /// The number of rows, as `i64`.
     pub fn count() -> Self {
-        Self(Reduction { function: Function::Count, column: None, name: "count".to_owned() })
+        Self { reduction: Reduction { function: Function::Count, column: None, name: "count".to_owned() } }
     }
 
     /// The number of different values, as `i64`. Those of one group must fit into memory.
@@ -75,6 +77,6 @@ impl Aggregate {
 
     /// Gives the result another name.
     pub fn named(self, name: &str) -> Self {
-        Self(Reduction { name: name.to_owned(), ..self.0 })
+        Self { reduction: Reduction { name: name.to_owned(), ..self.reduction } }
     }
 }

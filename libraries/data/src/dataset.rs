@@ -331,7 +331,7 @@ impl Dataset {
         aggregates: impl IntoIterator<Item = Aggregate>,
     ) -> Self {
         let keys = owned(keys);
-        let reductions: Vec<_> = aggregates.into_iter().map(|aggregate| aggregate.0).collect();
+        let reductions: Vec<_> = aggregates.into_iter().map(|aggregate| aggregate.reduction).collect();
         let merge = Op::Merge(keys.clone(), reductions.clone());
         self.then(Op::Reduce(keys.clone(), reductions)).within(|partials| Source::Group(partials, Some(keys), merge))
     }

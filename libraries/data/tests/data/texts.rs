@@ -100,7 +100,7 @@ fn a_bad_row_names_its_line_and_can_be_skipped() {
     }
     let (late, _folder) = read("a.csv", "n\n5\n5.5\n", |files| files.sample_rows(1).skip_bad_rows(&BadRows::default()));
     assert_fails(&late, &["line 3", "column_type"]);
-    let inches = "id\ttext\n1\t\"Well, he said\n2\tb\n3\ta 5\" nail\n4\td\n";
+    let inches = "id\ttext\n1\t\"Well, it ends\n2\tb\n3\ta 5\" nail\n4\td\n";
     assert_fails(&read("a.tsv", inches, |files| files).0, &["line 2", "Files::quote(None)"]);
     assert_eq!(read("a.tsv", inches, |files| files.quote(None)).0.count().unwrap(), 4);
     let (escaped, _folder) = read("a.csv", "a,b\n\"x\\\"y\"\n", |files| files.escape(b'\\').pad_short_rows());
