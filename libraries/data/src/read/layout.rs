@@ -71,7 +71,9 @@ impl<'a> Reading<'a> {
 
     /// The number of rows before the header. They count only with a second sign, since a wrong guess would lose rows.
     fn titles(&'a self) -> usize {
-        let Some(width) = self.rows.get(self.rows.len() * 2 / 3).map(|row| row.fields.len()) else { return 0 };
+        let widths = || self.rows[self.rows.len() / 2..].iter().map(|row| row.fields.len());
+        let usual = widths().max_by_key(|width| (widths().filter(|other| other == width).count(), *width));
+        let Some(width) = usual else { return 0 };
         let is_comment = |row: &Row| self.text[row.start] == b'#' && row.fields.len() != width;
         let is_title = |row: &&'a Row| is_comment(row) || self.values(row).count() <= 1.max((width.max(1) - 1) / 2);
         let count = self.rows.iter().take_while(is_title).count();
