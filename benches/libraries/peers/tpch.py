@@ -2,7 +2,7 @@
 
 usage: tpch.py generate FOLDER SCALE | check FOLDER | DataFusion FOLDER | "Ray Data" FOLDER
 
-A tool prints `RESULT QUERY SECONDS`, with the median of three runs.
+A tool prints `RESULT QUERY SECONDS`, with the median of three runs. Ray Data runs once, since it needs minutes.
 """
 
 import datetime
@@ -72,9 +72,12 @@ def ray_data(folder: Path) -> dict[int, Callable[[], Any]]:
     context.enable_progress_bars, context.default_hash_shuffle_parallelism = False, 2
 
     def items(*columns: str) -> Any:
+        def plain(of: Any) -> Any:
+            """Its filter takes no views of strings."""
+            return arrow.float64() if arrow.types.is_decimal(of) else arrow.string() if of == arrow.string_view() else of
+
         def with_floats(table: Any) -> Any:
-            fields = [field.with_type(arrow.float64()) if arrow.types.is_decimal(field.type) else field for field in table.schema]
-            return table.cast(arrow.schema(fields))
+            return table.cast(arrow.schema([field.with_type(plain(field.type)) for field in table.schema]))
 
         names = ["l_quantity", "l_extendedprice", "l_discount", "l_shipdate", *columns]
         return ray.data.read_parquet(str(folder / "lineitem.parquet"), columns=names).map_batches(with_floats, batch_format="pyarrow")
@@ -108,7 +111,7 @@ def main(command: str, folder: str, scale: str = "1") -> None:
         check(Path(folder))
     else:
         for query, run in {"DataFusion": datafusion, "Ray Data": ray_data}[command](Path(folder)).items():
-            print("RESULT", query, statistics.median(seconds(run) for _ in range(3)), flush=True)
+            print("RESULT", query, statistics.median(seconds(run) for _ in range(3 if command == "DataFusion" else 1)), flush=True)
 
 
 if __name__ == "__main__":
