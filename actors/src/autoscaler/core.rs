@@ -1,0 +1,295 @@
+//! The core of the autoscaler. Each answer of the cluster passes four steps:
+//!
+//! 1. The instances follow their nodes ([`instance`]).
+//! 2. Each kind is raised to its minimum.
+//! 3. The waiting demand is packed ([`packing`]). This cancels drains and launches nodes.
+//! 4. Idle nodes are drained.
+//!
+//! Its tests and its simulation are in `tests/scale`.
+
+mod instance;
+mod kind;
+mod packing;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actinic_gcs::{Millis, NodeId};
+
+use self::{
+    instance::{DrainState, InstancePhase, InstanceState},
+    kind::KindState,
+    packing::{Packing, Room, RoomSource},
+};
+use super::{AutoscalerEffect, AutoscalerSettings, ClusterDemand, Instance};
+use crate::state::demand::NodeDemand;
+
+/// Impossible demand is reported again if it returns after this time.
+const REPORT_MS: u64 = 600_000;
+const REPORTS_MAX: usize = 100;
+
+/// The shell calls [`on_found`](Self::on_found) for what its provider already has. Then it reports each answer of the cluster, or
+/// the lack of one, a few times a second. It MUST request an answer only after it has passed on the previous one.
+pub struct AutoscalerCore {
+    kinds: BTreeMap<String, KindState>,
+    instances: BTreeMap<String, InstanceState>,
+    idle_ms: u64,
+    start_ms: u64,
+    run: String,
+    launches: u64,
+    /// Before the first complete answer, nodes of an earlier autoscaler may be unknown. So nothing is launched.
+    knows_all_nodes: bool,
+    /// Demand that was reported as impossible, and when it has last waited.
+    reported: BTreeMap<String, Millis>,
+}
+
+impl AutoscalerCore {
+    #[must_use]
+    pub fn new(settings: AutoscalerSettings) -> Self {
+        let AutoscalerSettings { kinds, idle_ms, start_ms, run } = settings;
+        Self {
+            kinds: kinds.into_iter().map(|(name, kind)| (name.clone(), KindState::new(&name, kind))).collect(),
+            instances: BTreeMap::new(),
+            idle_ms,
+            start_ms,
+            run,
+            launches: 0,
+            knows_all_nodes: false,
+            reported: BTreeMap::new(),
+        }
+    }
+
+    /// The provider has this instance. Its node may not have joined yet.
+    pub fn on_found(&mut self, now: Millis, instance: Instance) {
+        if self.kinds.contains_key(&instance.kind) {
+            self.instances.entry(instance.name.clone()).or_insert_with(|| InstanceState::starting(now, instance));
+        }
+    }
+
+    /// The start of an instance has failed, or the provider has found it ended.
+    pub fn on_ended(&mut self, now: Millis, instance: Instance, why: &str, effects: &mut Vec<AutoscalerEffect>) {
+        let Some(kind) = self.kinds.get_mut(&instance.kind) else { return };
+        // The remains of an earlier autoscaler are stopped, and do not pause their kind.
+        let phase = InstancePhase::Starting { since: now, has_failed: true };
+        let state = self.instances.entry(instance.name.clone()).or_insert(InstanceState { id: instance, phase });
+        state.on_ended(now, why, kind, effects);
+    }
+
+    /// The result of [`AutoscalerEffect::Stop`].
+    pub fn on_stopped(
+        &mut self,
+        now: Millis,
+        name: &str,
+        result: Result<(), String>,
+        effects: &mut Vec<AutoscalerEffect>,
+    ) {
+        let Some(state) = self.instances.get_mut(name) else { return };
+        match result {
+            Err(why) if state.on_stop_failed(now, &why, effects) => return,
+            Err(_) => {}
+            Ok(()) => effects.push(AutoscalerEffect::Inform(format!("{name} is stopped"))),
+        }
+        self.instances.remove(name);
+    }
+
+    /// The cluster does not answer. This time counts neither as idle nor as a time of demand.
+    pub fn on_silence(&mut self, now: Millis) {
+        self.instances.values_mut().for_each(|state| state.touch(now));
+        self.kinds.values_mut().for_each(|kind| _ = kind.on_needed(now, 0));
+    }
+
+    pub fn on_answer(&mut self, now: Millis, cluster: &ClusterDemand, effects: &mut Vec<AutoscalerEffect>) {
+        self.follow_nodes(now, cluster, effects);
+        self.knows_all_nodes |= cluster.is_complete;
+        if !self.knows_all_nodes {
+            return;
+        }
+        self.keep_minimums(now, effects);
+        let needed = self.meet_demand(now, cluster, effects);
+        if cluster.is_complete {
+            self.drain_idle(now, cluster, &needed, effects);
+        }
+    }
+
+    fn follow_nodes(&mut self, now: Millis, cluster: &ClusterDemand, effects: &mut Vec<AutoscalerEffect>) {
+        let mut present: BTreeMap<String, &NodeDemand> = BTreeMap::new();
+        for node in &cluster.nodes {
+            let Some(instance) = Instance::of_labels(&node.spec.labels) else { continue };
+            // Of several nodes with the labels of one instance, the core follows one at a time.
+            let followed = self.instances.get(&instance.name).and_then(InstanceState::joined);
+            if followed.is_some_and(|followed| followed.id == node.spec.id) || !present.contains_key(&instance.name) {
+                present.insert(instance.name.clone(), node);
+            }
+            self.on_found(now, instance);
+        }
+        for (name, state) in &mut self.instances {
+            let Some(kind) = self.kinds.get_mut(&state.id.kind) else { continue };
+            match present.get(name) {
+                Some(node) => state.on_present(now, node, !self.knows_all_nodes, kind, effects),
+                None if cluster.is_complete => state.on_absent(now, self.start_ms, kind, effects),
+                None => state.touch(now),
+            }
+        }
+    }
+
+    fn count(&self, kind: &str, is_counted: impl Fn(&InstanceState) -> bool) -> usize {
+        self.instances.values().filter(|state| state.id.kind == kind && is_counted(state)).count()
+    }
+
+    /// The instances that take work, or will.
+    fn active(&self, kind: &str) -> usize {
+        self.count(kind, |state| state.is_starting() || state.is_serving())
+    }
+
+    fn launchable(&self, now: Millis, name: &str) -> usize {
+        let kind = &self.kinds[name];
+        match kind.is_paused(now) {
+            true => 0,
+            false => kind.declared.max.saturating_sub(self.count(name, |_| true)),
+        }
+    }
+
+    fn launch(&mut self, now: Millis, kind: &str, why: &str, effects: &mut Vec<AutoscalerEffect>) {
+        self.launches += 1;
+        let instance =
+            Instance { name: format!("actinic-{kind}-{}-{}", self.run, self.launches), kind: kind.to_owned() };
+        effects.push(AutoscalerEffect::Inform(format!("starting {}: {why}", instance.name)));
+        effects.push(AutoscalerEffect::Start(instance.clone()));
+        self.on_found(now, instance);
+    }
+
+    fn keep_minimums(&mut self, now: Millis, effects: &mut Vec<AutoscalerEffect>) {
+        const WHY: &str = "its kind is below its minimum";
+        let minimums: Vec<_> = self.kinds.iter().map(|(name, kind)| (name.clone(), kind.declared.min)).collect();
+        for (kind, min) in minimums {
+            let missing = min.saturating_sub(self.active(&kind));
+            let drained = self.instances.values_mut().filter(|state| state.id.kind == kind && state.is_drained());
+            drained.take(missing).for_each(|state| state.cancel_drain(now, WHY, effects));
+            for _ in 0..min.saturating_sub(self.active(&kind)).min(self.launchable(now, &kind)) {
+                self.launch(now, &kind, WHY, effects);
+            }
+        }
+    }
+
+    /// The rooms of the cluster, before any waiting demand is packed.
+    fn packing<'a>(&'a self, now: Millis, cluster: &'a ClusterDemand) -> Packing<'a> {
+        let owners: BTreeMap<NodeId, &InstanceState> =
+            self.instances.values().filter_map(|state| Some((state.joined()?.id, state))).collect();
+        let mut headroom: BTreeMap<&str, usize> = BTreeMap::new();
+        for (name, kind) in &self.kinds {
+            headroom.insert(name, kind.declared.max.saturating_sub(self.active(name)));
+        }
+        // Nodes that stay anyway are filled first.
+        let mut nodes: Vec<&NodeDemand> = cluster.nodes.iter().collect();
+        nodes.sort_by_key(|node| (!node.is_busy && owners.contains_key(&node.spec.id), node.spec.id));
+        let mut rooms = Vec::new();
+        let mut drained = Vec::new();
+        for node in nodes {
+            let owner = owners.get(&node.spec.id);
+            if owner.map_or(!node.is_draining, |state| state.is_serving()) {
+                rooms.push(Room::of_node(node));
+            } else if let Some(state) = owner.filter(|state| state.is_drained()) {
+                if let Some(left @ 1..) = headroom.get_mut(state.id.kind.as_str()) {
+                    *left -= 1;
+                    drained.push(Room::of_node(node));
+                }
+            }
+        }
+        let starting = self.instances.values().filter(|state| state.is_starting());
+        rooms.extend(starting.map(|state| Room::of_kind(RoomSource::Launch, &self.kinds[&state.id.kind])));
+        let launchable = self.kinds.keys().map(|name| (name.as_str(), self.launchable(now, name))).collect();
+        Packing { now, kinds: &self.kinds, rooms, drained, launchable, headroom }
+    }
+
+    /// Returns the nodes that the waiting demand needs.
+    fn meet_demand(
+        &mut self,
+        now: Millis,
+        cluster: &ClusterDemand,
+        effects: &mut Vec<AutoscalerEffect>,
+    ) -> BTreeSet<NodeId> {
+        const WHY: &str = "work waits for it";
+        let mut packing = self.packing(now, cluster);
+        let impossible = packing.pack(&cluster.nodes);
+        let mut new: BTreeMap<String, usize> = self.kinds.keys().map(|name| (name.clone(), 0)).collect();
+        let mut needed = BTreeSet::new();
+        for room in packing.rooms.iter().filter(|room| room.is_needed) {
+            match room.source {
+                RoomSource::Node(node) => _ = needed.insert(node),
+                RoomSource::New(kind) => *new.entry(kind.to_owned()).or_default() += 1,
+                RoomSource::Launch => {}
+            }
+        }
+        for state in self.instances.values_mut() {
+            if state.joined().is_some_and(|node| needed.contains(&node.id)) {
+                state.touch(now);
+                if state.is_drained() {
+                    state.cancel_drain(now, WHY, effects);
+                }
+            }
+        }
+        for (name, count) in new {
+            let due = self.kinds.get_mut(&name).map_or(0, |kind| kind.on_needed(now, count));
+            (0..due).for_each(|_| self.launch(now, &name, WHY, effects));
+        }
+        // A node that has not answered might meet it.
+        if cluster.is_complete {
+            self.report(now, impossible, effects);
+        }
+        needed
+    }
+
+    fn report(&mut self, now: Millis, impossible: Vec<String>, effects: &mut Vec<AutoscalerEffect>) {
+        self.reported.retain(|_, waited_at| now.since(*waited_at) < REPORT_MS);
+        for demand in impossible {
+            if let Some(waited_at) = self.reported.get_mut(&demand) {
+                *waited_at = now;
+            } else if self.reported.len() < REPORTS_MAX {
+                let text = format!("no kind of node can meet the demand for {demand}; add a kind, or raise a `max`");
+                effects.push(AutoscalerEffect::Warn(text));
+                self.reported.insert(demand, now);
+            }
+        }
+    }
+
+    /// A node with a vote in the control store is drained last and alone, and only while all voters are alive. Each node checks
+    /// only that the majority survives its own end.
+    fn drain_idle(
+        &mut self,
+        now: Millis,
+        cluster: &ClusterDemand,
+        needed: &BTreeSet<NodeId>,
+        effects: &mut Vec<AutoscalerEffect>,
+    ) {
+        let owners: BTreeMap<NodeId, String> =
+            self.instances.iter().filter_map(|(name, state)| Some((state.joined()?.id, name.clone()))).collect();
+        let votes = |node: &NodeDemand| cluster.voters.contains_key(&node.spec.address);
+        let is_ending = |node: &&NodeDemand| {
+            node.is_draining || owners.get(&node.spec.id).is_some_and(|name| self.instances[name].is_drained())
+        };
+        if cluster.nodes.iter().filter(is_ending).any(votes) {
+            return;
+        }
+        let mut may_drain_a_voter = cluster.voters.values().all(|is_alive| *is_alive)
+            && !self.instances.values().any(InstanceState::is_drained);
+        let mut idle: Vec<&NodeDemand> = cluster.nodes.iter().filter(|node| !node.is_busy).collect();
+        idle.sort_by_key(|node| (votes(node), node.spec.id));
+        for node in idle {
+            let Some(name) = owners.get(&node.spec.id).filter(|_| may_drain_a_voter || !votes(node)) else { continue };
+            let Some(why) = self.reason_to_drain(now, &self.instances[name], needed) else { continue };
+            self.instances.entry(name.clone()).and_modify(|state| state.begin_drain(now, why, effects));
+            may_drain_a_voter = false;
+        }
+    }
+
+    /// Why a node without work should end now.
+    fn reason_to_drain(&self, now: Millis, state: &InstanceState, needed: &BTreeSet<NodeId>) -> Option<&'static str> {
+        let node = state.joined().filter(|node| node.drain == DrainState::Off && now >= node.kept_until)?;
+        let kind = &self.kinds[&state.id.kind].declared;
+        let serving = || self.count(&state.id.kind, InstanceState::is_serving);
+        if serving() > kind.max {
+            return Some("its kind is above its maximum");
+        }
+        let is_idle = now.since(node.used_at) >= self.idle_ms && !needed.contains(&node.id);
+        (is_idle && serving() > kind.min).then_some("it is idle")
+    }
+}

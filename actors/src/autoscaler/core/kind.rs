@@ -1,0 +1,116 @@
+//! What the autoscaler has learned about one kind: the true shape of its nodes, its failures, and how long it has been needed.
+
+use std::collections::BTreeMap;
+
+use actinic_gcs::{
+    resources::{CPU, GPU, MEMORY},
+    spec::NodeSpec,
+    Millis, ResourceSet,
+};
+
+use crate::{
+    autoscaler::{NodeKind, INSTANCE_LABEL, KIND_LABEL},
+    placement::NodeResources,
+    protocol::ClassSpec,
+};
+
+/// A node is launched once it has been needed for this time without a break.
+const NEEDED_MS_MIN: u64 = 500;
+/// The pause after a failed launch. It doubles with each further one.
+const PAUSE_MS_MIN: u64 = 5_000;
+const PAUSE_MS_MAX: u64 = 300_000;
+/// Until a node shows it, memory that a kind does not declare suffices for any demand.
+const MEMORY_ASSUMED_BYTES: f64 = 1e14;
+const HOST_LABEL: &str = "host";
+
+pub(super) struct KindState {
+    pub(super) declared: NodeKind,
+    /// The expected resources of the next node.
+    pub(super) resources: ResourceSet,
+    /// The expected labels of the next node.
+    pub(super) labels: BTreeMap<String, String>,
+    last_host: Option<String>,
+    failures: u32,
+    paused_until: Millis,
+    /// Entry `i` is the time since which more than `i` new nodes are needed.
+    needed_since: Vec<Millis>,
+}
+
+impl KindState {
+    pub(super) fn new(name: &str, declared: NodeKind) -> Self {
+        let mut resources = declared.resources.clone();
+        for (detected, assumed) in [(CPU, 1.0), (MEMORY, MEMORY_ASSUMED_BYTES)] {
+            if resources.of(detected).is_zero() {
+                resources = resources.with(detected, assumed);
+            }
+        }
+        let assumed = [("arch", std::env::consts::ARCH), ("os", std::env::consts::OS), (KIND_LABEL, name)];
+        let mut labels = BTreeMap::from(assumed.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        labels.extend(declared.labels.clone());
+        Self {
+            declared,
+            resources,
+            labels,
+            last_host: None,
+            failures: 0,
+            paused_until: Millis(0),
+            needed_since: Vec::new(),
+        }
+    }
+
+    /// Expects further nodes to be like this one. Returns whether it is the first to lack something that was declared.
+    pub(super) fn learn(&mut self, node: &NodeSpec) -> bool {
+        let was_true = self.is_as_declared();
+        self.resources = node.resources.clone();
+        self.labels = node.labels.clone();
+        self.labels.remove(INSTANCE_LABEL);
+        // The host says something about the next node only if nodes share it.
+        let host = self.labels.get(HOST_LABEL).cloned();
+        if host != self.last_host && !self.declared.labels.contains_key(HOST_LABEL) {
+            self.labels.remove(HOST_LABEL);
+        }
+        self.last_host = host;
+        was_true && !self.is_as_declared()
+    }
+
+    fn is_as_declared(&self) -> bool {
+        self.resources.covers(&self.declared.resources)
+            && self.declared.labels.iter().all(|(key, value)| self.labels.get(key) == Some(value))
+    }
+
+    pub(super) fn has_gpus(&self) -> bool {
+        !self.resources.of(GPU).is_zero()
+    }
+
+    /// Whether an empty node of this kind can run a task of this class.
+    pub(super) fn can_hold(&self, class: &ClassSpec) -> bool {
+        self.declared.max > 0
+            && class.admits(&self.labels)
+            && NodeResources::new(self.resources.clone()).fits(&class.demand)
+    }
+
+    pub(super) fn is_paused(&self, now: Millis) -> bool {
+        now < self.paused_until
+    }
+
+    /// Pauses the launches, and returns the seconds until they go on. Launches that fail together count once.
+    pub(super) fn on_failure(&mut self, now: Millis) -> u64 {
+        if !self.is_paused(now) {
+            self.paused_until = now.after((PAUSE_MS_MIN << self.failures.min(16)).min(PAUSE_MS_MAX));
+            self.failures += 1;
+        }
+        self.paused_until.since(now).div_ceil(1_000)
+    }
+
+    pub(super) fn on_success(&mut self) {
+        self.failures = 0;
+    }
+
+    /// Notes that `count` new nodes are needed now. Returns how many of them to launch.
+    pub(super) fn on_needed(&mut self, now: Millis, count: usize) -> usize {
+        self.needed_since.resize(count, now);
+        let due = self.needed_since.partition_point(|since| now.since(*since) >= NEEDED_MS_MIN);
+        self.needed_since.drain(..due);
+        due
+    }
+}

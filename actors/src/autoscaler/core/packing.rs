@@ -1,0 +1,290 @@
+//! Packs the waiting demand of one answer into rooms, and adds nodes for the rest.
+//!
+//! Groups come first, then classes of tasks; the largest first. Each takes the cheapest room: that of a running node, of a launch,
+//! of a node with a drain that can be cancelled, and at last of a new node.
+//!
+//! Work without GPUs gets a new node with GPUs only if the other kinds can never run it, or are paused.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use actinic_gcs::{
+    resources::{CPU, GPU, MEMORY},
+    Millis, NodeId, Quantity, ResourceSet,
+};
+
+use super::kind::KindState;
+use crate::{
+    options::SchedulingStrategy,
+    placement::{plan_bundles, NodeResources, PlacementStrategy},
+    protocol::ClassSpec,
+    state::demand::{NodeDemand, WaitingGroup},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RoomSource<'a> {
+    Node(NodeId),
+    /// A launch under way.
+    Launch,
+    /// A node of this kind that is yet to be launched.
+    New(&'a str),
+}
+
+/// The free resources of one node, present or future.
+#[derive(Clone)]
+pub(super) struct Room<'a> {
+    pub(super) source: RoomSource<'a>,
+    /// Whether waiting demand was packed into it.
+    pub(super) is_needed: bool,
+    free: NodeResources,
+    total: &'a ResourceSet,
+    labels: &'a BTreeMap<String, String>,
+}
+
+impl<'a> Room<'a> {
+    pub(super) fn of_node(node: &'a NodeDemand) -> Self {
+        Self {
+            source: RoomSource::Node(node.spec.id),
+            is_needed: false,
+            free: NodeResources::new(node.free.clone()),
+            total: &node.spec.resources,
+            labels: &node.spec.labels,
+        }
+    }
+
+    pub(super) fn of_kind(source: RoomSource<'a>, kind: &'a KindState) -> Self {
+        let free = NodeResources::new(kind.resources.clone());
+        Self { source, is_needed: false, free, total: &kind.resources, labels: &kind.labels }
+    }
+
+    fn emptied(&self) -> Self {
+        Self { free: NodeResources::new(self.total.clone()), ..self.clone() }
+    }
+
+    fn can_hold(&self, class: &ClassSpec) -> bool {
+        class.admits(self.labels) && self.total.covers(&class.demand)
+    }
+
+    /// Allocates up to `count` leases of a class, and returns their number.
+    fn fill(&mut self, class: &ClassSpec, count: u64) -> u64 {
+        if !class.admits(self.labels) {
+            return 0;
+        }
+        let most = class.demand.iter().map(|(name, each)| self.free.free().of(name).0 / each.0).fold(count, u64::min);
+        let taken = if class.demand.of(GPU).is_zero() {
+            let mut all = ResourceSet::new();
+            class.demand.iter().for_each(|(name, each)| all.set(name, Quantity(each.0 * most)));
+            self.free.try_allocate(&all).map_or(0, |_| most)
+        } else {
+            // Each lease must fit on its own devices.
+            (0..most).take_while(|_| self.free.try_allocate(&class.demand).is_ok()).count() as u64
+        };
+        self.is_needed |= taken > 0;
+        taken
+    }
+}
+
+pub(super) struct Packing<'a> {
+    pub(super) now: Millis,
+    pub(super) kinds: &'a BTreeMap<String, KindState>,
+    /// In the order in which they are filled.
+    pub(super) rooms: Vec<Room<'a>>,
+    /// The nodes with a drain that can be cancelled. A needed one moves to `rooms`.
+    pub(super) drained: Vec<Room<'a>>,
+    /// By kind: how many nodes may be launched now.
+    pub(super) launchable: BTreeMap<&'a str, usize>,
+    /// By kind: how many nodes its maximum allows besides those in `rooms` and `drained`.
+    pub(super) headroom: BTreeMap<&'a str, usize>,
+}
+
+/// The sort key of demands and nodes.
+fn size(resources: &ResourceSet) -> [Quantity; 3] {
+    [GPU, CPU, MEMORY].map(|name| resources.of(name))
+}
+
+impl<'a> Packing<'a> {
+    /// Returns a description of each demand that no node and no kind can ever meet.
+    pub(super) fn pack(&mut self, nodes: &[NodeDemand]) -> Vec<String> {
+        let mut impossible = Vec::new();
+        let mut groups: Vec<&WaitingGroup> = nodes.iter().flat_map(|node| &node.groups).collect();
+        groups.sort_by_key(|group| Reverse(group.missing.iter().map(size).max()));
+        for group in groups {
+            if !self.pack_group(group) && !self.can_ever_place(group, |_| true) {
+                let largest = group.missing.iter().max_by_key(|bundle| size(bundle)).cloned().unwrap_or_default();
+                let count = group.missing.len();
+                impossible.push(format!("a {} group with {count} bundles of up to {largest}", group.strategy));
+            }
+        }
+        let mut counts: BTreeMap<ClassSpec, u64> = BTreeMap::new();
+        for (class, count) in nodes.iter().flat_map(|node| &node.waiting).filter(|(_, count)| *count > 0) {
+            *counts.entry(ClassSpec { near: None, retriable: false, ..class.clone() }).or_default() +=
+                u64::from(*count);
+        }
+        let mut classes: Vec<_> = counts.into_iter().map(|(class, count)| (self.fall_back(class), count)).collect();
+        // A class that few kinds can run must not find its room taken.
+        classes.sort_by_cached_key(|(class, _)| {
+            (self.kinds.values().filter(|kind| kind.can_hold(class)).count(), Reverse(size(&class.demand)))
+        });
+        for (class, count) in classes {
+            if !self.pack_class(&class, count) {
+                impossible.push(class.to_string());
+            }
+        }
+        impossible
+    }
+
+    fn is_held_by_a_room(&self, class: &ClassSpec) -> bool {
+        self.rooms.iter().chain(&self.drained).any(|room| room.can_hold(class))
+    }
+
+    /// The class with the first of its label selectors that a node or an available kind meets.
+    fn fall_back(&self, class: ClassSpec) -> ClassSpec {
+        let SchedulingStrategy::LabelFallback(fallbacks) = &class.strategy else { return class };
+        let is_met = |class: &ClassSpec| {
+            self.is_held_by_a_room(class)
+                || self.kinds.values().any(|kind| !kind.is_paused(self.now) && kind.can_hold(class))
+        };
+        let selectors = std::iter::once(&class.labels).chain(fallbacks);
+        let met = selectors.map(|labels| ClassSpec { labels: labels.clone(), ..class.clone() }).find(is_met);
+        met.unwrap_or(class)
+    }
+
+    /// Returns false if the class needs a node that cannot exist.
+    fn pack_class(&mut self, class: &ClassSpec, mut count: u64) -> bool {
+        match class.strategy {
+            // The bundles of the group are the demand.
+            SchedulingStrategy::PlacementGroup { .. } => return true,
+            SchedulingStrategy::NodeAffinity { node, soft } => {
+                let is_target = |room: &Room<'_>| room.source == RoomSource::Node(node) && room.can_hold(class);
+                if let Some(at) = self.drained.iter().position(is_target) {
+                    self.rooms.push(self.drained.remove(at));
+                }
+                if let Some(room) = self.rooms.iter_mut().find(|room| is_target(room)) {
+                    room.fill(class, count);
+                    return true;
+                }
+                if !soft {
+                    return true;
+                }
+            }
+            _ => {}
+        }
+        for room in &mut self.rooms {
+            if count > 0 {
+                count -= room.fill(class, count);
+            }
+        }
+        for mut room in std::mem::take(&mut self.drained) {
+            count -= room.fill(class, count);
+            if room.is_needed { &mut self.rooms } else { &mut self.drained }.push(room);
+        }
+        while count > 0 {
+            let Some((room, taken)) = self.most_frugal(class, count) else { break };
+            self.add(room);
+            count -= taken;
+        }
+        count == 0 || self.is_held_by_a_room(class) || self.kinds.values().any(|kind| kind.can_hold(class))
+    }
+
+    /// The new node that spends least on each lease, filled with up to `count` of them, and their number.
+    fn most_frugal(&self, class: &ClassSpec, count: u64) -> Option<(Room<'a>, u64)> {
+        let fitting = || self.kinds.iter().filter(|(_, kind)| !kind.is_paused(self.now) && kind.can_hold(class));
+        let spares_gpus = fitting().any(|(_, kind)| !kind.has_gpus());
+        let allowed =
+            fitting().filter(|(name, kind)| self.launchable[name.as_str()] > 0 && !(spares_gpus && kind.has_gpus()));
+        let filled = allowed.map(|(name, kind)| {
+            let mut room = Room::of_kind(RoomSource::New(name), kind);
+            let taken = room.fill(class, count);
+            (room, taken)
+        });
+        filled.filter(|(_, taken)| *taken > 0).min_by_key(|(room, taken)| {
+            let is_unused = |name: &str| ![CPU, MEMORY].contains(&name) && class.demand.of(name).is_zero();
+            let unused = room.total.iter().filter(|(name, _)| is_unused(name)).count();
+            let [gpus, cpus, memory] = size(room.total);
+            (!class.prefers(room.labels), unused, gpus.0 / taken, cpus.0 / taken, Reverse(*taken), memory)
+        })
+    }
+
+    fn add(&mut self, room: Room<'a>) {
+        if let RoomSource::New(kind) = room.source {
+            for left in [&mut self.launchable, &mut self.headroom] {
+                left.entry(kind).and_modify(|left| *left = left.saturating_sub(1));
+            }
+        }
+        self.rooms.push(room);
+    }
+
+    /// For each allowed kind, as many new nodes as `left` permits and the group could use. The cheapest kind is first.
+    fn offers(
+        &self,
+        group: &WaitingGroup,
+        left: &BTreeMap<&'a str, usize>,
+        is_allowed: impl Fn(&KindState) -> bool,
+    ) -> Vec<Vec<Room<'a>>> {
+        let mut kinds: Vec<_> = self.kinds.iter().filter(|(_, kind)| is_allowed(kind)).collect();
+        kinds.sort_by_key(|(_, kind)| (kind.resources.of(GPU), kind.resources.iter().count(), size(&kind.resources)));
+        let useful = if group.strategy == PlacementStrategy::StrictPack { 1 } else { group.missing.len() };
+        let rooms = |(name, kind): (&'a String, &'a KindState)| {
+            vec![Room::of_kind(RoomSource::New(name), kind); left[name.as_str()].min(useful)]
+        };
+        kinds.into_iter().map(rooms).collect()
+    }
+
+    /// Whether the group fits once all other work has ended, and the allowed kinds are at their maximum.
+    fn can_ever_place(&self, group: &WaitingGroup, is_allowed: impl Fn(&KindState) -> bool) -> bool {
+        let present: Vec<_> = self.rooms.iter().chain(&self.drained).map(Room::emptied).collect();
+        place(group, present.iter().chain(self.offers(group, &self.headroom, is_allowed).iter().flatten())).is_some()
+    }
+
+    /// Adds nodes for all bundles or for none. It begins with all offers, and gives up as many as it can, the most expensive first.
+    fn pack_group(&mut self, group: &WaitingGroup) -> bool {
+        let mut offers = Vec::new();
+        if place(group, self.rooms.iter()).is_none() {
+            let spares_gpus = group.missing.iter().all(|bundle| bundle.of(GPU).is_zero())
+                && self.can_ever_place(group, |kind| !kind.has_gpus() && !kind.is_paused(self.now));
+            offers.push(self.drained.clone());
+            offers.extend(self.offers(group, &self.launchable, |kind| !(spares_gpus && kind.has_gpus())));
+        }
+        let place_with = |counts: &[usize]| {
+            let taken = offers.iter().zip(counts).flat_map(|(rooms, count)| &rooms[..*count]);
+            place(group, self.rooms.iter().chain(taken))
+        };
+        let mut counts: Vec<usize> = offers.iter().map(Vec::len).collect();
+        let Some(mut placed) = place_with(&counts) else { return false };
+        for at in (0..counts.len()).rev() {
+            let mut too_few = 0..counts[at];
+            while !too_few.is_empty() {
+                counts[at] = too_few.start.midpoint(too_few.end);
+                match place_with(&counts) {
+                    Some(rooms) => (placed, too_few.end) = (rooms, counts[at]),
+                    None => too_few.start = counts[at] + 1,
+                }
+            }
+            counts[at] = too_few.end;
+        }
+        let added = placed.split_off(self.rooms.len());
+        self.rooms = placed;
+        for room in added.into_iter().filter(|room| room.is_needed) {
+            self.drained.retain(|drained| drained.source != room.source);
+            self.add(room);
+        }
+        true
+    }
+}
+
+/// Copies of `rooms` in which the missing bundles are allocated. `None` if they do not fit.
+fn place<'a: 'r, 'r>(group: &WaitingGroup, rooms: impl Iterator<Item = &'r Room<'a>>) -> Option<Vec<Room<'a>>> {
+    let mut rooms: Vec<Room<'a>> = rooms.cloned().collect();
+    // The planner prefers low ids, so positions stand for the nodes.
+    let mut pools = rooms.iter().enumerate().map(|(at, room)| (NodeId(at as u128), room.free.clone())).collect();
+    let position = |(number, node): (usize, &NodeId)| {
+        let at = rooms.iter().position(|room| room.source == RoomSource::Node(*node));
+        NodeId(at.unwrap_or(rooms.len() + number) as u128)
+    };
+    let placed: Vec<NodeId> = group.placed.iter().enumerate().map(position).collect();
+    let bundles: Vec<_> = group.missing.iter().enumerate().collect();
+    for (_, at) in plan_bundles(&mut pools, group.strategy, &bundles, &placed)? {
+        rooms[at.0 as usize].is_needed = true;
+    }
+    rooms.iter_mut().zip(pools.into_values()).for_each(|(room, free)| room.free = free);
+    Some(rooms)
+}

@@ -1,0 +1,236 @@
+//! `actinic autoscale`: the shell of the [`AutoscalerCore`]. It polls the cluster, and passes the effects to it or to the provider.
+//!
+//! Requests to the cluster follow each other, so a drain and its cancellation keep their order. Each start and stop is a future of its
+//! own, and delays nothing else.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    autoscaler::{AutoscalerCore, AutoscalerEffect, Instance},
+    error::sentence,
+    state::now_us,
+};
+use actinic_gcs::{Millis, NodeId};
+use actix::prelude::*;
+use clap::Args;
+use parking_lot::Mutex;
+use tokio::{
+    signal::unix::{signal, SignalKind},
+    sync::oneshot,
+    task::JoinHandle,
+};
+
+#[path = "autoscale/cluster.rs"]
+mod cluster;
+#[path = "autoscale/config.rs"]
+mod config;
+#[path = "autoscale/kubernetes.rs"]
+mod kubernetes;
+#[path = "autoscale/provider.rs"]
+mod provider;
+
+use self::{
+    cluster::{ClusterAccess, ClusterLink, PollAnswer},
+    config::AutoscaleConfig,
+    provider::Provider,
+};
+use crate::{status::plain, Outcome, Which};
+
+const POLL: Duration = Duration::from_millis(200);
+/// The time between two searches for instances that have ended.
+const SWEEP: Duration = Duration::from_secs(5);
+
+#[derive(Args)]
+pub(crate) struct Autoscale {
+    /// A YAML file with the provider and the kinds of nodes.
+    config: PathBuf,
+    #[command(flatten)]
+    which: Which,
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+}
+
+/// Logs a lasting fault when it begins, changes or ends.
+#[derive(Default)]
+struct FaultLog(Option<String>);
+
+impl FaultLog {
+    fn update(&mut self, fault: Option<String>, recovery: &str) {
+        match &fault {
+            _ if fault == self.0 => {}
+            Some(fault) => tracing::warn!("{}", plain(fault)),
+            None => tracing::info!("{recovery}"),
+        }
+        self.0 = fault;
+    }
+}
+
+/// The start of an instance, which may still run. It is abandoned when the sender is dropped.
+type StartInProgress = (oneshot::Sender<()>, JoinHandle<()>);
+
+struct Autoscaler {
+    core: AutoscalerCore,
+    began: Instant,
+    cluster: Arc<Mutex<ClusterLink>>,
+    access: Rc<ClusterAccess>,
+    provider: Rc<Provider>,
+    starts: BTreeMap<String, StartInProgress>,
+    /// Requests that precede the next poll.
+    drains: Vec<(NodeId, bool)>,
+    cluster_fault: FaultLog,
+    provider_fault: FaultLog,
+}
+
+/// An instance has ended, and why.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct InstanceEnded(Instance, String);
+
+impl Autoscaler {
+    fn with_core(
+        &mut self,
+        ctx: &mut Context<Self>,
+        event: impl FnOnce(&mut AutoscalerCore, Millis, &mut Vec<AutoscalerEffect>),
+    ) {
+        let mut effects = Vec::new();
+        event(&mut self.core, Millis(self.began.elapsed().as_millis() as u64), &mut effects);
+        for effect in effects {
+            match effect {
+                AutoscalerEffect::Start(instance) => self.start_instance(instance, ctx),
+                AutoscalerEffect::Stop(instance, node) => self.stop_instance(instance, node, ctx),
+                AutoscalerEffect::Drain(node, is_on) => self.drains.push((node, is_on)),
+                AutoscalerEffect::Inform(text) => tracing::info!("{}", plain(text)),
+                AutoscalerEffect::Warn(text) => tracing::warn!("{}", plain(text)),
+            }
+        }
+    }
+
+    fn start_instance(&mut self, instance: Instance, ctx: &Context<Self>) {
+        let (abandon, abandoned) = oneshot::channel();
+        let name = instance.name.clone();
+        let provider = self.provider.clone();
+        let access = self.access.clone();
+        let this = ctx.address();
+        let start = actix::spawn(async move {
+            if let Err(why) = provider.start(&instance, &access, async { _ = abandoned.await }).await {
+                this.do_send(InstanceEnded(instance, why));
+            }
+        });
+        self.starts.insert(name, (abandon, start));
+    }
+
+    fn stop_instance(&mut self, instance: Instance, node: Option<NodeId>, ctx: &mut Context<Self>) {
+        let start = self.starts.remove(&instance.name);
+        let provider = self.provider.clone();
+        let access = self.access.clone();
+        let stop = async move {
+            // Otherwise the start could create what the stop has just removed.
+            if let Some((abandon, start)) = start {
+                drop(abandon);
+                let _ = start.await;
+            }
+            (provider.stop(&instance, node, &access).await, instance)
+        };
+        ctx.spawn(stop.into_actor(self).map(|(result, instance), this, ctx| {
+            this.with_core(ctx, |core, now, effects| core.on_stopped(now, &instance.name, result, effects));
+        }));
+    }
+
+    fn poll(&mut self, ctx: &mut Context<Self>) {
+        let cluster = self.cluster.clone();
+        let drains = std::mem::take(&mut self.drains);
+        let answer = blocking(move || {
+            let mut cluster = cluster.lock();
+            cluster.request_drains(&drains);
+            std::thread::sleep(POLL);
+            cluster.poll().map_err(|error| sentence(&*error))
+        });
+        ctx.spawn(answer.into_actor(self).map(|answer, this, ctx| {
+            let fault = match answer {
+                Ok(PollAnswer { demand, warnings, access }) => {
+                    this.access = Rc::new(access);
+                    this.with_core(ctx, |core, now, effects| core.on_answer(now, &demand, effects));
+                    warnings.first().map(|warning| format!("no node is removed for now: {warning}"))
+                }
+                Err(why) => {
+                    this.with_core(ctx, |core, now, _| core.on_silence(now));
+                    Some(format!("waiting for the cluster: {why}"))
+                }
+            };
+            this.cluster_fault.update(fault, "all nodes answer");
+            this.poll(ctx);
+        }));
+    }
+
+    fn sweep(&mut self, ctx: &mut Context<Self>) {
+        let provider = self.provider.clone();
+        ctx.spawn(async move { provider.list().await }.into_actor(self).map(|listed, this, ctx| {
+            let fault = listed.as_ref().err().map(|why| format!("cannot list the instances: {why}"));
+            this.provider_fault.update(fault, "the provider answers");
+            for (instance, why) in listed.into_iter().flatten().filter_map(|(instance, end)| Some((instance, end?))) {
+                ctx.notify(InstanceEnded(instance, why));
+            }
+            ctx.run_later(SWEEP, Self::sweep);
+        }));
+    }
+}
+
+impl Actor for Autoscaler {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.sweep(ctx);
+        self.poll(ctx);
+    }
+}
+
+impl Handler<InstanceEnded> for Autoscaler {
+    type Result = ();
+
+    fn handle(&mut self, InstanceEnded(instance, why): InstanceEnded, ctx: &mut Context<Self>) {
+        self.with_core(ctx, |core, now, effects| core.on_ended(now, instance, &why, effects));
+    }
+}
+
+pub(crate) fn run(Autoscale { config, which }: Autoscale) -> Outcome {
+    let config = AutoscaleConfig::read(&config)?;
+    // Ten hexadecimal digits of milliseconds repeat after 34 years.
+    let mut core = AutoscalerCore::new(config.settings(format!("{:010x}", now_us() / 1_000 % (1 << 40))));
+    let provider = Rc::new(Provider::new(config)?);
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).with_target(false).init();
+    System::new().block_on(async move {
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        for (instance, _) in provider.list().await?.into_iter().filter(|(_, end)| end.is_none()) {
+            core.on_found(Millis(0), instance);
+        }
+        let _autoscaler = Autoscaler {
+            core,
+            began: Instant::now(),
+            cluster: Arc::new(Mutex::new(ClusterLink::new(which))),
+            access: Rc::default(),
+            provider,
+            starts: BTreeMap::new(),
+            drains: Vec::new(),
+            cluster_fault: FaultLog::default(),
+            provider_fault: FaultLog::default(),
+        }
+        .start();
+        tracing::info!("the autoscaler runs");
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        tracing::info!("the autoscaler ends; its nodes go on");
+        // The end of the runtime would abandon the starts, and wait for the requests under way.
+        std::process::exit(0)
+    })
+}

@@ -1,0 +1,90 @@
+//! The autoscaler's requests to its cluster. All of them block.
+
+use std::collections::BTreeMap;
+
+use actinic::{cluster::find, state::State};
+use actinic_actors::autoscaler::ClusterDemand;
+use actinic_gcs::{resources::GPU, NodeId};
+
+use crate::{Fallible, Which};
+
+/// What a new node needs to join.
+#[derive(Default)]
+pub(super) struct ClusterAccess {
+    /// The live nodes with a replica.
+    pub(super) join: String,
+    /// Empty if the nodes have certificates instead.
+    pub(super) token: String,
+}
+
+pub(super) struct PollAnswer {
+    pub(super) demand: ClusterDemand,
+    pub(super) warnings: Vec<String>,
+    pub(super) access: ClusterAccess,
+}
+
+pub(super) struct ClusterLink {
+    which: Which,
+    state: Option<State>,
+    token: String,
+    has_failed: bool,
+}
+
+impl ClusterLink {
+    pub(super) fn new(which: Which) -> Self {
+        Self { which, state: None, token: String::new(), has_failed: false }
+    }
+
+    /// Looks for the cluster anew, since the last node of this machine may have ended. Only an address can lead to another cluster.
+    fn connect(&mut self) -> Fallible<State> {
+        let state = self.which.state()?;
+        let former = self.state.as_ref().filter(|_| self.which.address().is_none());
+        if former.is_some_and(|former| former.cluster_id() != state.cluster_id()) {
+            return Err("another cluster has taken its place".into());
+        }
+        self.token = self.which.token()?.unwrap_or_default();
+        Ok(self.state.insert(state).clone())
+    }
+
+    pub(super) fn poll(&mut self) -> Fallible<PollAnswer> {
+        let state = match self.state.clone() {
+            None => self.connect()?,
+            Some(former) if self.has_failed => self.connect().unwrap_or(former),
+            Some(state) => state,
+        };
+        self.has_failed = true;
+        let status = state.status()?;
+        let (mut nodes, mut warnings) = state.demand()?;
+        self.has_failed = false;
+        if status.gcs.shards.is_empty() || !status.gcs.has_majority() {
+            return Err("its control store has no majority".into());
+        }
+        for known in &status.nodes {
+            match (nodes.iter_mut().find(|node| node.spec.id == known.spec.id), known.load.gpus_max) {
+                // The free fractions of several GPUs do not add up.
+                (Some(node), Some(largest)) => node.free.set(GPU, node.free.of(GPU).min(largest)),
+                (Some(_), None) => {}
+                (None, _) => warnings.push(format!("node {} has not answered", known.spec.id.short())),
+            }
+        }
+        // After a rotation, a node of this machine has the new token.
+        let id = state.cluster_id().unwrap_or_default();
+        if let Some(found) = find().unwrap_or_default().into_iter().find(|found| found.card.cluster == id) {
+            self.token = found.card.token;
+        }
+        let voters: BTreeMap<String, bool> = status.gcs.shards.into_iter().flatten().collect();
+        let live: Vec<&str> = voters.iter().filter(|(_, is_alive)| **is_alive).map(|(at, _)| at.as_str()).collect();
+        let access = ClusterAccess { join: live.join(","), token: self.token.clone() };
+        Ok(PollAnswer { demand: ClusterDemand { nodes, is_complete: warnings.is_empty(), voters }, warnings, access })
+    }
+
+    /// The core repeats a request that has failed.
+    pub(super) fn request_drains(&self, drains: &[(NodeId, bool)]) {
+        let Some(state) = &self.state else { return };
+        for (node, is_on) in drains {
+            if let Err(error) = state.drain_node(*node, *is_on) {
+                tracing::debug!("cannot reach node {} for its drain: {error}", node.short());
+            }
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Starts and stops instances: as processes of this machine, by commands of the user, or as pods.
+//!
+//! Each command runs in a process group of its own. So Ctrl-C ends the autoscaler and none of its nodes.
+
+use std::{
+    future::Future,
+    process::Stdio,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actinic::cluster::find;
+use actinic_actors::autoscaler::Instance;
+use actinic_gcs::{resources::GPU, NodeId};
+use rustix::process::{kill_process, kill_process_group, Pid, Signal};
+use tokio::{
+    process::Command,
+    time::{sleep, timeout},
+};
+
+use super::{
+    blocking,
+    config::{AutoscaleConfig, ProviderConfig},
+    kubernetes::{Kubernetes, ListedPod},
+    ClusterAccess,
+};
+
+/// The time that a process has to end, before SIGKILL.
+const END_GRACE: Duration = Duration::from_secs(30);
+
+pub(super) struct Provider {
+    config: AutoscaleConfig,
+    backend: ProviderBackend,
+}
+
+enum ProviderBackend {
+    Local,
+    Command { start: String, stop: String },
+    Kubernetes(Arc<Kubernetes>),
+}
+
+impl Provider {
+    pub(super) fn new(config: AutoscaleConfig) -> Result<Self, String> {
+        let backend = match &config.provider {
+            ProviderConfig::Local => ProviderBackend::Local,
+            ProviderConfig::Command { start, stop } => {
+                ProviderBackend::Command { start: start.clone(), stop: stop.clone() }
+            }
+            ProviderConfig::Kubernetes(api) => {
+                ProviderBackend::Kubernetes(Arc::new(Kubernetes::new(api, &config.kinds)?))
+            }
+        };
+        Ok(Self { config, backend })
+    }
+
+    /// The instances that exist. Only Kubernetes can list them.
+    pub(super) async fn list(&self) -> Result<Vec<ListedPod>, String> {
+        let ProviderBackend::Kubernetes(api) = &self.backend else { return Ok(Vec::new()) };
+        let api = api.clone();
+        blocking(move || api.list()).await
+    }
+
+    /// A command may return at once, or run as long as its node. It is ended when `abandoned` completes.
+    pub(super) async fn start(
+        &self,
+        instance: &Instance,
+        access: &ClusterAccess,
+        abandoned: impl Future<Output = ()>,
+    ) -> Result<(), String> {
+        let kind = &self.config.kinds[&instance.kind];
+        let options = kind.options(instance);
+        let mut command = match &self.backend {
+            ProviderBackend::Local => {
+                // An upgrade may have replaced the file.
+                let exe = std::env::current_exe().ok().filter(|exe| exe.exists());
+                let mut command = Command::new(exe.unwrap_or_else(|| "/proc/self/exe".into()));
+                // Each node would detect all GPUs of the machine.
+                command.arg("start").args((!kind.resources.contains_key(GPU)).then_some("--resource=GPU=0"));
+                command.stdout(Stdio::null());
+                command
+            }
+            ProviderBackend::Command { start, .. } => {
+                let mut command = shell(start);
+                command.args(["start", "--block"]);
+                command
+            }
+            ProviderBackend::Kubernetes(api) => {
+                // Kubernetes replaces `$(NAME)` in arguments, and `$$` by `$`.
+                let literal = options.iter().map(|option| option.replace('$', "$$"));
+                let args: Vec<String> = literal.chain(kind.args.iter().cloned()).collect();
+                let api = api.clone();
+                let instance = instance.clone();
+                return blocking(move || api.create(&instance, &args)).await;
+            }
+        };
+        command.arg("--join").arg(self.config.join.as_ref().unwrap_or(&access.join)).args(options).args(&kind.args);
+        run(command, instance, access, abandoned).await.map_err(|why| format!("its start command {why}"))
+    }
+
+    /// `node` is the last node of the instance, which is no member of the cluster any more.
+    pub(super) async fn stop(
+        &self,
+        instance: &Instance,
+        node: Option<NodeId>,
+        access: &ClusterAccess,
+    ) -> Result<(), String> {
+        match &self.backend {
+            ProviderBackend::Local => match node {
+                Some(node) => end_local(node).await,
+                None => Ok(()),
+            },
+            ProviderBackend::Command { stop, .. } => {
+                let limit = sleep(Duration::from_secs(self.config.start_seconds));
+                run(shell(stop), instance, access, limit).await.map_err(|why| format!("its stop command {why}"))
+            }
+            ProviderBackend::Kubernetes(api) => {
+                let api = api.clone();
+                let instance = instance.clone();
+                blocking(move || api.delete(&instance)).await
+            }
+        }
+    }
+}
+
+fn shell(script: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", script, "sh"]);
+    command
+}
+
+/// Runs a command to its end, or ends its process group when `limit` completes.
+async fn run(
+    mut command: Command,
+    instance: &Instance,
+    access: &ClusterAccess,
+    limit: impl Future<Output = ()>,
+) -> Result<(), String> {
+    command.env("ACTINIC_INSTANCE", &instance.name).env("ACTINIC_KIND", &instance.kind);
+    command.env("ACTINIC_TOKEN", &access.token).stdin(Stdio::null()).process_group(0);
+    let mut child = command.spawn().map_err(|error| format!("cannot run: {error}"))?;
+    tokio::select! {
+        status = child.wait() => return match status {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(format!("has ended with {status}")),
+            Err(error) => Err(format!("is lost: {error}")),
+        },
+        () = limit => {}
+    }
+    // The id is not reused before the child is reaped.
+    for signal in [Signal::TERM, Signal::KILL] {
+        let Some(group) = child.id().and_then(pid) else { break };
+        let _ = kill_process_group(group, signal);
+        let _ = timeout(END_GRACE, child.wait()).await;
+    }
+    Err("has not ended in time".to_owned())
+}
+
+fn pid(number: u32) -> Option<Pid> {
+    Pid::from_raw(number.try_into().ok()?)
+}
+
+/// Waits for the end of a node of this machine, and kills one that hangs.
+async fn end_local(node: NodeId) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        let nodes = blocking(|| find().map_err(|error| error.to_string())).await?;
+        let found = nodes.iter().find(|found| found.card.node == node.to_string());
+        let Some(process) = found.and_then(|found| pid(found.card.pid)) else { return Ok(()) };
+        if began.elapsed() >= END_GRACE {
+            return kill_process(process, Signal::KILL).map_err(|error| error.to_string());
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
