@@ -17,6 +17,7 @@
 //! - Beyond loopback everything is encrypted, and a caller needs a token or a certificate. There is no setting to change this.
 //! - The token is never sent.
 
+pub(crate) mod blocking;
 pub mod connection;
 mod error;
 mod fetch_identity;

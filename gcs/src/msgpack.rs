@@ -23,7 +23,18 @@ const DEPTH_MAX: u16 = 256;
 /// # Errors
 /// If the bytes are not the compact MessagePack form of a `T`, or if bytes follow it.
 pub fn from_slice<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
-    let (value, rest) = take(bytes)?;
+    take(bytes).and_then(whole)
+}
+
+/// As [`from_slice`], but skips fields that a later release has added at the end of a struct.
+///
+/// # Errors
+/// As [`from_slice`].
+pub fn from_message<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
+    read(Reader { bytes, depth: DEPTH_MAX, skips_new_fields: true }).and_then(whole)
+}
+
+fn whole<T>((value, rest): (T, &[u8])) -> Result<T, Error> {
     if rest.is_empty() {
         Ok(value)
     } else {
@@ -36,7 +47,10 @@ pub fn from_slice<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error
 /// # Errors
 /// If the bytes do not start with the compact MessagePack form of a `T`.
 pub fn take<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<(T, &'de [u8]), Error> {
-    let mut reader = Reader { bytes, depth: DEPTH_MAX };
+    read(Reader { bytes, depth: DEPTH_MAX, skips_new_fields: false })
+}
+
+fn read<'de, T: Deserialize<'de>>(mut reader: Reader<'de>) -> Result<(T, &'de [u8]), Error> {
     let value = T::deserialize(&mut reader)?;
     Ok((value, reader.bytes))
 }
@@ -44,6 +58,7 @@ pub fn take<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<(T, &'de [u8])
 struct Reader<'de> {
     bytes: &'de [u8],
     depth: u16,
+    skips_new_fields: bool,
 }
 
 /// An integer with the width and sign of its marker.
@@ -126,20 +141,22 @@ impl<'de> Reader<'de> {
         Ok(())
     }
 
-    fn elements<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+    fn elements<V: Visitor<'de>>(&mut self, visitor: V, is_struct: bool) -> Result<V::Value, Error> {
         let length = decode::read_array_len(&mut self.bytes)?;
         self.enter()?;
         let mut items = Items { reader: self, left: length };
         let value = visitor.visit_seq(&mut items)?;
         let left = items.left;
-        self.leave(length, left)?;
+        self.leave(length, left, is_struct)?;
         Ok(value)
     }
 
-    fn leave(&mut self, length: u32, left: u32) -> Result<(), Error> {
+    fn leave(&mut self, length: u32, left: u32, is_struct: bool) -> Result<(), Error> {
         self.depth += 1;
         if left == 0 {
             Ok(())
+        } else if is_struct && self.skips_new_fields {
+            (0..left).try_for_each(|_| self.skip())
         } else {
             Err(Error::LengthMismatch(length - left))
         }
@@ -236,19 +253,19 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.elements(visitor)
+        self.elements(visitor, false)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
-        self.elements(visitor)
+        self.elements(visitor, false)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &str, _: usize, visitor: V) -> Result<V::Value, Error> {
-        self.elements(visitor)
+        self.elements(visitor, false)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
-        self.elements(visitor)
+        self.elements(visitor, true)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -257,7 +274,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         let mut items = Items { reader: self, left: length };
         let value = visitor.visit_map(&mut items)?;
         let left = items.left;
-        self.leave(length, left)?;
+        self.leave(length, left, false)?;
         Ok(value)
     }
 
@@ -366,7 +383,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
-        self.content()?.elements(visitor)
+        self.content()?.elements(visitor, false)
     }
 
     fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
@@ -426,6 +443,22 @@ mod tests {
             let _ = from_slice::<Tree>(&bytes);
             let _ = from_slice::<de::IgnoredAny>(&bytes);
         }
+    }
+
+    #[test]
+    fn only_a_message_may_have_further_fields() {
+        #[derive(Debug, PartialEq, Deserialize)]
+        enum Old {
+            Load { free: u8 },
+        }
+        #[derive(serde::Serialize)]
+        enum New {
+            Load { free: u8, added: Vec<(String, Option<i8>)> },
+        }
+        let bytes = rmp_serde::to_vec(&(New::Load { free: 3, added: vec![("a".into(), Some(-1))] }, 7)).unwrap();
+        assert_eq!(from_message::<(Old, u8)>(&bytes).unwrap(), (Old::Load { free: 3 }, 7));
+        assert!(from_slice::<(Old, u8)>(&bytes).is_err());
+        assert!(from_message::<(Old,)>(&bytes).is_err(), "a tuple keeps its length");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use serde::{de::DeserializeOwned, Serialize};
 use tokio::{io::AsyncRead, net::UnixStream, time::timeout};
 
 use crate::net::{
-    frame::{decode, FrameError, FRAME_BYTES_MAX, NODE_FRAME_BYTES_MAX, PROTOCOL_VERSION},
+    frame::{agreed_version, decode, FrameError, FRAME_BYTES_MAX, NODE_FRAME_BYTES_MAX, PROTOCOL_VERSION},
     frame_reader::FrameReader,
     frame_writer::{FrameWriter, WriteError},
 };
@@ -233,10 +233,15 @@ pub async fn read_hello<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpi
 
 /// The version comes first: messages of another version cannot be decoded.
 fn decode_hello<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    let (theirs, _) = decode::<(u16, serde::de::IgnoredAny)>(body).map_err(|error| error.to_string())?;
-    if theirs != PROTOCOL_VERSION {
+    #[derive(serde::Deserialize)]
+    struct Beginning {
+        version: u16,
+    }
+    let theirs = decode::<Beginning>(body).map_err(|error| error.to_string())?.version;
+    if agreed_version(theirs).is_none() {
         return Err(format!(
-            "it uses version {theirs} of the protocol, this node version {PROTOCOL_VERSION}; use the same build"
+            "it uses version {theirs} of the protocol, this node version {PROTOCOL_VERSION}; use the same release, or \
+             neighbouring ones"
         ));
     }
     decode(body).map_err(|error| error.to_string())

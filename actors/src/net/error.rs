@@ -93,6 +93,16 @@ pub enum NetError {
 }
 
 impl NetError {
+    /// Whether another token or certificate might be accepted.
+    pub(crate) fn is_about_credentials(&self) -> bool {
+        matches!(
+            self,
+            Self::Tls { .. }
+                | Self::Unproven { .. }
+                | Self::Refused { refusal: Refusal::Token | Refusal::Plaintext, .. }
+        )
+    }
+
     /// An error of the connection to `address`.
     pub(crate) fn of(address: &str, source: io::Error) -> Self {
         let address = address.to_owned();

@@ -19,7 +19,7 @@
 //! - Invalid input never causes a panic.
 //! - A refusal states its reason. A caller without the token learns nothing else.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use actinic_gcs::{replica::ReplicaId, shard::ClientId};
 use bytes::{Buf, Bytes, BytesMut};
@@ -33,8 +33,13 @@ use super::{
 
 /// The first bytes of every connection.
 pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
-/// The version of the protocol. Both sides must have the same.
+/// The newest version of the protocol that this build speaks. A release raises it by one at most, and still speaks the one before.
+///
+/// A struct in a message may gain fields at its end, with `#[serde(default)]`. Fields are known by their position, so only the
+/// last one can have `skip_serializing_if`. A new variant may be sent only where both sides have agreed on its version.
 pub const PROTOCOL_VERSION: u16 = 35;
+/// No earlier version has a neighbour.
+const FIRST_AGREEING_VERSION: u16 = 35;
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 /// Size limit of a frame during the handshake.
 pub const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -89,6 +94,8 @@ pub struct Membership {
     pub token: Option<Token>,
     /// How connections of the cluster are encrypted.
     pub tls: Tls,
+    /// While the token is rotated: the credentials that some members still have.
+    pub previous: Option<Arc<Membership>>,
 }
 
 /// What a connection is for.
@@ -136,6 +143,8 @@ pub enum Purpose {
     Backup,
     /// A replica of a service calls the entities of another one.
     Entities,
+    /// A tool of another machine sends one request.
+    Tool,
 }
 
 /// Names a session between two nodes.
@@ -174,8 +183,11 @@ pub enum HandshakeReply {
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The protocol versions differ.
-    #[error("the caller speaks version {caller} of the protocol, the listener version {listener}; use the same build")]
+    /// The protocol versions are no neighbours.
+    #[error(
+        "the caller speaks version {caller} of the protocol, the listener version {listener}; use the same release, or \
+         neighbouring ones"
+    )]
     Version {
         /// The caller's version.
         caller: u16,
@@ -277,6 +289,12 @@ pub fn preamble(version: u16) -> [u8; PREAMBLE_BYTES] {
     bytes
 }
 
+/// The version in which this build speaks with a process of another one, if there is any: the lower of two neighbours.
+#[must_use]
+pub fn agreed_version(other: u16) -> Option<u16> {
+    (other >= FIRST_AGREEING_VERSION && other.abs_diff(PROTOCOL_VERSION) <= 1).then_some(other.min(PROTOCOL_VERSION))
+}
+
 /// The protocol version in a preamble.
 ///
 /// # Errors
@@ -320,7 +338,7 @@ pub(crate) fn frame_bytes(bytes: &[u8], max: usize) -> Result<Option<usize>, Fra
 /// # Errors
 /// [`FrameError::Malformed`].
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
-    Ok(actinic_gcs::msgpack::from_slice(body)?)
+    Ok(actinic_gcs::msgpack::from_message(body)?)
 }
 
 impl Membership {
@@ -329,16 +347,25 @@ impl Membership {
     /// # Errors
     /// [`TokenError`].
     pub fn new(cluster: u128, token: Option<String>) -> Result<Self, TokenError> {
-        let Some(token) = token else { return Ok(Self { cluster, token: None, tls: Tls::off() }) };
+        let Some(token) = token else { return Ok(Self { cluster, token: None, tls: Tls::off(), previous: None }) };
         let JoinToken { secret, fingerprint } = token.parse()?;
         let tls = fingerprint.map_or_else(|| Ok(Tls::off()), Tls::pinned)?;
-        Ok(Self { cluster, token: Some(Token::new(secret).map_err(|_| TokenError::Empty)?), tls })
+        Ok(Self { cluster, token: Some(Token::new(secret).map_err(|_| TokenError::Empty)?), tls, previous: None })
     }
 
     /// The same membership with this encryption.
     #[must_use]
     pub fn with_tls(self, tls: Tls) -> Self {
         Self { tls, ..self }
+    }
+
+    /// The same membership, which also accepts and tries earlier credentials.
+    ///
+    /// # Errors
+    /// [`TokenError::Tls`].
+    pub fn with_previous(self, previous: Self) -> Result<Self, TokenError> {
+        let tls = self.tls.also_presenting(&previous.tls)?;
+        Ok(Self { tls, previous: Some(Arc::new(previous)), ..self })
     }
 
     /// The request of a caller of this cluster.

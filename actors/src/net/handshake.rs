@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - `TCP_NODELAY` is set before anything is sent.
-//! - A caller of another version gets a refusal in a format that is the same in all versions.
+//! - The listener answers in the lower of two neighbouring versions. Any other caller gets a refusal in a format that is the same in all versions.
 //! - No bytes of the token are sent, and no connection is used before both ends have proved it ([`super::proof`]).
 
 use std::{io, net::SocketAddr, time::Duration};
@@ -17,8 +17,8 @@ use tokio::{
 
 use super::{
     frame::{
-        decode, preamble, version_of, FrameError, Handshake, HandshakeReply, Membership, Purpose, Refusal, Token,
-        HELLO_BYTES_MAX, LENGTH_BYTES, PREAMBLE_BYTES, PROTOCOL_VERSION,
+        agreed_version, decode, preamble, version_of, FrameError, Handshake, HandshakeReply, Membership, Purpose,
+        Refusal, Token, HELLO_BYTES_MAX, LENGTH_BYTES, PREAMBLE_BYTES, PROTOCOL_VERSION,
     },
     proof::{self, Challenge, Nonce, Side},
     stream::Stream,
@@ -36,7 +36,18 @@ pub(crate) async fn call(
     purpose: Purpose,
     within: Duration,
 ) -> Result<(Stream, Vec<String>), NetError> {
-    let called = timeout(within, greet(address, membership, purpose)).await;
+    let with_either = async {
+        let Some(previous) = &membership.previous else { return greet(address, membership, purpose).await };
+        match greet(address, membership, purpose.clone()).await {
+            Err(first) if first.is_about_credentials() => {
+                let previous = Membership { cluster: membership.cluster, ..Membership::clone(previous) };
+                let second = greet(address, &previous, purpose).await;
+                second.map_err(|second| if second.is_about_credentials() { first } else { second })
+            }
+            called => called,
+        }
+    };
+    let called = timeout(within, with_either).await;
     called.unwrap_or_else(|_| Err(NetError::Silent { address: address.to_owned(), waited: within }))
 }
 
@@ -57,7 +68,7 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     let mut opening = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut opening).await.map_err(failed)?;
     let version = version_of(opening).map_err(garbled)?;
-    if version != PROTOCOL_VERSION {
+    if agreed_version(version) != Some(version) {
         return Err(refused(Refusal::Version { caller: PROTOCOL_VERSION, listener: version }));
     }
     let answer = read_frame(&mut stream).await.map_err(failed)?.map_err(garbled)?;
@@ -112,6 +123,9 @@ const TLS_BEGINS: u8 = 0x16;
 /// A caller that waits for a decision.
 pub(crate) struct Caller {
     pub(crate) stream: Stream,
+    /// Whether it has proved the previous token.
+    pub(crate) is_previous: bool,
+    version: u16,
     answers: Answers,
 }
 
@@ -133,7 +147,12 @@ pub(crate) async fn receive(socket: TcpStream, membership: &Membership) -> io::R
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     let speaks_tls = first == [TLS_BEGINS];
-    let stream = match membership.tls.is_on() {
+    // A rotation can begin or end the encryption on loopback.
+    let is_local = !is_beyond_loopback(socket.peer_addr()?);
+    let fits = |credentials: &Membership| credentials.tls.is_on() == speaks_tls;
+    let previous = membership.previous.as_deref().filter(|previous| is_local && !fits(membership) && fits(previous));
+    let tls = &previous.unwrap_or(membership).tls;
+    let stream = match tls.is_on() {
         false if speaks_tls => return Ok((Caller::new(Stream::plain(socket)), FirstMessage::Encrypted)),
         true if !speaks_tls => {
             let mut caller = Caller::new(Stream::plain(socket));
@@ -143,7 +162,7 @@ pub(crate) async fn receive(socket: TcpStream, membership: &Membership) -> io::R
             };
             return Ok((caller, received));
         }
-        _ => match membership.tls.answer(socket).await {
+        _ => match tls.answer(socket).await {
             Ok(stream) => stream,
             Err((error, stream)) => return Ok((Caller::new(stream), FirstMessage::TlsFailed(error))),
         },
@@ -155,7 +174,7 @@ pub(crate) async fn receive(socket: TcpStream, membership: &Membership) -> io::R
 
 impl Caller {
     fn new(stream: Stream) -> Self {
-        Self { stream, answers: Answers::First }
+        Self { stream, is_previous: false, version: PROTOCOL_VERSION, answers: Answers::First }
     }
 
     /// Reads the caller's version and nonce.
@@ -166,9 +185,10 @@ impl Caller {
             Err(_) => return Ok(Err(FirstMessage::Foreign)),
             Ok(caller) => caller,
         };
-        if caller != PROTOCOL_VERSION {
+        let Some(version) = agreed_version(caller) else {
             return Ok(Err(FirstMessage::Refuse(Refusal::Version { caller, listener: PROTOCOL_VERSION })));
-        }
+        };
+        self.version = version;
         let nonce = read_frame(&mut self.stream).await?.and_then(|body| decode::<Nonce>(&body));
         Ok(nonce.map_err(|_| FirstMessage::Refuse(Refusal::Garbled)))
     }
@@ -180,17 +200,21 @@ impl Caller {
             Err(received) => return Ok(received),
         };
         let listener = proof::random()?;
-        send(&mut self.stream, &first_words(PROTOCOL_VERSION, &HandshakeReply::Challenge(listener))?).await?;
+        send(&mut self.stream, &first_words(self.version, &HandshakeReply::Challenge(listener))?).await?;
         self.answers = Answers::Unproven;
         let challenge = Challenge { caller, listener, channel: self.stream.channel(Side::Listener)? };
         let Ok(sealed) = read_frame(&mut self.stream).await? else { return Ok(FirstMessage::Refuse(Refusal::Garbled)) };
         let Ok((proven, body)) = challenge.open(Side::Caller, membership.token.as_ref(), &sealed) else {
             return Ok(FirstMessage::Refuse(Refusal::Garbled));
         };
-        if !proven && membership.token.is_some() {
+        let is_proved = |token: &&Token| challenge.open(Side::Caller, Some(token), &sealed).is_ok_and(|(is, _)| is);
+        let previous = membership.previous.as_ref().and_then(|previous| previous.token.as_ref());
+        let previous = previous.filter(|token| !proven && is_proved(token));
+        if !proven && previous.is_none() && membership.token.is_some() {
             return Ok(FirstMessage::Refuse(Refusal::Token));
         }
-        self.answers = Answers::Proven(challenge, membership.token.clone());
+        self.is_previous = previous.is_some();
+        self.answers = Answers::Proven(challenge, previous.or(membership.token.as_ref()).cloned());
         Ok(match decode::<Handshake>(body) {
             Ok(hello) => FirstMessage::Hello(Box::new(hello)),
             Err(_) => FirstMessage::Refuse(Refusal::Garbled),
@@ -200,7 +224,7 @@ impl Caller {
     async fn answer(&mut self, verdict: &HandshakeReply) -> io::Result<()> {
         let body = || rmp_serde::to_vec(verdict).map_err(io::Error::other);
         let words = match &self.answers {
-            Answers::First => first_words(PROTOCOL_VERSION, verdict)?,
+            Answers::First => first_words(self.version, verdict)?,
             Answers::Unproven => framed(&proof::unsealed(&body()?))?,
             Answers::Proven(challenge, token) => framed(&challenge.seal(Side::Listener, token.as_ref(), &body()?))?,
         };

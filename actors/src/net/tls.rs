@@ -13,6 +13,7 @@
 //! - A caller that has a fingerprint never connects unencrypted.
 //! - The key is never printed, and its file can be read by its user only.
 
+mod by_fingerprint;
 mod error;
 mod identity;
 mod join_token;
@@ -106,16 +107,20 @@ impl Tls {
     fn pin(fingerprint: Fingerprint, identity: Option<Identity>) -> Result<Self, TlsError> {
         let mut client = client_of(pinned_verifier::verifier(fingerprint, provider()))?.with_no_client_auth();
         client.resumption = Resumption::disabled();
-        let acceptor = match &identity {
-            None => None,
-            Some(identity) => {
-                let server = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-                let (chain, key) = identity.parts()?;
-                Some(acceptor_of(server.with_no_client_auth().with_single_cert(chain, key)?))
-            }
-        };
+        client.alpn_protocols = vec![by_fingerprint::label(fingerprint)];
+        let acceptor = identity.as_ref().map(|identity| acceptor_with(&[identity])).transpose()?;
         let connector = TlsConnector::from(Arc::new(client));
         Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Pinned(identity) }))))
+    }
+
+    /// The same, but a caller that has not named this certificate gets that of `previous`.
+    pub(super) fn also_presenting(&self, previous: &Self) -> Result<Self, TlsError> {
+        let (Some(inside), Some(own), Some(previous)) = (&self.0, self.identity(), previous.identity()) else {
+            return Ok(self.clone());
+        };
+        let acceptor = Some(acceptor_with(&[own, previous])?);
+        let kind = Kind::Pinned(Some(own.clone()));
+        Ok(Self(Some(Arc::new(Inside { connector: inside.connector.clone(), acceptor, kind }))))
     }
 
     /// With certificates of the operator's own PKI.
@@ -217,6 +222,11 @@ fn client_of(verifier: Arc<dyn rustls::client::danger::ServerCertVerifier>) -> R
     let client = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
     // `pinned_verifier` has the security-relevant part.
     Ok(client.dangerous().with_custom_certificate_verifier(verifier))
+}
+
+fn acceptor_with(identities: &[&Identity]) -> Result<TlsAcceptor, TlsError> {
+    let server = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
+    Ok(acceptor_of(server.with_no_client_auth().with_cert_resolver(by_fingerprint::resolver(identities, &provider())?)))
 }
 
 fn acceptor_of(mut server: ServerConfig) -> TlsAcceptor {

@@ -64,7 +64,12 @@ impl JobWrite {
             Self::Finish { job, outcome } => {
                 let key = keys::job(*job);
                 let mut info: JobInfo = txn.record(Column::Jobs, &key)?.ok_or(TableError::JobUnknown(*job))?;
-                if info.state != JobState::Running {
+                // The exit code of a driver is known only after its connection has closed.
+                let is_correction = matches!(
+                    (&info.state, outcome),
+                    (JobState::Finished { outcome: JobOutcome::Succeeded, .. }, JobOutcome::Failed { .. })
+                );
+                if info.state != JobState::Running && !is_correction {
                     return Err(TableError::JobFinished(*job).into());
                 }
                 info.state = JobState::Finished { at: now, outcome: outcome.clone() };

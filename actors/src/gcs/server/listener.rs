@@ -64,6 +64,8 @@ pub enum InboundConnection {
     Objects(actinic_gcs::NodeId),
     /// For a backup. The caller is a tool.
     Backup,
+    /// For one request of a tool.
+    Tool,
 }
 
 /// Receives the connections of other nodes.
@@ -163,7 +165,7 @@ impl Admission {
                 return drop(caller.linger().await);
             }
             FirstMessage::Refuse(refusal) => refusal,
-            FirstMessage::Hello(hello) => match self.destination(&hello) {
+            FirstMessage::Hello(hello) => match self.destination(&hello, caller.is_previous) {
                 Ok((destination, place)) => {
                     caller.stream.take_place(place);
                     match timeout(self.limits.handshake_max, self.let_in(caller, destination)).await {
@@ -187,14 +189,19 @@ impl Admission {
         self.connection_sink.clone().ok_or(Refusal::NoNode)
     }
 
-    fn destination(&self, hello: &Handshake) -> Result<(Destination, OwnedSemaphorePermit), Refusal> {
+    fn destination(
+        &self,
+        hello: &Handshake,
+        is_previous: bool,
+    ) -> Result<(Destination, OwnedSemaphorePermit), Refusal> {
         self.membership.admit(hello)?;
         let route = |shard: usize| self.routes.read().get(&shard).cloned().ok_or(Refusal::Shard(shard));
+        let proved = self.membership.previous.as_deref().filter(|_| is_previous).unwrap_or(&self.membership);
         let destination = match &hello.purpose {
             Purpose::Admin => Destination::Admin,
             // Workers and the replicas of a service have their own listeners.
             Purpose::Process { .. } | Purpose::Entities => return Err(Refusal::OtherProcess),
-            Purpose::Identity => match self.membership.tls.identity() {
+            Purpose::Identity => match proved.tls.identity() {
                 Some(identity) => Destination::Identity(identity.to_pem().to_owned()),
                 None => return Err(Refusal::NoIdentity),
             },
@@ -203,6 +210,7 @@ impl Admission {
             }
             Purpose::Objects(node) => Destination::Inbound(self.connection_sink()?, InboundConnection::Objects(*node)),
             Purpose::Backup => Destination::Inbound(self.connection_sink()?, InboundConnection::Backup),
+            Purpose::Tool => Destination::Inbound(self.connection_sink()?, InboundConnection::Tool),
             Purpose::Client { shard, client } => Destination::Shard(*shard, PeerKind::Client(*client), route(*shard)?),
             Purpose::Peer { shard, from, to, address } => {
                 let (shard, from, to, route) = (*shard, *from, *to, route(*shard)?);

@@ -92,11 +92,28 @@ impl Identity {
 
     /// Creates an identity with other certificate parameters, for tests.
     pub(crate) fn make_with(change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
+        Self::of_key(&rcgen::KeyPair::generate()?, change)
+    }
+
+    /// The identity that follows from a secret, so that a token can be made before its cluster. Ed25519 signs without random
+    /// bytes, so every node gets the same certificate.
+    ///
+    /// # Errors
+    /// [`TlsError`].
+    pub fn derive(secret: &str) -> Result<Self, TlsError> {
+        /// PKCS #8 around the 32 bytes of an Ed25519 key (RFC 8410, section 7).
+        const PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+        let seed = Sha256::new().chain_update("actinic identity\0").chain_update(secret).finalize();
+        let document = [&PREFIX[..], &seed[..]].concat();
+        let key = rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&document.into(), &rcgen::PKCS_ED25519)?;
+        Self::of_key(&key, |params| params.serial_number = Some(1.into()))
+    }
+
+    fn of_key(key: &rcgen::KeyPair, change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
         let mut params = rcgen::CertificateParams::new(vec![NAME.to_owned()])?;
         params.distinguished_name.push(rcgen::DnType::CommonName, "an Actinic cluster");
         change(&mut params);
-        let key = rcgen::KeyPair::generate()?;
-        let certificate = params.self_signed(&key)?;
+        let certificate = params.self_signed(key)?;
         Self::from_pem(format!("{}{}", certificate.pem(), key.serialize_pem()))
     }
 

@@ -3,15 +3,18 @@
 //! ```text
 //! SECRET                          of a cluster on loopback that is not encrypted
 //! SECRET.sha256-FINGERPRINT       of any other: the fingerprint of its certificate, 64 hexadecimal digits
+//! SECRET.sha256-auto              the same, for the certificate that derives from the secret
 //! ```
 //!
 //! A token with an invalid fingerprint is an error; it is never taken as a secret without one.
 
 use std::{fmt, str::FromStr};
 
-use super::{Fingerprint, TlsError};
+use super::{Fingerprint, Identity, TlsError};
 
 const SIGN: &str = ".sha256-";
+/// Any caller gets the certificate, and could test guesses of a short secret with it.
+const DERIVING_BYTES_MIN: usize = 32;
 
 /// A join token. `Debug` does not show its secret.
 #[derive(Clone, PartialEq, Eq)]
@@ -38,6 +41,29 @@ pub enum TokenError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The secret is too short for a certificate.
+    #[error("a token with {SIGN}auto needs {DERIVING_BYTES_MIN} random characters before that; `actinic token --new` prints a token")]
+    Short,
+}
+
+impl JoinToken {
+    /// The token with the certificate that derives from `secret`.
+    ///
+    /// # Errors
+    /// [`TokenError::Short`].
+    pub fn deriving(secret: &str) -> Result<Self, TokenError> {
+        if secret.len() < DERIVING_BYTES_MIN {
+            return Err(TokenError::Short);
+        }
+        Ok(Self { secret: secret.to_owned(), fingerprint: Some(Identity::derive(secret)?.fingerprint()) })
+    }
+
+    /// The certificate and key of the token, if they derive from its secret.
+    #[must_use]
+    pub fn derived_identity(&self) -> Option<Identity> {
+        let fingerprint = self.fingerprint?;
+        Identity::derive(&self.secret).ok().filter(|identity| identity.fingerprint() == fingerprint)
+    }
 }
 
 impl fmt::Debug for JoinToken {
@@ -59,11 +85,30 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let (secret, fingerprint) = match text.rsplit_once(SIGN) {
             None => (text, None),
+            Some((secret, "auto")) => return Self::deriving(secret),
             Some((secret, rest)) => (secret, Some(rest.parse().map_err(|_| TokenError::Fingerprint)?)),
         };
         if secret.is_empty() {
             return Err(TokenError::Empty);
         }
         Ok(Self { secret: secret.to_owned(), fingerprint })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tokens are kept through upgrades, so neither this crate nor `rcgen` may change the certificate.
+    #[test]
+    fn a_secret_always_derives_the_same_certificate() {
+        let token: JoinToken = "0123456789abcdef0123456789abcdef.sha256-auto".parse().unwrap();
+        assert_eq!(
+            token.fingerprint.unwrap().to_string(),
+            "59959f8f062aed04fdaeea863f4ce172245a439ee4e7a842522b20c8fba79f46"
+        );
+        assert!(token.to_string().parse::<JoinToken>().unwrap().derived_identity().is_some());
+        assert!(JoinToken { secret: "another".to_owned(), ..token }.derived_identity().is_none());
+        assert!(matches!("short.sha256-auto".parse::<JoinToken>(), Err(TokenError::Short)));
     }
 }

@@ -13,6 +13,10 @@ pub(super) const PING_WAITING_MS: u64 = 40;
 pub(super) const PING_IDLE_MS: u64 = 2_000;
 /// Silence after a ping before the other replicas are probed.
 pub(super) const ASK_OTHERS_MS: u64 = 60;
+/// Each false alarm doubles that silence, so many times at most. The handshakes of probes would keep a busy leader silent.
+const DOUBLINGS_MAX: u64 = 4;
+/// One doubling is undone in this time.
+const CALM_MS: u64 = 10_000;
 /// Silence after a ping before the connection is closed. After that time TCP retransmits so rarely that a new connection is faster.
 pub(crate) const SILENCE_MS_MAX: u64 = 2_000;
 
@@ -43,11 +47,13 @@ pub(super) struct Leader {
     /// The time of the latest message, or of the first unanswered request if that is later.
     quiet_since: Millis,
     doubt: Doubt,
+    /// The time at which all doublings of [`ASK_OTHERS_MS`] are undone.
+    calm_at: Millis,
 }
 
 impl Leader {
     pub(super) fn new(attempt: u64, place: usize, now: Millis) -> Self {
-        Self { attempt, place, unanswered: RequestMap::default(), quiet_since: now, doubt: Doubt::No }
+        Self { attempt, place, unanswered: RequestMap::default(), quiet_since: now, doubt: Doubt::No, calm_at: now }
     }
 
     /// The time of the next step if nothing arrives.
@@ -56,7 +62,7 @@ impl Leader {
         match self.doubt {
             Doubt::No if self.unanswered.is_empty() => after(self.quiet_since, PING_IDLE_MS),
             Doubt::No => after(self.quiet_since, PING_WAITING_MS),
-            Doubt::Pinged(at) => after(at, ASK_OTHERS_MS),
+            Doubt::Pinged(at) => after(at, ASK_OTHERS_MS << self.calm_at.since(at).div_ceil(CALM_MS)),
             Doubt::Silent(at) => after(at, SILENCE_MS_MAX),
         }
     }
@@ -94,6 +100,9 @@ impl Leader {
 
     /// Something has arrived.
     pub(super) fn on_received(&mut self, now: Millis) {
+        if matches!(self.doubt, Doubt::Silent(_)) {
+            self.calm_at = self.calm_at.max(now).after(CALM_MS).min(now.after(DOUBLINGS_MAX * CALM_MS));
+        }
         (self.quiet_since, self.doubt) = (now, Doubt::No);
     }
 
@@ -109,5 +118,28 @@ impl Leader {
     #[cfg(test)]
     pub(super) fn is_silent(&self) -> bool {
         matches!(self.doubt, Doubt::Silent(_))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lets the leader answer just after the other replicas were probed. Returns the silence from the ping until then.
+    fn false_alarm(leader: &mut Leader) -> u64 {
+        let pinged = leader.deadline();
+        assert_eq!(leader.on_time(pinged), Some(Due::Ping));
+        let asked = leader.deadline();
+        assert_eq!(leader.on_time(asked), Some(Due::AskOthers));
+        leader.on_received(asked);
+        asked.since(pinged)
+    }
+
+    #[test]
+    fn false_alarms_delay_the_next_probes_for_a_while() {
+        let mut leader = Leader::new(1, 0, Millis(0));
+        assert_eq!([(); 6].map(|()| false_alarm(&mut leader)), [60, 120, 240, 480, 960, 960]);
+        leader.on_received(Millis(100_000));
+        assert_eq!(false_alarm(&mut leader), 60);
     }
 }

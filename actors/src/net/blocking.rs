@@ -1,0 +1,66 @@
+//! A connection for a thread that may block: for backups and tools.
+
+use std::{
+    future::Future,
+    io::{self, Read, Write},
+    time::Duration,
+};
+
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    runtime::{Builder, Runtime},
+};
+
+use super::{frame::Purpose, handshake, stream::Stream, Membership, NetError, NetLimits};
+
+/// Either end gives up if the other one sends or reads nothing for this time.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(120);
+
+/// All its errors have the kind `ConnectionAborted`, unlike those of a file.
+pub(crate) struct BlockingStream {
+    stream: Stream,
+    runtime: Runtime,
+    patience: Duration,
+}
+
+impl BlockingStream {
+    pub(crate) fn call(address: &str, membership: &Membership, purpose: Purpose) -> Result<Self, NetError> {
+        let runtime =
+            Builder::new_current_thread().enable_all().build().map_err(|error| NetError::Thread(Some(error)))?;
+        let (stream, _) =
+            runtime.block_on(handshake::call(address, membership, purpose, NetLimits::default().handshake_max))?;
+        Ok(Self { stream, runtime, patience: STALL_MAX })
+    }
+
+    /// Takes a connection from the listener's thread.
+    pub(crate) fn accept(stream: Stream) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        Ok(Self { stream: runtime.block_on(async { stream.arrive() })?, runtime, patience: STALL_MAX })
+    }
+
+    /// Replaces [`STALL_MAX`].
+    pub(crate) fn with_patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+}
+
+fn wait<T>(runtime: &Runtime, patience: Duration, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let outcome = runtime.block_on(async { tokio::time::timeout(patience, operation).await? });
+    outcome.map_err(|error| io::Error::new(io::ErrorKind::ConnectionAborted, format!("the connection failed: {error}")))
+}
+
+impl Read for BlockingStream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        wait(&self.runtime, self.patience, self.stream.read(into))
+    }
+}
+
+impl Write for BlockingStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        wait(&self.runtime, self.patience, self.stream.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        wait(&self.runtime, self.patience, self.stream.flush())
+    }
+}

@@ -1,0 +1,41 @@
+//! Chooses the certificate that a caller expects, since a node has two while its token is rotated.
+//!
+//! The caller names the fingerprint as an application protocol (ALPN, RFC 7301). The listener selects no protocol.
+
+use std::sync::Arc;
+
+use rustls::{
+    crypto::CryptoProvider,
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+
+use super::{Fingerprint, Identity, TlsError};
+
+#[derive(Debug)]
+struct ByFingerprint(Vec<(Vec<u8>, Arc<CertifiedKey>)>);
+
+pub(super) fn label(fingerprint: Fingerprint) -> Vec<u8> {
+    fingerprint.to_string().into_bytes()
+}
+
+/// A caller that names none of these gets the last one.
+pub(super) fn resolver(
+    identities: &[&Identity],
+    provider: &CryptoProvider,
+) -> Result<Arc<dyn ResolvesServerCert>, TlsError> {
+    let mut keys = Vec::new();
+    for identity in identities {
+        let (chain, key) = identity.parts()?;
+        keys.push((label(identity.fingerprint()), Arc::new(CertifiedKey::from_der(chain, key, provider)?)));
+    }
+    Ok(Arc::new(ByFingerprint(keys)))
+}
+
+impl ResolvesServerCert for ByFingerprint {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let named = hello.alpn().and_then(|mut protocols| protocols.next());
+        let found = self.0.iter().find(|(label, _)| Some(label.as_slice()) == named);
+        found.or(self.0.last()).map(|(_, key)| key.clone())
+    }
+}
