@@ -366,16 +366,15 @@ impl Holder {
 }
 
 #[test]
-fn a_move_keeps_no_reference_that_the_actor_has_dropped() {
+fn an_actor_moves_with_an_object_of_its_constructor() {
     let mut cluster = cluster();
     let rt = connect(cluster.address());
     let holder = Holder::options().resource("x", 1.0).remote();
     let is_alive = |actor: &actinic_gcs::spec::ActorInfo| actor.state == actinic::state::ActorState::Alive;
     wait_until("its constructor has run", || rt.list_actors().unwrap().iter().any(is_alive));
     cluster.add_node(&[("CPU", 1.0), ("x", 1.0)]).unwrap();
-    wait_until("its old worker owns the object", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("workers"));
-    assert_eq!(rt.get(holder.take()).unwrap(), 7);
     cluster.nodes()[2].drain(PATIENCE).unwrap();
+    assert_eq!(rt.get(holder.take()).unwrap(), 7);
 }
 
 /// Records each run of its hook `stopping` in a folder.

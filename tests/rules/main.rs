@@ -5,6 +5,7 @@ use actinic::{cluster::Cluster, prelude::*};
 
 mod checkpoints;
 mod children;
+mod drains;
 mod generics;
 mod groups;
 mod lives;

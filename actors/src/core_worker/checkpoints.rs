@@ -1,10 +1,12 @@
 //! The checkpoints of hosted actors on their way between processes, and the references in them.
 //!
 //! The references must outlive the host. So they are counted for the actor's owner, the *keeper*. The actor manager passes them on
-//! when it accepts the checkpoint, and the next host registers with the owners of the objects.
+//! when it accepts the checkpoint, and the next host registers with the keeper. So the keeper can serve the objects that it has taken
+//! over from a drained node.
 //!
 //! - Objects that the host owns are lost with it. The checkpoint contains their values if these are ready and small.
-//! - A detached actor has no keeper. Its objects must stay alive by other references while it restarts.
+//! - A detached actor has no keeper. Its objects must stay alive by other references while it restarts. It does not move
+//!   with the object of a worker.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,6 +49,16 @@ fn own_value(reference: &AnyRef) -> Option<WireValue> {
         }
         _ => None,
     }
+}
+
+/// Whether the next host could read the object only while a worker keeps it.
+fn needs_worker(reference: &AnyRef) -> bool {
+    let is_of_worker = |borrowed: &BorrowedRef| borrowed.wire().owner.worker.0 < ProcessId::FIRST_DRIVER;
+    let depends = match reference.downcast_ref::<OwnedRef>() {
+        Some(owned) => owned.object.borrowed().is_none_or(|borrowed| is_of_worker(&borrowed)),
+        None => reference.downcast_ref::<BorrowedRef>().is_some_and(is_of_worker),
+    };
+    depends && own_value(reference).is_none()
 }
 
 fn ids(value: &WireValue) -> Vec<ObjectId> {
@@ -105,13 +117,22 @@ impl ActorHost {
     pub fn import_checkpoint(&self, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
         let damaged = || TaskErrorKind::codec("a checkpoint", CheckpointHeader::defect(checkpoint));
         let (state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
-        let (objects, from) = (ids(&state), ProcessId::manager(managing_node));
+        let (counted, from) = (ids(&state), ProcessId::manager(managing_node));
         let WireForm::Inline(state) = self.values.import(from, state) else { return Err(damaged()) };
-        self.values.take_over(managing_node, &objects);
+        let keeper = CheckpointHeader::of(checkpoint).and_then(|header| header.keeper);
+        if let Some(keeper) = keeper {
+            let objects = state.refs.iter().filter_map(|inner| Some(inner.downcast_ref::<BorrowedRef>()?.wire().id));
+            self.values.carry_out_refs(self.values.references.on_restored(&objects.collect::<Vec<_>>(), from, keeper));
+        }
+        self.values.take_over(managing_node, &counted);
         for (index, value) in values {
             if let Some(borrowed) = state.refs.get(index as usize).and_then(|inner| inner.downcast_ref::<BorrowedRef>())
             {
-                borrowed.restore(self.values.import(from, value));
+                let value = self.values.import(from, value);
+                if keeper.is_none() {
+                    self.lineage.keep_restored(borrowed, value.clone());
+                }
+                borrowed.restore(value);
             }
         }
         Ok(state)
@@ -139,13 +160,23 @@ impl ActorHost {
                 false if host.actors.has_delayed_calls() => {
                     Err("its later calls could overtake those that wait in its process".to_owned())
                 }
-                false => save(cell).and_then(|state| host.export_checkpoint(actor, &state)),
+                false => save(cell).and_then(|state| host.export_for_move(actor, &state)),
             };
             if state.is_err() {
                 timers.iter().for_each(|timer| timer.resume(round));
             }
             host.link.to_actor_manager(managing_node, ActorRequest::StateSaved { actor, round, state });
         });
+    }
+
+    fn export_for_move(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
+        let is_detached = self.hosted.owner_of(actor).is_some_and(ProcessId::is_manager);
+        if is_detached && state.refs.iter().any(needs_worker) {
+            return Err(
+                "it is detached, and its state refers to an object of a worker, which no process would keep".to_owned()
+            );
+        }
+        self.export_checkpoint(actor, state)
     }
 
     /// The manager has refused the saved state, so the actor continues here.
@@ -170,7 +201,7 @@ impl ActorClient {
         self.run_user_code(move |_| drop(unneeded));
     }
 
-    /// Releases the references of a move, once the new host has had time to register with the owners.
+    /// Releases the references of a move, once the new host has had time to register.
     pub(super) fn release_refs(self: &Arc<Self>, actor: ActorId) {
         let Some(refs) = self.take_refs(actor) else { return };
         let (client, delivery) = (Arc::downgrade(self), self.link.delivery());

@@ -112,6 +112,8 @@ impl CoreWorker {
                     tracing::warn!(%object, %from, "a borrower asks for an object that is already freed");
                 }
             }
+            WorkerToWorker::Release { object, count: 0 } => self.lineage.on_offered(from, object),
+            WorkerToWorker::TakenOver { object, count } => self.lineage.on_taken_over(from, object, count),
             WorkerToWorker::Release { object, count } => {
                 self.values.carry_out_refs(self.values.references.on_release(object, from, count));
             }
@@ -223,6 +225,7 @@ impl CoreWorker {
         for object in self.values.references.requested_from(process) {
             let _ = self.peers.send(process, &WorkerToWorker::Fetch(object));
         }
+        self.values.references.on_messages_lost(process);
         self.lineage.repeat_recoveries(process);
         self.submitter.wake();
     }
@@ -343,11 +346,11 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::AbandonActor(lease) => core.host.abandon_actor(lease),
                 NodeToWorker::ActorNotice(actor, notice) => core.on_actor_notice(actor, notice),
                 NodeToWorker::State(StateMessage::Request { number, want }) => core.report(number, &want),
+                NodeToWorker::Vacate(_) => core.lineage.on_drained(),
                 NodeToWorker::Accepted(_)
                 | NodeToWorker::State(_)
                 | NodeToWorker::Refused(_)
-                | NodeToWorker::Status(_)
-                | NodeToWorker::Vacate(_) => {}
+                | NodeToWorker::Status(_) => {}
             }
         }
         core.peers.poller().flush();

@@ -18,13 +18,14 @@
 //! - The [`core`] decides what runs, and in which order. [`Recomputation`] is the task that runs.
 //! - Items of streams ([`items`]) and results of methods ([`calls`]) are computed again only for a reader, so recipes keep them.
 //! - A returned object outlives its owner at its heir ([`inheritance`]). If the heir has lost it, too, the task that has returned it
-//!   runs again ([`orphans`]).
+//!   runs again ([`orphans`]). A worker on a drained node makes heirs of all that have references from it ([`handover`]).
 //!
 //! Invariant: no value is dropped and no callback runs while the lock is held, since both can free other results.
 
 mod calls;
 pub mod core;
 pub(super) mod fingerprints;
+mod handover;
 mod inheritance;
 mod inner_refs;
 mod items;
@@ -51,6 +52,7 @@ use rustc_hash::FxHashMap;
 use self::{
     calls::RepeatableCall,
     core::{Effects, LineageCore, LineageEffect},
+    handover::Takeovers,
     inheritance::Inheritance,
     orphans::{loss_of_owner, NewRefs, OnRerun, Orphans},
     recipe::{Draft, Recipe},
@@ -125,6 +127,7 @@ pub struct Lineage {
     requested: Mutex<BTreeMap<StoredId, Requested>>,
     orphans: Orphans,
     inheritance: Inheritance,
+    takeovers: Takeovers,
     /// Whether lost objects of this process are never computed again.
     is_off: AtomicBool,
     /// Whether a node was lost since the last search for lost results.
@@ -159,6 +162,7 @@ impl Lineage {
             requested: Mutex::default(),
             orphans: Orphans::default(),
             inheritance: Inheritance::default(),
+            takeovers: Takeovers::default(),
             is_off: AtomicBool::new(false),
             has_new_loss: AtomicBool::new(false),
             has_had_loss: AtomicBool::new(false),

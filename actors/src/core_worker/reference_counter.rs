@@ -9,22 +9,28 @@
 //! process without a parent never accepts one of its descendants as the new parent: two processes that keep each other's reference
 //! would never release it.
 //!
+//! A process on a drained node makes its children independent before it ends ([`handover`]).
+//!
 //! Invariants:
 //!
 //! - The owner frees an object only when no process has a reference to it, received or in transit. A lost process does not count.
 //! - A process that no longer needs an object has released it.
 
-use std::collections::BTreeMap;
+mod handover;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 
+pub use self::handover::Loan;
+use self::handover::Offers;
 use crate::protocol::{DeadProcesses, ProcessId};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReferenceEffect {
     /// Release `count` references to the process that sent them.
     Release { to: ProcessId, object: ObjectId, count: u32 },
-    /// Register with the owner, since the sender of the reference was lost.
+    /// Register with the owner, since the sender of the reference was lost. For a checkpoint, `owner` is its keeper.
     Borrow { owner: ProcessId, object: ObjectId },
     /// This process owns the object, and no other process needs it.
     Unpin(ObjectId),
@@ -42,6 +48,8 @@ struct Entry {
     parent: Option<(ProcessId, u32)>,
     /// The number of lost children. They may have passed the reference on, and its receivers now register with the owner.
     lost: u32,
+    /// Whether it is known to count the handles of an actor.
+    is_handle: bool,
 }
 
 pub struct ReferenceCounter {
@@ -49,12 +57,21 @@ pub struct ReferenceCounter {
     entries: BTreeMap<ObjectId, Entry>,
     /// Processes that have ended. Messages to them, and late messages from them, must not count: nothing would correct them later.
     gone: DeadProcesses,
+    /// Processes that have registered for an unknown object. The host of an actor can overtake the references of its checkpoint.
+    early: BTreeSet<Loan>,
+    offers: Offers,
 }
 
 impl ReferenceCounter {
     #[must_use]
     pub fn new(me: ProcessId) -> Self {
-        Self { me, entries: BTreeMap::new(), gone: DeadProcesses::default() }
+        Self {
+            me,
+            entries: BTreeMap::new(),
+            gone: DeadProcesses::default(),
+            early: BTreeSet::new(),
+            offers: Offers::default(),
+        }
     }
 
     // --- events ----------------------------------------------------------------------------------------------------
@@ -69,6 +86,7 @@ impl ReferenceCounter {
         let new = !self.entries.contains_key(&object);
         let entry = self.entries.entry(object).or_insert_with(|| Entry::of(owner));
         *entry.children.entry(to).or_insert(0) += 1;
+        self.offers.on_changed((object, to));
         new && owner == self.me
     }
 
@@ -87,6 +105,12 @@ impl ReferenceCounter {
         let is_new = !self.entries.contains_key(&object);
         let entry = self.entries.entry(object).or_insert_with(|| Entry::of(owner));
         entry.local += 1;
+        self.early.retain(|(other, child)| {
+            if *other == object && is_new {
+                entry.children.insert(*child, 1);
+            }
+            *other != object
+        });
         let lost = self.gone.contains(&from);
         match &mut entry.parent {
             Some((parent, count)) if *parent == from => *count += 1,
@@ -113,22 +137,29 @@ impl ReferenceCounter {
 
     /// A child has released `count` references.
     pub fn on_release(&mut self, object: ObjectId, from: ProcessId, count: u32, effects: &mut Vec<ReferenceEffect>) {
+        self.early.remove(&(object, from));
         let Some(entry) = self.entries.get_mut(&object) else { return };
         if let Some(left) = entry.children.get_mut(&from) {
             *left = left.saturating_sub(count);
+            self.offers.on_changed((object, from));
             if *left == 0 {
                 entry.children.remove(&from);
+                self.offers.on_ended((object, from));
             }
         }
         self.free_if_done(object, effects);
     }
 
-    /// A process has lost its parent and registers with this one, the owner. Returns false if the object is already freed.
+    /// A process has lost its parent and registers with this one, the owner or the keeper. Returns false if the object is unknown.
     pub fn on_borrow(&mut self, object: ObjectId, from: ProcessId) -> bool {
         if self.gone.contains(&from) {
             return true;
         }
-        let Some(entry) = self.entries.get_mut(&object) else { return false };
+        let Some(entry) = self.entries.get_mut(&object) else {
+            self.early.insert((object, from));
+            return false;
+        };
+        self.offers.on_changed((object, from));
         *entry.children.entry(from).or_insert(0) += 1;
         true
     }
@@ -145,6 +176,7 @@ impl ReferenceCounter {
     /// processes that have them from there can register as well.
     #[must_use]
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<ReferenceEffect>) -> Vec<ObjectId> {
+        self.early.retain(|(_, child)| *child != process);
         let mut lent = Vec::new();
         let touched: Vec<ObjectId> = self
             .entries
@@ -157,6 +189,7 @@ impl ReferenceCounter {
         for object in touched {
             let Some(entry) = self.entries.get_mut(&object) else { continue };
             if entry.children.remove(&process).is_some() {
+                self.offers.on_ended((object, process));
                 entry.lost += 1;
                 lent.push(object);
             }
@@ -187,6 +220,27 @@ impl ReferenceCounter {
         }
     }
 
+    /// As [`ReferenceCounter::on_sender_done`] for a checkpoint, but this process registers with its keeper. That one can serve the
+    /// objects after the end of their owner.
+    pub fn on_restored(
+        &mut self,
+        objects: &[ObjectId],
+        sender: ProcessId,
+        keeper: ProcessId,
+        effects: &mut Vec<ReferenceEffect>,
+    ) {
+        if keeper == self.me || self.gone.contains(&keeper) {
+            return self.on_sender_done(objects, sender, effects);
+        }
+        for object in objects {
+            let Some(entry) = self.entries.get_mut(object) else { continue };
+            if entry.parent.is_some_and(|(parent, _)| parent == sender) {
+                entry.parent = Some((keeper, 1));
+                effects.push(ReferenceEffect::Borrow { owner: keeper, object: *object });
+            }
+        }
+    }
+
     /// The processes of a node that are a parent or a child of this one.
     #[must_use]
     pub fn processes_on(&self, node: NodeId) -> Vec<ProcessId> {
@@ -213,10 +267,12 @@ impl ReferenceCounter {
         });
     }
 
-    /// Whether other processes have references that this one has sent.
+    /// Whether other processes have references that this one has sent, and have not taken their objects over.
     #[must_use]
     pub fn is_needed(&self) -> bool {
-        self.entries.values().any(Entry::is_lent)
+        self.entries.iter().any(|(object, entry)| {
+            entry.lost > 0 || entry.children.keys().any(|child| !self.offers.is_accepted((*object, *child)))
+        })
     }
 
     // --- queries -----------------------------------------------------------------------------------------------------
@@ -284,7 +340,7 @@ fn turn_to_owner(object: ObjectId, entry: &mut Entry, gone: &DeadProcesses, effe
 
 impl Entry {
     fn of(owner: ProcessId) -> Self {
-        Self { owner, local: 0, children: BTreeMap::new(), parent: None, lost: 0 }
+        Self { owner, local: 0, children: BTreeMap::new(), parent: None, lost: 0, is_handle: false }
     }
 
     /// Whether other processes have references that this one has sent.

@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 
 use super::{
     actor_client::RemoteActor,
-    reference_counter::{ReferenceCounter, ReferenceEffect},
+    reference_counter::{Loan, ReferenceCounter, ReferenceEffect},
 };
 use crate::{
     error::TaskError,
@@ -80,6 +80,7 @@ impl ReferenceTable {
         let object = actor.object();
         let mut counter = self.counter.lock();
         let is_new = counter.on_send(object, actor.owner(), to);
+        counter.mark_handle(object);
         let former = is_new.then(|| self.actors.lock().insert(object, actor.clone()));
         drop(counter);
         drop(former);
@@ -164,6 +165,18 @@ impl ReferenceTable {
         effects
     }
 
+    /// The references to these objects come from a checkpoint, which `keeper` keeps.
+    pub(super) fn on_restored(
+        &self,
+        objects: &[ObjectId],
+        sender: ProcessId,
+        keeper: ProcessId,
+    ) -> Vec<ReferenceEffect> {
+        let mut effects = Vec::new();
+        self.counter.lock().on_restored(objects, sender, keeper, &mut effects);
+        effects
+    }
+
     /// The processes of a node that share references with this one.
     pub(super) fn processes_on(&self, node: NodeId) -> Vec<ProcessId> {
         self.counter.lock().processes_on(node)
@@ -172,6 +185,34 @@ impl ReferenceTable {
     /// Whether other processes can reach objects that this process owns or has lent.
     pub(super) fn is_needed(&self) -> bool {
         self.counter.lock().is_needed()
+    }
+
+    // --- the handover from a drained node ----------------------------------------------------------------------------
+
+    pub(super) fn on_drained(&self) {
+        self.counter.lock().on_drained();
+    }
+
+    pub(super) fn offer(&self, driver: ProcessId) -> Vec<Loan> {
+        let mut counter = self.counter.lock();
+        let objects = self.objects.lock();
+        counter.offer(driver, |object| objects.get(&object).is_some_and(|object| object.is_ready()))
+    }
+
+    pub(super) fn on_offer_answered(&self, loan: Loan, count: u32) -> bool {
+        self.counter.lock().on_offer_answered(loan, count)
+    }
+
+    pub(super) fn on_messages_lost(&self, process: ProcessId) {
+        self.counter.lock().on_messages_lost(process);
+    }
+
+    pub(super) fn on_offered(&self, object: ObjectId, from: ProcessId) -> Option<ProcessId> {
+        self.counter.lock().on_offered(object, from)
+    }
+
+    pub(super) fn received_from(&self, object: ObjectId, from: ProcessId) -> u32 {
+        self.counter.lock().received_from(object, from)
     }
 
     // --- pinned objects ----------------------------------------------------------------------------------------------

@@ -95,8 +95,16 @@ impl HelloReply {
     /// # Errors
     /// The token or a certificate is invalid.
     pub fn membership(&self) -> Result<Membership, TokenError> {
-        let membership = Membership::new(self.cluster, self.token.clone())?;
-        let tls = match (&self.tls_files, &self.identity) {
+        let membership = self.membership_of(self.token.as_ref(), self.identity.as_ref())?;
+        match &self.previous {
+            Some((token, identity)) => membership.with_previous(self.membership_of(Some(token), identity.as_ref())?),
+            None => Ok(membership),
+        }
+    }
+
+    fn membership_of(&self, token: Option<&String>, identity: Option<&String>) -> Result<Membership, TokenError> {
+        let membership = Membership::new(self.cluster, token.cloned())?;
+        let tls = match (&self.tls_files, identity) {
             (Some(files), _) => Tls::of_files(files)?,
             (None, Some(pem)) => Tls::of_identity(Identity::from_pem(pem.clone())?)?,
             (None, None) => return Ok(membership),

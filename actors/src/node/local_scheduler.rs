@@ -26,6 +26,7 @@ use crate::{
         placement_groups::PlacementGroupMessage, ClassId, Demand, JobCode, LeaseEnd, LeaseId, NodeLoad, NodeToNode,
         NodeToWorker, ProcessId, SpilledDemand,
     },
+    state::demand::NodeDemand,
 };
 
 /// Minimum interval between load reports.
@@ -101,6 +102,11 @@ pub struct Describe;
 #[derive(Message, Debug)]
 #[rtype(result = "Vec<Served>")]
 pub struct Leases;
+
+/// Requests the room and the missing leases of this node.
+#[derive(Message, Debug)]
+#[rtype(result = "NodeDemand")]
+pub(super) struct GetDemand;
 
 pub struct LocalScheduler {
     shared: Arc<NodeShared>,
@@ -372,6 +378,22 @@ impl Handler<Leases> for LocalScheduler {
 
     fn handle(&mut self, _: Leases, _: &mut Context<Self>) -> Vec<Served> {
         self.core.served()
+    }
+}
+
+impl Handler<GetDemand> for LocalScheduler {
+    type Result = MessageResult<GetDemand>;
+
+    fn handle(&mut self, _: GetDemand, _: &mut Context<Self>) -> MessageResult<GetDemand> {
+        MessageResult(NodeDemand {
+            spec: self.shared.spec.clone(),
+            free: self.load().free,
+            is_draining: self.core.is_draining(),
+            is_busy: self.core.is_busy(),
+            waiting: self.core.unmet(),
+            groups: Vec::new(),
+            starting: self.core.starting(),
+        })
     }
 }
 

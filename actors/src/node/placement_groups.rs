@@ -13,11 +13,14 @@
 //!
 //! A group ends with the process or the failed task attempt that created it, unless it is detached. A retry would wait for its resources.
 //!
+//! Bundles leave drained nodes ([`moves`]).
+//!
 //! Invariants:
-//! - A bundle is on at most one node.
+//! - A bundle takes new work on at most one node.
 //! - The bundles of a failed attempt are released on all nodes.
 //! - A node places at most [`GROUPS_MAX`] groups.
 
+mod moves;
 mod notices;
 
 use std::{
@@ -62,6 +65,8 @@ pub enum PlacementGroupEffect {
     Broadcast(PlacementGroupMessage),
     /// Write to the control store that the group was removed, because its creator has ended.
     Record(PlacementGroupId),
+    /// Write to the control store that bundles have left a drained node, and the node of each bundle.
+    RecordMove { group: PlacementGroupId, from: NodeId, nodes: Vec<NodeId> },
     /// Notify the process that created the group.
     Tell(ProcessId, PlacementGroupId, PlacementGroupUpdate),
 }
@@ -146,6 +151,8 @@ struct Group {
     strategy: PlacementStrategy,
     bundles: Vec<ResourceSet>,
     at: Vec<Option<NodeId>>,
+    /// The indices of the bundles on drained nodes.
+    leaving: BTreeSet<usize>,
     attempt: Option<Attempt>,
     /// Time of the next attempt.
     next: Millis,
@@ -176,10 +183,8 @@ impl Group {
 
     /// Chooses a node for each missing bundle, and allocates the bundles in `nodes`.
     fn plan(&self, nodes: &mut BTreeMap<NodeId, NodeResources>) -> Option<Vec<(usize, NodeId)>> {
-        let missing: Vec<(usize, &ResourceSet)> =
-            self.bundles.iter().enumerate().filter(|(index, _)| self.at[*index].is_none()).collect();
-        let placed: Vec<NodeId> = self.at.iter().copied().flatten().collect();
-        plan_bundles(nodes, self.strategy, &missing, &placed)
+        let missing: Vec<_> = self.missing().into_iter().map(|index| (index, &self.bundles[index])).collect();
+        plan_bundles(nodes, self.strategy, &missing, &self.staying())
     }
 
     /// Whether later groups must leave the resources that this group could use.
@@ -211,6 +216,7 @@ impl Group {
 pub struct PlacementGroupCore {
     node: NodeId,
     groups: BTreeMap<PlacementGroupId, Group>,
+    draining: BTreeSet<NodeId>,
     round: u64,
     /// How many further reports of freed resources cause an early pass. Each bundle of a removed group permits two.
     early_passes: usize,
@@ -219,7 +225,7 @@ pub struct PlacementGroupCore {
 impl PlacementGroupCore {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        Self { node, groups: BTreeMap::new(), round: 0, early_passes: 0 }
+        Self { node, groups: BTreeMap::new(), draining: BTreeSet::new(), round: 0, early_passes: 0 }
     }
 
     // --- events ----------------------------------------------------------------------------------------------------
@@ -250,6 +256,7 @@ impl PlacementGroupCore {
             is_detached: false,
             bundles,
             at,
+            leaving: BTreeSet::new(),
             attempt: None,
             next: Millis(0),
             refusals: 0,
@@ -298,7 +305,7 @@ impl PlacementGroupCore {
     pub fn on_resources_freed(&mut self) {
         let Some(left) = self.early_passes.checked_sub(1) else { return };
         self.early_passes = left;
-        let mut waiting: Vec<_> = self.groups.values_mut().filter(|group| !group.is_placed()).collect();
+        let mut waiting: Vec<_> = self.groups.values_mut().filter(|group| !group.is_settled()).collect();
         waiting.sort_unstable_by_key(|group| group.age);
         waiting.into_iter().take(EARLY_MAX).for_each(|group| group.next = Millis(0));
     }
@@ -338,12 +345,14 @@ impl PlacementGroupCore {
     pub fn on_node_died(&mut self, now: Millis, node: NodeId, effects: &mut Vec<PlacementGroupEffect>) {
         let mut changed = Vec::new();
         for (id, group) in &mut self.groups {
-            if group.attempt.as_ref().is_some_and(|attempt| attempt.at.values().any(|at| *at == node)) {
+            let ends_move = group.is_placed() && group.at.contains(&Some(node));
+            if group.attempt.as_ref().is_some_and(|attempt| ends_move || attempt.at.values().any(|at| *at == node)) {
                 abort(*id, group, effects);
                 group.next = Millis(now.0 + RETRY_MS);
             }
             let lost = group.at.iter_mut().filter(|at| **at == Some(node)).map(|at| *at = None).count();
             if lost > 0 {
+                group.find_leaving(&self.draining);
                 group.warns_at = Some(now.after(INCOMPLETE_MS));
                 effects.push(PlacementGroupEffect::Tell(group.asker.process, *id, PlacementGroupUpdate::Lost(node)));
                 changed.push(*id);
@@ -376,12 +385,18 @@ impl PlacementGroupCore {
         let nodes: BTreeSet<NodeId> = attempt.at.values().copied().collect();
         effects
             .extend(nodes.into_iter().map(|node| PlacementGroupEffect::Send(node, PlacementGroupMessage::Commit(id))));
-        attempt.at.into_iter().for_each(|(index, node)| group.at[index] = Some(node));
+        let replace = |(index, node): (usize, NodeId)| Some((index, group.at[index].replace(node)?));
+        let former: Vec<_> = attempt.at.into_iter().filter_map(replace).collect();
+        group.find_leaving(&self.draining);
         group.next_check = Check::NotWaiting;
         (group.refusals, group.refused_by, group.warns_at) = (0, None, None);
         let nodes = group.at.iter().copied().flatten().collect();
-        effects.push(PlacementGroupEffect::Tell(group.asker.process, id, PlacementGroupUpdate::Placed(nodes)));
+        if former.is_empty() {
+            effects.push(PlacementGroupEffect::Tell(group.asker.process, id, PlacementGroupUpdate::Placed(nodes)));
+            return self.send_locations(id, effects);
+        }
         self.send_locations(id, effects);
+        moves::leave(id, former, nodes, effects);
     }
 
     // --- decisions -------------------------------------------------------------------------------------------------
@@ -402,7 +417,11 @@ impl PlacementGroupCore {
         if candidates.is_empty() {
             return;
         }
-        let reported = nodes();
+        let mut reported = nodes();
+        // Their last reports may be older than their drains.
+        for (_, known) in reported.iter_mut().filter(|(node, _)| self.draining.contains(node)) {
+            *known = ReportedResources { total: known.total.clone(), ..ReportedResources::default() };
+        }
         let mut nodes: BTreeMap<NodeId, NodeResources> =
             reported.iter().map(|(node, known)| (*node, NodeResources::new(known.free.clone()))).collect();
         self.groups.values().for_each(|group| group.allocate_requested(&mut nodes));
@@ -419,7 +438,7 @@ impl PlacementGroupCore {
                     effects.push(PlacementGroupEffect::Tell(group.asker.process, id, update));
                 }
             }
-            if group.attempt.is_none() && group.is_check_due(now) {
+            if group.attempt.is_none() && !group.is_placed() && group.is_check_due(now) {
                 let Some(why) = unplaceable(id, group, &reported) else { continue };
                 group.next_check = Check::Notified;
                 let update = PlacementGroupUpdate::Unplaceable(why);
@@ -433,7 +452,7 @@ impl PlacementGroupCore {
     fn candidates(&self, now: Millis) -> Vec<PlacementGroupId> {
         let (mut by_age, mut bundles) = (Vec::new(), BTreeMap::<JobId, u64>::new());
         for (id, group) in &self.groups {
-            match group.is_placed() || group.attempt.is_some() {
+            match group.is_settled() || group.attempt.is_some() {
                 true => *bundles.entry(group.asker.job.id).or_default() += group.at.len() as u64,
                 false => by_age.push((*id, group)),
             }
@@ -458,18 +477,18 @@ impl PlacementGroupCore {
         waiting.into_iter().map(|(_, id, _)| id).collect()
     }
 
-    /// Whether some group is not placed completely.
+    /// Whether some group is not placed completely, or must leave a node.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.groups.values().any(|group| !group.is_placed())
+        self.groups.values().any(|group| !group.is_settled())
     }
 
     /// Groups with missing bundles, as texts for users.
     #[must_use]
     pub fn waiting(&self) -> Vec<String> {
-        let unplaced = self.groups.iter().filter(|(_, group)| !group.is_placed());
+        let unplaced = self.groups.iter().filter(|(_, group)| !group.is_settled());
         let text = |(id, group): (&PlacementGroupId, &Group)| {
-            let missing = group.at.iter().filter(|at| at.is_none()).count();
+            let missing = group.missing().len();
             format!(
                 "placement group {id} ({}): {missing} of {} bundles wait for resources",
                 group.strategy,
@@ -477,6 +496,17 @@ impl PlacementGroupCore {
             )
         };
         unplaced.map(text).collect()
+    }
+
+    /// Groups with missing bundles.
+    #[must_use]
+    pub fn missing(&self) -> Vec<crate::state::demand::WaitingGroup> {
+        let describe = |group: &Group| crate::state::demand::WaitingGroup {
+            strategy: group.strategy,
+            missing: group.missing().into_iter().map(|index| group.bundles[index].clone()).collect(),
+            placed: group.staying(),
+        };
+        self.groups.values().filter(|group| !group.is_settled()).map(describe).collect()
     }
 
     fn site(&self, id: PlacementGroupId, group: &Group) -> Site {
@@ -501,7 +531,8 @@ impl PlacementGroupCore {
         for group in self.groups.values() {
             assert_eq!(group.at.len(), group.bundles.len());
             if let Some(attempt) = &group.attempt {
-                assert!(attempt.at.keys().all(|index| group.at[*index].is_none()), "a bundle is on one node at most");
+                let missing = group.missing();
+                assert!(attempt.at.keys().all(|index| missing.contains(index)), "only missing bundles are placed");
             }
         }
     }

@@ -3,6 +3,7 @@
 //! Each figure has its own module.
 
 pub(crate) mod allreduce;
+pub(crate) mod autoscaling;
 pub(crate) mod control;
 pub(crate) mod empty_tasks;
 pub(crate) mod locality;
@@ -35,6 +36,8 @@ pub enum Figure {
     Recovery,
     /// The control store under drains, restarts, new disks and losses of power.
     Maintenance,
+    /// The autoscaler under failing launches, lost nodes, stuck drains and its own restarts.
+    Autoscaling,
 }
 
 /// The options of all figures.
@@ -82,6 +85,9 @@ pub fn run(figures: &[Figure], options: &Options) -> Result<(), Box<dyn Error>> 
     }
     if wanted(Figure::Maintenance) {
         maintenance::figure(options)?;
+    }
+    if wanted(Figure::Autoscaling) {
+        autoscaling::figure(options)?;
     }
     Ok(())
 }

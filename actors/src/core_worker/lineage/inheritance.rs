@@ -38,6 +38,8 @@ struct Inherited {
     returned_by: Option<TaskId>,
     /// The sender of the bequest, until its reference has arrived.
     awaited_from: Option<ProcessId>,
+    /// Whether the value depends on no other process or node ([`handover`](super::handover)).
+    is_taken_over: bool,
 }
 
 #[derive(Default)]
@@ -64,6 +66,20 @@ impl Inheritance {
             entry.call.take()
         });
         drop(call);
+    }
+
+    /// Replaces the value by one that depends on no other process. The caller has a reference.
+    pub(super) fn take_over(&self, object: ObjectId, value: Result<WireForm, TaskError>) {
+        let mut all = self.0.lock();
+        let entry = all.entry(object).or_default();
+        entry.is_taken_over = true;
+        let former = (entry.value.replace(value), entry.call.take());
+        drop(all);
+        drop(former);
+    }
+
+    pub(super) fn is_taken_over(&self, object: ObjectId) -> bool {
+        self.0.lock().get(&object).is_some_and(|entry| entry.is_taken_over)
     }
 
     fn set_call(&self, task: TaskId, call: &Arc<InheritedCall>) {
@@ -217,13 +233,15 @@ impl Lineage {
     pub(crate) fn fetch(&self, wanted: &Arc<BorrowedRef>) {
         let wire = wanted.wire();
         let is_first = self.values.references.await_value(wanted);
+        // Read before the value, which a takeover replaces.
+        let is_taken_over = self.inheritance.is_taken_over(wire.id);
         if self.link.is_gone() {
             // Checked after the insertion: `node_died` fails only the references that were inserted before it.
             self.values.references.on_value(wire.id, &Err(disconnected()));
-        } else if let Some(small) =
-            self.inherited_value(wire.id).filter(|value| !matches!(value, Ok(WireForm::Remote(_))))
+        } else if let Some(value) =
+            self.inherited_value(wire.id).filter(|value| is_taken_over || !matches!(value, Ok(WireForm::Remote(_))))
         {
-            self.values.references.on_value(wire.id, &small);
+            self.values.references.on_value(wire.id, &value);
         } else if is_first {
             if let Err(error) = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id)) {
                 self.values.references.on_value(wire.id, &Err(serialize::not_sent("fetch", error)));

@@ -319,3 +319,84 @@ fn the_owner_of_a_group_that_stays_incomplete_is_warned_once() {
     let updates = [100, INCOMPLETE_MS, 2 * INCOMPLETE_MS].map(|now| updates_in(&kit.pass(now)).len());
     assert_eq!(updates, [0, 1, 0]);
 }
+
+/// A group with a bundle on each of the nodes 1 and 2, and node 2 is drained.
+fn drained_kit() -> Kit {
+    let mut kit = kit(&[(1, 2.0), (2, 2.0)]);
+    kit.create(&[1.0, 1.0], PlacementStrategy::StrictSpread);
+    let (_, round) = prepared(&kit.pass(0));
+    kit.answer(0, 1, round, true);
+    kit.answer(0, 2, round, true);
+    kit.core.on_draining(NodeId(2), true, &mut kit.effects);
+    kit
+}
+
+/// The node of each bundle in the last location.
+fn location(effects: &[PlacementGroupEffect]) -> Option<Vec<Option<u128>>> {
+    effects.iter().rev().find_map(|effect| match effect {
+        PlacementGroupEffect::Broadcast(PlacementGroupMessage::Where(site)) => {
+            Some(site.bundles.iter().map(|(_, node)| node.map(|node| node.0)).collect())
+        }
+        _ => None,
+    })
+}
+
+fn releases_on(node: u128, effects: &[PlacementGroupEffect]) -> bool {
+    let is_release = |effect: &PlacementGroupEffect| matches!(effect, PlacementGroupEffect::Send(to, PlacementGroupMessage::Release(..)) if to.0 == node);
+    effects.iter().any(is_release)
+}
+
+#[test]
+fn a_bundle_leaves_a_drained_node_once_another_has_reserved_it() {
+    let mut kit = drained_kit();
+    for now in [1, 10_000, 20_000] {
+        assert_eq!(kit.pass(now), [], "no node has room, and the owner gets no warning");
+    }
+    let missing = kit.core.missing();
+    assert_eq!((missing[0].missing.len(), &missing[0].placed[..]), (1, &[NodeId(1)][..]));
+    kit.free.insert(NodeId(3), cpus(1.0));
+    let asked = kit.pass(30_000);
+    let (nodes, round) = prepared(&asked);
+    assert_eq!((nodes, location(&asked), releases_on(2, &asked)), (vec![3], None, false));
+    let moved = kit.answer(30_000, 3, round, true);
+    let mut nodes = location(&moved).unwrap();
+    nodes.sort_unstable();
+    assert_eq!((nodes, releases_on(2, &moved), releases_on(1, &moved)), (vec![Some(1), Some(3)], true, false));
+    assert!(moved.iter().any(|effect| matches!(effect, PlacementGroupEffect::RecordMove { from: NodeId(2), .. })));
+    assert!(!kit.core.is_busy() && updates_in(&moved).is_empty());
+}
+
+#[test]
+fn a_cancelled_drain_leaves_the_bundle_in_its_place() {
+    let mut kit = drained_kit();
+    kit.free.insert(NodeId(3), cpus(1.0));
+    let (_, round) = prepared(&kit.pass(1));
+    kit.core.on_draining(NodeId(2), false, &mut kit.effects);
+    let effects = kit.answer(2, 3, round, true);
+    assert_eq!((location(&effects), releases_on(3, &effects), releases_on(2, &effects)), (None, true, false));
+    assert!(!kit.core.is_busy());
+}
+
+#[test]
+fn the_end_of_a_drained_node_during_a_move_is_a_loss() {
+    let mut kit = drained_kit();
+    kit.free.insert(NodeId(3), cpus(1.0));
+    kit.pass(1);
+    kit.free.remove(&NodeId(2));
+    kit.core.on_node_died(Millis(2), NodeId(2), &mut kit.effects);
+    assert_eq!(updates_in(&kit.take()), [PlacementGroupUpdate::Lost(NodeId(2))]);
+    let (_, round) = prepared(&kit.pass(100));
+    assert!(matches!(updates_in(&kit.answer(100, 3, round, true))[..], [PlacementGroupUpdate::Placed(_)]));
+    assert!(!kit.core.is_busy());
+}
+
+#[test]
+fn a_lost_bundle_does_not_wait_for_room_for_a_drained_one() {
+    let mut kit = drained_kit();
+    kit.free.remove(&NodeId(1));
+    kit.core.on_node_died(Millis(1), NodeId(1), &mut kit.effects);
+    kit.free.insert(NodeId(3), cpus(1.0));
+    let (nodes, round) = prepared(&kit.pass(100));
+    assert_eq!(nodes, [3]);
+    assert!(!releases_on(2, &kit.answer(100, 3, round, true)) && kit.core.is_busy());
+}

@@ -144,6 +144,10 @@ impl World {
                     self.on_group_frame(at, me, frame);
                 }
                 PlacementGroupEffect::Record(group) => self.record(GroupWrite::Remove(group)),
+                PlacementGroupEffect::RecordMove { group, from, nodes } => {
+                    self.record(GroupWrite::LoseNode { group, node: from });
+                    self.record(GroupWrite::Place { group, nodes });
+                }
                 PlacementGroupEffect::Tell(process, group, news) => {
                     self.to_process(at, process, NodeToWorker::Group(group, news));
                 }

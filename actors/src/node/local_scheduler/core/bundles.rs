@@ -92,6 +92,18 @@ impl Groups {
         self.waiting.retain(|_, waiting| waiting.id != group);
     }
 
+    /// The ids in the placement core of the bundles that are not released.
+    pub(super) fn reserved(&self) -> BTreeSet<PlacementGroupId> {
+        self.bundles.values().map(|bundle| bundle.place).collect()
+    }
+
+    /// The number of bundles of each group.
+    pub(super) fn bundle_counts(&self) -> BTreeMap<PlacementGroupId, usize> {
+        let mut counts = BTreeMap::new();
+        self.bundles.keys().for_each(|(group, _)| *counts.entry(*group).or_default() += 1);
+        counts
+    }
+
     pub(super) fn bundle_count(&self) -> usize {
         self.bundles.len()
     }

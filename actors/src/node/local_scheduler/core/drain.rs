@@ -1,4 +1,6 @@
 //! The local scheduler of a node that is drained. It serves only demands that are bound to this node or to its bundles.
+//!
+//! Work in a bundle is not disturbed until that bundle is released, because another node has reserved it.
 
 use actinic_gcs::{Millis, NodeId};
 
@@ -24,9 +26,10 @@ impl LocalSchedulerCore {
 
     /// Recalls the leases of tasks, and requests actors to move. Returns the leases and bundles that are left, with a text for users.
     pub fn vacate(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) -> Vec<(Option<LeaseId>, String)> {
-        let bundles = self.groups.bundle_count();
-        let mut left = Vec::new();
-        left.extend((bundles > 0).then(|| (None, format!("placement groups have {bundles} bundles on this node"))));
+        let reserved = self.groups.reserved();
+        let waits =
+            |(group, count)| (None, format!("{count} bundles of placement group {group} wait for room on other nodes"));
+        let mut left: Vec<_> = self.groups.bundle_counts().into_iter().map(waits).collect();
         left.extend(
             self.recalls
                 .expiry
@@ -35,6 +38,9 @@ impl LocalSchedulerCore {
         );
         for number in self.leases.keys().copied().collect::<Vec<u64>>() {
             let (lease, granted) = (LeaseId { node: self.node, number }, &self.leases[&number]);
+            if granted.bundle.is_some_and(|place| reserved.contains(&place)) {
+                continue;
+            }
             let (owner, has_worker) = (granted.key.owner, granted.worker.is_some());
             let demand = self.wanted.get(&granted.key).map(|wanted| &wanted.spec.demand);
             let text = match demand.filter(|demand| owner.is_manager() && !self.peers.has_room_for(demand)) {

@@ -8,8 +8,8 @@ use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, Lo
 use crate::{
     gpus,
     node::worker_pool::core::Need,
-    options::RunSettings,
-    protocol::{node::Contention, LeaseFor},
+    options::{RunSettings, SchedulingStrategy},
+    protocol::{node::Contention, ClassSpec, LeaseFor},
 };
 
 /// Number of jobs for which a load report includes the reason of failed starts. For further jobs it reports the failure only.
@@ -117,6 +117,30 @@ impl LocalSchedulerCore {
                 format!("{}: {missing} workers with {spec}{why}", key.owner)
             })
             .collect()
+    }
+
+    /// The missing leases of this node's processes that are bound to no node and no placement group.
+    #[must_use]
+    pub fn unmet(&self) -> Vec<(ClassSpec, u32)> {
+        let is_bound = |wanted: &ClassDemand| {
+            group_of(wanted).is_some()
+                || matches!(wanted.spec.strategy, SchedulingStrategy::NodeAffinity { soft: false, .. })
+        };
+        let own = self.wanted.active().filter(|(key, wanted)| !key.placed && wanted.unmet() > 0 && !is_bound(wanted));
+        own.map(|(_, wanted)| (wanted.spec.clone(), wanted.unmet())).collect()
+    }
+
+    /// The leases for placed demands that wait for a worker.
+    #[must_use]
+    pub fn starting(&self) -> Vec<(ClassSpec, u32)> {
+        let placed = self.wanted.iter().filter(|(key, wanted)| key.placed && wanted.awaited > 0);
+        placed.map(|(_, wanted)| (wanted.spec.clone(), wanted.awaited)).collect()
+    }
+
+    /// Whether the node has a lease or a bundle.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        !self.leases.is_empty() || self.groups.bundle_count() > 0
     }
 
     /// The oldest leases, for users.

@@ -258,3 +258,22 @@ fn a_bundle_is_kept_for_a_starving_demand() {
     let granted = lease(needed(&kit.pass(520))[0]);
     assert_eq!(kit.core.leases[&granted.number].cpu_demand, cpus(2.0));
 }
+
+#[test]
+fn a_drain_recalls_a_lease_only_after_its_bundle_has_moved() {
+    let mut kit = kit(4.0);
+    assert!(kit.prepare(0, &[(0, 1.0)]));
+    kit.group(0, PlacementGroupMessage::Commit(GROUP));
+    kit.locate();
+    let mut effects = kit.ask_in(0, Some(0), 1);
+    effects.extend(kit.pass(1));
+    let granted = lease(needed(&effects)[0]);
+    kit.core.on_worker(granted, process(1, 50), &mut Vec::new());
+    kit.core.on_draining(NodeId(1), true);
+    let left = kit.core.vacate(Millis(2), &mut kit.effects);
+    assert!(matches!(&left[..], [(None, text)] if text.contains("wait for room")) && kit.effects.is_empty());
+    kit.group(3, PlacementGroupMessage::Release(GROUP, vec![0]));
+    let left = kit.core.vacate(Millis(3), &mut kit.effects);
+    assert!(matches!(left[..], [(Some(lease), _)] if lease == granted));
+    assert_eq!(kit.effects, [LocalSchedulerEffect::Recall(process(1, 1), granted)]);
+}

@@ -1,0 +1,159 @@
+//! Lets a worker leave a drained node while other processes have references from it.
+//!
+//! ```text
+//!  drained worker                    each process with a reference from it
+//!    │ ──── Release, count zero ────►│ fetches the value, and copies a large one to its own node
+//!    │◄───────── TakenOver ───────── │ is the heir from now on
+//!    │ exits after the last reply    │
+//! ```
+//!
+//! The [heir](super::inheritance) serves the processes to which it has lent the reference ([`orphans`](super::orphans)), and hands
+//! the object on if its own node is drained. A hold on the original bytes would not do: their copies on other nodes end with the
+//! owner, and only one process could direct their readers. References within a value are offered in the next round.
+//!
+//! The offer is a release of no references, because older releases ignore that. They never reply, so the worker stays.
+//!
+//! Invariants:
+//!
+//! - A process accepts only when a read needs neither the sender nor its node.
+//! - The reply precedes the release of the reference.
+//! - A process copies one value at a time.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use actinic_gcs::ObjectId;
+use parking_lot::Mutex;
+
+use super::{orphans::loss_of_owner, Lineage};
+use crate::{
+    core_worker::{disconnected, user_code::RunsUserCode},
+    data::codec::{Encoded, Parts},
+    error::{TaskError, TaskErrorKind},
+    panics,
+    protocol::{ProcessId, WireRef, WorkerToWorker},
+    runtime::{references::BorrowedRef, RemoteObject, WireForm},
+};
+
+/// An offered object with its fetched value.
+struct Offered {
+    from: ProcessId,
+    reference: Arc<BorrowedRef>,
+    value: Result<WireForm, TaskError>,
+}
+
+/// The objects that wait for their takeover. `None` while no thread works on them.
+#[derive(Default)]
+pub(super) struct Takeovers(Mutex<Option<VecDeque<Offered>>>);
+
+impl Takeovers {
+    /// Returns whether a thread must start.
+    fn push(&self, offered: Offered) -> bool {
+        let mut queue = self.0.lock();
+        let is_first = queue.is_none();
+        queue.get_or_insert_default().push_back(offered);
+        is_first
+    }
+
+    /// Without a next one, the thread stops.
+    fn next(&self) -> Option<Offered> {
+        let mut queue = self.0.lock();
+        let next = queue.as_mut()?.pop_front();
+        queue.take_if(|_| next.is_none());
+        next
+    }
+}
+
+impl Lineage {
+    /// The node of this worker is drained. It repeats that before each question whether the worker may exit.
+    pub(in crate::core_worker) fn on_drained(&self) {
+        self.values.references.on_drained();
+        self.offer();
+    }
+
+    fn offer(&self) {
+        for (object, child) in self.values.references.offer(self.link.hello.code.driver) {
+            if self.peers.send(child, &WorkerToWorker::Release { object, count: 0 }).is_err() {
+                self.values.references.on_offer_answered((object, child), 0);
+            }
+        }
+        self.peers.poller().flush();
+    }
+
+    pub(in crate::core_worker) fn on_taken_over(self: &Arc<Self>, from: ProcessId, object: ObjectId, count: u32) {
+        if self.values.references.on_offer_answered((object, from), count) {
+            self.on_worker_thread(|lineage| lineage.offer());
+        }
+    }
+
+    /// A worker that has sent a reference to this process is about to leave.
+    pub(in crate::core_worker) fn on_offered(self: &Arc<Self>, from: ProcessId, object: ObjectId) {
+        let Some(owner) = self.values.references.on_offered(object, from) else {
+            return self.answer_offer(from, object, false);
+        };
+        let reference = BorrowedRef::new(WireRef::new(object, owner), self.values.port.clone());
+        let lineage = self.clone();
+        reference.clone().fetch(Box::new(move |value| {
+            if lineage.takeovers.push(Offered { from, reference, value }) {
+                lineage.on_worker_thread(|lineage| lineage.take_over_all());
+            }
+        }));
+    }
+
+    /// Serves a small value from a checkpoint to the processes that get its reference from this one.
+    pub(in crate::core_worker) fn keep_restored(&self, reference: &BorrowedRef, value: WireForm) {
+        if reference.wire().owner != self.link.me() {
+            self.inheritance.take_over(reference.wire().id, Ok(value));
+        }
+    }
+
+    fn take_over_all(&self) {
+        while let Some(Offered { from, reference, value }) = self.takeovers.next() {
+            panics::contain("a value that was taken over", move || {
+                let object = reference.wire().id;
+                let taken = self.take_over(object, value);
+                if let Err(error) = &taken {
+                    tracing::warn!(%object, %from, %error, "cannot take over an object from a drained node, which waits for it");
+                }
+                self.answer_offer(from, object, taken.is_ok());
+                drop(reference);
+            });
+        }
+    }
+
+    fn take_over(&self, object: ObjectId, value: Result<WireForm, TaskError>) -> Result<(), TaskError> {
+        let value = match value {
+            _ if self.inheritance.is_taken_over(object) => return Ok(()),
+            Ok(WireForm::Remote(large)) => match self.copy(object, &large) {
+                Err(error) if !is_lost(&error) => return Err(error),
+                copy => copy,
+            },
+            small => small,
+        };
+        // The sender cannot serve such an orphan either. This process may still recover it.
+        if value.as_ref().err().and_then(loss_of_owner).is_none() {
+            self.inheritance.take_over(object, value);
+        }
+        Ok(())
+    }
+
+    fn copy(&self, object: ObjectId, large: &Arc<RemoteObject>) -> Result<WireForm, TaskError> {
+        if large.locator().object != object {
+            let message = "it was computed again under another id, by which its readers request it".to_owned();
+            return Err(TaskErrorKind::ObjectStore { message }.into());
+        }
+        let engine = self.link.engine().ok_or_else(disconnected)?;
+        let Parts { meta, buffers, refs } = large.parts(&engine, None)?;
+        let encoded = Encoded { meta: meta.into(), buffers, refs: refs.to_vec() };
+        Ok(self.values.objects.put(&engine, object, encoded)?.into())
+    }
+
+    fn answer_offer(&self, to: ProcessId, object: ObjectId, is_taken: bool) {
+        let count = if is_taken { self.values.references.received_from(object, to) } else { 0 };
+        let _ = self.peers.send_soon(to, &WorkerToWorker::TakenOver { object, count }, true);
+    }
+}
+
+/// Whether no later read would succeed.
+fn is_lost(error: &TaskError) -> bool {
+    matches!(error.kind(), TaskErrorKind::ObjectLost { .. } | TaskErrorKind::OwnerDied { .. })
+}

@@ -1,0 +1,208 @@
+//! Decides when the children of a process can do without it, so that it may leave a drained node.
+//!
+//! The process *offers* each lent object to each child. The child [takes it over](crate::core_worker::lineage), and replies with
+//! the number of references that it has from this process. If that is the number which this process has sent, none is in transit.
+//!
+//! A handle of a borrowed actor and an object of the job's driver need no offer: the child registers with their owner.
+//!
+//! Invariant: an acceptance ends when the child's number changes. The child may have dropped the value with its references.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actinic_gcs::ObjectId;
+
+use super::ReferenceCounter;
+use crate::protocol::ProcessId;
+
+/// An object, and a child with a reference to it.
+pub type Loan = (ObjectId, ProcessId);
+
+#[derive(Default)]
+pub(super) struct Offers {
+    /// Offers without a reply.
+    open: BTreeSet<Loan>,
+    /// Whether the child has accepted.
+    replies: BTreeMap<Loan, bool>,
+}
+
+impl Offers {
+    pub(super) fn is_accepted(&self, loan: Loan) -> bool {
+        self.replies.get(&loan) == Some(&true)
+    }
+
+    /// The number of the child's references has changed.
+    pub(super) fn on_changed(&mut self, loan: Loan) {
+        self.replies.remove(&loan);
+    }
+
+    /// The child has no reference any more.
+    pub(super) fn on_ended(&mut self, loan: Loan) {
+        self.replies.remove(&loan);
+        self.open.remove(&loan);
+    }
+}
+
+impl ReferenceCounter {
+    /// The object counts the handles of an actor.
+    pub fn mark_handle(&mut self, object: ObjectId) {
+        self.entries.get_mut(&object).into_iter().for_each(|entry| entry.is_handle = true);
+    }
+
+    /// The node is drained, and repeats that. Refused offers are due again.
+    pub fn on_drained(&mut self) {
+        self.offers.replies.retain(|_, is_accepted| *is_accepted);
+    }
+
+    /// The offers that are due. `has_value` tells whether an object of this process is ready.
+    #[must_use]
+    pub fn offer(&mut self, driver: ProcessId, has_value: impl Fn(ObjectId) -> bool) -> Vec<Loan> {
+        let mut due = Vec::new();
+        for (object, entry) in &self.entries {
+            // An actor manager keeps references for an actor of this process.
+            for loan in entry.children.keys().filter(|child| !child.is_manager()).map(|child| (*object, *child)) {
+                let is_own = entry.owner == self.me;
+                if self.offers.replies.contains_key(&loan) || (is_own && !has_value(*object)) {
+                    continue;
+                }
+                if !is_own && (entry.is_handle || entry.owner == driver) {
+                    self.offers.replies.insert(loan, true);
+                } else if self.offers.open.insert(loan) {
+                    due.push(loan);
+                }
+            }
+        }
+        due
+    }
+
+    /// A child has replied with the number of its references, or with zero to refuse. Returns whether it was the last open offer.
+    /// Then further ones may be due, for the references within the values.
+    pub fn on_offer_answered(&mut self, loan: Loan, count: u32) -> bool {
+        if let Some(sent) = self.entries.get(&loan.0).and_then(|entry| entry.children.get(&loan.1)) {
+            self.offers.replies.insert(loan, *sent == count);
+        }
+        self.offers.open.remove(&loan) && self.offers.open.is_empty()
+    }
+
+    /// Offers to a process, or its replies, may be lost.
+    pub fn on_messages_lost(&mut self, child: ProcessId) {
+        self.offers.open.retain(|(_, to)| *to != child);
+    }
+
+    /// A process offers an object. If it is the parent, this adds a local reference for the takeover, and returns the owner.
+    #[must_use]
+    pub fn on_offered(&mut self, object: ObjectId, from: ProcessId) -> Option<ProcessId> {
+        let entry = self.entries.get_mut(&object)?;
+        entry.parent.filter(|(parent, _)| *parent == from)?;
+        entry.local += 1;
+        Some(entry.owner)
+    }
+
+    /// The number of references that this process has from its parent `from`.
+    #[must_use]
+    pub fn received_from(&self, object: ObjectId, from: ProcessId) -> u32 {
+        let parent = self.entries.get(&object).and_then(|entry| entry.parent);
+        parent.filter(|(parent, _)| *parent == from).map_or(0, |(_, count)| count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actinic_gcs::{NodeId, TaskId, WorkerId};
+
+    use super::{super::ReferenceEffect, *};
+
+    const OBJECT: ObjectId = ObjectId { task: TaskId(7), index: 0 };
+    const ME: ProcessId = process(1);
+    const CHILD: ProcessId = process(2);
+    const OTHER: ProcessId = process(3);
+    const DRIVER: ProcessId = process(ProcessId::FIRST_DRIVER);
+    const LOAN: Loan = (OBJECT, CHILD);
+
+    const fn process(worker: u32) -> ProcessId {
+        ProcessId { node: NodeId(1), worker: WorkerId(worker) }
+    }
+
+    fn lender(owner: ProcessId) -> ReferenceCounter {
+        let mut core = ReferenceCounter::new(ME);
+        core.on_receive(OBJECT, owner, owner, &mut Vec::new());
+        let _ = core.on_send(OBJECT, owner, CHILD);
+        core
+    }
+
+    fn offer(core: &mut ReferenceCounter) -> Vec<Loan> {
+        core.offer(DRIVER, |_| true)
+    }
+
+    #[test]
+    fn a_process_is_needed_until_each_child_has_accepted() {
+        let mut core = lender(ME);
+        assert_eq!(core.offer(DRIVER, |_| false), [], "the object is not ready");
+        assert_eq!(offer(&mut core), [LOAN]);
+        assert_eq!(offer(&mut core), []);
+        assert!(core.is_needed() && core.on_offer_answered(LOAN, 1) && !core.is_needed());
+        assert!(core.on_borrow(OBJECT, OTHER) && core.is_needed());
+        assert_eq!(offer(&mut core), [(OBJECT, OTHER)]);
+        let lent = core.on_process_died(OTHER, &mut Vec::new());
+        assert!(core.is_needed(), "the lost child may have passed its reference on");
+        core.on_lost_over(&lent, &mut Vec::new());
+        assert!(!core.is_needed());
+    }
+
+    #[test]
+    fn a_reference_in_transit_voids_an_acceptance() {
+        let mut core = lender(ME);
+        assert_eq!(offer(&mut core), [LOAN]);
+        let _ = core.on_send(OBJECT, ME, CHILD);
+        core.on_offer_answered(LOAN, 1);
+        assert!(core.is_needed() && offer(&mut core).is_empty());
+        core.on_drained();
+        assert_eq!(offer(&mut core), [LOAN]);
+        core.on_offer_answered(LOAN, 2);
+        assert!(!core.is_needed());
+        let _ = core.on_send(OBJECT, ME, CHILD);
+        assert!(core.is_needed());
+    }
+
+    #[test]
+    fn a_lost_offer_is_repeated() {
+        let mut core = lender(OTHER);
+        assert_eq!(offer(&mut core), [LOAN]);
+        core.on_messages_lost(CHILD);
+        assert_eq!(offer(&mut core), [LOAN]);
+    }
+
+    #[test]
+    fn handles_and_objects_of_the_driver_need_no_offer() {
+        let mut of_actor = lender(OTHER);
+        of_actor.mark_handle(OBJECT);
+        for mut core in [of_actor, lender(DRIVER)] {
+            assert!(core.is_needed() && offer(&mut core).is_empty() && !core.is_needed());
+        }
+    }
+
+    #[test]
+    fn a_takeover_keeps_its_reference_and_is_only_for_the_parent() {
+        let (mut core, mut effects) = (ReferenceCounter::new(CHILD), Vec::new());
+        assert_eq!(core.on_offered(OBJECT, ME), None);
+        core.on_receive(OBJECT, OTHER, ME, &mut effects);
+        assert_eq!((core.on_offered(OBJECT, OTHER), core.on_offered(OBJECT, ME)), (None, Some(OTHER)));
+        core.on_dropped(OBJECT, &mut effects);
+        assert_eq!((core.received_from(OBJECT, ME), effects.len()), (1, 0));
+    }
+
+    #[test]
+    fn a_keeper_counts_a_host_that_has_overtaken_the_checkpoint() {
+        let (manager, mut effects) = (ProcessId::manager(NodeId(1)), Vec::new());
+        let mut host = ReferenceCounter::new(CHILD);
+        host.on_receive(OBJECT, OTHER, manager, &mut effects);
+        host.on_restored(&[OBJECT], manager, ME, &mut effects);
+        assert_eq!(effects, [ReferenceEffect::Borrow { owner: ME, object: OBJECT }]);
+        let mut keeper = ReferenceCounter::new(ME);
+        assert!(!keeper.on_borrow(OBJECT, CHILD));
+        keeper.on_receive(OBJECT, OTHER, OTHER, &mut effects);
+        keeper.on_dropped(OBJECT, &mut effects);
+        assert!(keeper.is_lent(OBJECT, None));
+        keeper.on_release(OBJECT, CHILD, 1, &mut effects);
+        assert!(keeper.is_empty());
+    }
+}

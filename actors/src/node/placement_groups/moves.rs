@@ -1,0 +1,78 @@
+//! Moves bundles away from drained nodes.
+//!
+//! Such a bundle counts as missing, but keeps its node until another one has reserved it. So a group without room elsewhere works on.
+//! The former node frees the bundle when its tasks have ended and its actors have moved.
+//!
+//! Invariant: an attempt places lost bundles or moves others, never both. Lost bundles come first.
+
+use std::collections::BTreeSet;
+
+use actinic_gcs::{Millis, NodeId, PlacementGroupId};
+
+use super::{abort, release, Group, PlacementGroupCore, PlacementGroupEffect};
+
+impl Group {
+    /// The indices of the bundles that need a node.
+    pub(super) fn missing(&self) -> BTreeSet<usize> {
+        match self.is_placed() {
+            true => self.leaving.clone(),
+            false => (0..self.at.len()).filter(|index| self.at[*index].is_none()).collect(),
+        }
+    }
+
+    /// The nodes of the other bundles, with repetitions.
+    pub(super) fn staying(&self) -> Vec<NodeId> {
+        let missing = self.missing();
+        self.at.iter().enumerate().filter(|(index, _)| !missing.contains(index)).filter_map(|(_, at)| *at).collect()
+    }
+
+    /// Whether each bundle is on a node that is not drained.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_placed() && self.leaving.is_empty()
+    }
+
+    /// Updates which bundles are on drained nodes. Returns whether that has changed.
+    pub(super) fn find_leaving(&mut self, draining: &BTreeSet<NodeId>) -> bool {
+        let is_leaving = |index: &usize| self.at[*index].is_some_and(|node| draining.contains(&node));
+        let leaving = (0..self.at.len()).filter(is_leaving).collect();
+        std::mem::replace(&mut self.leaving, leaving) != self.leaving
+    }
+}
+
+impl PlacementGroupCore {
+    /// The drain of a node begins or is cancelled. It may be this one.
+    pub fn on_draining(&mut self, node: NodeId, is_draining: bool, effects: &mut Vec<PlacementGroupEffect>) {
+        match is_draining {
+            true => self.draining.insert(node),
+            false => self.draining.remove(&node),
+        };
+        for (id, group) in &mut self.groups {
+            if group.find_leaving(&self.draining) && group.is_placed() {
+                abort(*id, group, effects);
+                (group.next, group.refusals, group.refused_by) = (Millis(0), 0, None);
+            }
+        }
+    }
+
+    /// The groups that would end with this node, as texts for users.
+    #[must_use]
+    pub fn managed(&self) -> Vec<String> {
+        let text = |(id, group): (&PlacementGroupId, &Group)| match group.is_detached {
+            true => format!("the detached placement group {id} was created on this node, and would end with it"),
+            false => format!("placement group {id} would end with its creator, process {}", group.asker.process),
+        };
+        self.groups.iter().map(text).collect()
+    }
+}
+
+/// Other nodes have reserved the bundles that were at these places.
+pub(super) fn leave(
+    id: PlacementGroupId,
+    former: Vec<(usize, NodeId)>,
+    nodes: Vec<NodeId>,
+    effects: &mut Vec<PlacementGroupEffect>,
+) {
+    // Its creator may have ended, so this node writes the row.
+    effects.extend(former.first().map(|(_, from)| PlacementGroupEffect::RecordMove { group: id, from: *from, nodes }));
+    release(id, former.into_iter(), effects);
+}
