@@ -17,7 +17,7 @@ pub use actinic_actors::{
     node::{
         address::{own_address, Misadvertised},
         backup::{restore, verify_backup, Backup, BackupError, BackupSummary},
-        credentials::NodeTls,
+        credentials::{new_token, NodeTls},
         error::NodeError,
         restart::{has_saved_node, MAJORITY_WAIT_MAX},
         settings::{check_name, check_resource, check_text, NodeSettings, WorkerLimits},

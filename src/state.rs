@@ -21,9 +21,12 @@
 //! missing, and one that has just ended can still be `RUNNING`. All methods block; in `async` code, call them in `spawn_blocking`.
 
 mod explain;
+mod measured;
 mod prometheus;
+mod remote;
 mod snapshot;
 mod stored;
+mod submissions;
 mod timeline;
 
 use std::{
@@ -35,6 +38,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{connect::ask_state, node_of, ConnectError, CoreWorker},
+    node::tools::{client::RemoteNodes, ToolReply, ToolRequest},
     protocol::run_dir::{find, Found},
     runtime::{context, engine::Engine},
     state::{archive::Archive, now_us, query::Selection, Report, Want},
@@ -55,8 +59,11 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 pub use self::{
+    measured::{MachineRow, MetricRow},
+    remote::Credentials,
     snapshot::StateSnapshot,
     stored::{MessageRow, ReminderRow},
+    submissions::{NewSubmission, SubmissionLog, SubmissionRow},
 };
 use crate::runtime::Runtime;
 
@@ -87,6 +94,9 @@ pub enum StateError {
     /// The id is too short, or the command is not possible.
     #[error("{0}")]
     Refused(String),
+    /// No node of the cluster has accepted a connection and answered, for this reason.
+    #[error("{0}")]
+    Unreachable(String),
 }
 
 actinic_actors::debug_as_sentence!(StateError);
@@ -102,6 +112,7 @@ enum StateSource {
     Embedded(Weak<Engine>),
     /// The id of the cluster, the node that has answered last, and the runtime that asks, if any.
     Cluster(String, Arc<Mutex<String>>, Weak<Engine>),
+    Remote(Arc<RemoteNodes>),
     Files(Arc<Archive>),
 }
 
@@ -194,7 +205,9 @@ macro_rules! kinds {
 
 kinds! {
     NodeRow => |state, query| state.select(query, &Want::Usage, |all| &all.nodes),
+    MachineRow => State::machines,
     WorkerRow => |state, query| state.select(query, &Want::Usage, |all| &all.workers),
+    SubmissionRow => State::submissions,
     JobRow => |state, query| state.select(query, &Want::Usage, |all| &all.jobs),
     ActorRow => |state, query| state.select(query, &Want::Actors, |all| &all.actors),
     EntityRow => |state, query| state.page(&Want::Entities(query.clone()), |report| report.entities),
@@ -206,6 +219,7 @@ kinds! {
     PlacementGroupRow => |state, query| state.select(query, &Want::Usage, |all| &all.placement_groups),
     ShardRow => |state, query| state.select(query, &Want::Usage, |all| &all.shards),
     EventRow => |state, query| state.select(query, &Want::Actors, |all| &all.events),
+    MetricRow => State::metrics,
     LogRow => |state, query| state.logs_after(query, &BTreeMap::new()),
 }
 
@@ -309,12 +323,17 @@ impl State {
     /// # Errors
     /// If no living node has such an id, several have, or this is an embedded runtime.
     pub fn stop_node(&self, id: &str) -> Result<()> {
-        self.check_is_cluster()?;
-        let node = self.only(id, "state!=dead", "living node", |node: &NodeRow| node.id)?;
+        let node = self.living_node(id)?;
         self.command(&Want::StopNode(node), || format!("node {} does not answer", node.short()))
     }
 
-    /// Calls one of the four methods above. `kind` is `task`, `actor`, `job` or `node`, or its plural.
+    pub(crate) fn living_node(&self, id: &str) -> Result<NodeId> {
+        self.check_is_cluster()?;
+        self.only(id, "state!=dead", "living node", |node: &NodeRow| node.id)
+    }
+
+    /// Calls one of the four methods above, or [`State::stop_submission`]. `kind` is `task`, `actor`, `job`, `node` or
+    /// `submission`, or its plural.
     ///
     /// # Errors
     /// Those of that method.
@@ -323,19 +342,22 @@ impl State {
             ("task", _) => self.cancel_task(id),
             ("actor", _) => self.kill_actor(id),
             ("node", _) => self.stop_node(id),
+            ("submission", _) => self.stop_submission(id),
             ("job", Ok(job)) => self.stop_job(job),
             ("job", Err(_)) => Err(StateError::Refused(format!("'{id}' is not the number of a job"))),
-            _ => Err(StateError::Refused("only a task, an actor, a job or a node can be ended".to_owned())),
+            _ => {
+                Err(StateError::Refused("only a task, an actor, a job, a submission or a node can be ended".to_owned()))
+            }
         }
     }
 
-    /// Whether the runtime runs, or a node of the cluster runs on this machine. Always true for a history.
+    /// Whether the runtime runs, or a node of the cluster runs on this machine. Always true for a history and a remote cluster.
     #[must_use]
     pub fn is_running(&self) -> bool {
         match &self.0 {
             StateSource::Embedded(engine) => engine.upgrade().is_some_and(|engine| !engine.is_down()),
             StateSource::Cluster(..) => !self.local_nodes().is_empty(),
-            StateSource::Files(_) => true,
+            StateSource::Remote(_) | StateSource::Files(_) => true,
         }
     }
 
@@ -344,7 +366,7 @@ impl State {
     pub fn mode(&self) -> &'static str {
         match self.0 {
             StateSource::Embedded(_) => "embedded",
-            StateSource::Cluster(..) => "cluster",
+            StateSource::Cluster(..) | StateSource::Remote(_) => "cluster",
             StateSource::Files(_) => "history",
         }
     }
@@ -377,6 +399,10 @@ impl State {
                 }
                 Err(failure)
             }
+            StateSource::Remote(_) => match self.request(&ToolRequest::State(want.encode()), None)? {
+                ToolReply::State(report) => Ok(Report::decode(&report)),
+                _ => Err(remote::unexpected()),
+            },
             StateSource::Files(archive) => Ok(archive.report(want)),
         };
         blocking(ask)
@@ -466,6 +492,7 @@ impl std::fmt::Display for State {
         match &self.0 {
             StateSource::Embedded(_) => write!(f, "the runtime of process {}", std::process::id()),
             StateSource::Cluster(id, ..) => write!(f, "cluster {id:.8}"),
+            StateSource::Remote(nodes) => write!(f, "cluster {}", NodeId(nodes.cluster()).short()),
             StateSource::Files(archive) => write!(f, "{}", archive.folder.file_name().unwrap_or_default().display()),
         }
     }

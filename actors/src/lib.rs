@@ -30,6 +30,7 @@
 //! | [`gcs`] | clients and replicas of the control store |
 //! | [`protocol`] | messages between the processes of a cluster |
 //! | [`state`] | rows, queries and history of the state API |
+//! | [`autoscaler`] | the core that starts and drains nodes by demand |
 //! | [`runtime`] | the engine that runs tasks and actors in one process |
 //! | [`entities`] | cores and actors of entities, and the links between replicas |
 //! | [`core_worker`] | the part of a driver or worker that takes part in the cluster |
@@ -43,6 +44,7 @@
 //! - The leases, demands and workers of a process end with it.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod autoscaler;
 pub mod before_main;
 pub mod core_worker;
 pub mod data;

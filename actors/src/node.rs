@@ -14,6 +14,9 @@
 //! | `drainer` | moves actors and objects away before the node ends |
 //! | `state_server` | the node's task events and output; requests of the state API |
 //! | `gcs_membership` | the node's replica of the control store |
+//! | [`submissions`] | runs submitted programs as drivers |
+//! | [`tools`] | requests of tools, also from other machines |
+//! | [`assembly`] | waits for the cluster before the start |
 //! | `entry` | founds, joins or continues a cluster |
 //! | [`backup`] | copies of the control store, and new clusters from them |
 //! | [`restart`] | the folder from which a node starts again |
@@ -31,6 +34,7 @@
 mod actor_addresses;
 pub mod actor_manager;
 pub mod address;
+pub mod assembly;
 pub mod backup;
 mod cgroups;
 mod cluster_view;
@@ -50,6 +54,7 @@ mod lifecycle;
 mod local_listener;
 pub mod local_scheduler;
 pub mod log_file;
+pub mod machine;
 mod members;
 mod memory_monitor;
 pub mod object_manager;
@@ -60,7 +65,9 @@ pub mod router;
 mod sessions;
 pub mod settings;
 mod state_server;
+pub mod submissions;
 pub mod takeover;
+pub mod tools;
 pub mod topology;
 pub mod worker_pool;
 
@@ -141,6 +148,7 @@ pub struct NodeShared {
     sessions: NodeSessions,
     replicas: LocalReplicas,
     lifecycle: Lifecycle,
+    submissions: submissions::Submissions,
     /// `None` if resources are only counted.
     cgroups: Option<cgroups::Cgroups>,
 }
@@ -160,6 +168,7 @@ crate::thread_safe!(NodeShared {
     sessions,
     replicas,
     lifecycle,
+    submissions,
     cgroups
 });
 
@@ -357,9 +366,10 @@ fn successor(shared: &NodeShared, settings: NodeSettings) -> NodeSettings {
 /// Everything that must exist before the first actor. Errors here are errors of the start.
 fn assemble(
     mut settings: NodeSettings,
-    options: NodeOptions,
+    mut options: NodeOptions,
 ) -> Result<(Arc<NodeShared>, Arc<GcsServer>, Callers), NodeError> {
     settings.check().and(options.check()).map_err(NodeError::Refused)?;
+    credentials::normalise(&mut settings, &mut options)?;
     let callers = Callers::default();
     let Connected { id, address, folder, trusted, server, gcs, replicas, cgroups } =
         entry::connect(&mut settings, &options, &callers)?;
@@ -383,9 +393,7 @@ fn assemble(
         None => ExecutableStore::open(&folder.path().join("exe"))?,
     };
     let exes = exes.with_cache(executable_cache::ExecutableCache::from_environment()?);
-    // Other machines reach an advertised address that is not the node's own only at the node's port, not at its workers.
-    let host = card.address.rsplit_once(':').filter(|_| settings.advertise.is_none());
-    let host = host.map(|(host, _)| address::bare(host).to_owned());
+    let host = address::host_of_workers(&settings, &card.address);
     let shared = Arc::new(NodeShared {
         addresses: ActorAddresses::default(),
         processes: ProcessTable::new(spec.id, settings.apart, host),
@@ -393,6 +401,7 @@ fn assemble(
         sessions: NodeSessions::default(),
         replicas,
         lifecycle: Lifecycle::begin(options),
+        submissions: submissions::Submissions::default(),
         cgroups,
         router: Router::new(spec.id),
         spec,
@@ -435,6 +444,8 @@ async fn serve(
     let fence = actix_rt::spawn(fence::keep(shared.clone()));
     let memory = actix_rt::spawn(memory_monitor::keep(shared.clone(), settings.limits.memory_threshold));
     members::acquainted(&shared).await;
+    tools::open(shared.clone())?;
+    let submitting = submissions::start(&shared);
     shared.folder.publish(|| shared.card_now())?;
     let reported = ready(&shared.card);
     let mut has_time = true;
@@ -445,25 +456,36 @@ async fn serve(
                 tracing::info!("the node ends as requested");
             }
         }
-        _ = asked.recv() => tracing::info!("the node ends: received SIGTERM"),
+        _ = asked.recv() => {
+            tracing::info!("the node ends: received SIGTERM");
+            tokio::select! {
+                () = drainer::drain_for_grace(&shared) => {}
+                _ = asked.recv() => {}
+                _ = interrupted.recv() => {}
+            }
+        }
         _ = interrupted.recv() => tracing::info!("the node ends: received SIGINT"),
         () = input_closed(input) => {
             tracing::info!("the node ends: its standard input was closed");
             has_time = false;
         }
     }
+    shared.submissions.close();
     if shared.lifecycle.fenced().is_none() {
         if has_time {
             gcs_membership::hand_over(&shared).await;
         }
         shared.addresses.save_history().await;
+        drainer::hand_history_over(&shared).await;
     }
+    submitting.stop();
     observing.stop();
     fence.abort();
     memory.abort();
     drop((members, groups));
     // No worker may run once the node has left. Dropping the pool kills them.
     fence::signal_workers(&shared, rustix::process::Signal::STOP).await;
+    shared.submissions.signal(rustix::process::Signal::KILL);
     processes.stop();
     scheduling.stop();
     bulk.stop();

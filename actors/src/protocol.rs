@@ -468,7 +468,8 @@ pub enum NodeToWorker {
     /// End the detached actor with this lease without answers to its callers, since it may restart elsewhere.
     AbandonActor(LeaseId),
     ActorNotice(ActorId, ActorNotice),
-    /// To an actor manager: the node of this lease is drained, so its actor must move.
+    /// To an actor manager: the node of this lease is drained, so its actor must move. To a worker without a lease: the node is
+    /// drained, so other processes must take over its objects. Older releases ignore that.
     Vacate(LeaseId),
     State(StateMessage),
 }
@@ -677,7 +678,7 @@ pub enum WorkerToWorker {
     /// The sender releases references that the receiver passed to it.
     Release {
         object: ObjectId,
-        /// The number of references.
+        /// The number of references. Zero goes the other way: the sender is about to leave a drained node, and offers the object.
         count: u32,
     },
     /// The value or error of a requested object.
@@ -707,6 +708,9 @@ pub enum WorkerToWorker {
     NotStarted(ActorId, Vec<TaskId>),
     /// Precedes a result that refers to the object. Only for the owner of a function, which has the same executable.
     Bequest(Box<Bequest>),
+    /// The reply to the offer of an object: the number of references that the sender has from the receiver. Zero if the sender still
+    /// needs the receiver.
+    TakenOver { object: ObjectId, count: u32 },
 }
 
 impl WorkerToWorker {

@@ -12,11 +12,13 @@
 //! - No decision of the runtime depends on these records. They are dropped under load, and the dropped ones are counted.
 
 pub mod archive;
+pub mod demand;
 pub mod history;
 pub mod metrics;
 pub mod query;
 pub mod report;
 pub mod rows;
+pub mod submission;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

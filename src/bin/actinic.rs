@@ -7,17 +7,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::cluster::{ask, drain_node, find, Caller, DrainError, Found};
+use actinic::cluster::{ask, find, new_token, Caller, ClusterStatus, Found};
 use actinic::{
-    dashboard::{token_of, DashboardAccess, Permission},
+    dashboard::{submit_token_of, token_of, DashboardAccess, Permission},
     state::{NodeRow, State, StateQuery, LIMIT_MAX},
 };
 use actinic_actors::{
     error::sentence,
     node::STOP_MAX,
-    protocol::run_dir::{by_cluster, clusters_at, is_auto, starting},
+    protocol::run_dir::{by_cluster, clusters_at, starting},
 };
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 /// Prints a line. Ignores a closed output, as in `actinic status | head -1`, and exits with 1 after any other error.
 macro_rules! say {
@@ -26,14 +26,20 @@ macro_rules! say {
     }};
 }
 
+#[path = "actinic/autoscale.rs"]
+mod autoscale;
 #[path = "actinic/backup.rs"]
 mod backup;
+#[path = "actinic/drain.rs"]
+mod drain;
 #[path = "actinic/inspect.rs"]
 mod inspect;
 #[path = "actinic/jobs.rs"]
 mod jobs;
 #[path = "actinic/output.rs"]
 mod output;
+#[path = "actinic/run.rs"]
+mod run;
 #[path = "actinic/service.rs"]
 mod service;
 #[path = "actinic/start.rs"]
@@ -42,10 +48,13 @@ mod start;
 mod status;
 #[path = "actinic/store.rs"]
 mod store;
+#[path = "actinic/which.rs"]
+mod which;
 
 use self::{
     inspect::{Filters, KindName, Subject, Summarised, View},
     output::Format,
+    which::{addresses, any_node, Which},
 };
 
 /// Returns whether the output is still open.
@@ -66,6 +75,13 @@ const CHECK_FAILED: u8 = 3;
 #[derive(Debug, thiserror::Error)]
 #[error("exit code {0}")]
 struct Exit(u8);
+
+fn exit_with(code: u8) -> Outcome {
+    match code {
+        0 => Ok(()),
+        code => Err(Exit(code).into()),
+    }
+}
 
 /// Starts, inspects and stops Actinic clusters, and runs programs on them.
 #[derive(Parser)]
@@ -103,6 +119,9 @@ enum What {
         #[arg(long, conflicts_with = "timeout")]
         cancel: bool,
     },
+    /// Starts nodes for work that waits, and drains idle ones. Runs until Ctrl-C or SIGTERM; its nodes go on.
+    #[command(after_help = "Example: actinic autoscale autoscale.yaml")]
+    Autoscale(autoscale::Autoscale),
     /// Writes the state of a running cluster to a file: key-values, detached actors, and entities in the control store.
     #[command(after_help = "Example: actinic backup monday.backup")]
     Backup(backup::Save),
@@ -117,7 +136,7 @@ enum What {
     /// Shows the replicas of a service, or selects the build that hosts its entities.
     #[command(after_help = "Example: actinic service --storage postgres://db/shop select v2 --percent 10")]
     Service(service::ServiceCommand),
-    /// Shows the cluster that runs on this machine. Exits with 1 if no node runs or answers.
+    /// Shows the cluster of this machine, or the one at --address. Exits with 1 if no node runs or answers.
     Status {
         #[command(flatten)]
         which: Which,
@@ -135,14 +154,17 @@ enum What {
     Token {
         #[command(flatten)]
         which: Which,
-        /// Prints a token for the HTTP API and /metrics instead, which allows only reading or everything.
-        #[arg(long, value_parser = ["read", "full"])]
+        /// Prints a token for the HTTP API and /metrics instead. It allows reading, also ending things, or also running programs.
+        #[arg(long, value_parser = ["read", "full", "submit"])]
         http: Option<String>,
+        /// Prints a new token instead, for a cluster that does not exist yet or for a rotation.
+        #[arg(long, conflicts_with = "http")]
+        new: bool,
     },
     /// Starts a cluster on this machine, runs a program on it, and ends it. Exits with the status of the program.
     #[command(after_help = "Example: actinic run --nodes 3 --dashboard -- ./train --epochs 9")]
-    Run(jobs::Run),
-    /// Runs programs on a cluster, also without a terminal.
+    Run(run::Run),
+    /// Runs programs on a cluster, from any machine.
     #[command(
         subcommand,
         after_help = "Example: id=$(actinic job submit --no-wait -- ./train); actinic job logs -f $id"
@@ -240,17 +262,6 @@ const LIST_EXAMPLES: &str = "Examples:
   actinic list actors --filter 'restarts>3' --expect none
   actinic list nodes --format json";
 
-/// Selects one of several clusters.
-#[derive(Args)]
-struct Which {
-    /// The address of any node of the cluster. Required if nodes of several clusters run on this machine.
-    #[arg(long, value_name = "HOST:PORT", env = "ACTINIC_ADDRESS")]
-    address: Option<String>,
-    /// The beginning of the id of the cluster, instead of an address.
-    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    cluster: Option<String>,
-}
-
 fn main() -> ExitCode {
     actinic::cluster::play_role();
     match dispatch(Command::parse().what) {
@@ -280,14 +291,18 @@ fn dispatch(what: What) -> Outcome {
         What::Start(start) => start::begin(*start),
         What::Store(command) => store::run(&command),
         What::Service(command) => service::run(&command),
+        What::Autoscale(autoscale) => autoscale::run(autoscale),
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
         What::Stop { which, node: Some(node), .. } => kill("node", &node, &which),
         What::Stop { which, all, .. } => stop(&which, all),
-        What::Drain { node, which, timeout, cancel } => drain(&node, &which, Duration::from_secs(timeout), cancel),
+        What::Drain { node, which, timeout, cancel } => {
+            drain::drain(&node, &which, Duration::from_secs(timeout), cancel)
+        }
         What::Status { which, format, json, check } => status(&which, if json { Format::Json } else { format }, check),
-        What::Token { which, http } => token(&which, http.as_deref()),
-        What::Run(run) => jobs::run(&run),
+        What::Token { new: true, .. } => Ok(writeln!(std::io::stdout(), "{}", new_token()?)?),
+        What::Token { which, http, .. } => token(&which, http.as_deref()),
+        What::Run(run) => run::run(&run),
         What::Job(command) => jobs::job(command),
         What::List(list) => inspect::list(list),
         What::Get { kind, id, view } => inspect::get(&kind, &id, &view),
@@ -312,106 +327,29 @@ fn dispatch(what: What) -> Outcome {
 }
 
 fn kill(kind: &str, id: &str, which: &Which) -> Outcome {
-    State::of_node(&any_node(which)?).kill(kind, id)?;
+    which.state()?.kill(kind, id)?;
     let hint = if kind == "task" { "; synchronous code ends when it checks `is_cancelled`" } else { "" };
     say!("{kind} {id} is ending{hint}");
     Ok(())
 }
 
-impl Which {
-    /// The selected address. `None` if it is empty or `auto`.
-    fn address(&self) -> Option<&str> {
-        self.address.as_deref().filter(|address| !address.is_empty() && !is_auto(address))
-    }
-
-    /// The nodes of this machine, grouped by cluster. Only those of the selected cluster, if there is a selection.
-    fn clusters(&self) -> std::io::Result<Vec<Vec<Found>>> {
-        let nodes = find()?;
-        Ok(match (&self.cluster, self.address()) {
-            (Some(id), _) => by_cluster(nodes.into_iter().filter(|node| node.card.cluster.starts_with(id)).collect()),
-            (None, Some(address)) => clusters_at(nodes, address),
-            (None, None) => by_cluster(nodes),
-        })
-    }
-
-    fn none(&self) -> String {
-        if let (Some(pid), None) = (starting().first(), self.cluster.as_deref().or(self.address())) {
-            return format!(
-                "a node is starting here, and waits for a majority of the control store; `kill {pid}` ends it"
-            );
-        }
-        match self.cluster.as_deref().or(self.address()) {
-            Some(address) => format!("no node of the cluster {address} runs here"),
-            None => "no node runs here; `actinic start --head` creates a cluster".to_owned(),
-        }
-    }
-}
-
-/// The address of one node of each cluster.
-fn addresses(clusters: &[Vec<Found>]) -> String {
-    let addresses: Vec<&str> = clusters.iter().map(|nodes| nodes[0].card.address.as_str()).collect();
-    addresses.join(", ")
-}
-
-/// A node of the selected cluster on this machine. If other clusters run here, this says which one is meant.
-fn any_node(which: &Which) -> Fallible<Found> {
-    match &which.clusters()?[..] {
-        [] => Err(which.none().into()),
-        [nodes] => {
-            let card = &nodes[0].card;
-            if find()?.iter().any(|other| other.card.cluster != card.cluster) {
-                eprintln!("actinic: cluster {:.8} at {}", card.cluster, card.address);
-            }
-            Ok(nodes[0].clone())
-        }
-        several => Err(format!("several clusters run here; choose one by --address: {}", addresses(several)).into()),
-    }
-}
-
-fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) -> Outcome {
-    let via = any_node(which)?;
-    let nodes = ask(&via, Caller::Status)?.nodes.into_iter().map(|node| node.spec);
-    let named: Vec<_> = nodes.filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
-    let node = match &named[..] {
-        [spec] if !name.is_empty() => spec.id,
-        [] => return Err(format!("the cluster has no node '{name}'; `actinic status` lists them").into()),
-        _ => return Err(format!("several ids begin with '{name}'; `actinic status` lists them").into()),
-    };
-    let short = &node.to_string()[..8];
-    if cancel {
-        ask(&via, Caller::Drain { node, is_on: false })?;
-        say!("node {short} takes work again");
-        return Ok(());
-    }
-    say!("draining node {short}");
-    let mut shown = std::collections::BTreeSet::new();
-    let show = |all: &[String]| {
-        all.iter().filter(|text| shown.insert((*text).clone())).for_each(|text| say!("  {}", status::plain(text)));
-    };
-    match drain_node(&via, node, timeout, show) {
-        Ok(()) => say!("node {short} has ended"),
-        Err(error @ DrainError::Blocked(_)) => {
-            let error = status::plain(error);
-            return Err(format!("{error}. The drain goes on; `actinic drain --cancel {short}` cancels it").into());
-        }
-        Err(error) => return Err(error.into()),
-    }
-    Ok(())
-}
-
 fn token(which: &Which, http: Option<&str>) -> Outcome {
-    let found = any_node(which)?;
-    if let Some(permission) = http.map(|name| if name == "full" { Permission::Full } else { Permission::Read }) {
-        let served = which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node);
-        let derived = || (!found.card.token.is_empty()).then(|| token_of(&found.card.token, permission));
-        let token = served.map(|dashboard| dashboard.token(permission)).or_else(derived);
-        say!("{}", token.ok_or("this cluster has no token; start a node with --dashboard")?);
+    let token = which.token()?;
+    let Some(http) = http else {
+        say!("{}", token.ok_or("this cluster has no token: its nodes authenticate with certificates (--tls-ca)")?);
         return Ok(());
-    }
-    if found.card.token.is_empty() {
-        return Err("this cluster has no token: its nodes authenticate with certificates (--tls-ca)".into());
-    }
-    say!("{}", found.card.token);
+    };
+    let permission =
+        [("read", Permission::Read), ("full", Permission::Full)].into_iter().find(|(name, _)| *name == http);
+    let served = which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node);
+    let token = match (permission, served, token) {
+        (Some((_, permission)), Some(dashboard), _) => dashboard.token(permission),
+        (Some((_, permission)), None, Some(token)) => token_of(&token, permission),
+        (None, Some(dashboard), _) => dashboard.submit_token(),
+        (None, None, Some(token)) => submit_token_of(&token),
+        (_, None, None) => return Err("this cluster has no token; start a node with --dashboard".into()),
+    };
+    say!("{token}");
     Ok(())
 }
 
@@ -488,23 +426,31 @@ fn stop_elsewhere(here: &[Found]) -> Outcome {
 }
 
 fn status(which: &Which, format: Format, check: bool) -> Outcome {
+    let report = |state: State, status: ClusterStatus, others: &[Vec<Found>]| {
+        let cluster = state.cluster_id().unwrap_or_default();
+        format.print(&status::to_json(&cluster, &status), || {
+            status::show(&cluster, &status);
+            if !others.is_empty() {
+                let addresses = addresses(others);
+                say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
+            }
+        });
+        let faults = if check { state.snapshot()?.faults() } else { Vec::new() };
+        faults.iter().for_each(|fault| eprintln!("actinic: {}", status::plain(fault)));
+        exit_with(if faults.is_empty() { 0 } else { CHECK_FAILED })
+    };
+    if which.remote_address()?.is_some() {
+        let state = which.state()?;
+        return report(state.clone(), state.status()?, &[]);
+    }
     let clusters = which.clusters()?;
     let mut silent = None;
     for found in clusters.iter().flatten() {
         // Another node may answer if one is ending.
         let Ok(status) = ask(found, Caller::Status).map_err(|error| _ = silent.get_or_insert(error)) else { continue };
-        format.print(&status::to_json(found, &status), || {
-            status::show(found, &status);
-            let others: Vec<_> =
-                clusters.iter().filter(|nodes| nodes[0].card.cluster != found.card.cluster).cloned().collect();
-            if !others.is_empty() {
-                let addresses = addresses(&others);
-                say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
-            }
-        });
-        let faults = if check { State::of_node(found).snapshot()?.faults() } else { Vec::new() };
-        faults.iter().for_each(|fault| eprintln!("actinic: {}", status::plain(fault)));
-        return if faults.is_empty() { Ok(()) } else { Err(Exit(CHECK_FAILED).into()) };
+        let others: Vec<_> =
+            clusters.iter().filter(|nodes| nodes[0].card.cluster != found.card.cluster).cloned().collect();
+        return report(State::of_node(found), status, &others);
     }
     Err(silent.map_or_else(|| which.none().into(), Into::into))
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::node::NodeOptions;
+use actinic_actors::node::{assembly::Assembly, NodeOptions};
 
 use super::{
     launch::NodeLaunch, local::spawn_launch, ClusterError, ClusterSettings, LocalNode, NodeCard, NodeError,
@@ -26,13 +26,13 @@ use super::{
 #[must_use]
 pub struct NodeBuilder {
     launch: NodeLaunch,
-    has_listen: bool,
+    assembly: Assembly,
 }
 
 impl From<NodeSettings> for NodeBuilder {
     fn from(settings: NodeSettings) -> Self {
         let launch = NodeLaunch { settings, options: NodeOptions::default(), log: None, is_successor: false };
-        Self { launch, has_listen: true }
+        Self { launch, assembly: Assembly { has_listen: true, ..Assembly::default() } }
     }
 }
 
@@ -56,7 +56,7 @@ impl NodeBuilder {
             attached: true,
             apart: false,
         };
-        Self { has_listen: false, ..settings.into() }
+        Self { assembly: Assembly::default(), ..settings.into() }
     }
 
     /// A node that joins the cluster at this address. Several addresses are separated by commas.
@@ -74,6 +74,36 @@ impl NodeBuilder {
         self.with(|launch| launch.options.may_found = may_found)
     }
 
+    /// The addresses of the first nodes, separated by commas. All nodes can have the same list, and start in any order. The node
+    /// at the first address founds the cluster once all the others [wait](Self::join_wait). Any other node joins.
+    ///
+    /// A node recognises its own entry by name or address, and listens there. All need the same [`new_token`](super::new_token).
+    pub fn heads(mut self, heads: impl Into<String>) -> Self {
+        self.assembly.heads = Some(heads.into());
+        self
+    }
+
+    /// How long a new node waits until its cluster exists. By default it does not wait.
+    pub fn join_wait(mut self, wait: Duration) -> Self {
+        self.assembly.wait = wait;
+        self
+    }
+
+    /// How long the node drains after SIGTERM. By default it ends at once.
+    pub fn grace(self, grace: Duration) -> Self {
+        self.with(|launch| launch.options.grace = grace)
+    }
+
+    /// The token that the [new one](Self::token) replaces. The node accepts both.
+    pub fn previous_token(self, token: impl Into<String>) -> Self {
+        self.with(|launch| launch.options.previous_token = Some(token.into()))
+    }
+
+    /// How many uploaded submissions the node runs at a time; 16 by default.
+    pub fn submissions(self, submissions: usize) -> Self {
+        self.with(|launch| launch.options.submissions = submissions)
+    }
+
     /// The cluster's join token. A head without one generates it.
     pub fn token(self, token: impl Into<String>) -> Self {
         self.with(|launch| launch.settings.token = Some(token.into()))
@@ -85,8 +115,15 @@ impl NodeBuilder {
     }
 
     /// The address to listen on. The default is [`NodeSettings::listen_by_default`].
-    pub fn listen(self, address: SocketAddr) -> Self {
-        Self { has_listen: true, ..self.with(|launch| launch.settings.listen = address) }
+    pub fn listen(mut self, address: SocketAddr) -> Self {
+        self.assembly.has_listen = true;
+        self.with(|launch| launch.settings.listen = address)
+    }
+
+    /// Undoes [`listen`](Self::listen), or the address of the [`NodeSettings`].
+    pub fn listen_by_default(mut self) -> Self {
+        self.assembly.has_listen = false;
+        self
     }
 
     /// The `HOST:PORT` at which other nodes reach this one, if it is not the address to listen on.
@@ -183,9 +220,8 @@ impl NodeBuilder {
     }
 
     fn into_launch(mut self) -> Result<NodeLaunch, NodeError> {
-        if !self.has_listen {
-            self.launch.settings.listen = NodeSettings::listen_by_default(self.launch.settings.join.as_deref())?;
-        }
+        let NodeLaunch { settings, options, .. } = &mut self.launch;
+        self.assembly.complete(settings, options)?;
         Ok(self.launch)
     }
 
@@ -194,7 +230,7 @@ impl NodeBuilder {
     /// # Errors
     /// [`ClusterError`].
     pub fn spawn(self) -> Result<LocalNode, ClusterError> {
-        spawn_launch(self.into_launch().map_err(|error| ClusterError::Node(error.to_string()))?)
+        spawn_launch(self.into_launch().map_err(|error| ClusterError::Node(actinic_actors::error::sentence(&error)))?)
     }
 
     /// Runs the node in this process until `actinic stop`, SIGTERM or SIGINT. Calls `ready` once it can be used.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_actors::state::{
     metrics::{MetricType, Sample, Series},
-    now_us,
+    now_us, Want,
 };
 use prometheus::{proto, TextEncoder};
 
@@ -198,10 +198,16 @@ impl State {
     /// # Errors
     /// If no node answers.
     pub fn prometheus(&self) -> Result<String> {
-        let mut all = self.snapshot()?;
+        let mut all = self.measured(&Want::Actors)?;
         let mut exposition = Exposition(std::mem::take(&mut all.metrics).into_iter().map(as_age).collect());
         exposition.add_nodes(&all);
         exposition.add_work(&all);
+        if let Some(submissions) = self.submissions_beside(&all) {
+            for state in ["QUEUED", "RUNNING", "SUCCEEDED", "FAILED", "STOPPED", "LOST"] {
+                let count = submissions.iter().filter(|submission| submission.state == state).count();
+                exposition.add("submissions", "Submissions by state.", &[("state", state)], count as f64);
+            }
+        }
         Ok(exposition.text())
     }
 }

@@ -16,7 +16,8 @@ use actinic_gcs::{
 };
 
 use super::{
-    ActorRow, ActorState, EventRow, FunctionRow, JobRow, NodeRow, PlacementGroupRow, ProcessId, ShardRow, WorkerRow,
+    ActorRow, ActorState, EventRow, FunctionRow, JobRow, NodeRow, PlacementGroupRow, ProcessId, ShardRow, State,
+    StateQuery, SubmissionRow, WorkerRow, LIMIT_MAX,
 };
 
 /// The rows of [`State::snapshot`](super::State::snapshot).
@@ -139,6 +140,14 @@ impl StateSnapshot {
             faults.push("the control store has no leader".to_owned());
         }
         faults
+    }
+}
+
+impl State {
+    /// All submissions. `None` if they cannot be read. If `all` has already waited for the control store in vain, this does not.
+    pub(crate) fn submissions_beside(&self, all: &StateSnapshot) -> Option<Vec<SubmissionRow>> {
+        let is_down = all.warnings.iter().any(|warning| warning.starts_with("the control store does not answer"));
+        (!is_down).then(|| self.list(&StateQuery::new().limit(LIMIT_MAX)).ok()).flatten().map(|page| page.rows)
     }
 }
 
@@ -293,9 +302,31 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
     rows
 }
 
+/// The events that nodes have recorded. Each replica records an election, of which the earliest record stays.
+fn recorded_events(report: &Report) -> Vec<EventRow> {
+    let (mut events, mut elections) = (report.events.clone(), BTreeSet::new());
+    events.sort_by_key(|event| event.occurred_at_us);
+    events.retain(|event| {
+        event.label != "LEADER_ELECTED" || elections.insert((event.subject.clone(), event.message.clone()))
+    });
+    let mut restarts = events.iter_mut().filter(|event| event.label == "ACTOR_RESTARTED").peekable();
+    if restarts.peek().is_some() {
+        let restarted = report.gcs.actors.iter().filter(|actor| actor.incarnation > 0);
+        let classes: BTreeMap<_, _> =
+            restarted.map(|actor| (actor.spec.id.to_string(), &*actor.spec.class_name)).collect();
+        for event in restarts {
+            event.message = format!("{}: {}", classes.get(&event.subject).unwrap_or(&"an actor"), event.message);
+        }
+    }
+    events
+}
+
 /// Events about nodes, jobs and actors follow from their rows, so the control store needs no further write for them.
 fn events_of(report: &Report) -> Vec<EventRow> {
-    let mut events = report.events.clone();
+    let mut events = recorded_events(report);
+    let restarts = report.events.iter().filter(|event| event.label == "ACTOR_RESTARTED");
+    let restarts: BTreeSet<_> =
+        restarts.filter_map(|event| Some((event.subject.as_str(), event.message.split_once(':')?.0))).collect();
     let mut add = |at: Millis, severity: &str, label: &str, subject: String, message: String| {
         events.push(EventRow {
             occurred_at_us: micros(at),
@@ -323,7 +354,11 @@ fn events_of(report: &Report) -> Vec<EventRow> {
             format!("job {job} has started: {:.200}", spec.entrypoint),
         );
         if let JobState::Finished { at, outcome } = state {
-            let severity = if *outcome == JobOutcome::Succeeded { "INFO" } else { "WARNING" };
+            let severity = match outcome {
+                JobOutcome::Succeeded => "INFO",
+                JobOutcome::Failed { .. } => "ERROR",
+                _ => "WARNING",
+            };
             add(*at, severity, "JOB_ENDED", job.to_string(), format!("job {job} {}", state_of_job(outcome).1));
         }
     }
@@ -337,14 +372,12 @@ fn events_of(report: &Report) -> Vec<EventRow> {
                 let message = format!("{class} is dead after {incarnation} restarts: {why}");
                 add(*since, "INFO", "ACTOR_DIED", spec.id.to_string(), message);
             }
+            // An embedded runtime records no restarts, and the records of a lost node are gone.
             None if *incarnation > 0 => {
-                add(
-                    *since,
-                    "WARNING",
-                    "ACTOR_RESTARTED",
-                    spec.id.to_string(),
-                    format!("{class}: restart number {incarnation}"),
-                );
+                let (subject, restart) = (spec.id.to_string(), format!("restart number {incarnation}"));
+                if !restarts.contains(&(subject.as_str(), restart.as_str())) {
+                    add(*since, "WARNING", "ACTOR_RESTARTED", subject, format!("{class}: {restart}"));
+                }
             }
             _ => {}
         }

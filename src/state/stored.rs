@@ -47,6 +47,8 @@ macro_rules! rows {
     )*};
 }
 
+pub(super) use rows;
+
 rows! {
     /// A stored message that has not taken effect.
     MessageRow("messages", key(id), sort("-failures"), brief("id state class key method failures error")) {
@@ -117,7 +119,7 @@ impl State {
     fn stored<R: Row>(&self, query: &StateQuery, rows: fn(&Store) -> Rows<'_, R>) -> Result<RowPage<R>> {
         let engine = match &self.0 {
             StateSource::Embedded(engine) | StateSource::Cluster(_, _, engine) => engine.upgrade(),
-            StateSource::Files(_) => None,
+            StateSource::Remote(_) | StateSource::Files(_) => None,
         };
         let (mut selection, kind) = (Selection::new(query)?, R::KIND);
         let warning = match engine.filter(|engine| !engine.is_down()) {

@@ -53,7 +53,8 @@ fn a_driver() {
     if program == "one task" {
         return;
     }
-    let object = leaves_an_object.remote();
+    // It cannot be computed again.
+    let object = leaves_an_object.options().max_retries(0).remote();
     let actor = GpuUser::options().num_gpus(0.5).remote();
     assert_eq!(rt.get(actor.place()).unwrap(), ("gpu".to_owned(), vec![0]));
     let bundles = vec![ResourceSet::new().with("CPU", 1.0); 2];
@@ -64,8 +65,6 @@ fn a_driver() {
     drop(actor);
     wait_until("only the head is left", || rows::<NodeRow>(&rt.state(), "state!=dead").len() == 1);
     assert!(object.get().unwrap().iter().eq(&vec![7; 1 << 20]));
-    // A lost object would have been computed again, on a new node.
-    assert_eq!(rows::<NodeRow>(&rt.state(), "").len(), 4);
 }
 
 fn drive(machine: &Machine, address: &str, program: &str, kind: &str) {
@@ -103,17 +102,17 @@ fn wait_for_log(machine: &Machine, words: &str, count: usize) {
 #[test]
 fn work_gets_nodes_and_scaling_down_loses_no_object() {
     let machine = Machine::new();
-    let head = machine.start("--head --num-cpus 0");
+    let head = machine.start(&format!("--head --num-cpus 0 --gcs-folder {}", machine.path("gcs").display()));
     let config = "
 provider: local
 idle_seconds: 3
 kinds:
   cpu: { max: 2, resources: { CPU: 1 } }
   gpu: { max: 2, resources: { CPU: 0.5, GPU: 1 } }";
-    let _autoscaler = autoscale(&machine, config);
+    let autoscaler = autoscale(&machine, config);
     drive(&machine, &head.address, "all work", "cpu");
-    wait_for_log(&machine, "is stopped", 3);
-    wait_until("only the head runs", || machine.processes().len() <= 3);
+    wait_for_log(&machine, "is stopped", log(&machine).matches("starting actinic-").count());
+    wait_until("no other process is left", || machine.processes() == [head.pid, autoscaler.0.id()].into());
     machine.run("status --check").succeeds_with(&[]);
 }
 

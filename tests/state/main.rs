@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod api;
+mod autoscale;
 mod browser;
 mod cli;
 #[cfg(feature = "opentelemetry")]
@@ -10,6 +11,7 @@ mod cli;
 mod collector;
 mod deploy;
 mod http;
+mod jobs;
 #[allow(dead_code)]
 #[path = "../cluster/cli/machine.rs"]
 mod machine;

@@ -8,7 +8,7 @@ use super::{code_of, first_word, report, rust_files, File};
 const ENGINE: [&[&str]; 13] = [
     &["fuzzing", "interleavings"],
     &["node", "core_worker", "entities"],
-    &["runtime"],
+    &["runtime", "autoscaler"],
     &["state"],
     &["protocol"],
     &["gcs"],

@@ -38,6 +38,7 @@ pub struct AutoscalerCore {
     launches: u64,
     /// Before the first complete answer, nodes of an earlier autoscaler may be unknown. So nothing is launched.
     knows_all_nodes: bool,
+    has_warned_of_votes: bool,
     /// Demand that was reported as impossible, and when it has last waited.
     reported: BTreeMap<String, Millis>,
 }
@@ -54,6 +55,7 @@ impl AutoscalerCore {
             run,
             launches: 0,
             knows_all_nodes: false,
+            has_warned_of_votes: false,
             reported: BTreeMap::new(),
         }
     }
@@ -263,6 +265,12 @@ impl AutoscalerCore {
         let owners: BTreeMap<NodeId, String> =
             self.instances.iter().filter_map(|(name, state)| Some((state.joined()?.id, name.clone()))).collect();
         let votes = |node: &NodeDemand| cluster.voters.contains_key(&node.spec.address);
+        let has_own_voter = cluster.nodes.iter().any(|node| votes(node) && owners.contains_key(&node.spec.id));
+        if has_own_voter && !std::mem::replace(&mut self.has_warned_of_votes, true) {
+            let text = "an autoscaled node has a replica of the control store, and stays while the majority needs it; start the \
+                        head with --gcs-folder to keep replicas off such nodes";
+            effects.push(AutoscalerEffect::Warn(text.to_owned()));
+        }
         let is_ending = |node: &&NodeDemand| {
             node.is_draining || owners.get(&node.spec.id).is_some_and(|name| self.instances[name].is_drained())
         };

@@ -110,7 +110,7 @@ impl TcpNetwork {
         let identity = Identity::make().map_err(io::Error::other)?;
         let endpoint = Endpoint { address, fingerprint: identity.fingerprint().to_string() };
         let tls = Tls::of_identity(identity).map_err(io::Error::other)?;
-        let membership = Membership { cluster: service, token: Some(secret), tls };
+        let membership = Membership { cluster: service, token: Some(secret), tls, previous: None };
         let shared = Arc::new(Shared { membership, open: Mutex::default(), latest: AtomicU64::new(0), on_event });
         listener.set_nonblocking(true)?;
         let own = shared.clone();

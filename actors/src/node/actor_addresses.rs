@@ -5,22 +5,25 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::WorkerId;
+use actinic_gcs::{NodeId, WorkerId};
 use actix::prelude::*;
 use bytes::Bytes;
 
 use super::{
     actor_manager::{ActorManager, ActorManagerEvent, Unsettled},
     drainer::{Drainer, DrainerEvent, Survey},
-    global_scheduler::{GetOverview, GlobalScheduler, GlobalSchedulerEvent},
-    local_scheduler::{core::Served, Describe, Leases, LocalScheduler, LocalSchedulerEvent, Vacate},
+    global_scheduler::{GetManagedGroups, GetOverview, GetWaitingGroups, GlobalScheduler, GlobalSchedulerEvent},
+    local_scheduler::{core::Served, Describe, GetDemand, Leases, LocalScheduler, LocalSchedulerEvent, Vacate},
     object_manager::{BulkCaller, Figures, LastCopies, ObjectEvent, ObjectManager},
-    state_server::{Backlog, SaveTables, StateEvent, StateServer, ToolRequest},
+    state_server::{Backlog, HandOver, SaveTables, StateEvent, StateServer, ToolRequest},
     takeover::{Takeover, TakeoverEvent},
     worker_pool::{Processes, WorkerPool, WorkerPoolEvent},
     NodeShared,
 };
-use crate::{protocol::ClusterStatus, state::archive::ArchiveWriter};
+use crate::{
+    protocol::ClusterStatus,
+    state::{archive::ArchiveWriter, demand::NodeDemand},
+};
 
 /// The time that a node at its end waits for the control store, to complete its history.
 const SAVE_WAIT_MAX: Duration = Duration::from_millis(300);
@@ -105,6 +108,19 @@ impl ActorAddresses {
         }
     }
 
+    /// Gives the task events and the output of this node to another one.
+    pub(super) async fn hand_history_over(&self, heir: NodeId) {
+        if let Some(server) = self.state.get() {
+            let _ = server.send(HandOver(heir)).await;
+        }
+    }
+
+    /// What the schedulers wait for. `None` once the node ends.
+    pub(super) async fn demand(&self) -> Option<NodeDemand> {
+        let groups = self.global.get()?.send(GetWaitingGroups).await.ok()?;
+        Some(NodeDemand { groups, ..self.local.get()?.send(GetDemand).await.ok()? })
+    }
+
     pub(super) fn drainer(&self, event: DrainerEvent) {
         send(&self.drainer, event);
     }
@@ -112,8 +128,10 @@ impl ActorAddresses {
     /// Requests the return of all leases, and collects what the actors still have. `None` once the node ends.
     pub(super) async fn survey(&self) -> Option<Survey> {
         // In the order in which work passes through them.
+        let mut leases = self.local.get()?.send(Vacate).await.ok()?;
+        leases.extend(self.global.get()?.send(GetManagedGroups).await.ok()?.into_iter().map(|group| (None, group)));
         Some(Survey {
-            leases: self.local.get()?.send(Vacate).await.ok()?,
+            leases,
             workers: self.pool.get()?.send(Processes).await.ok()?.len(),
             objects: self.objects.get()?.send(LastCopies).await.ok()?,
             actors: self.actors.get()?.send(Unsettled).await.ok()?,

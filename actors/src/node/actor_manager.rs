@@ -6,12 +6,13 @@
 
 pub mod core;
 mod record_writer;
+mod restart_events;
 
 use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::{
     spec::{ActorInfo, Lifetime},
-    tables::{ActorWrite, IfExists},
+    tables::{ActorStep, ActorWrite, IfExists},
     ActorId, JobId, NodeId,
 };
 use actix::prelude::*;
@@ -19,8 +20,12 @@ use actix::prelude::*;
 use self::{
     core::{ActorManagerCore, ActorManagerEffect, LoadedActor},
     record_writer::{RecordWork, RecordWriter},
+    restart_events::RestartCauses,
 };
-use super::{local_scheduler::LocalSchedulerEvent, takeover::TakeoverEvent, worker_pool::WorkerPoolEvent, NodeShared};
+use super::{
+    local_scheduler::LocalSchedulerEvent, state_server::StateEvent, takeover::TakeoverEvent,
+    worker_pool::WorkerPoolEvent, NodeShared,
+};
 use crate::protocol::{
     ActorRequest, ActorStatus, DrainMessage, JobCode, LeaseEnd, LeaseId, LinkedActor, NodeToNode, NodeToWorker,
     ProcessId,
@@ -65,13 +70,21 @@ pub struct ActorManager {
     pass_due: bool,
     /// Started for the first detached actor.
     record_writer: Option<Addr<RecordWriter>>,
+    restarts: RestartCauses,
 }
 
 impl ActorManager {
     #[must_use]
     pub fn new(shared: Arc<NodeShared>) -> Self {
         let core = ActorManagerCore::new(shared.spec.id);
-        Self { shared, core, effects: Vec::new(), pass_due: false, record_writer: None }
+        Self {
+            shared,
+            core,
+            effects: Vec::new(),
+            pass_due: false,
+            record_writer: None,
+            restarts: RestartCauses::default(),
+        }
     }
 
     fn on_request(&mut self, from: ProcessId, code: Option<Arc<JobCode>>, request: ActorRequest) {
@@ -133,6 +146,9 @@ impl ActorManager {
                     shared.gcs.record(ActorWrite::Register { spec, if_exists: IfExists::Fail });
                 }
                 ActorManagerEffect::Step(actor, incarnation, step) => {
+                    if matches!(step, ActorStep::Restarting) {
+                        shared.addresses.state(StateEvent::Event(self.restarts.on_restart(actor, incarnation + 1)));
+                    }
                     shared.gcs.record(ActorWrite::Step { actor, incarnation, step });
                 }
                 ActorManagerEffect::Warn(creator, actor, reason) => {
@@ -227,6 +243,7 @@ impl Handler<ActorManagerEvent> for ActorManager {
 
     fn handle(&mut self, event: ActorManagerEvent, ctx: &mut Context<Self>) {
         let now = self.shared.now();
+        self.restarts.on_event(&event);
         match event {
             ActorManagerEvent::Request(from, code, request) => self.on_request(from, code, request),
             ActorManagerEvent::Received(frame) => self.on_received(*frame),

@@ -138,8 +138,23 @@ pub(super) fn bare(host: &str) -> &str {
 }
 
 /// Splits a list at commas.
-fn each_of(nodes: &str) -> impl Iterator<Item = &str> {
+pub(super) fn each_of(nodes: &str) -> impl Iterator<Item = &str> {
     nodes.split(',').map(str::trim).filter(|node| !node.is_empty())
+}
+
+/// Those results of a name that belong to this machine.
+pub(super) fn own_addresses(address: &str) -> impl Iterator<Item = SocketAddr> {
+    found(address).into_iter().filter(|at| UdpSocket::bind((at.ip(), 0)).is_ok())
+}
+
+/// The host at which other machines reach the workers of a node with this `address`. A forwarded port leads only to the node.
+pub(super) fn host_of_workers(settings: &NodeSettings, address: &str) -> Option<String> {
+    if settings.advertise.is_none() {
+        return address.rsplit_once(':').map(|(host, _)| bare(host).to_owned());
+    }
+    // A certificate of the operator is valid only for the name.
+    let is_direct = |at: &SocketAddr| at.port() == settings.listen.port() && settings.tls.files.is_none();
+    own_addresses(address).find(|at| !is_loopback(at.ip()) && is_direct(at)).map(|at| at.ip().to_string())
 }
 
 fn found(address: &str) -> Vec<SocketAddr> {

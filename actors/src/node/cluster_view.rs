@@ -176,6 +176,12 @@ impl NodeShared {
         self.cluster.view()
     }
 
+    /// The living nodes with a voting replica of the control store.
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        let view = self.cluster_view();
+        view.nodes.iter().filter(|info| votes(&view.row, info)).map(|info| info.spec.id).collect()
+    }
+
     /// The state of the control store's replicas. Every node stays connected to their nodes.
     pub(super) fn gcs_status(&self) -> GcsStatus {
         self.cluster_view().gcs_status(&self.sessions.connected().into_iter().chain([self.spec.id]).collect())
@@ -193,6 +199,7 @@ impl NodeShared {
             return;
         }
         self.addresses.takeover(TakeoverEvent::NodesChanged);
+        self.submissions.on_nodes_changed(self.voters().contains(&self.spec.id));
         if let Some(server) = self.replicas.server() {
             let shards = self.gcs_addresses().into_iter().enumerate();
             shards.for_each(|(shard, addresses)| server.set_known(shard, addresses));

@@ -2,7 +2,9 @@
 //!
 //! A head generates what its settings do not provide. A joining node gets the cluster's certificate from another node, after it has
 //! shown the token. So all nodes present the same certificate, and any of them can accept new nodes. [`crate::net::tls`] explains
-//! how connections use it.
+//! how connections use it. The certificate of a token that was made beforehand derives from its secret.
+//!
+//! While the token is rotated, a node has the previous credentials, too.
 //!
 //! Invariant: a head that other machines can reach encrypts its connections, whatever its settings say.
 
@@ -10,7 +12,7 @@ use std::{net::SocketAddr, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use super::{members, restart::IDENTITY, NodeError, NodeSettings};
+use super::{members, restart::IDENTITY, NodeError, NodeOptions, NodeSettings};
 use crate::net::{
     ask_identity, is_beyond_loopback,
     tls::{Identity, JoinToken, Tls, TlsFiles, TokenError},
@@ -58,7 +60,8 @@ pub(super) fn found(
     let mut tls = Tls::off();
     if settings.tls.always || is_beyond_loopback(bound) || token.fingerprint.is_some() {
         let folder = settings.gcs_folder.as_deref().unwrap_or(folder);
-        let identity = match (identity_in(folder)?, token.fingerprint) {
+        let known = token.derived_identity().map_or_else(|| identity_in(folder), |identity| Ok(Some(identity)))?;
+        let identity = match (known, token.fingerprint) {
             (None, None) => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
             (Some(identity), named) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
             _ => {
@@ -98,20 +101,82 @@ pub(super) fn of_caller(token: Option<String>, files: Option<&TlsFiles>) -> Resu
     Ok(credentials)
 }
 
-/// Credentials of a node that joins the cluster of `nodes` (separated by commas).
-pub(super) fn join(settings: &NodeSettings, nodes: &str) -> Result<Trusted, NodeError> {
-    let token = settings.token.clone().filter(|token| !token.is_empty());
-    let credentials = of_caller(token.clone(), settings.tls.files.as_ref())?;
-    let (cluster, shards) = members::discover(nodes, &credentials)?;
-    let mut membership = Membership { cluster, ..credentials };
-    if membership.tls.is_on() && !membership.tls.can_answer() {
-        let identity = identity_of(nodes, &membership)?;
-        if let Some(folder) = &settings.gcs_folder {
-            identity.keep(&folder.join(IDENTITY))?;
-        }
-        membership.tls = Tls::of_identity(identity).map_err(refused)?;
+/// A token that needs no running cluster.
+///
+/// # Errors
+/// The system has no random bytes.
+pub fn new_token() -> Result<String, NodeError> {
+    let secret = super::detect::fresh_token().map_err(|error| NodeError::Refused(error.to_string()))?;
+    Ok(JoinToken::deriving(&secret).map_err(refused)?.to_string())
+}
+
+/// Writes both tokens as the cluster prints them, so that they can be compared. An empty one counts as none.
+pub(super) fn normalise(settings: &mut NodeSettings, options: &mut NodeOptions) -> Result<(), NodeError> {
+    for token in [&mut settings.token, &mut options.previous_token] {
+        let parsed = token.take().filter(|token| !token.is_empty()).map(|token| token.parse::<JoinToken>());
+        *token = parsed.transpose().map_err(refused)?.map(|token| token.to_string());
     }
-    Ok((membership, token.unwrap_or_default(), shards))
+    options.previous_token.take_if(|previous| Some(&*previous) == settings.token.as_ref());
+    Ok(())
+}
+
+/// Credentials of a node that has not found its cluster. It can answer callers only if its certificate needs no other node.
+pub(super) fn of_newcomer(settings: &NodeSettings, options: &NodeOptions) -> Result<Membership, NodeError> {
+    let of = |token: &Option<String>| {
+        let credentials = of_caller(token.clone(), settings.tls.files.as_ref())?;
+        let derived = token.as_ref().and_then(|token| token.parse::<JoinToken>().ok()?.derived_identity());
+        match derived.filter(|_| settings.tls.files.is_none()) {
+            Some(identity) => Ok::<_, NodeError>(credentials.with_tls(Tls::of_identity(identity).map_err(refused)?)),
+            None => Ok(credentials),
+        }
+    };
+    match options.previous_token {
+        Some(_) => of(&settings.token)?.with_previous(of(&options.previous_token)?).map_err(refused),
+        None => of(&settings.token),
+    }
+}
+
+/// Credentials of a node that joins the cluster of `nodes` (separated by commas).
+pub(super) fn join(settings: &NodeSettings, options: &NodeOptions, nodes: &str) -> Result<Trusted, NodeError> {
+    let credentials = of_newcomer(settings, options)?;
+    let (cluster, shards) = members::discover(nodes, &credentials)?;
+    let membership = with_identity(Membership { cluster, previous: None, ..credentials }, settings, nodes)?;
+    Ok((membership, settings.token.clone().unwrap_or_default(), shards))
+}
+
+/// Adds the previous credentials, if the token is rotated.
+pub(super) fn with_previous(
+    membership: Membership,
+    settings: &NodeSettings,
+    options: &NodeOptions,
+    nodes: &str,
+) -> Result<Membership, NodeError> {
+    let Some(token) = &options.previous_token else { return Ok(membership) };
+    let Some(previous) = of_newcomer(settings, options)?.previous else { return Ok(membership) };
+    let mut previous = Membership { cluster: membership.cluster, ..Membership::clone(&previous) };
+    let named = token.parse::<JoinToken>().map_err(refused)?.fingerprint;
+    let kept = settings.gcs_folder.as_deref().map(identity_in).transpose()?.flatten();
+    if let Some(identity) = kept.filter(|identity| Some(identity.fingerprint()) == named) {
+        previous.tls = Tls::of_identity(identity).map_err(refused)?;
+    }
+    match with_identity(previous, settings, nodes) {
+        Ok(previous) => membership.with_previous(previous).map_err(refused),
+        // In the second round of a rotation, no node may be left that hands the certificate out.
+        Err(NodeError::Net(error)) if error.is_about_credentials() => Ok(membership),
+        Err(error) => Err(error),
+    }
+}
+
+/// Requests the certificate from one of `nodes`, if the credentials only name it.
+fn with_identity(credentials: Membership, settings: &NodeSettings, nodes: &str) -> Result<Membership, NodeError> {
+    if !credentials.tls.is_on() || credentials.tls.can_answer() {
+        return Ok(credentials);
+    }
+    let identity = identity_of(nodes, &credentials)?;
+    if let Some(folder) = &settings.gcs_folder {
+        identity.keep(&folder.join(IDENTITY))?;
+    }
+    Ok(credentials.with_tls(Tls::of_identity(identity).map_err(refused)?))
 }
 
 /// The cluster's certificate, from the first of `nodes` that answers.

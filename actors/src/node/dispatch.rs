@@ -295,6 +295,9 @@ impl Callers {
                 InboundConnection::Backup => {
                     return shared.upgrade().map_or((), |shared| super::backup::serve(shared, stream))
                 }
+                InboundConnection::Tool => {
+                    return shared.upgrade().map_or((), |shared| super::tools::serve_remote(shared, stream))
+                }
                 InboundConnection::Objects(_) => {
                     let shared = shared.upgrade();
                     return shared.map_or((), |shared| shared.addresses.object_connection(BulkCaller(stream)));

@@ -2,8 +2,9 @@
 //!
 //! At each tick of a drain:
 //!
-//! 1. The local scheduler recalls the leases of tasks, and requests the managers of actors to move them.
-//! 2. The worker pool ends the workers that no other process needs.
+//! 1. The local scheduler recalls the leases of tasks, and requests the managers of actors to move them. Work in a bundle
+//!    follows when the global scheduler of its group has moved the bundle.
+//! 2. The worker pool ends the workers that no other process needs. Workers hand their objects over first.
 //! 3. Other nodes are requested to keep copies of objects ([`core`] chooses them).
 //!
 //! The load report of the node names everything that it still waits for. All nodes know which others are drained, and avoid them.
@@ -11,7 +12,10 @@
 mod core;
 mod observers;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{atomic::Ordering, Arc},
+    time::Duration,
+};
 
 use actinic_gcs::NodeId;
 use actix::prelude::*;
@@ -19,7 +23,8 @@ use actix::prelude::*;
 use self::core::{DrainEffect, DrainerCore};
 pub(super) use self::{core::Survey, observers::DrainObservers};
 use super::{
-    actor_manager::ActorManagerEvent, local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent, NodeShared,
+    actor_manager::ActorManagerEvent, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
+    worker_pool::WorkerPoolEvent, NodeShared,
 };
 use crate::protocol::{objects::ObjectMessage, DrainMessage, NodeToNode};
 
@@ -45,6 +50,32 @@ impl NodeShared {
     }
 }
 
+/// Drains this node until it is empty, or for its grace time.
+pub(super) async fn drain_for_grace(shared: &NodeShared) {
+    let grace = shared.lifecycle.options.grace;
+    if grace.is_zero() {
+        return;
+    }
+    tracing::info!("draining for up to {} s (--grace); another signal ends the node at once", grace.as_secs());
+    shared.lifecycle.is_terminating.store(true, Ordering::Release);
+    shared.to_drainer(shared.spec.id, DrainMessage::Request(true));
+    if tokio::time::timeout(grace, shared.lifecycle.stopped()).await.is_err() {
+        let own = shared.addresses.status().await.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
+        let left = own.and_then(|node| node.load.draining).unwrap_or_default().join("; ");
+        tracing::warn!(left, "the grace time is over before the drain is complete");
+    }
+}
+
+/// If this node is drained, gives its task events and output to a node that stays; to one with a replica if possible.
+pub(super) async fn hand_history_over(shared: &NodeShared) {
+    let draining = shared.lifecycle.draining.lock().clone();
+    let stays = |node: &NodeId| !draining.contains(node) && shared.router.has_node(*node);
+    let heir = shared.voters().into_iter().chain(shared.router.nodes()).find(stays);
+    if let Some(heir) = heir.filter(|_| draining.contains(&shared.spec.id)) {
+        shared.addresses.hand_history_over(heir).await;
+    }
+}
+
 impl Drainer {
     pub(super) fn new(shared: Arc<NodeShared>) -> Self {
         Self { core: DrainerCore::new(shared.spec.id), shared, is_ticking: false }
@@ -66,6 +97,9 @@ impl Drainer {
             let shards = shared.gcs_status().shards;
             survey.is_gcs_safe = !shards.is_empty() && shards.iter().all(survives);
             (survey.jobs, survey.nodes) = (shared.processes.jobs(), shared.router.nodes());
+            survey.submissions = shared.submissions.running();
+            survey.is_terminating = shared.lifecycle.is_terminating.load(Ordering::Acquire);
+            survey.runs_tasks = shared.addresses.workers().await?.0.iter().any(|lease| !lease.owner.is_manager());
             Some(survey)
         };
         ctx.spawn(survey.into_actor(self).map(|survey, this, ctx| {
@@ -81,11 +115,17 @@ impl Drainer {
         for effect in effects {
             match effect {
                 DrainEffect::Avoid(node, is_draining) => {
+                    match is_draining {
+                        true => shared.lifecycle.draining.lock().insert(node),
+                        false => shared.lifecycle.draining.lock().remove(&node),
+                    };
                     shared.local(LocalSchedulerEvent::Draining(node, is_draining));
+                    shared.global(GlobalSchedulerEvent::Draining(node, is_draining));
                     shared.actors(ActorManagerEvent::Draining(node, is_draining));
                     if node == shared.spec.id {
                         tracing::info!(is_draining, "the drain of this node begins or is cancelled");
                         shared.pool(WorkerPoolEvent::Draining(is_draining));
+                        shared.submissions.wake();
                     }
                 }
                 DrainEffect::Announce(is_draining) => {

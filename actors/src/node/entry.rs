@@ -68,15 +68,17 @@ pub(super) fn connect(
     let bound = listener.local_addr()?;
     let address = address::advertised(settings, bound)?;
     let folder = NodeRunDir::make(id)?;
-    let trusted = match (restart, &settings.join) {
+    let mut trusted = match (restart, &settings.join) {
         (Some((kept, before)), _) if before.address != address => return Err(kept.unusable(before.moved())),
         (Some((_, before)), _) => {
             let own = credentials::found(settings, before.cluster, (bound, &address), folder.path())?;
             (own.0, own.1, vec![before.contacts(settings)])
         }
         (None, None) => credentials::found(settings, id.0, (bound, &address), folder.path())?,
-        (None, Some(nodes)) => credentials::join(settings, &without(nodes, &address))?,
+        (None, Some(nodes)) => credentials::join(settings, options, &without(nodes, &address))?,
     };
+    let others = without(settings.join.as_deref().unwrap_or_default(), &address);
+    trusted.0 = credentials::with_previous(trusted.0, settings, options, &others)?;
     if options.may_found && predecessor.as_ref().is_some_and(|before| before.is_head) {
         settings.join = None;
     }
@@ -107,7 +109,7 @@ pub(super) fn connect(
     };
     match is_founder {
         true => members::found(&gcs, settings.cluster, [(replica_of(id), address.clone())].into())?,
-        false => drop(GcsMembers::read(&gcs).map_err(|error| NodeError::Refused(error.to_string()))?),
+        false => await_founding(&gcs)?,
     }
     if let Some(kept) = &kept {
         let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());
@@ -126,7 +128,7 @@ fn choose_way(
     predecessor: Option<&SavedNode>,
 ) -> Result<(), NodeError> {
     if let Some((kept, predecessor)) = kept.zip(predecessor) {
-        return predecessor.apply(settings).map_err(|why| kept.unusable(why));
+        return predecessor.apply(settings, options.previous_token.as_deref()).map_err(|why| kept.unusable(why));
     }
     let Some(nodes) = &settings.join else { return Ok(()) };
     if options.may_found && nodes.split(',').map(str::trim).all(is_vacant) {
@@ -136,6 +138,16 @@ fn choose_way(
         return Err(kept.unusable(
             "it has a restored cluster, so its node joins no other; start it with `--head` alone".to_owned(),
         ));
+    }
+    Ok(())
+}
+
+/// Waits a moment for a founder that still prepares the control store, and would declare this node dead.
+fn await_founding(gcs: &RemoteGcs) -> Result<(), NodeError> {
+    let began = Instant::now();
+    let read = || GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()));
+    while read()?.voters.is_empty() && began.elapsed() < LEADER_WAIT_MAX {
+        std::thread::sleep(AGAIN / 10);
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The executables of drivers, from which workers start.
 //!
-//! They are files named by the BLAKE3 hash of their content, and travel between nodes in chunks.
+//! They are files named by the BLAKE3 hash of their content, and travel between nodes in chunks. The [package](super::submissions::package)
+//! of a submission is such a file, too, and is unpacked beside it.
 //!
 //! Invariants:
 //! - The content of a file matches its name; incomplete files have other names.
@@ -9,7 +10,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     fs::{self, File, OpenOptions},
-    io::{self, Read, Seek, SeekFrom, Write},
+    io::{self, BufWriter, Read, Seek, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
@@ -18,7 +19,7 @@ use blake3::Hasher;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::executable_cache::ExecutableCache;
+use super::{executable_cache::ExecutableCache, restart, submissions::package};
 use crate::protocol::ExecutableHash;
 
 /// Bytes per chunk.
@@ -41,6 +42,8 @@ pub struct ExecutableStore {
     known: Mutex<BTreeMap<FileState, ExecutableHash>>,
     /// Held while an executable is copied.
     adopting: Mutex<()>,
+    /// Held while a package is unpacked.
+    unpacking: Mutex<()>,
     /// Executables that no job needs, the oldest first.
     unused: Mutex<VecDeque<ExecutableHash>>,
 }
@@ -52,6 +55,27 @@ pub struct IncomingExecutable {
     file: File,
     hasher: Box<Hasher>,
     offset: u64,
+}
+
+type WriteFile<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
+
+/// A file that is hashed while it is written.
+struct Draft<'a> {
+    store: &'a ExecutableStore,
+    file: File,
+    hasher: Hasher,
+}
+
+impl Write for Draft<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_all(bytes).map_err(|error| self.store.not_written(&error))?;
+        self.hasher.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Executables have up to hundreds of megabytes. Unlike SHA-256, BLAKE3 is fast without special instructions.
@@ -78,6 +102,7 @@ impl ExecutableStore {
             cache: None,
             known: Mutex::default(),
             adopting: Mutex::default(),
+            unpacking: Mutex::default(),
             unused: Mutex::default(),
         })
     }
@@ -93,7 +118,7 @@ impl ExecutableStore {
             let entry = entry?;
             match entry.file_name().to_str().and_then(hash_named) {
                 Some(exe) => store.unused.get_mut().push_back(exe),
-                None => fs::remove_file(entry.path())?,
+                None => restart::remove(&entry.path())?,
             }
         }
         Ok(store)
@@ -148,7 +173,7 @@ impl ExecutableStore {
         unused.push_back(exe);
         while unused.len() > UNUSED_MAX {
             let Some(oldest) = unused.pop_front() else { return };
-            if let Err(error) = fs::remove_file(self.path(oldest)) {
+            if let Err(error) = fs::remove_file(self.path(oldest)).and(restart::remove(&self.folder_of(oldest))) {
                 tracing::debug!(%error, exe = %oldest, "cannot delete an unused executable");
             }
         }
@@ -178,29 +203,44 @@ impl ExecutableStore {
         Ok((exe, meta.size()))
     }
 
-    /// Copies a file by way of `draft`, which never remains. Returns the hash.
-    fn take_in(&self, from: &mut impl Read, draft: &Path) -> io::Result<ExecutableHash> {
-        // An incomplete copy would only fill the disk.
-        self.copy_in(from, draft).inspect_err(|_| drop(fs::remove_file(draft)))
+    /// Stores what `write` writes, and returns its hash and size.
+    pub(super) fn create(&self, write: WriteFile<'_>) -> io::Result<(ExecutableHash, u64)> {
+        let draft = self.folder.join(format!("draft-{}", crate::gcs::client::fresh_id()));
+        self.write_in(write, &draft).inspect_err(|_| drop(fs::remove_file(draft)))
     }
 
-    fn copy_in(&self, from: &mut impl Read, draft: &Path) -> io::Result<ExecutableHash> {
-        let mut copy = draft_file(draft)?;
-        let mut hasher = Hasher::new();
-        let mut part = vec![0; 1 << 20];
-        loop {
-            let read = from.read(&mut part)?;
-            if read == 0 {
-                break;
-            }
-            hasher.update(&part[..read]);
-            copy.write_all(&part[..read]).map_err(|error| self.not_written(&error))?;
+    /// Copies a file by way of `draft`, which never remains. Returns the hash.
+    fn take_in(&self, from: &mut impl Read, draft: &Path) -> io::Result<ExecutableHash> {
+        let copied = self.write_in(&mut |to| io::copy(from, to).map(drop), draft);
+        // An incomplete copy would only fill the disk.
+        copied.map(|(exe, _)| exe).inspect_err(|_| drop(fs::remove_file(draft)))
+    }
+
+    fn write_in(&self, write: WriteFile<'_>, draft: &Path) -> io::Result<(ExecutableHash, u64)> {
+        let mut to =
+            BufWriter::with_capacity(1 << 20, Draft { store: self, file: draft_file(draft)?, hasher: Hasher::new() });
+        write(&mut to)?;
+        let Draft { file, hasher, .. } = to.into_inner()?;
+        self.sync(&file)?;
+        drop(file);
+        self.complete(draft, hash_of(&hasher))?;
+        Ok((hash_of(&hasher), hasher.count()))
+    }
+
+    fn folder_of(&self, package: ExecutableHash) -> PathBuf {
+        self.folder.join(format!("{package}.d"))
+    }
+
+    /// The folder of a package, which is unpacked at the first call.
+    pub(super) fn unpacked(&self, package: ExecutableHash) -> io::Result<PathBuf> {
+        let folder = self.folder_of(package);
+        let _alone = (!folder.exists()).then(|| self.unpacking.lock());
+        if !folder.exists() {
+            let draft = self.folder.join("unpacking");
+            let unpacked = package::unpack(&self.path(package), &draft).and_then(|()| fs::rename(&draft, &folder));
+            unpacked.inspect_err(|_| drop(restart::remove(&draft)))?;
         }
-        let exe = hash_of(&hasher);
-        self.sync(&copy)?;
-        drop(copy);
-        self.complete(draft, exe)?;
-        Ok(exe)
+        Ok(folder)
     }
 
     fn not_written(&self, error: &io::Error) -> io::Error {

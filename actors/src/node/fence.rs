@@ -51,8 +51,9 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
     }
 }
 
-/// Sends a signal to all workers, and to the processes that they have started.
+/// Sends a signal to all workers and submissions, and to the processes that they have started.
 pub(super) async fn signal_workers(shared: &NodeShared, signal: Signal) {
+    shared.submissions.signal(signal);
     let (_, workers) = shared.addresses.workers().await.unwrap_or_default();
     for leader in workers.into_iter().filter_map(|(_, pid)| Pid::from_raw(i32::try_from(pid).ok()?)) {
         // Fails if the worker has just ended.

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::core::{replica_of, GcsMembershipCore, MembershipStep, Roster};
-use super::{lifecycle::Fenced, restart::NodeFolder, NodeShared};
+use super::{lifecycle::Fenced, restart::NodeFolder, state_server::StateEvent, NodeShared};
 use crate::{
     error::sentence,
     format::FormatVersion,
@@ -43,6 +43,7 @@ use crate::{
     },
     log_rate::LogRateLimit,
     protocol::NodeToNode,
+    state::{now_us, rows::EventRow},
 };
 
 /// Interval between checks of the groups that this node leads.
@@ -255,12 +256,14 @@ pub(super) async fn hand_over(shared: &NodeShared) {
     }
 }
 
-/// What the leader's node keeps about the group of a shard.
+/// What a node keeps about the group of a shard. Only the leader's node uses `core`.
 #[derive(Default)]
 struct LedGroup {
     core: GcsMembershipCore,
     /// Since when the group has a learner, or the time of the latest warning about that.
     learning_since: Option<Instant>,
+    /// The latest term in which this replica has had a leader.
+    led_term: Option<u64>,
 }
 
 /// The membership thread. It ends when this is dropped.
@@ -288,7 +291,9 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     if server.shard(shard).is_some_and(|replica| !replica.connected()) {
         return shared.lifecycle.fence(Fenced::ReplicaCrashed);
     }
-    let Some(status) = server.replica(shard).filter(|status| status.leads) else { return group.core.on_lost() };
+    let status = server.replica(shard);
+    status.iter().for_each(|status| record_election(shared, server, shard, status, &mut group.led_term));
+    let Some(status) = status.filter(|status| status.leads) else { return group.core.on_lost() };
     group.learning_since = status.learners.first().map(|_| group.learning_since.unwrap_or_else(Instant::now));
     if group.learning_since.take_if(|since| since.elapsed() > SLOW_LEARNER).is_some() {
         tracing::warn!(
@@ -322,6 +327,27 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
         }
     }
     write_down(shared, server, shard);
+}
+
+/// Each replica records an election, so the event outlives the leader. A new follower has not seen the election of its first leader.
+fn record_election(
+    shared: &NodeShared,
+    server: &GcsServer,
+    shard: usize,
+    status: &ReplicaStatus,
+    led_term: &mut Option<u64>,
+) {
+    let Some(leader) = status.leader.filter(|_| *led_term != Some(status.term)) else { return };
+    let Some(address) = server.members(shard).remove(&leader) else { return };
+    if led_term.replace(status.term).is_some() || status.leads {
+        shared.addresses.state(StateEvent::Event(EventRow {
+            occurred_at_us: now_us(),
+            severity: "INFO".to_owned(),
+            label: "LEADER_ELECTED".to_owned(),
+            subject: shard.to_string(),
+            message: format!("the control store has elected the replica at {address} for term {}", status.term),
+        }));
+    }
 }
 
 /// Writes the voters to the control store if they have changed.

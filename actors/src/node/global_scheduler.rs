@@ -7,7 +7,7 @@ pub mod core;
 
 use std::{sync::Arc, time::Duration};
 
-use actinic_gcs::{spec::NodeSpec, JobId, NodeId, PlacementGroupId};
+use actinic_gcs::{spec::NodeSpec, tables::GroupWrite, JobId, NodeId, PlacementGroupId};
 use actix::prelude::*;
 
 use self::core::{GlobalSchedulerCore, GlobalSchedulerEffect};
@@ -60,6 +60,8 @@ pub enum GlobalSchedulerEvent {
     JobEnded(JobId),
     /// A placement group was removed on another node.
     GroupGone(PlacementGroupId),
+    /// The drain of a node begins or is cancelled.
+    Draining(NodeId, bool),
 }
 
 /// Requests the state of all nodes.
@@ -125,6 +127,7 @@ impl GlobalScheduler {
                 self.groups.on_prepared(now, from, (group, round), taken, effects);
             }
             GlobalSchedulerEvent::JobEnded(job) => self.groups.on_job_ended(job, effects),
+            GlobalSchedulerEvent::Draining(node, is_draining) => self.groups.on_draining(node, is_draining, effects),
             _ => {}
         }
     }
@@ -142,8 +145,11 @@ impl GlobalScheduler {
                     self.shared.router.to_all_nodes(&NodeToNode::Group(frame.clone()));
                     self.shared.group_frame(self.shared.spec.id, frame);
                 }
-                PlacementGroupEffect::Record(group) => {
-                    self.shared.gcs.record(actinic_gcs::tables::GroupWrite::Remove(group));
+                PlacementGroupEffect::Record(group) => self.shared.gcs.record(GroupWrite::Remove(group)),
+                PlacementGroupEffect::RecordMove { group, from, nodes } => {
+                    // A row gets new nodes only while it lacks one.
+                    self.shared.gcs.group_lost_node(group, from);
+                    self.shared.gcs.group_placed(group, nodes);
                 }
                 PlacementGroupEffect::Tell(process, group, news) => {
                     self.shared.router.to_process(process, NodeToWorker::Group(group, news));
@@ -259,5 +265,31 @@ impl Handler<GetOverview> for GlobalScheduler {
         let status = |(spec, load): (&NodeSpec, &NodeLoad)| NodeStatus { spec: spec.clone(), load: load.clone() };
         let unschedulable = self.core.unschedulable().into_iter().chain(self.groups.waiting()).collect();
         Overview { nodes: self.core.nodes().map(status).collect(), unschedulable }
+    }
+}
+
+/// Requests the placement groups that would end with this node, as texts for users.
+#[derive(Message, Debug)]
+#[rtype(result = "Vec<String>")]
+pub(super) struct GetManagedGroups;
+
+impl Handler<GetManagedGroups> for GlobalScheduler {
+    type Result = Vec<String>;
+
+    fn handle(&mut self, _: GetManagedGroups, _: &mut Context<Self>) -> Vec<String> {
+        self.groups.managed()
+    }
+}
+
+/// Requests the placement groups that lack bundles.
+#[derive(Message, Debug)]
+#[rtype(result = "Vec<crate::state::demand::WaitingGroup>")]
+pub(super) struct GetWaitingGroups;
+
+impl Handler<GetWaitingGroups> for GlobalScheduler {
+    type Result = MessageResult<GetWaitingGroups>;
+
+    fn handle(&mut self, _: GetWaitingGroups, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.groups.missing())
     }
 }

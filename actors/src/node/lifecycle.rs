@@ -1,14 +1,15 @@
 //! The time of a node, the renewals of its lease, and its end.
 
 use std::{
+    collections::BTreeSet,
     sync::{
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         OnceLock,
     },
     time::Instant,
 };
 
-use actinic_gcs::Millis;
+use actinic_gcs::{Millis, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -40,6 +41,10 @@ pub(super) struct Lifecycle {
     fenced: OnceLock<Fenced>,
     /// They outlast the actors of the node, since a tool can connect while it ends.
     pub(super) drains: Mutex<DrainObservers>,
+    /// The nodes that are drained, possibly including this one.
+    pub(super) draining: Mutex<BTreeSet<NodeId>>,
+    /// Whether the node ends after its grace time, whatever its drain has reached.
+    pub(super) is_terminating: AtomicBool,
 }
 
 impl Lifecycle {
@@ -52,6 +57,8 @@ impl Lifecycle {
             stop: Notify::new(),
             fenced: OnceLock::new(),
             drains: Mutex::default(),
+            draining: Mutex::default(),
+            is_terminating: AtomicBool::new(false),
         }
     }
 

@@ -17,7 +17,7 @@ use actinic_gcs::{
 };
 use tokio::net::{UnixListener, UnixStream};
 
-use super::{dispatch::WorkerHandler, state_server::StateEvent, NodeShared};
+use super::{dispatch::WorkerHandler, state_server::StateEvent, submissions::intake, NodeShared};
 use crate::{
     gcs::client::GcsError,
     log_rate::LogRateLimit,
@@ -34,6 +34,9 @@ use crate::{
 
 /// Log lines per minute about connections that fail.
 const LINES_MAX: u32 = 20;
+
+/// Pause after a failed `accept`.
+pub(super) const ACCEPT_AGAIN: Duration = Duration::from_millis(20);
 
 /// Opens the socket.
 pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
@@ -58,7 +61,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                     if pace.on_event(Instant::now()).is_some() {
                         tracing::error!(%error, "cannot accept connections on the node's socket");
                     }
-                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    tokio::time::sleep(ACCEPT_AGAIN).await;
                 }
             }
         }
@@ -178,12 +181,14 @@ async fn driver(
     let process = ProcessId { node: shared.spec.id, worker };
     let taking = shared.clone();
     let taken = actix_rt::task::spawn_blocking(move || {
-        let (hash, bytes) = taking
-            .exes
-            .adopt(&executable_of(pid, &exe))
+        let submission = pid.and_then(|pid| intake::submission_of(&taking, pid));
+        intake::adopt_driver(&taking, (pid, submission), &executable_of(pid, &exe), &mut code)
             .map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
-        (code.exe, code.exe_bytes, code.driver) = (hash, bytes, process);
+        code.driver = process;
         enter_job(&taking, &mut code, entrypoint, pid).map_err(|error| error.to_string())?;
+        if let Some(id) = submission {
+            intake::on_job(&taking, id, code.job).map_err(|error| error.to_string())?;
+        }
         Ok::<_, String>(code)
     });
     let code = taken.await.map_err(|error| error.to_string())??;
@@ -231,10 +236,14 @@ fn welcome(shared: &NodeShared, process: ProcessId, code: &JobCode) -> HelloRepl
         head: shared.head_node().filter(|head| shared.router.has_node(*head)).unwrap_or(shared.spec.id),
         identity: shared.membership.tls.identity().map(|identity| identity.to_pem().to_owned()),
         host: shared.processes.host(),
+        previous: shared.membership.previous.as_ref().and_then(|previous| {
+            let identity = previous.tls.identity().map(|identity| identity.to_pem().to_owned());
+            Some((shared.lifecycle.options.previous_token.clone()?, identity))
+        }),
     }
 }
 
-async fn status(shared: &NodeShared) -> ClusterStatus {
+pub(super) async fn status(shared: &NodeShared) -> ClusterStatus {
     let mut status = shared.addresses.status().await;
     status.jobs = shared.processes.jobs();
     status.gcs = shared.gcs_status();

@@ -112,14 +112,17 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
     Err(failed.unwrap_or_else(no_address))
 }
 
+/// The id of a node's cluster. `None` if the node still waits for one.
+pub(super) fn cluster_at(node: &str, credentials: &Membership) -> Result<Option<u128>, NetError> {
+    match ask_admin(node, credentials, &AdminRequest::Status) {
+        Err(NetError::Refused { refusal: Refusal::Cluster { here, .. }, .. }) => Ok(Some(here)),
+        answer => answer.map(|_| None),
+    }
+}
+
 fn discover_at(node: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<String>>), NodeError> {
-    let cluster = match ask_admin(node, credentials, &AdminRequest::Status) {
-        Err(NetError::Refused { refusal: Refusal::Cluster { here, .. }, .. }) => here,
-        Err(error) => return Err(error.into()),
-        Ok(_) => {
-            return Err(NodeError::NoCluster { address: node.to_owned(), why: "it has no cluster id".to_owned() });
-        }
-    };
+    let no_cluster = || NodeError::NoCluster { address: node.to_owned(), why: "it has no cluster id".to_owned() };
+    let cluster = cluster_at(node, credentials)?.ok_or_else(no_cluster)?;
     let member = Membership { cluster, ..credentials.clone() };
     match ask_admin(node, &member, &AdminRequest::Contacts)? {
         AdminReply::Contacts(shards) => Ok((cluster, shards)),
@@ -279,6 +282,7 @@ fn keep(
         }
         match learn(shared, &mut node_list, news) {
             Ok(()) => {
+                shared.submissions.catch_up(shared.gcs.missed());
                 let cluster_view = shared.cluster_view();
                 look(shared, arbiter, &cluster_view, &mut unconnected);
                 // Without a renewed lease, the list may be outdated. Two reports must be apart in time, because the worker pool

@@ -91,7 +91,7 @@ pub fn has_saved_node(folder: &Path) -> bool {
 
 impl SavedNode {
     /// Changes the settings to those of the predecessor's successor.
-    pub(super) fn apply(&self, settings: &mut NodeSettings) -> Result<(), String> {
+    pub(super) fn apply(&self, settings: &mut NodeSettings, previous_token: Option<&str>) -> Result<(), String> {
         let has_moved = (settings.listen.port() != 0 && settings.listen != self.listen)
             || (settings.advertise.is_some() && settings.advertise != self.advertise);
         if has_moved {
@@ -106,12 +106,15 @@ impl SavedNode {
         }
         // A head is given only the secret, and adds the fingerprint.
         let secret = self.token.parse::<JoinToken>().map(|token| token.secret).unwrap_or_default();
-        let given = settings.token.replace(self.token.clone()).unwrap_or_default();
-        if !["", &self.token, &secret].contains(&given.as_str()) {
-            return Err(format!(
+        let given = settings.token.clone().unwrap_or_default();
+        if ["", &self.token, &secret].contains(&given.as_str()) {
+            settings.token = Some(self.token.clone());
+        } else if previous_token != Some(&self.token) {
+            return Err(
                 "its cluster has another join token; omit the token to return there. The cluster of the given token needs an \
-                 empty folder. To change a token, {RESTORE_ADVICE}"
-            ));
+                 empty folder. To change a token, pass the present one in ACTINIC_PREVIOUS_TOKEN"
+                    .to_owned(),
+            );
         }
         if !self.is_head || settings.join.is_some() {
             settings.join = Some(self.contacts(settings).join(","));

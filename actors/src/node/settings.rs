@@ -61,6 +61,11 @@ pub struct NodeOptions {
     /// Whether the node joins again after it was declared dead.
     pub rejoins: bool,
     pub actor_processes: Option<usize>,
+    /// How long the node drains after SIGTERM.
+    pub grace: Duration,
+    pub previous_token: Option<String>,
+    /// How many uploaded submissions the node runs at a time.
+    pub submissions: usize,
 }
 
 impl Default for NodeOptions {
@@ -74,6 +79,9 @@ impl Default for NodeOptions {
             may_found: false,
             rejoins: false,
             actor_processes: None,
+            grace: Duration::ZERO,
+            previous_token: None,
+            submissions: 16,
         }
     }
 }
@@ -96,6 +104,7 @@ impl NodeOptions {
             false => Err(format!("{name} cannot be {value:?}: give a time from {min:?} to {max:?}")),
         };
         within("--lease", self.lease, Duration::from_secs(4), Duration::from_secs(3_600))?;
+        within("--grace", self.grace, Duration::ZERO, Duration::from_secs(7 * 86_400))?;
         within("--gcs-wait", self.gcs_wait(true), Duration::from_secs(1), Duration::from_secs(7 * 86_400))?;
         within("--election-timeout", self.election_timeout, Duration::from_millis(100), self.lease / 4)
     }

@@ -38,7 +38,9 @@ use crate::{
     protocol::{ActorRequest, NodeToNode, NodeToWorker, ProcessId, StateMessage, WorkerOutput},
     state::{
         archive::ArchiveWriter,
+        demand::{self, NodeDemand},
         history::NODE_TASKS_MAX,
+        metrics::Series,
         now_us,
         report::{GcsRows, NodeUsage},
         rows::{EventRow, LogRow, ShardRow, WorkerRow},
@@ -85,6 +87,7 @@ pub(super) enum StateEvent {
     Ended(Reporter),
     /// A worker has ended although the node needed it, for this reason.
     WorkerDied(ProcessId, String),
+    Event(EventRow),
 }
 
 impl StateEvent {
@@ -107,6 +110,11 @@ pub(super) struct ToolRequest(pub(super) Bytes);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct SaveTables;
+
+/// The node is drained: gives its records to this node.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct HandOver(pub(super) NodeId);
 
 /// Bounds the mailbox of the server.
 #[derive(Default)]
@@ -141,6 +149,8 @@ type Answers = mpsc::UnboundedSender<(Reporter, Option<Bytes>)>;
 struct ServerState {
     shared: Arc<NodeShared>,
     history: RefCell<History>,
+    /// The records of drained nodes. They are in the files and the counters of those.
+    inherited: RefCell<History>,
     archive: RefCell<Option<ArchiveWriter>>,
     open: RefCell<BTreeMap<u64, Answers>>,
     requests: Cell<u64>,
@@ -162,6 +172,7 @@ impl StateServer {
         Self(Rc::new(ServerState {
             shared,
             history,
+            inherited: RefCell::new(History::new(NODE_TASKS_MAX)),
             archive,
             open,
             requests,
@@ -184,8 +195,12 @@ impl Handler<StateEvent> for StateServer {
         let state = self.0.clone();
         state.shared.addresses.backlog.bytes.fetch_sub(event.droppable_bytes(), Relaxed);
         match event {
+            StateEvent::Received(Reporter::Node(_), StateMessage::Batch(bytes)) => {
+                state.inherited.borrow_mut().add(msgpack::from_message(&bytes).unwrap_or_default());
+            }
+            StateEvent::Event(event) => state.add(Batch { events: vec![event], ..Batch::default() }),
             StateEvent::Received(_, StateMessage::Batch(bytes)) => {
-                state.add(msgpack::from_slice(&bytes).unwrap_or_default())
+                state.add(msgpack::from_message(&bytes).unwrap_or_default())
             }
             StateEvent::Received(from, StateMessage::Report { number, report }) => {
                 state.open.borrow().get(&number).map(|answers| answers.send((from, Some(report))));
@@ -247,6 +262,21 @@ impl Handler<SaveTables> for StateServer {
                 state.save(true).await;
             }
         })
+    }
+}
+
+impl Handler<HandOver> for StateServer {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, HandOver(heir): HandOver, _: &mut Context<Self>) -> Self::Result {
+        let state = self.0.clone();
+        let histories = [&state.inherited, &state.history].map(|history| history.replace(History::new(NODE_TASKS_MAX)));
+        for batch in histories.into_iter().flat_map(History::into_batches) {
+            let batch = StateMessage::Batch(rmp_serde::to_vec(&batch).unwrap_or_default().into());
+            state.shared.router.to_node(heir, &NodeToNode::State(batch));
+        }
+        // The answer to any request shows that the batches have arrived.
+        Box::pin(async move { drop(state.gather([Reporter::Node(heir)].into(), &Want::Demand, NODES_WAIT_MAX).await) })
     }
 }
 
@@ -367,6 +397,7 @@ impl ServerState {
         let ((mut report, _), own, gcs) =
             tokio::join!(self.gather(nodes, want, NODES_WAIT_MAX), self.node_report(want), gcs);
         report.merge(own, want);
+        demand::settle(&mut report.demands);
         let view = self.shared.cluster_view();
         report.gcs = gcs.unwrap_or_else(|why| {
             report.warnings.push(format!("the control store does not answer: {why}"));
@@ -381,7 +412,7 @@ impl ServerState {
         let (shared, node) = (&self.shared, self.shared.spec.id);
         let is_found = self.carry_out(want);
         let processes = match want {
-            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) => Vec::new(),
+            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand => Vec::new(),
             Want::Flush(job) => {
                 let is_of_job =
                     |worker: &WorkerId| shared.processes.code_of(*worker).is_some_and(|code| code.job == *job);
@@ -393,6 +424,10 @@ impl ServerState {
         let (mut report, missing) = self.gather(processes, want, PROCESSES_WAIT_MAX).await;
         // After the processes, which send their last batch before their answer.
         report.merge(self.history.borrow().report(want), want);
+        report.merge(self.inherited.borrow().report(want), want);
+        if *want == Want::Demand {
+            report.demands.extend(self.demand().await);
+        }
         report.logs.dropped += shared.addresses.backlog.dropped_lines.load(Relaxed);
         report.is_found |= is_found;
         if let lost @ 1.. = shared.addresses.backlog.dropped_batches.load(Relaxed) {
@@ -405,9 +440,23 @@ impl ServerState {
                 report.warnings.push(format!("the --gcs-folder of node {} is gone; replace the node", node.short()));
             }
             report.metrics.extend(self.history.borrow().counters(node));
+            for (resource, waiting) in self.demand().await.map(|demand| demand.total()).unwrap_or_default().iter() {
+                let help = "Resources that tasks, actors and placement groups wait for.";
+                let labels = [("node", &*node.short()), ("resource", resource)];
+                report.metrics.push(Series::of_runtime("resources_demanded", help, &labels, waiting.units()));
+            }
+            report.metrics.extend(super::machine::metrics(node, &std::env::temp_dir()));
             self.add_usage(&mut report, missing).await;
         }
         report
+    }
+
+    async fn demand(&self) -> Option<NodeDemand> {
+        let shared = &self.shared;
+        let mut demand = shared.addresses.demand().await?;
+        demand.is_busy |= !shared.processes.jobs().is_empty() || !shared.submissions.running().is_empty();
+        demand.waiting.extend(shared.submissions.waiting());
+        Some(demand)
     }
 
     /// Returns whether the request is a command, and this node has its subject.

@@ -25,6 +25,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use self::core::{exits::Exits, Need, WorkerPoolCore, WorkerPoolEffect};
+pub(super) use self::start::{library_path, when_not_busy, LIBRARY_PATH, PACKAGED_PROGRAM};
 pub use self::start::{Role, ROLE};
 use super::{
     executables::IncomingExecutable, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
@@ -181,6 +182,9 @@ impl WorkerPool {
 
     fn ask_to_exit(&self, worker: WorkerId, question: u64, retired: bool) {
         let worker = ProcessId { node: self.shared.spec.id, worker };
+        if self.core.is_draining() {
+            self.shared.router.to_process(worker, NodeToWorker::Vacate(LeaseId { node: worker.node, number: 0 }));
+        }
         self.shared.router.to_process(worker, NodeToWorker::MayExit { question, retired });
     }
 
@@ -243,6 +247,7 @@ impl WorkerPool {
         // Closes the file: the kernel does not run an executable that is open for writing.
         self.arriving.remove(&exe);
         self.core.on_code(exe, &mut self.effects);
+        self.shared.submissions.on_arrived(exe);
     }
 
     fn on_part(&mut self, exe: ExecutableHash, offset: u64, bytes: Result<Bytes, String>) {

@@ -13,6 +13,8 @@
 //!     │                  │  Where ───────────────────────────► all nodes, which route demands for bundles
 //! ```
 //!
+//! The bundles of a drained node are placed in the same way. That node then gets their `Release`.
+//!
 //! Invariants:
 //! - A group is placed only when all its nodes have reserved their bundles in the same round.
 //! - Bundles that were prepared and not committed within a time limit are released.

@@ -12,6 +12,7 @@ use std::{
     ffi::OsString,
     fs::{self, DirBuilder, File, OpenOptions},
     io,
+    net::ToSocketAddrs,
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
@@ -263,6 +264,12 @@ pub fn by_cluster(nodes: Vec<Found>) -> Vec<Vec<Found>> {
 /// end with the program that started them.
 #[must_use]
 pub fn clusters_at(nodes: Vec<Found>, address: &str) -> Vec<Vec<Found>> {
+    let is_known = nodes.is_empty() || is_auto(address) || nodes.iter().any(|found| found.card.is_of(address));
+    let resolved = || {
+        let all = address.split(',').flat_map(|one| one.trim().to_socket_addrs().into_iter().flatten());
+        all.map(|at| at.to_string()).collect::<Vec<_>>().join(",")
+    };
+    let address = &if is_known { address.to_owned() } else { resolved() };
     let mut clusters = by_cluster(nodes);
     clusters.retain(|nodes| {
         let is_temporary = nodes.iter().all(|found| found.card.attached);

@@ -100,6 +100,27 @@ impl History {
         }
     }
 
+    /// All except the metrics, in batches that fit into a frame.
+    #[must_use]
+    pub fn into_batches(mut self) -> Vec<Batch> {
+        const ROWS_MAX: usize = 256;
+        let mut batches = vec![Batch {
+            events: self.events.into(),
+            functions: self.functions.into_values().collect(),
+            dropped_tasks: self.dropped_tasks,
+            dropped_logs: self.dropped_logs,
+            ..Batch::default()
+        }];
+        while !self.tasks.is_empty() || !self.logs.is_empty() {
+            batches.push(Batch {
+                tasks: self.tasks.drain(..ROWS_MAX.min(self.tasks.len())).collect(),
+                logs: self.logs.drain(..ROWS_MAX.min(self.logs.len())).collect(),
+                ..Batch::default()
+            });
+        }
+        batches
+    }
+
     /// The counters of `node`. They have its label, since a sum over nodes would fall when one is lost.
     #[must_use]
     pub fn counters(&self, node: NodeId) -> Vec<(Series, Sample)> {
@@ -136,7 +157,7 @@ impl History {
             Want::Tasks(query) => report.tasks = RowPage::select(query, self.tasks.iter().rev()).unwrap_or_default(),
             Want::Logs(query, known) => {
                 let is_new = |row: &&LogRow| known.get(&row.node).is_none_or(|line| row.line > *line);
-                report.logs = RowPage::select(query, self.logs.iter().rev().take_while(is_new)).unwrap_or_default();
+                report.logs = RowPage::select(query, self.logs.iter().rev().filter(is_new)).unwrap_or_default();
             }
             _ if want.has_usage() => {
                 report.functions = self.functions.values().cloned().collect();

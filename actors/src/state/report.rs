@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    demand::NodeDemand,
     metrics::{Sample, Series},
     query::{RowPage, StateQuery},
     rows::{EntityRow, EventRow, FunctionRow, LogRow, ObjectRow, ShardRow, TaskRow, WorkerRow},
@@ -39,6 +40,8 @@ pub enum Want {
     StopNode(NodeId),
     /// The job is about to end: its processes record their unfinished tasks, and pass their last events and spans on.
     Flush(JobId),
+    /// What waits for resources. Only nodes answer.
+    Demand,
 }
 
 impl Want {
@@ -54,7 +57,7 @@ impl Want {
 
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        msgpack::from_slice(bytes).ok()
+        msgpack::from_message(bytes).ok()
     }
 }
 
@@ -125,6 +128,9 @@ pub struct Report {
     /// Whether a command has found its subject.
     pub is_found: bool,
     pub warnings: Vec<String>,
+    /// Programs of release a10b2ba6 refuse further fields.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub demands: Vec<NodeDemand>,
 }
 
 /// An attempt can advance between two reports. Removes the rows for which `other` has a later state.
@@ -162,6 +168,7 @@ impl Report {
         self.shards.extend(other.shards);
         self.events.extend(other.events);
         self.metrics.extend(other.metrics);
+        self.demands.extend(other.demands);
         self.is_found |= other.is_found;
         self.warnings.extend(other.warnings);
     }
@@ -177,6 +184,6 @@ impl Report {
 
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Self {
-        msgpack::from_slice(bytes).unwrap_or_else(|error| Self::warning(format!("an answer is invalid: {error}")))
+        msgpack::from_message(bytes).unwrap_or_else(|error| Self::warning(format!("an answer is invalid: {error}")))
     }
 }

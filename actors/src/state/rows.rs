@@ -445,14 +445,14 @@ rows! {
     }
 
     /// A change of a node, job, worker or actor.
-    EventRow("events", key(label, subject), sort("-occurred_at_us"), brief("occurred_at_us severity label subject message")) {
+    EventRow("events", key(label, subject, occurred_at_us), sort("-occurred_at_us"), brief("occurred_at_us severity label subject message")) {
         /// When it has happened.
         occurred_at_us: u64,
         /// INFO, WARNING or ERROR.
         severity: String,
-        /// NODE_JOINED, NODE_ENDED, JOB_STARTED, JOB_ENDED, WORKER_DIED, ACTOR_RESTARTED or ACTOR_DIED.
+        /// NODE_JOINED, NODE_ENDED, JOB_STARTED, JOB_ENDED, WORKER_DIED, ACTOR_RESTARTED, ACTOR_DIED or LEADER_ELECTED.
         label: String,
-        /// The id of the node, job, worker or actor.
+        /// The id of the node, job, worker or actor, or the number of the shard.
         subject: String,
         /// One sentence.
         message: String,

@@ -221,6 +221,7 @@ fn cluster(add: Add<'_>) {
     let body = Bytes::from_static(b"frames");
     add("to_node", packed(&WorkerToNode::Relay { to: process(), body, is_refusable: true }));
     let welcome = HelloReply {
+        previous: None,
         process: process(),
         code: code(),
         listen: "/run/p3.sock".to_owned(),

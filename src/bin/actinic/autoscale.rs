@@ -58,18 +58,27 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
-/// Logs a lasting fault when it begins, changes or ends.
+/// Logs a fault that lasts, its changes, and its end.
 #[derive(Default)]
-struct FaultLog(Option<String>);
+struct FaultLog {
+    since: Option<Instant>,
+    logged: Option<String>,
+}
 
 impl FaultLog {
+    /// A node that joins or leaves is silent for a shorter time.
+    const LASTING: Duration = Duration::from_secs(1);
+
     fn update(&mut self, fault: Option<String>, recovery: &str) {
+        self.since = fault.as_ref().map(|_| self.since.unwrap_or_else(Instant::now));
+        if fault == self.logged || self.since.is_some_and(|since| since.elapsed() < Self::LASTING) {
+            return;
+        }
         match &fault {
-            _ if fault == self.0 => {}
             Some(fault) => tracing::warn!("{}", plain(fault)),
             None => tracing::info!("{recovery}"),
         }
-        self.0 = fault;
+        self.logged = fault;
     }
 }
 
@@ -155,10 +164,10 @@ impl Autoscaler {
         });
         ctx.spawn(answer.into_actor(self).map(|answer, this, ctx| {
             let fault = match answer {
-                Ok(PollAnswer { demand, warnings, access }) => {
+                Ok(PollAnswer { demand, silent, access }) => {
                     this.access = Rc::new(access);
                     this.with_core(ctx, |core, now, effects| core.on_answer(now, &demand, effects));
-                    warnings.first().map(|warning| format!("no node is removed for now: {warning}"))
+                    silent.map(|node| format!("node {} does not answer; no node is removed for now", node.short()))
                 }
                 Err(why) => {
                     this.with_core(ctx, |core, now, _| core.on_silence(now));

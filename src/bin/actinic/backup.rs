@@ -8,7 +8,7 @@ use std::{
 use actinic::cluster::{self, Backup, BackupSummary};
 use clap::Args;
 
-use crate::{any_node, output, start::Certificates, status::plain, Outcome, Which};
+use crate::{any_node, output, status::plain, Outcome, Which};
 
 #[derive(Args)]
 pub(crate) struct Save {
@@ -19,11 +19,6 @@ pub(crate) struct Save {
     verify: bool,
     #[command(flatten)]
     which: Which,
-    /// The token of the cluster at --address, if none of its nodes runs on this machine.
-    #[arg(long, env = "ACTINIC_TOKEN", hide_env_values = true)]
-    token: Option<String>,
-    #[command(flatten)]
-    certificates: Certificates,
 }
 
 #[derive(Args)]
@@ -59,16 +54,17 @@ pub(crate) fn save(save: Save) -> Outcome {
         say!("the checksum matches: {}", report(&cluster::verify_backup(input(save.file))?));
         return Ok(());
     }
-    let files = save.certificates.files()?;
-    let backup = match (any_node(&save.which), save.which.address()) {
-        (Ok(here), _) if here.card.token.is_empty() && files.is_none() => {
-            return Err("this cluster uses certificates of your own; pass --tls-ca, --tls-cert and --tls-key".into());
-        }
-        (Ok(here), _) => Backup::of(here.card.address).token(here.card.token),
-        (Err(_), Some(address)) if save.which.cluster.is_none() => {
-            Backup::of(address).token(save.token.unwrap_or_default())
-        }
-        (Err(error), _) => return Err(error),
+    let files = save.which.certificates.files()?;
+    let backup = match save.which.remote_address()? {
+        Some(address) => Backup::of(address).token(save.which.token()?.unwrap_or_default()),
+        None => match any_node(&save.which)?.card {
+            here if here.token.is_empty() && files.is_none() => {
+                return Err(
+                    "this cluster uses certificates of your own; pass --tls-ca, --tls-cert and --tls-key".into()
+                );
+            }
+            here => Backup::of(here.address).token(here.token),
+        },
     };
     let backup = files.into_iter().fold(backup, Backup::tls_files);
     if save.file.as_os_str() != "-" {

@@ -20,7 +20,6 @@ use clap::{builder::PossibleValue, Args, ValueEnum};
 use serde_json::{json, Value};
 
 use crate::{
-    any_node,
     output::{self, Format},
     status::plain,
     Exit, Fallible, Outcome, Which, CHECK_FAILED,
@@ -50,7 +49,7 @@ impl Subject {
                 }
                 State::open(folder).inspect(|state| eprintln!("actinic: reading {state}"))?
             }
-            None => State::of_node(&any_node(&self.which)?),
+            None => self.which.state()?,
         })
     }
 }
@@ -350,7 +349,7 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
 }
 
 pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
-    let state = State::of_node(&any_node(which)?);
+    let state = which.state()?;
     let workers = state.list::<WorkerRow>(&StateQuery::new().filter(format!("id={id}")))?;
     let worker =
         workers.rows.first().ok_or_else(|| format!("there is no process '{id}'; `actinic list workers` shows them"))?;
@@ -443,7 +442,7 @@ fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f
 }
 
 pub(crate) fn top(is_once: bool, which: &Which) -> Outcome {
-    let state = State::of_node(&any_node(which)?);
+    let state = which.state()?;
     let is_live = !is_once && std::io::stdout().is_terminal();
     let (mut before, mut since) = (state.snapshot()?, Instant::now());
     loop {

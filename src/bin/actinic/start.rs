@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     io::{IsTerminal, Write as _},
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr, ToSocketAddrs},
     path::PathBuf,
     time::Duration,
 };
@@ -20,7 +20,7 @@ use clap::{ArgGroup, Args};
 use crate::Outcome;
 
 #[derive(Args)]
-#[command(group(ArgGroup::new("origin").required(true).multiple(true).args(["head", "join", "gcs_folder"])))]
+#[command(group(ArgGroup::new("origin").required(true).multiple(true).args(["head", "join", "heads", "gcs_folder"])))]
 pub(crate) struct Start {
     /// Creates a new cluster with this node as its head. With --join, only if no node runs at those addresses.
     #[arg(long)]
@@ -28,14 +28,21 @@ pub(crate) struct Start {
     /// Joins the cluster of the node at this address. Several addresses, separated by commas, are tried in turn.
     #[arg(long, value_name = "HOST:PORT,..")]
     join: Option<String>,
+    /// The addresses of the first nodes, for the same command on all nodes. The first of them founds the cluster once all of them
+    /// wait; every other node joins. It needs a token of `actinic token --new`.
+    #[arg(long, value_name = "HOST:PORT,..", conflicts_with_all = ["head", "join"])]
+    heads: Option<String>,
     /// The token of the cluster, which `actinic token` prints. A head without one creates it.
     #[arg(long, env = "ACTINIC_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    /// The token that --token replaces. The node accepts both.
+    #[arg(long, env = "ACTINIC_PREVIOUS_TOKEN", hide_env_values = true, value_name = "TOKEN")]
+    previous_token: Option<String>,
     #[command(flatten)]
     tls: Encryption,
     /// The address on which this node accepts connections. The default is loopback with a free port (127.0.0.1:0). For a node that
     /// joins another machine, it is this machine's address on the route to it.
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = resolved)]
     listen: Option<SocketAddr>,
     /// The address by which other nodes reach this one, if it differs. For a node that listens on 0.0.0.0, the default is this
     /// machine's address on the route to the nodes that it joins, or that of the default route.
@@ -60,7 +67,7 @@ pub(crate) struct Start {
     gcs_folder: Option<PathBuf>,
     #[command(flatten)]
     cluster: NewCluster,
-    /// Runs the node in the foreground until `actinic stop`, Ctrl-C or SIGTERM. Otherwise it continues in a session of its own.
+    /// Runs the node in the foreground until `actinic stop`, Ctrl-C, or the drain after SIGTERM. Otherwise it continues in a session of its own.
     #[arg(long)]
     block: bool,
     #[command(flatten)]
@@ -95,10 +102,21 @@ struct Timing {
     /// How many actors without a resource demand get a process of their own. The default is 4 for each CPU, and at least 16.
     #[arg(long, value_name = "COUNT")]
     actor_processes: Option<usize>,
+    /// How long a new node waits until its cluster exists.
+    #[arg(long, default_value = "60", value_name = "SECONDS")]
+    join_wait: u64,
+    /// How long the node drains after SIGTERM, before it ends.
+    #[arg(long, default_value = "25", value_name = "SECONDS")]
+    grace: u64,
+    /// How many uploaded submissions the node runs at a time. The default is 16.
+    #[arg(long, value_name = "COUNT")]
+    submissions: Option<usize>,
 }
 
 impl Timing {
     fn apply(&self, node: NodeBuilder) -> NodeBuilder {
+        let node = node.join_wait(Duration::from_secs(self.join_wait)).grace(Duration::from_secs(self.grace));
+        let node = self.submissions.into_iter().fold(node, NodeBuilder::submissions);
         let node = self.lease.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::lease);
         let node = self.gcs_wait.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::gcs_wait);
         let node = self.actor_processes.into_iter().fold(node, NodeBuilder::actor_processes);
@@ -152,8 +170,8 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    pub(crate) fn files(self) -> std::io::Result<Option<TlsFiles>> {
-        let (Some(ca), Some(cert), Some(key)) = (self.tls_ca, self.tls_cert, self.tls_key) else { return Ok(None) };
+    pub(crate) fn files(&self) -> std::io::Result<Option<TlsFiles>> {
+        let (Some(ca), Some(cert), Some(key)) = (&self.tls_ca, &self.tls_cert, &self.tls_key) else { return Ok(None) };
         Ok(Some(TlsFiles { ca: absolute(ca)?, cert: absolute(cert)?, key: absolute(key)? }))
     }
 }
@@ -162,6 +180,11 @@ pub(crate) fn units(text: &str) -> Result<f64, String> {
     let units = text.parse().map_err(|_| format!("'{text}' is not a number"))?;
     check_resource("it", units)?;
     Ok(units)
+}
+
+fn resolved(text: &str) -> Result<SocketAddr, String> {
+    let found = text.to_socket_addrs().map_err(|error| format!("{error}; give HOST:PORT"))?;
+    found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| "the name has no address".to_owned())
 }
 
 fn named(text: &str) -> Result<(&str, &str), String> {
@@ -177,7 +200,7 @@ fn resource(text: &str) -> Result<(String, f64), String> {
     Ok((name.to_owned(), units))
 }
 
-fn label(text: &str) -> Result<(String, String), String> {
+pub(crate) fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) = named(text)?;
     check_text(value)?;
     Ok((key.to_owned(), value.to_owned()))
@@ -208,7 +231,7 @@ pub(crate) fn begin(start: Start) -> Outcome {
     if is_restart {
         let seconds = start.limits.timing.gcs_wait.unwrap_or(MAJORITY_WAIT_MAX.as_secs());
         eprintln!("restarting from the folder; this waits up to {seconds} s until most nodes with a replica run again");
-    } else if !start.head && start.join.is_none() {
+    } else if !start.head && start.join.is_none() && start.heads.is_none() {
         return Err("no node has run with this --gcs-folder; add --head or --join HOST:PORT".into());
     }
     let mut resources: BTreeMap<String, f64> = start.resource.into_iter().collect();
@@ -219,10 +242,7 @@ pub(crate) fn begin(start: Start) -> Outcome {
     // An empty variable counts as none.
     let token = start.token.filter(|token| !token.is_empty()).or_else(|| here.map(|found| found.card.token));
     let files = start.tls.certificates.files()?;
-    let listen = match start.listen {
-        Some(listen) => listen,
-        None => NodeSettings::listen_by_default(start.join.as_deref())?,
-    };
+    let listen = start.listen.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
     let settings = NodeSettings {
         join: start.join,
         token,
@@ -247,8 +267,11 @@ pub(crate) fn begin(start: Start) -> Outcome {
         apart: false,
     };
     let node = start.limits.timing.apply(NodeBuilder::from(settings).or_found(start.head).rejoin(true));
+    let node = if start.listen.is_some() { node } else { node.listen_by_default() };
+    let node = start.heads.into_iter().fold(node, NodeBuilder::heads);
+    let node = start.previous_token.into_iter().fold(node, NodeBuilder::previous_token);
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     if start.block {
-        tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
         return Ok(node.run(|card| tell(card, "its log comes here"))?);
     }
     let node = node.log_folder(run_folder()?).spawn()?;
@@ -300,6 +323,6 @@ fn advise(card: &NodeCard) {
 }
 
 /// Makes a path valid for a process with another working directory.
-fn absolute(path: PathBuf) -> std::io::Result<PathBuf> {
+fn absolute(path: impl AsRef<std::path::Path>) -> std::io::Result<PathBuf> {
     std::path::absolute(path)
 }

@@ -4,7 +4,7 @@
 
 use std::io::Write as _;
 
-use actinic::cluster::{ClusterStatus, Found, Quantity};
+use actinic::cluster::{ClusterStatus, Quantity};
 use actinic_actors::gcs::FOLDER_LABEL;
 use serde_json::{json, Value};
 
@@ -18,12 +18,12 @@ pub(crate) fn plain(text: impl ToString) -> String {
 }
 
 /// Prints the status as text.
-pub(crate) fn show(found: &Found, status: &ClusterStatus) {
+pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
     let head = match status.nodes.iter().find(|node| node.spec.head) {
         Some(head) => format!("with its head at {}", plain(&head.spec.address)),
         None => "without a head, which only its founding needed".to_owned(),
     };
-    say!("cluster {} {head}", &found.card.cluster[..8]);
+    say!("cluster {cluster:.8} {head}");
     say!();
     say!("{:<10} {:<22} {:<16} {:>8}  free / all", "node", "address", "host", "workers");
     for node in &status.nodes {
@@ -125,7 +125,7 @@ fn gib(bytes: f64) -> f64 {
 }
 
 /// The status as one JSON object.
-pub(crate) fn to_json(found: &Found, status: &ClusterStatus) -> Value {
+pub(crate) fn to_json(cluster: &str, status: &ClusterStatus) -> Value {
     let nodes: Vec<Value> = status
         .nodes
         .iter()
@@ -150,7 +150,7 @@ pub(crate) fn to_json(found: &Found, status: &ClusterStatus) -> Value {
     let shards: Vec<Vec<Value>> =
         status.gcs.shards.iter().map(|replicas| replicas.iter().map(replica).collect()).collect();
     json!({
-        "cluster": found.card.cluster,
+        "cluster": cluster,
         "nodes": nodes,
         "jobs_with_driver_here": status.jobs.iter().map(|job| job.0).collect::<Vec<_>>(),
         "waiting": status.waiting,

@@ -75,7 +75,8 @@ fn joining_an_unreachable_cluster_fails_soon() {
     let Some(network) = network("joining_an_unreachable_cluster_fails_soon") else { return };
     let machine = Machine::new();
     let hole = format!("{}:7000", network.address(99));
-    let joined = network.at(1, || machine.run(&format!("start --join {hole} --token any.sha256-{}", "0".repeat(64))));
+    let joined = network
+        .at(1, || machine.run(&format!("start --join {hole} --join-wait 1 --token any.sha256-{}", "0".repeat(64))));
     println!("an unreachable address was abandoned after {:.1?}", joined.took);
     joined.fails_with(Duration::from_secs(30), &[&hole]);
     machine.is_empty_soon(&BTreeSet::new());

@@ -13,7 +13,7 @@ fn a_refused_join_reports_the_reason_and_leaves_no_files() {
     let head = machine.start("--head --num-cpus 1 --gcs-replicas 1 --tls");
     let token = machine.run("token").text.trim().to_owned();
     let join = |token: &str, address: &str| {
-        let mut command = other.actinic(&format!("start --join {address} --num-cpus 1"));
+        let mut command = other.actinic(&format!("start --join {address} --num-cpus 1 --join-wait 1"));
         output_of({
             command.env("ACTINIC_TOKEN", token);
             command
@@ -27,7 +27,7 @@ fn a_refused_join_reports_the_reason_and_leaves_no_files() {
     join(&token, "nothing").fails_with(SOON, &["no cluster found at nothing"]);
     // A node in the foreground reports the cause, too.
     other
-        .run("start --join 127.0.0.1:1 --block")
+        .run("start --join 127.0.0.1:1 --block --join-wait 1")
         .fails_with(SOON, &["the connection to 127.0.0.1:1 failed: ", "refused"]);
     // This listener accepts connections and sends nothing.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -2,26 +2,18 @@
 
 use std::{
     fs::File,
-    future::Future,
     io::{self, Read, Write},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    runtime::{Builder, Runtime},
-};
-
 use super::{file, unusable, BackupError, BackupSummary};
 use crate::{
     error::sentence,
-    net::{frame::Purpose, handshake, stream::Stream, tls::TlsFiles, Membership, NetLimits},
+    net::{blocking::BlockingStream, frame::Purpose, tls::TlsFiles, Membership},
     node::{credentials, members},
 };
 
-/// Either end gives up if the other one sends or reads nothing for this time.
-const STALL_MAX: Duration = Duration::from_secs(120);
 /// How long the replicas are asked in turn, since they may be electing a leader.
 const SEARCH_MAX: Duration = Duration::from_secs(15);
 const AGAIN: Duration = Duration::from_millis(200);
@@ -107,8 +99,9 @@ impl Backup {
                     has_begun = true;
                     Ok(())
                 };
-                let read =
-                    BlockingStream::call(&address, &membership).and_then(|from| file::read(from, &mut to, on_part));
+                let read = BlockingStream::call(&address, &membership, Purpose::Backup)
+                    .map_err(|error| BackupError::Cluster(sentence(&error)))
+                    .and_then(|from| file::read(from, &mut to, on_part));
                 let why = match read {
                     Err(BackupError::Cluster(why)) => why,
                     Err(BackupError::Checksum) => "the connection has ended early; try again".to_owned(),
@@ -142,46 +135,4 @@ fn is_replaceable(path: &Path) -> io::Result<bool> {
     let mut beginning = Vec::new();
     File::open(path)?.take(file::MAGIC.len() as u64).read_to_end(&mut beginning)?;
     Ok(beginning.is_empty() || beginning == file::MAGIC)
-}
-
-/// A connection for a thread that may block. All its errors have the kind `ConnectionAborted`, unlike those of a file.
-pub(super) struct BlockingStream {
-    stream: Stream,
-    runtime: Runtime,
-}
-
-impl BlockingStream {
-    fn call(address: &str, membership: &Membership) -> Result<Self, BackupError> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        let call = handshake::call(address, membership, Purpose::Backup, NetLimits::default().handshake_max);
-        let (stream, _) = runtime.block_on(call).map_err(|error| BackupError::Cluster(sentence(&error)))?;
-        Ok(Self { stream, runtime })
-    }
-
-    /// Takes a connection from the listener's thread.
-    pub(super) fn accept(stream: Stream) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { stream: runtime.block_on(async { stream.arrive() })?, runtime })
-    }
-}
-
-fn wait<T>(runtime: &Runtime, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let outcome = runtime.block_on(async { tokio::time::timeout(STALL_MAX, operation).await? });
-    outcome.map_err(|error| io::Error::new(io::ErrorKind::ConnectionAborted, format!("the connection failed: {error}")))
-}
-
-impl Read for BlockingStream {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        wait(&self.runtime, self.stream.read(into))
-    }
-}
-
-impl Write for BlockingStream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        wait(&self.runtime, self.stream.write(bytes))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        wait(&self.runtime, self.stream.flush())
-    }
 }

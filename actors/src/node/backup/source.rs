@@ -11,14 +11,11 @@ use std::{
 use actinic_gcs::{store::View, tables::NodeWrite, Millis};
 use tokio::sync::Semaphore;
 
-use super::{
-    fetch::BlockingStream,
-    file::{BackupPart, BackupWriter},
-};
+use super::file::{BackupPart, BackupWriter};
 use crate::{
     error::sentence,
     gcs::TakeView,
-    net::stream::Stream,
+    net::{blocking::BlockingStream, stream::Stream},
     node::{takeover, NodeShared},
     protocol::ExecutableHash,
 };

@@ -38,6 +38,12 @@ pub(in crate::node) struct Survey {
     pub(in crate::node) nodes: Vec<NodeId>,
     /// Whether the control store keeps its majority without this node.
     pub(in crate::node) is_gcs_safe: bool,
+    /// The submissions that run here.
+    pub(in crate::node) submissions: Vec<u64>,
+    /// Whether a lease is for tasks.
+    pub(in crate::node) runs_tasks: bool,
+    /// Whether the node must end in any case. It then does not wait for further nodes to join.
+    pub(in crate::node) is_terminating: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -155,12 +161,16 @@ impl DrainerCore {
 
     fn obstacles(&mut self, survey: &Survey, objects: usize) -> Vec<String> {
         let mut all = Vec::new();
-        if !survey.is_gcs_safe {
+        if survey.is_terminating && survey.nodes.iter().all(|node| self.draining.contains(node)) {
+            return Vec::from_iter(survey.runs_tasks.then(|| "tasks are running".to_owned()));
+        }
+        if !survey.is_gcs_safe && !survey.is_terminating {
             all.push(
                 "the control store would lose its majority; add nodes first, with `--gcs-folder` if this one has it"
                     .to_owned(),
             );
         }
+        all.extend(survey.submissions.iter().map(|id| format!("submission s{id} runs on this node")));
         all.extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
         all.extend((objects > 0).then(|| format!("{objects} objects have no copy on another node")));
         let leases: BTreeSet<LeaseId> = survey.leases.iter().filter_map(|(lease, _)| *lease).collect();
@@ -217,6 +227,18 @@ mod tests {
             }
             assert_eq!(effects.last(), Some(&DrainEffect::End));
         }
+    }
+
+    #[test]
+    fn the_last_terminating_node_waits_only_for_tasks() {
+        let mut core = DrainerCore::new(NodeId(1));
+        let mut survey =
+            Survey { jobs: vec![JobId(1)], nodes: vec![NodeId(2)], is_terminating: true, ..Survey::default() };
+        assert_eq!(core.obstacles(&survey, 0), ["the driver of job 1 is connected to this node"]);
+        core.on_message(NodeId(2), DrainMessage::IsDraining(true), &mut Vec::new());
+        assert!(core.obstacles(&survey, 5).is_empty());
+        survey.runs_tasks = true;
+        assert_eq!(core.obstacles(&survey, 5), ["tasks are running"]);
     }
 
     #[test]

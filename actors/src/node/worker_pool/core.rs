@@ -11,7 +11,8 @@
 //! - A worker that hosted an actor with resource demands gets no further lease. It ends once no other process needs its objects. The
 //!   same applies to a worker that may still run tasks of a lost owner, because the next task would wait for them.
 //! - A worker that has been idle for longer than the limit is asked whether it may exit, except as many as were started in advance. It
-//!   may not while other processes need its objects, or tasks, actors or placement groups that it created still exist.
+//!   may not while other processes need its objects, or tasks, actors or placement groups that it created still exist. On a
+//!   drained node, each question lets it hand its objects over.
 //! - If [`FAILURES_MAX`] workers of a job in a row end before they are ready, the job gets no workers here for [`UNFIT_LOOKS`]
 //!   ticks, and its demands spill to other nodes.
 //! - While the driver's node is disconnected, no workers are started in advance. If the driver's node is dead, the job has ended.
@@ -486,6 +487,12 @@ impl WorkerPoolCore {
     }
 
     // --- getters ---------------------------------------------------------------------------------------------------
+
+    /// Whether the node is drained.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.is_draining
+    }
 
     /// The job of a worker.
     #[must_use]

@@ -4,6 +4,7 @@
 //! process that left the group (`setsid`, a daemon) continues.
 
 use std::{
+    ffi::OsString,
     io,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
@@ -22,7 +23,7 @@ use tokio::{
 
 use super::output::Writer;
 use crate::{
-    node::NodeShared,
+    node::{submissions::package::LIBRARIES, NodeShared},
     options::Variables,
     protocol::{JobCode, ProcessId},
     runtime::log_label::LogLabel,
@@ -32,6 +33,11 @@ pub use crate::before_main::ROLE;
 /// Time for a worker to exit after its input was closed, before it is killed. Also the time for which a process that it has started can
 /// delay the report of its end.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
+
+/// In the variables of a job: the path of its executable within its package, if it has one.
+pub(in crate::node) const PACKAGED_PROGRAM: &str = "ACTINIC_PACKAGED_PROGRAM";
+/// In the variables of a job: the folders of its driver's libraries, separated by colons.
+pub(in crate::node) const LIBRARY_PATH: &str = "ACTINIC_LIBRARY_PATH";
 
 /// Attempts to start an executable that is busy.
 const BUSY_MAX: u32 = 100;
@@ -63,10 +69,15 @@ pub(super) fn start(
         |error| tracing::warn!(%error, "output of a worker cannot be labelled with the names of its tasks"),
     );
     let role = Role::Worker { socket: shared.folder.socket().to_string_lossy().into_owned(), worker };
-    let mut command = Command::new(shared.exes.path(code.exe));
-    match Path::new(&code.cwd).is_dir() {
-        true => drop(command.current_dir(&code.cwd)),
-        false => tracing::warn!(
+    let setting = |wanted: &str| code.env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
+    let folder = setting(PACKAGED_PROGRAM).map(|_| shared.exes.unpacked(code.exe)).transpose()?;
+    let in_package = |path: &str| folder.as_ref().map(|folder| folder.join(path));
+    let exe = setting(PACKAGED_PROGRAM).and_then(in_package).unwrap_or_else(|| shared.exes.path(code.exe));
+    let mut command = Command::new(&exe);
+    let cwd = in_package(&code.cwd).unwrap_or_else(|| code.cwd.clone().into());
+    match Some(&cwd).filter(|cwd| cwd.is_dir()).or(folder.as_ref()) {
+        Some(cwd) => drop(command.current_dir(cwd)),
+        None => tracing::warn!(
             cwd = code.cwd,
             "the driver's working directory does not exist on this node; workers use that of the node"
         ),
@@ -83,14 +94,37 @@ pub(super) fn start(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
-    // A recently forked child can hold the file open for writing until it executes its own program.
+    let libraries = library_path(command.as_std(), folder.as_deref(), setting(LIBRARY_PATH));
+    command.envs(libraries);
+    Ok((dispensable(when_not_busy(|| command.spawn()), &exe)?, log_label.ok()))
+}
+
+/// Starts a process. A recently forked child can hold its file open for writing until it executes its own program.
+pub(in crate::node) fn when_not_busy<T>(mut spawn: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..BUSY_MAX {
-        match command.spawn() {
+        match spawn() {
             Err(error) if error.raw_os_error() == Some(libc::ETXTBSY) => std::thread::sleep(Duration::from_millis(2)),
-            started => return Ok((dispensable(started, &shared.exes.path(code.exe))?, log_label.ok())),
+            started => return started,
         }
     }
-    Ok((dispensable(command.spawn(), &shared.exes.path(code.exe))?, log_label.ok()))
+    spawn()
+}
+
+/// The search path of the loader, if a command needs another one: the libraries of its package, its own path, then `further`.
+pub(in crate::node) fn library_path(
+    command: &std::process::Command,
+    package: Option<&Path>,
+    further: Option<&str>,
+) -> Option<(&'static str, OsString)> {
+    const NAME: &str = "LD_LIBRARY_PATH";
+    let uploaded = package.map(|folder| folder.join(LIBRARIES)).filter(|folder| folder.exists());
+    if uploaded.is_none() && further.is_none() {
+        return None;
+    }
+    let set = command.get_envs().find(|(name, _)| *name == NAME).and_then(|(_, value)| value);
+    let own = set.map(OsString::from).or_else(|| std::env::var_os(NAME)).filter(|own| !own.is_empty());
+    let all: Vec<OsString> = [uploaded.map(Into::into), own, further.map(Into::into)].into_iter().flatten().collect();
+    Some((NAME, all.join(":".as_ref())))
 }
 
 /// Why the kernel does not run an executable: it is for another architecture, or damaged.

@@ -56,7 +56,7 @@ impl Engine {
                 self.observer.flush();
                 self.observer.on_job_end.get().into_iter().for_each(|flush| flush());
             }
-            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) => {}
+            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand => {}
         }
         self.observer.flush();
         if self.config.cluster.is_none() {

@@ -1,8 +1,11 @@
 //! The autoscaler's requests to its cluster. All of them block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use actinic::{cluster::find, state::State};
+use actinic::{
+    cluster::find,
+    state::{NodeRow, State, StateQuery, LIMIT_MAX},
+};
 use actinic_actors::autoscaler::ClusterDemand;
 use actinic_gcs::{resources::GPU, NodeId};
 
@@ -19,7 +22,8 @@ pub(super) struct ClusterAccess {
 
 pub(super) struct PollAnswer {
     pub(super) demand: ClusterDemand,
-    pub(super) warnings: Vec<String>,
+    /// A live node that has not answered.
+    pub(super) silent: Option<NodeId>,
     pub(super) access: ClusterAccess,
 }
 
@@ -28,11 +32,13 @@ pub(super) struct ClusterLink {
     state: Option<State>,
     token: String,
     has_failed: bool,
+    /// The nodes that were seen, and are not known to be dead.
+    members: BTreeSet<NodeId>,
 }
 
 impl ClusterLink {
     pub(super) fn new(which: Which) -> Self {
-        Self { which, state: None, token: String::new(), has_failed: false }
+        Self { which, state: None, token: String::new(), has_failed: false, members: BTreeSet::new() }
     }
 
     /// Looks for the cluster anew, since the last node of this machine may have ended. Only an address can lead to another cluster.
@@ -54,19 +60,20 @@ impl ClusterLink {
         };
         self.has_failed = true;
         let status = state.status()?;
-        let (mut nodes, mut warnings) = state.demand()?;
+        let (mut nodes, _) = state.demand()?;
         self.has_failed = false;
         if status.gcs.shards.is_empty() || !status.gcs.has_majority() {
             return Err("its control store has no majority".into());
         }
-        for known in &status.nodes {
-            match (nodes.iter_mut().find(|node| node.spec.id == known.spec.id), known.load.gpus_max) {
-                // The free fractions of several GPUs do not add up.
-                (Some(node), Some(largest)) => node.free.set(GPU, node.free.of(GPU).min(largest)),
-                (Some(_), None) => {}
-                (None, _) => warnings.push(format!("node {} has not answered", known.spec.id.short())),
+        let loads: BTreeMap<NodeId, _> = status.nodes.iter().map(|node| (node.spec.id, &node.load)).collect();
+        for node in &mut nodes {
+            // The free fractions of several GPUs do not add up.
+            if let Some(largest) = loads.get(&node.spec.id).and_then(|load| load.gpus_max) {
+                node.free.set(GPU, node.free.of(GPU).min(largest));
             }
         }
+        let answered = nodes.iter().map(|node| node.spec.id).collect();
+        let silent = self.silent_node(&state, loads.into_keys(), &answered)?;
         // After a rotation, a node of this machine has the new token.
         let id = state.cluster_id().unwrap_or_default();
         if let Some(found) = find().unwrap_or_default().into_iter().find(|found| found.card.cluster == id) {
@@ -75,7 +82,25 @@ impl ClusterLink {
         let voters: BTreeMap<String, bool> = status.gcs.shards.into_iter().flatten().collect();
         let live: Vec<&str> = voters.iter().filter(|(_, is_alive)| **is_alive).map(|(at, _)| at.as_str()).collect();
         let access = ClusterAccess { join: live.join(","), token: self.token.clone() };
-        Ok(PollAnswer { demand: ClusterDemand { nodes, is_complete: warnings.is_empty(), voters }, warnings, access })
+        Ok(PollAnswer { demand: ClusterDemand { nodes, is_complete: silent.is_none(), voters }, silent, access })
+    }
+
+    /// A node without a connection is missing from an answer without any warning. Only the control store says whether it is dead.
+    /// That request costs more, so it is made at first, and when a node is missing.
+    fn silent_node(
+        &mut self,
+        state: &State,
+        connected: impl Iterator<Item = NodeId>,
+        answered: &BTreeSet<NodeId>,
+    ) -> Fallible<Option<NodeId>> {
+        if !self.members.is_empty() {
+            self.members.extend(connected.chain(answered.iter().copied()));
+        }
+        if self.members.is_empty() || !self.members.is_subset(answered) {
+            let live = state.list::<NodeRow>(&StateQuery::new().filter("state!=dead").limit(LIMIT_MAX))?;
+            self.members = live.rows.iter().map(|node| node.id).chain(answered.iter().copied()).collect();
+        }
+        Ok(self.members.difference(answered).next().copied())
     }
 
     /// The core repeats a request that has failed.

@@ -1,6 +1,7 @@
 //! Moves actors away from a node that is drained.
 //!
-//! 1. Unless any node can take the actor, its next host is [reserved](super::targets).
+//! 1. Unless any node can take the actor, its next host is [reserved](super::targets). The request for an actor of a placement group
+//!    comes only after its bundle has moved.
 //! 2. All watchers get [`ActorStatus::Moving`](crate::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
 //!    calls are answered.
 //! 3. The host pauses the timers of the hook `started`, and saves the state. If the manager refuses that state, they resume.
@@ -71,11 +72,8 @@ impl Record {
 
     /// Why a new actor with the same options would come to the same node.
     fn binding(&self) -> Option<&'static str> {
-        match self.new.options.strategy {
-            SchedulingStrategy::PlacementGroup { .. } => Some("it belongs to a placement group"),
-            SchedulingStrategy::NodeAffinity { soft: false, .. } => Some("it is bound to this node"),
-            _ => None,
-        }
+        let is_bound = matches!(self.new.options.strategy, SchedulingStrategy::NodeAffinity { soft: false, .. });
+        is_bound.then_some("it is bound to this node")
     }
 
     fn is_ending(&self) -> bool {

@@ -1,0 +1,53 @@
+//! The event for each restart of an actor. Its cause is the loss of its host, or else the exit that the host has reported before.
+
+use actinic_gcs::ActorId;
+
+use super::ActorManagerEvent;
+use crate::{
+    protocol::ActorRequest,
+    recent::Recent,
+    state::{now_us, rows::EventRow},
+    supervision::Exit,
+    text::{shortened, REASON_BYTES_MAX},
+};
+
+const EXITS_MAX: usize = 1_024;
+
+#[derive(Default)]
+pub(super) struct RestartCauses {
+    exits: Recent<ActorId, Exit, EXITS_MAX>,
+    /// The loss that the latest event has reported.
+    loss: Option<String>,
+}
+
+impl RestartCauses {
+    pub(super) fn on_event(&mut self, event: &ActorManagerEvent) {
+        if let ActorManagerEvent::Request(.., ActorRequest::Exited { actor, exit, .. }) = event {
+            self.exits.insert(*actor, exit.exit.clone());
+        }
+        self.loss = match event {
+            ActorManagerEvent::ProcessDied(process, reason) => Some(format!("its worker {process} was lost: {reason}")),
+            ActorManagerEvent::NodeDied(node, reason) => Some(format!("its node {} was lost: {reason}", node.short())),
+            ActorManagerEvent::TakenOver(_) => Some("its node was lost".to_owned()),
+            _ => None,
+        };
+    }
+
+    /// The state API puts the class of the actor before the message.
+    pub(super) fn on_restart(&mut self, actor: ActorId, number: u32) -> EventRow {
+        let cause = match (&self.loss, self.exits.remove(&actor)) {
+            (Some(loss), _) => loss.clone(),
+            (None, Some(Exit::Failed(reason))) => reason,
+            (None, Some(Exit::Killed)) => "it was killed".to_owned(),
+            (None, Some(Exit::Normal)) => "it has stopped".to_owned(),
+            (None, None) => "its worker was lost, or it has ended without a failure".to_owned(),
+        };
+        EventRow {
+            occurred_at_us: now_us(),
+            severity: "WARNING".to_owned(),
+            label: "ACTOR_RESTARTED".to_owned(),
+            subject: actor.to_string(),
+            message: format!("restart number {number}: {}", shortened(&cause, REASON_BYTES_MAX)),
+        }
+    }
+}

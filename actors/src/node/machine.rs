@@ -1,0 +1,195 @@
+//! Measures the processor time, memory and disk that all processes of a machine use, within the limits of its cgroups.
+//!
+//! It reads a few files for each request, and has no timer. So the load is the mean since the previous request.
+
+use std::{
+    fs,
+    ops::RangeInclusive,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use actinic_gcs::NodeId;
+use parking_lot::Mutex;
+
+use crate::{
+    state::metrics::{Sample, Series},
+    store::machine_memory::tightest,
+};
+
+/// The kernel counts in ticks, so a shorter time gives no useful load.
+pub const LOAD_TIME_MIN: Duration = Duration::from_millis(500);
+/// The mean of a longer time is not the present load.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// The CPUs that this process may use, and the time that all processes have spent on them.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Processors {
+    cpus: f64,
+    busy_seconds: f64,
+}
+
+/// The latest reading from which a load is computed.
+struct LoadMeter {
+    at: Instant,
+    busy_seconds: f64,
+    cpus_used: Option<f64>,
+}
+
+impl LoadMeter {
+    fn on_reading(&mut self, now: Instant, busy_seconds: f64) -> Option<f64> {
+        let time = now.saturating_duration_since(self.at);
+        if time >= LOAD_TIME_MIN {
+            let load = (busy_seconds - self.busy_seconds).max(0.0) / time.as_secs_f64();
+            *self = Self { at: now, busy_seconds, cpus_used: (time <= LOAD_TIME_MAX).then_some(load) };
+        }
+        self.cpus_used
+    }
+}
+
+static LOAD: Mutex<Option<LoadMeter>> = Mutex::new(None);
+
+/// The metrics `actinic_machine_*`, without those that cannot be measured. The disk is that of `spill_folder`.
+#[must_use]
+pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
+    let (mut all, node) = (Vec::new(), node.short());
+    let mut add = |name, help, value| all.push(Series::of_runtime(name, help, &[("node", &node)], value));
+    if let Some(Processors { cpus, busy_seconds }) = processors(Path::new("/")) {
+        add("machine_cpus", "The CPUs that the node may use.", cpus);
+        add("machine_cpu_seconds_total", "The time of all processes on these CPUs.", busy_seconds);
+        let now = Instant::now();
+        let first = LoadMeter { at: now, busy_seconds, cpus_used: None };
+        if let Some(used) = LOAD.lock().get_or_insert(first).on_reading(now, busy_seconds) {
+            add("machine_cpus_used", "The busy CPUs, as a mean since the previous request.", used.min(cpus));
+        }
+    }
+    let memory = tightest();
+    if memory.total > 0 {
+        add("machine_memory_bytes", "The memory of the machine, or of its fullest cgroup.", memory.total as f64);
+        add("machine_memory_used_bytes", "The part in use, without caches.", memory.used as f64);
+    }
+    if let Some(disk) = spill_folder.ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok()) {
+        let used = disk.f_blocks.saturating_sub(disk.f_bfree) as f64 * disk.f_frsize as f64;
+        // Blocks that are reserved for root do not count.
+        let available = disk.f_bavail as f64 * disk.f_frsize as f64;
+        add("machine_disk_bytes", "The size of the disk to which objects spill.", used + available);
+        add("machine_disk_used_bytes", "The part in use.", used);
+    }
+    all
+}
+
+/// Those of the cgroup with the lowest quota, or else the CPUs of the affinity mask.
+fn processors(root: &Path) -> Option<Processors> {
+    let all = allowed_processors(root).into_iter().chain(quotas(root));
+    all.min_by(|one, other| one.cpus.total_cmp(&other.cpus))
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+/// The text after `name` in the line that begins with it.
+fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+}
+
+/// proc(5), `/proc/stat`.
+fn allowed_processors(root: &Path) -> Option<Processors> {
+    let range = |text: &str| {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        Some(first.parse().ok()?..=last.parse().ok()?)
+    };
+    let status = read(&root.join("proc/self/status"));
+    let allowed: Vec<RangeInclusive<u32>> =
+        field(&status, "Cpus_allowed_list:")?.split(',').filter_map(range).collect();
+    let busy_ticks = |line: &str| {
+        let mut words = line.split_whitespace();
+        let cpu: u32 = words.next()?.strip_prefix("cpu")?.parse().ok()?;
+        let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
+        // User, nice, system, and the two kinds of interrupt.
+        let busy = [0, 1, 2, 5, 6].iter().filter_map(|at| ticks.get(*at)).sum::<u64>();
+        allowed.iter().any(|range| range.contains(&cpu)).then_some(busy)
+    };
+    let ticks: Vec<u64> = read(&root.join("proc/stat")).lines().filter_map(busy_ticks).collect();
+    let busy_seconds = ticks.iter().sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64;
+    (!ticks.is_empty()).then_some(Processors { cpus: ticks.len() as f64, busy_seconds })
+}
+
+/// The cgroups (v1 and v2) around this process that have a quota.
+fn quotas(root: &Path) -> Vec<Processors> {
+    let (top, mut all) = (root.join("sys/fs/cgroup"), Vec::new());
+    let number = |text: &str| text.trim().parse::<f64>().ok().filter(|number| *number >= 0.0);
+    let version_2 = |group: &Path| {
+        let limit = read(&top.join(group).join("cpu.max"));
+        let (quota, period) = limit.split_once(' ')?;
+        let cpus = number(quota)? / number(period)?;
+        let busy_seconds = number(field(&read(&top.join(group).join("cpu.stat")), "usage_usec")?)? / 1e6;
+        Some(Processors { cpus, busy_seconds })
+    };
+    let version_1 = |group: &Path| {
+        let of = |controller: &str, file: &str| number(&read(&top.join(controller).join(group).join(file)));
+        let cpus = of("cpu", "cpu.cfs_quota_us")? / of("cpu", "cpu.cfs_period_us")?;
+        Some(Processors { cpus, busy_seconds: of("cpuacct", "cpuacct.usage")? / 1e9 })
+    };
+    for line in read(&root.join("proc/self/cgroup")).lines() {
+        let [_, controllers, path] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
+        let groups = Path::new(path.trim_start_matches('/')).ancestors();
+        if controllers.is_empty() {
+            all.extend(groups.filter_map(version_2));
+        } else if controllers.split(',').any(|name| name == "cpu") {
+            all.extend(groups.filter_map(version_1));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn processors_with(files: &[(&str, &str)]) -> Option<Processors> {
+        let root = tempfile::tempdir().unwrap();
+        let machine = [
+            ("proc/self/status", "Name:\tnode\nCpus_allowed_list:\t0,2-3\n"),
+            ("proc/stat", "cpu  9 9 9 9\ncpu0 50 0 50 7 7 0 0\ncpu1 900 0 0 7\ncpu2 100 0 0 7\ncpu3 0 0 0 7 7 60 40\n"),
+        ];
+        for (path, text) in machine.iter().chain(files) {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        processors(root.path())
+    }
+
+    #[test]
+    fn the_lowest_of_quotas_and_affinity_mask_applies() {
+        let busy_seconds = 300.0 / rustix::param::clock_ticks_per_second() as f64;
+        assert_eq!(processors_with(&[]), Some(Processors { cpus: 3.0, busy_seconds }));
+        let version_2 = [
+            ("proc/self/cgroup", "0::/pod/container\n"),
+            ("sys/fs/cgroup/pod/container/cpu.max", "max 100000\n"),
+            ("sys/fs/cgroup/pod/cpu.max", "150000 100000\n"),
+            ("sys/fs/cgroup/pod/cpu.stat", "usage_usec 8000000\nuser_usec 1\n"),
+        ];
+        assert_eq!(processors_with(&version_2), Some(Processors { cpus: 1.5, busy_seconds: 8.0 }));
+        let version_1 = |quota| {
+            processors_with(&[
+                ("proc/self/cgroup", "3:cpuset:/\n2:cpu,cpuacct:/job\n"),
+                ("sys/fs/cgroup/cpu/job/cpu.cfs_quota_us", quota),
+                ("sys/fs/cgroup/cpu/job/cpu.cfs_period_us", "100000\n"),
+                ("sys/fs/cgroup/cpuacct/job/cpuacct.usage", "2000000000\n"),
+            ])
+        };
+        assert_eq!(version_1("50000\n"), Some(Processors { cpus: 0.5, busy_seconds: 2.0 }));
+        assert_eq!([version_1("-1\n"), version_1("800000\n")], [processors_with(&[]); 2]);
+    }
+
+    #[test]
+    fn the_load_is_the_mean_since_a_recent_reading() {
+        let start = Instant::now();
+        let mut meter = LoadMeter { at: start, busy_seconds: 10.0, cpus_used: None };
+        let readings = [(100, 10.1), (2_000, 13.0), (2_100, 13.0), (600_000, 20.0), (601_000, 20.5)];
+        let loads = readings.map(|(ms, busy)| meter.on_reading(start + Duration::from_millis(ms), busy));
+        assert_eq!(loads, [None, Some(1.5), Some(1.5), None, Some(0.5)]);
+    }
+}

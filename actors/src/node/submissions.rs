@@ -1,0 +1,268 @@
+//! `SubmissionRunner`: runs submitted programs as drivers, and starts them again after the loss of their node. [`core`] decides.
+//!
+//! Every node has one, on a thread of its own, since it waits for the control store. It makes a pass over the unfinished records
+//! after each change of a record or of the nodes, and has no timer.
+
+mod attempt;
+mod core;
+pub(super) mod intake;
+pub mod package;
+pub(super) mod table;
+pub mod upload;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+        Arc, OnceLock,
+    },
+};
+
+use actinic_gcs::{JobId, NodeId};
+use actix::prelude::*;
+use parking_lot::Mutex;
+use rustix::process::{kill_process_group, Pid, Signal};
+
+use self::core::RunnerView;
+use super::{worker_pool::WorkerPoolEvent, NodeShared};
+use crate::{
+    protocol::{ClassSpec, ExecutableHash, JobCode, JobShare, ProcessId},
+    state::{
+        now_us,
+        submission::{Submission, SubmissionState},
+    },
+};
+
+/// The environment variable with the id of the submission that has started a process.
+const ID_VARIABLE: &str = "ACTINIC_SUBMISSION";
+
+#[derive(Message)]
+#[rtype(result = "()")]
+enum RunnerEvent {
+    Pass,
+    /// A tool has uploaded a package.
+    Received(ExecutableHash),
+}
+
+/// An attempt on this node.
+struct Run {
+    package: ExecutableHash,
+    group: OnceLock<Pid>,
+    must_stop: AtomicBool,
+}
+
+/// What other components of the node share with the runner.
+#[derive(Default)]
+pub(super) struct Submissions {
+    runner: OnceLock<Addr<SubmissionRunner>>,
+    runs: Mutex<BTreeMap<u64, Arc<Run>>>,
+    /// The unfinished records of the last pass.
+    open: Mutex<Vec<Submission>>,
+    is_pass_due: AtomicBool,
+    /// The count of missed changes at the last pass, or `u64::MAX` if that has failed.
+    missed: AtomicU64,
+    is_closed: AtomicBool,
+    /// The conditions of the queued submissions that no node meets. One node with a replica lists them.
+    unplaceable: Mutex<Vec<ClassSpec>>,
+}
+
+impl Submissions {
+    fn send(&self, event: RunnerEvent) {
+        if let Some(runner) = self.runner.get() {
+            runner.do_send(event);
+        }
+    }
+
+    /// Requests a pass.
+    pub(super) fn wake(&self) {
+        if self.runner.get().is_some() && !self.is_pass_due.swap(true, SeqCst) {
+            self.send(RunnerEvent::Pass);
+        }
+    }
+
+    pub(super) fn on_nodes_changed(&self, is_voter: bool) {
+        if is_voter || !self.open.lock().is_empty() {
+            self.wake();
+        }
+    }
+
+    /// An executable or a package has arrived.
+    pub(super) fn on_arrived(&self, file: ExecutableHash) {
+        if self.open.lock().iter().any(|record| record.package == file) {
+            self.wake();
+        }
+    }
+
+    /// Requests a pass if the last one has failed, or if the subscription has missed changes since then.
+    pub(super) fn catch_up(&self, missed: u64) {
+        if self.missed.load(SeqCst) != missed {
+            self.wake();
+        }
+    }
+
+    /// The submissions that run here.
+    pub(super) fn running(&self) -> Vec<u64> {
+        self.runs.lock().keys().copied().collect()
+    }
+
+    /// The demand for further nodes.
+    pub(super) fn waiting(&self) -> Vec<(ClassSpec, u32)> {
+        self.unplaceable.lock().iter().map(|spec| (spec.clone(), 1)).collect()
+    }
+
+    fn package_of(&self, id: u64) -> Option<ExecutableHash> {
+        self.runs.lock().get(&id).map(|run| run.package)
+    }
+
+    /// Sends a signal to the processes of all attempts.
+    pub(super) fn signal(&self, signal: Signal) {
+        for group in self.runs.lock().values().filter_map(|run| run.group.get()) {
+            // Fails if the program has just ended.
+            let _ = kill_process_group(*group, signal);
+        }
+    }
+
+    /// The node ends: no attempt starts, and none is recorded as ended.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, SeqCst);
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(SeqCst)
+    }
+}
+
+struct SubmissionRunner {
+    shared: Arc<NodeShared>,
+    /// The packages that the worker pool keeps for this runner.
+    kept: BTreeSet<ExecutableHash>,
+}
+
+/// Starts the runner, and returns its thread.
+pub(super) fn start(shared: &Arc<NodeShared>) -> Arbiter {
+    let arbiter = Arbiter::new();
+    let runner = SubmissionRunner { shared: shared.clone(), kept: BTreeSet::new() };
+    let _ = shared.submissions.runner.set(SubmissionRunner::start_in_arbiter(&arbiter.handle(), |_| runner));
+    let weak = Arc::downgrade(shared);
+    shared.gcs.subscribe(table::changes(), move |_| weak.upgrade().iter().for_each(|shared| shared.submissions.wake()));
+    shared.submissions.wake();
+    arbiter
+}
+
+impl SubmissionRunner {
+    fn pass(&mut self) -> io::Result<()> {
+        let shared = self.shared.clone();
+        let open = table::open(&shared.gcs)?;
+        // Before the view, so that a package is either present in it, or causes another pass.
+        shared.submissions.open.lock().clone_from(&open);
+        let view = self.view(&open)?;
+        *shared.submissions.unplaceable.lock() = self.unplaceable(&open);
+        let plan = self::core::plan(&view, &open);
+        let unneeded = self.kept.iter().filter(|package| !plan.packages.contains_key(package));
+        unneeded.for_each(|package| shared.pool(WorkerPoolEvent::Release(*package)));
+        self.kept.retain(|package| plan.packages.contains_key(package));
+        plan.packages.into_iter().for_each(|(package, source)| self.keep(package, source));
+        for (before, after) in plan.changes {
+            table::change(&shared.gcs, before.id, |stored| (*stored == before).then(|| after.clone()))?;
+        }
+        // A claim causes the next pass, which starts the program. So a claim with an unknown outcome is started, too.
+        shared.submissions.runs.lock().retain(|id, _| open.iter().any(|record| record.id == *id));
+        for record in open.iter().filter(|record| record.node == Some(view.me)) {
+            self.start_attempt(record)?;
+        }
+        let runs = shared.submissions.runs.lock();
+        plan.stops.iter().filter_map(|id| runs.get(id)).for_each(|run| run.must_stop.store(true, SeqCst));
+        Ok(())
+    }
+
+    fn view(&self, open: &[Submission]) -> io::Result<RunnerView> {
+        let shared = &self.shared;
+        let named = open.iter().flat_map(|record| record.holders.iter().chain(&record.node).chain(&record.home));
+        let living = shared.cluster_view();
+        let mut dead = BTreeSet::new();
+        for node in named.copied().collect::<BTreeSet<NodeId>>() {
+            // The list may lack a node that has just joined.
+            let is_listed = living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok();
+            if !is_listed && !shared.gcs.node_info(node).map_err(io::Error::other)?.is_some_and(|info| info.is_alive())
+            {
+                dead.insert(node);
+            }
+        }
+        Ok(RunnerView {
+            me: shared.spec.id,
+            cluster: NodeId(shared.membership.cluster),
+            labels: shared.spec.labels.clone(),
+            is_voter: shared.voters().contains(&shared.spec.id),
+            is_draining: shared.lifecycle.draining.lock().contains(&shared.spec.id),
+            slots: shared.lifecycle.options.submissions,
+            dead,
+            present: open.iter().map(|record| record.package).filter(|package| shared.exes.has(*package)).collect(),
+            now_us: now_us(),
+        })
+    }
+
+    fn unplaceable(&self, open: &[Submission]) -> Vec<ClassSpec> {
+        let nodes = self.shared.cluster_view();
+        let is_first_voter = self.shared.voters().first() == Some(&self.shared.spec.id);
+        let queued = open.iter().filter(|record| is_first_voter && record.state == SubmissionState::Queued);
+        let unmet = queued.filter(|record| !nodes.nodes.iter().any(|node| record.labels.fits(&node.spec.labels)));
+        unmet.map(|record| ClassSpec { labels: record.labels.clone(), ..ClassSpec::default() }).collect()
+    }
+
+    /// Lets the worker pool fetch and keep a package, like the executable of a detached actor.
+    fn keep(&mut self, package: ExecutableHash, source: NodeId) {
+        if self.kept.insert(package) {
+            self.shared.pool(WorkerPoolEvent::Keep(Box::new(JobCode {
+                job: JobId(0),
+                exe: package,
+                exe_bytes: 0,
+                namespace: String::new(),
+                driver: ProcessId::manager(source),
+                cwd: String::new(),
+                env: Vec::new(),
+                functions: 0,
+                share: JobShare::default(),
+            })));
+        }
+    }
+
+    fn start_attempt(&self, record: &Submission) -> io::Result<()> {
+        let submissions = &self.shared.submissions;
+        if submissions.is_closed() || submissions.runs.lock().contains_key(&record.id) {
+            return Ok(());
+        }
+        let run = Arc::new(Run { package: record.package, group: OnceLock::new(), must_stop: AtomicBool::new(false) });
+        submissions.runs.lock().insert(record.id, run.clone());
+        let (shared, own) = (self.shared.clone(), record.clone());
+        let thread = std::thread::Builder::new().name("actinic-attempt".to_owned());
+        let started = thread.spawn(move || attempt::run(&shared, &own, &run));
+        started.map(drop).inspect_err(|_| _ = submissions.runs.lock().remove(&record.id))
+    }
+}
+
+impl Actor for SubmissionRunner {
+    type Context = Context<Self>;
+}
+
+impl Handler<RunnerEvent> for SubmissionRunner {
+    type Result = ();
+
+    fn handle(&mut self, event: RunnerEvent, _: &mut Context<Self>) {
+        let shared = self.shared.clone();
+        if let RunnerEvent::Received(package) = event {
+            // The next pass releases it, unless a record needs it.
+            self.keep(package, shared.spec.id);
+            return shared.submissions.wake();
+        }
+        shared.submissions.is_pass_due.store(false, SeqCst);
+        if shared.submissions.is_closed() {
+            return;
+        }
+        shared.submissions.missed.store(shared.gcs.missed(), SeqCst);
+        if let Err(error) = self.pass() {
+            tracing::warn!(%error, "cannot read or change the submissions");
+            shared.submissions.missed.store(u64::MAX, SeqCst);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! One attempt of a submission: starts its program, writes its output to the control store, and records its end.
+//!
+//! Invariants:
+//! - The program leads a process group. All processes of the group end with it, and with the node, however that ends.
+//! - The record ends after the log is complete.
+//! - An end that the end of the node has caused is not recorded, so the attempt counts as lost.
+
+use std::{
+    io::{self, PipeReader, Read},
+    os::unix::process::{CommandExt, ExitStatusExt},
+    process::{Child, Command, Stdio},
+    sync::{
+        atomic::Ordering::Acquire,
+        mpsc::{self, Receiver},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use actinic_gcs::spec::JobOutcome;
+use rustix::process::{kill_process_group, test_kill_process_group, Pid, Signal};
+
+use super::{
+    package,
+    table::{self, LogWriter},
+    Run, ID_VARIABLE,
+};
+use crate::{
+    node::{
+        worker_pool::{library_path, when_not_busy},
+        NodeShared,
+    },
+    state::{now_us, submission::Submission, Want},
+};
+
+/// The interval between two writes to the log, and between checks of the process.
+const POLL: Duration = Duration::from_millis(50);
+/// With [`POLL`], it bounds the load of a log on the control store. A faster program waits.
+const WRITE_BYTES_MAX: usize = 512 << 10;
+/// The time between SIGTERM and SIGKILL.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+/// How long a process that has left the group can delay the end by keeping the output open.
+const OUTPUT_GRACE: Duration = Duration::from_secs(1);
+
+/// Kills a process group when its standard input closes.
+const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
+
+pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
+    let code = attend(shared, record, run).map_err(|error| error.to_string());
+    if shared.submissions.is_closed() {
+        return;
+    }
+    let exited = |stored: &Submission| (stored.node == record.node).then(|| stored.exited(code.clone(), now_us()));
+    // First, so that a tool finds the job failed once the submission is.
+    let stored = table::list(&shared.gcs, Some(record.id)).ok().and_then(|mut all| exited(&all.pop()?));
+    if let Some((job, message)) = stored.and_then(|ended| Some((*ended.jobs.last()?, ended.detail?))) {
+        shared.gcs.job_finished(job, JobOutcome::Failed { message });
+    }
+    let _ = until_answered(shared, || table::change(&shared.gcs, record.id, exited));
+}
+
+/// Repeats a request through an outage of the control store. Fails only if the node ends.
+fn until_answered<T>(shared: &NodeShared, mut request: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match request() {
+            Err(error) if !shared.submissions.is_closed() => {
+                tracing::warn!(%error, "cannot store the record or the output of a submission yet");
+                thread::sleep(OUTPUT_GRACE);
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
+    let folder = shared.exes.unpacked(record.package)?;
+    let launch = package::launch_in(&folder)?;
+    let (program, arguments) = launch.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let mut command = Command::new(program);
+    match launch.place {
+        Some((cwd, variables)) => command.current_dir(cwd).env_clear().envs(variables).envs(launch.env),
+        None => {
+            let libraries = library_path(command.envs(launch.env), Some(&folder), None);
+            command.current_dir(&folder).envs(libraries)
+        }
+    };
+    command.args(arguments).process_group(0).stdin(Stdio::null());
+    command.env("ACTINIC_ADDRESS", &shared.card.address).env(ID_VARIABLE, format!("s{}", record.id));
+    command.env("ACTINIC_ATTEMPT", record.attempt.to_string());
+    Ok(command)
+}
+
+/// Returns the exit code as a shell reports it.
+fn attend(shared: &NodeShared, record: &Submission, run: &Run) -> io::Result<u8> {
+    let mut log = until_answered(shared, || LogWriter::open(&shared.gcs, record.id))?;
+    if let Some(loss) = &record.detail {
+        let line = format!("\nactinic: {loss}; attempt {} starts on node {}\n", record.attempt, shared.spec.id.short());
+        until_answered(shared, || log.append(&shared.gcs, line.as_bytes()))?;
+    }
+    let (output, input) = io::pipe()?;
+    let output = read_in_thread(output)?;
+    let mut command = command_of(shared, record)?;
+    command.stdout(input.try_clone()?).stderr(input);
+    let failed = |error, command: &Command| format!("cannot start {}: {error}", command.get_program().display());
+    let mut child = when_not_busy(|| command.spawn()).map_err(|error| io::Error::other(failed(error, &command)))?;
+    drop(command);
+    let group = Pid::from_child(&child);
+    let _guard = GroupGuard::start(group);
+    let _ = run.group.set(group);
+    let with_pid = |stored: &Submission| {
+        (stored.node == record.node).then(|| Submission { pid: Some(child.id()), ..stored.clone() })
+    };
+    until_answered(shared, || table::change(&shared.gcs, record.id, with_pid))?;
+    let mut copy = || copy_output(shared, &output, &mut log);
+    let mut stopped_at = None;
+    let status = loop {
+        copy();
+        if stopped_at.is_none() && run.must_stop.load(Acquire) {
+            stop_jobs(shared, record.id);
+            let _ = kill_process_group(group, Signal::TERM);
+            stopped_at = Some(Instant::now());
+        }
+        let has_time = stopped_at.map(|at| at.elapsed() < STOP_GRACE);
+        match child.try_wait()? {
+            // A shell ends at once on SIGTERM, while its children may still save their work.
+            Some(_) if has_time == Some(true) && test_kill_process_group(group).is_ok() => {}
+            Some(status) => break status,
+            None if has_time == Some(false) => drop(kill_process_group(group, Signal::KILL)),
+            None => {}
+        }
+        thread::sleep(POLL);
+    };
+    let _ = kill_process_group(group, Signal::KILL);
+    let ended_at = Instant::now();
+    // The buffers on the way hold less than two writes.
+    while [copy(), copy(), copy()] == [true; 3] && ended_at.elapsed() < OUTPUT_GRACE {
+        thread::sleep(POLL / 10);
+    }
+    Ok(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1) as u8)
+}
+
+fn read_in_thread(mut output: PipeReader) -> io::Result<Receiver<Vec<u8>>> {
+    const PART_BYTES: usize = 64 << 10;
+    let (parts, received) = mpsc::sync_channel(WRITE_BYTES_MAX / PART_BYTES);
+    thread::Builder::new().name("actinic-output".to_owned()).spawn(move || {
+        let mut part = vec![0; PART_BYTES];
+        while output.read(&mut part).is_ok_and(|read| read > 0 && parts.send(part[..read].to_vec()).is_ok()) {}
+    })?;
+    Ok(received)
+}
+
+/// Writes what has arrived. Returns whether more can follow.
+fn copy_output(shared: &NodeShared, output: &Receiver<Vec<u8>>, log: &mut LogWriter) -> bool {
+    let mut bytes = Vec::new();
+    let is_open = loop {
+        match output.try_recv() {
+            Ok(part) => bytes.extend(part),
+            Err(error) => break error == mpsc::TryRecvError::Empty,
+        }
+        if bytes.len() >= WRITE_BYTES_MAX {
+            break true;
+        }
+    };
+    if !bytes.is_empty() {
+        let _ = until_answered(shared, || log.append(&shared.gcs, &bytes));
+    }
+    is_open
+}
+
+/// Records the running jobs of a submission and their unfinished tasks as stopped.
+fn stop_jobs(shared: &NodeShared, id: u64) {
+    let jobs = table::list(&shared.gcs, Some(id)).into_iter().flatten().flat_map(|record| record.jobs);
+    for job in jobs.filter(|job| shared.processes.jobs().contains(job)) {
+        futures::executor::block_on(shared.addresses.report(Want::Flush(job).encode()));
+        shared.gcs.job_finished(job, JobOutcome::Stopped);
+    }
+}
+
+/// Kills a process group when it is dropped, or when this process ends. The latter needs a shell.
+struct GroupGuard(Pid, Option<Child>);
+
+impl GroupGuard {
+    fn start(group: Pid) -> Self {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", GUARD, &group.as_raw_nonzero().to_string()]).process_group(0);
+        Self(group, shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok())
+    }
+}
+
+impl Drop for GroupGuard {
+    fn drop(&mut self) {
+        let _ = kill_process_group(self.0, Signal::KILL);
+        let _ = self.1.as_mut().map(Child::wait);
+    }
+}

@@ -1,0 +1,196 @@
+//! The core of the submission runner: what one node does about the unfinished submissions.
+//!
+//! Nodes exchange no messages for this. Each change replaces the record that it was decided on, or has no effect.
+//!
+//! Invariants:
+//! - A node starts a program only after the record names it.
+//! - Another attempt starts only after the node of the last one was declared dead.
+//! - The nodes with a replica keep the package of each unfinished upload, so it outlives any one node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actinic_gcs::NodeId;
+
+use crate::{
+    protocol::ExecutableHash,
+    state::submission::{Submission, SubmissionState},
+};
+
+/// What a node knows at a pass.
+#[derive(Clone, Debug)]
+pub(super) struct RunnerView {
+    pub(super) me: NodeId,
+    pub(super) cluster: NodeId,
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) is_voter: bool,
+    pub(super) is_draining: bool,
+    /// How many uploads it may run at a time.
+    pub(super) slots: usize,
+    /// The nodes in the records that were declared dead.
+    pub(super) dead: BTreeSet<NodeId>,
+    /// The packages in the records that this node has.
+    pub(super) present: BTreeSet<ExecutableHash>,
+    pub(super) now_us: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct RunnerPlan {
+    /// Each record with its replacement. One that changes to `Running` is started here.
+    pub(super) changes: Vec<(Submission, Submission)>,
+    /// The packages to fetch and keep, each with a node that has had it.
+    pub(super) packages: BTreeMap<ExecutableHash, NodeId>,
+    /// The programs of this node that must end.
+    pub(super) stops: Vec<u64>,
+}
+
+impl Submission {
+    pub(super) fn ended(&self, state: SubmissionState, detail: Option<String>, now_us: u64) -> Self {
+        Self { state, detail, ended_at_us: Some(now_us), ..self.clone() }
+    }
+
+    /// The record after a request to stop it.
+    pub(super) fn stopping(&self, now_us: u64) -> Self {
+        match self.state {
+            SubmissionState::Queued => self.ended(SubmissionState::Stopped, None, now_us),
+            _ => Self { is_stopping: true, ..self.clone() },
+        }
+    }
+
+    /// The record after its program has ended with this code, or could not start.
+    pub(super) fn exited(&self, code: Result<u8, String>, now_us: u64) -> Self {
+        let (state, detail) = match &code {
+            _ if self.is_stopping => (SubmissionState::Stopped, None),
+            Ok(0) => (SubmissionState::Succeeded, None),
+            Ok(code) => (SubmissionState::Failed, Some(format!("its program has exited with code {code}"))),
+            Err(why) => (SubmissionState::Failed, Some(why.clone())),
+        };
+        Self { exit_code: code.ok(), ..self.ended(state, detail, now_us) }
+    }
+
+    /// The record after a loss, if there was one.
+    fn after_loss(&self, view: &RunnerView) -> Option<Self> {
+        let lost = |why: &str| self.ended(SubmissionState::Lost, Some(why.to_owned()), view.now_us);
+        if self.cluster != view.cluster {
+            return Some(lost("its cluster was restored from a backup; submit it again"));
+        }
+        let node = self.node.or(self.home).filter(|node| view.dead.contains(node))?;
+        let why = format!("attempt {} has ended with its node {}", self.attempt, node.short());
+        Some(match self.home {
+            _ if self.is_stopping => self.ended(SubmissionState::Stopped, None, view.now_us),
+            Some(_) => lost(&format!("{why}; only an uploaded program is retried")),
+            None if self.attempt > self.retries => lost(&format!("{why}, and no retry is left")),
+            None => Self { state: SubmissionState::Queued, node: None, pid: None, detail: Some(why), ..self.clone() },
+        })
+    }
+
+    fn may_run_on(&self, view: &RunnerView) -> bool {
+        match self.home {
+            Some(home) => home == view.me,
+            None if view.is_draining => false,
+            None if self.labels.is_empty() => view.is_voter,
+            None => self.labels.fits(&view.labels),
+        }
+    }
+}
+
+/// `open` has the oldest first.
+pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
+    let mut plan = RunnerPlan::default();
+    let mut running = open.iter().filter(|record| record.node == Some(view.me) && record.home.is_none()).count();
+    for record in open {
+        if let Some(next) = record.after_loss(view) {
+            plan.changes.extend(view.is_voter.then(|| (record.clone(), next)));
+            continue;
+        }
+        let runs_here = record.node == Some(view.me);
+        let is_upload = record.home.is_none();
+        let may_start =
+            record.state == SubmissionState::Queued && record.may_run_on(view) && (!is_upload || running < view.slots);
+        plan.stops.extend((runs_here && record.is_stopping).then_some(record.id));
+        if !(runs_here || may_start || record.holders.contains(&view.me) || (is_upload && view.is_voter)) {
+            continue;
+        }
+        let source = record.holders.iter().find(|node| !view.dead.contains(node));
+        plan.packages.insert(record.package, source.copied().unwrap_or(view.me));
+        if !view.present.contains(&record.package) {
+            continue;
+        }
+        let mut next = record.clone();
+        next.holders.retain(|node| !view.dead.contains(node));
+        next.holders.insert(view.me);
+        if may_start {
+            running += usize::from(is_upload);
+            next.state = SubmissionState::Running;
+            next.attempt += 1;
+            next.node = Some(view.me);
+            next.started_at_us = Some(view.now_us);
+            next.jobs.clear();
+        }
+        plan.changes.extend((next != *record).then(|| (record.clone(), next)));
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use actinic_gcs::spec::LabelSelector;
+
+    use super::*;
+    use crate::state::submission::SubmissionRequest;
+
+    const PACKAGE: ExecutableHash = ExecutableHash([1; 32]);
+
+    fn view(me: u128) -> RunnerView {
+        RunnerView {
+            me: NodeId(me),
+            cluster: NodeId(9),
+            labels: BTreeMap::new(),
+            is_voter: true,
+            is_draining: false,
+            slots: 1,
+            dead: BTreeSet::new(),
+            present: [PACKAGE].into(),
+            now_us: 5,
+        }
+    }
+
+    fn queued(id: u64) -> Submission {
+        let request = SubmissionRequest { retries: 1, ..SubmissionRequest::default() };
+        Submission { id, ..super::super::intake::record_of(&request, PACKAGE, NodeId(1), NodeId(9)) }
+    }
+
+    fn next(view: &RunnerView, record: &Submission) -> Submission {
+        plan(view, std::slice::from_ref(record)).changes.pop().map_or(record.clone(), |(_, next)| next)
+    }
+
+    #[test]
+    fn the_oldest_submissions_fill_the_slots() {
+        let started = plan(&view(1), &[queued(1), queued(2)]).changes;
+        assert_eq!(started.iter().map(|(_, next)| (next.id, next.attempt)).collect::<Vec<_>>(), [(1, 1)]);
+        assert!(plan(&view(1), &[started[0].1.clone(), queued(2)]).changes.is_empty());
+        assert_eq!(next(&RunnerView { is_draining: true, ..view(1) }, &queued(1)).state, SubmissionState::Queued);
+    }
+
+    #[test]
+    fn a_lost_attempt_is_repeated_while_retries_are_left() {
+        let without = |me, dead| RunnerView { dead: [NodeId(dead)].into(), ..view(me) };
+        let first = next(&view(1), &queued(1));
+        assert_eq!(next(&view(2), &first).node, Some(NodeId(1)), "its node lives");
+        let second = next(&without(2, 1), &next(&without(2, 1), &first));
+        assert_eq!((second.node, second.attempt), (Some(NodeId(2)), 2));
+        assert_eq!(next(&without(3, 2), &second).state, SubmissionState::Lost);
+        assert_eq!(next(&without(2, 1), &first.stopping(6)).state, SubmissionState::Stopped);
+        assert_eq!(next(&RunnerView { cluster: NodeId(8), ..view(2) }, &first).state, SubmissionState::Lost);
+    }
+
+    #[test]
+    fn a_voter_keeps_the_package_of_a_submission_for_other_nodes() {
+        let record = Submission { labels: LabelSelector::default().with("zone", "a"), ..queued(1) };
+        let fetched = plan(&RunnerView { present: BTreeSet::new(), ..view(2) }, std::slice::from_ref(&record));
+        assert_eq!((fetched.packages, fetched.changes.len()), ([(PACKAGE, NodeId(1))].into(), 0));
+        let kept = next(&view(2), &record);
+        assert_eq!((kept.state, kept.holders.len()), (SubmissionState::Queued, 2));
+        let labels = [("zone".to_owned(), "a".to_owned())].into();
+        assert_eq!(next(&RunnerView { is_voter: false, labels, ..view(3) }, &record).node, Some(NodeId(3)));
+    }
+}

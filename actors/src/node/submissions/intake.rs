@@ -1,0 +1,166 @@
+//! Accepts and stops submissions, and gives their drivers the package as their executable. All functions block.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::{self, Read},
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use actinic_gcs::{JobId, NodeId};
+
+use super::{package, table, RunnerEvent, ID_VARIABLE};
+use crate::{
+    node::{
+        worker_pool::{LIBRARY_PATH, PACKAGED_PROGRAM},
+        NodeShared,
+    },
+    protocol::{ExecutableHash, JobCode},
+    state::{
+        now_us,
+        submission::{Submission, SubmissionRequest, SubmissionState},
+    },
+    text::shortened,
+};
+
+/// How long the answer waits for a copy of the package on another node.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(60);
+const COPY_POLL: Duration = Duration::from_millis(20);
+const COMMAND_BYTES_MAX: usize = 1_024;
+const JOBS_MAX: usize = 100;
+
+pub(super) fn record_of(
+    request: &SubmissionRequest,
+    package: ExecutableHash,
+    node: NodeId,
+    cluster: NodeId,
+) -> Submission {
+    let words: Vec<_> = request.launch.command.iter().map(|word| word.to_string_lossy()).collect();
+    Submission {
+        id: 0,
+        state: SubmissionState::Queued,
+        command: shortened(&words.join(" "), COMMAND_BYTES_MAX),
+        package,
+        holders: [node].into(),
+        home: request.launch.place.as_ref().map(|_| node),
+        labels: request.labels.clone(),
+        cluster,
+        retries: request.retries,
+        attempt: 0,
+        node: None,
+        pid: None,
+        jobs: Vec::new(),
+        is_stopping: false,
+        exit_code: None,
+        submitted_at_us: now_us(),
+        started_at_us: None,
+        ended_at_us: None,
+        log_bytes: 0,
+        detail: None,
+    }
+}
+
+/// Stores the upload and the record. Returns once the submission would survive the loss of this node, if the cluster can.
+pub(in crate::node) fn submit(
+    shared: &NodeShared,
+    request: &SubmissionRequest,
+    upload: &mut dyn Read,
+) -> io::Result<Submission> {
+    if request.launch.command.is_empty() {
+        return Err(io::Error::other("a submission needs a command"));
+    }
+    if let Some((name, _)) = request.launch.env.iter().find(|(name, _)| name.is_empty() || name.contains('=')) {
+        return Err(io::Error::other(format!("{name:?} is no name of a variable")));
+    }
+    let (package, _) = shared.exes.create(&mut |to| {
+        package::write(&mut *upload, &request.launch, to)?;
+        // Only its end shows that an upload is complete.
+        io::copy(upload, &mut io::sink()).map(drop)
+    })?;
+    let me = shared.spec.id;
+    let record = record_of(request, package, me, NodeId(shared.membership.cluster));
+    let record = shared.exes.unpacked(package).and_then(|_| table::add(&shared.gcs, record));
+    shared.submissions.send(RunnerEvent::Received(package));
+    let mut record = record?;
+    let has_other_voter = || shared.voters().into_iter().any(|voter| shared.router.has_node(voter));
+    let began = Instant::now();
+    while record.home.is_none() && !record.has_ended() && record.holders.len() < 2 && has_other_voter() {
+        if began.elapsed() > COPY_WAIT_MAX {
+            tracing::warn!(id = record.id, "no other node has copied the upload of a submission yet");
+            break;
+        }
+        std::thread::sleep(COPY_POLL);
+        record = table::list(&shared.gcs, Some(record.id))?.pop().unwrap_or(record);
+    }
+    Ok(record)
+}
+
+/// Requests the end of a submission. No effect if it has ended.
+pub(in crate::node) fn stop(shared: &NodeShared, id: u64) -> io::Result<()> {
+    table::change(&shared.gcs, id, |record| Some(record.stopping(now_us()))).map(drop)
+}
+
+/// The submission of this node that has started a process.
+pub(in crate::node) fn submission_of(shared: &NodeShared, pid: i32) -> Option<u64> {
+    let variables = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let prefix = format!("{ID_VARIABLE}=s");
+    let id = variables.split(|byte| *byte == 0).find_map(|variable| variable.strip_prefix(prefix.as_bytes()))?;
+    std::str::from_utf8(id).ok()?.parse().ok().filter(|id| shared.submissions.package_of(*id).is_some())
+}
+
+/// Stores the executable of a driver, and completes its `code`, so that workers find the same files and libraries.
+pub(in crate::node) fn adopt_driver(
+    shared: &NodeShared,
+    (pid, submission): (Option<i32>, Option<u64>),
+    exe: &Path,
+    code: &mut JobCode,
+) -> io::Result<()> {
+    let mut folder = None;
+    if let Some(package) = submission.and_then(|id| shared.submissions.package_of(id)) {
+        let unpacked = shared.exes.unpacked(package)?.canonicalize()?;
+        let launch = package::launch_in(&unpacked)?;
+        // The driver's own settings come later, and replace these.
+        code.env.splice(..0, launch.env);
+        folder = launch.place.is_none().then_some((package, unpacked));
+    }
+    let libraries = pid.map(|pid| library_folders(pid, folder.as_ref().map(|(_, folder)| folder.as_path())));
+    code.env.extend(libraries.filter(|all| !all.is_empty()).map(|all| (LIBRARY_PATH.to_owned(), all)));
+    let Some((package, folder)) = folder else {
+        (code.exe, code.exe_bytes) = shared.exes.adopt(exe)?;
+        return Ok(());
+    };
+    let real = exe.canonicalize().unwrap_or_default();
+    let uploaded = real.strip_prefix(&folder).ok().filter(|path| package::is_original(&folder, path));
+    let file = shared.exes.path(package);
+    (code.exe, code.exe_bytes) = match uploaded.and_then(Path::to_str) {
+        Some(_) => (package, fs::metadata(&file)?.len()),
+        None => shared.exes.create(&mut |to| package::write_with_driver(&file, exe, to))?,
+    };
+    let program = uploaded.and_then(Path::to_str).unwrap_or(package::DRIVER);
+    code.env.push((PACKAGED_PROGRAM.to_owned(), program.to_owned()));
+    if let Ok(within) = Path::new(&code.cwd).strip_prefix(&folder) {
+        code.cwd = within.to_string_lossy().into_owned();
+    }
+    Ok(())
+}
+
+/// The folders from which a process has loaded libraries, except the system's and those of its package (proc(5), `/proc/PID/maps`).
+fn library_folders(pid: i32, package: Option<&Path>) -> String {
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+    let paths = maps.lines().filter_map(|line| Some(Path::new(&line[line.find('/')?..])));
+    let is_library = |path: &&Path| path.file_name().is_some_and(|name| name.to_string_lossy().contains(".so"));
+    let is_found = |path: &Path| package::is_in_system(path) || package.is_some_and(|folder| path.starts_with(folder));
+    let folders: BTreeSet<&str> =
+        paths.filter(is_library).filter(|path| !is_found(path)).filter_map(|path| path.parent()?.to_str()).collect();
+    Vec::from_iter(folders).join(":")
+}
+
+/// A driver of a submission has started a job.
+pub(in crate::node) fn on_job(shared: &NodeShared, id: u64, job: JobId) -> io::Result<()> {
+    let with_job = |record: &Submission| {
+        let jobs = record.jobs[record.jobs.len().saturating_sub(JOBS_MAX - 1)..].iter().copied().chain([job]).collect();
+        (record.node == Some(shared.spec.id)).then(|| Submission { jobs, ..record.clone() })
+    };
+    table::change(&shared.gcs, id, with_job).map(drop)
+}

@@ -1,0 +1,136 @@
+//! Collects the files of an upload on the machine of a tool: a working folder, a program, and its shared libraries.
+
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::package::{self, ENTRIES_MAX, LIBRARIES, PROGRAMS, SYSTEM_LIBRARIES, UPLOAD_BYTES_MAX};
+
+/// The files and folders to upload.
+#[derive(Default)]
+pub struct Upload {
+    /// The path in the archive, and that on this machine.
+    entries: Vec<(PathBuf, PathBuf)>,
+    bytes: u64,
+}
+
+fn unreadable(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
+    move |error| io::Error::new(error.kind(), format!("cannot upload {}: {error}", path.display()))
+}
+
+impl Upload {
+    /// Lists `folder` without the names and paths in `excluded`. If `program` is the path of a file, it is added, and changed to its
+    /// path on the cluster.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or the upload is too large.
+    pub fn collect(folder: Option<&Path>, excluded: &[PathBuf], program: &mut OsString) -> io::Result<Self> {
+        let mut upload = Self::default();
+        let folder = folder.map(|folder| folder.canonicalize().map_err(unreadable(folder))).transpose()?;
+        if let Some(folder) = &folder {
+            upload.add_folder(Path::new(""), folder, excluded, &mut Vec::new())?;
+        }
+        let given = PathBuf::from(&*program);
+        // A name alone is looked up on the node, as is an absolute path that this machine lacks.
+        if given.components().count() < 2 || (given.is_absolute() && !given.exists()) {
+            return Ok(upload);
+        }
+        let in_folder = folder.as_ref().map(|folder| folder.join(&given)).filter(|path| path.is_file());
+        let source = in_folder.unwrap_or(given);
+        let real = source.canonicalize().map_err(unreadable(&source))?;
+        let listed = upload.entries.iter().find(|(_, path)| *path == real || *path == source);
+        let path = match listed {
+            Some((path, _)) => path.clone(),
+            None => {
+                let path = Path::new(PROGRAMS).join(source.file_name().unwrap_or_default());
+                upload.add(path.clone(), &real)?;
+                path
+            }
+        };
+        *program = Path::new(".").join(path).into();
+        for (name, library) in libraries_of(&real)? {
+            let folder = if package::is_in_system(&library) { SYSTEM_LIBRARIES } else { LIBRARIES };
+            upload.add(Path::new(folder).join(name), &library)?;
+        }
+        Ok(upload)
+    }
+
+    fn add(&mut self, path: PathBuf, source: &Path) -> io::Result<()> {
+        let meta = fs::metadata(source).map_err(unreadable(source))?;
+        self.bytes += if meta.is_file() { meta.len() } else { 0 };
+        self.entries.push((path, source.to_owned()));
+        match self.bytes > UPLOAD_BYTES_MAX || self.entries.len() > ENTRIES_MAX {
+            true => Err(package::too_large()),
+            false => Ok(()),
+        }
+    }
+
+    /// `above` has the folders that are being listed, since a link can lead back to one.
+    fn add_folder(
+        &mut self,
+        path: &Path,
+        source: &Path,
+        excluded: &[PathBuf],
+        above: &mut Vec<PathBuf>,
+    ) -> io::Result<()> {
+        above.push(source.canonicalize()?);
+        for entry in fs::read_dir(source).map_err(unreadable(source))? {
+            let name = entry?.file_name();
+            let (path, source) = (path.join(&name), source.join(&name));
+            let is_meant =
+                |other: &PathBuf| *other == Path::new(&name) || other.strip_prefix(".").unwrap_or(other) == path;
+            // Cargo marks its folder `target` as a cache.
+            if name == ".git" || excluded.iter().any(is_meant) || source.join("CACHEDIR.TAG").exists() {
+                continue;
+            }
+            if source.is_file() {
+                self.add(path, &source)?;
+            } else if source.is_dir() && !above.contains(&source.canonicalize()?) {
+                self.add(path.clone(), &source)?;
+                self.add_folder(&path, &source, excluded, above)?;
+            }
+        }
+        above.pop();
+        Ok(())
+    }
+
+    /// Writes the tar archive.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+        let mut archive = tar::Builder::new(to);
+        for (path, source) in &self.entries {
+            let file = File::open(source).map_err(unreadable(source))?;
+            let meta = file.metadata()?;
+            package::append(&mut archive, path, meta.is_file().then(|| (meta.len(), meta.mode() & 0o100 != 0)), file)?;
+        }
+        archive.finish()
+    }
+}
+
+/// The shared libraries that the loader finds for a program, by their names. A script, or a program of another system, has none.
+fn libraries_of(program: &Path) -> io::Result<Vec<(String, PathBuf)>> {
+    let listing = match Command::new("ldd").arg(program).output() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        output => String::from_utf8_lossy(&output?.stdout).into_owned(),
+    };
+    let library = |line: &str| {
+        let (name, found) = line.trim().split_once(" => ")?;
+        let (path, _address) = found.rsplit_once(" (")?;
+        (!name.contains('/') && !path.is_empty() && !belongs_to_machine(name)).then(|| (name.to_owned(), path.into()))
+    };
+    Ok(listing.lines().filter_map(library).collect())
+}
+
+/// Whether a library must match the loader or the kernel of its machine.
+fn belongs_to_machine(name: &str) -> bool {
+    let stem = name.split(".so").next().unwrap_or(name);
+    ["libc", "libm", "libdl", "libpthread", "librt", "libutil", "libresolv", "libcuda"].contains(&stem)
+        || stem.starts_with("libnvidia-")
+}

@@ -1,0 +1,131 @@
+//! The end of a tool: sends one request to a node of this machine, or of another one.
+
+use std::{
+    io::{self, BufWriter, Read, Write},
+    os::unix::net::UnixStream,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+
+use super::{send, write_frame, ToolReply, ToolRequest, SOCKET};
+use crate::{
+    net::{
+        blocking::{BlockingStream, STALL_MAX},
+        connection::read_frame,
+        frame::Purpose,
+        tls::TlsFiles,
+        Membership,
+    },
+    node::{address::each_of, credentials, members, NodeError},
+    protocol::run_dir::Found,
+};
+
+const FRAME_BYTES: usize = 1 << 20;
+/// The limit for a reply, except to an upload. A node gathers a report within ten seconds.
+const REPLY_MAX: Duration = Duration::from_secs(15);
+
+trait Duplex: Read + Write {}
+impl<T: Read + Write> Duplex for T {}
+
+/// A connection for one request.
+pub struct ToolConnection(Box<dyn Duplex>);
+
+struct UploadWriter<'a>(&'a mut dyn Write);
+
+impl Write for UploadWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let bytes = &bytes[..bytes.len().min(FRAME_BYTES)];
+        if !bytes.is_empty() {
+            write_frame(self.0, bytes)?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Writes an upload.
+pub type WriteUpload<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
+
+fn patience(request: &ToolRequest) -> Duration {
+    if matches!(request, ToolRequest::Submit(_)) {
+        STALL_MAX
+    } else {
+        REPLY_MAX
+    }
+}
+
+impl ToolConnection {
+    /// Connects to a node of this machine.
+    ///
+    /// # Errors
+    /// If the node has ended, or is of a release without this socket.
+    pub fn local(node: &Found, request: &ToolRequest) -> io::Result<Self> {
+        let stream = UnixStream::connect(node.path.join(SOCKET))?;
+        stream.set_read_timeout(Some(patience(request)))?;
+        stream.set_write_timeout(Some(patience(request)))?;
+        Ok(Self(Box::new(stream)))
+    }
+
+    /// # Errors
+    /// That of the connection or of `upload`. The request may have taken effect.
+    pub fn exchange(mut self, request: &ToolRequest, upload: Option<WriteUpload<'_>>) -> io::Result<ToolReply> {
+        send(&mut self.0, request)?;
+        if let Some(upload) = upload {
+            let mut frames = BufWriter::with_capacity(FRAME_BYTES, UploadWriter(&mut self.0));
+            upload(&mut frames)?;
+            frames.flush()?;
+            drop(frames);
+            write_frame(&mut self.0, &[])?;
+            self.0.flush()?;
+        }
+        read_frame(&mut self.0)
+    }
+}
+
+/// The nodes of a cluster, as a tool of another machine reaches them.
+pub struct RemoteNodes {
+    membership: Membership,
+    /// The given addresses, then those of the replicas. The one that has answered last is first.
+    addresses: Mutex<Vec<String>>,
+}
+
+impl RemoteNodes {
+    /// `nodes` are addresses, separated by commas.
+    ///
+    /// # Errors
+    /// If none of them accepts the credentials.
+    pub fn discover(nodes: &str, token: Option<String>, files: Option<&TlsFiles>) -> Result<Self, NodeError> {
+        let credentials = credentials::of_caller(token, files)?;
+        let (cluster, shards) = members::discover(nodes, &credentials)?;
+        let mut addresses: Vec<String> = each_of(nodes).map(str::to_owned).collect();
+        addresses.extend(shards.concat().into_iter().filter(|replica| each_of(nodes).all(|given| given != replica)));
+        Ok(Self { membership: Membership { cluster, ..credentials }, addresses: Mutex::new(addresses) })
+    }
+
+    /// The id of the cluster.
+    #[must_use]
+    pub fn cluster(&self) -> u128 {
+        self.membership.cluster
+    }
+
+    #[must_use]
+    pub fn addresses(&self) -> Vec<String> {
+        self.addresses.lock().clone()
+    }
+
+    /// The node at this address has answered.
+    pub fn prefer(&self, address: &str) {
+        self.addresses.lock().sort_by_key(|other| other != address);
+    }
+
+    /// # Errors
+    /// If the node cannot be reached, or refuses.
+    pub fn connect(&self, address: &str, request: &ToolRequest) -> io::Result<ToolConnection> {
+        let stream = BlockingStream::call(address, &self.membership, Purpose::Tool).map_err(io::Error::other)?;
+        Ok(ToolConnection(Box::new(stream.with_patience(patience(request)))))
+    }
+}

@@ -1,0 +1,58 @@
+//! The work that waits for resources, for metrics and for an autoscaler.
+
+use actinic_gcs::{spec::NodeSpec, NodeId, Quantity, ResourceSet};
+use serde::{Deserialize, Serialize};
+
+use crate::{placement::PlacementStrategy, protocol::ClassSpec};
+
+/// The room of one node, and what its processes wait for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeDemand {
+    pub spec: NodeSpec,
+    pub free: ResourceSet,
+    pub is_draining: bool,
+    /// Whether it has a lease, a bundle, a driver or a submission.
+    pub is_busy: bool,
+    /// The missing leases of tasks and actors that any suitable node could grant, and queued submissions.
+    pub waiting: Vec<(ClassSpec, u32)>,
+    pub groups: Vec<WaitingGroup>,
+    /// Leases for placed demands that wait for a worker here. Their owners do not know of them yet.
+    pub starting: Vec<(ClassSpec, u32)>,
+}
+
+/// A placement group that lacks bundles.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitingGroup {
+    pub strategy: PlacementStrategy,
+    pub missing: Vec<ResourceSet>,
+    /// The nodes of its other bundles.
+    pub placed: Vec<NodeId>,
+}
+
+impl NodeDemand {
+    /// The sum of all that waits.
+    #[must_use]
+    pub fn total(&self) -> ResourceSet {
+        let mut total = ResourceSet::new();
+        let bundles = self.groups.iter().flat_map(|group| &group.missing).map(|bundle| (bundle, 1));
+        for (demand, count) in self.waiting.iter().map(|(spec, count)| (&spec.demand, *count)).chain(bundles) {
+            for (name, each) in demand.iter() {
+                total.set(name, Quantity(total.of(name).0.saturating_add(each.0.saturating_mul(count.into()))));
+            }
+        }
+        total
+    }
+}
+
+/// Takes the starting leases off the waiting ones, since they have their resources.
+pub fn settle(nodes: &mut [NodeDemand]) {
+    let starting: Vec<_> = nodes.iter_mut().flat_map(|node| std::mem::take(&mut node.starting)).collect();
+    for (spec, mut left) in starting {
+        for (_, count) in nodes.iter_mut().flat_map(|node| &mut node.waiting).filter(|(other, _)| *other == spec) {
+            let served = left.min(*count);
+            *count -= served;
+            left -= served;
+        }
+    }
+    nodes.iter_mut().for_each(|node| node.waiting.retain(|(_, count)| *count > 0));
+}

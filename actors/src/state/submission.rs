@@ -1,0 +1,95 @@
+//! A submission: a program that the cluster runs as a driver. Its record is in the control store, as JSON.
+
+use std::{collections::BTreeSet, ffi::OsString};
+
+use actinic_gcs::{spec::LabelSelector, JobId, NodeId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::ExecutableHash;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum SubmissionState {
+    Queued,
+    Running,
+    Succeeded,
+    Failed,
+    Stopped,
+    /// Its node was lost, and it has no retry left.
+    Lost,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Submission {
+    pub id: u64,
+    pub state: SubmissionState,
+    /// For display. The package has the words and the variables.
+    pub command: String,
+    pub package: ExecutableHash,
+    /// The nodes that have had the package.
+    pub holders: BTreeSet<NodeId>,
+    /// The only node for a program that was not uploaded.
+    pub home: Option<NodeId>,
+    /// The nodes that may run it. Without a condition, those with a replica of the control store.
+    pub labels: LabelSelector,
+    /// The id of its cluster. A restored one has another id, and lacks the package.
+    pub cluster: NodeId,
+    pub retries: u32,
+    /// The number of starts.
+    pub attempt: u32,
+    /// The node, the process and the latest jobs of the last attempt.
+    pub node: Option<NodeId>,
+    pub pid: Option<u32>,
+    pub jobs: Vec<JobId>,
+    pub is_stopping: bool,
+    /// As a shell reports it.
+    pub exit_code: Option<u8>,
+    pub submitted_at_us: u64,
+    pub started_at_us: Option<u64>,
+    pub ended_at_us: Option<u64>,
+    /// The stored size of its log, once it has ended.
+    pub log_bytes: u64,
+    pub detail: Option<String>,
+}
+
+impl Submission {
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        !matches!(self.state, SubmissionState::Queued | SubmissionState::Running)
+    }
+}
+
+/// How to start the program. It can contain secrets, so it is in the package and not in the record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Launch {
+    pub command: Vec<OsString>,
+    /// For the driver and its workers.
+    pub env: Vec<(String, String)>,
+    /// For a program that was not uploaded: the folder and the whole environment of its caller.
+    pub place: Option<(OsString, Vec<(OsString, OsString)>)>,
+}
+
+/// The request for a submission.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct SubmissionRequest {
+    pub launch: Launch,
+    pub labels: LabelSelector,
+    pub retries: u32,
+}
+
+/// Where a read of a log begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogStart {
+    Offset(u64),
+    /// So many bytes before the end.
+    Tail(u64),
+}
+
+/// A part of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogPart {
+    /// The offset of `bytes`. It is beyond the requested one if earlier output was dropped.
+    pub start: u64,
+    pub bytes: Bytes,
+}

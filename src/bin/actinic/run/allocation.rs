@@ -1,0 +1,153 @@
+//! What Slurm has given to one task of a step, read from the task's environment.
+
+use std::{process::Command, str::FromStr};
+
+const MIB: u64 = 1 << 20;
+/// Slurm's own steps, such as a batch script or the shell of `salloc`, have numbers from here on.
+const SPECIAL_STEPS: u32 = 0xffff_fff0;
+/// The memory for each machine, GPU and CPU: its variable, and its field in the description of a job.
+const MEMORY: [(&str, &str); 3] = [
+    ("SLURM_MEM_PER_NODE", "MinMemoryNode="),
+    ("SLURM_MEM_PER_GPU", "MemPerTres="),
+    ("SLURM_MEM_PER_CPU", "MinMemoryCPU="),
+];
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Allocation {
+    /// Differs between all steps, also those of a job that is queued again.
+    pub(super) step: String,
+    pub(super) task: usize,
+    pub(super) tasks: usize,
+    /// The tasks on this machine, including this one.
+    pub(super) local_tasks: usize,
+    /// Names or addresses that lead to the network between the machines, the best first.
+    pub(super) hosts: Vec<String>,
+    pub(super) cpus: u64,
+    /// `None` if Slurm does not allocate memory.
+    pub(super) memory_bytes: Option<u64>,
+    /// Entries of `CUDA_VISIBLE_DEVICES`.
+    pub(super) gpus: Vec<String>,
+}
+
+struct Environment<F>(F);
+
+impl<F: Fn(&str) -> Option<String>> Environment<F> {
+    fn get<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.0(name)?.parse().ok()
+    }
+
+    fn list(&self, name: &str) -> Vec<String> {
+        self.0(name).unwrap_or_default().split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// Divides the GPUs among the tasks that see them. Unless Slurm binds GPUs to tasks, those are all tasks of the machine.
+    fn gpus(&self, local_task: usize, local_tasks: usize) -> Vec<String> {
+        let mut visible = self.list("CUDA_VISIBLE_DEVICES");
+        visible.retain(|name| name != "NoDevFiles");
+        let is_bound = self.get::<usize>("SLURM_GPUS_ON_NODE").is_some_and(|all| visible.len() < all);
+        let sharers = if is_bound { self.get("SLURM_NTASKS_PER_TRES").unwrap_or(1).max(1) } else { local_tasks };
+        visible.into_iter().skip(local_task % sharers).step_by(sharers).collect()
+    }
+}
+
+impl Allocation {
+    /// `None` in a process that `srun` has not started. `describe` is needed if `srun` has created the job itself,
+    /// since it then sets no variable for memory.
+    pub(super) fn of(variable: impl Fn(&str) -> Option<String>, describe: impl FnOnce(u64) -> String) -> Option<Self> {
+        let env = Environment(variable);
+        let step = env.get::<u32>("SLURM_STEP_ID").filter(|step| *step < SPECIAL_STEPS)?;
+        let job: u64 = env.get("SLURM_JOB_ID")?;
+        let restarts: u32 = env.get("SLURM_RESTART_COUNT").unwrap_or(0);
+        let local_task: usize = env.get("SLURM_LOCALID")?;
+        let local_tasks = env.list("SLURM_GTIDS").len().max(local_task + 1);
+        let share = |all: u64| (all + (local_tasks - 1 - local_task) as u64) / local_tasks as u64;
+        let cpus = env.get("SLURM_CPUS_PER_TASK").or(env.get("SLURM_CPUS_ON_NODE").map(share)).unwrap_or(1).max(1);
+        let gpus = env.gpus(local_task, local_tasks);
+        let given = MEMORY.map(|(name, _)| env.get(name));
+        let [per_node, per_gpu, per_cpu] = if given == [None; 3] { memory_in(&describe(job)) } else { given };
+        let memory = [
+            per_node.map(share),
+            per_gpu.map(|mib| mib.saturating_mul(gpus.len() as u64)),
+            per_cpu.map(|mib| mib.saturating_mul(cpus)),
+        ];
+        Some(Self {
+            step: format!("{job}-{restarts}-{step}"),
+            task: env.get("SLURM_PROCID")?,
+            tasks: env.get("SLURM_STEP_NUM_TASKS")?,
+            local_tasks,
+            hosts: ["SLURMD_NODENAME", "SLURM_LAUNCH_NODE_IPADDR"].iter().filter_map(|name| env.get(name)).collect(),
+            cpus,
+            memory_bytes: memory.into_iter().flatten().find(|mib| *mib > 0).map(|mib| mib.saturating_mul(MIB)),
+            gpus,
+        })
+    }
+}
+
+/// The job as Slurm's controller describes it; empty after an error.
+pub(super) fn describe_job(job: u64) -> String {
+    let output = Command::new("scontrol").args(["show", "job", &job.to_string()]).output();
+    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+}
+
+/// The [`MEMORY`] in the description of a job, in MiB.
+fn memory_in(description: &str) -> [Option<u64>; 3] {
+    MEMORY.map(|(_, field)| {
+        let size = description.split_whitespace().find_map(|word| word.strip_prefix(field))?.rsplit(':').next()?;
+        let units = [("M", 0), ("G", 10), ("T", 20), ("", 0)];
+        let (number, shift) = units.into_iter().find_map(|(unit, shift)| Some((size.strip_suffix(unit)?, shift)))?;
+        Some((number.parse::<f64>().ok()? * f64::from(1 << shift)) as u64)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One of two tasks on a machine. Later variables replace earlier ones.
+    fn allocation(local_task: usize, further: &str, description: &str) -> Option<Allocation> {
+        let all = format!("JOB_ID=7 STEP_ID=2 STEP_NUM_TASKS=5 GTIDS=3,4 PROCID=4 LOCALID={local_task} {further}");
+        let variable = |name: &str| {
+            let prefix = format!("{}=", name.trim_start_matches("SLURM_"));
+            all.rsplit(' ').find_map(|word| word.strip_prefix(&prefix)).map(str::to_owned)
+        };
+        Allocation::of(variable, |_| description.to_owned())
+    }
+
+    fn both<T>(further: &str, description: &str, part: fn(Allocation) -> T) -> [T; 2] {
+        [0, 1].map(|task| part(allocation(task, further, description).unwrap()))
+    }
+
+    #[test]
+    fn only_a_step_of_srun_is_an_allocation() {
+        assert_eq!(allocation(0, "RESTART_COUNT=1", "").unwrap().step, "7-1-2");
+        assert_eq!(allocation(0, "STEP_ID=", ""), None);
+        assert_eq!(allocation(0, "STEP_ID=4294967290", ""), None);
+    }
+
+    #[test]
+    fn tasks_share_the_cpus_of_their_machine() {
+        assert_eq!(both("CPUS_ON_NODE=5", "", |own| own.cpus), [3, 2]);
+        assert_eq!(both("CPUS_ON_NODE=1", "", |own| own.cpus), [1, 1]);
+        assert_eq!(both("CPUS_ON_NODE=8 CPUS_PER_TASK=2", "", |own| own.cpus), [2, 2]);
+    }
+
+    #[test]
+    fn each_gpu_belongs_to_one_task() {
+        let gpus = |further| both(further, "", |own| own.gpus.join(","));
+        assert_eq!(gpus("GPUS_ON_NODE=3 CUDA_VISIBLE_DEVICES=1,2,5"), ["1,5", "2"]);
+        // With cgroups, each task has its own GPU as number 0.
+        assert_eq!(gpus("GPUS_ON_NODE=2 CUDA_VISIBLE_DEVICES=0"), ["0", "0"]);
+        assert_eq!(gpus("GPUS_ON_NODE=2 CUDA_VISIBLE_DEVICES=0 NTASKS_PER_TRES=2"), ["0", ""]);
+        assert_eq!(gpus("CUDA_VISIBLE_DEVICES=NoDevFiles"), ["", ""]);
+    }
+
+    #[test]
+    fn memory_comes_from_the_environment_or_the_job() {
+        let mib = |further, description| both(further, description, |own| own.memory_bytes.map(|all| all / MIB))[1];
+        assert_eq!(mib("MEM_PER_NODE=3000", "MinMemoryNode=9G"), Some(1500));
+        assert_eq!(mib("MEM_PER_CPU=500 CPUS_PER_TASK=3", ""), Some(1500));
+        assert_eq!(mib("", "MinCPUsNode=1 MinMemoryNode=1.50G\n"), Some(768));
+        assert_eq!(mib("CUDA_VISIBLE_DEVICES=0,1", "MinMemoryCPU=500M MemPerTres=gres:gpu:600"), Some(600));
+        assert_eq!(mib("", "MinMemoryNode=0"), None);
+    }
+}

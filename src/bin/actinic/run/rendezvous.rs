@@ -1,0 +1,82 @@
+//! The file in a shared folder from which the tasks of a Slurm step learn the address and the token of their cluster.
+//!
+//! Invariants:
+//! - Only its owner can read the file, and it appears with all its contents.
+//! - A file that another user may have written is refused. It could lead a node to a cluster that runs that user's code.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Write},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::OFlags;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Invitation {
+    pub(super) address: String,
+    pub(super) token: String,
+}
+
+/// Removes the file on drop.
+pub(super) struct Published(PathBuf);
+
+impl Drop for Published {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+impl Invitation {
+    pub(super) fn publish(&self, path: &Path) -> io::Result<Published> {
+        let draft = path.with_extension("draft");
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+        let draft = Published(draft);
+        file.write_all(&serde_json::to_vec(self)?)?;
+        // NFS sends the contents at the close.
+        drop(file);
+        fs::rename(&draft.0, path)?;
+        Ok(Published(path.to_owned()))
+    }
+
+    /// `None` while the file does not exist.
+    pub(super) fn read(path: &Path) -> io::Result<Option<Self>> {
+        // NFS caches the absence of a file until its folder is opened.
+        let _ = path.parent().map(fs::read_dir);
+        let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
+        let mut file = match File::options().read(true).custom_flags(flags.bits() as i32).open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let meta = file.metadata()?;
+        if meta.uid() != rustix::process::geteuid().as_raw() || meta.mode() & 0o077 != 0 {
+            return Err(io::Error::other("it is not private to this user"));
+        }
+        let mut text = String::new();
+        file.read_to_string(&mut text)?;
+        Ok(Some(serde_json::from_str(&text)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn an_invitation_is_private_and_leaves_no_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(".actinic-1-0");
+        let invitation = Invitation { address: "n1:7000".to_owned(), token: "secret".to_owned() };
+        assert_eq!(Invitation::read(&path).unwrap(), None);
+        let published = invitation.publish(&path).unwrap();
+        assert_eq!(Invitation::read(&path).unwrap(), Some(invitation));
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();
+        assert!(Invitation::read(&path).unwrap_err().to_string().contains("not private"));
+        drop(published);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,51 @@
+//! SIGTERM and SIGINT, which `actinic run` passes on to its program. A container or a batch system may signal only this process.
+
+use std::{io, process::Command, process::ExitStatus, time::Duration};
+
+use rustix::process::{kill_process, Pid, Signal};
+use tokio::{
+    runtime::{Builder, Runtime},
+    signal::unix::{self, signal, SignalKind},
+};
+
+/// From its creation on, the two signals no longer end this process.
+pub(super) struct Signals {
+    streams: [unix::Signal; 2],
+    runtime: Runtime,
+}
+
+async fn next([terminated, interrupted]: &mut [unix::Signal; 2]) -> Signal {
+    tokio::select! {
+        _ = terminated.recv() => Signal::TERM,
+        _ = interrupted.recv() => Signal::INT,
+    }
+}
+
+impl Signals {
+    pub(super) fn catch() -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let entered = runtime.enter();
+        let streams = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        drop(entered);
+        Ok(Self { streams, runtime })
+    }
+
+    /// Waits for a signal.
+    pub(super) fn wait(&mut self, timeout: Duration) -> Option<Signal> {
+        self.runtime.block_on(async { tokio::time::timeout(timeout, next(&mut self.streams)).await.ok() })
+    }
+
+    /// Runs a program to its end.
+    pub(super) fn pass_to(&mut self, program: Command) -> io::Result<ExitStatus> {
+        self.runtime.block_on(async {
+            let mut child = tokio::process::Command::from(program).spawn()?;
+            loop {
+                let signal = tokio::select! {
+                    ended = child.wait() => return ended,
+                    signal = next(&mut self.streams) => signal,
+                };
+                let _ = child.id().and_then(|pid| Pid::from_raw(pid as i32)).map(|pid| kill_process(pid, signal));
+            }
+        })
+    }
+}

@@ -1,0 +1,152 @@
+//! One cluster from the tasks of a Slurm step. Each task runs a node, and the first also runs the program.
+//!
+//! The cluster ends with the first task, so only that one has a replica of the control store. After it has joined, any other task
+//! exits with 0, since `srun` exits with the highest code of its tasks.
+
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
+};
+
+use actinic::{
+    cluster::{ask, node_of, own_address, Caller, Found, NodeBuilder, NodeSettings, NodeTls},
+    state::State,
+};
+use actinic_actors::{
+    error::sentence,
+    gpus::VISIBLE_DEVICES,
+    node::{machine_memory, object_manager::store_config},
+};
+
+use super::{allocation::Allocation, rendezvous::Invitation, signals::Signals, Run};
+use crate::{Exit, Fallible, Outcome};
+
+const TASK_LABEL: &str = "slurm/task";
+const POLL: Duration = Duration::from_millis(100);
+/// How long the first node serves the program after SIGTERM. Slurm sends SIGKILL after 30 seconds by default.
+const GRACE: Duration = Duration::from_secs(25);
+/// How long the first task waits for the end of the other nodes.
+const END_WAIT_MAX: Duration = Duration::from_secs(10);
+const STOPS_AT_ONCE: usize = 16;
+
+pub(super) fn run(run: &Run, allocation: &Allocation) -> Outcome {
+    if !allocation.gpus.is_empty() {
+        // No other thread runs yet.
+        std::env::set_var(VISIBLE_DEVICES, allocation.gpus.join(","));
+    }
+    let file: PathBuf = std::env::current_dir()?.join(format!(".actinic-{}", allocation.step));
+    match allocation.task {
+        0 => lead(run, allocation, &file),
+        task => follow(run, allocation, &file).map_err(|error| format!("task {task}: {}", sentence(&*error)).into()),
+    }
+}
+
+fn with_resources(node: NodeBuilder, run: &Run, allocation: &Allocation) -> NodeBuilder {
+    let local_tasks = allocation.local_tasks as f64;
+    let memory = allocation.memory_bytes.map_or(machine_memory() as f64 / local_tasks, |bytes| bytes as f64);
+    let store = (store_config(None).capacity_bytes as f64 / local_tasks).min(0.3 * memory);
+    node.resource("CPU", run.num_cpus.unwrap_or(allocation.cpus as f64))
+        .resource("GPU", allocation.gpus.len() as f64)
+        .resource("memory", memory.floor())
+        .resource("object_store_memory", store.floor())
+        .label(TASK_LABEL, allocation.task.to_string())
+}
+
+/// A free port that the other tasks can reach.
+fn address_to_listen(allocation: &Allocation) -> SocketAddr {
+    let towards = |host: &String| NodeSettings::listen_by_default(Some(&format!("{host}:0"))).ok().map(|at| at.ip());
+    let beyond = || allocation.hosts.iter().filter_map(towards).find(|ip| !ip.is_loopback()).or_else(own_address);
+    let ip = if allocation.tasks > allocation.local_tasks { beyond() } else { None };
+    SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), 0)
+}
+
+fn lead(run: &Run, allocation: &Allocation, file: &Path) -> Outcome {
+    let mut signals = Signals::catch()?;
+    let node = NodeBuilder::head().gcs_replicas(1).grace(GRACE).tls(NodeTls { always: true, files: None });
+    let node = with_resources(node, run, allocation).listen(address_to_listen(allocation)).spawn()?;
+    let first = node_of(&node.card.address)?;
+    let ended = gather(run, allocation, &first, file, &mut signals);
+    let ended = ended.and_then(|()| run.program_on(&node.card.address, &mut signals));
+    stop_others(&first);
+    let _ = ask(&first, Caller::Stop);
+    ended
+}
+
+/// Waits until each task has a node in the cluster.
+fn gather(run: &Run, allocation: &Allocation, first: &Found, file: &Path, signals: &mut Signals) -> Outcome {
+    if allocation.tasks == 1 {
+        return Ok(());
+    }
+    let invitation = Invitation { address: first.card.address.clone(), token: first.card.token.clone() };
+    let _published = invitation.publish(file).map_err(|error| {
+        format!("cannot write {}: {error}; the tasks need a shared, writable working directory", file.display())
+    })?;
+    let began = Instant::now();
+    let mut missing: BTreeSet<usize> = (1..allocation.tasks).collect();
+    while began.elapsed().as_secs() < run.join_wait {
+        if let Some(signal) = signals.wait(POLL) {
+            return Err(Exit(128 + signal.as_raw() as u8).into());
+        }
+        for node in ask(first, Caller::Status)?.nodes {
+            node.spec.labels.get(TASK_LABEL).and_then(|task| task.parse().ok()).map(|task| missing.remove(&task));
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+    }
+    let missing: Vec<String> = missing.iter().map(usize::to_string).collect();
+    Err(format!(
+        "these tasks have not joined within {} s: {}. Each task of the step must call `actinic run`, and reach {}. \
+         `--join-wait` waits longer, and `--nodes` starts a cluster within one task",
+        run.join_wait,
+        missing.join(", "),
+        invitation.address
+    )
+    .into())
+}
+
+/// A node that misses this request ends when it has not reached the control store for a minute.
+fn stop_others(first: &Found) {
+    let others = || -> Vec<String> {
+        let nodes = ask(first, Caller::Status).map(|status| status.nodes).unwrap_or_default();
+        nodes.iter().map(|node| node.spec.id.to_string()).filter(|node| *node != first.card.node).collect()
+    };
+    let state = &State::of_node(first);
+    for nodes in others().chunks(STOPS_AT_ONCE) {
+        thread::scope(|scope| nodes.iter().for_each(|node| _ = scope.spawn(move || state.stop_node(node))));
+    }
+    let began = Instant::now();
+    while !others().is_empty() && began.elapsed() < END_WAIT_MAX {
+        thread::sleep(POLL);
+    }
+}
+
+fn follow(run: &Run, allocation: &Allocation, file: &Path) -> Outcome {
+    let invitation = await_invitation(file, run.join_wait)?;
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).with_ansi(false).init();
+    let node = NodeBuilder::join(invitation.address).token(invitation.token);
+    let mut has_joined = false;
+    match with_resources(node, run, allocation).run(|_| has_joined = true) {
+        Err(error) if has_joined => eprintln!("actinic: task {} has ended: {}", allocation.task, sentence(&error)),
+        ended => ended?,
+    }
+    Ok(())
+}
+
+fn await_invitation(file: &Path, seconds: u64) -> Fallible<Invitation> {
+    let began = Instant::now();
+    let name = file.display();
+    loop {
+        if let Some(invitation) = Invitation::read(file).map_err(|error| format!("cannot use {name}: {error}"))? {
+            return Ok(invitation);
+        }
+        if began.elapsed().as_secs() >= seconds {
+            let why = format!("the first task has not written {name} within {seconds} s");
+            return Err(format!("{why}; all machines must share the working directory").into());
+        }
+        thread::sleep(POLL);
+    }
+}

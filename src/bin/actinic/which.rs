@@ -1,0 +1,106 @@
+//! Selects the cluster of a command: one with a node on this machine, or one at an address.
+
+use actinic::{
+    cluster::{find, Found},
+    state::{Credentials, State},
+};
+use actinic_actors::protocol::run_dir::{by_cluster, clusters_at, is_auto, starting};
+use clap::Args;
+
+use crate::{start::Certificates, Fallible};
+
+/// Selects one of several clusters.
+#[derive(Args)]
+pub(crate) struct Which {
+    /// The address of any node of the cluster, or several with commas. Required unless exactly one cluster has a node on this machine.
+    #[arg(long, value_name = "HOST:PORT", env = "ACTINIC_ADDRESS")]
+    address: Option<String>,
+    /// The beginning of the id of the cluster, instead of an address.
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) cluster: Option<String>,
+    /// The token of the cluster at --address, if none of its nodes runs on this machine.
+    #[arg(long, env = "ACTINIC_TOKEN", hide_env_values = true)]
+    token: Option<String>,
+    #[command(flatten)]
+    pub(crate) certificates: Certificates,
+}
+
+impl Which {
+    /// The selected address. `None` if it is empty or `auto`.
+    pub(crate) fn address(&self) -> Option<&str> {
+        self.address.as_deref().filter(|address| !address.is_empty() && !is_auto(address))
+    }
+
+    /// The nodes of this machine, grouped by cluster. Only those of the selected cluster, if there is a selection.
+    pub(crate) fn clusters(&self) -> std::io::Result<Vec<Vec<Found>>> {
+        let nodes = find()?;
+        Ok(match (&self.cluster, self.address()) {
+            (Some(id), _) => by_cluster(nodes.into_iter().filter(|node| node.card.cluster.starts_with(id)).collect()),
+            (None, Some(address)) => clusters_at(nodes, address),
+            (None, None) => by_cluster(nodes),
+        })
+    }
+
+    /// The address of the cluster, if the command must reach it over the network.
+    pub(crate) fn remote_address(&self) -> std::io::Result<Option<&str>> {
+        let has_credentials = self.given_token().is_some() || self.certificates.files()?.is_some();
+        let address = self.address().filter(|_| has_credentials && self.cluster.is_none());
+        Ok(if address.is_some() && self.clusters()?.is_empty() { address } else { None })
+    }
+
+    fn given_token(&self) -> Option<&str> {
+        self.token.as_deref().filter(|token| !token.is_empty())
+    }
+
+    /// The join token: that of a node of this machine, or else the given one.
+    pub(crate) fn token(&self) -> Fallible<Option<String>> {
+        Ok(match self.remote_address()? {
+            Some(_) => self.given_token().map(str::to_owned),
+            None => Some(any_node(self)?.card.token).filter(|token| !token.is_empty()),
+        })
+    }
+
+    pub(crate) fn state(&self) -> Fallible<State> {
+        let Some(address) = self.remote_address()? else { return Ok(State::of_node(&any_node(self)?)) };
+        let credentials = self.given_token().into_iter().fold(Credentials::default(), Credentials::token);
+        let credentials = self.certificates.files()?.into_iter().fold(credentials, Credentials::tls_files);
+        Ok(State::connect_remote(address, credentials)?)
+    }
+
+    pub(crate) fn none(&self) -> String {
+        match (&self.cluster, self.address(), starting().first()) {
+            (Some(id), ..) => format!("no node of the cluster {id} runs here"),
+            (None, Some(address), _) if self.given_token().is_some() => {
+                format!("no node of the cluster {address} runs here")
+            }
+            (None, Some(address), _) => {
+                format!("no node of the cluster {address} runs here; to reach it from this machine, set ACTINIC_TOKEN")
+            }
+            (None, None, Some(pid)) => {
+                format!("a node is starting here, and waits for a majority of the control store; `kill {pid}` ends it")
+            }
+            (None, None, None) => "no node runs here; `actinic start --head` creates a cluster".to_owned(),
+        }
+    }
+}
+
+/// The address of one node of each cluster.
+pub(crate) fn addresses(clusters: &[Vec<Found>]) -> String {
+    let addresses: Vec<&str> = clusters.iter().map(|nodes| nodes[0].card.address.as_str()).collect();
+    addresses.join(", ")
+}
+
+/// A node of the selected cluster on this machine. If other clusters run here, this says which one is meant.
+pub(crate) fn any_node(which: &Which) -> Fallible<Found> {
+    match &which.clusters()?[..] {
+        [] => Err(which.none().into()),
+        [nodes] => {
+            let card = &nodes[0].card;
+            if find()?.iter().any(|other| other.card.cluster != card.cluster) {
+                eprintln!("actinic: cluster {:.8} at {}", card.cluster, card.address);
+            }
+            Ok(nodes[0].clone())
+        }
+        several => Err(format!("several clusters run here; choose one by --address: {}", addresses(several)).into()),
+    }
+}

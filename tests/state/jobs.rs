@@ -1,0 +1,333 @@
+//! Submissions from a machine without a node, and nodes that start in any order, are replaced, and change their token.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use actinic::{options::Lifetime, prelude::*};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::{
+    machine::{output_of, CommandOutput, Machine, Running, PROGRAM},
+    processes::{self, wait_until, PATIENCE},
+};
+
+const DRIVER: [&str; 3] = ["--exact", "jobs::a_driver", "--nocapture"];
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Tally(u64);
+
+#[remote]
+impl Tally {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    fn add(&mut self, numbers: Vec<u64>) -> u64 {
+        self.0 += numbers[0];
+        self.0
+    }
+}
+
+#[remote]
+fn ones(len: usize) -> Vec<u64> {
+    vec![1; len]
+}
+
+/// What a worker finds of its job's folder, variables and libraries.
+#[remote]
+fn surroundings() -> String {
+    println!("a worker was here");
+    let has_library = fs::read_to_string("/proc/self/maps").unwrap().contains("libmodel.so");
+    format!("{:?} {:?} {has_library}", fs::read_to_string("data/words.txt").ok(), std::env::var("COLOUR").ok())
+}
+
+/// Not a test: the code of the drivers below.
+#[test]
+fn a_driver() {
+    let Ok(program) = std::env::var(PROGRAM) else { return };
+    let rt = Runtime::builder().namespace("tests").init().unwrap();
+    match program.as_str() {
+        "looks" => println!("found {}", rt.get(surroundings.remote()).unwrap()),
+        "fails" => panic!("on purpose"),
+        "counts" => {
+            let kept =
+                || Tally::options().name("tally").lifetime(Lifetime::Detached).max_restarts(-1).checkpoint_every(1);
+            let tally = rt.get_actor::<TallyHandle>("tally").unwrap_or_else(|_| kept().remote());
+            println!("count {}", rt.get(tally.add(vec![1])).unwrap());
+        }
+        // Large results of tasks go to an actor without restarts, until the test creates a file.
+        folder => {
+            let tally = Tally::options().num_cpus(0.5).remote();
+            for round in 1.. {
+                assert_eq!(rt.get(tally.add(ones.options().num_cpus(0.5).remote(50_000))).unwrap(), round);
+                fs::write(Path::new(folder).join("busy"), "").unwrap();
+                if Path::new(folder).join("go").exists() {
+                    break;
+                }
+                // Leaves the cores to other tests.
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+        }
+    }
+}
+
+/// Addresses that no other test gets: Linux has all of 127.0.0.0/8 on loopback.
+fn addresses(count: usize) -> Vec<String> {
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let port = fastrand::u16(10_000..30_000);
+    (1..=count).map(|host| format!("127.{}.{low}.{host}:{port}", high | 1)).collect()
+}
+
+/// The command of the next release: `make upgrade` builds one. By default it is this build.
+fn next_release() -> PathBuf {
+    std::env::var_os("NEXT_ACTINIC").map_or(env!("CARGO_BIN_EXE_actinic").into(), PathBuf::from)
+}
+
+/// Three heads and further nodes with one command, each on a machine of its own, and a laptop.
+struct Team {
+    nodes: Vec<Running>,
+    machines: Vec<Machine>,
+    addresses: Vec<String>,
+    laptop: Machine,
+    token: String,
+}
+
+impl Team {
+    fn start(nodes: usize) -> Self {
+        let laptop = Machine::new();
+        let token = laptop.run("token --new").text.trim().to_owned();
+        let machines = (0..nodes).map(|_| Machine::new()).collect();
+        let mut team = Self { nodes: Vec::new(), machines, addresses: addresses(nodes), laptop, token };
+        // The founder comes last.
+        team.nodes = (0..nodes).rev().map(|at| team.node(at, env!("CARGO_BIN_EXE_actinic").as_ref())).collect();
+        team.nodes.reverse();
+        team.becomes_whole();
+        team
+    }
+
+    fn node(&self, at: usize, build: &Path) -> Running {
+        let mut node = self.machines[at].program(build);
+        node.args(["start", "--block", "--grace", "100", "--join-wait", "100", "--dashboard", "127.0.0.1:0"]);
+        node.args(["--heads", &self.addresses[..3].join(","), "--listen", &self.addresses[at]]);
+        match at {
+            ..3 => node.args(["--num-cpus", "0", "--gcs-folder"]).arg(self.machines[at].path("gcs")),
+            _ => node.args(["--num-cpus", "1"]),
+        };
+        node.envs(std::env::vars().filter(|(name, _)| name == "ACTINIC_EXECUTABLE_CACHE"));
+        Running(node.env("ACTINIC_TOKEN", &self.token).stdout(Stdio::null()).spawn().unwrap())
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = self.laptop.actinic(words);
+        command.env("ACTINIC_ADDRESS", self.addresses[..3].join(",")).env("ACTINIC_TOKEN", &self.token);
+        command
+    }
+
+    fn run(&self, words: &str) -> CommandOutput {
+        output_of(self.command(words))
+    }
+
+    fn json(&self, words: &str) -> Value {
+        serde_json::from_slice(&self.command(&format!("{words} -o json")).output().unwrap().stdout).unwrap_or_default()
+    }
+
+    fn becomes_whole(&self) {
+        wait_until("all nodes and replicas are there", || {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+            let status = self.run("status --check");
+            let has_all = self.addresses.iter().all(|address| status.text.contains(address));
+            status.succeeded && has_all && status.text.contains("3 of 3") && !status.text.contains("draining")
+        });
+    }
+
+    /// The index of the node that runs a submission.
+    fn node_of(&self, id: &str) -> usize {
+        wait_until("it runs", || self.json(&format!("job status {id}"))["pid"].is_u64());
+        let node = self.json(&format!("job status {id}"))["node"].take();
+        let address = self.json(&format!("list nodes -F id={}", node.as_str().unwrap()))["rows"][0]["address"].take();
+        self.addresses.iter().position(|known| address == *known).unwrap()
+    }
+
+    fn end(&mut self, at: usize) {
+        processes::signal("-TERM", self.nodes[at].0.id());
+        assert!(self.nodes[at].0.wait().unwrap().success());
+    }
+}
+
+/// Builds `libmodel.so` in a folder.
+fn build_library(folder: &Path) {
+    fs::create_dir_all(folder).unwrap();
+    fs::write(folder.join("model.c"), "int model(void) { return 1; }").unwrap();
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o", "libmodel.so", "model.c"]).current_dir(folder);
+    output_of(compiler).succeeds_with(&[]);
+}
+
+#[test]
+fn a_laptop_submits_a_program_with_its_folder_and_libraries() {
+    let mut team = Team::start(4);
+    let (folder, libraries) = (team.laptop.path("project"), team.laptop.path("libraries"));
+    build_library(&libraries);
+    fs::create_dir_all(folder.join("data")).unwrap();
+    fs::write(folder.join("data/words.txt"), "some words").unwrap();
+    let mut submit =
+        team.command(&format!("job submit --no-wait --env {PROGRAM}=looks --env COLOUR=red --env LD_PRELOAD"));
+    submit.arg("--working-dir").arg(&folder).arg("--").arg(std::env::current_exe().unwrap()).args(DRIVER);
+    submit.env("LD_LIBRARY_PATH", &libraries).env("LD_PRELOAD", "libmodel.so");
+    // The heads wait for a node with a CPU, so the job cannot use the originals.
+    team.end(3);
+    output_of(submit).succeeds_with(&["s1"]);
+    [folder, libraries].iter().for_each(|original| fs::remove_dir_all(original).unwrap());
+    team.nodes[3] = team.node(3, env!("CARGO_BIN_EXE_actinic").as_ref());
+    team.run("job logs -f s1").succeeds_with(&[r#"found Some("some words") Some("red") true"#, "a worker was here"]);
+    assert_eq!(team.json("job status s1")["state"], "SUCCEEDED");
+
+    let mut fails = team.command(&format!("job submit -- env {PROGRAM}=fails"));
+    fails.arg(std::env::current_exe().unwrap()).args(DRIVER);
+    assert_eq!(fails.output().unwrap().status.code(), Some(101));
+    let failed = team.json("job status s2");
+    assert_eq!(
+        (&failed["state"], &failed["exit_code"], &failed["attempt"]),
+        (&"FAILED".into(), &101.into(), &1.into())
+    );
+    assert_eq!(team.json("list jobs")["rows"][0]["state"], "FAILED");
+    for at in [3, team.node_of("s2")] {
+        team.run(&format!("drain {}", team.addresses[at])).succeeds_with(&["has ended"]);
+    }
+    team.run("job logs s2").succeeds_with(&["on purpose"]);
+    team.run("logs --job 1").succeeds_with(&["a worker was here"]);
+
+    let mut stranger = team.command("job list");
+    stranger.env("ACTINIC_TOKEN", team.laptop.run("token --new").text.trim());
+    output_of(stranger).fails_with(PATIENCE, &["certificate"]);
+}
+
+#[test]
+fn workers_find_the_libraries_of_a_driver_on_their_machine() {
+    let machine = Machine::new();
+    let head = machine.start("--head --num-cpus 1 --gcs-replicas 1");
+    build_library(&machine.path("libraries"));
+    let address = head.address.replace("127.0.0.1", "localhost");
+    let mut submit = machine.actinic(&format!("job submit --address {address} --env LD_PRELOAD=libmodel.so"));
+    submit.arg("--").arg(std::env::current_exe().unwrap()).args(DRIVER);
+    submit.env(PROGRAM, "looks").env("LD_LIBRARY_PATH", machine.path("libraries"));
+    output_of(submit).succeeds_with(&["found None None true"]);
+
+    let mut long = machine.actinic("job submit");
+    long.args(["--", "seq", "300000"]);
+    let lines: String = (1..=300_000).map(|line| format!("{line}\n")).collect();
+    assert!(long.output().unwrap().stdout == lines.as_bytes(), "the output has changed");
+}
+
+#[test]
+fn a_submission_over_http_is_retried_after_the_loss_of_its_node() {
+    let mut team = Team::start(3);
+    let folder = team.laptop.path("project");
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("run.sh"), r#"echo "$GREETING $ACTINIC_ATTEMPT"; [ "$ACTINIC_ATTEMPT" = 2 ] || sleep 1000"#)
+        .unwrap();
+    let archive = Command::new("tar").args(["-c", "."]).current_dir(&folder).output().unwrap().stdout;
+    let url = |at: usize, path: &str| {
+        let link = team.machines[at].run("dashboard").text;
+        format!("{}api/v1/submissions{path}", link.split('#').next().unwrap())
+    };
+    let bearer = |kind: &str| format!("Bearer {}", team.run(&format!("token --http {kind}")).text.trim());
+    let post = |kind: &str, body: &[u8]| {
+        let request = ureq::post(url(0, "?arg=sh&arg=run.sh&env=GREETING=hello")).header("Authorization", bearer(kind));
+        request.config().proxy(None).http_status_as_error(false).build().send(body).unwrap().status().as_u16()
+    };
+    assert_eq!([post("full", &[]), post("submit", &[7; 600]), post("submit", &archive)], [403, 400, 200]);
+    wait_until("it has started", || team.run("job logs s1").text.contains("hello 1"));
+    let (at, pid) = (team.node_of("s1"), team.json("job status s1")["pid"].as_u64().unwrap() as u32);
+    let log = ureq::get(url((at + 1) % 3, "/s1/log?tail=8")).header("Authorization", bearer("read"));
+    team.nodes[at].0.kill().unwrap();
+    wait_until("the program has ended with its node", || processes::has_ended(pid));
+    team.run("job logs -f s1").succeeds_with(&["hello 1", "attempt 2 starts", "hello 2"]);
+    assert_eq!(team.json("job status s1")["state"], "SUCCEEDED");
+    let log = log.config().proxy(None).build().call().unwrap().body_mut().read_to_string().unwrap();
+    assert_eq!(serde_json::from_str::<Value>(&log).unwrap()["text"], "hello 2\n");
+}
+
+#[test]
+fn no_job_fails_while_each_node_is_replaced_by_the_next_release() {
+    let mut team = Team::start(5);
+    let folder = team.laptop.path("meeting");
+    fs::create_dir(&folder).unwrap();
+    let goes_on = || {
+        let _ = fs::remove_file(folder.join("busy"));
+        wait_until("the job goes on", || folder.join("busy").exists());
+    };
+    // It is not uploaded, so it could not be retried.
+    let own = 0;
+    let mut submit = team.machines[own].actinic("job submit --no-wait");
+    submit.arg("--").arg(std::env::current_exe().unwrap()).args(DRIVER).env(PROGRAM, &folder);
+    output_of(submit).succeeds_with(&["s1"]);
+    goes_on();
+    for at in (0..5).rev().filter(|at| *at != own) {
+        team.end(at);
+        team.nodes[at] = team.node(at, &next_release());
+        team.becomes_whole();
+        goes_on();
+    }
+    processes::signal("-TERM", team.nodes[own].0.id());
+    wait_until("its node waits for it", || team.run("list nodes").text.contains("DRAINING"));
+    goes_on();
+    processes::let_go(&folder);
+    assert!(team.nodes[own].0.wait().unwrap().success());
+    team.nodes[own] = team.node(own, &next_release());
+    team.becomes_whole();
+    let job = team.json("job status s1");
+    assert_eq!((&job["state"], &job["attempt"]), (&"SUCCEEDED".into(), &1.into()), "{}", team.run("job logs s1").text);
+}
+
+#[test]
+fn the_first_head_founds_no_cluster_without_the_others() {
+    let (machine, addresses) = (Machine::new(), addresses(2));
+    let mut first = machine.actinic(&format!("start --heads {} --join-wait 1", addresses.join(",")));
+    first.env("ACTINIC_TOKEN", "0123456789abcdef0123456789abcdef.sha256-auto");
+    output_of(first).fails_with(PATIENCE, &[&addresses[1], "refused"]);
+    machine.run(&format!("start --heads {}", addresses[0])).fails_with(PATIENCE, &["actinic token --new"]);
+}
+
+#[test]
+fn a_generated_token_is_rotated_while_the_cluster_runs() {
+    let machines = [(); 3].map(|()| Machine::new());
+    let head = machines[0].start("--head --tls --num-cpus 0");
+    let (old, new) = (machines[0].token(), machines[0].run("token --new").text.trim().to_owned());
+    let both = machines[1].start(&format!("--join {} --token {new} --previous-token {old}", head.address));
+    let status = |address: &str, token: &str| machines[2].run(&format!("status --address {address} --token {token}"));
+    for token in [&old, &new] {
+        status(&both.address, token).succeeds_with(&[&head.name, &both.name]);
+    }
+    assert!(!status(&head.address, &new).succeeded);
+    let mut driver = machines[1].program(std::env::current_exe().unwrap());
+    driver.args(DRIVER).env(PROGRAM, "counts").env("ACTINIC_ADDRESS", "auto");
+    output_of(driver).succeeds_with(&["count 1"]);
+}
+
+#[test]
+fn the_runbook_of_the_guide_works() {
+    let machine = Machine::new();
+    let app = machine.path("app");
+    fs::create_dir(&app).unwrap();
+    let exe = std::env::current_exe().unwrap();
+    for (name, program) in [("count", "counts"), ("train", "looks")] {
+        let script = format!("#!/bin/sh\n{PROGRAM}={program} exec {} {}\n", exe.display(), DRIVER.join(" "));
+        fs::write(app.join(name), script).unwrap();
+        fs::set_permissions(app.join(name), std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
+    }
+    let page = fs::read_to_string(crate::program::project_file("docs/guide/runbook.md")).unwrap();
+    let blocks: String = page.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap()).collect();
+    let commands = Path::new(env!("CARGO_BIN_EXE_actinic")).parent().unwrap();
+    let mut shell = machine.program("timeout");
+    let script = format!("trap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{blocks}");
+    shell.args(["280", "bash", "-euxc", &script]).current_dir(machine.path(""));
+    shell.env("PATH", format!("{}:{}", commands.display(), std::env::var("PATH").unwrap()));
+    shell.env("HEADS", addresses(3).join(",")).env("NEXT", next_release());
+    output_of(shell).succeeds_with(&["count 1", "a worker was here", "count 2", "the old token is refused", "count 3"]);
+}
