@@ -18,6 +18,7 @@ mod deadline;
 mod live;
 mod openapi;
 mod routes;
+mod submissions;
 
 use std::{
     io,
@@ -79,6 +80,12 @@ impl DashboardAccess {
     pub fn token(&self, permission: Permission) -> String {
         token_of(&self.secret, permission)
     }
+
+    /// The token that has [`Permission::Full`], and also submits programs. It gives the right to run code on every node.
+    #[must_use]
+    pub fn submit_token(&self) -> String {
+        submit_token_of(&self.secret)
+    }
 }
 
 impl std::fmt::Debug for DashboardAccess {
@@ -91,6 +98,12 @@ impl std::fmt::Debug for DashboardAccess {
 #[must_use]
 pub fn token_of(cluster_token: &str, permission: Permission) -> String {
     Keys::new(cluster_token).token(permission)
+}
+
+/// As [`token_of`], for [`DashboardAccess::submit_token`].
+#[must_use]
+pub fn submit_token_of(cluster_token: &str) -> String {
+    Keys::new(cluster_token).submit_token()
 }
 
 /// A running server. Dropping it closes the listener.
@@ -123,7 +136,7 @@ impl Dashboard {
         let serve = async move {
             let app = move || {
                 let site = site.clone();
-                App::new().default_service(web::to(move |request| site.clone().answer(request)))
+                App::new().default_service(web::to(move |request, body| site.clone().answer(request, body)))
             };
             let server = HttpServer::new(app).workers(1).worker_max_blocking_threads(8).disable_signals();
             let server = server

@@ -3,6 +3,7 @@
 //! | credential | valid | made by |
 //! |---|---|---|
 //! | token | as long as the cluster's token | any process with that token |
+//! | token to submit | the same; only it may run programs | the same |
 //! | login code | once, at one server, for ten minutes | that server; for that of a node, any process of its user |
 //! | session | for twelve hours, at that server, until a logout | that server, for a login code |
 //!
@@ -74,6 +75,10 @@ impl Keys {
         self.sign("token", permission, 0)
     }
 
+    pub(super) fn submit_token(&self) -> String {
+        self.sign("submit", Permission::Full, 0)
+    }
+
     pub(super) fn login_code(&self, permission: Permission) -> String {
         self.sign("code", permission, now_us() + CODE_SECONDS * 1_000_000)
     }
@@ -109,7 +114,13 @@ impl Authenticator {
         let session = || {
             self.of_server.verify("session", credential, now_us).filter(|_| !self.used.lock().contains_key(credential))
         };
-        self.of_cluster.verify("token", credential, now_us).or_else(session).map(|(permission, _)| permission)
+        let token =
+            ["token", "submit"].into_iter().find_map(|purpose| self.of_cluster.verify(purpose, credential, now_us));
+        token.or_else(session).map(|(permission, _)| permission)
+    }
+
+    pub(super) fn may_submit(&self, credential: &str, now_us: u64) -> bool {
+        self.of_cluster.verify("submit", credential, now_us).is_some()
     }
 }
 

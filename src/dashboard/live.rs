@@ -1,10 +1,13 @@
 //! The overview, as server-sent events. One thread takes the samples for all browsers.
 //!
-//! It samples only while a browser is connected, and for ten minutes after that and after the start. It pauses in proportion to the
-//! time of a sample, so a large cluster is asked less often.
+//! A stream begins with one event `series`, which has the samples of the last day. Each further event has the overview and one sample.
+//!
+//! The thread samples each second while a browser is connected, and for ten minutes after that and after the start. Otherwise it
+//! samples twice a minute, without the actors. It pauses in proportion to the time of a sample, so a large cluster is asked less often.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    cmp::Reverse,
+    collections::BTreeMap,
     convert::Infallible,
     io,
     sync::{mpsc, Arc},
@@ -12,24 +15,75 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::state::now_us;
+use actinic_actors::state::{now_us, Want};
 use actinic_gcs::resources::CPU;
 use bytes::Bytes;
-use futures::{stream, Stream, StreamExt};
+use futures::{future::ready, stream, Stream, StreamExt};
+use parking_lot::Mutex;
 use serde_json::{json, Value};
 use tokio::sync::watch;
 
-use crate::state::{Row, State, StateSnapshot};
+use crate::state::{JobRow, MachineRow, NodeRow, Row, State, StateSnapshot};
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
-const UNWATCHED_MAX: Duration = Duration::from_secs(600);
-const SAMPLES_MAX: usize = 300;
+const IDLE_AFTER: Duration = Duration::from_secs(600);
+const IDLE_SAMPLE_EVERY: Duration = Duration::from_secs(30);
+/// Up to each age, the time that one sample stands for. Both are in seconds.
+const STEPS: [(u64, u64); 3] = [(300, 1), (3_600, 15), (86_400, 300)];
+/// The overview shows the failures of this time.
+const FAILURES_FOR_US: u64 = 86_400_000_000;
+const ROWS_SHOWN: usize = 5;
 const STREAMS_MAX: usize = 64;
 /// Readers leave some streams to operators.
 const READ_STREAMS_MAX: usize = 48;
 
+/// The figures of a sample: the time, two counters, and then the levels.
+const FIGURES: [&str; 12] = [
+    "at_us",
+    "finished",
+    "failed",
+    "running",
+    "pending",
+    "millicpus",
+    "millicpus_held",
+    "millicpus_used",
+    "store_bytes",
+    "resident_bytes",
+    "memory_used_bytes",
+    "nodes",
+];
+const FIRST_LEVEL: usize = 3;
+
+type Figures = [u64; FIGURES.len()];
+
+/// The samples of a day, the oldest first. Samples in the same step are merged, and keep the highest value of each level.
+#[derive(Default)]
+struct TimeSeries(Vec<Figures>);
+
+impl TimeSeries {
+    fn add(&mut self, sample: Figures) {
+        let now = sample[0];
+        let step = |[at, ..]: &Figures| {
+            let (_, step) = STEPS.iter().find(|(age, _)| now.saturating_sub(*at) / 1_000_000 < *age)?;
+            Some((*step, at / 1_000_000 / step))
+        };
+        // The clock can be set back.
+        self.0.retain(|old| old[0] < now && step(old).is_some());
+        self.0.push(sample);
+        self.0.dedup_by(|later, earlier| {
+            let is_same_step = step(later) == step(earlier);
+            if is_same_step {
+                *earlier =
+                    std::array::from_fn(|at| if at < FIRST_LEVEL { later[at] } else { later[at].max(earlier[at]) });
+            }
+            is_same_step
+        });
+    }
+}
+
 pub(super) struct Sampler {
     latest: Arc<watch::Sender<Bytes>>,
+    series: Arc<Mutex<TimeSeries>>,
     /// The thread ends when this is dropped.
     wake: mpsc::SyncSender<()>,
 }
@@ -37,9 +91,11 @@ pub(super) struct Sampler {
 impl Sampler {
     pub(super) fn start(state: State) -> io::Result<Self> {
         let (latest, (wake, woken)) = (Arc::new(watch::channel(Bytes::new()).0), mpsc::sync_channel(1));
-        let shared = latest.clone();
-        thread::Builder::new().name("actinic-sampler".to_owned()).spawn(move || sample(&state, &shared, &woken))?;
-        Ok(Self { latest, wake })
+        let sampler = Self { latest, series: Arc::default(), wake };
+        let (latest, series) = (sampler.latest.clone(), sampler.series.clone());
+        let thread = thread::Builder::new().name("actinic-sampler".to_owned());
+        thread.spawn(move || sample(&state, &latest, &series, &woken))?;
+        Ok(sampler)
     }
 
     /// `None` if there are too many streams.
@@ -52,70 +108,142 @@ impl Sampler {
         let mut receiver = (self.latest.receiver_count() < streams_max).then(|| self.latest.subscribe())?;
         receiver.mark_changed();
         let _ = self.wake.try_send(());
+        let series = json!({ "figures": FIGURES, "samples": self.series.lock().0 });
+        let series = stream::once(ready(Ok(format!("event: series\ndata: {series}\n\n").into())));
         let events = stream::unfold(receiver, |mut receiver| async {
             receiver.changed().await.ok()?;
             let event = receiver.borrow_and_update().clone();
             Some((Ok(if event.is_empty() { Bytes::from_static(b":\n\n") } else { event }), receiver))
         });
-        Some(events.take_until(tokio::time::sleep(time)))
+        Some(series.chain(events).take_until(tokio::time::sleep(time)))
     }
 }
 
-fn sample(state: &State, latest: &watch::Sender<Bytes>, woken: &mpsc::Receiver<()>) {
-    let (mut series, mut watched) = (VecDeque::new(), Instant::now());
+fn sample(state: &State, latest: &watch::Sender<Bytes>, series: &Mutex<TimeSeries>, woken: &mpsc::Receiver<()>) {
+    let mut watched = Instant::now();
     loop {
-        let began = Instant::now();
-        let mut overview = match state.snapshot() {
-            Ok(all) => overview(&all, &mut series),
-            Err(error) => json!({ "error": error.to_string() }),
-        };
-        (overview["title"], overview["mode"]) = (state.to_string().into(), state.mode().into());
-        overview["now_us"] = now_us().into();
-        latest.send_replace(format!("data: {overview}\n\n").into());
-        let is_watched = latest.receiver_count() > 0;
+        let (began, is_watched) = (Instant::now(), latest.receiver_count() > 0);
+        let all = state.measured(if is_watched { &Want::Actors } else { &Want::Usage });
+        let all = all.map(|all| (figures(&all), all)).inspect(|(figures, _)| series.lock().add(*figures));
+        let event = is_watched.then(|| {
+            let mut overview = match all {
+                Ok((figures, all)) => overview(state, &all, figures),
+                Err(error) => json!({ "error": error.to_string() }),
+            };
+            (overview["title"], overview["mode"]) = (state.to_string().into(), state.mode().into());
+            overview["now_us"] = now_us().into();
+            format!("data: {overview}\n\n")
+        });
+        latest.send_replace(event.unwrap_or_default().into());
         watched = if is_watched { Instant::now() } else { watched };
         let pause = match is_watched {
-            true => (4 * began.elapsed()).min(10 * SAMPLE_EVERY),
-            false if watched.elapsed() < UNWATCHED_MAX => 30 * began.elapsed(),
-            false => Duration::MAX,
+            true => (4 * began.elapsed()).clamp(SAMPLE_EVERY, 10 * SAMPLE_EVERY),
+            false if state.mode() == "history" => Duration::MAX,
+            false => {
+                let pause_min = if watched.elapsed() < IDLE_AFTER { SAMPLE_EVERY } else { IDLE_SAMPLE_EVERY };
+                (30 * began.elapsed()).clamp(pause_min, 2 * IDLE_SAMPLE_EVERY)
+            }
         };
-        if woken.recv_timeout(pause.max(SAMPLE_EVERY)) == Err(mpsc::RecvTimeoutError::Disconnected) {
+        if woken.recv_timeout(pause) == Err(mpsc::RecvTimeoutError::Disconnected) {
             return;
         }
     }
 }
 
-fn overview(all: &StateSnapshot, series: &mut VecDeque<Value>) -> Value {
-    let tasks = all.tasks();
-    let nodes: Vec<_> =
-        all.nodes.iter().filter(|node| ["ALIVE", "DRAINING", "UNKNOWN"].contains(&node.state.as_str())).collect();
-    let cpus: f64 = nodes.iter().map(|node| node.resources.of(CPU).units()).sum();
-    series.drain(..series.len().saturating_sub(SAMPLES_MAX - 1));
-    series.push_back(json!({
-        "at_us": now_us(),
-        "finished": tasks.finished,
-        "failed": tasks.failed,
-        "running": tasks.running,
-        "pending": tasks.waiting + tasks.queued,
-        "cpus": cpus,
-        "cpus_held": cpus - nodes.iter().map(|node| node.free.of(CPU).units()).sum::<f64>(),
-        "store_bytes": nodes.iter().map(|node| node.store_used_bytes).sum::<u64>(),
-        "resident_bytes": all.workers.iter().map(|worker| worker.resident_bytes).sum::<u64>(),
-    }));
+fn living_nodes(all: &StateSnapshot) -> impl Iterator<Item = &NodeRow> {
+    all.nodes.iter().filter(|node| ["ALIVE", "DRAINING", "UNKNOWN"].contains(&node.state.as_str()))
+}
+
+fn figures(all: &StateSnapshot) -> Figures {
+    let (tasks, machines) = (all.tasks(), all.machines());
+    let of_nodes = |figure: fn(&NodeRow) -> u64| living_nodes(all).map(figure).sum::<u64>();
+    let millicpus = of_nodes(|node| (node.resources.of(CPU).units() * 1e3) as u64);
+    // Nodes with the same host name and limits measure the same machine.
+    let machines: BTreeMap<_, _> =
+        machines.iter().map(|row| ((&row.hostname, row.millicpus, row.memory_bytes), row)).collect();
+    let of_machines = |figure: fn(&MachineRow) -> Option<u64>| machines.values().filter_map(|row| figure(row)).sum();
+    [
+        now_us(),
+        tasks.finished,
+        tasks.failed,
+        tasks.running,
+        tasks.waiting + tasks.queued,
+        millicpus,
+        millicpus.saturating_sub(of_nodes(|node| (node.free.of(CPU).units() * 1e3) as u64)),
+        of_machines(|row| row.millicpus_used),
+        of_nodes(|node| node.store_used_bytes),
+        all.workers.iter().map(|worker| worker.resident_bytes).sum(),
+        of_machines(|row| row.memory_used_bytes),
+        of_nodes(|_| 1),
+    ]
+}
+
+/// A job, with the submission that has started it.
+fn job_json(job: &JobRow, submissions: &[Value]) -> Value {
+    let has_job =
+        |submission: &&Value| submission["jobs"].as_array().is_some_and(|jobs| jobs.contains(&job.id.0.into()));
+    let mut row = job.to_json();
+    row["submission"] = submissions.iter().find(has_job).cloned().unwrap_or_default();
+    row
+}
+
+/// The latest submissions that have failed, and the jobs without a submission that are lost or have failed tasks.
+fn failures(all: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
+    let has_failed = |row: &Value| row["state"] == "FAILED" || row["state"] == "LOST";
+    let jobs = all.jobs.iter().filter(|job| job.failed > 0 || ["FAILED", "LOST"].contains(&job.state.as_str()));
+    let jobs = jobs.map(|job| job_json(job, submissions));
+    let jobs = jobs.filter(|job| job["submission"].is_null() || job["state"] == "RUNNING");
+    let number = |row: &Value, name: &str| row[name].as_u64().unwrap_or(0);
+    let end =
+        |row: &Value| number(row, "started_at_us").max(number(row, "submitted_at_us")) + number(row, "duration_us");
+    let mut rows: Vec<Value> = submissions.iter().filter(|row| has_failed(row)).cloned().chain(jobs).collect();
+    let since = now_us().saturating_sub(FAILURES_FOR_US);
+    rows.retain(|row| end(row) >= since);
+    rows.sort_by_key(|row| (!has_failed(row), Reverse(end(row))));
+    rows
+}
+
+fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
     let mut actors = BTreeMap::<String, u64>::new();
     all.actors.iter().for_each(|actor| *actors.entry(actor.state.to_string()).or_default() += 1);
     let mut jobs: Vec<_> = all.jobs.iter().collect();
-    jobs.sort_by_key(|job| (job.state != "RUNNING", std::cmp::Reverse(job.id)));
+    jobs.sort_by_key(|job| (job.state != "RUNNING", Reverse(job.id)));
+    let submissions: Vec<Value> = state.submissions_beside(all).iter().flatten().map(Row::to_json).collect();
+    let failures = failures(all, &submissions);
     json!({
-        "nodes": nodes.len(),
+        "nodes": living_nodes(all).count(),
         "dead_nodes": all.nodes.iter().filter(|node| node.state == "DEAD").count(),
-        "workers": nodes.iter().map(|node| node.workers).sum::<u64>(),
-        "store_bytes": nodes.iter().map(|node| node.store_bytes).sum::<u64>(),
-        "tasks": tasks.to_json(),
+        "workers": living_nodes(all).map(|node| node.workers).sum::<u64>(),
+        "store_bytes": living_nodes(all).map(|node| node.store_bytes).sum::<u64>(),
+        "tasks": all.tasks().to_json(),
         "actors": actors,
-        "jobs": jobs.iter().take(5).map(|job| job.to_json()).collect::<Value>(),
+        "actor_restarts": all.actors.iter().map(|actor| u64::from(actor.restarts)).sum::<u64>(),
+        "jobs": jobs.iter().take(ROWS_SHOWN).map(|job| job_json(job, &submissions)).collect::<Value>(),
+        "failures": failures[..failures.len().min(ROWS_SHOWN)],
+        "failures_total": failures.len(),
         "events": all.events.iter().take(6).map(Row::to_json).collect::<Value>(),
         "faults": all.faults().into_iter().take(10).collect::<Value>(),
-        "series": series,
+        "sample": sample,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_day_of_samples_is_bounded_and_keeps_its_peaks() {
+        let mut series = TimeSeries::default();
+        let day = STEPS[2].0;
+        for second in (0..2 * day - 4_000).step_by(100).chain(2 * day - 4_000..2 * day) {
+            let mut sample = Figures::default();
+            (sample[0], sample[1], sample[FIRST_LEVEL]) = (second * 1_000_000, second, u64::from(second == day + 900));
+            series.add(sample);
+        }
+        let samples = &series.0;
+        assert!((790..=800).contains(&samples.len()), "{}", samples.len());
+        assert!((day..day + 300).contains(&samples[0][1]), "{:?}", samples[0]);
+        assert!(samples.iter().all(|sample| sample[0] == sample[1] * 1_000_000), "counters keep their time");
+        assert_eq!(samples.iter().map(|sample| sample[FIRST_LEVEL]).sum::<u64>(), 1);
+    }
 }

@@ -55,6 +55,31 @@ fn operation(id: &str, summary: &str, parameters: &[Value], media: &str, answer:
     })
 }
 
+fn describe_submissions(paths: &mut Value) {
+    let json = "application/json";
+    let row = paths["/api/v1/submissions"]["get"]["responses"]["200"]["content"][json]["schema"]["properties"]["rows"]
+        ["items"]
+        .clone();
+    let words = |name, description| parameter("query", name, description, schema::<Vec<String>>());
+    let number = |name, description| parameter("query", name, description, schema::<u64>());
+    let options = [
+        words("arg", "The program, then its arguments."),
+        words("env", "NAME=VALUE, for the driver and its workers."),
+        words("label", "KEY=VALUE of the node for the driver."),
+        number("retries", "How often it starts again after the loss of its node; 3 by default."),
+    ];
+    let summary = "Submits a program. The body is its working folder. This needs the token to submit.";
+    let mut submit = operation("submit", summary, &options, json, row.clone());
+    submit["requestBody"] = json!({ "content": { "application/x-tar": {} } });
+    paths["/api/v1/submissions"]["post"] = submit;
+    let id = parameter("path", "id", "The id, such as s1.", schema::<String>());
+    let part = [id, number("from", "`end` of the previous part."), number("tail", "So many bytes before the end.")];
+    paths["/api/v1/submissions/{id}"]["get"] = operation("get_submission", "One submission.", &part[..1], json, row);
+    let log = json!({ "type": "object", "properties": { "start": schema::<u64>(), "end": schema::<u64>(), "text": schema::<String>() } });
+    paths["/api/v1/submissions/{id}/log"]["get"] =
+        operation("submission_log", "Up to 1 MiB of its output.", &part, json, log);
+}
+
 pub(super) fn description() -> Value {
     let json = "application/json";
     let text = schema::<String>;
@@ -89,17 +114,20 @@ pub(super) fn description() -> Value {
     let health = "Whether a node or the embedded runtime runs, and reaches its control store.";
     get("/healthz", "health", health, &[], json, object());
     paths["/healthz"]["get"]["security"] = json!([]);
-    for kind in ["tasks", "actors", "jobs", "nodes"] {
+    for kind in ["tasks", "actors", "jobs", "submissions", "nodes"] {
         let summary = format!("Ends one of the {kind}. This needs full access.");
         paths[format!("/api/v1/{kind}/{{id}}/kill")]["post"] =
             operation(&format!("kill_{}", kind.trim_end_matches('s')), &summary, &id, json, object());
     }
+    let drain = "Begins the drain of a node. This needs full access.";
+    paths["/api/v1/nodes/{id}/drain"]["post"] = operation("drain_node", drain, &id, json, object());
+    describe_submissions(&mut paths);
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Actinic state API", "version": env!("CARGO_PKG_VERSION") },
         "security": [{ "token": [] }],
         "components": {
-            "securitySchemes": { "token": { "type": "http", "scheme": "bearer", "description": "From `actinic token --http read`, or `full`." } },
+            "securitySchemes": { "token": { "type": "http", "scheme": "bearer", "description": "From `actinic token --http read`, `full` or `submit`." } },
         },
         "paths": paths,
     })

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Without a credential, a request gets only the files of the page and `/healthz`.
-//! - No request names a file, and none has a body.
+//! - No request names a file, and only a submission has a body.
 //! - Requests without a credential have a rate limit of their own, so they cannot use up that of users.
 
 use std::{io, sync::Arc, time::Duration, time::Instant};
@@ -23,28 +23,34 @@ use super::{
     access::{is_own_host, Authenticator, Permission, RateLimit},
     deadline,
     live::Sampler,
-    openapi, DashboardAccess,
+    openapi, submissions, DashboardAccess,
 };
 use crate::cluster::{self, Caller};
-use crate::state::{RowKind, State, StateError, StateQuery, KINDS};
+use crate::state::{Row, RowKind, State, StateError, StateQuery, KINDS};
 
 const HEAD_BYTES_MAX: usize = 32 << 10;
 const FILTERS_MAX: usize = 32;
 const REQUESTS_PER_SECOND: f64 = 100.0;
 /// Requests that are being answered, or wait for a thread.
 const OPEN_MAX: usize = 64;
+/// Each upload takes one of the eight threads.
+const UPLOADS_MAX: usize = 4;
 /// The time for an answer, and for a live stream. A browser then connects again.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
+const SUBMISSIONS: &str = "/api/v1/submissions";
 const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-const FILES: [(&str, &str, &str); 7] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("web/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("web/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("web/icon.svg")),
     ("/app.js", SCRIPT, include_str!("web/app.js")),
     ("/view.js", SCRIPT, include_str!("web/view.js")),
     ("/drawings.js", SCRIPT, include_str!("web/drawings.js")),
+    ("/lists.js", SCRIPT, include_str!("web/lists.js")),
+    ("/failures.js", SCRIPT, include_str!("web/failures.js")),
+    ("/libraries.js", SCRIPT, include_str!("web/libraries.js")),
     ("/pages.js", SCRIPT, include_str!("web/pages.js")),
 ];
 
@@ -60,7 +66,7 @@ const HEADERS: [(HeaderName, &str); 5] = [
 ];
 
 /// The status and the sentence of an error.
-struct Rejection(StatusCode, String);
+pub(super) struct Rejection(StatusCode, String);
 
 impl From<StateError> for Rejection {
     fn from(error: StateError) -> Self {
@@ -73,7 +79,7 @@ impl From<StateError> for Rejection {
     }
 }
 
-fn reject<T>(status: StatusCode, why: &str) -> Result<T, Rejection> {
+pub(super) fn reject<T>(status: StatusCode, why: &str) -> Result<T, Rejection> {
     Err(Rejection(status, why.to_owned()))
 }
 
@@ -89,6 +95,7 @@ pub(super) struct Site {
     users: RateLimit,
     strangers: RateLimit,
     open: Semaphore,
+    uploads: Semaphore,
     /// Whether the node has reached a majority of the control store at the latest check.
     majority: Mutex<Option<(Instant, bool)>>,
 }
@@ -103,12 +110,13 @@ impl Site {
             users: RateLimit::new(REQUESTS_PER_SECOND),
             strangers: RateLimit::new(REQUESTS_PER_SECOND),
             open: Semaphore::new(OPEN_MAX),
+            uploads: Semaphore::new(UPLOADS_MAX),
             majority: Mutex::default(),
         })
     }
 
-    pub(super) async fn answer(self: Arc<Self>, request: HttpRequest) -> HttpResponse {
-        let mut response = self.route(&request).await.unwrap_or_else(|Rejection(status, why)| {
+    pub(super) async fn answer(self: Arc<Self>, request: HttpRequest, body: web::Payload) -> HttpResponse {
+        let mut response = self.route(&request, body).await.unwrap_or_else(|Rejection(status, why)| {
             let mut response = HttpResponse::build(status);
             if status == StatusCode::UNAUTHORIZED {
                 response.insert_header((header::WWW_AUTHENTICATE, "Bearer"));
@@ -127,8 +135,10 @@ impl Site {
         if headers + request.path().len() + request.query_string().len() > HEAD_BYTES_MAX {
             return reject(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "address and headers exceed 32 KiB");
         }
-        if text(header::CONTENT_LENGTH).is_some_and(|bytes| bytes != "0") || text(header::TRANSFER_ENCODING).is_some() {
-            return reject(StatusCode::PAYLOAD_TOO_LARGE, "no request of this API has a body");
+        let has_body =
+            text(header::CONTENT_LENGTH).is_some_and(|bytes| bytes != "0") || text(header::TRANSFER_ENCODING).is_some();
+        if has_body && (request.method(), request.path()) != (&Method::POST, SUBMISSIONS) {
+            return reject(StatusCode::PAYLOAD_TOO_LARGE, "this request has no body");
         }
         let host = text(header::HOST).unwrap_or_default();
         if !is_own_host(host, &self.hosts) {
@@ -144,7 +154,7 @@ impl Site {
         Ok(())
     }
 
-    async fn route(self: Arc<Self>, request: &HttpRequest) -> Result<HttpResponse, Rejection> {
+    async fn route(self: Arc<Self>, request: &HttpRequest, body: web::Payload) -> Result<HttpResponse, Rejection> {
         self.check_head(request)?;
         let (method, path) = (request.method().clone(), request.path().to_owned());
         let ok = |media: &str, body: String| Ok(HttpResponse::Ok().content_type(media).body(body));
@@ -193,8 +203,26 @@ impl Site {
                 events.take_while(move |_| ready(self.authenticator.permission(&credential, now_us()).is_some()));
             return Ok(HttpResponse::Ok().content_type("text/event-stream").streaming(events));
         }
-        let (query, state) = (query_of(request.query_string())?, self.state.clone());
+        self.clone().answer_of_state(request, credential, body).await
+    }
+
+    async fn answer_of_state(
+        self: Arc<Self>,
+        request: &HttpRequest,
+        credential: &str,
+        body: web::Payload,
+    ) -> Result<HttpResponse, Rejection> {
+        let ok = |media: &str, body: String| Ok(HttpResponse::Ok().content_type(media).body(body));
+        let (method, path, state) = (request.method().clone(), request.path().to_owned(), self.state.clone());
         let Ok(_open) = self.open.try_acquire() else { return too_many() };
+        if (&method, path.as_str()) == (&Method::POST, SUBMISSIONS) {
+            if !self.authenticator.may_submit(credential, now_us()) {
+                return reject(StatusCode::FORBIDDEN, "this needs the token of `actinic token --http submit`");
+            }
+            let Ok(_upload) = self.uploads.try_acquire() else { return too_many() };
+            return ok(JSON, submissions::submit(state, request, body).await?.to_string());
+        }
+        let query = request.query_string().to_owned();
         match web::block(move || call(&state, &method, &path, &query)).await {
             Ok(answer) => answer.and_then(|(media, body)| ok(media, body)),
             Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
@@ -238,21 +266,26 @@ fn query_of(text: &str) -> Result<StateQuery, Rejection> {
 }
 
 /// Returns the media type and the body. This blocks.
-fn call(state: &State, method: &Method, path: &str, query: &StateQuery) -> Result<(&'static str, String), Rejection> {
+fn call(state: &State, method: &Method, path: &str, query: &str) -> Result<(&'static str, String), Rejection> {
     let not_found = || reject(StatusCode::NOT_FOUND, "there is no such path; /api/v1/openapi.json lists them");
     let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
     let value = match (method == Method::GET, &parts[..]) {
         (true, _) if path == "/metrics" => {
             return Ok(("text/plain; version=0.0.4; charset=utf-8", state.prometheus()?))
         }
-        (true, ["timeline"]) => return Ok((JSON, state.timeline(query)?)),
+        (true, ["timeline"]) => return Ok((JSON, state.timeline(&query_of(query)?)?)),
         (true, ["openapi.json"]) => openapi::description(),
         (true, ["kinds"]) => json!(KINDS),
         (true, ["explain", id]) => json!(state.explain(id)?),
         (true, [kind]) => match RowKind::named(kind) {
-            Some(kind) => return Ok((JSON, serde_json::to_string(&kind.list(state, query)?).unwrap_or_default())),
+            Some(kind) => {
+                return Ok((JSON, serde_json::to_string(&kind.list(state, &query_of(query)?)?).unwrap_or_default()))
+            }
             None => return not_found(),
         },
+        (true, ["submissions", id]) => state.submission(id)?.to_json(),
+        (true, ["submissions", id, "log"]) => submissions::log(state, id, query)?,
+        (false, ["nodes", id, "drain"]) => state.drain_node(state.living_node(id)?, true).map(|()| json!({}))?,
         (false, [kind, id, "kill"]) => state.kill(kind, id).map(|()| json!({}))?,
         _ => return not_found(),
     };

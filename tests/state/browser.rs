@@ -10,14 +10,16 @@ use std::{
 use actinic::{
     cluster::Cluster,
     dashboard::{Dashboard, Permission},
+    metrics::{Counter, Gauge, Histogram},
     prelude::*,
     state::State,
 };
 use serde_json::{json, Value};
 
 use crate::{
-    processes::PATIENCE,
-    program::{has_tool, known, sleeps, square, Clerk},
+    machine::{output_of, Machine, PROGRAM},
+    processes::{wait_until, PATIENCE},
+    program::{fails, has_tool, known, sleeps, square, Clerk},
 };
 
 const TAB: &str = "\u{e004}";
@@ -87,6 +89,14 @@ impl Browser {
         self.press(ENTER);
     }
 
+    /// Clicks with the pointer, once the element is there.
+    fn click(&self, selector: &str) {
+        self.shows(selector, "");
+        let found = self.command("element", &json!({ "using": "css selector", "value": selector }));
+        let element = found.as_object().unwrap().values().next().unwrap().as_str().unwrap();
+        assert_eq!(self.command(&format!("element/{element}/click"), &json!({})), Value::Null);
+    }
+
     fn wait_for(&self, expression: &str) {
         let began = Instant::now();
         while self.evaluate(expression) != true {
@@ -130,22 +140,36 @@ fn each_page_shows_a_known_program_by_keyboard_alone() {
     let link = dashboard.login_link(Permission::Full);
     let Some(browser) = Browser::open("each_page_shows_a_known_program_by_keyboard_alone", &link) else { return };
     assert_eq!(browser.evaluate("location.hash"), "#/overview", "the code has left the address");
-    for (name, text) in [("Nodes", "3"), ("Running", "2"), ("Finished", "14"), ("Failed", "2"), ("Actors", "1")] {
+    for (name, text) in [
+        ("Nodes", "3"),
+        ("Running tasks", "2"),
+        ("Finished tasks", "14"),
+        ("Failed tasks", "2"),
+        ("Living actors", "1"),
+    ] {
         browser.tile(name, text);
     }
     browser.counts(".chart", 4);
+    browser.choose("6 h");
+    browser.shows(".chip[aria-current]", "6 h");
+    browser.has_no_errors();
     for (key, selector, count, text) in [
         ("n", "[data-kind=nodes] tbody tr", 3, "head"),
+        ("n", "[data-kind=nodes] .meter", 15, "CPUs used"),
+        ("s", "main .empty", 1, "No program was submitted"),
         ("j", "[data-kind=jobs] tbody tr", 1, "16 / 24"),
         ("g", ".graph rect", 25, "24 of 24 tasks"),
         ("i", ".lanes rect", 18, "square"),
+        ("f", ".flame a[href*=stall]", 1, "18 of 18 tasks"),
+        ("y", "main .empty", 1, "No entity is in memory"),
+        ("k", "[data-kind=metrics]", 1, "parcel_grams"),
         ("a", ".tree li li", 1, "5 / 10"),
         ("m", "main .empty", 2, "no message to show"),
         ("b", "[data-kind=objects] tbody tr", 2, "put at tests/state/program.rs"),
         ("r", "[data-kind=placement-groups] tbody tr", 1, "Created"),
         ("c", "[data-kind=shards] tbody tr", 3, "Leader"),
         ("l", "[data-kind=logs] tr", 2, "a line <img src=x"),
-        ("e", "[data-kind=events] tbody tr", 4, "job 1 has started"),
+        ("e", "[data-kind=events] a[href^='#/nodes']", 3, "job 1 has started"),
         ("t", "[data-kind=tasks] tbody tr", 24, "waits for its argument"),
     ] {
         browser.press(key);
@@ -166,8 +190,119 @@ fn each_page_shows_a_known_program_by_keyboard_alone() {
     cluster.nodes()[0].kill().unwrap();
     browser.tile("Nodes", "2");
     browser.shows("[data-kind=events]", "is dead");
+    browser.press("e");
+    browser.shows("[data-kind=events]", "the control store has elected");
+    browser.press("o");
+    browser.counts(".chart", 4);
     browser.command("window/rect", &json!({ "width": 500, "height": 800 }));
     browser.wait_for("innerWidth <= 500 && document.documentElement.scrollWidth <= innerWidth");
+}
+
+#[remote]
+struct Fragile;
+
+#[remote]
+impl Fragile {
+    fn new() -> Self {
+        Self
+    }
+
+    fn work(&mut self, is_fatal: bool) {
+        if is_fatal {
+            std::process::exit(7);
+        }
+    }
+}
+
+/// Not a test: the driver of the submissions below.
+#[test]
+fn a_failing_driver() {
+    let Ok(program) = std::env::var(PROGRAM) else { return };
+    let rt = Runtime::init().unwrap();
+    if program == "fails" {
+        let fragile = Fragile::options().max_restarts(2).remote();
+        let origin = fails.remote();
+        let dependents: Vec<_> = (0..3).map(|_| square.remote(&origin)).collect();
+        dependents.iter().for_each(|dependent| _ = dependent.get().unwrap_err());
+        fragile.work(false).get().unwrap();
+        fragile.raw().restart();
+        wait_until("it has restarted", || rt.state().snapshot().unwrap().actors[0].restarts == 1);
+        fragile.work(true).get().unwrap_err();
+        wait_until("it has restarted again", || fragile.work(false).get().is_ok());
+        panic!("the driver gives up");
+    }
+}
+
+#[test]
+fn two_clicks_lead_to_the_error_and_the_log_of_a_failed_job() {
+    let machine = Machine::new();
+    let head = machine.start("--head --num-cpus 1 --gcs-replicas 1 --dashboard 127.0.0.1:0");
+    let submit = |program: &str| {
+        let mut submit = machine.actinic(&format!("job submit --env {PROGRAM}={program} --"));
+        submit.arg(std::env::current_exe().unwrap()).args(["--exact", "browser::a_failing_driver", "--nocapture"]);
+        output_of(submit)
+    };
+    submit("fails").fails_with(PATIENCE, &["the driver gives up"]);
+    submit("succeeds").succeeds_with(&[]);
+    let said = machine.run("dashboard").text;
+    let link = said.split_whitespace().find(|word| word.contains("#login=")).unwrap();
+    let Some(browser) = Browser::open("two_clicks_lead_to_the_error_and_the_log_of_a_failed_job", link) else { return };
+    browser.shows("[data-kind=failures]", "exit code 101");
+    browser.shows("[data-kind=jobs] .badge.good", "Succeeded");
+    // The title and the content as they are directly after the click, before any answer.
+    let note = "window.seen = ['h1', 'main'].map((name) => document.querySelector(name).textContent)";
+    browser.evaluate(&format!("addEventListener('hashchange', () => {note}, {{ once: true }})"));
+    for first_click in ["[data-kind=failures] a", "[data-kind=jobs] a[href='#/jobs/1']"] {
+        browser.click(first_click);
+        browser.shows("[data-fact=State]", "Failed");
+        browser.shows("[data-fact='Exit code']", "101");
+        browser.shows("[data-fact=Attempts]", "1");
+        browser.shows("#driver-log", "the driver gives up");
+        let first = "document.querySelector('.cause').textContent";
+        browser.wait_for(&format!("/^fails .*on purpose.*square: 3 tasks failed because of it$/s.test({first})"));
+        browser.has_no_errors();
+        browser.press("o");
+    }
+    assert_eq!(browser.evaluate("window.seen"), json!(["Submissions", "Loading…"]));
+    browser.press("e");
+    browser.shows("[data-kind=events]", "Fragile: restart number 1: ");
+    browser.shows("[data-kind=events]", "Fragile: restart number 2: its worker");
+
+    machine.run("job submit --no-wait -- sleep 1000").succeeds_with(&["s3"]);
+    browser.press("s");
+    browser.click("[data-kind=submissions] a[href='#/submissions/s3']");
+    browser.click("button[data-path='submissions/s3/kill']");
+    browser.click("dialog .bad");
+    browser.shows("[data-fact=State]", "Stopped");
+
+    let other = machine.start(&format!("--join {} --num-cpus 1", head.address));
+    browser.press("n");
+    browser.click(&format!("[data-kind=nodes] a[href^='#/nodes/{}']", other.name));
+    browser.click("button[data-path$=drain]");
+    browser.click("dialog .bad");
+    browser.wait_for("/Draining|Dead/.test(document.querySelector('[data-field=state]').textContent)");
+}
+
+/// The tests of the libraries check that these have such metrics.
+fn publish_like_the_libraries() {
+    let labelled = |name, labels: &[(&str, &str)]| {
+        labels.iter().fold(Gauge::new(name, ""), |gauge, (label, value)| gauge.with(label, value))
+    };
+    let (model, pipeline, search) = (("deployment", "model"), ("pipeline", "1"), ("search", "1"));
+    for (name, labels, value) in [
+        ("serve_replicas", &[model][..], 2.0),
+        ("serve_target_replicas", &[model], 3.0),
+        ("data_pipeline_running", &[pipeline], 1.0),
+        ("data_step_rows", &[pipeline, ("position", "1"), ("step", "read")], 4_500.0),
+        ("data_step_blocks", &[pipeline, ("position", "1"), ("step", "read")], 9.0),
+        ("tune_trials", &[search, ("state", "finished")], 7.0),
+        ("tune_trials", &[search, ("state", "waiting")], 5.0),
+        ("tune_best_score", &[search], 0.125),
+    ] {
+        labelled(name, labels).set(value);
+    }
+    Counter::new("serve_errors_total", "").with(model.0, model.1).add(1_234.0);
+    Histogram::new("serve_latency_seconds", "", &[0.01, 0.1]).with(model.0, model.1).observe(0.05);
 }
 
 #[test]
@@ -179,7 +314,7 @@ fn pages_are_quick_with_many_tasks_and_actors() {
     rt.get((0..50_000).map(|n| square.remote(n)).collect::<Vec<_>>()).unwrap();
     let blocker = sleeps.remote();
     let _waiting: Vec<_> = (0..39_999).map(|_| square.remote(&blocker)).collect();
-    browser.tile("Actors", "10,000");
+    browser.tile("Living actors", "10,000");
     for (key, text) in
         [("t", "50 of 100,000"), ("a", "50 of 10,000"), ("g", "2,000 of 100,000"), ("i", "1,000 of 60,001")]
     {
@@ -192,5 +327,17 @@ fn pages_are_quick_with_many_tasks_and_actors() {
     browser.evaluate(&format!("location.hash = '#/actors/{}'", clerks[0].raw().id().unwrap()));
     browser.shows("[data-field=state]", "Alive");
     browser.counts("main button", 0);
+    publish_like_the_libraries();
+    for (key, selector, text) in [
+        ("v", "[data-kind=deployments] tbody", "model2 / 3"),
+        ("v", "[data-kind=deployments] tbody", "1,234≤ 100 ms"),
+        ("w", "[data-kind=steps] tbody", "read4,5009"),
+        ("u", "[data-kind=searches] tbody", "7 / 12507000.125"),
+    ] {
+        browser.press(key);
+        browser.shows(selector, text);
+    }
+    browser.press("n");
+    browser.counts("[data-kind=nodes] .meter", 5);
     browser.has_no_errors();
 }

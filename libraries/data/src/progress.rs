@@ -1,8 +1,10 @@
-//! `Progress`: a line for each step of a pipeline, if the error output is a terminal.
+//! `Progress`: a line for each step of a pipeline, if the error output is a terminal. It also updates the metrics.
 
 use std::{io::IsTerminal, sync::LazyLock};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressFinish, ProgressStyle};
+
+use crate::metrics::PipelineMetrics;
 
 /// Pipelines can run within each other.
 static TERMINAL: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
@@ -13,6 +15,7 @@ pub(crate) struct Progress {
     blocks: Option<ProgressBar>,
     steps: Vec<(String, ProgressBar)>,
     is_held_back: bool,
+    metrics: PipelineMetrics,
 }
 
 fn line(template: &str) -> ProgressBar {
@@ -23,13 +26,15 @@ fn line(template: &str) -> ProgressBar {
 impl Progress {
     /// `blocks` is an estimate.
     pub(crate) fn new(is_shown: bool, blocks: Option<u64>) -> Self {
+        let metrics = PipelineMetrics::new(blocks);
         let total = blocks.map_or_else(String::new, |blocks| format!(" of about {blocks}"));
         let is_shown = is_shown && std::io::stderr().is_terminal();
         let blocks = is_shown.then(|| TERMINAL.add(line("{pos}{prefix} blocks in {elapsed}{msg}")).with_prefix(total));
-        Self { blocks, steps: Vec::new(), is_held_back: false }
+        Self { blocks, steps: Vec::new(), is_held_back: false, metrics }
     }
 
     pub(crate) fn on_rows(&mut self, step: &str, rows: u64) {
+        self.metrics.on_rows(step, rows);
         let Some(blocks) = &self.blocks else { return };
         let at = self.steps.iter().position(|(name, _)| name == step).unwrap_or_else(|| {
             let line = TERMINAL.insert_before(blocks, line("{human_pos:>15} rows  {msg}"));
@@ -41,6 +46,7 @@ impl Progress {
     }
 
     pub(crate) fn on_block(&mut self) {
+        self.metrics.on_block();
         self.blocks.iter().for_each(|blocks| blocks.inc(1));
     }
 

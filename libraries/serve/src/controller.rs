@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use actinic::{metrics::Gauge, supervision::Exit, Data};
+use actinic::{supervision::Exit, Data};
 use futures::{channel::oneshot, future::join_all, FutureExt};
 use tokio::{
     sync::mpsc::UnboundedReceiver,
@@ -19,6 +19,7 @@ use tokio::{
 
 use crate::{
     core::ReplicaId,
+    metrics::DeploymentMetrics,
     router::{Router, WeakCall},
     stream::Pulse,
     version::{Factory, Replica},
@@ -49,10 +50,7 @@ pub(crate) enum Command<Q, R> {
 pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut commands: UnboundedReceiver<Command<Q, R>>) {
     let (mut ticks, mut stops) = (interval(TICK), BTreeMap::new());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let gauge = |name, help| Gauge::new(name, help).with("deployment", &router.settings.name);
-    let replicas = gauge("serve_replicas", "Running replicas.");
-    let ongoing = gauge("serve_ongoing_requests", "Requests at replicas.");
-    let queued = gauge("serve_queued_requests", "Requests that wait for a replica.");
+    let metrics = DeploymentMetrics::new(&router.settings.name);
     tokio::spawn(poll_calls(router.clone()));
     tokio::spawn(crate::neighbours::run(router.clone()));
     while !router.state.lock().core.is_over() || Arc::strong_count(&router.open) > 1 {
@@ -71,7 +69,7 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
                     spawn_blocking(move || neglected.iter().filter_map(Weak::upgrade).for_each(|request| request.poll_for_caller()));
                 }
                 let has_ended = router.rt.has_ended();
-                let (status, unused) = router.decide(|state, now, effects| {
+                let (status, ended, unused) = router.decide(|state, now, effects| {
                     match has_ended {
                         true => state.core.on_runtime_ended(now, effects),
                         false => state.core.on_time(now, effects),
@@ -79,20 +77,21 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
                     let all = std::mem::take(&mut state.factories).into_iter();
                     let (needed, unused): (BTreeMap<_, _>, _) = all.partition(|(version, _)| state.core.needs(*version));
                     state.factories = needed;
-                    (state.core.status(), unused)
+                    (state.core.status(), state.ended.take(), unused)
                 });
                 if !unused.is_empty() {
                     spawn_blocking(move || drop(unused));
                 }
+                metrics.on_requests(ended);
                 if !has_ended {
-                    replicas.set(status.running_replicas as f64);
-                    ongoing.set(status.ongoing_requests as f64);
-                    queued.set(status.queued_requests as f64);
+                    metrics.on_status(&status);
                 }
             }
         }
     }
-    [replicas, ongoing, queued].iter().for_each(|gauge| gauge.set(0.0));
+    let ended = router.state.lock().ended.take();
+    metrics.on_requests(ended);
+    metrics.on_end();
 }
 
 /// Polls the calls that are older than a tick.

@@ -199,6 +199,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             replicas: BTreeMap::new(),
             factories: BTreeMap::from([(first.0, factory)]),
             on_settled: Some(on_settled),
+            ended: Default::default(),
         });
         let executor = tokio::runtime::Builder::new_current_thread().thread_name(THREAD_NAME).enable_time().build()?;
         let ((controller, commands), (on_end, ended)) = (tokio::sync::mpsc::unbounded_channel(), oneshot::channel());

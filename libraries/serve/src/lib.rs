@@ -39,6 +39,7 @@ mod core;
 mod deployment;
 mod detached;
 mod http;
+mod metrics;
 mod neighbours;
 mod router;
 mod stream;

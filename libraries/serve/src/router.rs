@@ -34,6 +34,7 @@ use self::straggler::Unanswered;
 use crate::{
     controller::Command,
     core::{Effect, FailedCall, Load, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
+    metrics::EndedRequests,
     version::{Answer, Factory, Replica},
 };
 
@@ -84,6 +85,7 @@ pub(crate) struct State<Q, R> {
     pub(crate) factories: BTreeMap<VersionId, Factory<Q, R>>,
     /// Gets the end of the current start, update or canary.
     pub(crate) on_settled: Option<oneshot::Sender<Result<(), String>>>,
+    pub(crate) ended: EndedRequests,
 }
 
 #[derive(Clone)]

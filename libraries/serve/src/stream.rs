@@ -407,12 +407,14 @@ impl<Q: Data, T: Data> Reader<Q, T> {
                     error
                 }
             };
-            let pull = if self.attempt.is_some() {
-                self.pull().map_err(after_items).boxed()
-            } else {
-                self.pull_first().boxed()
+            let began = self.attempt.is_none().then(|| router.began.elapsed());
+            let pull = match began {
+                Some(_) => self.pull_first().boxed(),
+                None => self.pull().map_err(after_items).boxed(),
             };
-            let items = router.within(waited, pull).await.ok_or(TaskErrorKind::TimedOut { waited })??;
+            let items = router.within(waited, pull).await;
+            began.into_iter().for_each(|began| router.count(began, matches!(items, Some(Ok(_)))));
+            let items = items.ok_or(TaskErrorKind::TimedOut { waited })??;
             (self.items, self.pulled_at) = (items.into(), Instant::now());
         }
         Ok(self.items.pop_front())

@@ -372,13 +372,21 @@ fn a_request_ends_although_its_caller_stops_polling() {
 
 #[test]
 fn a_lone_call_times_out_and_frees_its_replica() {
-    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
-    let model = Deployment::builder("model", version(1).max_ongoing_calls(1)).start().unwrap();
+    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let model = Deployment::builder("lone", version(1).max_ongoing_calls(1)).start().unwrap();
     let (file, timeout, began) = (folder.path().join("hangs"), Duration::from_secs(1), Instant::now());
     assert!(block_on(model.call_within(Request::Hang(file.clone()), timeout)).unwrap_err().is_timeout());
     assert!(began.elapsed() >= timeout);
     assert_eq!(model.call_blocking(Request::Answer), Ok(1));
     assert!(!file.exists());
+    let wanted = [("requests_total", 2), ("errors_total", 1), ("latency_seconds_count", 1), ("target_replicas", 1)];
+    wait_until("the metrics have both requests", || {
+        let text = rt.state().prometheus().unwrap();
+        wanted.iter().all(|(name, value)| {
+            let series = format!("serve_{name}{{deployment=\"lone\"");
+            text.lines().any(|line| line.starts_with(&series) && line.ends_with(&format!(" {value}")))
+        })
+    });
 }
 
 #[test]

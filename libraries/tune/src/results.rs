@@ -35,7 +35,7 @@ pub enum Status {
 }
 
 impl Status {
-    fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Running => "running",
             Self::Finished => "finished",

@@ -4,6 +4,7 @@
 //! The loop never waits for one trial alone, so a stuck one delays no other.
 
 mod active;
+mod gauges;
 mod ledger;
 mod live;
 
@@ -18,6 +19,7 @@ use actinic::{prelude::*, TaskErrorKind};
 
 use self::{
     active::{next_events, ActiveTrial, Awaited, Event, OpenTrial},
+    gauges::SearchGauges,
     ledger::Ledger,
     live::LiveTable,
 };
@@ -56,6 +58,7 @@ struct Run<'a, T: Trainable> {
     rungs: Rungs,
     ledger: Ledger<'a>,
     table: LiveTable,
+    gauges: SearchGauges,
     active: BTreeMap<usize, ActiveTrial<T::Instance>>,
     queues: Queues,
 }
@@ -77,12 +80,14 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
         rungs: Rungs::default(),
         ledger,
         table: LiveTable::new(trials, tuner.shows_table),
+        gauges: SearchGauges::new(trials),
         active: BTreeMap::new(),
         queues: Queues { unstarted: 0..trials, ..Queues::default() },
     };
     run.resume(checkpoints);
     while deadline.is_none_or(|deadline| Instant::now() < deadline) && run.fill(concurrency)? {
         run.table.draw(study, run.active.values().map(|active| &active.open.record.trial));
+        run.gauges.on_running(run.active.len());
         run.advance(deadline)?;
     }
     run.finish()
@@ -130,6 +135,7 @@ impl<T: Trainable> Run<'_, T> {
             self.searcher.on_tried(&trial.config);
             self.searcher.on_ended(&trial.config, trial.loss(self.study));
             self.table.on_ended(self.study, trial);
+            self.gauges.on_resumed(self.study, trial);
             self.queues.resumed.insert(trial.id);
         }
         for saved in checkpoints {
@@ -342,6 +348,7 @@ impl<T: Trainable> Run<'_, T> {
         record.trial.status = status;
         self.searcher.on_ended(&record.trial.config, record.trial.loss(self.study));
         self.table.on_ended(self.study, &record.trial);
+        self.gauges.on_ended(self.study, &record.trial);
         self.ledger.on_ended(record, state, open.checkpoint.is_some())
     }
 

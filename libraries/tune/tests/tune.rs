@@ -105,10 +105,20 @@ fn wait_until_idle(rt: &Runtime) {
 fn a_grid_has_each_combination_once() {
     let rt = Runtime::init().unwrap();
     let space = Space::new().int("n", -1, 1).choice("name", ["a,\"b", "c"]).choice("on", [true, false]);
-    let score = |config: Config| rt.put(config.float("n") + f64::from(config.flag("on"))).unwrap();
+    let sum = |name: &str, label: &str| -> f64 {
+        let metrics = rt.state().prometheus().unwrap();
+        let lines = metrics.lines().filter(|line| line.starts_with(name) && line.contains(label));
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    };
+    let score = |config: Config| {
+        // Other searches of this process add to the metrics.
+        assert!(sum("tune_trials", "") >= 12.0);
+        rt.put(config.float("n") + f64::from(config.flag("on"))).unwrap()
+    };
     let results = Tuner::maximize(space).search(Search::Grid).run(function(score)).unwrap();
     let configs: BTreeSet<String> = results.trials.iter().map(|trial| format!("{:?}", trial.config)).collect();
     assert_eq!((results.trials.len(), configs.len(), best(&results)), (12, 12, 2.0));
+    assert!(sum("tune_ended_trials_total", "finished") >= 12.0);
     assert!(results
         .csv()
         .starts_with("trial,status,steps,score,n,name,on,error\n0,finished,1,0,-1,\"a,\"\"b\",true,\n"));

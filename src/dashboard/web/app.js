@@ -1,11 +1,12 @@
 // Login, routing, the live connection and the keyboard. The address holds all state of a page, so every view has a link.
 
-import { PAGES, detail, failedPage } from "./pages.js";
+import { failedPage } from "./lists.js";
+import { PAGES, detail } from "./pages.js";
 import { card, empty, h, href, patch, plain } from "./view.js";
 
 const [nav, header, notices, main, dialog] = ["nav", "header", "#notices", "main", "dialog"].map((name) => document.querySelector(name));
 const root = document.documentElement;
-const app = { kinds: null, live: {} };
+const app = { kinds: null, live: {}, series: [] };
 const status = { isPaused: false, isConnected: false, loginError: null, pageError: null, commandError: null, warnings: new Set() };
 let credential = localStorage.getItem("credential");
 let connection = null;
@@ -18,9 +19,11 @@ async function request(path, options = {}) {
   throw new Error((await response.json().catch(() => null))?.error ?? `the server has answered with status ${response.status}`);
 }
 
+const get = async (path) => (await request(path)).json();
+
 // Adds the warnings of the page to the set `warnings`.
 async function list(warnings, kind, { filters, sort, cursor, limit }) {
-  const page = await (await request(href(kind, { filters, sort, cursor, limit }).slice(2))).json();
+  const page = await get(href(kind, { filters, sort, cursor, limit }).slice(2));
   page.warnings.forEach((warning) => warnings.add(warning));
   return page;
 }
@@ -66,17 +69,23 @@ let drawings = 0;
 let isDrawing = false;
 async function draw() {
   const [number, now, address] = [++drawings, route(), location.hash];
-  drawFrame();
-  if (!credential) return patch(main, [loginPage()]);
-  if (!app.kinds || !app.live.mode) return patch(main, [empty("Connecting…")]);
   const isNew = main.dataset.address !== address;
+  // The title changes at once, so the content of another page must go. Another filter only dims the rows.
+  if (main.dataset.address?.split("?")[0] !== address.split("?")[0] || !credential) {
+    [status.pageError, status.warnings] = [null, new Set()];
+    delete main.dataset.address;
+    patch(main, [credential ? h("p", { class: "empty loading" }, app.live.mode ? "Loading…" : "Connecting…") : loginPage()]);
+  }
+  main.setAttribute("aria-busy", isNew && Boolean(credential));
+  drawFrame();
+  if (!credential || !app.kinds || !app.live.mode) return;
   const warnings = new Set();
   let parts = isNew ? failedPage(now) : null;
   let error = null;
   isDrawing = true;
   try {
     const page = now.id && app.kinds[now.page] ? detail : PAGES[now.page][3];
-    parts = await Promise.all(await page({ ...app, width: main.clientWidth, list: list.bind(null, warnings) }, now));
+    parts = await Promise.all(await page({ ...app, get, width: main.clientWidth, list: list.bind(null, warnings) }, now));
   } catch (failure) {
     error = failure instanceof TypeError && /fetch|network|load/i.test(failure.message) ? "the server does not answer" : failure.message;
   }
@@ -86,7 +95,21 @@ async function draw() {
   if (parts && credential) patch(main, parts, !isNew);
   if (wasInFilter) main.querySelector("input")?.focus();
   main.dataset.address = address;
+  main.setAttribute("aria-busy", false);
   drawFrame();
+}
+
+// A stream begins with the recorded samples. Each further event has the overview and one sample.
+let figures = [];
+function onEvent(event) {
+  const data = JSON.parse(event.slice(event.indexOf("{")));
+  const named = (sample) => Object.fromEntries(figures.map((name, at) => [name, sample[at]]));
+  figures = data.figures ?? figures;
+  if (status.isPaused) return;
+  if (data.samples) return void (app.series = data.samples.map(named));
+  if (data.sample && !(named(data.sample).at_us <= app.series.at(-1)?.at_us)) app.series.push(named(data.sample));
+  // After an error, the last figures stay on the page.
+  app.live = { ...app.live, error: null, ...data };
 }
 
 // Server-sent events, read with `fetch` because `EventSource` cannot send a header.
@@ -98,11 +121,9 @@ async function listen(signal) {
       for (let rest = "", part; !(part = await reader.read()).done; ) {
         const events = (rest + part.value).split("\n\n");
         rest = events.pop();
-        const latest = events.findLast((event) => event.startsWith("data: "));
         [status.isConnected, status.liveError] = [true, null];
-        if (!latest || status.isPaused) continue;
-        // After an error, the last figures stay on the page.
-        app.live = { ...app.live, error: null, ...JSON.parse(latest.slice(6)) };
+        events.filter((event) => event.includes("data: ")).forEach(onEvent);
+        if (status.isPaused || !events.some((event) => event.startsWith("data: "))) continue;
         if (!isDrawing && !(document.hidden && main.dataset.address != null)) draw();
       }
     } catch (error) {
@@ -147,7 +168,7 @@ const ACTIONS = {
   },
   filter(form) {
     const [text, { page, filters, sort, view }] = [form.filter.value.trim(), route()];
-    const column = { logs: "text", events: "message", jobs: "entrypoint", actors: "class", nodes: "hostname", objects: "made_by", workers: "running", shards: "address" }[page] ?? "name";
+    const column = { logs: "text", events: "message", jobs: "entrypoint", submissions: "command", entities: "key", actors: "class", nodes: "hostname", objects: "made_by", workers: "running", shards: "address" }[page] ?? "name";
     const name = text.match(/^(\w+)\s*(?:!=|[=<>~])/)?.[1];
     const isFilter = name && (page !== "logs" || app.kinds.logs.columns.some((known) => known.name === name));
     if (text) location.hash = href(page, { filters: [...filters, isFilter ? text : `${column}~${text}`], sort, view });
@@ -159,8 +180,8 @@ const ACTIONS = {
     h("a", { href: url, download: "timeline.json" }).click();
     setTimeout(() => URL.revokeObjectURL(url), 60000);
   },
-  ask({ textContent: verb, dataset: { path } }) {
-    dialog.replaceChildren(h("h2", {}, `${verb} ${path.split("/")[1].slice(0, 8)}?`), h("p", {}, "Work that depends on it fails. This cannot be undone."),
+  ask({ textContent: verb, dataset: { path, warning } }) {
+    dialog.replaceChildren(h("h2", {}, `${verb} ${path.split("/")[1].slice(0, 8)}?`), h("p", {}, warning),
       h("div", { class: "row" }, h("button", { "data-action": "close" }, "Keep it"), h("button", { class: "bad", "data-action": "end", "data-path": path }, verb)));
     dialog.showModal();
   },

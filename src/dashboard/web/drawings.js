@@ -1,6 +1,6 @@
-// Charts, the task graph and the timeline, as SVG.
+// Charts, the task graph, the timeline and the flame graph, as SVG.
 
-import { clock, count, duration, h, legend, short, tone, words } from "./view.js";
+import { clock, count, duration, h, legend, plural, short, tone, words } from "./view.js";
 
 // The smallest of 1, 2 or 5 times a power of `base` that is at least `value`.
 function ceiling(value, base = 10) {
@@ -8,13 +8,19 @@ function ceiling(value, base = 10) {
   return (base === 10 ? [1, 2, 5, 10] : [1, 2]).map((factor) => factor * power).find((top) => top >= value);
 }
 
-// `curves` are { name, style, value(sample, previous) }.
-export function chart(samples, curves, format, width, base) {
+// A longer time between two samples is a gap in the record. Those of over an hour ago are five minutes apart.
+const gapUs = (age) => (age > 33e8 ? 75e7 : 15e7);
+
+// `curves` are { name, style, value(sample, previous) }. The shortest range shrinks to the recorded time.
+export function chart(samples, range, curves, format, width, base) {
   const [left, top, bottom, right] = [62, 8, 132, width - 6];
   const end = samples.at(-1).at_us;
-  const span = Math.min(Math.max(end - samples[0].at_us, 30e6), 300e6);
-  const shown = samples.filter((sample) => sample.at_us >= end - span);
-  const values = curves.map((curve) => shown.map((sample, at) => curve.value(sample, shown[at - 1])));
+  const span = range > 300e6 ? range : Math.min(Math.max(end - samples[0].at_us, 30e6), range);
+  const first = samples.findIndex((sample) => sample.at_us >= end - span);
+  const shown = samples.slice(first);
+  const values = curves.map((curve) => shown.map((sample, at) => curve.value(sample, samples[first + at - 1])));
+  const runs = [];
+  shown.forEach(({ at_us }, at) => (at && at_us - shown[at - 1].at_us < gapUs(end - shown[at - 1].at_us) ? runs.at(-1).push(at) : runs.push([at])));
   const max = ceiling(Math.max(2, ...values.flat()), base);
   const x = (at) => (right - ((end - shown[at].at_us) / span) * (right - left)).toFixed(1);
   const y = (value) => (bottom - (value / max) * (bottom - top)).toFixed(1);
@@ -23,11 +29,13 @@ export function chart(samples, curves, format, width, base) {
     h("text", { x: left - 7, y: +y(value) + 4, "text-anchor": "end" }, format(value)),
   ]);
   const paths = curves.map(({ style }, index) => {
-    const d = "M" + values[index].map((value, at) => `${x(at)} ${y(value)}`).join("L");
-    return h("g", { class: style }, h("path", { class: "area", d: `${d}V${bottom}H${x(0)}Z` }), h("path", { class: "curve", d }));
+    const line = (run) => "M" + run.map((at) => `${x(at)} ${y(values[index][at])}`).join("L");
+    const area = (run) => `${line(run)}V${bottom}H${x(run[0])}Z`;
+    return h("g", { class: style }, h("path", { class: "area", d: runs.map(area).join("") }), h("path", { class: "curve", d: runs.map(line).join("") }));
   });
   const latest = curves.map(({ name }, index) => `${name} ${format(values[index].at(-1))}`);
-  const times = [h("text", { x: left, y: 148 }, clock(end - span)), h("text", { x: right, y: 148, "text-anchor": "end" }, clock(end))];
+  const times = [h("text", { x: left, y: 148 }, clock(end - span)), h("text", { x: (left + right) / 2, y: 148, "text-anchor": "middle" }, clock(end - span / 2)),
+    h("text", { x: right, y: 148, "text-anchor": "end" }, clock(end))];
   return {
     legends: curves.map(({ style }, index) => legend(style, latest[index])),
     picture: h("svg", { class: "chart", width, height: 152, role: "img", "aria-label": latest.join(", ") }, rules, paths, times),
@@ -143,4 +151,55 @@ export function timeline(attempts, width) {
     legends: [legends, tasks.some((task) => task.state === "FAILED") && legend("bad", "failed")],
     picture: h("svg", { class: "lanes", width, height: y, role: "img", "aria-label": `${tasks.length} tasks in ${duration(span)}` }, ticks, groups),
   };
+}
+
+const DEPTH_MAX = 24;
+
+// Merges the tasks with the same chain of functions above them. Deeper tasks count for their ancestor at `DEPTH_MAX`.
+function stacks(attempts) {
+  const tasks = new Map(attempts.map((task) => [task.id, task]));
+  const frame = (name) => ({ name, total: 0, own: 0, tasks: 0, below: new Map() });
+  const root = frame("all tasks");
+  for (const task of attempts) {
+    const chain = [task];
+    while (tasks.has(chain.at(-1).parent) && chain.length <= tasks.size) chain.push(tasks.get(chain.at(-1).parent));
+    const names = [...(chain.at(-1).parent ? ["a task without an event"] : []), ...chain.reverse().map(({ name }) => name)];
+    let at = root;
+    root.total += task.duration_us;
+    for (const name of names.slice(0, DEPTH_MAX)) {
+      if (!at.below.has(name)) at.below.set(name, frame(name));
+      at = at.below.get(name);
+      at.total += task.duration_us;
+    }
+    [at.own, at.tasks] = [at.own + task.duration_us, at.tasks + 1];
+  }
+  return root;
+}
+
+// `zoom` has the names down to the bar that fills the width. `target` gives the link for such a path.
+export function flame(attempts, zoom, target, width) {
+  const root = stacks(attempts);
+  const names = [...new Set(attempts.map((task) => task.name))].sort();
+  const bars = [];
+  let rows = 0;
+  const draw = (frame, path, x, size) => {
+    if (size < 1) return;
+    const y = 24 * path.length;
+    const own = frame.tasks ? `, of which ${duration(frame.own)} in ${plural(frame.tasks, "task")} of its own` : "";
+    const text = `${short(frame.name)} ${duration(frame.total)}`;
+    const room = Math.floor((size - 10) / 7);
+    const style = names.includes(frame.name) ? "c" + (names.indexOf(frame.name) % 7) : "c7";
+    bars.push(h("svg:a", { class: style, href: target(path) }, h("title", {}, `${text}${own}`), h("rect", { x: x.toFixed(1), y, width: Math.max(size - 1, 0.5).toFixed(1), height: 22, rx: 3 }),
+      room > 2 && h("text", { x: (x + 6).toFixed(1), y: y + 15 }, text.length > room ? text.slice(0, room - 1) + "…" : text)));
+    rows = Math.max(rows, path.length + 1);
+    const zoomed = frame.below.get(zoom[path.length]);
+    if (zoomed) return draw(zoomed, [...path, zoomed.name], x, size);
+    for (const inner of [...frame.below.values()].sort((one, other) => other.total - one.total)) {
+      const part = (size * inner.total) / Math.max(frame.total, 1);
+      draw(inner, [...path, inner.name], x, part);
+      x += part;
+    }
+  };
+  draw(root, [], 0, width);
+  return h("svg", { class: "flame", width, height: 24 * rows, role: "group", "aria-label": "Flame graph of task time" }, bars);
 }

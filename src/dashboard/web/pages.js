@@ -1,124 +1,48 @@
-// The pages. Each gets the route and `app` ({ list, kinds, live, width, mayChange }), and returns its elements.
+// The pages. Each gets the route and `app` ({ get, list, kinds, live, series, width, mayChange }), and returns its elements.
 
-import { chart, graph, timeline } from "./drawings.js";
-import { badge, brief, bytes, card, cell, clock, count, empty, h, href, legend, link, meter, plain, progress, short, table, tile, tone, usage, words } from "./view.js";
+import { chart, flame, graph, timeline } from "./drawings.js";
+import { causes, driverLog, outcome, recentFailures } from "./failures.js";
+import { data, serve, tune } from "./libraries.js";
+import { STORE, chips, excerpt, filterBar, footer, listing, nothing, rowsOf, stateOfJob, tasksOf, withSubmissions } from "./lists.js";
+import { badge, brief, bytes, card, cell, clock, count, empty, h, href, legend, link, meter, plain, plural, short, table, tile, tone, words } from "./view.js";
 
-const PAGE_ROWS = 50;
-const PROGRESS = { title: "Ended / all tasks", sort: "finished", draw: progress };
-const held = (node, resource) => (node.resources[resource] ?? 0) - (node.free[resource] ?? 0);
-const isUp = (node) => ["ALIVE", "DRAINING"].includes(node.state);
-const ofNode = (title, draw) => ({ title, draw: (node) => (isUp(node) ? draw(node) : "–") });
-const STORE = ofNode("Object store", (node) => usage(node.store_used_bytes, node.store_bytes, bytes));
-const tasksOf = (name, ...filters) => href("tasks", { filters: [`name=${name}`, ...filters] });
-const SUBJECTS = { NODE: "nodes", JOB: "jobs", ACTOR: "actors", WORKER: "workers" };
+// The ranges of the charts, in seconds.
+const RANGES = { "5min": 300, "1h": 3600, "6h": 21600, "24h": 86400 };
 
-function mailbox({ waiting, max_pending_calls: max }) {
-  // Most mailboxes may hold millions of calls. Their bar has a logarithmic scale.
-  if (max == null || max >= 1e6) return meter([[Math.log10(1 + waiting), "accent"]], 6, count(waiting));
-  return meter([[waiting, waiting >= max ? "bad" : waiting > 0.8 * max ? "wait" : "accent"]], max, `${count(waiting)} / ${count(max)}`);
-}
-
-const COLUMNS = {
-  nodes: [{ title: "Id", sort: "id", draw: (node) => [link("nodes", node.id), node.is_head && h("span", { class: "soft" }, " head")] },
-    "state", "hostname", "address", ofNode("CPUs held", (node) => usage(held(node, "CPU"), node.resources.CPU ?? 0)), STORE, "workers", "started_at_us"],
-  workers: ["id", "role", "state", "job", "pid", "running", "actors", "resident_bytes", "cpu_us", "threads"],
-  jobs: ["id", "state", PROGRESS, "running", "failed", "started_at_us", "duration_us", "entrypoint"],
-  functions: [{ title: "Function", draw: (row) => h("a", { href: tasksOf(row.name, `job=${row.job}`), title: plain(row.name) }, short(row.name)) },
-    "job", PROGRESS, "waiting", "queued", "running", "failed", "mean_us"],
-  tasks: ["id", "name", "state", "job", "worker", "started_at_us", "duration_us", "detail"],
-  actors: ["id", "class", "name", "state", { title: "Mailbox", sort: "waiting", draw: mailbox }, "restarts", "job", "worker", "detail"],
-  entities: ["class", "key", "is_durable", { title: "Mailbox", sort: "waiting", draw: mailbox }, "running", "job", "worker"],
-  messages: [{ title: "Id", sort: "id", draw: ({ id }) => h("code", {}, id) }, "state", "class", "key", "method", "failures",
-    { title: "Last error", sort: "error", style: "long", draw: ({ error }) => cell("messages", "detail", error) }],
-  reminders: ["class", "key", { title: "Name", sort: "name", draw: ({ name }) => plain(name) }, "due_at_us", "period_us", "method"],
-  objects: ["id", "size_bytes", "made_by", "worker", "reference", "node", "job", "created_at_us"],
-  "placement-groups": ["id", "name", "state", "strategy", "bundles", "nodes", "job"],
-  shards: ["shard", "role", "node", "address", "term", "committed", "applied", "lag", "log_bytes"],
-  events: ["occurred_at_us", "severity", { title: "Subject", draw: (event) => link(SUBJECTS[event.label.split("_")[0]], event.subject) }, "message"],
-};
-
-const NOTHING = {
-  jobs: "No job has run yet. Start one with: actinic job submit -- PROGRAM",
-  tasks: "No task has run yet. Each call of a #[remote] function or method appears here.",
-  functions: "No task has run yet.",
-  actors: "There is no actor. Each instance of a #[remote] type appears here.",
-  entities: "No entity is in memory. An entity starts with its first call.",
-  messages: "There is no message to show.",
-  reminders: "There is no reminder to show.",
-  objects: "No process has a reference to an object over 100 KiB. Smaller values stay inside their process.",
-  "placement-groups": "There is no placement group. A group reserves resources on several nodes at once.",
-  shards: "There are no replicas. Only a running cluster replicates its control store.",
-  workers: "No process runs.",
-  logs: "No worker has written a line. Drivers and embedded runtimes write to their own terminal.",
-};
-
-const nothing = (name, route) => empty(route?.filters.length ? "Nothing matches these filters." : NOTHING[name] ?? "There is nothing yet.");
-const rowsOf = (app, name, rows, route) =>
-  rows.length ? table(app.kinds[name], COLUMNS[name], rows, route) : nothing(name, route);
-
-// `states` maps each state to its count, or to null.
-function chips(route, column, states) {
-  const others = route.filters.filter((filter) => !filter.startsWith(column + "="));
-  const chip = (state, text) => {
-    const isOn = state ? route.filters.includes(`${column}=${state}`) : others.length === route.filters.length;
-    const target = href(route.page, { filters: state ? [...others, `${column}=${state}`] : others, sort: route.sort });
-    return h("a", { class: `chip ${state ? tone(state) : ""}`, href: target, "aria-current": isOn && "true" }, text);
-  };
-  return [chip(null, "All"), Object.entries(states).map(([state, amount]) => chip(state, words(state) + (amount == null ? "" : " " + count(amount))))];
-}
-
-function filterBar(route, example, ...first) {
-  const without = (filter) => href(route.page, { filters: route.filters.filter((other) => other !== filter), sort: route.sort, view: route.view });
-  const active = route.filters.map((filter) => h("a", { class: "chip accent", href: without(filter), "aria-label": `Remove the filter ${filter}` }, plain(filter).slice(0, 60) + " ×"));
-  const input = h("input", { name: "filter", placeholder: `Filter, such as ${example}`, "aria-label": "Add a filter", autocomplete: "off", spellcheck: "false" });
-  return h("div", { class: "row" }, first, h("span", { class: "grow" }), active, h("form", { "data-action": "filter" }, input));
-}
-
-export const failedPage = (route) => [h("section", { class: "card" }, filterBar(route, "state=running"), empty("This page cannot be shown. The reason is above."))];
-
-function footer(route, { rows, total, next, dropped }) {
-  const to = (cursor, text) => h("a", { class: "button", href: href(route.page, { filters: route.filters, sort: route.sort, cursor }) }, text);
-  const lost = dropped > 0 ? `. ${count(dropped)} more were dropped under load or for newer ones` : "";
-  return h("div", { class: "row" }, h("span", { class: "soft grow", "data-total": total }, `${count(rows.length)} of ${count(total)}${lost}`), route.cursor && to(null, "First page"), next && to(next, "Next page"));
-}
-
-async function listing(app, route, title, example, states, name = route.page) {
-  const page = await app.list(name, { ...route, limit: PAGE_ROWS });
-  return h("section", { class: "card", "aria-label": title }, filterBar(route, example, states ?? h("h2", {}, title)), rowsOf(app, name, page.rows, route), page.total > 0 && footer(route, page));
-}
-
-// A short list, with a link to the whole one.
-async function excerpt(app, title, name, filters, { limit = 12, sort, isOptional } = {}) {
-  const page = await app.list(name, { filters, limit, sort });
-  const all = page.total > limit && h("a", { href: href(name, { filters, sort }) }, `All ${count(page.total)}`);
-  return !(isOptional && page.total === 0) && card(title, all, rowsOf(app, name, page.rows));
-}
-
-function overview(app) {
-  const { series, tasks, actors, nodes, dead_nodes, workers, store_bytes, jobs, events, mode } = app.live;
-  if (!series) return [empty("Waiting for the first answer of the cluster.")];
+function charts(app, route) {
+  const range = Object.hasOwn(RANGES, route.view) ? route.view : "5min";
   const rate = (name) => (sample, previous) => (previous ? Math.max(0, sample[name] - previous[name]) / ((sample.at_us - previous.at_us) / 1e6) : 0);
-  const level = (name) => (sample) => sample[name];
+  const level = (name, unit = 1) => (sample) => sample[name] / unit;
   const width = (innerWidth > 860 ? (app.width - 14) / 2 : app.width) - 32;
   const plot = (title, format, curves, base) => {
-    const { legends, picture } = chart(series, curves.map(([name, style, value]) => ({ name, style, value })), format, width, base);
+    const { legends, picture } = chart(app.series, RANGES[range] * 1e6, curves.map(([name, style, value]) => ({ name, style, value })), format, width, base);
     return card(title, legends, h("div", { class: "body" }, picture));
   };
-  const now = series.at(-1);
-  const inState = (state) => href("tasks", { filters: [`state=${state}`] });
-  return [
-    h("div", { class: "tiles" },
-      tile("Nodes", count(nodes), dead_nodes ? `${dead_nodes} dead` : mode === "embedded" ? "this process" : `${count(workers)} workers`, "#/nodes"),
-      tile("Running", count(tasks.running), `${count(now.pending)} more wait`, inState("RUNNING")),
-      tile("Finished", count(tasks.finished), "tasks and calls", inState("FINISHED")),
-      tile("Failed", count(tasks.failed), "after all retries", inState("FAILED"), tasks.failed > 0 ? "bad" : ""),
-      tile("Actors", count(actors.ALIVE ?? 0), `${count(actors.RESTARTING ?? 0)} restart, ${count(actors.DEAD ?? 0)} dead`, "#/actors"),
-      tile("Object store", bytes(now.store_bytes), `of ${bytes(store_bytes)}`, "#/objects")),
-    mode !== "history" && h("div", { class: "pair" },
+  const choice = (name) => h("a", { class: "chip", href: href("overview", { view: name }), "aria-current": name === range && "true" }, name.replace(/\d+/, "$& "));
+  return [h("div", { class: "row" }, Object.keys(RANGES).map(choice), h("span", { class: "soft" }, `Recorded since ${clock(app.series[0].at_us)}. An older point shows the highest level of its interval.`)),
+    h("div", { class: "pair" },
       plot("Tasks a second", brief, [["finished", "good", rate("finished")], ["failed", "bad", rate("failed")]]),
       plot("Unfinished tasks", brief, [["running", "busy", level("running")], ["waiting or queued", "wait", level("pending")]]),
-      plot("CPUs", brief, [["held", "accent", level("cpus_held")], ["all", "plain", level("cpus")]]),
-      plot("Memory", bytes, [["processes", "busy", level("resident_bytes")], ["object store", "c1", level("store_bytes")]], 2)),
+      plot("CPUs", brief, [["used", "c2", level("millicpus_used", 1e3)], ["held", "accent", level("millicpus_held", 1e3)], ["offered", "plain", level("millicpus", 1e3)]]),
+      plot("Memory", bytes, [["machines", "plain", level("memory_used_bytes")], ["processes", "busy", level("resident_bytes")], ["object store", "c1", level("store_bytes")]], 2))];
+}
+
+function overview(app, route) {
+  const { tasks, actors, actor_restarts, nodes, dead_nodes, workers, store_bytes, jobs, events, mode } = app.live;
+  const now = app.series.at(-1);
+  if (!tasks || !now) return [empty("Waiting for the first answer of the cluster.")];
+  const inState = (state) => href("tasks", { filters: [`state=${state}`] });
+  const ofActors = [actors.RESTARTING && `${count(actors.RESTARTING)} restarting`, `${count(actors.DEAD ?? 0)} dead`, plural(actor_restarts, "past restart")];
+  return [
+    h("div", { class: "tiles" },
+      tile("Nodes", count(nodes), dead_nodes ? `${dead_nodes} dead` : mode === "embedded" ? "this process" : plural(workers, "worker"), "#/nodes"),
+      tile("Running tasks", count(tasks.running), `${count(now.pending)} more wait`, inState("RUNNING")),
+      tile("Finished tasks", count(tasks.finished), "with actor calls", inState("FINISHED")),
+      tile("Failed tasks", count(tasks.failed), "after all retries", inState("FAILED"), tasks.failed > 0 ? "bad" : ""),
+      tile("Living actors", count(actors.ALIVE ?? 0), ofActors.filter(Boolean).join(", "), "#/actors"),
+      tile("Object store", bytes(now.store_bytes), `of ${bytes(store_bytes)}`, "#/objects")),
+    recentFailures(app.live),
+    ...(mode === "history" ? [] : charts(app, route)),
     card("Jobs", h("a", { href: "#/jobs" }, "All jobs"), rowsOf(app, "jobs", jobs)),
     card("Latest events", h("a", { href: "#/events" }, "All events"), rowsOf(app, "events", events)),
   ];
@@ -131,7 +55,9 @@ async function tasks(app, route) {
   const sum = (state) => rows.reduce((total, row) => total + row[state.toLowerCase()], 0);
   const states = Object.fromEntries(["WAITING", "QUEUED", "RUNNING", "FINISHED", "FAILED", "CANCELLED"].map((state) => [state, isCounted ? sum(state) : null]));
   const all = rows.length > 8 && h("a", { href: href("functions", { filters }) }, `All ${count(rows.length)}`);
-  return [rows.length > 0 && card("By function", all, rowsOf(app, "functions", rows.slice(0, 8))), listing(app, route, "Tasks", "duration_us>1000", chips(route, "state", states))];
+  const hasFailures = route.filters.some((filter) => /^state=failed$/i.test(filter));
+  return [hasFailures && causes(app, route.filters.filter((filter) => !filter.startsWith("state"))),
+    rows.length > 0 && card("By function", all, rowsOf(app, "functions", rows.slice(0, 8))), listing(app, route, "Tasks", "duration_us>1000", chips(route, "state", states))];
 }
 
 function branches(actors, depth) {
@@ -184,6 +110,26 @@ async function taskTimeline(app, route) {
     drawing ? [h("div", { class: "body scroll", tabindex: 0 }, drawing.picture), h("div", { class: "row" }, drawing.legends), footer(route, page)] : nothing("tasks", route))];
 }
 
+// The events of a profile are large, so they are read less often than a page is drawn.
+const PROFILE_FOR_MS = 10000;
+let profiled = {};
+
+async function profile(app, route) {
+  const job = app.live.jobs?.[0]?.id;
+  const isScoped = job == null || route.filters.some((filter) => filter.startsWith("job"));
+  const filters = [...(isScoped ? [] : [`job=${job}`]), ...route.filters, "duration_us>=0"];
+  if (profiled.key !== filters.join() || performance.now() > profiled.until) {
+    profiled = { key: filters.join(), page: await app.list("tasks", { filters, limit: 5000 }), until: performance.now() + PROFILE_FOR_MS };
+  }
+  const { rows, total } = profiled.page;
+  const to = (path) => href("profile", { filters: route.filters, view: path.join("\n") });
+  const title = [h("h2", {}, "Task time by parent"), route.view && h("a", { class: "chip", href: to([]) }, "Zoom out")];
+  const picture = rows.length ? h("div", { class: "body scroll", tabindex: 0 }, flame(rows, route.view?.split("\n") ?? [], to, Math.max(app.width - 32, 560))) : nothing("tasks", route);
+  return [h("section", { class: "card" }, filterBar({ ...route, view: null }, "job=1", title), picture,
+    h("div", { class: "row" }, h("span", { class: "soft", "data-total": total }, `${count(rows.length)} of ${count(total)} tasks${isScoped ? "" : ` of job ${job}`}. `,
+      "A bar is as wide as the time of its tasks and of those below, which they have submitted. The time of a task includes its waits. A click zooms in.")))];
+}
+
 const logLines = (rows) => h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "log", "data-kind": "logs" }, h("tbody", {}, rows.map((row) =>
   h("tr", {}, h("td", { class: "soft" }, clock(row.written_at_us)), h("td", {}, link("workers", row.worker)), h("td", { class: "soft" }, plain(row.name ?? "")), h("td", { class: row.is_stderr && "wait" }, plain(row.text)))))));
 
@@ -199,30 +145,60 @@ async function latestOutput(app, filters, title = "Latest output") {
 }
 
 const isOptional = true;
+const ofJobs = (app, ids) => [excerpt(app, "Tasks by function", "functions", [`job=${ids}`]), excerpt(app, "Actors", "actors", [`job=${ids}`], { isOptional }), latestOutput(app, [`job=${ids}`], "Latest output of workers")];
+const eventsOf = (app, id) => excerpt(app, "Events", "events", [`subject=${id}`], { isOptional });
 const RELATED = {
-  nodes: (app, { id }) => [excerpt(app, "Processes", "workers", [`node=${id}`]), latestOutput(app, [`node=${id}`])],
+  nodes: (app, { id }) => [excerpt(app, "Use", "nodes", [`id=${id}`]), excerpt(app, "Processes", "workers", [`node=${id}`]), latestOutput(app, [`node=${id}`])],
   workers: (app, { id }) => [excerpt(app, "Tasks", "tasks", [`worker=${id}`], { isOptional }), excerpt(app, "Objects", "objects", [`worker=${id}`], { isOptional }), latestOutput(app, [`worker=${id}`])],
-  jobs: (app, { id }) => [excerpt(app, "Tasks by function", "functions", [`job=${id}`]), excerpt(app, "Actors", "actors", [`job=${id}`], { isOptional }), latestOutput(app, [`job=${id}`])],
-  actors: (app, { id }) => [excerpt(app, "Calls", "tasks", [`actor=${id}`], { isOptional })],
+  jobs: (app, { id }) => ofJobs(app, id),
+  submissions: (app, { jobs }) => (jobs.length ? ofJobs(app, jobs.join("|")) : []),
+  actors: (app, { id }) => [eventsOf(app, id), excerpt(app, "Calls", "tasks", [`actor=${id}`], { isOptional })],
   tasks: (app, { id, worker, started_at_us: start, duration_us: time }) => [
     time != null && latestOutput(app, [`worker=${worker}`, `written_at_us>=${start}`, `written_at_us<=${start + time + 2000}`], "Output of its worker meanwhile"), excerpt(app, "Tasks that it has submitted", "tasks", [`parent=${id}`], { isOptional }), excerpt(app, "Tasks that take its result", "tasks", [`inputs=${id}`], { isOptional })],
 };
-const ENDS = { tasks: ["Cancel task", "WAITING QUEUED RUNNING"], actors: ["Kill actor", "DEPENDENCIES_UNREADY PENDING_CREATION ALIVE RESTARTING"], jobs: ["Stop job", "RUNNING"], nodes: ["Stop node", "ALIVE DRAINING"] };
+
+const FINAL = "Work that depends on it fails. This cannot be undone.";
+// kind: [label, command, the states in which it applies, warning]
+const COMMANDS = {
+  tasks: [["Cancel task", "kill", "WAITING QUEUED RUNNING", FINAL]],
+  actors: [["Kill actor", "kill", "DEPENDENCIES_UNREADY PENDING_CREATION ALIVE RESTARTING", FINAL]],
+  jobs: [["Stop job", "kill", "RUNNING", FINAL]],
+  submissions: [["Stop submission", "kill", "QUEUED RUNNING", "Its driver ends, and is not started again."]],
+  nodes: [["Drain node", "drain", "ALIVE", "The node takes no further work, and its actors and objects move to other nodes."], ["Stop node", "kill", "ALIVE DRAINING", FINAL]],
+};
+
+function commands({ mayChange, live: { mode } }, name, { id, state }) {
+  const button = ([label, command, states, warning]) => states.split(" ").includes(state) &&
+    h("button", { class: command === "kill" && "bad", "data-action": "ask", "data-path": `${name}/${id}/${command}`, "data-warning": warning }, label);
+  return mayChange && (mode === "cluster" || (mode === "embedded" && ["tasks", "actors"].includes(name))) && COMMANDS[name]?.map(button);
+}
+
+function fields(app, name, row) {
+  const value = (column) => (name === "jobs" && column === "state" ? stateOfJob(row) : cell(name, column, row[column], true));
+  const field = ({ name: column, doc }) => h("tr", { title: doc }, h("th", { scope: "row" }, words(column)), h("td", { "data-field": column }, value(column)));
+  const shown = app.kinds[name].columns.filter((column) => column.name !== "detail");
+  const half = Math.ceil(shown.length / 2);
+  return h("div", { class: "pair" }, [shown.slice(0, half), shown.slice(half)].map((columns) => h("table", { class: "fields" }, h("tbody", {}, columns.map(field)))));
+}
+
+// The page of a job or a submission begins with what an incident needs: the outcome, the first error and the driver's log.
+async function run(app, name, found) {
+  const [row] = name === "jobs" ? await withSubmissions(app, [found]) : [found];
+  const [job, submission] = name === "jobs" ? [row, row.submission] : [null, row];
+  const jobs = (job ? [job.id] : submission.jobs).join("|");
+  const views = jobs && ["tasks", "graph", "timeline", "profile", "logs"].map((page) => h("a", { class: "button", href: href(page, { filters: [`job=${jobs}`] }) }, PAGES[page][1]));
+  return [card(`${words(name).slice(0, -1)} ${row.id}`, [views || null, commands(app, name, row)], outcome(job, submission)),
+    jobs && causes(app, [`job=${jobs}`], true), driverLog(app, submission), ...RELATED[name](app, row), card("Details", null, fields(app, name, row))];
+}
 
 export async function detail(app, { page: name, id }) {
   const { rows } = await app.list(name, { filters: [`id=${id}`], sort: name === "tasks" ? "-attempt" : null, limit: 20 });
-  const [row, kind] = [rows[0], app.kinds[name]];
+  const [row] = rows;
   if (!row) return [h("section", { class: "card" }, empty("This has ended and its record is no longer kept, or it has never existed.")), name === "workers" && RELATED.workers(app, { id })].flat();
-  const [verb, states] = ENDS[name] ?? [];
-  const canEnd = app.mayChange && states?.split(" ").includes(row.state) && (app.live.mode === "cluster" || (app.live.mode === "embedded" && ["tasks", "actors"].includes(name)));
-  const end = canEnd && h("button", { class: "bad", "data-action": "ask", "data-path": `${name}/${row.id}/kill` }, verb);
-  const field = ({ name: column, doc }) => h("tr", { title: doc }, h("th", { scope: "row" }, words(column)), h("td", { "data-field": column }, cell(name, column, row[column], true)));
-  const shown = kind.columns.filter((column) => column.name !== "detail");
-  const half = Math.ceil(shown.length / 2);
+  if (name === "jobs" || name === "submissions") return run(app, name, row);
   const about = row.detail && h("div", { class: "body" }, h("p", { class: `notice whole ${tone(row.state)}` }, plain(row.detail)));
-  const fields = [shown.slice(0, half), shown.slice(half)].map((columns) => h("table", { class: "fields" }, h("tbody", {}, columns.map(field))));
   const title = short(row.name ?? row.class ?? row.hostname ?? `${words(name).slice(0, -1)} ${row.id}`);
-  return [card(title, end, about, h("div", { class: "pair" }, fields)), rows.length > 1 && card(name === "tasks" ? "Attempts" : "All matches", null, rowsOf(app, name, rows)), ...(RELATED[name]?.(app, row) ?? [])];
+  return [card(title, commands(app, name, row), about, fields(app, name, row)), rows.length > 1 && card(name === "tasks" ? "Attempts" : "All matches", null, rowsOf(app, name, rows)), ...(RELATED[name]?.(app, row) ?? [])];
 }
 
 const list = (title, example, column, states) => (app, route) =>
@@ -230,22 +206,28 @@ const list = (title, example, column, states) => (app, route) =>
 
 // name: [key, title, subtitle, page]. Pages without a key are not in the menu.
 export const PAGES = {
-  overview: ["o", "Overview", "What runs now, and the last five minutes.", overview],
-  nodes: ["n", "Nodes", "The nodes with their resources, and their processes.", (app, route) => [listing(app, route, "Nodes", "labels=zone=a"), excerpt(app, "Processes", "workers", [], { limit: 25 })]],
-  jobs: ["j", "Jobs", "Each run of a program, with the progress of its tasks.", list("Jobs", "entrypoint~train", "state", "RUNNING FINISHED STOPPED LOST")],
+  overview: ["o", "Overview", "What has failed, what runs now, and up to a day of load.", overview],
+  nodes: ["n", "Nodes", "What each machine uses, what tasks and actors hold there, and the processes.", (app, route) => [listing(app, route, "Nodes", "labels=zone=a"), excerpt(app, "Processes", "workers", [], { limit: 25 })]],
+  jobs: ["j", "Jobs", "Each run of a program, with the progress of its tasks.", list("Jobs", "entrypoint~train", "state", "RUNNING FINISHED FAILED STOPPED LOST")],
+  submissions: ["s", "Submissions", "Programs that the cluster runs as drivers, with their exit codes.", list("Submissions", "command~train", "state", "QUEUED RUNNING SUCCEEDED FAILED STOPPED LOST")],
   tasks: ["t", "Tasks", "Tasks and actor calls by state, and what they wait for.", tasks],
   graph: ["g", "Task graph", "How the latest tasks depend on each other.", taskGraph],
   timeline: ["i", "Timeline", "When the latest tasks have run, and in which process.", taskTimeline],
-  actors: ["a", "Actors", "The fullest mailbox first.", (app, route) => [listing(app, route, "Actors", "restarts>0", chips(route, "state", Object.fromEntries(Object.entries(app.live.actors ?? {}).map(([state, all]) => [state, route.filters.every((filter) => filter.startsWith("state")) ? all : null])))), excerpt(app, "Entities", "entities", [], { isOptional }), supervision(app)]],
+  profile: ["f", "Task profile", "A flame graph of the wall time of tasks. It does not sample the code within a task.", profile],
+  actors: ["a", "Actors", "The fullest mailbox first.", (app, route) => [listing(app, route, "Actors", "restarts>0", chips(route, "state", Object.fromEntries(Object.entries(app.live.actors ?? {}).map(([state, all]) => [state, route.filters.every((filter) => filter.startsWith("state")) ? all : null])))), supervision(app)]],
+  entities: ["y", "Entities", "The entities in memory, the fullest mailbox first.", list("Entities", "class=Account")],
   messages: ["m", "Messages", "Stored messages of entities that have not taken effect, and the next reminders.", (app, route) =>
     [...list("Messages", "error~timeout", "state", "WAITING SET_ASIDE")(app, route), excerpt(app, "Reminders", "reminders", [])]],
   objects: ["b", "Objects", "Large objects in shared memory, and the processes that keep them alive.", objects],
   "placement-groups": ["r", "Placement groups", "Bundles of resources that are reserved together.", list("Placement groups", "state=pending")],
+  serve: ["v", "Serve", "The deployments of actinic-serve.", serve],
+  data: ["w", "Data", "The pipelines of actinic-data.", data],
+  tune: ["u", "Tune", "The searches of actinic-tune.", tune],
+  metrics: ["k", "Metrics", "The counters, gauges and histograms of programs and libraries.", list("Metrics", "name~serve")],
   shards: ["c", "Control store", "The Raft replicas. A shard works while most of its voters do; the lag counts log entries.", list("Replicas", "lag>0")],
   logs: ["l", "Logs", "The output of workers.", logs],
-  events: ["e", "Events", "Changes of nodes, jobs, workers and actors.", list("Events", "message~lost", "severity", "ERROR WARNING INFO")],
+  events: ["e", "Events", "Changes of nodes, jobs, workers and actors, and elections of the control store.", list("Events", "message~lost", "severity", "ERROR WARNING INFO")],
   workers: [null, "Processes", "Workers, drivers and nodes.", list("Processes", "state=busy")],
-  entities: [null, "Entities", "The entities in memory, the fullest mailbox first.", list("Entities", "class=Account")],
   reminders: [null, "Reminders", "Stored reminders of entities, the earliest first.", list("Reminders", "class=Account")],
   functions: [null, "Functions", "Exact counts of tasks, for each function and job.", list("Functions", "failed>0")],
 };

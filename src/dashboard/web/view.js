@@ -32,6 +32,8 @@ export function patch(parent, children, isRefresh) {
 const digits = (value) => String(Number(value.toPrecision(3)));
 export const count = (value) => Math.round(value).toLocaleString("en-US");
 export const brief = (value) => (value >= 1e6 ? digits(value / 1e6) + " M" : value >= 1e4 ? digits(value / 1e3) + " k" : digits(value));
+export const figure = (value) => (Number.isFinite(value) ? value.toLocaleString("en-US", Number.isInteger(value) ? {} : { maximumSignificantDigits: 5 }) : "–");
+export const plural = (amount, noun) => `${count(amount)} ${noun}${amount === 1 ? "" : "s"}`;
 export function bytes(value) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(value, 1)) / 10));
   return `${digits(value / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
@@ -52,7 +54,7 @@ export const short = (name) => plain(name).split("::").pop();
 export const words = (name) => (name[0].toUpperCase() + name.slice(1).toLowerCase()).replace(/(_at)?_(us|bytes)$/, "").replaceAll("_", " ");
 
 const TONES = {
-  good: "ALIVE FINISHED CREATED LEADER OWNER",
+  good: "ALIVE FINISHED SUCCEEDED CREATED LEADER OWNER",
   busy: "RUNNING BUSY FOLLOWER",
   wait: "WAITING QUEUED PENDING PENDING_CREATION DEPENDENCIES_UNREADY RESTARTING RESCHEDULING DRAINING LEARNER WARNING",
   bad: "FAILED SET_ASIDE LOST UNRESPONSIVE ERROR",
@@ -93,9 +95,21 @@ export function progress(row) {
   return meter(parts, total, `${count(total - pending - row.running)} / ${count(total)}`);
 }
 
-const LINKS = { node: "nodes", nodes: "nodes", worker: "workers", job: "jobs", actor: "actors", parent: "tasks" };
+const LINKS = { node: "nodes", nodes: "nodes", worker: "workers", job: "jobs", jobs: "jobs", submission: "submissions", actor: "actors", parent: "tasks" };
 const BADGES = ["state", "severity", "reference"];
-const LONG = ["detail", "message", "entrypoint", "key"];
+const LONG = ["detail", "message", "entrypoint", "command", "key"];
+
+// An error without its task and node.
+export const gist = (error) => plain(error).replace(/^task `[^`]*` (?:failed on node \S+: |(panicked) on node \S+ )/, "$1 ").trim();
+
+// The function in which the error of a task has begun, if that is not its own.
+export function originOf({ name, state, detail, duration_us: time }) {
+  const origin = state === "FAILED" && detail?.match(/^(?:the worker of )?task `([^`]*)`/)?.[1];
+  if (!origin) return null;
+  // A task with a failed argument does not run. A long error is cut before the tasks that have passed it on.
+  const isForeign = short(origin) !== short(name) && (time == null || detail.endsWith("…"));
+  return isForeign || detail.includes("\n  passed on by ") ? origin : null;
+}
 
 export function cell(kind, name, value, isWhole) {
   if (value == null || value.length === 0) return h("span", { class: "soft" }, "–");
@@ -113,7 +127,7 @@ export function cell(kind, name, value, isWhole) {
   if (name.endsWith("_bytes")) return bytes(value);
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value === "number") return name === "pid" ? String(value) : count(value);
-  if (name === "detail" && !isWhole) return plain(value).replace(/^task `[^`]*` (?:failed on node \S+: |(panicked) on node \S+ )/, "$1 ").trim();
+  if (name === "detail" && !isWhole) return gist(value);
   if (["role", "kind", "label", "strategy"].includes(name)) return words(value);
   const isPath = ["name", "class", "running"].includes(name) || (name === "made_by" && !value.includes(" "));
   return isPath && !isWhole ? h("span", { title: plain(value) }, short(value)) : plain(value);

@@ -16,12 +16,19 @@ both! {
         assert_eq!(shown(&product), "sum_x:Decimal128(38, 4) | 0.0600");
     }
 
-    fn a_sort_is_stable_across_blocks(_rt: Runtime) {
+    fn a_sort_is_stable_across_blocks(rt: Runtime) {
         let mut rows = numbers(3_000);
         let sorted = from_rows(&rows).sort([desc("key")]);
         rows.sort_by_key(|[key, _]| std::cmp::Reverse(*key));
         assert_eq!(rows_of(&sorted.collect().unwrap()), rows);
         assert_eq!(rows_of(&sorted.skip(995).limit(10).collect().unwrap()), rows[995..1_005]);
+        let _reading = sorted.batches(1).unwrap();
+        let metrics = rt.state().prometheus().unwrap();
+        let sum = |name: &str, label: &str| -> f64 {
+            let lines = metrics.lines().filter(|line| line.starts_with(name) && line.contains(label));
+            lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+        };
+        assert!(sum("data_rows_total", "exchange") >= 3_000.0 && sum("data_pipeline_running", "") >= 1.0, "{metrics}");
     }
 
     fn distinct_on_keeps_the_first_whole_row(_rt: Runtime) {

@@ -85,12 +85,16 @@ impl<Q: Data, R: Data> Router<Q, R> {
     /// Answers a new request within `timeout`.
     pub(crate) async fn answer(self: &Arc<Self>, value: Q, timeout: Duration) -> Result<R, TaskError> {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let register = |admission| self.register(Request { admission, value, timeout, since: None }, waker);
         let (mut registered, answers) =
-            self.register(Request { admission: self.admit()?, value, timeout, since: None }, waker)?;
+            self.admit().and_then(register).inspect_err(|_| self.state.lock().ended.on_error())?;
         if let Some(answer) = self.await_lone(registered.1, answers).await {
             match registered.into_lone() {
                 Ok(call) => {
-                    self.end_lone(call.replica, true);
+                    self.decide(|state, now, effects| {
+                        state.ended.on_answer(now.saturating_sub(call.request.since.unwrap_or(now)));
+                        state.core.on_call_ended(now, call.replica, 1, true, effects);
+                    });
                     return Ok(answer);
                 }
                 Err(kept) => registered = kept,
@@ -118,13 +122,13 @@ impl<Q: Data, R: Data> Router<Q, R> {
         };
         (request.admission.ticket, request.since) = (Some(ticket), Some(now));
         let value = self.guarded("the clone of its request", || request.value.clone());
-        match self.submit(id, replica, vec![value.inspect_err(|_| self.end_lone(id, false))?]) {
+        match self.submit(id, replica, vec![value.inspect_err(|_| self.fail_lone(id))?]) {
             Ok(submitted) => {
                 let answers = submitted.1.get();
                 Ok((insert(Some(LoneCall { request, replica: id, submitted, waker }), None), Some(answers)))
             }
             Err(failure) => {
-                self.end_lone(id, false);
+                self.fail_lone(id);
                 Ok((insert(None, Some(self.attend(request, Some(ready(Err(failure)).boxed().shared())))), None))
             }
         }
@@ -147,8 +151,17 @@ impl<Q: Data, R: Data> Router<Q, R> {
         .await
     }
 
-    fn end_lone(self: &Arc<Self>, replica: ReplicaId, has_answer: bool) {
-        self.decide(|state, now, effects| state.core.on_call_ended(now, replica, 1, has_answer, effects));
+    /// Notes the end of a request for the metrics.
+    pub(crate) fn count(&self, began: Duration, has_answer: bool) {
+        let latency = self.began.elapsed().saturating_sub(began);
+        match has_answer {
+            true => self.state.lock().ended.on_answer(latency),
+            false => self.state.lock().ended.on_error(),
+        }
+    }
+
+    fn fail_lone(self: &Arc<Self>, replica: ReplicaId) {
+        self.decide(|state, now, effects| state.core.on_call_ended(now, replica, 1, false, effects));
     }
 
     /// The shared call that takes over the place of a lone one.
@@ -169,6 +182,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
     fn attend(self: &Arc<Self>, request: Request<Q>, first: Option<SharedCall<R>>) -> Arc<AttendedRequest<R>> {
         let router = self.clone();
         let answer = async move {
+            let began = request.since.unwrap_or_else(|| router.began.elapsed());
             let answer = async {
                 let Request { mut admission, value, timeout, since } = request;
                 let left = since.map_or(timeout, |since| timeout.saturating_sub(router.began.elapsed() - since));
@@ -181,8 +195,10 @@ impl<Q: Data, R: Data> Router<Q, R> {
                     .unwrap_or_else(|| Err(TaskErrorKind::TimedOut { waited: timeout }.into()))
             };
             let answer = AssertUnwindSafe(answer).catch_unwind().await;
+            let answer = answer
+                .unwrap_or_else(|_| Err(router.fault("the drop of a request or of an answer has panicked".to_owned())));
+            router.count(began, answer.is_ok());
             answer
-                .unwrap_or_else(|_| Err(router.fault("the drop of a request or of an answer has panicked".to_owned())))
         };
         Attended::new(answer.boxed())
     }

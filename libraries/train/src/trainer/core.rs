@@ -87,11 +87,15 @@ pub(super) fn available(nodes: &[Room]) -> usize {
     nodes.iter().map(|node| node.free.saturating_add(node.held).min(node.total)).fold(0, usize::saturating_add)
 }
 
+/// Whether a rank of a group of `size` is on none of these nodes.
+pub(super) fn is_on_drained_node(nodes: &[Room], size: usize) -> bool {
+    nodes.iter().map(|node| node.held).sum::<usize>() < size
+}
+
 /// Whether a group of `size` is replaced at a checkpoint: to leave a drained node, or to grow.
 pub(super) fn should_move(nodes: &[Room], size: usize, workers_min: usize, workers_max: usize) -> bool {
-    let is_on_drained_node = nodes.iter().map(|node| node.held).sum::<usize>() < size;
     let possible = available(nodes).min(workers_max);
-    possible > size || (is_on_drained_node && possible >= workers_min)
+    possible > size || (is_on_drained_node(nodes, size) && possible >= workers_min)
 }
 
 /// The groups that were lost since the run has last saved a later step than ever before.

@@ -44,7 +44,7 @@ struct Team<O: Data> {
     ranks: Vec<Rank<O>>,
     inbox: InboxHandle,
     _inbox_guard: KillOnDrop,
-    _reservation: Reservation,
+    reservation: Reservation,
 }
 
 /// Why a group has ended.
@@ -106,7 +106,7 @@ impl<'a> Run<'a> {
             )
         };
         let ranks = (0..reservation.size).map(start).collect();
-        Ok(Team { ranks, _inbox_guard: KillOnDrop::new(inbox.clone()), inbox, _reservation: reservation })
+        Ok(Team { ranks, _inbox_guard: KillOnDrop::new(inbox.clone()), inbox, reservation })
     }
 
     /// First requests as many workers as the nodes can take. While that waits, it requests as many as are free.
@@ -219,8 +219,21 @@ impl<'a> Run<'a> {
 
     fn should_move<O: Data>(&self, team: &Team<O>) -> bool {
         let Trainer { workers, workers_min, .. } = *self.settings;
-        let nodes = team.nodes().and_then(|held| self.nodes(&held));
-        nodes.is_some_and(|nodes| core::should_move(&nodes, team.ranks.len(), workers_min, workers))
+        let Some(nodes) = team.nodes().and_then(|held| self.nodes(&held)) else { return false };
+        let size = team.ranks.len();
+        // The bundle of a rank leaves a drained node before the rank does. A new group can use its resources.
+        let fits_in_bundles = || {
+            let nodes = self.nodes_of_bundles(&team.reservation).and_then(|held| self.nodes(&held));
+            nodes.is_some_and(|nodes| core::available(&nodes) >= workers_min)
+        };
+        core::should_move(&nodes, size, workers_min, workers)
+            || (core::is_on_drained_node(&nodes, size) && fits_in_bundles())
+    }
+
+    fn nodes_of_bundles(&self, reservation: &Reservation) -> Option<Vec<NodeId>> {
+        let id = reservation.bundles.as_ref()?.id();
+        let group = self.runtime.list_placement_groups().ok()?.into_iter().find(|group| group.spec.id == id)?;
+        Some(group.nodes.into_iter().flatten().collect())
     }
 }
 

@@ -323,6 +323,30 @@ fn a_run_follows_lost_drained_and_new_nodes() {
     assert_eq!(groups, [(1, 3), (2, 3), (3, 2), (4, 2), (5, 1), (6, 1), (7, 2), (8, 2)]);
 }
 
+#[test]
+fn a_run_follows_its_bundle_from_a_drained_node() {
+    let node: &[(&str, f64)] = &[("slot", 1.0)];
+    let mut cluster = Cluster::builder().gcs_replicas(1).start(&[node; 2]).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let finished = Trainer::new(2).resource("slot", 1).run_with(&Count(Fault::None), |report| {
+        match report.step {
+            2 => {
+                let nodes = || rt.list_placement_groups().unwrap().remove(0).nodes;
+                let before = nodes();
+                cluster.add_node(node).unwrap();
+                assert!(cluster.nodes()[1].drain(Duration::ZERO).is_err(), "the drain waits for its rank");
+                until(|| Some(nodes()).is_some_and(|now| now != before && !now.contains(&None)));
+                until(|| rt.available_resources_per_node().len() == 2);
+                until(|| rt.available_resources().of("slot").is_zero());
+            }
+            4 => until(|| rt.cluster_resources().of("slot").units() == 2.0),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    });
+    assert_eq!(finished.unwrap().output.unwrap(), EXPECTED);
+}
+
 /// Sums tensors of 16-bit floats: a small one in a message, and a large one through shared memory.
 #[cfg(feature = "half")]
 #[derive(Clone, Serialize, Deserialize)]

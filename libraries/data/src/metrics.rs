@@ -1,0 +1,82 @@
+//! The metrics of a pipeline: gauges while it runs, and counters that outlive it.
+//!
+//! The label `pipeline` is the lowest number that no running pipeline of the process has. So the number of series has a bound.
+
+use std::collections::BTreeSet;
+
+use actinic::metrics::{Counter, Gauge};
+use parking_lot::Mutex;
+
+static RUNNING: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
+
+struct StepMetrics {
+    name: String,
+    /// Rows and blocks.
+    levels: [Gauge; 2],
+    totals: [Counter; 2],
+}
+
+/// Its drop sets the gauges to zero.
+pub(crate) struct PipelineMetrics {
+    number: usize,
+    running: Gauge,
+    blocks: Gauge,
+    expected_blocks: Gauge,
+    steps: Vec<StepMetrics>,
+}
+
+fn gauge(pipeline: usize, name: &str, help: &str) -> Gauge {
+    Gauge::new(name, help).with("pipeline", &pipeline.to_string())
+}
+
+impl PipelineMetrics {
+    pub(crate) fn new(expected_blocks: Option<u64>) -> Self {
+        let mut running = RUNNING.lock();
+        let number = (1..).find(|number| running.insert(*number)).unwrap_or(0);
+        let metrics = Self {
+            number,
+            running: gauge(number, "data_pipeline_running", "1 while the pipeline runs."),
+            blocks: gauge(number, "data_pipeline_blocks", "Blocks that have passed all steps."),
+            expected_blocks: gauge(number, "data_pipeline_expected_blocks", "An estimate of all blocks, or 0."),
+            steps: Vec::new(),
+        };
+        metrics.running.set(1.0);
+        metrics.expected_blocks.set(expected_blocks.unwrap_or(0) as f64);
+        metrics
+    }
+
+    pub(crate) fn on_rows(&mut self, step: &str, rows: u64) {
+        let at = self.steps.iter().position(|known| known.name == step).unwrap_or(self.steps.len());
+        if at == self.steps.len() {
+            let position = (at + 1).to_string();
+            let level = |name, help| gauge(self.number, name, help).with("position", &position).with("step", step);
+            let total = |name, help| Counter::new(name, help).with("step", step);
+            let levels = [
+                level("data_step_rows", "Rows that a step of a running pipeline has given."),
+                level("data_step_blocks", "Blocks or batches that a step of a running pipeline has given."),
+            ];
+            let totals = [
+                total("data_rows_total", "Rows that a step has given."),
+                total("data_blocks_total", "Blocks or batches that a step has given."),
+            ];
+            self.steps.push(StepMetrics { name: step.to_owned(), levels, totals });
+        }
+        let StepMetrics { levels, totals, .. } = &self.steps[at];
+        for ((level, total), amount) in levels.iter().zip(totals).zip([rows as f64, 1.0]) {
+            level.add(amount);
+            total.add(amount);
+        }
+    }
+
+    pub(crate) fn on_block(&self) {
+        self.blocks.add(1.0);
+    }
+}
+
+impl Drop for PipelineMetrics {
+    fn drop(&mut self) {
+        let of_steps = self.steps.iter().flat_map(|step| &step.levels);
+        of_steps.chain([&self.running, &self.blocks, &self.expected_blocks]).for_each(|gauge| gauge.set(0.0));
+        RUNNING.lock().remove(&self.number);
+    }
+}

@@ -1,0 +1,70 @@
+//! The metrics of a search, for the dashboard and Prometheus.
+//!
+//! The label `search` is the lowest number that no running search of the process has. So the number of series has a bound, and the
+//! result of a search stays until the next one begins.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+};
+
+use actinic::metrics::{Counter, Gauge};
+
+use crate::{results::Rank, Status, Study, Trial};
+
+static RUNNING: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
+
+pub(super) struct SearchGauges {
+    number: usize,
+    /// The trials that have not ended.
+    open: usize,
+    best: Option<Rank>,
+    trials: Gauge,
+    waiting: Gauge,
+    running: Gauge,
+    best_score: Gauge,
+}
+
+impl SearchGauges {
+    pub(super) fn new(open: usize) -> Self {
+        let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = (1..).find(|number| running.insert(*number)).unwrap_or(0);
+        let gauge = |name, help| Gauge::new(name, help).with("search", &number.to_string());
+        let trials = gauge("tune_trials", "The trials of a search by state.");
+        let best_score = gauge("tune_best_score", "The score of the best ended trial, or NaN.");
+        best_score.set(f64::NAN);
+        ["finished", "stopped", "failed"].iter().for_each(|state| trials.with("state", state).set(0.0));
+        let [waiting, running] = ["waiting", "running"].map(|state| trials.with("state", state));
+        waiting.set(open as f64);
+        Self { number, open, best: None, trials, waiting, running, best_score }
+    }
+
+    pub(super) fn on_running(&self, trials: usize) {
+        self.running.set(trials as f64);
+        self.waiting.set(self.open.saturating_sub(trials) as f64);
+    }
+
+    /// A trial of an earlier run counts in the gauges only.
+    pub(super) fn on_resumed(&mut self, study: &Study, trial: &Trial) {
+        self.open = self.open.saturating_sub(1);
+        self.trials.with("state", trial.status.name()).add(1.0);
+        let (rank, score) = (trial.rank(study), trial.score().filter(|_| !matches!(trial.status, Status::Failed(_))));
+        if let Some(score) = score.filter(|_| self.best.is_none_or(|best| rank < best)) {
+            self.best = Some(rank);
+            self.best_score.set(score);
+        }
+    }
+
+    pub(super) fn on_ended(&mut self, study: &Study, trial: &Trial) {
+        self.on_resumed(study, trial);
+        Counter::new("tune_ended_trials_total", "Ended trials by state.").with("state", trial.status.name()).inc();
+    }
+}
+
+impl Drop for SearchGauges {
+    fn drop(&mut self) {
+        self.open = 0;
+        self.on_running(0);
+        RUNNING.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+    }
+}

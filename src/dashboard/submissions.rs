@@ -1,0 +1,97 @@
+//! The routes of submissions: an upload, and the log.
+
+use std::time::Duration;
+
+use actinic_actors::{node::submissions::package::UPLOAD_BYTES_MAX, state::submission::LogStart};
+use actix_web::{
+    http::{header, StatusCode},
+    web, HttpRequest,
+};
+use bytes::Bytes;
+use futures::StreamExt;
+use serde_json::{json, Value};
+use tokio::sync::mpsc;
+
+use super::{
+    deadline,
+    routes::{reject, Rejection},
+};
+use crate::state::{NewSubmission, Row, State};
+
+/// The time for each part of an upload, and then for the answer.
+const PART_MAX: Duration = Duration::from_secs(120);
+
+fn pairs_of(query: &str) -> Result<Vec<(String, String)>, Rejection> {
+    match web::Query::<Vec<(String, String)>>::from_query(query) {
+        Ok(pairs) => Ok(pairs.0),
+        Err(error) => reject(StatusCode::BAD_REQUEST, &error.to_string()),
+    }
+}
+
+fn submission_of(query: &str) -> Result<NewSubmission, Rejection> {
+    let pairs = pairs_of(query)?;
+    let mut new = NewSubmission::new(pairs.iter().filter(|(name, _)| name == "arg").map(|(_, word)| word));
+    for (name, value) in &pairs {
+        new = match (name.as_str(), value.split_once('='), value.parse()) {
+            ("arg", ..) => new,
+            ("env", Some((name, value)), _) => new.env(name, value),
+            ("label", Some((key, condition)), _) => new.label_selector(key, condition),
+            ("retries", _, Ok(retries)) => new.retries(retries),
+            _ => {
+                let why =
+                    format!("invalid parameter '{name}'; use arg=WORD, env=NAME=VALUE, label=KEY=VALUE and retries=N");
+                return reject(StatusCode::BAD_REQUEST, &why);
+            }
+        };
+    }
+    Ok(new)
+}
+
+/// The body is the working folder as a tar archive.
+pub(super) async fn submit(state: State, request: &HttpRequest, mut body: web::Payload) -> Result<Value, Rejection> {
+    let new = submission_of(request.query_string())?;
+    let announced = request.headers().get(header::CONTENT_LENGTH).and_then(|bytes| bytes.to_str().ok()?.parse().ok());
+    if announced.is_some_and(|bytes: u64| bytes > UPLOAD_BYTES_MAX) {
+        return reject(StatusCode::PAYLOAD_TOO_LARGE, &format!("an upload has at most {} GiB", UPLOAD_BYTES_MAX >> 30));
+    }
+    // `None` marks the end, so that a body that was cut starts nothing.
+    let (parts, mut received) = mpsc::channel::<Option<Bytes>>(4);
+    let submitted = web::block(move || {
+        state.submit_archive(new, &mut |to| {
+            while let Some(part) = received.blocking_recv().ok_or(std::io::ErrorKind::UnexpectedEof)? {
+                to.write_all(&part)?;
+            }
+            Ok(())
+        })
+    });
+    while let Ok(part) = body.next().await.transpose() {
+        deadline::extend(request, PART_MAX);
+        let is_last = part.is_none();
+        if parts.send(part).await.is_err() || is_last {
+            break;
+        }
+    }
+    drop(parts);
+    match submitted.await {
+        Ok(row) => Ok(row?.to_json()),
+        Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    }
+}
+
+/// This blocks.
+pub(super) fn log(state: &State, id: &str, query: &str) -> Result<Value, Rejection> {
+    let pairs = pairs_of(query)?;
+    let from = match &pairs.iter().map(|(name, value)| (name.as_str(), value.parse())).collect::<Vec<_>>()[..] {
+        [] => LogStart::Offset(0),
+        [("from", Ok(offset))] => LogStart::Offset(*offset),
+        [("tail", Ok(bytes))] => LogStart::Tail(*bytes),
+        _ => return reject(StatusCode::BAD_REQUEST, "give from=OFFSET or tail=BYTES"),
+    };
+    state.submission(id)?;
+    let log = state.log_part(id, from)?;
+    // The rest of a character that is cut comes with the next part.
+    let last = log.bytes.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
+    let is_cut = std::str::from_utf8(last).is_err_and(|error| error.error_len().is_none());
+    let bytes = &log.bytes[..log.bytes.len() - if is_cut { last.len() } else { 0 }];
+    Ok(json!({ "start": log.start, "end": log.start + bytes.len() as u64, "text": String::from_utf8_lossy(bytes) }))
+}

@@ -1,0 +1,133 @@
+// The columns of each kind of row, and the cards that list rows.
+
+import { badge, brief, bytes, card, cell, count, empty, figure, h, href, link, meter, originOf, plain, progress, short, table, tone, usage, words } from "./view.js";
+
+const PAGE_ROWS = 50;
+const PROGRESS = { title: "Ended / all tasks", sort: "finished", draw: progress };
+const held = (node, resource) => (node.resources[resource] ?? 0) - (node.free[resource] ?? 0);
+const isUp = (node) => ["ALIVE", "DRAINING"].includes(node.state);
+const ofNode = (title, draw) => ({ title, draw: (node) => (isUp(node) ? draw(node) : "–") });
+export const STORE = ofNode("Object store", (node) => usage(node.store_used_bytes, node.store_bytes, bytes));
+export const tasksOf = (name, ...filters) => href("tasks", { filters: [`name=${name}`, ...filters] });
+const SUBJECTS = { NODE: "nodes", JOB: "jobs", SUBMISSION: "submissions", ACTOR: "actors", WORKER: "workers" };
+const measured = (title, name, format) => ({
+  ...ofNode(title, ({ machine }) => (machine?.[name] == null ? "–" : usage(machine[name], machine[name.replace("_used", "")], format))),
+  doc: "By all processes of its machine, or of the cgroup that limits the node.",
+});
+const cpus = (millicpus) => brief(Math.round(millicpus / 100) / 10);
+
+function subject({ label, subject }) {
+  const kind = SUBJECTS[label.split("_")[0]];
+  return kind ? link(kind, subject) : label === "LEADER_ELECTED" ? h("a", { href: "#/shards" }, `shard ${plain(subject)}`) : plain(subject);
+}
+
+// FINISHED only means that the driver has exited. Its submission has the exit code.
+export function stateOfJob({ state, submission }) {
+  if (state !== "FINISHED") return badge(state);
+  return submission?.state === "SUCCEEDED" ? badge("SUCCEEDED") : h("span", { class: "badge plain", title: "The driver has exited, with any exit code." }, "Exited");
+}
+
+export async function withSubmissions(app, jobs) {
+  const { rows } = await app.list("submissions", { filters: jobs.length === 1 ? [`jobs~${jobs[0].id}`] : [], limit: 1000 });
+  return jobs.map((job) => ({ ...job, submission: rows.find((submission) => submission.jobs.includes(job.id)) }));
+}
+
+export async function withMachines(app, nodes) {
+  const { rows } = await app.list("machines", { limit: 10000 });
+  return nodes.map((node) => ({ ...node, machine: rows.find((machine) => machine.node === node.id) }));
+}
+
+const JOINS = { jobs: withSubmissions, nodes: withMachines };
+
+function mailbox({ waiting, max_pending_calls: max }) {
+  // Most mailboxes may hold millions of calls. Their bar has a logarithmic scale.
+  if (max == null || max >= 1e6) return meter([[Math.log10(1 + waiting), "accent"]], 6, count(waiting));
+  return meter([[waiting, waiting >= max ? "bad" : waiting > 0.8 * max ? "wait" : "accent"]], max, `${count(waiting)} / ${count(max)}`);
+}
+
+const COLUMNS = {
+  nodes: [{ title: "Id", sort: "id", draw: (node) => [link("nodes", node.id), node.is_head && h("span", { class: "soft" }, " head")] },
+    "state", { title: "Host", sort: "hostname", draw: (node) => [plain(node.hostname), h("small", { class: "soft" }, plain(node.address))] },
+    measured("CPUs used", "millicpus_used", cpus), measured("Memory", "memory_used_bytes", bytes), measured("Disk", "disk_used_bytes", bytes),
+    { ...ofNode("CPUs held", (node) => usage(held(node, "CPU"), node.resources.CPU ?? 0)), doc: "Reserved by tasks and actors." }, STORE, "workers", "started_at_us"],
+  workers: ["id", "role", "state", "job", "pid", "running", "actors", "resident_bytes", "cpu_us", "threads"],
+  jobs: ["id", { title: "State", sort: "state", draw: stateOfJob }, { title: "Submission", draw: (job) => cell("jobs", "submission", job.submission?.id) },
+    PROGRESS, "running", "failed", "started_at_us", "duration_us", "entrypoint"],
+  submissions: ["id", "state", "exit_code", "jobs", "node", "submitted_at_us", "duration_us", "command", "detail"],
+  metrics: [{ title: "Name", sort: "name", draw: ({ name, help }) => h("code", { title: plain(help) }, plain(name)) }, "kind",
+    { title: "Value", style: "number", doc: "Of a histogram: the mean.", draw: (row) => (row.count === 0 ? "–" : figure(row.value / (row.count ?? 1))) }, "count", "labels"],
+  functions: [{ title: "Function", draw: (row) => h("a", { href: tasksOf(row.name, `job=${row.job}`), title: plain(row.name) }, short(row.name)) },
+    "job", PROGRESS, "waiting", "queued", "running", "failed", "mean_us"],
+  tasks: ["id", "name", "state", "job", "worker", "started_at_us", "duration_us",
+    { title: "Detail", sort: "detail", style: "long", draw: (task) => (originOf(task) ? h("span", { class: "soft" }, `caused by ${short(originOf(task))}`) : cell("tasks", "detail", task.detail)) }],
+  actors: ["id", "class", "name", "state", { title: "Mailbox", sort: "waiting", draw: mailbox }, "restarts", "job", "worker", "detail"],
+  entities: ["class", "key", "is_durable", { title: "Mailbox", sort: "waiting", draw: mailbox }, "running", "job", "worker"],
+  messages: [{ title: "Id", sort: "id", draw: ({ id }) => h("code", {}, id) }, "state", "class", "key", "method", "failures",
+    { title: "Last error", sort: "error", style: "long", draw: ({ error }) => cell("messages", "detail", error) }],
+  reminders: ["class", "key", { title: "Name", sort: "name", draw: ({ name }) => plain(name) }, "due_at_us", "period_us", "method"],
+  objects: ["id", "size_bytes", "made_by", "worker", "reference", "node", "job", "created_at_us"],
+  "placement-groups": ["id", "name", "state", "strategy", "bundles", "nodes", "job"],
+  shards: ["shard", "role", "node", "address", "term", "committed", "applied", "lag", "log_bytes"],
+  events: ["occurred_at_us", "severity", { title: "Subject", draw: subject }, "message"],
+};
+
+const NOTHING = {
+  jobs: "No job has run yet. Start one with: actinic job submit -- PROGRAM",
+  submissions: "No program was submitted. Submit one with: actinic job submit -- PROGRAM",
+  metrics: "No program has a metric of its own. The module actinic::metrics defines them.",
+  tasks: "No task has run yet. Each call of a #[remote] function or method appears here.",
+  functions: "No task has run yet.",
+  actors: "There is no actor. Each instance of a #[remote] type appears here.",
+  entities: "No entity is in memory. An entity starts with its first call.",
+  messages: "There is no message to show.",
+  reminders: "There is no reminder to show.",
+  objects: "No process has a reference to an object over 100 KiB. Smaller values stay inside their process.",
+  "placement-groups": "There is no placement group. A group reserves resources on several nodes at once.",
+  shards: "There are no replicas. Only a running cluster replicates its control store.",
+  workers: "No process runs.",
+  logs: "No worker has written a line. Drivers and embedded runtimes write to their own terminal.",
+};
+
+export const nothing = (name, route) => empty(route?.filters.length ? "Nothing matches these filters." : NOTHING[name] ?? "There is nothing yet.");
+export const rowsOf = (app, name, rows, route) =>
+  rows.length ? table(app.kinds[name], COLUMNS[name], rows, route) : nothing(name, route);
+
+// `states` maps each state to its count, or to null.
+export function chips(route, column, states) {
+  const others = route.filters.filter((filter) => !filter.startsWith(column + "="));
+  const isExit = (state) => route.page === "jobs" && state === "FINISHED";
+  const chip = (state, text) => {
+    const isOn = state ? route.filters.includes(`${column}=${state}`) : others.length === route.filters.length;
+    const target = href(route.page, { filters: state ? [...others, `${column}=${state}`] : others, sort: route.sort });
+    return h("a", { class: `chip ${state && !isExit(state) ? tone(state) : ""}`, href: target, "aria-current": isOn && "true" }, text);
+  };
+  return [chip(null, "All"), Object.entries(states).map(([state, amount]) => chip(state, (isExit(state) ? "Exited" : words(state)) + (amount == null ? "" : " " + count(amount))))];
+}
+
+export function filterBar(route, example, ...first) {
+  const without = (filter) => href(route.page, { filters: route.filters.filter((other) => other !== filter), sort: route.sort, view: route.view });
+  const active = route.filters.map((filter) => h("a", { class: "chip accent", href: without(filter), "aria-label": `Remove the filter ${filter}` }, plain(filter).slice(0, 60) + " ×"));
+  const input = h("input", { name: "filter", placeholder: `Filter, such as ${example}`, "aria-label": "Add a filter", autocomplete: "off", spellcheck: "false" });
+  return h("div", { class: "row" }, first, h("span", { class: "grow" }), active, h("form", { "data-action": "filter" }, input));
+}
+
+export const failedPage = (route) => [h("section", { class: "card" }, filterBar(route, "state=running"), empty("This page cannot be shown. The reason is above."))];
+
+export function footer(route, { rows, total, next, dropped }) {
+  const to = (cursor, text) => h("a", { class: "button", href: href(route.page, { filters: route.filters, sort: route.sort, cursor }) }, text);
+  const lost = dropped > 0 ? `. ${count(dropped)} more were dropped under load or for newer ones` : "";
+  return h("div", { class: "row" }, h("span", { class: "soft grow", "data-total": total }, `${count(rows.length)} of ${count(total)}${lost}`), route.cursor && to(null, "First page"), next && to(next, "Next page"));
+}
+
+export async function listing(app, route, title, example, states, name = route.page) {
+  const page = await app.list(name, { ...route, limit: PAGE_ROWS });
+  const rows = (await JOINS[name]?.(app, page.rows)) ?? page.rows;
+  return h("section", { class: "card", "aria-label": title }, filterBar(route, example, states ?? h("h2", {}, title)), rowsOf(app, name, rows, route), page.total > 0 && footer(route, page));
+}
+
+// A short list, with a link to the whole one.
+export async function excerpt(app, title, name, filters, { limit = 12, sort, isOptional } = {}) {
+  const page = await app.list(name, { filters, limit, sort });
+  const all = page.total > limit && h("a", { href: href(name, { filters, sort }) }, `All ${count(page.total)}`);
+  return !(isOptional && page.total === 0) && card(title, all, rowsOf(app, name, (await JOINS[name]?.(app, page.rows)) ?? page.rows));
+}
