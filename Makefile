@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-entities chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -89,6 +89,10 @@ libraries: ## Serving and data beside Ray Serve, Ray Data, Polars and DataFusion
 	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
 	ACTINIC_PYTHON=$$(scripts/python.sh) $(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
 
+upgrade: setup ## Upgrade a cluster of a10b2ba6; then replace each node of a working cluster by a build with the next protocol version.
+	@CARGO="$(CARGO)" scripts/setup.sh nextest
+	@CARGO="$(CARGO)" scripts/upgrade.sh
+
 guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 	@command -v mdbook >/dev/null || $(CARGO) install --locked mdbook
 	mdbook build docs/guide
@@ -147,6 +151,9 @@ sim-recovery: ## Actors, lineage and the control store under 10,000 seeds of los
 sim-maintenance: ## The control store under 10,000 seeds of drains, restarts, new disks and losses of power; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- maintenance --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
 
+sim-autoscaling: ## The autoscaler under 2,000 seeds of failing launches, lost nodes, stuck drains and restarts; SEEDS=n, SEED=x.
+	$(CARGO) run --release -p actinic-scale -- autoscaling --seed $(or $(SEED),1) --seeds $(or $(SEEDS),2000)
+
 SIMULATED = --release --no-default-features --features simulation,web,workflows
 
 sim-entities: ## Entities on three replicas under 10,000 seeds of faults, then past bugs; SEEDS=n, SEED=x replays one.
@@ -164,6 +171,9 @@ chaos-gcs: setup ## Replicas of the control store as processes, killed for a min
 hosts: setup ## Clusters across network namespaces: cuts, lost packets, narrow and slow links. Needs root.
 	@scripts/setup.sh network
 	$(CARGO) test --release --test cluster hosts:: -- --nocapture
+
+deployments: setup ## `srun actinic run` on a real Slurm, and the Helm chart on a real API server; ONLY=slurm, chart or chart-ipv6. Needs root.
+	@CARGO="$(CARGO)" scripts/deployments.sh $(ONLY)
 
 # The fuzzers' own package is outside of the workspace; `make verify` checks its types, without libFuzzer, on any toolchain.
 fuzz: setup ## Every decoder under any bytes for a minute; FOR=seconds for another time, DECODER=name for one of them.

@@ -2,6 +2,13 @@
 #
 # Workers run the executable of their driver, so they need its shared libraries. Add those, and your programs, in an image on top
 # of this one. Give containers enough shared memory: docker run --shm-size 2g.
+#
+# For a cluster, give all containers the same arguments, and the output of `actinic token --new` in ACTINIC_TOKEN:
+#
+#   docker run --hostname a --network NET --volume a:/var/lib/actinic --stop-timeout 30 --env ACTINIC_TOKEN actinic \
+#       start --block --heads a:7000,b:7000,c:7000 --gcs-folder gcs --grace 25
+#
+# SIGTERM drains a node for --grace seconds, so --stop-timeout must be longer.
 
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*

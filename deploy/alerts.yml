@@ -26,6 +26,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A process or node does not answer. `actinic status --check` names it."
+      - alert: ActinicSubmissionFailed
+        expr: delta(actinic_submissions{state=~"FAILED|LOST"}[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A submitted program has failed. The overview of the dashboard leads to its error and its log."
+      - alert: ActinicMachineFull
+        expr: actinic_machine_memory_used_bytes / actinic_machine_memory_bytes > 0.9 or actinic_machine_disk_used_bytes / actinic_machine_disk_bytes > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The memory or the disk of node {{ $labels.node }} is nearly full. Run `actinic list machines`."
       - alert: ActinicTasksFail
         expr: sum by (job, function) (rate(actinic_tasks_ended_total{state="FAILED"}[5m])) / sum by (job, function) (rate(actinic_tasks_ended_total[5m])) > 0.05
         for: 5m

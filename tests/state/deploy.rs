@@ -1,6 +1,6 @@
 //! The files in `deploy/`, each checked by the validator of its tool.
 
-use std::{fs, process::Command};
+use std::{collections::BTreeSet, fs, process::Command};
 
 use serde_json::{json, Value};
 
@@ -65,8 +65,24 @@ fn the_dockerfile_is_valid() {
 }
 
 #[test]
-fn the_kubernetes_manifests_are_valid() {
-    let files = [("all.yaml", deployed("kubernetes.yaml"))];
-    let said = validate("the_kubernetes_manifests_are_valid", "kubernetes-validate --strict all.yaml", &files);
-    assert!(said.as_ref().is_none_or(|said| said.matches("passed").count() == 5), "{said:?}");
+fn the_helm_chart_is_valid() {
+    let test = "the_helm_chart_is_valid";
+    if !has_tool(test, "helm") {
+        return;
+    }
+    let helm = |words: &str| {
+        let mut helm = Command::new("helm");
+        helm.args(words.split(' ')).arg(project_file("deploy/helm/actinic"));
+        helm.arg("--values").arg(project_file("tests/deployments/values.yaml"));
+        output_of(helm)
+    };
+    helm("lint --strict").succeeds_with(&[]);
+    let manifests = helm("template test");
+    manifests.succeeds_with(&["kind: StatefulSet", "kind: PodTemplate"]);
+    // All pods have the checksum of the one generated token.
+    let checksums = manifests.text.lines().filter_map(|line| line.split_once("checksum/token"));
+    assert_eq!(checksums.map(|(_, sum)| sum).collect::<BTreeSet<_>>().len(), 1);
+    let objects = manifests.text.matches("\nkind: ").count();
+    let said = validate(test, "kubernetes-validate --strict all.yaml", &[("all.yaml", manifests.text)]);
+    assert!(said.as_ref().is_none_or(|said| said.matches("passed").count() == objects), "{said:?}");
 }
