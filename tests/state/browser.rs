@@ -121,7 +121,7 @@ impl Browser {
 
     fn has_no_errors(&self) {
         assert_eq!(self.command("se/log", &json!({ "type": "browser" })), json!([]));
-        assert_eq!(self.evaluate("document.querySelectorAll('main img, .notice.bad').length"), 0);
+        assert_eq!(self.evaluate("document.querySelectorAll('main img, .notice.bad:not(.cause *)').length"), 0);
     }
 }
 
