@@ -2,8 +2,10 @@
 //!
 //! All nodes can have the same list of *heads*. A listed node that waits answers at its address, as a member of cluster 0.
 //!
-//! Invariant: the first head founds a cluster only if all other heads wait. So a replaced disk or a cut network never causes a
-//! second cluster.
+//! The founder is the head with a restored backup, or else the first one.
+//!
+//! Invariant: a head founds a cluster only if all other heads answer that they wait. A restored one does not answer. So a replaced
+//! disk or a cut network never causes a second cluster, and a restore never an empty one.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
@@ -15,7 +17,7 @@ use super::{
     credentials, detect,
     dispatch::Callers,
     members,
-    restart::has_saved_node,
+    restart::{has_saved_node, RESTORED},
     NodeError, NodeOptions, NodeSettings,
 };
 use crate::{
@@ -97,7 +99,7 @@ impl Assembly {
             let own = place.as_ref().map(|place| place.address.as_str());
             let obstacle = match survey(nodes, own, &credentials) {
                 Ok(true) => return Ok(own.is_some()),
-                Ok(false) if own.is_some() && own == each_of(nodes).next() => {
+                Ok(false) if own.is_some() && (is_restored(settings) || own == each_of(nodes).next()) => {
                     settings.join = None;
                     return Ok(true);
                 }
@@ -133,7 +135,7 @@ impl Assembly {
         settings.advertise = Some(head.to_owned()).filter(|head| *head != listen.to_string());
         let config =
             ServerConfig { listen, membership: credentials.clone(), shards: Vec::new(), limits: detect::net_limits() };
-        let server = match credentials.tls.is_on() && !credentials.tls.can_answer() {
+        let server = match is_restored(settings) || (credentials.tls.is_on() && !credentials.tls.can_answer()) {
             true => None,
             false => Some(GcsServer::start_with(listener.try_clone()?, config, Callers::default().connection_sink())?),
         };
@@ -160,6 +162,10 @@ impl Assembly {
             _ => at,
         })
     }
+}
+
+fn is_restored(settings: &NodeSettings) -> bool {
+    settings.gcs_folder.as_ref().is_some_and(|folder| folder.join(RESTORED).exists())
 }
 
 /// Returns true if one of the other nodes has a cluster, and false if all of them wait.

@@ -136,7 +136,7 @@ fn choose_way(
         settings.join = None;
     } else if let Some(kept) = kept.filter(|kept| kept.is_restored()) {
         return Err(kept.unusable(
-            "it has a restored cluster, so its node joins no other; start it with `--head` alone".to_owned(),
+            "it has a restored cluster, so its node joins no other; stop that one, then start it with `--head` alone, or among the `--heads`".to_owned(),
         ));
     }
     Ok(())

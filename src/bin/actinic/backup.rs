@@ -85,5 +85,6 @@ pub(crate) fn restore(restore: &Restore) -> Outcome {
         restore.gcs_folder.display()
     );
     say!("other nodes join it with empty folders, and with its new `actinic token` or your own certificates");
+    say!("with --heads, keep the command and the token, and empty the folders of the other heads");
     Ok(())
 }
