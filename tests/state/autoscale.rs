@@ -152,6 +152,22 @@ kinds:
 }
 
 #[test]
+fn a_new_autoscaler_stops_an_instance_that_was_lost_before() {
+    let machine = Machine::new();
+    let head = machine.start("--head --num-cpus 0 --gcs-replicas 1");
+    let [lost, drained] = ["lost", "drained"].map(|name| {
+        machine.start(&format!("--join {} --label actinic/kind=cpu --label actinic/instance={name}", head.address))
+    });
+    machine.run(&format!("drain {}", drained.address)).succeeds_with(&[]);
+    signal("-KILL", lost.pid);
+    wait_until("it is dead", || machine.run("list nodes -F state=dead").text.contains(&lost.name));
+    let config = "{ provider: { command: { start: 'false', stop: 'echo $ACTINIC_INSTANCE >> stopped' } }, kinds: { cpu: { max: 1 } } }";
+    let _autoscaler = autoscale(&machine, config);
+    wait_for_log(&machine, "lost is stopped", 1);
+    assert_eq!(text(&machine, "stopped"), "lost\n");
+}
+
+#[test]
 fn a_wrong_configuration_is_refused_with_its_place() {
     let machine = Machine::new();
     for (provider, kind, expected) in [

@@ -164,8 +164,11 @@ impl Autoscaler {
         });
         ctx.spawn(answer.into_actor(self).map(|answer, this, ctx| {
             let fault = match answer {
-                Ok(PollAnswer { demand, silent, access }) => {
+                Ok(PollAnswer { demand, silent, access, lost }) => {
                     this.access = Rc::new(access);
+                    for instance in lost {
+                        this.handle(InstanceEnded(instance, "its node was lost".to_owned()), ctx);
+                    }
                     this.with_core(ctx, |core, now, effects| core.on_answer(now, &demand, effects));
                     silent.map(|node| format!("node {} does not answer; no node is removed for now", node.short()))
                 }

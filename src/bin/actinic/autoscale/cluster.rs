@@ -6,7 +6,7 @@ use actinic::{
     cluster::find,
     state::{NodeRow, State, StateQuery, LIMIT_MAX},
 };
-use actinic_actors::autoscaler::ClusterDemand;
+use actinic_actors::autoscaler::{ClusterDemand, Instance};
 use actinic_gcs::{resources::GPU, NodeId};
 
 use crate::{Fallible, Which};
@@ -25,6 +25,8 @@ pub(super) struct PollAnswer {
     /// A live node that has not answered.
     pub(super) silent: Option<NodeId>,
     pub(super) access: ClusterAccess,
+    /// In the first answer: the instances of lost nodes. No autoscaler may have run at their end.
+    pub(super) lost: Vec<Instance>,
 }
 
 pub(super) struct ClusterLink {
@@ -72,6 +74,7 @@ impl ClusterLink {
                 node.free.set(GPU, node.free.of(GPU).min(largest));
             }
         }
+        let lost = if self.members.is_empty() { lost_instances(&state)? } else { Vec::new() };
         let answered = nodes.iter().map(|node| node.spec.id).collect();
         let silent = self.silent_node(&state, loads.into_keys(), &answered)?;
         // After a rotation, a node of this machine has the new token.
@@ -82,7 +85,7 @@ impl ClusterLink {
         let voters: BTreeMap<String, bool> = status.gcs.shards.into_iter().flatten().collect();
         let live: Vec<&str> = voters.iter().filter(|(_, is_alive)| **is_alive).map(|(at, _)| at.as_str()).collect();
         let access = ClusterAccess { join: live.join(","), token: self.token.clone() };
-        Ok(PollAnswer { demand: ClusterDemand { nodes, is_complete: silent.is_none(), voters }, silent, access })
+        Ok(PollAnswer { demand: ClusterDemand { nodes, is_complete: silent.is_none(), voters }, silent, access, lost })
     }
 
     /// A node without a connection is missing from an answer without any warning. Only the control store says whether it is dead.
@@ -112,4 +115,9 @@ impl ClusterLink {
             }
         }
     }
+}
+
+fn lost_instances(state: &State) -> Fallible<Vec<Instance>> {
+    let lost = StateQuery::new().filter("state=dead").filter("detail!=it has left the cluster").limit(LIMIT_MAX);
+    Ok(state.list::<NodeRow>(&lost)?.rows.iter().filter_map(|node| Instance::of_labels(&node.labels)).collect())
 }
