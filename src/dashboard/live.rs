@@ -203,6 +203,20 @@ fn failures(all: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
     rows
 }
 
+/// What is no fault of the cluster, but explains why work waits or figures are too low.
+fn notices(all: &StateSnapshot) -> Vec<String> {
+    let waits = living_nodes(all).filter_map(|node| node.detail.as_deref()).flat_map(|detail| detail.split("; "));
+    let impossible = waits.filter(|wait| wait.ends_with("fits on no node")).take(2);
+    let since = now_us().saturating_sub(FAILURES_FOR_US);
+    let ends = all.events.iter().filter(|event| event.label == "NODE_ENDED" && event.occurred_at_us >= since);
+    let lost: Vec<_> = ends.filter(|event| event.severity == "ERROR").collect();
+    let missing = lost.first().map(|latest| {
+        let others = if lost.len() > 1 { format!(" and {} more", lost.len() - 1) } else { String::new() };
+        format!("lists and counts lack the tasks and the output of the lost node {:.8}{others}", latest.subject)
+    });
+    impossible.map(|wait| format!("work waits in {wait}")).chain(missing).collect()
+}
+
 fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
     let mut actors = BTreeMap::<String, u64>::new();
     all.actors.iter().for_each(|actor| *actors.entry(actor.state.to_string()).or_default() += 1);
@@ -222,7 +236,7 @@ fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
         "failures": failures[..failures.len().min(ROWS_SHOWN)],
         "failures_total": failures.len(),
         "events": all.events.iter().take(6).map(Row::to_json).collect::<Value>(),
-        "faults": all.faults().into_iter().take(10).collect::<Value>(),
+        "faults": all.faults().into_iter().chain(notices(all)).take(10).collect::<Value>(),
         "sample": sample,
     })
 }

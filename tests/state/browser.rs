@@ -190,6 +190,7 @@ fn each_page_shows_a_known_program_by_keyboard_alone() {
     cluster.nodes()[0].kill().unwrap();
     browser.tile("Nodes", "2");
     browser.shows("[data-kind=events]", "is dead");
+    browser.shows(".notice", "lack the tasks and the output of the lost node");
     browser.press("e");
     browser.shows("[data-kind=events]", "the control store has elected");
     browser.press("o");
@@ -264,6 +265,8 @@ fn two_clicks_lead_to_the_error_and_the_log_of_a_failed_job() {
         browser.press("o");
     }
     assert_eq!(browser.evaluate("window.seen"), json!(["Submissions", "Loading…"]));
+    browser.press("g");
+    browser.shows("[data-total]", "tasks of job 1");
     browser.press("e");
     browser.shows("[data-kind=events]", "Fragile: restart number 1: ");
     browser.shows("[data-kind=events]", "Fragile: restart number 2: its worker");

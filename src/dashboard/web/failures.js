@@ -69,7 +69,8 @@ function byCause(attempts) {
 function cause({ first, origins, dependents, isMended }) {
   const failed = (name, text) => h("a", { href: href("tasks", { filters: [`job=${first.job}`, `name=${name}`, "state=FAILED"] }) }, text);
   const more = origins.length > 1 && [", and ", failed(first.name, `${plural(origins.length - 1, "more attempt")} with such an error`)];
-  const where = [" in ", link("workers", first.worker), " of ", link("jobs", first.job, `job ${first.job}`), ` at ${clock(endOf(first))}`, first.duration_us != null && ` after ${duration(first.duration_us)}`];
+  // An attempt without a duration has not run in the process that reports it.
+  const where = [first.duration_us == null ? " reported by " : " in ", link("workers", first.worker), " of ", link("jobs", first.job, `job ${first.job}`), ` at ${clock(endOf(first))}`, first.duration_us != null && ` after ${duration(first.duration_us)}`];
   const below = [...Map.groupBy(dependents, (task) => task.name)].map(([name, all]) => h("li", {}, failed(name, short(name)), `: ${plural(all.length, "task")} failed because of it`));
   return h("div", { class: "cause" },
     h("p", {}, h("strong", {}, short(origins.length ? first.name : originOf(first) ?? first.name)), " ",

@@ -46,6 +46,7 @@ export async function serve(app) {
     return now - readings[0].at < 900 ? "–" : brief((1000 * Math.max(0, sum(own, name) - sum(before, name))) / (now - readings[0].at));
   };
   const replicas = (own) => {
+    if (!own.some((row) => row.name === "serve_replicas")) return "Ended";
     const [running, target] = [sum(own, "serve_replicas"), sum(own, "serve_target_replicas")];
     return meter([[running, running < target ? "wait" : "good"]], target, `${count(running)} / ${count(target)}`);
   };

@@ -36,7 +36,7 @@ function overview(app, route) {
   return [
     h("div", { class: "tiles" },
       tile("Nodes", count(nodes), dead_nodes ? `${dead_nodes} dead` : mode === "embedded" ? "this process" : plural(workers, "worker"), "#/nodes"),
-      tile("Running tasks", count(tasks.running), `${count(now.pending)} more wait`, inState("RUNNING")),
+      tile("Running tasks", count(tasks.running), `${count(now.pending)} more wait`, inState("RUNNING|QUEUED|WAITING")),
       tile("Finished tasks", count(tasks.finished), "with actor calls", inState("FINISHED")),
       tile("Failed tasks", count(tasks.failed), "after all retries", inState("FAILED"), tasks.failed > 0 ? "bad" : ""),
       tile("Living actors", count(actors.ALIVE ?? 0), ofActors.filter(Boolean).join(", "), "#/actors"),
@@ -87,8 +87,13 @@ async function objects(app, route) {
   listing(app, route, "References", "size_bytes>1e6")];
 }
 
+async function latestJobWithTasks(app) {
+  const { rows } = await app.list("functions", { filters: [], sort: "-job", limit: 1 });
+  return rows[0]?.job;
+}
+
 async function taskGraph(app, route) {
-  const job = app.live.jobs?.[0]?.id;
+  const job = await latestJobWithTasks(app);
   const isScoped = job == null || route.filters.some((filter) => filter.startsWith("job"));
   const filters = isScoped ? route.filters : [`job=${job}`, ...route.filters];
   // Tasks that have not started have no time, so they would never be among the latest.
@@ -115,7 +120,7 @@ const PROFILE_FOR_MS = 10000;
 let profiled = {};
 
 async function profile(app, route) {
-  const job = app.live.jobs?.[0]?.id;
+  const job = await latestJobWithTasks(app);
   const isScoped = job == null || route.filters.some((filter) => filter.startsWith("job"));
   const filters = [...(isScoped ? [] : [`job=${job}`]), ...route.filters, "duration_us>=0"];
   if (profiled.key !== filters.join() || performance.now() > profiled.until) {
@@ -148,7 +153,7 @@ const isOptional = true;
 const ofJobs = (app, ids) => [excerpt(app, "Tasks by function", "functions", [`job=${ids}`]), excerpt(app, "Actors", "actors", [`job=${ids}`], { isOptional }), latestOutput(app, [`job=${ids}`], "Latest output of workers")];
 const eventsOf = (app, id) => excerpt(app, "Events", "events", [`subject=${id}`], { isOptional });
 const RELATED = {
-  nodes: (app, { id }) => [excerpt(app, "Use", "nodes", [`id=${id}`]), excerpt(app, "Processes", "workers", [`node=${id}`]), latestOutput(app, [`node=${id}`])],
+  nodes: (app, { id }) => [eventsOf(app, id), excerpt(app, "Use", "nodes", [`id=${id}`]), excerpt(app, "Processes", "workers", [`node=${id}`]), latestOutput(app, [`node=${id}`])],
   workers: (app, { id }) => [excerpt(app, "Tasks", "tasks", [`worker=${id}`], { isOptional }), excerpt(app, "Objects", "objects", [`worker=${id}`], { isOptional }), latestOutput(app, [`worker=${id}`])],
   jobs: (app, { id }) => ofJobs(app, id),
   submissions: (app, { jobs }) => (jobs.length ? ofJobs(app, jobs.join("|")) : []),
