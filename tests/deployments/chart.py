@@ -142,7 +142,7 @@ def workers_and_web_restart_under_load(release: Release) -> str:
 
 
 def heads_restart_under_load(release: Release) -> str:
-    with release.load("second", retries=3) as row:
+    with release.load("second", retries=1) as row:
         release.kubectl("rollout", "restart", "statefulset/ac-head")
         release.settle()
     return f"{release.count} requests so far, attempt {row['attempt']} of the driver"
@@ -151,7 +151,7 @@ def heads_restart_under_load(release: Release) -> str:
 def the_token_rotates_under_load(release: Release) -> str:
     old = release.token()
     new = release.laptop.start(["actinic", "token", "--new"]).expect().strip()
-    with release.load("third", retries=6) as row:
+    with release.load("third", retries=1) as row:
         waiting = (
             release.submit("work", "third", "0", "licence", options=("--no-wait", "--retries", "6"))
             .expect()

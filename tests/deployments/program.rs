@@ -50,7 +50,9 @@ fn print_nodes(rt: &Runtime) -> Fallible<()> {
     for node in rt.list_nodes()?.into_iter().filter(|node| node.is_alive()).map(|node| node.spec) {
         let units = |name| node.resources.of(name).units();
         let there = SchedulingStrategy::NodeAffinity { node: node.id, soft: false };
-        let (host, devices) = rt.get(place.options().num_gpus(units("GPU")).scheduling_strategy(there).remote())?;
+        let (host, devices) = rt.get(
+            place.options().num_cpus(units("CPU").min(1.0)).num_gpus(units("GPU")).scheduling_strategy(there).remote(),
+        )?;
         let row = json!({
             "host": host, "devices": devices, "labels": node.labels, "store": node.object_store_bytes,
             "cpus": units("CPU"), "gpus": units("GPU"), "memory": units("memory"),

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import stat
 import time
@@ -233,6 +234,11 @@ def the_autoscaler_submits_jobs(slurm: Slurm) -> None:
     head.wait_for("runs at")
     autoscaler = slurm.start("actinic", "autoscale", "autoscale.yaml", **env)
     assert "ran on n" in slurm.start("program", "need", "GPU", **env).expect()
+    wait_until("the idle node has ended", lambda: slurm.ask("squeue", "-h") == "")
+    # The node of a permanent cluster leaves its history, and nothing else.
+    [history] = slurm.files()
+    assert history.name.startswith("history-"), history
+    shutil.rmtree(history)
     slurm.check_is_clean()
     # A job that never leaves the queue ends by the stop command.
     autoscaler.send(signal.SIGTERM)

@@ -19,7 +19,10 @@ use std::{
     },
 };
 
-use actinic_gcs::{JobId, NodeId};
+use actinic_gcs::{
+    spec::{NodeDeath, NodeState},
+    JobId, NodeId,
+};
 use actix::prelude::*;
 use parking_lot::Mutex;
 use rustix::process::{kill_process_group, Pid, Signal};
@@ -181,13 +184,15 @@ impl SubmissionRunner {
         let named = open.iter().flat_map(|record| record.holders.iter().chain(&record.node).chain(&record.home));
         let living = shared.cluster_view();
         let mut dead = BTreeSet::new();
+        let mut left = BTreeSet::new();
         for node in named.copied().collect::<BTreeSet<NodeId>>() {
             // The list may lack a node that has just joined.
-            let is_listed = living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok();
-            if !is_listed && !shared.gcs.node_info(node).map_err(io::Error::other)?.is_some_and(|info| info.is_alive())
-            {
-                dead.insert(node);
+            if living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok() {
+                continue;
             }
+            let state = shared.gcs.node_info(node).map_err(io::Error::other)?.map(|info| info.state);
+            dead.extend((state != Some(NodeState::Alive)).then_some(node));
+            left.extend(matches!(state, Some(NodeState::Dead { cause: NodeDeath::Left, .. })).then_some(node));
         }
         Ok(RunnerView {
             me: shared.spec.id,
@@ -197,6 +202,7 @@ impl SubmissionRunner {
             is_draining: shared.lifecycle.draining.lock().contains(&shared.spec.id),
             slots: shared.lifecycle.options.submissions,
             dead,
+            left,
             present: open.iter().map(|record| record.package).filter(|package| shared.exes.has(*package)).collect(),
             now_us: now_us(),
         })

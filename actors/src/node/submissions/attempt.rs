@@ -8,6 +8,7 @@
 use std::{
     io::{self, PipeReader, Read},
     os::unix::process::{CommandExt, ExitStatusExt},
+    path::Path,
     process::{Child, Command, Stdio},
     sync::{
         atomic::Ordering::Acquire,
@@ -90,6 +91,17 @@ fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
     Ok(command)
 }
 
+fn not_started(command: &Command, error: &io::Error) -> io::Error {
+    let program = Path::new(command.get_program());
+    let is_in_folder = command.get_current_dir().is_some_and(|folder| folder.join(program).is_file());
+    let hint = match program.components().count() {
+        _ if !is_in_folder || error.kind() != io::ErrorKind::NotFound => "",
+        1 => "; write ./ before a program of the working folder",
+        _ => "; its interpreter is missing, or its first line ends with CRLF",
+    };
+    io::Error::other(format!("cannot start {}: {error}{hint}", program.display()))
+}
+
 /// Returns the exit code as a shell reports it.
 fn attend(shared: &NodeShared, record: &Submission, run: &Run) -> io::Result<u8> {
     let mut log = until_answered(shared, || LogWriter::open(&shared.gcs, record.id))?;
@@ -101,8 +113,7 @@ fn attend(shared: &NodeShared, record: &Submission, run: &Run) -> io::Result<u8>
     let output = read_in_thread(output)?;
     let mut command = command_of(shared, record)?;
     command.stdout(input.try_clone()?).stderr(input);
-    let failed = |error, command: &Command| format!("cannot start {}: {error}", command.get_program().display());
-    let mut child = when_not_busy(|| command.spawn()).map_err(|error| io::Error::other(failed(error, &command)))?;
+    let mut child = when_not_busy(|| command.spawn()).map_err(|error| not_started(&command, &error))?;
     drop(command);
     let group = Pid::from_child(&child);
     let _guard = GroupGuard::start(group);

@@ -28,6 +28,8 @@ pub(super) struct RunnerView {
     pub(super) slots: usize,
     /// The nodes in the records that were declared dead.
     pub(super) dead: BTreeSet<NodeId>,
+    /// Those of them that have left on request.
+    pub(super) left: BTreeSet<NodeId>,
     /// The packages in the records that this node has.
     pub(super) present: BTreeSet<ExecutableHash>,
     pub(super) now_us: u64,
@@ -75,11 +77,20 @@ impl Submission {
         }
         let node = self.node.or(self.home).filter(|node| view.dead.contains(node))?;
         let why = format!("attempt {} has ended with its node {}", self.attempt, node.short());
+        // Maintenance uses up no retry. A program without retries must not run twice.
+        let retries = self.retries.saturating_add((self.retries > 0 && view.left.contains(&node)).into());
         Some(match self.home {
             _ if self.is_stopping => self.ended(SubmissionState::Stopped, None, view.now_us),
             Some(_) => lost(&format!("{why}; only an uploaded program is retried")),
-            None if self.attempt > self.retries => lost(&format!("{why}, and no retry is left")),
-            None => Self { state: SubmissionState::Queued, node: None, pid: None, detail: Some(why), ..self.clone() },
+            None if self.attempt > retries => lost(&format!("{why}, and no retry is left")),
+            None => Self {
+                state: SubmissionState::Queued,
+                node: None,
+                pid: None,
+                retries,
+                detail: Some(why),
+                ..self.clone()
+            },
         })
     }
 
@@ -149,6 +160,7 @@ mod tests {
             is_draining: false,
             slots: 1,
             dead: BTreeSet::new(),
+            left: BTreeSet::new(),
             present: [PACKAGE].into(),
             now_us: 5,
         }
@@ -181,6 +193,15 @@ mod tests {
         assert_eq!(next(&without(3, 2), &second).state, SubmissionState::Lost);
         assert_eq!(next(&without(2, 1), &first.stopping(6)).state, SubmissionState::Stopped);
         assert_eq!(next(&RunnerView { cluster: NodeId(8), ..view(2) }, &first).state, SubmissionState::Lost);
+    }
+
+    #[test]
+    fn a_rolling_restart_uses_up_no_retry() {
+        let after = |old| RunnerView { dead: [NodeId(old)].into(), left: [NodeId(old)].into(), ..view(old + 1) };
+        let first = next(&view(1), &queued(1));
+        let last = (1..=6).fold(first.clone(), |record, old| next(&after(old), &next(&after(old), &record)));
+        assert_eq!((last.state, last.attempt, last.retries), (SubmissionState::Running, 7, 7));
+        assert_eq!(next(&after(1), &Submission { retries: 0, ..first }).state, SubmissionState::Lost);
     }
 
     #[test]

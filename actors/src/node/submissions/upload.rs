@@ -88,6 +88,11 @@ impl Upload {
             if name == ".git" || excluded.iter().any(is_meant) || source.join("CACHEDIR.TAG").exists() {
                 continue;
             }
+            if source.is_symlink() && !source.exists() {
+                return Err(unreadable(&source)(io::Error::other(
+                    "the link leads nowhere; leave it out with --exclude",
+                )));
+            }
             if source.is_file() {
                 self.add(path, &source)?;
             } else if source.is_dir() && !above.contains(&source.canonicalize()?) {
