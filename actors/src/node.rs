@@ -376,7 +376,8 @@ fn assemble(
     let (membership, token, given) = trusted;
     let (cluster, is_head) = (membership.cluster, settings.join.is_none());
     let head = settings.join.clone().unwrap_or_else(|| address.clone());
-    let spec = detect::spec(&settings, id, &address);
+    let mut spec = detect::spec(&settings, id, &address);
+    credentials::announce_tokens(&mut spec, [Some(&token), options.previous_token.as_deref()], &gcs)?;
     let card = NodeCard {
         node: spec.id.to_string(),
         pid: std::process::id(),

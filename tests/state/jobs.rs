@@ -218,6 +218,12 @@ fn workers_find_the_libraries_of_a_driver_on_their_machine() {
     submit.env(PROGRAM, "looks").env("LD_LIBRARY_PATH", machine.path("libraries"));
     output_of(submit).succeeds_with(&["found None None true"]);
 
+    let folder = machine.path("libraries");
+    let upload = || machine.run(&format!("job submit --working-dir {} -- model.c", folder.display()));
+    upload().fails_with(PATIENCE, &["write ./ before"]);
+    std::os::unix::fs::symlink("unmounted", folder.join("data")).unwrap();
+    upload().fails_with(PATIENCE, &["data: the link leads nowhere"]);
+
     let mut long = machine.actinic("job submit");
     long.args(["--", "seq", "300000"]);
     let lines: String = (1..=300_000).map(|line| format!("{line}\n")).collect();
@@ -308,6 +314,18 @@ fn a_generated_token_is_rotated_while_the_cluster_runs() {
     let mut driver = machines[1].program(std::env::current_exe().unwrap());
     driver.args(DRIVER).env(PROGRAM, "counts").env("ACTINIC_ADDRESS", "auto");
     output_of(driver).succeeds_with(&["count 1"]);
+}
+
+#[test]
+fn a_rotation_does_not_cut_off_a_forgotten_node() {
+    let machines = [(); 3].map(|()| Machine::new());
+    let [old, new] = [(); 2].map(|()| machines[0].run("token --new").text.trim().to_owned());
+    let head = machines[0].start(&format!("--head --gcs-replicas 1 --token {new} --previous-token {old}"));
+    let forgotten = machines[1].start(&format!("--join {} --token {old}", head.address));
+    let second_round = format!("start --join {} --token {new}", head.address);
+    machines[2].run(&second_round).fails_with(PATIENCE, &["ACTINIC_PREVIOUS_TOKEN", &forgotten.address]);
+    machines[0].run(&format!("drain {}", forgotten.address)).succeeds_with(&[]);
+    wait_until("the node can start", || machines[2].run(&second_round).succeeded);
 }
 
 #[test]

@@ -10,9 +10,11 @@
 
 use std::{net::SocketAddr, path::Path};
 
+use actinic_gcs::spec::NodeSpec;
 use serde::{Deserialize, Serialize};
 
 use super::{members, restart::IDENTITY, NodeError, NodeOptions, NodeSettings};
+use crate::gcs::client::GcsPort;
 use crate::net::{
     ask_identity, is_beyond_loopback,
     tls::{Identity, JoinToken, Tls, TlsFiles, TokenError},
@@ -164,6 +166,31 @@ pub(super) fn with_previous(
         // In the second round of a rotation, no node may be left that hands the certificate out.
         Err(NodeError::Net(error)) if error.is_about_credentials() => Ok(membership),
         Err(error) => Err(error),
+    }
+}
+
+/// The label with the beginnings of the fingerprints in a node's tokens, separated by a dot. They are no secret.
+const TOKENS_LABEL: &str = "actinic/tokens";
+
+/// Labels a new node with its tokens, and refuses it if it has none in common with a living node. That one would be cut off.
+pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gcs: &GcsPort) -> Result<(), NodeError> {
+    let name = |token: &str| Some(format!("{:.8}", token.parse::<JoinToken>().ok()?.fingerprint?.to_string()));
+    let own: Vec<String> = tokens.into_iter().flatten().filter_map(name).collect();
+    if own.is_empty() {
+        return Ok(());
+    }
+    spec.labels.insert(TOKENS_LABEL.to_owned(), own.join("."));
+    let nodes = gcs.nodes().map_err(|error| NodeError::Refused(error.to_string()))?;
+    let is_foreign = |theirs: &String| !own.iter().any(|name| theirs.contains(name));
+    let others = nodes.iter().filter(|node| node.is_alive() && node.spec.address != spec.address);
+    let apart = others.filter(|node| node.spec.labels.get(TOKENS_LABEL).is_some_and(is_foreign));
+    match &apart.map(|node| node.spec.address.as_str()).collect::<Vec<_>>()[..] {
+        [] => Ok(()),
+        addresses => Err(NodeError::Refused(format!(
+            "the rotation of the token is not complete: this node has no token in common with {}. Start it with the old \
+             one in ACTINIC_PREVIOUS_TOKEN until all nodes have the new one",
+            addresses.join(", ")
+        ))),
     }
 }
 

@@ -31,8 +31,8 @@ pub enum TlsError {
 pub enum HandshakeError {
     /// The fingerprint differs from the one in the token.
     #[error(
-        "its certificate is not the one that the token names: either another cluster answers there, or another machine \
-         intercepts the connection; compare with what `actinic token` prints on a node of the cluster"
+        "its certificate is not the one that the token names: the token was rotated, another cluster answers there, or \
+         another machine intercepts the connection; compare with what `actinic token` prints on a node of the cluster"
     )]
     Fingerprint,
     /// The certificate has expired or is not valid yet.
