@@ -1,4 +1,6 @@
 //! `Keeper`: keeps one host of its job on each node of a cluster. It runs in the driver, which owns the hosts.
+//!
+//! An autoscaled node gets a host only if there is no other node. It would never be idle, and each scaling would move partitions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +12,7 @@ use std::{
 };
 
 use actinic_actors::{
+    autoscaler::INSTANCE_LABEL,
     core_worker::CoreWorker,
     entities::{
         component::{Component, Next},
@@ -173,10 +176,13 @@ impl Keeper {
         if self.is_closed.load(Ordering::Acquire) || node.actors.port.is_ending() {
             return Ok(());
         }
+        let (autoscaled, lasting): (Vec<_>, Vec<_>) =
+            staying.iter().partition(|node| node.spec.labels.contains_key(INSTANCE_LABEL));
+        let chosen = if lasting.is_empty() { autoscaled } else { lasting };
         // A later host must not wait for peers: one of them may leave meanwhile.
-        let peers = if hosts.is_empty() { staying.len() } else { 1 };
+        let peers = if hosts.is_empty() { chosen.len() } else { 1 };
         hosts.retain(|id, _| staying.iter().chain(&draining).any(|node| node.spec.id == *id));
-        for id in staying.iter().map(|node| node.spec.id) {
+        for id in chosen.iter().map(|node| node.spec.id) {
             let backoff = match hosts.get(&id) {
                 Some(started) if !started.host.is_dead() || started.at.elapsed() < started.backoff => continue,
                 Some(started) if started.at.elapsed() < 2 * BACKOFF_MAX => (2 * started.backoff).min(BACKOFF_MAX),

@@ -220,6 +220,17 @@ fn a_drain_of_a_node_reports_its_busy_entities() {
     cluster.nodes()[1].drain(PATIENCE).unwrap();
 }
 
+#[test]
+fn entities_leave_an_autoscaled_node_idle() {
+    let mut cluster = Cluster::local(1).unwrap();
+    cluster.add_node_with_labels(&[("CPU", 1.0)], &[("actinic/instance", "one")]).unwrap();
+    let rt = crate::on_cluster(&cluster);
+    rt.get((0..24).map(|number| LongPoll::of(number).ping()).collect::<Vec<_>>()).unwrap();
+    let (nodes, _) = rt.state().demand().unwrap();
+    let autoscaled = nodes.iter().find(|node| node.spec.labels.contains_key("actinic/instance")).unwrap();
+    assert!(!autoscaled.is_busy);
+}
+
 /// Keeps its replies.
 #[remote(entity)]
 struct LongPoll(Vec<Reply<()>>);
