@@ -149,8 +149,6 @@ pub struct NodeShared {
     replicas: LocalReplicas,
     lifecycle: Lifecycle,
     submissions: submissions::Submissions,
-    /// `None` if resources are only counted.
-    cgroups: Option<cgroups::Cgroups>,
 }
 
 crate::thread_safe!(NodeShared {
@@ -168,8 +166,7 @@ crate::thread_safe!(NodeShared {
     sessions,
     replicas,
     lifecycle,
-    submissions,
-    cgroups
+    submissions
 });
 
 impl NodeShared {
@@ -397,13 +394,12 @@ fn assemble(
     let host = address::host_of_workers(&settings, &card.address);
     let shared = Arc::new(NodeShared {
         addresses: ActorAddresses::default(),
-        processes: ProcessTable::new(spec.id, settings.apart, host),
+        processes: ProcessTable::new(spec.id, settings.apart, host, cgroups),
         cluster: ClusterState::new(given),
         sessions: NodeSessions::default(),
         replicas,
         lifecycle: Lifecycle::begin(options),
         submissions: submissions::Submissions::default(),
-        cgroups,
         router: Router::new(spec.id),
         spec,
         card,

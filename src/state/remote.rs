@@ -10,7 +10,10 @@ use actinic_actors::{
         ToolReply, ToolRequest,
     },
     protocol::ClusterStatus,
-    state::{demand::NodeDemand, Want},
+    state::{
+        demand::{self, NodeDemand},
+        Want,
+    },
 };
 use actinic_gcs::NodeId;
 
@@ -83,7 +86,10 @@ impl State {
     /// What waits for resources on each node, and a warning for each node that has not answered.
     #[doc(hidden)]
     pub fn demand(&self) -> Result<(Vec<NodeDemand>, Vec<String>)> {
-        self.report(&Want::Demand).map(|report| (report.demands, report.warnings))
+        let report = self.report(&Want::Demand)?;
+        let mut nodes: Vec<_> = report.nodes.into_iter().filter_map(|usage| usage.demand).collect();
+        demand::settle(&mut nodes);
+        Ok((nodes, report.warnings))
     }
 
     /// Sends a request to the first node that answers. An upload is sent to one node only, since it may take effect without a reply.

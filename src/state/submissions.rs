@@ -53,9 +53,9 @@ rows! {
 
 impl SubmissionRow {
     fn new(record: Submission, now_us: u64) -> Self {
-        let waits = match record.labels.is_empty() {
+        let waits = match record.spec.labels.is_empty() {
             true => "it waits for a node with a replica of the control store, its upload and a free place".to_owned(),
-            false => format!("it waits for a node with {}, its upload and a free place", record.labels),
+            false => format!("it waits for a node with {}, its upload and a free place", record.spec.labels),
         };
         let waits = (record.state == SubmissionState::Queued).then_some(waits);
         let details: Vec<String> = record.detail.into_iter().chain(waits).collect();
@@ -67,8 +67,8 @@ impl SubmissionRow {
             node: record.node.map(|node| node.to_string()),
             pid: record.pid,
             jobs: record.jobs.iter().map(|job| job.0).collect(),
-            command: record.command,
-            submitted_at_us: record.submitted_at_us,
+            command: record.spec.command,
+            submitted_at_us: record.spec.submitted_at_us,
             started_at_us: record.started_at_us,
             duration_us: record.started_at_us.map(|start| record.ended_at_us.unwrap_or(now_us).saturating_sub(start)),
             detail: (!details.is_empty()).then(|| details.join("; ")),

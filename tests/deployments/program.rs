@@ -90,7 +90,7 @@ async fn serve() -> Fallible<()> {
         terminated.await;
         actix_web::rt::time::sleep(Duration::from_secs(5)).await;
     };
-    match web::serve(server, rt, stop, Duration::from_secs(15)).await? {
+    match web::serve(server, rt, stop, Duration::from_secs(50)).await? {
         true => Ok(()),
         false => Err("the drain has timed out".into()),
     }

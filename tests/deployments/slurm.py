@@ -37,7 +37,7 @@ RUN = ["actinic", "run", "--"]
 
 
 class Slurm:
-    """A login machine and three compute machines, which share /home and one munge daemon."""
+    """A login machine and three compute machines, which share a folder and one munge daemon."""
 
     def __init__(self, site: Site) -> None:
         self.home = site.folder / "home"
@@ -51,7 +51,7 @@ class Slurm:
         (site.folder / "etc/slurm/gres.conf").write_text("Name=gpu File=/gpus/[0-1]\n")
         # slurmd loads this plugin, although no other one here uses cgroups.
         (site.folder / "etc/slurm/cgroup.conf").write_text("CgroupPlugin=cgroup/v1\n")
-        shared = {"/home": "home", "/run/munge": "munge", "/gpus": "gpus"}
+        shared = {"/shared": "home", "/run/munge": "munge", "/gpus": "gpus"}
         mounts = [Mount(target, site.folder / name) for target, name in shared.items()]
         mounts += [Mount("/dev/shm", None), Mount("/spool", None)]
         self.login, *self.machines = [Host(site, name, mounts) for name in ["login", "n1", "n2", "n3"]]
@@ -64,7 +64,7 @@ class Slurm:
             machine.start(["slurmd", "-D"])
         wait_until("all machines are idle", lambda: self.ask("sinfo", "-h", "-o", "%D %t") == "3 idle", 60)
 
-    def start(self, *words: str, user: str = "ada", cwd: str = "/home", **env: str) -> Process:
+    def start(self, *words: str, user: str = "ada", cwd: str = "/shared", **env: str) -> Process:
         return self.login.start(words, USERS[user], env, cwd)
 
     def ask(self, *words: str) -> str:
@@ -157,7 +157,7 @@ def clusters_do_not_collide(slurm: Slurm) -> None:
 
 def other_uses_stay_local(slurm: Slurm) -> None:
     line = "actinic run -- program nodes 0; srun -n1 -N1 actinic run --nodes 2 -- program nodes 0"
-    slurm.start("sbatch", "--wait", "-N2", "-o", "batch", "--wrap", line, ACTINIC_RUN_DIR="/home/run").expect()
+    slurm.start("sbatch", "--wait", "-N2", "-o", "batch", "--wrap", line, ACTINIC_RUN_DIR="/shared/run").expect()
     nodes = nodes_in((slurm.home / "batch").read_text())
     assert len(nodes) == 3 and all("slurm/task" not in node["labels"] for node in nodes), nodes
 

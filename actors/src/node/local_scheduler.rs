@@ -201,7 +201,9 @@ impl LocalScheduler {
     }
 
     fn enforce(&self, lease: LeaseId, worker: ProcessId) {
-        let Some((cgroups, demand)) = self.shared.cgroups.as_ref().zip(self.core.demand_of(lease)) else { return };
+        let Some((cgroups, demand)) = self.shared.processes.cgroups.as_ref().zip(self.core.demand_of(lease)) else {
+            return;
+        };
         if let Err(error) = cgroups.limit(worker.worker, demand) {
             tracing::warn!(%error, %worker, "cannot set the limits of a worker's cgroup");
         }

@@ -11,6 +11,7 @@ use std::{
 use actinic_gcs::{JobId, NodeId, WorkerId};
 use parking_lot::{Mutex, RwLock};
 
+use super::cgroups::Cgroups;
 use crate::{
     protocol::{run_dir::NodeRunDir, Endpoints, JobCode, NodeToNode, ProcessId},
     recent::Recent,
@@ -22,6 +23,8 @@ pub(super) struct ProcessTable {
     is_apart: bool,
     /// The host on which workers accept connections from other machines. `None` if only the node's port can be reached.
     host: Option<String>,
+    /// `None` if resources are only counted.
+    pub(super) cgroups: Option<Cgroups>,
     codes: RwLock<BTreeMap<WorkerId, Arc<JobCode>>>,
     /// Addresses at which workers accept connections from other machines.
     addresses: RwLock<BTreeMap<WorkerId, String>>,
@@ -32,11 +35,12 @@ pub(super) struct ProcessTable {
 }
 
 impl ProcessTable {
-    pub(super) fn new(node: NodeId, is_apart: bool, host: Option<String>) -> Self {
+    pub(super) fn new(node: NodeId, is_apart: bool, host: Option<String>, cgroups: Option<Cgroups>) -> Self {
         Self {
             node,
             is_apart,
             host,
+            cgroups,
             codes: RwLock::default(),
             addresses: RwLock::default(),
             next_driver: AtomicU32::new(ProcessId::FIRST_DRIVER),
@@ -117,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_node_that_connects_is_notified_of_ended_jobs() {
-        let processes = ProcessTable::new(NodeId(1), false, None);
+        let processes = ProcessTable::new(NodeId(1), false, None, None);
         assert!(processes.first_messages().is_empty());
         processes.on_job_ended(JobId(7));
         processes.on_job_ended(JobId(8));

@@ -38,7 +38,7 @@ use crate::{
     protocol::{ActorRequest, NodeToNode, NodeToWorker, ProcessId, StateMessage, WorkerOutput},
     state::{
         archive::ArchiveWriter,
-        demand::{self, NodeDemand},
+        demand::NodeDemand,
         history::NODE_TASKS_MAX,
         metrics::Series,
         now_us,
@@ -397,7 +397,6 @@ impl ServerState {
         let ((mut report, _), own, gcs) =
             tokio::join!(self.gather(nodes, want, NODES_WAIT_MAX), self.node_report(want), gcs);
         report.merge(own, want);
-        demand::settle(&mut report.demands);
         let view = self.shared.cluster_view();
         report.gcs = gcs.unwrap_or_else(|why| {
             report.warnings.push(format!("the control store does not answer: {why}"));
@@ -426,7 +425,8 @@ impl ServerState {
         report.merge(self.history.borrow().report(want), want);
         report.merge(self.inherited.borrow().report(want), want);
         if *want == Want::Demand {
-            report.demands.extend(self.demand().await);
+            let (free, store, is_draining, waiting) = Default::default();
+            report.nodes.push(NodeUsage { node, free, store, is_draining, waiting, demand: self.demand().await });
         }
         report.logs.dropped += shared.addresses.backlog.dropped_lines.load(Relaxed);
         report.is_found |= is_found;
@@ -523,6 +523,7 @@ impl ServerState {
             store: status.objects,
             is_draining,
             waiting: waiting.take(20).collect(),
+            demand: None,
         });
         let replicas = actix_rt::task::spawn_blocking(move || {
             let (server, shards) = (shared.replicas.server()?, shared.gcs_addresses().len());

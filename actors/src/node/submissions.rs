@@ -92,7 +92,7 @@ impl Submissions {
 
     /// An executable or a package has arrived.
     pub(super) fn on_arrived(&self, file: ExecutableHash) {
-        if self.open.lock().iter().any(|record| record.package == file) {
+        if self.open.lock().iter().any(|record| record.spec.package == file) {
             self.wake();
         }
     }
@@ -181,7 +181,7 @@ impl SubmissionRunner {
 
     fn view(&self, open: &[Submission]) -> io::Result<RunnerView> {
         let shared = &self.shared;
-        let named = open.iter().flat_map(|record| record.holders.iter().chain(&record.node).chain(&record.home));
+        let named = open.iter().flat_map(|record| record.holders.iter().chain(&record.node).chain(&record.spec.home));
         let living = shared.cluster_view();
         let mut dead = BTreeSet::new();
         let mut left = BTreeSet::new();
@@ -203,7 +203,11 @@ impl SubmissionRunner {
             slots: shared.lifecycle.options.submissions,
             dead,
             left,
-            present: open.iter().map(|record| record.package).filter(|package| shared.exes.has(*package)).collect(),
+            present: open
+                .iter()
+                .map(|record| record.spec.package)
+                .filter(|package| shared.exes.has(*package))
+                .collect(),
             now_us: now_us(),
         })
     }
@@ -212,8 +216,8 @@ impl SubmissionRunner {
         let nodes = self.shared.cluster_view();
         let is_first_voter = self.shared.voters().first() == Some(&self.shared.spec.id);
         let queued = open.iter().filter(|record| is_first_voter && record.state == SubmissionState::Queued);
-        let unmet = queued.filter(|record| !nodes.nodes.iter().any(|node| record.labels.fits(&node.spec.labels)));
-        unmet.map(|record| ClassSpec { labels: record.labels.clone(), ..ClassSpec::default() }).collect()
+        let unmet = queued.filter(|record| !nodes.nodes.iter().any(|node| record.spec.labels.fits(&node.spec.labels)));
+        unmet.map(|record| ClassSpec { labels: record.spec.labels.clone(), ..ClassSpec::default() }).collect()
     }
 
     /// Lets the worker pool fetch and keep a package, like the executable of a detached actor.
@@ -238,7 +242,8 @@ impl SubmissionRunner {
         if submissions.is_closed() || submissions.runs.lock().contains_key(&record.id) {
             return Ok(());
         }
-        let run = Arc::new(Run { package: record.package, group: OnceLock::new(), must_stop: AtomicBool::new(false) });
+        let run =
+            Arc::new(Run { package: record.spec.package, group: OnceLock::new(), must_stop: AtomicBool::new(false) });
         submissions.runs.lock().insert(record.id, run.clone());
         let (shared, own) = (self.shared.clone(), record.clone());
         let thread = std::thread::Builder::new().name("actinic-attempt".to_owned());

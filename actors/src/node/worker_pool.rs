@@ -207,7 +207,9 @@ impl WorkerPool {
                 let (stop, stopped) = oneshot::channel();
                 let (pid, pipes, driver) = (child.id().unwrap_or(0), output::pipes_of(&child), code.driver);
                 self.running.insert(worker, Running { stop, pid });
-                if let Some(Err(error)) = self.shared.cgroups.as_ref().map(|cgroups| cgroups.adopt(worker, pid)) {
+                if let Some(Err(error)) =
+                    self.shared.processes.cgroups.as_ref().map(|cgroups| cgroups.adopt(worker, pid))
+                {
                     tracing::warn!(%error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
                 }
                 self.pipes.insert(worker, Pipes { driver, pipes });
@@ -359,7 +361,7 @@ impl Handler<Exited> for WorkerPool {
         };
         self.running.remove(&worker);
         self.pipes.remove(&worker);
-        let is_over_limit = self.shared.cgroups.as_ref().is_some_and(|cgroups| cgroups.release(worker));
+        let is_over_limit = self.shared.processes.cgroups.as_ref().is_some_and(|cgroups| cgroups.release(worker));
         let over_limit = is_over_limit.then(|| "it has used more than its option `memory` allows".to_owned());
         let reason = self.killed.remove(&worker).or(over_limit).unwrap_or(reason);
         if !self.stopped.remove(&worker) {

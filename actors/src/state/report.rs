@@ -91,6 +91,9 @@ pub struct NodeUsage {
     pub is_draining: bool,
     /// What its drain and its demands wait for.
     pub waiting: Vec<String>,
+    /// Only for [`Want::Demand`], since programs of release a10b2ba6 refuse further fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub demand: Option<NodeDemand>,
 }
 
 /// What only the process of an actor knows.
@@ -128,9 +131,6 @@ pub struct Report {
     /// Whether a command has found its subject.
     pub is_found: bool,
     pub warnings: Vec<String>,
-    /// Programs of release a10b2ba6 refuse further fields.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub demands: Vec<NodeDemand>,
 }
 
 /// An attempt can advance between two reports. Removes the rows for which `other` has a later state.
@@ -168,7 +168,6 @@ impl Report {
         self.shards.extend(other.shards);
         self.events.extend(other.events);
         self.metrics.extend(other.metrics);
-        self.demands.extend(other.demands);
         self.is_found |= other.is_found;
         self.warnings.extend(other.warnings);
     }

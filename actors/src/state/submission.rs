@@ -24,17 +24,9 @@ pub enum SubmissionState {
 pub struct Submission {
     pub id: u64,
     pub state: SubmissionState,
-    /// For display. The package has the words and the variables.
-    pub command: String,
-    pub package: ExecutableHash,
+    pub spec: SubmissionSpec,
     /// The nodes that have had the package.
     pub holders: BTreeSet<NodeId>,
-    /// The only node for a program that was not uploaded.
-    pub home: Option<NodeId>,
-    /// The nodes that may run it. Without a condition, those with a replica of the control store.
-    pub labels: LabelSelector,
-    /// The id of its cluster. A restored one has another id, and lacks the package.
-    pub cluster: NodeId,
     pub retries: u32,
     /// The number of starts.
     pub attempt: u32,
@@ -45,12 +37,26 @@ pub struct Submission {
     pub is_stopping: bool,
     /// As a shell reports it.
     pub exit_code: Option<u8>,
-    pub submitted_at_us: u64,
     pub started_at_us: Option<u64>,
     pub ended_at_us: Option<u64>,
     /// The stored size of its log, once it has ended.
     pub log_bytes: u64,
     pub detail: Option<String>,
+}
+
+/// The part of a record that never changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubmissionSpec {
+    /// For display. The package has the words and the variables.
+    pub command: String,
+    pub package: ExecutableHash,
+    /// The only node for a program that was not uploaded.
+    pub home: Option<NodeId>,
+    /// The nodes that may run it. Without a condition, those with a replica of the control store.
+    pub labels: LabelSelector,
+    /// The id of its cluster. A restored one has another id, and lacks the package.
+    pub cluster: NodeId,
+    pub submitted_at_us: u64,
 }
 
 impl Submission {

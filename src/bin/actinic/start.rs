@@ -48,15 +48,8 @@ pub(crate) struct Start {
     /// machine's address on the route to the nodes that it joins, or that of the default route.
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// The number of CPUs. The default is the number that this process may use.
-    #[arg(long, value_parser = units)]
-    num_cpus: Option<f64>,
-    /// The number of GPUs. The default is that of the visible NVIDIA GPUs.
-    #[arg(long, value_parser = units)]
-    num_gpus: Option<f64>,
-    /// A custom resource. Can be given several times.
-    #[arg(long, value_name = "NAME=UNITS", value_parser = resource)]
-    resource: Vec<(String, f64)>,
+    #[command(flatten)]
+    offered: OfferedResources,
     /// A label by which tasks and actors choose their node. Several are separated by commas, or given several times. Every node has
     /// `host`, `arch` and `os` by default.
     #[arg(long, visible_alias = "labels", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
@@ -74,6 +67,19 @@ pub(crate) struct Start {
     limits: Limits,
     #[command(flatten)]
     observation: NodeObservation,
+}
+
+#[derive(Args)]
+struct OfferedResources {
+    /// The number of CPUs. The default is the number that this process may use.
+    #[arg(long, value_parser = units)]
+    num_cpus: Option<f64>,
+    /// The number of GPUs. The default is that of the visible NVIDIA GPUs.
+    #[arg(long, value_parser = units)]
+    num_gpus: Option<f64>,
+    /// A custom resource. Can be given several times.
+    #[arg(long, value_name = "NAME=UNITS", value_parser = resource)]
+    resource: Vec<(String, f64)>,
 }
 
 #[derive(Args)]
@@ -234,8 +240,8 @@ pub(crate) fn begin(start: Start) -> Outcome {
     } else if !start.head && start.join.is_none() && start.heads.is_none() {
         return Err("no node has run with this --gcs-folder; add --head or --join HOST:PORT".into());
     }
-    let mut resources: BTreeMap<String, f64> = start.resource.into_iter().collect();
-    let given = [("CPU", start.num_cpus), ("GPU", start.num_gpus)];
+    let mut resources: BTreeMap<String, f64> = start.offered.resource.into_iter().collect();
+    let given = [("CPU", start.offered.num_cpus), ("GPU", start.offered.num_gpus)];
     resources.extend(given.into_iter().filter_map(|(name, units)| Some((name.to_owned(), units?))));
     // If a node of the cluster runs on this machine, it provides the token.
     let here = start.join.as_deref().and_then(|head| node_of(head).ok());

@@ -74,7 +74,7 @@ fn until_answered<T>(shared: &NodeShared, mut request: impl FnMut() -> io::Resul
 }
 
 fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
-    let folder = shared.exes.unpacked(record.package)?;
+    let folder = shared.exes.unpacked(record.spec.package)?;
     let launch = package::launch_in(&folder)?;
     let (program, arguments) = launch.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = Command::new(program);

@@ -72,14 +72,14 @@ impl Submission {
     /// The record after a loss, if there was one.
     fn after_loss(&self, view: &RunnerView) -> Option<Self> {
         let lost = |why: &str| self.ended(SubmissionState::Lost, Some(why.to_owned()), view.now_us);
-        if self.cluster != view.cluster {
+        if self.spec.cluster != view.cluster {
             return Some(lost("its cluster was restored from a backup; submit it again"));
         }
-        let node = self.node.or(self.home).filter(|node| view.dead.contains(node))?;
+        let node = self.node.or(self.spec.home).filter(|node| view.dead.contains(node))?;
         let why = format!("attempt {} has ended with its node {}", self.attempt, node.short());
         // Maintenance uses up no retry. A program without retries must not run twice.
         let retries = self.retries.saturating_add((self.retries > 0 && view.left.contains(&node)).into());
-        Some(match self.home {
+        Some(match self.spec.home {
             _ if self.is_stopping => self.ended(SubmissionState::Stopped, None, view.now_us),
             Some(_) => lost(&format!("{why}; only an uploaded program is retried")),
             None if self.attempt > retries => lost(&format!("{why}, and no retry is left")),
@@ -95,11 +95,11 @@ impl Submission {
     }
 
     fn may_run_on(&self, view: &RunnerView) -> bool {
-        match self.home {
+        match self.spec.home {
             Some(home) => home == view.me,
             None if view.is_draining => false,
-            None if self.labels.is_empty() => view.is_voter,
-            None => self.labels.fits(&view.labels),
+            None if self.spec.labels.is_empty() => view.is_voter,
+            None => self.spec.labels.fits(&view.labels),
         }
     }
 }
@@ -107,14 +107,14 @@ impl Submission {
 /// `open` has the oldest first.
 pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
     let mut plan = RunnerPlan::default();
-    let mut running = open.iter().filter(|record| record.node == Some(view.me) && record.home.is_none()).count();
+    let mut running = open.iter().filter(|record| record.node == Some(view.me) && record.spec.home.is_none()).count();
     for record in open {
         if let Some(next) = record.after_loss(view) {
             plan.changes.extend(view.is_voter.then(|| (record.clone(), next)));
             continue;
         }
         let runs_here = record.node == Some(view.me);
-        let is_upload = record.home.is_none();
+        let is_upload = record.spec.home.is_none();
         let may_start =
             record.state == SubmissionState::Queued && record.may_run_on(view) && (!is_upload || running < view.slots);
         plan.stops.extend((runs_here && record.is_stopping).then_some(record.id));
@@ -122,8 +122,8 @@ pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
             continue;
         }
         let source = record.holders.iter().find(|node| !view.dead.contains(node));
-        plan.packages.insert(record.package, source.copied().unwrap_or(view.me));
-        if !view.present.contains(&record.package) {
+        plan.packages.insert(record.spec.package, source.copied().unwrap_or(view.me));
+        if !view.present.contains(&record.spec.package) {
             continue;
         }
         let mut next = record.clone();
@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn a_voter_keeps_the_package_of_a_submission_for_other_nodes() {
-        let record = Submission { labels: LabelSelector::default().with("zone", "a"), ..queued(1) };
+        let mut record = queued(1);
+        record.spec.labels = LabelSelector::default().with("zone", "a");
         let fetched = plan(&RunnerView { present: BTreeSet::new(), ..view(2) }, std::slice::from_ref(&record));
         assert_eq!((fetched.packages, fetched.changes.len()), ([(PACKAGE, NodeId(1))].into(), 0));
         let kept = next(&view(2), &record);

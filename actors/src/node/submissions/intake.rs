@@ -19,7 +19,7 @@ use crate::{
     protocol::{ExecutableHash, JobCode},
     state::{
         now_us,
-        submission::{Submission, SubmissionRequest, SubmissionState},
+        submission::{Submission, SubmissionRequest, SubmissionSpec, SubmissionState},
     },
     text::shortened,
 };
@@ -40,12 +40,15 @@ pub(super) fn record_of(
     Submission {
         id: 0,
         state: SubmissionState::Queued,
-        command: shortened(&words.join(" "), COMMAND_BYTES_MAX),
-        package,
+        spec: SubmissionSpec {
+            command: shortened(&words.join(" "), COMMAND_BYTES_MAX),
+            package,
+            home: request.launch.place.as_ref().map(|_| node),
+            labels: request.labels.clone(),
+            cluster,
+            submitted_at_us: now_us(),
+        },
         holders: [node].into(),
-        home: request.launch.place.as_ref().map(|_| node),
-        labels: request.labels.clone(),
-        cluster,
         retries: request.retries,
         attempt: 0,
         node: None,
@@ -53,7 +56,6 @@ pub(super) fn record_of(
         jobs: Vec::new(),
         is_stopping: false,
         exit_code: None,
-        submitted_at_us: now_us(),
         started_at_us: None,
         ended_at_us: None,
         log_bytes: 0,
@@ -85,7 +87,7 @@ pub(in crate::node) fn submit(
     let mut record = record?;
     let has_other_voter = || shared.voters().into_iter().any(|voter| shared.router.has_node(voter));
     let began = Instant::now();
-    while record.home.is_none() && !record.has_ended() && record.holders.len() < 2 && has_other_voter() {
+    while record.spec.home.is_none() && !record.has_ended() && record.holders.len() < 2 && has_other_voter() {
         if began.elapsed() > COPY_WAIT_MAX {
             tracing::warn!(id = record.id, "no other node has copied the upload of a submission yet");
             break;

@@ -215,6 +215,13 @@ impl Engine {
         // Ordinary tasks take a permit of the run queue, without the scheduler.
         let cpus = free.of(CPU).units();
         free = free.with(CPU, cpus.min(self.run_queue.free_permits().max(0) as f64 + cpus.fract()));
-        report.nodes.push(NodeUsage { node: self.id, free, store, is_draining: false, waiting: Vec::new() });
+        report.nodes.push(NodeUsage {
+            node: self.id,
+            free,
+            store,
+            is_draining: false,
+            waiting: Vec::new(),
+            demand: None,
+        });
     }
 }
