@@ -167,7 +167,7 @@ enum What {
     /// Runs programs on a cluster, from any machine.
     #[command(
         subcommand,
-        after_help = "Example: id=$(actinic job submit --no-wait -- ./train); actinic job logs -f $id"
+        after_help = "Example: id=$(actinic job submit --no-wait -- ./train); actinic job wait $id"
     )]
     Job(jobs::JobCommand),
     /// Lists nodes, workers, jobs, actors, tasks, objects and more.

@@ -108,7 +108,11 @@ impl State {
                     connection.and_then(|connection| connection.exchange(request, None))
                 }
             };
-            reply.map_err(|error| _ = failure.get_or_insert(unreachable(error))).ok().map(Ok)
+            let keep = |error: io::Error| match error.kind() {
+                io::ErrorKind::PermissionDenied => failure = Some(StateError::Refused(sentence(&error))),
+                _ => _ = failure.get_or_insert(unreachable(error)),
+            };
+            reply.map_err(keep).ok().map(Ok)
         };
         let reply = blocking(|| match &self.0 {
             StateSource::Remote(nodes) => nodes.addresses().iter().find_map(|address| {

@@ -6,7 +6,11 @@ use std::{
     process::{Command, Stdio},
 };
 
-use actinic::{options::Lifetime, prelude::*};
+use actinic::{
+    options::Lifetime,
+    prelude::*,
+    state::{Credentials, State, StateError},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -190,6 +194,7 @@ fn a_laptop_submits_a_program_with_its_folder_and_libraries() {
     let mut fails = team.command(&format!("job submit -- env {PROGRAM}=fails"));
     fails.arg(std::env::current_exe().unwrap()).args(DRIVER);
     assert_eq!(fails.output().unwrap().status.code(), Some(101));
+    assert_eq!(team.command("job wait s2").output().unwrap().status.code(), Some(101));
     let failed = team.json("job status s2");
     assert_eq!(
         (&failed["state"], &failed["exit_code"], &failed["attempt"]),
@@ -322,10 +327,26 @@ fn a_rotation_does_not_cut_off_a_forgotten_node() {
     let [old, new] = [(); 2].map(|()| machines[0].run("token --new").text.trim().to_owned());
     let head = machines[0].start(&format!("--head --gcs-replicas 1 --token {new} --previous-token {old}"));
     let forgotten = machines[1].start(&format!("--join {} --token {old}", head.address));
+    let left = [format!("{} still accepts the old", head.address), format!("{} lacks the new", forgotten.address)];
+    wait_until("both are listed", || left.iter().all(|line| machines[0].run("status").text.contains(line)));
     let second_round = format!("start --join {} --token {new}", head.address);
     machines[2].run(&second_round).fails_with(PATIENCE, &["ACTINIC_PREVIOUS_TOKEN", &forgotten.address]);
     machines[0].run(&format!("drain {}", forgotten.address)).succeeds_with(&[]);
     wait_until("the node can start", || machines[2].run(&second_round).succeeded);
+}
+
+#[test]
+fn a_client_is_refused_by_the_successor_of_its_cluster() {
+    let (machine, address) = (Machine::new(), addresses(1).remove(0));
+    let [old, new] = [(); 2].map(|()| machine.run("token --new").text.trim().to_owned());
+    machine.start(&format!("--head --listen {address} --token {old}"));
+    let client = State::connect_remote(&address, Credentials::default().token(&old)).unwrap();
+    for token in [old, new] {
+        machine.run("stop").succeeds_with(&[]);
+        assert!(matches!(client.status(), Err(StateError::Unreachable(_))));
+        machine.start(&format!("--head --listen {address} --token {token}"));
+        assert!(matches!(client.status(), Err(StateError::Refused(_))));
+    }
 }
 
 #[test]

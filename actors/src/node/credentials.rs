@@ -170,7 +170,7 @@ pub(super) fn with_previous(
 }
 
 /// The label with the beginnings of the fingerprints in a node's tokens, separated by a dot. They are no secret.
-const TOKENS_LABEL: &str = "actinic/tokens";
+pub const TOKENS_LABEL: &str = "actinic/tokens";
 
 /// Labels a new node with its tokens, and refuses it if it has none in common with a living node. That one would be cut off.
 pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gcs: &GcsPort) -> Result<(), NodeError> {
@@ -187,7 +187,7 @@ pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gc
     match &apart.map(|node| node.spec.address.as_str()).collect::<Vec<_>>()[..] {
         [] => Ok(()),
         addresses => Err(NodeError::Refused(format!(
-            "the rotation of the token is not complete: this node has no token in common with {}. Start it with the old \
+            "the rotation of the token is not complete: this node has no token in common with {}. Keep the old \
              one in ACTINIC_PREVIOUS_TOKEN until all nodes have the new one",
             addresses.join(", ")
         ))),

@@ -38,6 +38,12 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         which: Which,
     },
+    /// Prints the output of a submission until it has ended, and exits with its status
+    Wait {
+        id: String,
+        #[command(flatten)]
+        which: Which,
+    },
     /// Prints the output of a submission
     Logs {
         id: String,
@@ -117,7 +123,11 @@ fn submit(submit: Submit) -> Outcome {
         return Ok(());
     }
     eprintln!("submission {id} is accepted; it continues after Ctrl-C, until `actinic job stop {id}`");
-    let row = print_log(&state, &id, true)?;
+    wait(&state, &id)
+}
+
+fn wait(state: &State, id: &str) -> Outcome {
+    let row = print_log(state, id, true)?;
     let why =
         || plain(format!("submission {id} is {}: {}", row.state, row.detail.as_deref().unwrap_or("it has not run")));
     exit_with(row.exit_code.ok_or_else(why)?)
@@ -189,6 +199,7 @@ fn stop(state: &State, id: &str) -> Outcome {
 pub(crate) fn job(command: JobCommand) -> Outcome {
     match command {
         JobCommand::Submit(arguments) => submit(arguments),
+        JobCommand::Wait { id, which } => wait(&which.state()?, &id),
         JobCommand::Logs { id, follow, which } => print_log(&which.state()?, &id, follow).map(drop),
         JobCommand::Stop { id, which } => stop(&which.state()?, &id),
         JobCommand::List { format, which } => {

@@ -5,7 +5,7 @@
 use std::io::Write as _;
 
 use actinic::cluster::{ClusterStatus, Quantity};
-use actinic_actors::gcs::FOLDER_LABEL;
+use actinic_actors::{gcs::FOLDER_LABEL, node::credentials::TOKENS_LABEL};
 use serde_json::{json, Value};
 
 /// Escapes control characters, and characters that change the text direction.
@@ -57,6 +57,7 @@ pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
         }
     }
     show_gcs(status);
+    show_rotation(status);
     if !status.jobs.is_empty() {
         let jobs: Vec<String> = status.jobs.iter().map(|job| job.0.to_string()).collect();
         say!("\njobs with a driver here: {}", jobs.join(", "));
@@ -64,6 +65,18 @@ pub(crate) fn show(cluster: &str, status: &ClusterStatus) {
     if !status.waiting.is_empty() {
         say!("\nwaiting:");
         status.waiting.iter().for_each(|waiting| say!("  {}", plain(waiting)));
+    }
+}
+
+/// Prints nothing unless a node accepts two tokens.
+fn show_rotation(status: &ClusterStatus) {
+    let nodes =
+        || status.nodes.iter().filter_map(|node| Some((&node.spec.address, node.spec.labels.get(TOKENS_LABEL)?)));
+    let Some((new, old)) = nodes().find_map(|(_, tokens)| tokens.split_once('.')) else { return };
+    say!("\nthe rotation of the token is not complete");
+    for (address, tokens) in nodes().filter(|(_, tokens)| tokens.contains(old)) {
+        let state = if tokens.contains(new) { "still accepts the old token" } else { "lacks the new token" };
+        say!("  {} {state}", plain(address));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `n` | the last id |
+//! | `n` | the cluster that has given the last id, and that id |
 //! | `o` ID, `e` ID | the record of an unfinished or an ended submission: the byte [`FORMAT`], then JSON |
 //! | `l` ID `h` | the first and the last offset of its log |
 //! | `l` ID `p` NUMBER | a page of that log |
@@ -135,11 +135,15 @@ pub(super) fn add(gcs: &GcsPort, mut record: Submission) -> io::Result<Submissio
         return Err(io::Error::other(format!("{OPEN_MAX} submissions are unfinished, which is the limit")));
     }
     let counter = Bytes::from_static(b"n");
+    let cluster = record.spec.cluster.0.to_be_bytes();
     loop {
         let last = value(gcs, counter.clone())?;
-        record.id = last.as_deref().map_or(0, number) + 1;
-        let puts =
-            vec![(counter.clone(), record.id.to_be_bytes().to_vec().into()), (key(OPEN, record.id), encode(&record)?)];
+        // A restored cluster does not know the ids that were given after its backup. It continues far beyond them, at the Unix time.
+        let is_restored = last.as_ref().is_some_and(|last| !last.starts_with(&cluster));
+        let skipped = if is_restored { record.spec.submitted_at_us / 1_000_000 } else { 0 };
+        record.id = last.as_deref().map_or(0, number).max(skipped) + 1;
+        let count = [&cluster[..], &record.id.to_be_bytes()].concat();
+        let puts = vec![(counter.clone(), count.into()), (key(OPEN, record.id), encode(&record)?)];
         if write(gcs, (counter.clone(), last), Vec::new(), puts)? {
             return signal(gcs, record.id).map(|()| record);
         }
@@ -255,8 +259,24 @@ impl LogWriter {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::runtime::{engine::EngineConfig, start::RunningEngine};
+    use actinic_gcs::NodeId;
+
+    use super::{super::intake::record_of, *};
+    use crate::{
+        protocol::ExecutableHash,
+        runtime::{engine::EngineConfig, start::RunningEngine},
+    };
+
+    #[test]
+    fn a_restored_cluster_skips_the_ids_of_the_old_one() {
+        let running = RunningEngine::start(EngineConfig::for_tests()).unwrap();
+        let ids = [1, 1, 2, 2].map(|cluster| {
+            let mut record = record_of(&Default::default(), ExecutableHash([1; 32]), NodeId(1), NodeId(cluster));
+            record.spec.submitted_at_us = 500_000_000;
+            add(&running.node().gcs, record).unwrap().id
+        });
+        assert_eq!(ids, [1, 2, 501, 502]);
+    }
 
     #[test]
     fn a_log_continues_after_a_write_with_a_lost_answer() {

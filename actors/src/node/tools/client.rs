@@ -13,9 +13,9 @@ use crate::{
     net::{
         blocking::{BlockingStream, STALL_MAX},
         connection::read_frame,
-        frame::Purpose,
-        tls::TlsFiles,
-        Membership,
+        frame::{Purpose, Refusal},
+        tls::{HandshakeError, TlsFiles},
+        Membership, NetError,
     },
     node::{address::each_of, credentials, members, NodeError},
     protocol::run_dir::Found,
@@ -123,9 +123,16 @@ impl RemoteNodes {
     }
 
     /// # Errors
-    /// If the node cannot be reached, or refuses.
+    /// If the node cannot be reached, or refuses. `PermissionDenied` after a rotation of the token, or a restore.
     pub fn connect(&self, address: &str, request: &ToolRequest) -> io::Result<ToolConnection> {
-        let stream = BlockingStream::call(address, &self.membership, Purpose::Tool).map_err(io::Error::other)?;
+        let stream = BlockingStream::call(address, &self.membership, Purpose::Tool).map_err(|error| match error {
+            // A head that waits for its cluster answers as cluster 0.
+            NetError::Tls { source: HandshakeError::Fingerprint, .. }
+            | NetError::Refused { refusal: Refusal::Token | Refusal::Cluster { here: 1.., .. }, .. } => {
+                io::Error::new(io::ErrorKind::PermissionDenied, error)
+            }
+            _ => io::Error::other(error),
+        })?;
         Ok(ToolConnection(Box::new(stream.with_patience(patience(request)))))
     }
 }
