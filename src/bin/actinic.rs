@@ -165,10 +165,7 @@ enum What {
     #[command(after_help = "Example: actinic run --nodes 3 --dashboard -- ./train --epochs 9")]
     Run(run::Run),
     /// Runs programs on a cluster, from any machine.
-    #[command(
-        subcommand,
-        after_help = "Example: id=$(actinic job submit --no-wait -- ./train); actinic job wait $id"
-    )]
+    #[command(subcommand, after_help = "Example: id=$(actinic job submit --no-wait -- ./train); actinic job wait $id")]
     Job(jobs::JobCommand),
     /// Lists nodes, workers, jobs, actors, tasks, objects and more.
     #[command(after_help = LIST_EXAMPLES)]

@@ -10,7 +10,8 @@
 //! - **Assignment.** A task goes to the least loaded lease of its class. A lease has room for tasks that take [`PIPELINE_US`]
 //!   together. The estimate is the mean duration of each function so far ([`durations`]). So short tasks are sent in batches, and
 //!   long ones one at a time.
-//! - **Demand.** The owner requests enough leases to finish the queue within [`SPREAD_US`], and never more than it has tasks.
+//! - **Demand.** The owner requests enough leases to finish the queue within [`SPREAD_US`], and never more than it has tasks. It
+//!   also requests more if tasks keep waiting at its workers (`overlap`).
 //! - **Idle leases.** A lease without tasks is kept for [`LINGER_MS`], since more tasks often follow. A worker
 //!   without tasks of its own returns it earlier.
 //! - **Recall.** A recalled lease gets no more tasks and is returned when it is empty.
@@ -44,6 +45,7 @@ mod groups;
 pub mod help;
 mod leases;
 pub mod losses;
+mod overlap;
 mod ready;
 mod shortage;
 pub mod spread;
@@ -63,6 +65,7 @@ use self::{
     durations::FunctionKey,
     groups::RemovedGroups,
     leases::{HeldLease, Leases, Slot, StallState},
+    overlap::Overlap,
     spread::SpreadNodes,
     timer_wheel::{Timer, TimerWheel},
 };
@@ -302,6 +305,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         // The node has an outdated demand: messages from several threads can overtake each other.
         let is_unexpected = of.notified == 0;
         of.leases += 1;
+        of.pace.overlap = Overlap::default();
         of.unschedulable = None;
         of.remote += u32::from(self.home.is_some_and(|home| lease.node != home));
         of.touch(class, &mut self.touched);
@@ -550,6 +554,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 continue;
             }
             let at_once = held.under_way.is_empty();
+            if of.queue.is_empty() {
+                of.pace.overlap.on_sent(share_us, !at_once, of.pace.open(), of.leases);
+            }
             if at_once {
                 (held.stall.moved_at, held.stall.requests) = (None, 0);
                 if !std::mem::replace(&mut held.is_fresh, true) {
@@ -603,6 +610,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if let Some(of) = self.classes.get_mut(&held.class) {
             of.remove(slot, held.lease.node, is_idle);
             of.leases -= 1;
+            of.pace.overlap = Overlap::default();
             of.remote -= u32::from(self.home.is_some_and(|home| held.lease.node != home));
             held.counted.iter().for_each(|key| of.pace.unstall(*key));
             of.touch(held.class, &mut self.touched);

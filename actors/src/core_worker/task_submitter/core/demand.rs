@@ -13,6 +13,8 @@ const UNCOUNTED_WORKERS_MAX: u64 = 16;
 
 /// The least time that an owner needs for each task, in microseconds.
 const SEND_US: u64 = 2;
+/// The same for a task that is not sent in a batch.
+const ROUND_TRIP_US: u64 = 10;
 
 /// What is known of all demands sent.
 pub(super) struct SentDemands {
@@ -152,8 +154,16 @@ fn short_workers_max<T>(class: &Class<T>) -> u64 {
     }
 }
 
-/// The total number of leases wanted: those held, and enough to finish all tasks in time.
+/// The total number of leases wanted.
 fn wanted<T>(class: &Class<T>) -> u32 {
+    // Without unfinished tasks, there is no mean.
+    let kept_busy = class.pace.mean_us().unwrap_or(0) / ROUND_TRIP_US;
+    let for_pipelines = class.pace.overlap.workers(class.leases).min(kept_busy).min(short_workers_max(class));
+    wanted_for_queue(class).max(for_pipelines.min(u64::from(WANT_MAX)) as u32)
+}
+
+/// The leases held, and enough to finish all tasks in time.
+fn wanted_for_queue<T>(class: &Class<T>) -> u32 {
     if class.queue.is_empty() {
         // A lease that arrives after the demand has ended is returned unused. If it counted as wanted, the node would grant it
         // again and again.

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{PIPELINE_US, SPREAD_US};
+use super::{overlap::Overlap, PIPELINE_US, SPREAD_US};
 
 /// Functions of one class with an average of their own.
 pub const FUNCTIONS_MAX: usize = 256;
@@ -90,12 +90,20 @@ pub struct DurationEstimator {
     /// The latest function; the next task is usually of the same one.
     last: Option<(u64, FunctionKey)>,
     sums: Sums,
+    pub(super) overlap: Overlap,
 }
 
 impl Default for DurationEstimator {
     fn default() -> Self {
         let functions = vec![Function::default()];
-        Self { functions, by_name: BTreeMap::new(), idle: VecDeque::new(), last: None, sums: Sums::default() }
+        Self {
+            functions,
+            by_name: BTreeMap::new(),
+            idle: VecDeque::new(),
+            last: None,
+            sums: Sums::default(),
+            overlap: Overlap::default(),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use super::*;
 mod admission;
 mod helping;
 mod losses;
+mod overlap;
 mod spreading;
 mod waiting;
 mod worlds;

@@ -1,0 +1,33 @@
+//! The demand of graphs with few ready tasks.
+
+use super::*;
+
+/// Runs rows of `width` tasks of a known duration on one lease. Returns the demands meanwhile.
+fn demands(rows: u64, width: u64, task_us: u64) -> Vec<u32> {
+    let mut kit = kit();
+    kit.submit(0..1);
+    kit.grant(1);
+    kit.done(1, 0, task_us);
+    kit.take();
+    for row in 0..rows {
+        let tasks = 1 + row * width..1 + (row + 1) * width;
+        kit.submit(tasks.clone());
+        tasks.for_each(|task| assert!(kit.done(1, task, task_us).is_some()));
+    }
+    kit.wanted()
+}
+
+#[test]
+fn tasks_that_keep_waiting_at_a_worker_request_another() {
+    for (width, task_us) in [(2, 100), (2, 1_000), (8, 100)] {
+        let demands = demands(100, width, task_us);
+        assert_eq!((demands.iter().max(), demands.last()), (Some(&2), Some(&1)), "{width} of {task_us} µs");
+    }
+}
+
+#[test]
+fn a_chain_a_burst_and_empty_tasks_request_no_worker() {
+    for (rows, width, task_us) in [(100, 1, 1_000), (1, 20, 100), (1_000, 8, 5)] {
+        assert!(demands(rows, width, task_us).is_empty(), "{width} of {task_us} µs");
+    }
+}
