@@ -11,7 +11,7 @@
 //! - **Monitor.** A submission wakes no thread. The monitor usually checks the queues every 100 µs while there is activity. It moves work
 //!   out of slots that have not changed since its last tick, and [wakes or adds](crate::runtime::threads::core) a worker thread if
 //!   work waits. After a while without activity it sleeps, and the next submission wakes it.
-//! - **Search.** A worker that finds a batch of tasks wakes another one, which does the same. So many tasks reach all workers in
+//! - **Search.** A worker that starts a task while others are queued wakes another one, which does the same. So many tasks reach all workers in
 //!   logarithmic time.
 //!
 //! A task may be in a queue after its caller has run or cancelled it. This is harmless, since only one thread can claim a task. Such

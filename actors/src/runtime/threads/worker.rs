@@ -223,7 +223,7 @@ impl WorkerLoop<'_> {
         if !self.permit {
             return false;
         }
-        let Some(task) = own.take().or_else(|| self.next_task()) else {
+        let Some(task) = own.take().inspect(|_| self.wake_another()).or_else(|| self.next_task()) else {
             self.leave_permit();
             return false;
         };
@@ -260,16 +260,17 @@ impl WorkerLoop<'_> {
         run_queue.start_search();
         let task = run_queue.find_task(self.worker, self.own);
         run_queue.end_search();
-        // A worker that found a batch of tasks wakes another one, which does the same.
-        if task.is_some()
-            && run_queue.parked() > 0
-            && run_queue.free_permits() > 0
-            && run_queue.searching() == 0
-            && run_queue.has_tasks()
+        task.inspect(|_| self.wake_another())
+    }
+
+    /// This worker starts a task, and leaves others behind: the rest of a batch, or those that its last task has made ready. The woken
+    /// worker does the same.
+    fn wake_another(&self) {
+        let run_queue = &self.node.run_queue;
+        if run_queue.parked() > 0 && run_queue.free_permits() > 0 && run_queue.searching() == 0 && run_queue.has_tasks()
         {
             run_queue.wake_one();
         }
-        task
     }
 
     fn leave_permit(&mut self) {
