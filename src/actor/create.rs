@@ -241,6 +241,7 @@ fn create_here<A: ActorClass>(
         return Err(TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }).into());
     };
     running.start_actor(cell, thread);
+    running.pace_creator(id);
     Ok(A::Handle::from_raw(handle))
 }
 

@@ -9,6 +9,7 @@
 #[cfg(feature = "rocksdb")]
 mod disk;
 mod message_system;
+mod pace;
 
 use std::{
     sync::{
@@ -78,6 +79,7 @@ pub struct RunningEngine {
     io: Mutex<Option<tokio::runtime::Runtime>>,
     /// The arbiter of all `UserActor`s, which run no user code.
     user_actors: ArbiterHandle,
+    pace: pace::CreationPace,
     messages: MessageSystem,
     /// Whether the shutdown has started.
     ends: AtomicBool,
@@ -136,6 +138,7 @@ impl RunningEngine {
             system: Mutex::new(Some((system, thread))),
             io: Mutex::new(Some(io)),
             user_actors,
+            pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
             ends: AtomicBool::new(false),
             #[cfg(feature = "rocksdb")]
@@ -156,6 +159,7 @@ impl RunningEngine {
             system: Mutex::new(None),
             io: Mutex::new(None),
             user_actors: Arbiter::current(),
+            pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
             // A shutdown would wait for threads.
             ends: AtomicBool::new(true),
@@ -209,6 +213,13 @@ impl RunningEngine {
         // The shutdown may have passed the directory before the insertion.
         if self.node.is_down() {
             self.end_actors();
+        }
+    }
+
+    /// A program has created this actor. Waits if it creates them faster than the runtime starts and ends them.
+    pub fn pace_creator(&self, actor: actinic_gcs::ActorId) {
+        if !self.node.threads.are_simulated {
+            self.pace.on_created(|| self.node.actors.address(actor));
         }
     }
 

@@ -264,3 +264,12 @@ fn a_signature_can_contain_self() {
         assert_eq!(rt.get(&one.merge(other.state())).unwrap(), [1, 2]);
     });
 }
+
+#[test]
+fn actors_end_as_fast_as_a_loop_creates_them() {
+    let rt = super::runtime(2);
+    for _ in 0..30_000 {
+        assert_eq!(rt.get(super::Log::remote().push(1)).unwrap(), 1);
+        assert!(rt.actor_count() < 4_096, "{} are alive", rt.actor_count());
+    }
+}
