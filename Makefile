@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
+.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -66,6 +66,12 @@ benchmarks: setup ## Measure beside the peers for ten minutes, and write docs/BE
 	@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)"
 	$(CARGO) build --release -p actinic-bench -p actinic-bench-services -p actinic-bench-libraries
 	benches/page.py $(or $(CARGO_TARGET_DIR),target)/release --peers "$(LIBRARY_PEERS)"
+
+GRAPH_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/graphs
+
+graphs: ## Task Bench beside rayon, OpenMPI, Ray and Dask; ONLY=stencil picks graphs, PEERS=no leaves the last three out; writes graphs.svg.
+	$(if $(filter no,$(PEERS)),,@benches/graphs/peers/install.sh "$(GRAPH_PEERS)")
+	$(CARGO) run --release -p actinic-bench-graphs -- --only "$(ONLY)" --plot graphs.svg $(if $(filter no,$(PEERS)),,--peers "$(GRAPH_PEERS)")
 
 profile: setup ## Where the time of one row of the bench goes, without its set-up; ROW="actor creation". Needs perf.
 	$(CARGO) build --release -p actinic-bench

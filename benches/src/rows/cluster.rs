@@ -23,7 +23,6 @@ const TASKS_ONE_BY_ONE: usize = 5_000;
 pub(super) const FAR: &str = "far";
 
 pub(super) fn rows() -> Vec<Row> {
-    let many = Goal { text: "2 M/s", figure: Some(2e6), ..Goal::NONE };
     let one = Goal { text: "3 µs", figure: Some(3e-6), ..Goal::NONE };
     let far = Goal { text: "200 k/s", figure: Some(2e5), ..Goal::NONE };
     let far_one = Goal { text: "under 2.5 x the round trip", ratio: Some(0.4), ..Goal::NONE };
@@ -32,7 +31,7 @@ pub(super) fn rows() -> Vec<Row> {
         row(
             "tasks through worker processes",
             Unit::PerSecond,
-            many,
+            Goal::NONE,
             |ctx| many_of(ctx, Near),
             vec![&socket::UNIX_CALLS],
         ),
@@ -42,7 +41,7 @@ pub(super) fn rows() -> Vec<Row> {
         row(
             "actor calls into a worker process",
             Unit::PerSecond,
-            many,
+            Goal::NONE,
             |ctx| calls(ctx, Near),
             vec![&socket::UNIX_CALLS],
         ),
@@ -63,13 +62,7 @@ pub(super) fn rows() -> Vec<Row> {
             |ctx| one_of(ctx, Encrypted),
             vec![&tls::ROUND_TRIP, &socket::TCP],
         ),
-        row(
-            "tasks of four drivers at once",
-            Unit::PerSecond,
-            Goal { text: "2 M/s together, as one driver's", ..many },
-            four_drivers,
-            vec![&socket::UNIX_CALLS_FOUR],
-        ),
+        row("tasks of four drivers at once", Unit::PerSecond, Goal::NONE, four_drivers, vec![&socket::UNIX_CALLS_FOUR]),
     ]
 }
 

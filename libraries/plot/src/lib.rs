@@ -42,13 +42,14 @@ pub fn short(value: f64) -> String {
 /// Longer lines have no marks at their points.
 const MARKED_POINTS_MAX: usize = 30;
 
-const COLOURS: [RGBColor; 6] = [
+const COLOURS: [RGBColor; 7] = [
     RGBColor(34, 68, 119),
     RGBColor(204, 51, 51),
     RGBColor(51, 136, 85),
     RGBColor(187, 136, 34),
     RGBColor(119, 68, 153),
     RGBColor(102, 102, 102),
+    RGBColor(34, 170, 187),
 ];
 
 impl Plot<'_> {
@@ -57,6 +58,18 @@ impl Plot<'_> {
     /// # Errors
     /// The error of the plotter.
     pub fn svg(&self) -> Result<String, Box<dyn Error>> {
+        self.draw(false)
+    }
+
+    /// As [`Plot::svg`], with a logarithmic horizontal axis, and the legend to the right of the lines. All `x` must be positive.
+    ///
+    /// # Errors
+    /// The error of the plotter.
+    pub fn svg_over_log_x(&self) -> Result<String, Box<dyn Error>> {
+        self.draw(true)
+    }
+
+    fn draw(&self, is_log_x: bool) -> Result<String, Box<dyn Error>> {
         let mut text = String::new();
         {
             let area = SVGBackend::with_string(&mut text, (900, 420)).into_drawing_area();
@@ -64,13 +77,20 @@ impl Plot<'_> {
             let ((left, right), (bottom, top)) = (self.range(|point| point.0), self.range(|point| point.1));
             let mut builder = ChartBuilder::on(&area);
             builder.caption(self.title, ("sans-serif", 18)).margin(14).x_label_area_size(42).y_label_area_size(84);
+            let from_zero = |least: f64, most: f64| least.min(0.0) * 1.05..(most * 1.08).max(1e-9);
             if self.log {
                 let x = (left / 1.2..right * 1.2).log_scale();
                 let y = (bottom / 1.5..top * 1.5).log_scale();
-                lines(builder.build_cartesian_2d(x, y)?, self)?;
+                lines(builder.build_cartesian_2d(x, y)?, self, SeriesLabelPosition::UpperLeft)?;
+            } else if is_log_x {
+                let x = (left / 1.2..right * 1.2 * (right / left).powf(0.2)).log_scale();
+                lines(builder.build_cartesian_2d(x, from_zero(bottom, top))?, self, SeriesLabelPosition::LowerRight)?;
             } else {
-                let from_zero = |least: f64, most: f64| least.min(0.0) * 1.05..(most * 1.08).max(1e-9);
-                lines(builder.build_cartesian_2d(from_zero(left, right), from_zero(bottom, top))?, self)?;
+                lines(
+                    builder.build_cartesian_2d(from_zero(left, right), from_zero(bottom, top))?,
+                    self,
+                    SeriesLabelPosition::UpperLeft,
+                )?;
             }
             area.present()?;
         }
@@ -94,6 +114,7 @@ impl Plot<'_> {
 fn lines<'a, X, Y>(
     mut chart: ChartContext<'a, SVGBackend<'a>, Cartesian2d<X, Y>>,
     plot: &Plot<'_>,
+    legend: SeriesLabelPosition,
 ) -> Result<(), Box<dyn Error>>
 where
     X: Ranged<ValueType = f64> + plotters::coord::ranged1d::ValueFormatter<f64>,
@@ -115,11 +136,6 @@ where
             chart.draw_series(plot.points(line).map(|point| Circle::new(point, 3, colour.filled())))?;
         }
     }
-    chart
-        .configure_series_labels()
-        .position(SeriesLabelPosition::UpperLeft)
-        .background_style(WHITE.mix(0.8))
-        .border_style(BLACK)
-        .draw()?;
+    chart.configure_series_labels().position(legend).background_style(WHITE.mix(0.8)).border_style(BLACK).draw()?;
     Ok(())
 }

@@ -1,0 +1,163 @@
+//! The graphs and the work of their tasks.
+//!
+//! A graph has rows of tasks, and each task reads outputs of the row before. The patterns follow the description of Task Bench
+//! (Slaughter et al., SC 2020).
+
+use std::fmt::Write;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Pattern {
+    Independent,
+    Stencil,
+    Fft,
+    /// Fans out to the full width, and in again.
+    Tree,
+    Sweep,
+    AllToAll,
+    /// Each edge has a probability of a third.
+    Random,
+}
+
+impl Pattern {
+    /// `width` is a power of two, from 2 on.
+    fn tasks_in(self, row: usize, width: usize) -> usize {
+        let levels = width.ilog2() as usize;
+        match self {
+            Self::Tree => width >> (row % (2 * levels)).abs_diff(levels),
+            _ => width,
+        }
+    }
+
+    /// Whether the task in `column` reads the one in column `from` of the row before.
+    fn has_edge(self, (row, width): (usize, usize), from: usize, column: usize, random: &mut fastrand::Rng) -> bool {
+        match self {
+            Self::Independent => false,
+            Self::Stencil => from.abs_diff(column) <= 1,
+            Self::Fft => from == column || from == column ^ (1 << ((row - 1) % width.ilog2() as usize)),
+            Self::Tree if self.tasks_in(row, width) > self.tasks_in(row - 1, width) => from == column / 2,
+            Self::Tree => from / 2 == column,
+            Self::Sweep => from == column || from + 1 == column,
+            Self::AllToAll => true,
+            Self::Random => random.u8(..3) == 0,
+        }
+    }
+}
+
+/// A graph without its number of rows and the length of its tasks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Shape {
+    pub(crate) name: &'static str,
+    pub(crate) pattern: Pattern,
+    pub(crate) width: usize,
+    /// The size of each output: a multiple of 8.
+    pub(crate) bytes: usize,
+    /// Whether lengths are uniform between nothing and twice their mean.
+    pub(crate) is_uneven: bool,
+}
+
+pub(crate) struct Vertex {
+    /// The place in its row, from 0 to below 1. OpenMPI assigns ranks by it.
+    place: f64,
+    pub(crate) rounds: u64,
+    pub(crate) inputs: Vec<usize>,
+    pub(crate) readers: Vec<usize>,
+}
+
+/// Its result is the XOR of the first words of all outputs that no task reads.
+pub(crate) struct Graph {
+    pub(crate) bytes: usize,
+    /// Each comes after its inputs.
+    pub(crate) tasks: Vec<Vertex>,
+}
+
+impl Graph {
+    pub(crate) fn new(shape: &Shape, rows: usize, rounds: u64) -> Self {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut tasks: Vec<Vertex> = Vec::new();
+        let mut before = 0..0;
+        for row in 0..rows {
+            let count = shape.pattern.tasks_in(row, shape.width);
+            for column in 0..count {
+                let is_read =
+                    |from: &usize| shape.pattern.has_edge((row, shape.width), from - before.start, column, &mut random);
+                let inputs: Vec<usize> = before.clone().filter(is_read).collect();
+                inputs.iter().for_each(|input| tasks[*input].readers.push(before.end + column));
+                let rounds = if shape.is_uneven { random.u64(..=2 * rounds) } else { rounds };
+                tasks.push(Vertex { place: column as f64 / count as f64, rounds, inputs, readers: Vec::new() });
+            }
+            before = before.end..tasks.len();
+        }
+        Self { bytes: shape.bytes, tasks }
+    }
+
+    /// Calls `make` for each task in order, with its inputs. Drops each output after its last reader, and returns the unread ones.
+    pub(crate) fn fold<T>(&self, mut make: impl FnMut(usize, &Vertex, &mut dyn Iterator<Item = &T>) -> T) -> Vec<T> {
+        let mut outputs: Vec<Option<T>> = Vec::with_capacity(self.tasks.len());
+        for (number, task) in self.tasks.iter().enumerate() {
+            let output = make(number, task, &mut task.inputs.iter().filter_map(|input| outputs[*input].as_ref()));
+            outputs.push(Some(output));
+            let spent = task.inputs.iter().filter(|input| self.tasks[**input].readers.last() == Some(&number));
+            spent.for_each(|input| outputs[*input] = None);
+        }
+        outputs.into_iter().flatten().collect()
+    }
+
+    /// For the peers: the number of tasks and the size of an output; then for each task its place, rounds, number of inputs, and inputs.
+    pub(crate) fn text(&self) -> String {
+        let mut text = format!("{} {}\n", self.tasks.len(), self.bytes);
+        for task in &self.tasks {
+            let inputs: Vec<String> = task.inputs.iter().map(usize::to_string).collect();
+            let _ = writeln!(text, "{} {} {} {}", task.place, task.rounds, inputs.len(), inputs.join(" "));
+        }
+        text
+    }
+}
+
+const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+
+fn words(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
+    bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word))
+}
+
+/// Reads all bytes of the inputs, computes, and writes all bytes of the output. `peers/kernel.c` does the same.
+pub(crate) fn work(
+    number: usize,
+    rounds: u64,
+    bytes: usize,
+    inputs: impl Iterator<Item = impl AsRef<[u8]>>,
+) -> Vec<u8> {
+    let absorb = |state: u64, input: &[u8]| words(input).fold(state.wrapping_mul(FACTOR), u64::wrapping_add);
+    let state = inputs.fold(number as u64 + 1, |state, input| absorb(state, input.as_ref()));
+    vec![churn(state, rounds).to_le_bytes(); bytes / 8].into_flattened()
+}
+
+/// Each round needs the result of the one before, so no compiler makes it faster.
+#[inline(never)]
+pub(crate) fn churn(state: u64, rounds: u64) -> u64 {
+    (0..rounds).fold(state, |state, _| (state ^ (state >> 29)).wrapping_mul(FACTOR))
+}
+
+pub(crate) fn result_of(outputs: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
+    outputs.into_iter().fold(0, |all, output| all ^ words(output.as_ref()).next().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn inputs(pattern: Pattern, rows: usize) -> String {
+        let graph = Graph::new(&Shape { name: "", pattern, width: 4, bytes: 8, is_uneven: false }, rows, 1);
+        let digits = |task: &Vertex| task.inputs.iter().map(usize::to_string).collect::<String>();
+        graph.tasks.iter().map(digits).collect::<Vec<_>>().join(" ").trim().to_owned()
+    }
+
+    #[test]
+    fn each_pattern_has_its_edges() {
+        assert_eq!(inputs(Pattern::Independent, 2), "");
+        assert_eq!(inputs(Pattern::Stencil, 2), "01 012 123 23");
+        assert_eq!(inputs(Pattern::Fft, 3), "01 01 23 23 46 57 46 57");
+        assert_eq!(inputs(Pattern::Tree, 5), "0 0 1 1 2 2 34 56 78");
+        assert_eq!(inputs(Pattern::Sweep, 2), "0 01 12 23");
+        assert_eq!(inputs(Pattern::AllToAll, 2), "0123 0123 0123 0123");
+    }
+}

@@ -1,0 +1,154 @@
+//! Runs task graphs with ever shorter tasks, and reports their efficiency: the time on one thread, over the time of all cores.
+//!
+//! Each run must give the result of that on one thread.
+
+mod graph;
+mod report;
+mod systems;
+
+use std::{hint::black_box, path::PathBuf, time::Instant};
+
+use clap::{Parser, ValueEnum};
+
+use self::{
+    graph::{Graph, Pattern, Shape},
+    report::Curve,
+    systems::{on_one_thread, Runner, Timed},
+};
+
+type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+
+const LENGTHS_US: [f64; 9] = [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1e3, 3e3, 1e4];
+/// The work of a graph for each core, unless it would have fewer or more rows than [`ROWS`].
+const WORK_US: f64 = 25e3;
+const ROWS: (usize, usize) = (3, 2_000);
+const RUNS: usize = 3;
+
+#[derive(Parser)]
+struct Arguments {
+    /// Only the graphs with this text in their names
+    #[arg(long, default_value = "")]
+    only: String,
+    /// Only these systems
+    #[arg(long, value_delimiter = ',')]
+    systems: Vec<Runner>,
+    /// Other lengths of tasks in microseconds, ascending
+    #[arg(long, value_delimiter = ',', default_values_t = LENGTHS_US)]
+    lengths: Vec<f64>,
+    /// The folder of peers/install.sh, for OpenMPI, Ray and Dask
+    #[arg(long)]
+    peers: Option<PathBuf>,
+    /// Writes the plot of the first graph to this file
+    #[arg(long)]
+    plot: Option<PathBuf>,
+}
+
+fn shapes(cpus: usize) -> Vec<Shape> {
+    let narrow = cpus.next_power_of_two();
+    let of = |name, pattern| Shape { name, pattern, width: 4 * narrow, bytes: 8, is_uneven: false };
+    vec![
+        of("stencil", Pattern::Stencil),
+        Shape { width: narrow, ..of("stencil, narrow", Pattern::Stencil) },
+        Shape { is_uneven: true, ..of("stencil, uneven", Pattern::Stencil) },
+        Shape { bytes: 10_000, ..of("stencil, 10 kB", Pattern::Stencil) },
+        Shape { bytes: 1_000_000, ..of("stencil, 1 MB", Pattern::Stencil) },
+        of("independent", Pattern::Independent),
+        of("FFT", Pattern::Fft),
+        of("tree", Pattern::Tree),
+        of("sweep", Pattern::Sweep),
+        of("all-to-all", Pattern::AllToAll),
+        of("random", Pattern::Random),
+    ]
+}
+
+/// A graph with its run on one thread.
+struct Sample {
+    shape: &'static str,
+    intended_us: f64,
+    graph: Graph,
+    serial: Timed,
+}
+
+fn sorted(runs: &[Timed]) -> Vec<Timed> {
+    let mut runs = runs.to_vec();
+    runs.sort_by(|one, other| one.0.total_cmp(&other.0));
+    runs
+}
+
+/// The fastest run, since a disturbed one would flatter all systems.
+fn serial(graph: &Graph) -> Outcome<Timed> {
+    Ok(sorted(&(0..RUNS).map(|_| on_one_thread(graph)).collect::<Outcome<Vec<_>>>()?)[0])
+}
+
+/// One for each length that suffices to read the inputs and to write the output.
+fn samples(shape: &Shape, lengths_us: &[f64], cpus: usize) -> Outcome<Vec<Sample>> {
+    const PROBE_ROUNDS: u64 = 5_000_000;
+    let began = Instant::now();
+    black_box(graph::churn(black_box(1), black_box(PROBE_ROUNDS)));
+    let round_us = began.elapsed().as_secs_f64() * 1e6 / PROBE_ROUNDS as f64;
+    let empty = Graph::new(shape, 2 * ROWS.0, 0);
+    let data_us = serial(&empty)?.0 * 1e6 / empty.tasks.len() as f64;
+    let sample = |&intended_us: &f64| {
+        let rows = (WORK_US * cpus as f64 / intended_us / shape.width as f64) as usize;
+        let graph = Graph::new(shape, rows.clamp(ROWS.0, ROWS.1), ((intended_us - data_us) / round_us) as u64);
+        Ok(Sample { shape: shape.name, intended_us, serial: serial(&graph)?, graph })
+    };
+    lengths_us.iter().filter(|us| **us > data_us).map(sample).collect()
+}
+
+fn measure(
+    runner: Runner,
+    shapes: &[Shape],
+    all: &[Sample],
+    cpus: usize,
+    arguments: &Arguments,
+) -> Outcome<Vec<Curve>> {
+    let samples: Vec<&Sample> = all.iter().filter(|sample| sample.intended_us >= runner.length_us_min()).collect();
+    // The first graph also warms the system up.
+    let graphs: Vec<&Graph> =
+        samples.first().into_iter().chain(&samples).flat_map(|sample| [&sample.graph; RUNS]).collect();
+    let runs = runner.run(&graphs, cpus, &arguments.peers.clone().unwrap_or_default())?;
+    let mut curves: Vec<Curve> =
+        shapes.iter().map(|shape| Curve { runner, shape: shape.name, points: Vec::new() }).collect();
+    for (sample, runs) in samples.iter().zip(runs.chunks(RUNS).skip(1)) {
+        let (seconds, expected) = sample.serial;
+        if let Some((_, wrong)) = runs.iter().find(|(_, result)| *result != expected) {
+            return Err(format!("{}, {}: the result is {wrong}, not {expected}", runner.name(), sample.shape).into());
+        }
+        let point = (
+            seconds * 1e6 / sample.graph.tasks.len() as f64,
+            100.0 * seconds / (cpus as f64 * sorted(runs)[RUNS / 2].0),
+        );
+        curves.iter_mut().filter(|curve| curve.shape == sample.shape).for_each(|curve| curve.points.push(point));
+    }
+    for curve in &curves {
+        let points: Vec<String> =
+            curve.points.iter().map(|(us, percent)| format!("{us:.0} µs {percent:.0} %")).collect();
+        eprintln!("{}, {}: {}", runner.name(), curve.shape, points.join(", "));
+    }
+    Ok(curves)
+}
+
+fn main() -> Outcome<()> {
+    let arguments = Arguments::parse();
+    // Even, for two nodes.
+    let cpus = (std::thread::available_parallelism()?.get() & !1).max(2);
+    let shapes: Vec<Shape> = shapes(cpus).into_iter().filter(|shape| shape.name.contains(&arguments.only)).collect();
+    let first = shapes.first().ok_or("no graph has this name")?;
+    let mut runners = Runner::value_variants().to_vec();
+    runners.retain(|runner| arguments.systems.is_empty() || arguments.systems.contains(runner));
+    runners.retain(|runner| arguments.peers.is_some() || !runner.needs_peers());
+    let mut all = Vec::new();
+    for shape in &shapes {
+        all.extend(samples(shape, &arguments.lengths, cpus)?);
+    }
+    let mut curves = Vec::new();
+    for runner in &runners {
+        curves.extend(measure(*runner, &shapes, &all, cpus, &arguments)?);
+    }
+    report::print_tables(&shapes, &runners, &curves);
+    if let Some(file) = &arguments.plot {
+        std::fs::write(file, report::plot(first, cpus, &curves)?)?;
+    }
+    Ok(())
+}

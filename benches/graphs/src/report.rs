@@ -1,0 +1,74 @@
+//! The tables and the plot.
+
+use actinic_plot::{Line, Plot};
+
+use crate::{graph::Shape, systems::Runner, Outcome};
+
+/// The efficiency of one system on one shape.
+pub(crate) struct Curve {
+    pub(crate) runner: Runner,
+    pub(crate) shape: &'static str,
+    /// The length of a task in microseconds, ascending, and the efficiency in percent.
+    pub(crate) points: Vec<(f64, f64)>,
+}
+
+fn length(us: f64) -> String {
+    match us {
+        ..10.0 => format!("{us:.1} µs"),
+        ..1_000.0 => format!("{us:.0} µs"),
+        _ => format!("{:.1} ms", us / 1e3),
+    }
+}
+
+/// METG(50 %): the length from which on the efficiency stays above a half. It is interpolated over the logarithm of the length.
+fn metg(points: &[(f64, f64)]) -> Option<String> {
+    let Some(below) = points.iter().rposition(|(_, percent)| *percent < 50.0) else {
+        return points.first().map(|(us, _)| format!("< {}", length(*us)));
+    };
+    let (short, low) = points[below];
+    Some(match points.get(below + 1) {
+        Some((long, high)) => length(short * (long / short).powf((50.0 - low) / (high - low))),
+        None => format!("> {}", length(short)),
+    })
+}
+
+pub(crate) fn print_tables(shapes: &[Shape], runners: &[Runner], curves: &[Curve]) {
+    let table = |title: &str, cell: &dyn Fn(&Curve) -> Option<String>| {
+        let names: Vec<&str> = runners.iter().map(|runner| runner.name()).collect();
+        println!("\n| {title} | {} |\n|---|{}", names.join(" | "), "--:|".repeat(names.len()));
+        for shape in shapes {
+            let row = curves.iter().filter(|curve| curve.shape == shape.name);
+            let cells: Vec<String> = row.map(|curve| cell(curve).unwrap_or_default()).collect();
+            println!("| {} | {} |", shape.name, cells.join(" | "));
+        }
+    };
+    table("METG(50 %)", &|curve| metg(&curve.points));
+    table("efficiency at 100 µs", &|curve| {
+        curve.points.iter().find(|(us, _)| (75.0..133.0).contains(us)).map(|(_, percent)| format!("{percent:.0} %"))
+    });
+}
+
+pub(crate) fn plot(shape: &Shape, cpus: usize, curves: &[Curve]) -> Outcome<String> {
+    let line = |curve: &Curve| {
+        let is_own = matches!(curve.runner, Runner::Embedded | Runner::Workers | Runner::TwoNodes);
+        Line {
+            name: format!("{}{}", if is_own { "Actinic, " } else { "" }, curve.runner.name()),
+            points: curve.points.clone(),
+        }
+    };
+    let lines = curves.iter().filter(|curve| curve.shape == shape.name).map(line).collect();
+    let title = format!("Task Bench: {}, {} tasks wide, on {cpus} cores", shape.name, shape.width);
+    Plot { title: &title, x: "length of a task (µs)", y: "efficiency (%)", lines, log: false }.svg_over_log_x()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metg_is_the_last_crossing_of_a_half() {
+        assert_eq!(metg(&[(0.1, 55.0), (1.0, 40.0), (100.0, 60.0)]).as_deref(), Some("10 µs"));
+        assert_eq!(metg(&[(1.0, 70.0)]).as_deref(), Some("< 1.0 µs"));
+        assert_eq!(metg(&[(1.0, 70.0), (2e3, 30.0)]).as_deref(), Some("> 2.0 ms"));
+    }
+}

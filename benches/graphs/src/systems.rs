@@ -1,0 +1,184 @@
+//! The ways to run a graph. A time includes the submission of all tasks, but not the start of the system.
+
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+    sync::{
+        atomic::{AtomicUsize, Ordering::AcqRel},
+        RwLock,
+    },
+    time::Instant,
+};
+
+use actinic::{cluster::Cluster, prelude::*, Bytes};
+
+use crate::{
+    graph::{result_of, work, Graph},
+    Outcome,
+};
+
+/// After this pause a graph must get its own workers, and does not inherit those of the one before.
+const LEASES_END: Duration = Duration::from_millis(300);
+
+/// The seconds and the result of one run.
+pub(crate) type Timed = (f64, u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Runner {
+    Embedded,
+    Workers,
+    TwoNodes,
+    Rayon,
+    Mpi,
+    Ray,
+    Dask,
+}
+
+impl Runner {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Embedded => "embedded",
+            Self::Workers => "workers",
+            Self::TwoNodes => "two nodes",
+            Self::Rayon => "rayon",
+            Self::Mpi => "OpenMPI",
+            Self::Ray => "Ray",
+            Self::Dask => "Dask",
+        }
+    }
+
+    pub(crate) fn needs_peers(self) -> bool {
+        matches!(self, Self::Mpi | Self::Ray | Self::Dask)
+    }
+
+    /// Shorter tasks would take minutes, at an efficiency of a few percent.
+    pub(crate) fn length_us_min(self) -> f64 {
+        match self {
+            Self::Ray | Self::Dask => 1_000.0,
+            Self::Workers | Self::TwoNodes => 10.0,
+            _ => 0.0,
+        }
+    }
+
+    /// Starts the system, runs the graphs one after another, and ends it.
+    pub(crate) fn run(self, graphs: &[&Graph], cpus: usize, peers: &Path) -> Outcome<Vec<Timed>> {
+        let in_runtime = |rt: Runtime| {
+            let mut runs = Vec::new();
+            for repeated in graphs.chunk_by(|one, other| std::ptr::eq(*one, *other)) {
+                std::thread::sleep(if self == Self::Embedded { Duration::ZERO } else { LEASES_END });
+                runs.extend(repeated.iter().map(|graph| timed(|| as_tasks(&rt, graph))));
+            }
+            runs.into_iter().collect()
+        };
+        match self {
+            Self::Embedded => in_runtime(Runtime::builder().num_cpus(cpus as u32).init()?),
+            Self::Workers | Self::TwoNodes => {
+                let nodes = if self == Self::Workers { 1 } else { 2 };
+                let cluster = Cluster::builder().start(&vec![&[("CPU", (cpus / nodes) as f64)][..]; nodes])?;
+                in_runtime(Runtime::builder().address(cluster.address()).init()?)
+            }
+            Self::Rayon => {
+                let pool = rayon::ThreadPoolBuilder::new().num_threads(cpus).build()?;
+                graphs.iter().map(|graph| timed(|| Ok(pool.install(|| with_rayon(graph))))).collect()
+            }
+            Self::Mpi => {
+                let mut command = Command::new("mpirun");
+                command.args(["--allow-run-as-root", "--use-hwthread-cpus", "--mca", "btl", "self,vader", "-n"]);
+                in_program(command.arg(cpus.to_string()).arg(peers.join("ranks")), graphs)
+            }
+            Self::Ray | Self::Dask => {
+                let scripts = ["../local_ray.py", "peers/futures.py"]
+                    .map(|file| Path::new(env!("CARGO_MANIFEST_DIR")).join(file));
+                let mut command = Command::new(peers.join("bin/python"));
+                command.args(scripts).env("KERNEL", peers.join("kernel.so"));
+                in_program(command.arg(self.name()).arg(cpus.to_string()), graphs)
+            }
+        }
+    }
+}
+
+fn timed(run: impl FnOnce() -> Outcome<u64>) -> Outcome<Timed> {
+    let began = Instant::now();
+    run().map(|result| (began.elapsed().as_secs_f64(), result))
+}
+
+pub(crate) fn on_one_thread(graph: &Graph) -> Outcome<Timed> {
+    timed(|| {
+        Ok(result_of(graph.fold::<Vec<u8>>(|number, task, inputs| work(number, task.rounds, graph.bytes, inputs))))
+    })
+}
+
+#[remote]
+fn vertex(number: usize, rounds: u64, bytes: usize, inputs: Vec<Bytes>) -> Bytes {
+    work(number, rounds, bytes, inputs.iter()).into()
+}
+
+fn as_tasks(rt: &Runtime, graph: &Graph) -> Outcome<u64> {
+    let unread = graph.fold::<ObjectRef<Bytes>>(|number, task, inputs| {
+        vertex.remote(number, task.rounds, graph.bytes, inputs.cloned().collect::<Vec<_>>())
+    });
+    Ok(result_of(rt.get(unread)?))
+}
+
+/// Rayon has no dependencies between tasks, so each task counts its missing inputs and its remaining readers.
+struct Counted {
+    missing: AtomicUsize,
+    readers: AtomicUsize,
+    output: RwLock<Vec<u8>>,
+}
+
+fn with_rayon(graph: &Graph) -> u64 {
+    const NO_PANIC: &str = "invariant: no task panics";
+    struct Input<'a>(std::sync::RwLockReadGuard<'a, Vec<u8>>);
+    impl AsRef<[u8]> for Input<'_> {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    fn spawn<'a>(scope: &rayon::Scope<'a>, graph: &'a Graph, all: &'a [Counted], number: usize) {
+        scope.spawn(move |scope| {
+            let task = &graph.tasks[number];
+            let inputs = task.inputs.iter().map(|input| Input(all[*input].output.read().expect(NO_PANIC)));
+            *all[number].output.write().expect(NO_PANIC) = work(number, task.rounds, graph.bytes, inputs);
+            let spent = task.inputs.iter().filter(|input| all[**input].readers.fetch_sub(1, AcqRel) == 1);
+            spent.for_each(|input| *all[*input].output.write().expect(NO_PANIC) = Vec::new());
+            let ready = task.readers.iter().filter(|reader| all[**reader].missing.fetch_sub(1, AcqRel) == 1);
+            ready.for_each(|reader| spawn(scope, graph, all, *reader));
+        });
+    }
+    let all: Vec<Counted> = graph
+        .tasks
+        .iter()
+        .map(|task| Counted {
+            missing: task.inputs.len().into(),
+            readers: task.readers.len().into(),
+            output: RwLock::default(),
+        })
+        .collect();
+    let sources = (0..all.len()).filter(|number| graph.tasks[*number].inputs.is_empty());
+    rayon::scope(|scope| sources.for_each(|number| spawn(scope, graph, &all, number)));
+    result_of(all.into_iter().map(|task| task.output.into_inner().expect(NO_PANIC)))
+}
+
+/// The program gets the graphs as files, and prints the seconds and the result of each.
+fn in_program(command: &mut Command, graphs: &[&Graph]) -> Outcome<Vec<Timed>> {
+    let folder = tempfile::tempdir()?;
+    for (number, graph) in graphs.iter().enumerate() {
+        let file = folder.path().join(number.to_string());
+        fs::write(&file, graph.text())?;
+        command.arg(file);
+    }
+    let output = command.stderr(Stdio::inherit()).output()?;
+    let parse = |line: &str| {
+        let (seconds, result) = line.split_once(' ')?;
+        seconds.parse().ok().zip(result.parse().ok())
+    };
+    let runs: Vec<Timed> = String::from_utf8(output.stdout)?.lines().filter_map(parse).collect();
+    if runs.len() != graphs.len() {
+        return Err(
+            format!("{} has run {} of {} graphs", command.get_program().display(), runs.len(), graphs.len()).into()
+        );
+    }
+    Ok(runs)
+}
