@@ -66,6 +66,8 @@ impl Assembly {
             let why = "--heads needs the same ACTINIC_TOKEN on all nodes; `actinic token --new` prints one";
             return Err(NodeError::Refused(why.to_owned()));
         }
+        // Before any connection. The default address to listen on suits the other nodes.
+        address::check(&NodeSettings { join: settings.join.clone().filter(|_| self.has_listen), ..settings.clone() })?;
         let must_wait = self.heads.is_some() || !(options.may_found || self.wait.is_zero());
         let is_listed = match settings.join.clone().filter(|_| must_wait) {
             Some(nodes) => self.wait_for(&nodes, settings, options)?,

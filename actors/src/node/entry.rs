@@ -103,13 +103,15 @@ pub(super) fn connect(
     }
     let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
     let server = Arc::new(GcsServer::start_with(listener, config, callers.connection_sink())?);
+    // Other nodes may join through this one before it has read the control store.
+    given.iter().enumerate().for_each(|(shard, addresses)| server.set_known(shard, addresses.clone()));
     let gcs = match restart {
         Some(_) => reconnect(membership, &contacts, options.gcs_wait(true))?,
         None => find_leader(membership, &contacts, LEADER_WAIT_MAX)?,
     };
     match is_founder {
         true => members::found(&gcs, settings.cluster, [(replica_of(id), address.clone())].into())?,
-        false => await_founding(&gcs)?,
+        false => await_founding(&gcs, cluster)?,
     }
     if let Some(kept) = &kept {
         let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());
@@ -142,11 +144,12 @@ fn choose_way(
     Ok(())
 }
 
-/// Waits a moment for a founder that still prepares the control store, and would declare this node dead.
-fn await_founding(gcs: &RemoteGcs) -> Result<(), NodeError> {
+/// Waits a moment for a founder that still prepares the control store, and would declare this node dead. The cluster has
+/// the id of its founder, which registers after that.
+fn await_founding(gcs: &RemoteGcs, cluster: u128) -> Result<(), NodeError> {
     let began = Instant::now();
-    let read = || GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()));
-    while read()?.voters.is_empty() && began.elapsed() < LEADER_WAIT_MAX {
+    GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()))?;
+    while matches!(gcs.node_info(NodeId(cluster)), Ok(None)) && began.elapsed() < LEADER_WAIT_MAX {
         std::thread::sleep(AGAIN / 10);
     }
     Ok(())

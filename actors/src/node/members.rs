@@ -96,12 +96,16 @@ struct Unconnected {
 /// Without the join token, a node reveals only the cluster id.
 pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<String>>), NodeError> {
     let mut failed = None;
+    let mut starting = None;
     for node in nodes.split(',').map(str::trim).filter(|node| !node.is_empty()) {
         match discover_at(node, credentials) {
             Ok((cluster, mut shards)) => {
                 shards.retain(|addresses| !addresses.is_empty());
-                let found = if shards.is_empty() { vec![vec![node.to_owned()]] } else { shards };
-                return Ok((cluster, found));
+                if !shards.is_empty() {
+                    return Ok((cluster, shards));
+                }
+                // It has only begun to found the cluster, or to join it.
+                starting.get_or_insert((cluster, vec![vec![node.to_owned()]]));
             }
             // The refusal of a running node is more useful than the absence of another one.
             Err(NodeError::Net(NetError::Io { .. })) if failed.is_some() => {}
@@ -109,7 +113,7 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
         }
     }
     let no_address = || NodeError::NoCluster { address: nodes.to_owned(), why: "no address was given".to_owned() };
-    Err(failed.unwrap_or_else(no_address))
+    starting.ok_or_else(|| failed.unwrap_or_else(no_address))
 }
 
 /// The id of a node's cluster. `None` if the node still waits for one.

@@ -58,12 +58,25 @@ fn a_port_in_use_and_an_unreachable_address_are_refused() {
         .fails_with(SOON, &["cannot listen on", &head.address]);
     let nowhere = machine.run(&format!("start --join {} --advertise 0.0.0.0:7000", head.address));
     nowhere.fails_with(SOON, &["means any address", "--advertise HOST:PORT"]);
-    // This is detected before any request is sent.
-    let near = machine.run("start --join 10.255.255.1:7000 --listen 127.0.0.1:0");
-    near.fails_with(SOON, &["only this machine can reach", "leave `--listen` out"]);
     assert_eq!(machine.processes(), before);
     output_of(machine.driver("sum", "127.0.0.1:1"))
         .fails_with(SOON, &["actinic start --join 127.0.0.1:1", &head.address]);
+}
+
+/// In a network namespace without devices, so that no fault can reach that address.
+#[test]
+fn a_node_on_loopback_does_not_try_a_distant_cluster() {
+    let machine = Machine::new();
+    let isolated = |words: &str| {
+        let mut unshare = machine.program("unshare");
+        unshare.args(["--net", env!("CARGO_BIN_EXE_actinic")]).args(words.split(' '));
+        output_of(unshare)
+    };
+    if !isolated("--version").succeeded {
+        return crate::skips::passed_over("a_node_on_loopback_does_not_try_a_distant_cluster", "it needs root");
+    }
+    let near = isolated("start --join 192.0.2.1:7000 --listen 127.0.0.1:0");
+    near.fails_with(SOON, &["only this machine can reach", "leave `--listen` out"]);
 }
 
 #[test]
