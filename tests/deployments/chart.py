@@ -37,6 +37,11 @@ class Release:
         self.api.tool("helm", "upgrade", "--install", "ac", CHART, "--values", VALUES, *options)
         self.settle()
 
+    def uninstall(self) -> None:
+        self.kubectl("delete", "deployment/ac-web", "--cascade=foreground")
+        self.api.tool("helm", "uninstall", "ac")
+        wait_until("all pods have ended", lambda: not self.pods())
+
     def settle(self) -> None:
         for workload in WORKLOADS:
             self.kubectl("rollout", "status", workload, "--timeout=580s")
@@ -185,8 +190,7 @@ def scales_from_zero_and_back(release: Release) -> str:
 
 
 def a_new_install_finds_the_state(release: Release) -> None:
-    release.api.tool("helm", "uninstall", "ac")
-    wait_until("all pods have ended", lambda: not release.pods())
+    release.uninstall()
     release.helm()
     release.check_is_whole()
     release.add(release.services.address_of("ac-web"))
@@ -194,8 +198,7 @@ def a_new_install_finds_the_state(release: Release) -> None:
 
 def a_backup_is_restored(release: Release) -> None:
     release.actinic("backup", "cluster.backup").expect()
-    release.api.tool("helm", "uninstall", "ac")
-    wait_until("all pods have ended", lambda: not release.pods())
+    release.uninstall()
     volumes = release.api.site.folder / "volumes"
     for folder in volumes.glob("data-ac-head-*/*"):
         shutil.rmtree(folder)

@@ -21,7 +21,7 @@ both! {
         let sorted = from_rows(&rows).sort([desc("key")]);
         rows.sort_by_key(|[key, _]| std::cmp::Reverse(*key));
         assert_eq!(rows_of(&sorted.collect().unwrap()), rows);
-        assert_eq!(rows_of(&sorted.skip(995).limit(10).collect().unwrap()), rows[995..1_005]);
+        assert_eq!(rows_of(&sorted.clone().skip(995).limit(10).collect().unwrap()), rows[995..1_005]);
         let _reading = sorted.batches(1).unwrap();
         let metrics = rt.state().prometheus().unwrap();
         let sum = |name: &str, label: &str| -> f64 {
