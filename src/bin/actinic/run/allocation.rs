@@ -101,6 +101,8 @@ fn memory_in(description: &str) -> [Option<u64>; 3] {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use super::*;
 
     /// One of two tasks on a machine. Later variables replace earlier ones.
