@@ -197,9 +197,11 @@ def a_new_install_finds_the_state(release: Release) -> None:
 
 
 def a_backup_is_restored(release: Release) -> None:
-    release.actinic("backup", "cluster.backup").expect()
-    release.uninstall()
+    head = release.kubelet.running("head")[0]
+    head.containers["node"].start(["sh", "-c", "actinic backup - > /data/cluster.backup"], "backup").expect()
     volumes = release.api.site.folder / "volumes"
+    shutil.move(volumes / f"data-{head.name}/cluster.backup", release.laptop.root / "tmp")
+    release.uninstall()
     for folder in volumes.glob("data-ac-head-*/*"):
         shutil.rmtree(folder)
     pod = Host(release.api.site, "restore", [Mount("/data", volumes / "data-ac-head-0")])
