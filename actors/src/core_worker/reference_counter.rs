@@ -9,7 +9,7 @@
 //! process without a parent never accepts one of its descendants as the new parent: two processes that keep each other's reference
 //! would never release it.
 //!
-//! A process on a drained node makes its children independent before it ends ([`handover`]).
+//! A process on a drained node makes its children independent before it ends (`handover`).
 //!
 //! Invariants:
 //!

@@ -1,6 +1,6 @@
 //! The executables of drivers, from which workers start.
 //!
-//! They are files named by the BLAKE3 hash of their content, and travel between nodes in chunks. The [package](super::submissions::package)
+//! They are files named by the BLAKE3 hash of their content, and travel between nodes in chunks. The [package]
 //! of a submission is such a file, too, and is unpacked beside it.
 //!
 //! Invariants:

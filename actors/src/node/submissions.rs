@@ -1,4 +1,4 @@
-//! `SubmissionRunner`: runs submitted programs as drivers, and starts them again after the loss of their node. [`core`] decides.
+//! `SubmissionRunner`: runs submitted programs as drivers, and starts them again after the loss of their node. `core` decides.
 //!
 //! Every node has one, on a thread of its own, since it waits for the control store. It makes a pass over the unfinished records
 //! after each change of a record or of the nodes, and has no timer.
