@@ -387,7 +387,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
-        self.tuple_variant(0, visitor)
+        self.content()?.elements(visitor, true)
     }
 }
 
