@@ -45,7 +45,7 @@ pub use self::{
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},
     node::{
         Adoption, ClusterStatus, DrainMessage, GcsStatus, InheritedPriority, NodeLoad, NodeStatus, NodeToNode,
-        SpilledDemand,
+        SpilledDemand, SpreadMessage,
     },
     output::WorkerOutput,
     query::{CancelMode, DrainStep, Query, QueryResult, WorkReport},

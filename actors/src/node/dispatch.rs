@@ -209,6 +209,7 @@ impl RemoteNodeHandler {
                 shared.global(GlobalSchedulerEvent::JobEnded(job));
             }
             NodeToNode::FlushLogs(driver) => shared.pool(WorkerPoolEvent::Flush { driver, others: None }),
+            NodeToNode::Spread(exe, message) => shared.pool(WorkerPoolEvent::Spread(self.spec.id, exe, message)),
             NodeToNode::FetchExecutable { exe, offset } => {
                 let (shared, sender) = (shared.clone(), self.sender.clone());
                 actix_rt::task::spawn_blocking(move || {

@@ -31,7 +31,7 @@ use super::{
     executables::IncomingExecutable, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
     state_server::StateEvent, NodeShared,
 };
-use crate::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId};
+use crate::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId, SpreadMessage};
 
 /// Interval between checks for idle workers.
 const LOOK: Duration = Duration::from_secs(1);
@@ -65,6 +65,8 @@ pub enum WorkerPoolEvent {
     Release(ExecutableHash),
     /// A chunk of an executable arrived, with its offset.
     Part(ExecutableHash, u64, Result<Bytes, String>),
+    /// A message from another node about the sources of an executable.
+    Spread(NodeId, ExecutableHash, SpreadMessage),
     /// End a worker at once, for this reason.
     Kill(WorkerId, String),
     /// Forward to a driver all that its workers on this node have written so far, then confirm.
@@ -155,6 +157,9 @@ impl WorkerPool {
                 WorkerPoolEffect::AskRetiredToExit(worker, question) => self.ask_to_exit(worker, question, true),
                 WorkerPoolEffect::AskToExit(worker, question) => self.ask_to_exit(worker, question, false),
                 WorkerPoolEffect::Fetch(exe, from) => self.fetch(exe, from),
+                WorkerPoolEffect::Spread(to, exe, message) => {
+                    self.shared.router.to_node(to, &NodeToNode::Spread(exe, message))
+                }
                 WorkerPoolEffect::DropPieces(exe) => drop(self.arriving.remove(&exe)),
                 WorkerPoolEffect::CannotRunJob(job, why) => {
                     tracing::warn!(%job, why, "workers of a job fail to start; other nodes run its tasks for a while");
@@ -318,6 +323,7 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
             }
             WorkerPoolEvent::Release(exe) => self.core.on_release(exe, &mut self.effects),
             WorkerPoolEvent::Alive(nodes) => self.core.on_alive(&nodes, &mut self.effects),
+            WorkerPoolEvent::Spread(from, exe, message) => self.core.on_spread(from, exe, message, &mut self.effects),
             WorkerPoolEvent::Part(exe, offset, bytes) => self.on_part(exe, offset, bytes),
             WorkerPoolEvent::Flush { driver, others } => self.flush(driver, others),
             WorkerPoolEvent::Kill(worker, why) => {

@@ -169,6 +169,18 @@ pub enum NodeToNode {
     },
     /// The sender may depend on processes of the receiver, which reports their ends from now on.
     Uses,
+    Spread(ExecutableHash, SpreadMessage),
+}
+
+/// Between a node that lacks an executable and the node of its driver, which chooses a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SpreadMessage {
+    /// Requests a source. `Ended` follows in any case.
+    Wanted,
+    Source(NodeId),
+    Ended {
+        has_copy: bool,
+    },
 }
 
 impl NodeToNode {

@@ -55,6 +55,7 @@ fn heartbeats_of_a_node_are_constant_in_large_clusters() {
 #[test]
 fn one_driver_keeps_a_cluster_with_hubs_busy() {
     let row = spread::measure(100, 100, 20, 1).unwrap();
+    assert!(row.reached_ms[1].unwrap() < 300, "the driver's node alone would send executables for 500 ms: {row:?}");
     assert!(row.busy > 0.9 * row.cpus, "{row:?}");
 }
 

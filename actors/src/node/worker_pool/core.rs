@@ -26,6 +26,7 @@
 mod assignment;
 pub mod exits;
 mod fetch;
+mod spread;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -35,11 +36,14 @@ use std::{
 use actinic_gcs::{JobId, Millis, NodeId, WorkerId};
 
 pub use self::assignment::Need;
-use self::fetch::{Fetch, KeptExecutable};
+use self::{
+    fetch::{Fetch, KeptExecutable},
+    spread::Spread,
+};
 use crate::{
     node::settings::IDLE_WORKER_TIMEOUT,
     options::Variables,
-    protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId},
+    protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, SpreadMessage},
     recent::Recent,
 };
 
@@ -73,6 +77,8 @@ pub enum WorkerPoolEffect {
     AskRetiredToExit(WorkerId, u64),
     /// Request the next chunk of an executable from a node.
     Fetch(ExecutableHash, NodeId),
+    /// Send a message about the sources of an executable to a node.
+    Spread(NodeId, ExecutableHash, SpreadMessage),
     /// Delete a partially received executable.
     DropPieces(ExecutableHash),
     /// Workers of the job fail to start here, for this reason. Errors for waiting leases follow.
@@ -151,6 +157,7 @@ pub struct WorkerPoolCore {
     /// An idle worker is asked whether it may exit after this time.
     idle_ms_max: u64,
     fetches: BTreeMap<ExecutableHash, Fetch>,
+    spread: Spread,
     /// Executables of detached actors.
     keeps: BTreeMap<ExecutableHash, KeptExecutable>,
     node: NodeId,
@@ -176,6 +183,7 @@ impl WorkerPoolCore {
             alone_max: 0,
             idle_ms_max: IDLE_WORKER_TIMEOUT.as_millis() as u64,
             fetches,
+            spread: Spread::default(),
             keeps,
             node,
             connected,

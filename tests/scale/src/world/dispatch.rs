@@ -99,7 +99,9 @@ fn name_of(frame: &NodeToNode) -> &'static str {
         NodeToNode::ForProcess { .. } => "for a process",
         NodeToNode::Return(..) => "return, to a node",
         NodeToNode::ProcessDied { .. } | NodeToNode::JobEnded(_) => "gone",
-        NodeToNode::FetchExecutable { .. } | NodeToNode::ExecutableChunk { .. } => "executable",
+        NodeToNode::FetchExecutable { .. } | NodeToNode::ExecutableChunk { .. } | NodeToNode::Spread(..) => {
+            "executable"
+        }
         _ => "other",
     }
 }
@@ -336,6 +338,12 @@ impl World {
             NodeToNode::JobEnded(job) => {
                 self.send_to_pool(at, MAIN, WorkerPoolEvent::JobEnded(job));
                 self.send_to_global_at(at, MAIN, self.now, GlobalSchedulerEvent::JobEnded(job));
+            }
+            NodeToNode::Spread(exe, message) => {
+                if let actinic_actors::protocol::SpreadMessage::Source(source) = message {
+                    self.use_session(at, self.index(source));
+                }
+                self.send_to_pool(at, MAIN, WorkerPoolEvent::Spread(id, exe, message));
             }
             NodeToNode::FetchExecutable { exe, offset } => {
                 let bytes = if self.nodes[at as usize].has_exe { Ok(Bytes::new()) } else { Err("not here".to_owned()) };

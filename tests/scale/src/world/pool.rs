@@ -45,6 +45,7 @@ impl World {
                 WorkerPoolEvent::Alive(nodes) => core.on_alive(&nodes, &mut effects),
                 WorkerPoolEvent::NodeDied(node) => core.on_node_died(node, &mut effects),
                 WorkerPoolEvent::Keep(code) => core.on_keep(*code, has_exe, &mut effects),
+                WorkerPoolEvent::Spread(from, exe, message) => core.on_spread(from, exe, message, &mut effects),
                 WorkerPoolEvent::Release(exe) => core.on_release(exe, &mut effects),
                 WorkerPoolEvent::MayExit(worker, question, may) => {
                     core.on_may_end(now, worker, question, may, &mut effects);
@@ -86,6 +87,7 @@ impl World {
                     let offset = *self.nodes[at as usize].exe_arriving.get_or_insert(0);
                     self.to_node(at, from, NodeToNode::FetchExecutable { exe, offset });
                 }
+                WorkerPoolEffect::Spread(to, exe, message) => self.to_node(at, to, NodeToNode::Spread(exe, message)),
                 WorkerPoolEffect::DropPieces(_) => self.nodes[at as usize].exe_arriving = None,
                 WorkerPoolEffect::NoWorker(lease, why) => {
                     self.send_to_local(at, PROCESSES, LocalSchedulerEvent::NoWorker(lease, why))

@@ -1,7 +1,7 @@
 //! Chooses the nodes from which to fetch missing executables. The shell receives the chunks.
 //!
-//! The driver's node has the executable. If it is not connected, another driver's node with the same executable or any node that
-//! ran the job's tasks may have it, too.
+//! The driver's node has the executable, and [names a source](super::spread). If that fails, the nodes of all drivers with this
+//! executable are next, and then any node that may have run the job's tasks.
 //!
 //! Invariants:
 //! - One node at a time is asked for an executable, and no node again after it refused.
@@ -14,15 +14,25 @@ use std::collections::BTreeMap;
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, UNFIT_LOOKS};
-use crate::protocol::{ExecutableHash, JobCode};
+use crate::protocol::{ExecutableHash, JobCode, SpreadMessage};
 
 /// A fetch in progress.
 pub(super) struct Fetch {
     /// The node that was asked last.
     from: NodeId,
+    /// The node that chooses the source, and whether its choice is outstanding.
+    chooser: Option<NodeId>,
+    awaits_source: bool,
     starts: Starts,
     /// Nodes that do not have the executable, with their answers.
     without: BTreeMap<NodeId, String>,
+}
+
+impl Fetch {
+    /// Frees the source for other nodes.
+    fn report_end(&self, exe: ExecutableHash, has_copy: bool, effects: &mut Vec<WorkerPoolEffect>) {
+        effects.extend(self.chooser.map(|node| WorkerPoolEffect::Spread(node, exe, SpreadMessage::Ended { has_copy })));
+    }
 }
 
 /// The executable of detached actors.
@@ -101,16 +111,49 @@ impl WorkerPoolCore {
     }
 
     fn want(&mut self, worker: Option<WorkerId>, code: JobCode, effects: &mut Vec<WorkerPoolEffect>) {
-        match self.fetches.get_mut(&code.exe) {
-            Some(fetch) => fetch.starts.push((worker, code)),
-            None => self.ask(code.exe, vec![(worker, code)], BTreeMap::new(), effects),
+        let exe = code.exe;
+        if let Some(fetch) = self.fetches.get_mut(&exe) {
+            return fetch.starts.push((worker, code));
         }
+        let from = code.driver.node;
+        let chooser = self.connected.get(&from).copied();
+        let fetch =
+            Fetch { from, chooser, awaits_source: true, starts: vec![(worker, code)], without: BTreeMap::new() };
+        if chooser.is_none() {
+            return self.ask(exe, fetch, effects);
+        }
+        self.fetches.insert(exe, fetch);
+        effects.push(WorkerPoolEffect::Spread(from, exe, SpreadMessage::Wanted));
+    }
+
+    pub fn on_spread(
+        &mut self,
+        from: NodeId,
+        exe: ExecutableHash,
+        message: SpreadMessage,
+        effects: &mut Vec<WorkerPoolEffect>,
+    ) {
+        match message {
+            SpreadMessage::Wanted => self.spread.on_wanted(exe, from, self.node, effects),
+            SpreadMessage::Ended { has_copy } => self.spread.on_ended(exe, from, has_copy, effects),
+            SpreadMessage::Source(source) => {
+                let Some(fetch) = self.fetches.get_mut(&exe).filter(|fetch| fetch.awaits_source) else { return };
+                fetch.from = source;
+                self.on_piece(exe, effects);
+            }
+        }
+    }
+
+    fn end_fetch(&mut self, exe: ExecutableHash, has_copy: bool, effects: &mut Vec<WorkerPoolEffect>) -> Starts {
+        let Some(fetch) = self.fetches.remove(&exe) else { return Starts::new() };
+        fetch.report_end(exe, has_copy, effects);
+        fetch.starts
     }
 
     /// A chunk arrived, and more is missing.
     pub fn on_piece(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
         if let Some(fetch) = self.fetches.remove(&exe) {
-            self.ask(exe, fetch.starts, fetch.without, effects);
+            self.ask(exe, fetch, effects);
         }
     }
 
@@ -118,14 +161,14 @@ impl WorkerPoolCore {
     pub fn on_refused(&mut self, exe: ExecutableHash, why: String, effects: &mut Vec<WorkerPoolEffect>) {
         if let Some(mut fetch) = self.fetches.remove(&exe) {
             fetch.without.insert(fetch.from, why);
-            self.ask(exe, fetch.starts, fetch.without, effects);
+            self.ask(exe, fetch, effects);
         }
     }
 
     /// An executable is complete: it was fetched, or a driver has brought it.
     pub fn on_code(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
         self.set_failure(exe, None);
-        let starts = self.fetches.remove(&exe).map(|fetch| fetch.starts).unwrap_or_default();
+        let starts = self.end_fetch(exe, true, effects);
         let starts = starts.into_iter().filter_map(|(worker, code)| Some((worker?, Box::new(code))));
         effects.extend(starts.map(|(worker, code)| WorkerPoolEffect::Start(worker, code)));
         self.start_missing_of(|code| code.exe == exe, effects);
@@ -133,7 +176,7 @@ impl WorkerPoolCore {
 
     /// An executable cannot be stored on this node, so its jobs get no workers here.
     pub fn on_no_code(&mut self, exe: ExecutableHash, reason: &str, effects: &mut Vec<WorkerPoolEffect>) {
-        let starts = self.fetches.remove(&exe).map(|fetch| fetch.starts).unwrap_or_default();
+        let starts = self.end_fetch(exe, false, effects);
         self.set_failure(exe, Some((reason.to_owned(), UNFIT_LOOKS)));
         self.no_code(starts, reason, effects);
     }
@@ -160,6 +203,7 @@ impl WorkerPoolCore {
     /// Another node disconnected; it may connect again.
     pub fn on_node_died(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
         self.connected.remove(&node);
+        self.spread.on_node_died(node, effects);
         let from_it = self.fetches.iter().filter(|(_, fetch)| fetch.from == node).map(|(exe, _)| *exe);
         for exe in from_it.collect::<Vec<_>>() {
             self.on_piece(exe, effects);
@@ -174,23 +218,23 @@ impl WorkerPoolCore {
     ) {
         self.fetches.values_mut().for_each(|fetch| fetch.starts.retain(|(worker, code)| !is_over(*worker, code)));
         let empty = self.fetches.iter().filter(|(_, fetch)| fetch.starts.is_empty()).map(|(exe, _)| *exe);
-        effects.extend(empty.map(WorkerPoolEffect::DropPieces));
-        self.fetches.retain(|_, fetch| !fetch.starts.is_empty());
+        for exe in empty.collect::<Vec<_>>() {
+            self.end_fetch(exe, false, effects);
+            effects.push(WorkerPoolEffect::DropPieces(exe));
+        }
     }
 
-    fn ask(
-        &mut self,
-        exe: ExecutableHash,
-        starts: Starts,
-        without: BTreeMap<NodeId, String>,
-        effects: &mut Vec<WorkerPoolEffect>,
-    ) {
+    fn ask(&mut self, exe: ExecutableHash, fetch: Fetch, effects: &mut Vec<WorkerPoolEffect>) {
+        let Fetch { starts, without, .. } = &fetch;
         let of_drivers = || starts.iter().map(|(_, code)| code.driver.node);
         let may_have = |node: &NodeId| self.connected.contains(node) && !without.contains_key(node);
-        if let Some(from) = of_drivers().chain(self.connected.iter().copied()).find(may_have) {
-            self.fetches.insert(exe, Fetch { from, starts, without });
+        if let Some(from) =
+            [fetch.from].into_iter().chain(of_drivers()).chain(self.connected.iter().copied()).find(may_have)
+        {
+            self.fetches.insert(exe, Fetch { from, awaits_source: false, ..fetch });
             return effects.push(WorkerPoolEffect::Fetch(exe, from));
         }
+        fetch.report_end(exe, false, effects);
         effects.push(WorkerPoolEffect::DropPieces(exe));
         // In a large cluster, the pause grows with the number of requests.
         self.set_failure(exe, Some((NO_SOURCE.to_owned(), without.len() as u32)));
@@ -198,7 +242,7 @@ impl WorkerPoolCore {
             // The driver's node must have the executable, but does not.
             Some(why) => {
                 let why = why.clone();
-                self.no_code(starts, &why, effects);
+                self.no_code(fetch.starts, &why, effects);
             }
             None => {
                 starts.iter().filter_map(|(worker, _)| *worker).for_each(|worker| drop(self.workers.remove(&worker)))

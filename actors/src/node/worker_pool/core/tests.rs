@@ -37,7 +37,9 @@ fn no_worker(number: u64) -> WorkerPoolEffect {
     WorkerPoolEffect::NoWorker(lease(number), JOB_ENDED.to_owned())
 }
 
+/// The effects, without the reports of ended fetches.
 fn take(core: &WorkerPoolCore, effects: &mut Vec<WorkerPoolEffect>) -> Vec<WorkerPoolEffect> {
+    effects.retain(|effect| !matches!(effect, WorkerPoolEffect::Spread(.., SpreadMessage::Ended { .. })));
     core.sanity_check();
     std::mem::take(effects)
 }
@@ -188,6 +190,9 @@ fn start_without_code(core: &mut WorkerPoolCore, effects: &mut Vec<WorkerPoolEff
         for effect in left {
             match effect {
                 WorkerPoolEffect::Start(worker, code) => core.on_code_missing(worker, *code, effects),
+                WorkerPoolEffect::Spread(node, exe, SpreadMessage::Wanted) => {
+                    core.on_spread(node, exe, SpreadMessage::Source(node), effects)
+                }
                 other => done.push(other),
             }
         }
@@ -282,7 +287,7 @@ fn the_managing_node_fetches_a_detached_actor_s_executable_early() {
     let exe = ExecutableHash([0; 32]);
     core.on_node(NodeId(2), &mut effects);
     core.on_keep(code_of(1, NodeId(2)), false, &mut effects);
-    assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Fetch(exe, NodeId(2))]);
+    assert_eq!(start_without_code(&mut core, &mut effects), [WorkerPoolEffect::Fetch(exe, NodeId(2))]);
     // The driver's job has ended in the meantime.
     core.on_job_ended(JobId(7), &mut effects);
     core.on_code(exe, &mut effects);
@@ -478,4 +483,20 @@ fn an_interrupted_fetch_for_a_detached_actor_is_repeated() {
     core.on_code(detached.exe, &mut effects);
     assert_eq!(started(&take(&core, &mut effects)), [2]);
     assert!(core.missing_executables().is_empty());
+}
+
+#[test]
+fn a_fetch_uses_its_source_then_the_driver_s_node_and_reports_its_end() {
+    use WorkerPoolEffect::{Fetch, Spread};
+    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let (exe, driver, source) = (ExecutableHash([0; 32]), NodeId(2), NodeId(3));
+    [driver, source].into_iter().for_each(|node| core.on_node(node, &mut effects));
+    core.on_keep(code_of(1, driver), false, &mut effects);
+    core.on_spread(driver, exe, SpreadMessage::Source(source), &mut effects);
+    core.on_piece(exe, &mut effects);
+    core.on_node_died(source, &mut effects);
+    core.on_code(exe, &mut effects);
+    let [wanted, ended] =
+        [SpreadMessage::Wanted, SpreadMessage::Ended { has_copy: true }].map(|it| Spread(driver, exe, it));
+    assert_eq!(effects, [wanted, Fetch(exe, source), Fetch(exe, source), Fetch(exe, driver), ended]);
 }

@@ -1,0 +1,122 @@
+//! Chooses the sources of the nodes that fetch the executable of a driver of this node.
+//!
+//! Each copy serves [`FETCHES_PER_COPY`] nodes at a time, and a node that has fetched it serves the next ones. So the number of copies
+//! grows exponentially.
+//!
+//! Invariants:
+//! - A node waits only while no source is free.
+//! - A source is only a hint. If it fails, the fetching node turns to others.
+//! - An executable is listed only while a node fetches it, so no list names copies that were deleted long ago.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use actinic_gcs::NodeId;
+
+use super::WorkerPoolEffect;
+use crate::protocol::{ExecutableHash, SpreadMessage};
+
+const FETCHES_PER_COPY: usize = 2;
+
+#[derive(Default)]
+struct Tree {
+    /// A node once for each further fetch that it can serve.
+    free: VecDeque<NodeId>,
+    waiting: VecDeque<NodeId>,
+    /// The source of each node that fetches.
+    sources: BTreeMap<NodeId, NodeId>,
+}
+
+#[derive(Default)]
+pub(super) struct Spread(BTreeMap<ExecutableHash, Tree>);
+
+impl Spread {
+    pub(super) fn on_wanted(
+        &mut self,
+        exe: ExecutableHash,
+        by: NodeId,
+        me: NodeId,
+        effects: &mut Vec<WorkerPoolEffect>,
+    ) {
+        let new = || Tree { free: [me; FETCHES_PER_COPY].into(), ..Tree::default() };
+        self.0.entry(exe).or_insert_with(new).waiting.push_back(by);
+        self.assign(effects);
+    }
+
+    pub(super) fn on_ended(
+        &mut self,
+        exe: ExecutableHash,
+        at: NodeId,
+        has_copy: bool,
+        effects: &mut Vec<WorkerPoolEffect>,
+    ) {
+        let Some(tree) = self.0.get_mut(&exe) else { return };
+        tree.remove(at);
+        if has_copy {
+            tree.free.extend([at; FETCHES_PER_COPY]);
+        }
+        self.assign(effects);
+    }
+
+    pub(super) fn on_node_died(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
+        for tree in self.0.values_mut() {
+            tree.remove(node);
+            tree.free.retain(|source| *source != node);
+            tree.sources.retain(|_, source| *source != node);
+        }
+        self.assign(effects);
+    }
+
+    fn assign(&mut self, effects: &mut Vec<WorkerPoolEffect>) {
+        self.0.retain(|exe, Tree { free, waiting, sources }| {
+            let count = free.len().min(waiting.len());
+            for (node, source) in waiting.drain(..count).zip(free.drain(..count)) {
+                sources.insert(node, source);
+                effects.push(WorkerPoolEffect::Spread(node, *exe, SpreadMessage::Source(source)));
+            }
+            !sources.is_empty()
+        });
+    }
+}
+
+impl Tree {
+    /// The node neither waits nor fetches any more.
+    fn remove(&mut self, node: NodeId) {
+        match self.sources.remove(&node) {
+            Some(source) => self.free.push_front(source),
+            None => self.waiting.retain(|waiting| *waiting != node),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXE: ExecutableHash = ExecutableHash([0; 32]);
+
+    /// The pairs of a node and its source.
+    fn assigned(event: impl FnOnce(&mut Vec<WorkerPoolEffect>)) -> Vec<(u128, u128)> {
+        let mut effects = Vec::new();
+        event(&mut effects);
+        let pair = |effect| match effect {
+            WorkerPoolEffect::Spread(node, _, SpreadMessage::Source(source)) => (node.0, source.0),
+            other => panic!("{other:?}"),
+        };
+        effects.into_iter().map(pair).collect()
+    }
+
+    #[test]
+    fn complete_copies_serve_others_and_lost_nodes_block_none() {
+        let mut spread = Spread::default();
+        let first =
+            assigned(|effects| (1..=8).for_each(|node| spread.on_wanted(EXE, NodeId(node), NodeId(0), effects)));
+        assert_eq!(first, [(1, 0), (2, 0)]);
+        assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(1), true, effects)), [(3, 0), (4, 1), (5, 1)]);
+        assert_eq!(assigned(|effects| spread.on_node_died(NodeId(2), effects)), [(6, 0)]);
+        assert_eq!(assigned(|effects| spread.on_node_died(NodeId(1), effects)), []);
+        assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(7), false, effects)), []);
+        assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(4), true, effects)), [(8, 4)]);
+        assigned(|effects| [3, 5, 6, 8].into_iter().for_each(|node| spread.on_ended(EXE, NodeId(node), true, effects)));
+        assert!(spread.0.is_empty());
+    }
+}
