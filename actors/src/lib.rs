@@ -76,3 +76,4 @@ pub mod supervision;
 mod sync;
 mod text;
 mod thread_safe;
+mod ticks;

@@ -18,7 +18,7 @@ const ENGINE: [&[&str]; 13] = [
     &["error"],
     &["data"],
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent"],
-    &["before_main", "format", "gpus", "sync", "text", "thread_safe"],
+    &["before_main", "format", "gpus", "sync", "text", "thread_safe", "ticks"],
 ];
 
 /// The same for `src`.

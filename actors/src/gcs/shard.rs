@@ -39,11 +39,10 @@ use super::client::messages::{
     AdminError, AnswerFrame, Answers, Ask, ChangeMembers, ClientGone, Frame, FromPeer, GetFailure, GetStatus, PeerGone,
     TransferLeadership,
 };
+use crate::ticks::{Ticking, Ticks};
 
 /// The tick interval of a replica in a group: the leader sends heartbeats.
 pub const TICK: Duration = Duration::from_millis(10);
-/// The tick interval of a single replica.
-const TICK_ALONE: Duration = Duration::from_millis(500);
 /// The limit of the log of a single replica in memory. No follower and no recovery reads its applied entries.
 const LOG_BYTES_ALONE: usize = 256 << 10;
 /// Pause before a replica is opened again after a disk failure.
@@ -111,7 +110,7 @@ pub struct GcsShard {
     clients: BTreeMap<ClientId, Recipient<Answers>>,
     effects: Vec<ReplicaEffect>,
     admin: Vec<oneshot::Sender<Result<(), AdminError>>>,
-    ticks: Option<SpawnHandle>,
+    ticks: Ticks,
     timer: Option<SpawnHandle>,
     /// The number of the current opening. Reports of earlier ones are ignored.
     opening: u64,
@@ -136,7 +135,7 @@ impl GcsShard {
             clients: BTreeMap::new(),
             effects: Vec::new(),
             admin: Vec::new(),
-            ticks: None,
+            ticks: Ticks::default(),
             timer: None,
             opening: 0,
             failure: None,
@@ -154,7 +153,6 @@ impl GcsShard {
 
     /// The disk is open.
     fn begin(&mut self, recovered: actinic_gcs::replica::Recovered, ctx: &mut Context<Self>) {
-        let alone = recovered.position.addresses.len() <= 1;
         let addresses = recovered.position.addresses.clone();
         match ReplicaCore::open(self.setup.replica.clone(), recovered) {
             Ok(core) => self.core = Some(core),
@@ -163,21 +161,8 @@ impl GcsShard {
         if let Some(links) = &mut self.setup.links {
             links.set_members(&addresses);
         }
-        self.tick_every(if alone && self.setup.links.is_none() { TICK_ALONE } else { TICK }, ctx);
+        self.start_ticks(ctx);
         self.send_all(&AnswerFrame::Reopened);
-    }
-
-    fn tick_every(&mut self, period: Duration, ctx: &mut Context<Self>) {
-        if let Some(ticks) = self.ticks.take() {
-            ctx.cancel_future(ticks);
-        }
-        self.ticks = Some(ctx.run_interval(period, |this, ctx| {
-            let now = this.clock.now();
-            if let Some(core) = &mut this.core {
-                core.on_tick(now, &mut this.effects);
-            }
-            this.work(ctx);
-        }));
     }
 
     fn set_timer(&mut self, number: u64, after: Duration, ctx: &mut Context<Self>) {
@@ -268,6 +253,7 @@ impl GcsShard {
             effects.drain(..).for_each(|effect| self.carry_out(effect, out, ctx));
             effects.shrink_to(EFFECTS_KEPT_MAX);
             self.effects = effects;
+            self.hasten_ticks(ctx);
             let Some(disk) = &mut self.disk else { return };
             // A store in memory has completed all jobs.
             match disk.work() {
@@ -414,6 +400,26 @@ pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(Cli
             return None;
         }
     })
+}
+
+impl Ticking for GcsShard {
+    const PERIOD: Duration = TICK;
+
+    fn ticks(&mut self) -> &mut Ticks {
+        &mut self.ticks
+    }
+
+    fn is_busy(&self) -> bool {
+        self.setup.links.is_some() && !self.core.as_ref().is_some_and(ReplicaCore::leads_alone)
+    }
+
+    fn on_tick(&mut self, ctx: &mut Context<Self>) {
+        let now = self.clock.now();
+        if let Some(core) = &mut self.core {
+            core.on_tick(now, &mut self.effects);
+        }
+        self.work(ctx);
+    }
 }
 
 impl Actor for GcsShard {

@@ -30,6 +30,7 @@ use crate::protocol::{
     ActorRequest, ActorStatus, DrainMessage, JobCode, LeaseEnd, LeaseId, LinkedActor, NodeToNode, NodeToWorker,
     ProcessId,
 };
+use crate::ticks::{Ticking, Ticks};
 
 /// Interval between checks for back-offs and timeouts.
 const LOOK: Duration = Duration::from_millis(20);
@@ -68,6 +69,7 @@ pub struct ActorManager {
     core: ActorManagerCore,
     effects: Vec<ActorManagerEffect>,
     pass_due: bool,
+    ticks: Ticks,
     /// Started for the first detached actor.
     record_writer: Option<Addr<RecordWriter>>,
     restarts: RestartCauses,
@@ -82,6 +84,7 @@ impl ActorManager {
             core,
             effects: Vec::new(),
             pass_due: false,
+            ticks: Ticks::default(),
             record_writer: None,
             restarts: RestartCauses::default(),
         }
@@ -211,17 +214,31 @@ fn outliving(code: &JobCode) -> JobCode {
     JobCode { job, driver: ProcessId::manager(code.driver.node), ..code.clone() }
 }
 
+impl Ticking for ActorManager {
+    const PERIOD: Duration = LOOK;
+
+    fn ticks(&mut self) -> &mut Ticks {
+        &mut self.ticks
+    }
+
+    fn is_busy(&self) -> bool {
+        self.core.waits_for_time()
+    }
+
+    fn on_tick(&mut self, _: &mut Context<Self>) {
+        if self.is_busy() {
+            self.core.on_time(self.shared.now(), &mut self.effects);
+            self.carry_out();
+        }
+    }
+}
+
 impl Actor for ActorManager {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
-        ctx.run_interval(LOOK, |this, _| {
-            if this.core.waits_for_time() {
-                this.core.on_time(this.shared.now(), &mut this.effects);
-                this.carry_out();
-            }
-        });
+        self.start_ticks(ctx);
     }
 }
 
@@ -233,8 +250,9 @@ struct Pass;
 impl Handler<Pass> for ActorManager {
     type Result = ();
 
-    fn handle(&mut self, _: Pass, _: &mut Context<Self>) {
+    fn handle(&mut self, _: Pass, ctx: &mut Context<Self>) {
         self.pass();
+        self.hasten_ticks(ctx);
     }
 }
 

@@ -21,6 +21,7 @@ use crate::protocol::{
     placement_groups::{PlacementGroupRequest, Requester},
     NodeLoad, NodeStatus, NodeToNode, NodeToWorker, ProcessId, SpilledDemand,
 };
+use crate::ticks::{Ticking, Ticks};
 
 /// Interval between attempts to place waiting placement groups.
 const GROUP_TICK: Duration = Duration::from_millis(50);
@@ -83,6 +84,7 @@ pub struct GlobalScheduler {
     effects: Vec<GlobalSchedulerEffect>,
     group_effects: Vec<PlacementGroupEffect>,
     pass_due: bool,
+    ticks: Ticks,
     /// Whether a node has freed resources since the last pass.
     has_more_room: bool,
     /// The last node with a load from a hub.
@@ -104,6 +106,7 @@ impl GlobalScheduler {
             effects: Vec::new(),
             group_effects: Vec::new(),
             pass_due: false,
+            ticks: Ticks::default(),
             has_more_room: false,
         }
     }
@@ -159,6 +162,25 @@ impl GlobalScheduler {
     }
 }
 
+impl Ticking for GlobalScheduler {
+    const PERIOD: Duration = GROUP_TICK;
+
+    fn ticks(&mut self) -> &mut Ticks {
+        &mut self.ticks
+    }
+
+    fn is_busy(&self) -> bool {
+        self.groups.is_busy()
+    }
+
+    fn on_tick(&mut self, _: &mut Context<Self>) {
+        // Waiting groups are tried again periodically, even without an event.
+        if self.is_busy() {
+            self.place_groups();
+        }
+    }
+}
+
 impl Actor for GlobalScheduler {
     type Context = Context<Self>;
 
@@ -170,12 +192,7 @@ impl Actor for GlobalScheduler {
                 shared.router.to_node(hub, &NodeToNode::LoadsAfter(*loads_after));
             }
         });
-        // Waiting groups are tried again periodically, even without an event.
-        ctx.run_interval(GROUP_TICK, |this, _| {
-            if this.groups.is_busy() {
-                this.place_groups();
-            }
-        });
+        self.start_ticks(ctx);
     }
 }
 
@@ -187,7 +204,7 @@ struct Pass;
 impl Handler<Pass> for GlobalScheduler {
     type Result = ();
 
-    fn handle(&mut self, _: Pass, _: &mut Context<Self>) {
+    fn handle(&mut self, _: Pass, ctx: &mut Context<Self>) {
         self.pass_due = false;
         self.core.place(self.shared.now(), &mut self.effects);
         for effect in self.effects.drain(..) {
@@ -210,6 +227,7 @@ impl Handler<Pass> for GlobalScheduler {
             }
         }
         self.place_groups();
+        self.hasten_ticks(ctx);
     }
 }
 

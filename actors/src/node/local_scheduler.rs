@@ -27,6 +27,7 @@ use crate::{
         NodeToWorker, ProcessId, SpilledDemand,
     },
     state::demand::NodeDemand,
+    ticks::{Ticking, Ticks, IDLE_PERIOD},
 };
 
 /// Minimum interval between load reports.
@@ -113,6 +114,9 @@ pub struct LocalScheduler {
     core: LocalSchedulerCore,
     effects: Vec<LocalSchedulerEffect>,
     pass_due: bool,
+    ticks: Ticks,
+    /// The ticks since the last event.
+    quiet_ticks: u32,
     timer: Option<(Millis, SpawnHandle)>,
     reported: NodeLoad,
     reported_to: Option<NodeId>,
@@ -133,6 +137,8 @@ impl LocalScheduler {
             core,
             effects,
             pass_due: false,
+            quiet_ticks: 0,
+            ticks: Ticks::default(),
             timer: None,
             reported,
             reported_to: None,
@@ -245,6 +251,8 @@ impl LocalScheduler {
 
     fn pass(&mut self, ctx: &mut Context<Self>) {
         self.pass_due = false;
+        self.quiet_ticks = 0;
+        self.hasten_ticks(ctx);
         if self.core.is_lending() {
             self.core.on_machine(is_machine_busy());
         }
@@ -281,7 +289,7 @@ impl LocalScheduler {
         let (in_charge, view) = (self.shared.scheduler_node(), self.shared.cluster_view());
         let known = load == self.reported && self.reported_to == Some(in_charge);
         if (known && self.same < SAME_MAX) || self.same < skipped_reports_min(view.nodes.len()) {
-            self.same += 1;
+            self.same += if self.ticks.is_slow() { IDLE_PERIOD.div_duration_f32(REPORT) as u32 } else { 1 };
         } else {
             (self.same, self.reported_to) = (0, Some(in_charge));
             self.reported = NodeLoad { revision: load.revision + 1, ..load };
@@ -297,16 +305,34 @@ impl LocalScheduler {
     }
 }
 
+impl Ticking for LocalScheduler {
+    const PERIOD: Duration = REPORT;
+
+    fn ticks(&mut self) -> &mut Ticks {
+        &mut self.ticks
+    }
+
+    fn is_busy(&self) -> bool {
+        // Each node of a mesh gets the latest load in its turn.
+        self.quiet_ticks <= super::topology::MESH_NODES_MAX
+            || self.reported.waiting > 0
+            || !self.reported.holders.is_empty()
+    }
+
+    fn on_tick(&mut self, _: &mut Context<Self>) {
+        self.quiet_ticks = self.quiet_ticks.saturating_add(1);
+        self.report();
+        self.core.probe(self.shared.now(), &mut self.effects);
+        self.carry_out();
+    }
+}
+
 impl Actor for LocalScheduler {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
-        ctx.run_interval(REPORT, |this, _| {
-            this.report();
-            this.core.probe(this.shared.now(), &mut this.effects);
-            this.carry_out();
-        });
+        self.start_ticks(ctx);
     }
 }
 

@@ -61,6 +61,7 @@ use crate::{
         maintenance::StoreMaintenance, Location, ObjectStore, ObjectWriter, Reservation, SharedView, StoreConfig,
         StoreError,
     },
+    ticks::{Ticking, Ticks},
 };
 
 /// The resource that sets the capacity of a node's object store in bytes.
@@ -100,6 +101,13 @@ pub struct ObjectManager {
     connections: TransferConnections,
     served: Arc<Served>,
     reserving: WaitingReservations,
+    upkeep: Upkeep,
+}
+
+/// The work that no message causes.
+#[derive(Default)]
+struct Upkeep {
+    ticks: Ticks,
     /// Started with the first reservation.
     maintenance: Option<Addr<StoreMaintenance>>,
 }
@@ -128,7 +136,7 @@ impl ObjectManager {
             connections: TransferConnections::default(),
             served: Arc::default(),
             reserving: WaitingReservations::default(),
-            maintenance: None,
+            upkeep: Upkeep::default(),
         })
     }
 
@@ -203,9 +211,10 @@ impl ObjectManager {
                 return self.lent(stored, MappingSource { node: from, number }, place, ctx);
             }
             ObjectMessage::Adopt { stored, owner, bytes } => {
-                let Some(by) = by else { return };
                 let reply = self.table.on_adopt(stored, (owner, bytes), &mut effects);
-                self.shared.to_drainer(by, DrainMessage::Adopted(stored, reply));
+                if let Some(by) = by {
+                    self.shared.to_drainer(by, DrainMessage::Adopted(stored, reply));
+                }
                 if reply == Adoption::Started {
                     let mut pulling = Vec::new();
                     self.pulls.on_copy_wanted(stored, owner, bytes, &mut pulling);
@@ -248,7 +257,7 @@ impl ObjectManager {
 
     fn reserve(&mut self, requester: For, bytes: u64, ctx: &mut Context<Self>) {
         let store = &self.store;
-        self.maintenance.get_or_insert_with(|| {
+        self.upkeep.maintenance.get_or_insert_with(|| {
             let store = store.clone();
             StoreMaintenance::new(move || Some(store.clone())).start()
         });
@@ -313,6 +322,7 @@ impl ObjectManager {
 
     /// Carries out effects, and all that follow from them.
     fn carry_out(&mut self, effects: Vec<impl Into<Effect>>, ctx: &mut Context<Self>) {
+        self.hasten_ticks(ctx);
         if !self.effects.add(effects) {
             return;
         }
@@ -477,13 +487,29 @@ impl ObjectManager {
     }
 }
 
+impl Ticking for ObjectManager {
+    const PERIOD: Duration = LOOK;
+
+    fn ticks(&mut self) -> &mut Ticks {
+        &mut self.upkeep.ticks
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.table.is_empty()
+    }
+
+    fn on_tick(&mut self, ctx: &mut Context<Self>) {
+        self.tick(ctx);
+    }
+}
+
 impl Actor for ObjectManager {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
         self.connections.start();
-        ctx.run_interval(LOOK, Self::tick);
+        self.start_ticks(ctx);
         ctx.run_interval(STALL_LOOK, Self::check_stalls);
     }
 

@@ -12,6 +12,7 @@ use std::{
 use actix::prelude::*;
 
 use super::ObjectStore;
+use crate::ticks::{Ticking, Ticks};
 
 /// The interval of the checks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -29,13 +30,14 @@ pub struct StoreMaintenance {
     store: StoreSource,
     steps: Option<mpsc::Sender<Recipient<StepDone>>>,
     busy: bool,
+    ticks: Ticks,
 }
 
 impl StoreMaintenance {
     /// Creates the actor for the store that `store` returns. There is nothing to do while it returns `None`.
     #[must_use]
     pub fn new(store: impl Fn() -> Option<Arc<ObjectStore>> + Send + Sync + 'static) -> Self {
-        Self { store: Arc::new(store), steps: None, busy: false }
+        Self { store: Arc::new(store), steps: None, busy: false, ticks: Ticks::default() }
     }
 
     fn step(&mut self, ctx: &mut Context<Self>) {
@@ -68,11 +70,27 @@ fn start_thread(store: StoreSource) -> Option<mpsc::Sender<Recipient<StepDone>>>
     Some(steps)
 }
 
+impl Ticking for StoreMaintenance {
+    const PERIOD: Duration = LOOK_EVERY;
+
+    fn ticks(&mut self) -> &mut Ticks {
+        &mut self.ticks
+    }
+
+    fn is_busy(&self) -> bool {
+        (self.store)().is_none_or(|store| store.stats().used_bytes > 0)
+    }
+
+    fn on_tick(&mut self, ctx: &mut Context<Self>) {
+        self.step(ctx);
+    }
+}
+
 impl Actor for StoreMaintenance {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_interval(LOOK_EVERY, Self::step);
+        self.start_ticks(ctx);
     }
 }
 

@@ -369,6 +369,12 @@ impl ReplicaCore {
         self.raw.raft.raft_log.applied + 1 < self.raw.store().first()
     }
 
+    /// Whether this is the only replica, and leads. It needs ticks only for leases and for its disk.
+    #[must_use]
+    pub fn leads_alone(&self) -> bool {
+        self.leads() && self.raw.raft.prs().iter().len() == 1
+    }
+
     /// Whether Raft considers this replica the leader, even if the shell was not told yet.
     fn leads(&self) -> bool {
         self.raw.raft.state == StateRole::Leader

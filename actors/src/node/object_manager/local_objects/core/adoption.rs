@@ -1,4 +1,4 @@
-//! Copies that a node keeps for another one that is drained.
+//! Copies that a node keeps for another one that is drained, or as anchors of a lineage.
 
 use super::{Entry, LocalObjectPhase, LocalObjectsCore, LocalObjectsEffect};
 use crate::protocol::{Adoption, ProcessId, StoredId};

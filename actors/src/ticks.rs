@@ -1,0 +1,46 @@
+//! The ticks of a component, which slow down while it has no work. An idle node spends most of its processor time on waking up.
+
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext, Context, SpawnHandle};
+
+/// A little over half a second, so that jitter skips no check that is due twice a second.
+pub(crate) const IDLE_PERIOD: Duration = Duration::from_millis(520);
+
+/// The timer, and its period.
+#[derive(Default)]
+pub(crate) struct Ticks(Option<(SpawnHandle, Duration)>);
+
+impl Ticks {
+    pub(crate) fn is_slow(&self) -> bool {
+        matches!(self.0, Some((_, IDLE_PERIOD)))
+    }
+}
+
+pub(crate) trait Ticking: Actor<Context = Context<Self>> {
+    const PERIOD: Duration;
+
+    fn ticks(&mut self) -> &mut Ticks;
+    fn is_busy(&self) -> bool;
+    fn on_tick(&mut self, ctx: &mut Context<Self>);
+
+    fn start_ticks(&mut self, ctx: &mut Context<Self>) {
+        let period = if self.is_busy() { Self::PERIOD } else { IDLE_PERIOD };
+        let timer = ctx.run_interval(period, |this, ctx| {
+            this.on_tick(ctx);
+            if this.ticks().is_slow() == this.is_busy() {
+                this.start_ticks(ctx);
+            }
+        });
+        if let Some((former, _)) = self.ticks().0.replace((timer, period)) {
+            ctx.cancel_future(former);
+        }
+    }
+
+    /// Follows each event that can bring work. Only a tick slows the ticks down, so frequent changes cannot postpone it for ever.
+    fn hasten_ticks(&mut self, ctx: &mut Context<Self>) {
+        if self.ticks().is_slow() && self.is_busy() {
+            self.start_ticks(ctx);
+        }
+    }
+}
