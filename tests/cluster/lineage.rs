@@ -69,6 +69,31 @@ fn lost_objects_are_computed_again_with_their_freed_inputs() {
     assert_eq!((runs(&path, "first"), runs(&path, "next")), (2, 6));
 }
 
+#[remote]
+fn slow_next(folder: PathBuf, before: Vec<u64>) -> Vec<u64> {
+    std::thread::sleep(Duration::from_millis(70));
+    next.call(folder, before)
+}
+
+#[test]
+fn a_long_chain_runs_again_only_from_its_anchor() {
+    let (mut cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_owned();
+    let begin = first.options().scheduling_strategy(there.clone()).remote(path.clone(), 7);
+    let last = (0..32)
+        .fold(begin, |before, _| slow_next.options().scheduling_strategy(there.clone()).remote(path.clone(), before));
+    rt.wait(std::slice::from_ref(&last), 1, None).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    assert_eq!(rt.get(&last).unwrap(), vec![39; NUMBERS]);
+    assert_eq!(runs(&path, "first"), 1);
+    assert!(runs(&path, "next") <= 32 + 18, "at most from the anchor before the last");
+    drop(last);
+    crate::processes::wait_until("the anchors are freed", || {
+        rt.state().snapshot().unwrap().nodes.iter().all(|node| node.store_used_bytes == 0)
+    });
+}
+
 #[test]
 fn a_freed_input_of_many_lost_objects_is_computed_once() {
     let (mut cluster, rt, there) = two_nodes();

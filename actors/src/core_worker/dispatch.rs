@@ -86,7 +86,7 @@ impl CoreWorker {
             WorkerToWorker::Call(actor, run) => self.host.run_call(from, actor, *run),
             WorkerToWorker::Answer { actor, task, outcomes } => {
                 let task = self.actors.on_answer(actor, task).map(PendingCall::into_task);
-                self.submitter.store_results(TaskResults { from, task, outcomes });
+                self.submitter.store_results(TaskResults { ran_us: 0, from, task, outcomes });
             }
             WorkerToWorker::ActorDied { actor, task, reason } => {
                 if let Some(actor) = self.actors.find(actor) {

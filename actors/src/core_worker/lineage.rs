@@ -316,6 +316,33 @@ impl Lineage {
         needs_recipe
     }
 
+    /// An entered task has ended. If it continues a long chain, its inputs are copied to this node.
+    pub(super) fn anchor_inputs(self: &Arc<Self>, task: &dyn Task, ran_us: u64) {
+        let id = task.head().id;
+        let inputs = task.head().dependencies().unwrap_or_default();
+        let mut state = self.state.lock();
+        if !state.core.on_ran(id, ran_us, inputs) {
+            return;
+        }
+        let existing = |input: &ObjectId| Some((*input, WireForm::Remote(state.results.get(input)?.object.upgrade()?)));
+        let objects: Vec<_> = inputs.iter().filter_map(existing).collect();
+        drop(state);
+        let locator = |(_, object): &(ObjectId, WireForm)| match object.latest() {
+            WireForm::Remote(latest) => Some(latest.locator().clone()),
+            WireForm::Inline(_) => None,
+        };
+        let locators: Vec<Locator> = objects.iter().filter_map(locator).collect();
+        if locators.iter().all(|locator| locator.stored.node == self.link.me().node) {
+            return;
+        }
+        let bytes = locators.iter().map(|locator| locator.bytes).sum();
+        let mut is_anchored = false;
+        self.with_lineage(|state, _, effects| is_anchored = state.core.anchor(id, &objects, bytes, effects));
+        if is_anchored {
+            locators.iter().for_each(|locator| self.values.objects.keep_copy_here(locator));
+        }
+    }
+
     /// As [`Lineage::enter_lineage`], for an item of a stream.
     pub(super) fn enter_item(self: &Arc<Self>, task: &dyn Task, item: &WireForm) -> bool {
         let WireForm::Remote(item) = item else { return false };

@@ -31,6 +31,8 @@ pub(super) enum NextWork {
 
 /// The results of a task or call that has run in the process `from`.
 pub(super) struct TaskResults {
+    /// The duration of a task. Zero for a call.
+    pub(super) ran_us: u64,
     pub(super) from: ProcessId,
     /// `None` if it is no longer awaited.
     pub(super) task: Option<Arc<dyn Task>>,

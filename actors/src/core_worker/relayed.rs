@@ -131,7 +131,7 @@ impl CoreWorker {
                 let handler = || match next {
                     Relayed::Message(message) => core.on_message(from, message),
                     Relayed::Answer(call, outcomes) => {
-                        let results = TaskResults { from, task: call.map(PendingCall::into_task), outcomes };
+                        let results = TaskResults { ran_us: 0, from, task: call.map(PendingCall::into_task), outcomes };
                         panics::contain("a value that came with a result", || core.submitter.store_results(results));
                     }
                     Relayed::End(reason) => {

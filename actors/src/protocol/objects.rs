@@ -102,7 +102,7 @@ pub enum ObjectMessage {
     },
     /// Ends a shared mapping.
     Return { stored: StoredId, loan: SharedMapping },
-    /// A node that is drained requests the receiver to keep a copy. It is repeated until the copy is complete.
+    /// The owner, or a node that is drained, requests the receiver to keep a copy. A node repeats it until the copy is complete.
     Adopt { stored: StoredId, owner: ProcessId, bytes: u64 },
 }
 

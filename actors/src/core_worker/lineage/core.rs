@@ -10,12 +10,16 @@
 //! - Recipes take at most `bytes_max`. The oldest are dropped first; their results cannot be recovered any more.
 //! - Long chains of inputs cause no recursion.
 
+mod anchors;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 use actinic_gcs::{ObjectId, TaskId};
+
+use self::anchors::{Anchors, Replay};
 
 /// `R` is a recipe, and `V` an existing object. The core drops neither of them, since that can run user code.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +91,7 @@ struct Entry<R, V> {
     dependents: Vec<(TaskId, ObjectId)>,
     /// How often the task has run again because an owner of its children was lost.
     owner_losses: u32,
+    replay: Replay,
 }
 
 pub struct LineageCore<R, V> {
@@ -94,6 +99,7 @@ pub struct LineageCore<R, V> {
     /// The tasks with a recipe, the oldest first.
     by_age: BTreeMap<u64, TaskId>,
     kept: BTreeMap<ObjectId, KeptObject>,
+    anchors: Anchors<V>,
     next: u64,
     bytes: u64,
     bytes_max: u64,
@@ -102,7 +108,15 @@ pub struct LineageCore<R, V> {
 impl<R: Clone, V: Clone> LineageCore<R, V> {
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
-        Self { entries: BTreeMap::new(), by_age: BTreeMap::new(), kept: BTreeMap::new(), next: 0, bytes: 0, bytes_max }
+        Self {
+            entries: BTreeMap::new(),
+            by_age: BTreeMap::new(),
+            kept: BTreeMap::new(),
+            anchors: Anchors::new(),
+            next: 0,
+            bytes: 0,
+            bytes_max,
+        }
     }
 
     // --- events ------------------------------------------------------------------------------------------------------
@@ -127,6 +141,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             recovery: None,
             dependents: Vec::new(),
             owner_losses: 0,
+            replay: Replay::default(),
         });
         entry.uses += 1;
     }
@@ -172,6 +187,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
                 continue;
             }
             let Some(entry) = self.entries.remove(&task) else { continue };
+            self.anchors.remove(task, effects);
             self.bytes -= entry.bytes;
             self.keep_no_longer(&entry.kept);
             self.by_age.remove(&entry.number);
@@ -361,6 +377,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     pub fn drop_recipe(&mut self, task: TaskId, reason: &str, effects: &mut Effects<R, V>) {
         let Some(entry) = self.entries.get_mut(&task) else { return };
         self.by_age.remove(&entry.number);
+        self.anchors.remove(task, effects);
         self.bytes -= std::mem::take(&mut entry.bytes);
         if let Known::Recipe(recipe) = std::mem::replace(&mut entry.recipe, Known::Missing(reason.to_owned())) {
             effects.push(LineageEffect::DropRecipe(recipe));

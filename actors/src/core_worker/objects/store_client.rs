@@ -280,6 +280,11 @@ impl ObjectClient {
         }
     }
 
+    /// The node of this process fetches a copy, and keeps it as long as the object exists.
+    pub(in crate::core_worker) fn keep_copy_here(&self, &Locator { stored, owner, bytes, .. }: &Locator) {
+        self.ask(ObjectRequest::ForNode { node: self.me.node, frame: ObjectMessage::Adopt { stored, owner, bytes } });
+    }
+
     pub(super) fn release(&self, locator: &Locator) {
         let (node, stored) = (locator.stored.node, locator.stored);
         let mut effects = Vec::new();

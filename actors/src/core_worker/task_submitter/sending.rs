@@ -245,7 +245,7 @@ impl TaskSubmitter {
         outcomes: Vec<WireOutcome>,
     ) {
         let (ended, effects) = self.on_done(lease, task, ran_us);
-        let mut results = TaskResults { from, task: ended, outcomes };
+        let mut results = TaskResults { ran_us, from, task: ended, outcomes };
         if !effects.is_empty() {
             // First, so that the worker soon has its next task. If an argument of that task waits for these results, another thread
             // stores them.
@@ -258,7 +258,7 @@ impl TaskSubmitter {
 
     /// Stores the results of a task or call of this process.
     pub(in crate::core_worker) fn store_results(self: &Arc<Self>, results: TaskResults) {
-        let TaskResults { from, task, outcomes } = results;
+        let TaskResults { ran_us, from, task, outcomes } = results;
         let new_refs = self.lineage.new_refs(&outcomes, task.as_ref().map(|task| task.head().id));
         // The references in a result are imported even if the task is no longer awaited, so that they are released.
         let outcomes: Vec<_> =
@@ -273,6 +273,7 @@ impl TaskSubmitter {
                 }
             }
             let entered = self.lineage.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
+            entered.iter().for_each(|task| self.lineage.anchor_inputs(&**task, ran_us));
             task.settle(&node, outcomes);
             if let Some(task) = entered {
                 self.on_worker_thread(move |submitter| submitter.lineage.encode_recipe(&task, from));
