@@ -159,6 +159,7 @@ pub use self::{
     runtime::group::{GroupError, PlacementGroup, PlacementStrategy},
     runtime::{Cancel, EnterGuard, FreeResources, Get, Runtime, Waited},
     stream::ObjectRefStream,
+    task::map::Map,
     task::reply::Reply,
 };
 pub use actinic_actors::runtime::{actor::timer::TimerHandle, counters::RuntimeStats, task_graph::TaskGraph};
@@ -354,7 +355,11 @@ pub mod __private {
         stream::{StreamSource, Streaming},
         task::arg::{Arg, ArgSet, IntoArg},
         task::function::{function_id, Function, RemoteFunction},
+        task::map::chunk::{run_chunk, ChunkRunner},
         task::output::{Many, Output, Pair, Quadruple, Quintuple, Sextuple, Single, Triple},
         task::task_cell::{Body, Given},
+        util::map::Mapped,
     };
+
+    pub type Submit<I, O> = Box<dyn FnMut(I) -> crate::ObjectRef<O> + Send>;
 }

@@ -4,6 +4,7 @@
 pub mod arg;
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod function;
+pub(crate) mod map;
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod output;
 pub(crate) mod reply;

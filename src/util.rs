@@ -1,7 +1,7 @@
 //! Utilities known from Ray: [`ActorPool`], [`Queue`], [`map`] and [`map_unordered`].
 
 mod file_lock;
-mod map;
+pub(crate) mod map;
 mod pool;
 pub(crate) mod presence;
 mod queue;

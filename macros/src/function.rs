@@ -6,6 +6,7 @@ use syn::{ItemFn, Result, Type};
 
 use crate::{
     arguments::{self, Arguments},
+    map::{self, MapItems},
     signature::{self, Kind, Param},
 };
 
@@ -81,7 +82,8 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
     let mut body = sig.clone();
     body.ident = format_ident!("__body");
     let text = signature::text(&sig);
-    let imp = implementation(name, shown, &params, &returned, sig.asyncness.is_some(), &text);
+    let MapItems { of_trait, of_function, of_options } = map::items(&params, &returned, sig.asyncness.is_some());
+    let imp = implementation(&sig, shown, &params, &returned, &text, &of_trait);
     let refs = returned.refs();
     let always = match &set {
         None => quote!(::std::option::Option::None),
@@ -152,6 +154,8 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
                 /// Submits a call and returns references to its results at once.
                 #remote
 
+                #of_function
+
                 /// Options for one call.
                 pub fn options(&self) -> #options_name {
                     #options_name::default() #set
@@ -167,6 +171,8 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
             impl #options_name {
                 /// Submits the call with these options.
                 #remote_with
+
+                #of_options
             }
 
         };
@@ -199,13 +205,15 @@ fn remote_method(params: &[Param], refs: &TokenStream, receiver: &TokenStream, o
 }
 
 fn implementation(
-    name: &syn::Ident,
+    sig: &syn::Signature,
     shown: &str,
     params: &[Param],
     returned: &signature::Returned,
-    is_async: bool,
     text: &str,
+    run_chunk: &TokenStream,
 ) -> TokenStream {
+    let name = &sig.ident;
+    let is_async = sig.asyncness.is_some();
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
     let output = returned.output();
 
@@ -239,6 +247,7 @@ fn implementation(
             const SIGNATURE: &'static str = #text;
             const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
             const IS_ASYNC: bool = #computes_async;
+            #run_chunk
 
             #id
 

@@ -14,6 +14,7 @@ mod actor;
 mod arguments;
 mod class;
 mod function;
+mod map;
 mod message;
 mod signature;
 mod simulated;

@@ -20,7 +20,6 @@ impl Opaque {
         codec::decode(&self.0).map_err(|error| codec_error::<T>(&error))
     }
 
-    #[cfg(feature = "topics")]
     pub(crate) fn size_bytes(&self) -> usize {
         self.0.meta.len() + self.0.buffers.iter().map(bytes::Bytes::len).sum::<usize>()
     }

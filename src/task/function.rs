@@ -20,6 +20,7 @@ use actinic_gcs::FunctionId;
 
 use crate::{
     task::arg::ArgSet,
+    task::map::chunk::ChunkRunner,
     task::output::Output,
     task::task_cell::{Body, Invoke, TaskCell},
 };
@@ -40,6 +41,8 @@ pub trait Function: Send + Sync + 'static {
     const SPLITS: bool = false;
     /// Whether `async` code computes the results. The items of an iterator come from synchronous code.
     const IS_ASYNC: bool;
+    /// Runs a chunk of `map`, if the function has one.
+    const RUN_CHUNK: Option<ChunkRunner> = None;
     /// The id. The macro computes it once.
     fn id() -> FunctionId
     where
@@ -61,6 +64,7 @@ pub struct RegisteredFunction {
     pub id: fn() -> FunctionId,
     /// Converts a call from another process into a task of this process.
     pub import: Importer,
+    pub(super) run_chunk: Option<ChunkRunner>,
 }
 
 inventory::collect!(RegisteredFunction);
@@ -80,8 +84,13 @@ impl<A, R> RemoteFunction<A, R> {
     where
         F::Out: Output<Refs = R>,
     {
-        let registered =
-            RegisteredFunction { name: F::NAME, signature: F::SIGNATURE, id: function_id::<F>, import: import::<F> };
+        let registered = RegisteredFunction {
+            name: F::NAME,
+            signature: F::SIGNATURE,
+            id: function_id::<F>,
+            import: import::<F>,
+            run_chunk: F::RUN_CHUNK,
+        };
         Self { submit: submit::<F>, registered }
     }
 }

@@ -3,7 +3,7 @@
 //! It is the same for functions and methods. [`Invoke`] contains the differences.
 
 mod invoke;
-mod untyped;
+pub(super) mod untyped;
 
 use std::{
     any::Any,

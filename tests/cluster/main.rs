@@ -48,6 +48,7 @@ mod losses;
 mod mailboxes;
 #[cfg(all(feature = "cli", feature = "rocksdb"))]
 mod maintenance;
+mod map;
 mod objects;
 mod output;
 mod owners;

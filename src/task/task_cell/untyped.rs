@@ -49,7 +49,7 @@ pub(super) fn final_error(
     }
 }
 
-pub(super) fn failed(head: &TaskHead, node: &Engine, error: UserError) -> TaskError {
+pub(in crate::task) fn failed(head: &TaskHead, node: &Engine, error: UserError) -> TaskError {
     let error = TaskError::failed(head.name(), &node.name, unwrapped(error));
     if node.config.cluster.is_some() {
         error.encode_value();
@@ -73,7 +73,7 @@ fn node_name() -> String {
     context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default()
 }
 
-pub(super) fn panicked(head: &TaskHead, Panic { message, location }: Panic) -> TaskError {
+pub(in crate::task) fn panicked(head: &TaskHead, Panic { message, location }: Panic) -> TaskError {
     TaskErrorKind::Panicked { task: head.name().to_owned(), node: node_name(), message, location }.into()
 }
 

@@ -1,0 +1,136 @@
+//! The task that calls a function for several inputs.
+//!
+//! All functions share it, since the code of a task takes long to compile. Only its loop depends on their types.
+
+use std::{
+    any::{type_name, Any},
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    panics::{self, Panic},
+    runtime::context,
+};
+use actinic_gcs::FunctionId;
+use actinic_macros::remote;
+use serde::{Deserialize, Serialize};
+
+use super::core::{stride, DURATION_MAX};
+use crate::{
+    data::{local::Local, Data},
+    object_ref::opaque::Opaque,
+    task::{
+        function::RegisteredFunction,
+        task_cell::{untyped, Given},
+    },
+};
+
+type UserError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A value of any type. It is encoded only on a cluster.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Packed(Form);
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Form {
+    Live(Local<dyn Any + Send + Sync>),
+    Encoded(Opaque),
+}
+
+impl Packed {
+    pub(super) fn of<T: Data>(value: T) -> Result<Self, TaskError> {
+        Ok(Self(match context::with_thread(|thread| thread.node.config.cluster.is_some())? {
+            true => Form::Encoded(Opaque::of(&value)?),
+            false => Form::Live((Arc::new(value) as Arc<dyn Any + Send + Sync>).into()),
+        }))
+    }
+
+    pub(super) fn unpack<T: Data>(self) -> Result<T, TaskError> {
+        let other_type = |_| TaskErrorKind::codec(type_name::<T>(), "the chunk has another type".to_owned());
+        match self.0 {
+            Form::Live(value) => value.into_arc().downcast().map(Arc::unwrap_or_clone).map_err(other_type),
+            Form::Encoded(value) => value.decode(),
+        }
+    }
+
+    pub(super) fn encoded_bytes(&self) -> usize {
+        match &self.0 {
+            Form::Live(_) => 0,
+            Form::Encoded(value) => value.size_bytes(),
+        }
+    }
+}
+
+/// The errors of a chunk, with their positions in it.
+pub(super) type Errors = Vec<(usize, TaskError)>;
+
+/// The result of a chunk.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ChunkResult {
+    pub(super) values: Packed,
+    pub(super) errors: Packed,
+    /// The inputs at the end that it has not begun.
+    pub(super) rest: Packed,
+    pub(super) took: Duration,
+}
+
+/// Runs a chunk of one function.
+pub type ChunkRunner = fn(Packed) -> Given<ChunkResult>;
+
+#[remote]
+pub(super) fn chunk(function: FunctionId, inputs: Packed) -> Result<ChunkResult, UserError> {
+    static RUNNERS: LazyLock<BTreeMap<FunctionId, ChunkRunner>> = LazyLock::new(|| {
+        let functions = inventory::iter::<RegisteredFunction>.into_iter();
+        functions.filter_map(|function| Some(((function.id)(), function.run_chunk?))).collect()
+    });
+    RUNNERS.get(&function).ok_or("this executable lacks the function of the map")?(inputs)
+}
+
+/// Calls `function` for each input, until the time of a chunk is over.
+///
+/// # Errors
+/// If a value cannot be encoded or decoded. The error of a single input is that of its task, to which the task's options apply.
+pub fn run_chunk<I: Data, O: Data>(inputs: Packed, function: fn(I) -> Given<O>) -> Given<ChunkResult> {
+    let mut inputs = inputs.unpack::<Vec<I>>()?.into_iter();
+    let len = inputs.len();
+    let mut values = Vec::with_capacity(len);
+    let mut errors = Errors::new();
+    let began = Instant::now();
+    while inputs.len() > 0 {
+        for input in inputs.by_ref().take(stride(len)) {
+            let called = if len == 1 { Ok(Ok(function(input)?)) } else { panics::catch(|| function(input)) };
+            let failure = match called {
+                Ok(Ok(value)) => {
+                    values.push(value);
+                    continue;
+                }
+                Ok(Err(error)) => Ok(error),
+                Err(panic) => Err(panic),
+            };
+            errors.push((values.len() + errors.len(), error_of(failure)?));
+        }
+        if began.elapsed() > DURATION_MAX {
+            break;
+        }
+    }
+    let took = began.elapsed();
+    Ok(ChunkResult {
+        values: Packed::of(values)?,
+        errors: Packed::of(errors)?,
+        rest: Packed::of(Vec::from_iter(inputs))?,
+        took,
+    })
+}
+
+/// The error that a task of its own would have.
+fn error_of(failure: Result<UserError, Panic>) -> Given<TaskError> {
+    let task = context::current_task().ok_or("a chunk runs outside of a task")?;
+    let node = context::with_thread(|thread| thread.node.clone())?;
+    Ok(match failure {
+        Ok(error) => untyped::failed(task.head(), &node, error),
+        Err(panic) => untyped::panicked(task.head(), panic),
+    })
+}
