@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
+.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -58,7 +58,7 @@ bench: setup ## The bench table, then the figures of recovery; ONLY=pattern pick
 	@scripts/setup.sh redis
 	ONLY="$(ONLY)" $(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features)
 	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
-	$(if $(ONLY),,@$(MAKE) --no-print-directory services libraries PEERS=no)
+	$(if $(ONLY),,@$(MAKE) --no-print-directory services libraries instructions PEERS=no)
 
 benchmarks: setup ## Measure beside the peers for ten minutes, and write docs/BENCHMARKS.md.
 	@scripts/setup.sh redis
@@ -73,7 +73,17 @@ graphs: ## Task Bench beside rayon, OpenMPI, Ray and Dask; ONLY=stencil picks gr
 	$(if $(filter no,$(PEERS)),,@benches/graphs/peers/install.sh "$(GRAPH_PEERS)")
 	$(CARGO) run --release -p actinic-bench-graphs -- --only "$(ONLY)" --plot graphs.svg $(if $(filter no,$(PEERS)),,--peers "$(GRAPH_PEERS)")
 
-profile: setup ## Where the time of one row of the bench goes, without its set-up; ROW="actor creation". Needs perf.
+# Otherwise rustix takes the address of the vDSO from the kernel, and valgrind has unmapped it.
+PROGRAMS = $(CARGO) run --release -p actinic-bench-programs --features rustix/use-libc-auxv --
+
+programs: ## Actor programs beside Actix, kameo and ractor, `f.map` beside rayon, and idle nodes; ONLY=actors, map or idle.
+	$(PROGRAMS) $(ONLY)
+
+instructions: ## Count the instructions of one task and one call, and compare them with the stored figures.
+	@scripts/setup.sh valgrind
+	$(PROGRAMS) instructions
+
+profile: setup ## Where the time of one row of the bench goes, without its set-up; ROW="actor calls, one at a time". Needs perf.
 	$(CARGO) build --release -p actinic-bench
 	@scripts/profile.sh $(or $(CARGO_TARGET_DIR),target)/release/actinic-bench "$(ROW)"
 

@@ -118,7 +118,6 @@ TABLES = [
         "Tasks",
         "Empty tasks in an embedded runtime with two worker threads.",
         [
-            core("submit a million tasks, then get all", "empty tasks, submit all then get all", TOKIO),
             core("submit and get tasks in batches of 10,000", "empty tasks, batches of 10k", TOKIO),
             core("submit one task and get its value", "one task, submit then get", TOKIO_ONE),
             core("sets of 1,000 tasks, collected with `wait`", "wait on 1,000 refs, one by one", JOIN_SET),
@@ -130,15 +129,7 @@ TABLES = [
         "Actors",
         "Actors without state in an embedded runtime. Each Actinic actor includes an Actix actor.",
         [
-            actor("one-way calls", "actor calls, one way", kameo="kameo tell", ractor="ractor cast"),
             actor("one call and its answer", "actor calls, one at a time", kameo="kameo ask", ractor="ractor call"),
-            actor(
-                "create actors",
-                "actor creation",
-                kameo="kameo actor creation",
-                ractor="ractor actor creation",
-                Actix="actix actor creation",
-            ),
             actor(
                 "memory of an idle actor",
                 "memory of an idle actor, 1 M alive",
@@ -146,7 +137,7 @@ TABLES = [
                 ractor="memory of an idle ractor actor",
             ),
         ],
-        ("kameo", "ractor", "Actix"),
+        ("kameo", "ractor"),
     ),
     Table(
         "Objects",

@@ -3,7 +3,7 @@
 set -euo pipefail
 
 bench=$1
-row=${2:?name a row of make bench, as in make profile ROW=\"actor creation\"}
+row=${2:?name a row of make bench, as in make profile ROW=\"actor calls, one at a time\"}
 command -v perf >/dev/null || { echo "perf is missing; on Debian, install linux-perf" >&2; exit 1; }
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -51,6 +51,12 @@ if [[ ${1:-} == redis ]]; then
     exit 0
 fi
 
+# `setup.sh valgrind`: counts instructions.
+if [[ ${1:-} == valgrind ]]; then
+    command -v valgrind >/dev/null || as_root apt-get install -y --no-install-recommends valgrind
+    exit
+fi
+
 # `setup.sh network`: what tests make networks with; they pass themselves over by name where it cannot be had.
 if [[ ${1:-} == network ]]; then
     command -v ip >/dev/null && command -v nft >/dev/null && command -v tc >/dev/null && exit 0

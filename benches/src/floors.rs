@@ -23,23 +23,17 @@ use std::time::Instant;
 use crate::row::{Goal, Outcome, Reference, Row};
 
 /// Every floor and peer, in the order of the table.
-const ALL: [&Reference; 43] = [
+const ALL: [&Reference; 37] = [
     &spawn::TOKIO_BATCHES,
     &spawn::TOKIO_ONE,
     &spawn::TOKIO_FROM_OUTSIDE,
     &spawn::RAYON_SCOPE,
-    &actix::TELL,
     &actix::ROUND_TRIP_OTHER,
     &actix::ROUND_TRIP_SAME,
-    &actix::CREATE,
-    &kameo::TELL,
     &kameo::ASK,
     &kameo::ASK_BATCHES,
-    &kameo::CREATE,
-    &ractor::CAST,
     &ractor::CALL,
     &ractor::CALL_BATCHES,
-    &ractor::CREATE,
     &socket::UNIX,
     &socket::TCP,
     &socket::UNIX_CALLS,

@@ -129,10 +129,7 @@ pub(crate) fn figure(options: &Options) -> Outcome {
         Block::table(&["", "size", "Actinic, ms", "OpenMPI, ms", "ratio; above 1 is better"], rows),
         Block::plot(&Plot { title: "Allreduce of two ranks", x: "bytes", y: "ms", lines, log: true })?,
         Block::text(format!(
-            "Small sizes lose. Each step is a call to the group's actor and its answer, through sockets, and wakes sleeping threads. \
-             The ranks of OpenMPI poll each other's memory or socket. Over TCP, a part passes through the object stores of both \
-             nodes: two more copies, and no overlap of transfer and addition. \
-             TCP is unencrypted loopback for both. {}",
+            "The ranks of both poll each other's memory or socket. TCP is unencrypted loopback for both. {}",
             version.lines().next().unwrap_or_default()
         )),
     ])

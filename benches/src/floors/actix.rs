@@ -1,4 +1,4 @@
-//! Actix as a peer: messages to the same and to another arbiter, and the creation of actors.
+//! Actix as a peer: messages to the same and to another arbiter.
 //!
 //! Each run has its own Actix system on a new thread, because a system belongs to the thread that started it.
 
@@ -9,14 +9,8 @@ use actix::{Actor, Addr, Arbiter, Context, Handler, Message, System};
 
 use crate::row::{Ctx, Outcome, Reference, Unit};
 
-const MESSAGES: usize = 500_000;
 const ROUND_TRIPS_OTHER: usize = 5_000;
 const ROUND_TRIPS_SAME: usize = 100_000;
-const ACTORS: usize = 50_000;
-
-/// Messages without an answer to an actor on another arbiter.
-pub(crate) static TELL: Reference =
-    Reference { name: "actix do_send to another arbiter", unit: Unit::PerSecond, measure: tell };
 
 /// One message and its answer at a time, to another arbiter. Two threads wake up.
 pub(crate) static ROUND_TRIP_OTHER: Reference =
@@ -25,10 +19,6 @@ pub(crate) static ROUND_TRIP_OTHER: Reference =
 /// One message and its answer at a time, on the same arbiter.
 pub(crate) static ROUND_TRIP_SAME: Reference =
     Reference { name: "actix send on the same arbiter", unit: Unit::Seconds, measure: round_trip_same };
-
-/// Creation of actors that answer once and stay alive.
-pub(crate) static CREATE: Reference =
-    Reference { name: "actix actor creation", unit: Unit::PerSecond, measure: create };
 
 struct Echo;
 
@@ -50,23 +40,6 @@ impl Handler<Ping> for Echo {
 fn in_system<F: Future<Output = Outcome<f64>>>(work: impl FnOnce() -> F + Send) -> Outcome<f64> {
     let run = || System::new().block_on(async { work().await });
     std::thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-fn tell(ctx: &mut Ctx) -> Outcome<f64> {
-    let messages = ctx.size(MESSAGES);
-    in_system(|| async move {
-        let arbiter = Arbiter::new();
-        let echo = Echo::start_in_arbiter(&arbiter.handle(), |_| Echo);
-        echo.send(Ping).await?;
-        let start = Instant::now();
-        for _ in 0..messages {
-            echo.do_send(Ping);
-        }
-        echo.send(Ping).await?;
-        let seconds = start.elapsed().as_secs_f64();
-        arbiter.stop();
-        Ok(messages as f64 / seconds)
-    })
 }
 
 async fn round_trips(echo: &Addr<Echo>, count: usize) -> Outcome<f64> {
@@ -91,16 +64,4 @@ fn round_trip_other(ctx: &mut Ctx) -> Outcome<f64> {
 fn round_trip_same(ctx: &mut Ctx) -> Outcome<f64> {
     let count = ctx.size(ROUND_TRIPS_SAME);
     in_system(|| async move { round_trips(&Echo.start(), count).await })
-}
-
-fn create(ctx: &mut Ctx) -> Outcome<f64> {
-    let count = ctx.size(ACTORS);
-    in_system(|| async move {
-        let start = Instant::now();
-        let actors: Vec<Addr<Echo>> = (0..count).map(|_| Echo.start()).collect();
-        for actor in &actors {
-            actor.send(Ping).await?;
-        }
-        Ok(count as f64 / start.elapsed().as_secs_f64())
-    })
 }

@@ -1,4 +1,4 @@
-//! kameo as a peer: `tell`, `ask` and the creation of actors, from inside of the runtime that runs them.
+//! kameo as a peer: `ask` and the memory of actors, from inside of the runtime that runs them.
 
 use std::convert::Infallible;
 use std::time::Instant;
@@ -10,13 +10,9 @@ use kameo::message::{Context, Message};
 use super::resident_each;
 use crate::row::{Ctx, Outcome, Reference, Unit};
 
-const MESSAGES: usize = 500_000;
 const ASKS: usize = 200_000;
 const ASKS_AT_ONCE: usize = 1_000;
 const ACTORS: usize = 50_000;
-
-/// Messages without an answer to one actor with an unbounded mailbox.
-pub(crate) static TELL: Reference = Reference { name: "kameo tell", unit: Unit::PerSecond, measure: tell };
 
 /// One message and its answer at a time.
 pub(crate) static ASK: Reference = Reference { name: "kameo ask", unit: Unit::Seconds, measure: ask };
@@ -24,10 +20,6 @@ pub(crate) static ASK: Reference = Reference { name: "kameo ask", unit: Unit::Se
 /// A thousand messages before the first answer is awaited.
 pub(crate) static ASK_BATCHES: Reference =
     Reference { name: "kameo ask, 1,000 at once", unit: Unit::PerSecond, measure: ask_batches };
-
-/// Creation of actors that answer once and stay alive.
-pub(crate) static CREATE: Reference =
-    Reference { name: "kameo actor creation", unit: Unit::PerSecond, measure: create };
 
 /// The memory of an idle actor.
 pub(crate) static ACTOR_BYTES: Reference =
@@ -54,20 +46,6 @@ impl Message<Ping> for Echo {
 
 fn spawn() -> ActorRef<Echo> {
     Echo::spawn_with_mailbox(Echo, mailbox::unbounded())
-}
-
-fn tell(ctx: &mut Ctx) -> Outcome<f64> {
-    let messages = ctx.size(MESSAGES);
-    ctx.within_tokio(async move {
-        let echo = spawn();
-        echo.ask(Ping).await?;
-        let start = Instant::now();
-        for _ in 0..messages {
-            echo.tell(Ping).await?;
-        }
-        echo.ask(Ping).await?;
-        Ok(messages as f64 / start.elapsed().as_secs_f64())
-    })
 }
 
 fn ask(ctx: &mut Ctx) -> Outcome<f64> {
@@ -106,21 +84,6 @@ async fn created(count: usize) -> Outcome<Vec<ActorRef<Echo>>> {
         actor.ask(Ping).await?;
     }
     Ok(actors)
-}
-
-fn create(ctx: &mut Ctx) -> Outcome<f64> {
-    let count = ctx.size(ACTORS);
-    ctx.within_tokio(async move {
-        let start = Instant::now();
-        let actors = created(count).await?;
-        let seconds = start.elapsed().as_secs_f64();
-        // The end of these actors must not overlap with the next run.
-        for actor in actors {
-            actor.stop_gracefully().await?;
-            actor.wait_for_shutdown().await;
-        }
-        Ok(count as f64 / seconds)
-    })
 }
 
 fn actor_bytes(ctx: &mut Ctx) -> Outcome<f64> {

@@ -1,4 +1,4 @@
-//! ractor as a peer: `cast`, `call` and the creation of actors, from inside of the runtime that runs them.
+//! ractor as a peer: `call` and the memory of actors, from inside of the runtime that runs them.
 
 use std::time::Instant;
 
@@ -8,13 +8,9 @@ use tokio::sync::oneshot;
 use super::resident_each;
 use crate::row::{Ctx, Outcome, Reference, Unit};
 
-const MESSAGES: usize = 500_000;
 const CALLS: usize = 200_000;
 const CALLS_AT_ONCE: usize = 1_000;
 const ACTORS: usize = 50_000;
-
-/// Messages without an answer to one actor.
-pub(crate) static CAST: Reference = Reference { name: "ractor cast", unit: Unit::PerSecond, measure: cast };
 
 /// One message and its answer at a time.
 pub(crate) static CALL: Reference = Reference { name: "ractor call", unit: Unit::Seconds, measure: calls };
@@ -22,10 +18,6 @@ pub(crate) static CALL: Reference = Reference { name: "ractor call", unit: Unit:
 /// A thousand messages before the first answer is awaited.
 pub(crate) static CALL_BATCHES: Reference =
     Reference { name: "ractor call, 1,000 at once", unit: Unit::PerSecond, measure: call_batches };
-
-/// Creation of actors that answer once and stay alive.
-pub(crate) static CREATE: Reference =
-    Reference { name: "ractor actor creation", unit: Unit::PerSecond, measure: create };
 
 /// The memory of an idle actor.
 pub(crate) static ACTOR_BYTES: Reference =
@@ -66,21 +58,6 @@ async fn end(actors: &[ActorRef<Ping>]) -> Outcome<()> {
         actor.stop_and_wait(None, None).await?;
     }
     Ok(())
-}
-
-fn cast(ctx: &mut Ctx) -> Outcome<f64> {
-    let messages = ctx.size(MESSAGES);
-    ctx.within_tokio(async move {
-        let echo = spawn().await?;
-        let start = Instant::now();
-        for _ in 0..messages {
-            echo.cast(Ping::Note)?;
-        }
-        call!(echo, Ping::Ask)?;
-        let figure = messages as f64 / start.elapsed().as_secs_f64();
-        end(&[echo]).await?;
-        Ok(figure)
-    })
 }
 
 fn calls(ctx: &mut Ctx) -> Outcome<f64> {
@@ -128,17 +105,6 @@ async fn created(count: usize) -> Outcome<Vec<ActorRef<Ping>>> {
         call!(actor, Ping::Ask)?;
     }
     Ok(actors)
-}
-
-fn create(ctx: &mut Ctx) -> Outcome<f64> {
-    let count = ctx.size(ACTORS);
-    ctx.within_tokio(async move {
-        let start = Instant::now();
-        let actors = created(count).await?;
-        let seconds = start.elapsed().as_secs_f64();
-        end(&actors).await?;
-        Ok(count as f64 / seconds)
-    })
 }
 
 fn actor_bytes(ctx: &mut Ctx) -> Outcome<f64> {

@@ -104,8 +104,6 @@ impl Actor {
         Self
     }
 
-    pub(crate) fn note(&mut self) {}
-
     pub(crate) fn small_value(&mut self) -> Small {
         ok()
     }

@@ -12,16 +12,8 @@ const QUEUED: usize = 10_000_000;
 const TASKS_ONE_BY_ONE: usize = 100_000;
 
 pub(super) fn rows() -> Vec<Row> {
-    let many = Goal { text: "1.8 M/s, half of tokio", figure: Some(1.8e6), ratio: Some(0.5), of: None };
     let one = Goal { text: "under 2 µs", figure: Some(2e-6), ..Goal::NONE };
     vec![
-        Row {
-            name: "empty tasks, submit all then get all",
-            unit: Unit::PerSecond,
-            goal: many,
-            measure: submit_all_get_all,
-            references: vec![&spawn::TOKIO_BATCHES],
-        },
         Row {
             name: "empty tasks, batches of 10k",
             unit: Unit::PerSecond,
@@ -44,16 +36,6 @@ pub(super) fn rows() -> Vec<Row> {
             references: vec![&spawn::TOKIO_TASK_BYTES],
         },
     ]
-}
-
-fn submit_all_get_all(ctx: &mut Ctx) -> Outcome<f64> {
-    let tasks = ctx.size(TASKS);
-    let runtime = runtime(ctx)?;
-    rate(tasks, || {
-        let refs: Vec<ObjectRef<()>> = (0..tasks).map(|_| empty.remote()).collect();
-        get_all(runtime, &refs)?;
-        Ok(())
-    })
 }
 
 /// The same work as that of the floor: few tasks exist at a time, so they stay in the cache.

@@ -1,0 +1,249 @@
+//! The programs. Their actors only pass notes, so the times are those of the systems.
+
+use std::collections::VecDeque;
+
+use super::{Behaviour, Note, Post, Program};
+
+type OfSize = fn(u32) -> Program;
+
+pub(super) const PROGRAMS: [(&str, OfSize, u32); 9] = [
+    ("ping-pong", |hops| ring(2, hops), 200_000),
+    ("ring", |hops| ring(100, hops), 200_000),
+    ("fan-in", fan_in, 25_000),
+    ("fork-join creation", fork_join, 20_000),
+    ("chameneos", chameneos, 50_000),
+    ("many-to-many", many_to_many, 1_000),
+    ("bounded buffer", bounded_buffer, 1_000),
+    ("philosophers", philosophers, 3_000),
+    ("bank", bank, 50_000),
+];
+
+const START: u8 = 0;
+const REQUEST: u8 = 1;
+const ANSWER: u8 = 2;
+const END: u8 = 3;
+
+fn note(kind: u8, actor: u32, value: u32) -> Note {
+    Note { kind, actor, value }
+}
+
+fn actor(behaviour: impl FnMut(Note, &dyn Post) + Send + Sync + 'static) -> Behaviour {
+    Box::new(behaviour)
+}
+
+fn sum_below(end: u32) -> u64 {
+    (0..u64::from(end)).sum()
+}
+
+fn random_below(end: u32, seed: u32) -> u32 {
+    (seed.wrapping_mul(0x9e37_79b9) >> 8) % end
+}
+
+/// Reports the sum of this number of notes.
+fn sink(mut left: u32) -> Behaviour {
+    let mut sum = 0;
+    actor(move |got, post| {
+        sum += u64::from(got.value);
+        left -= 1;
+        if left == 0 {
+            post.report(sum);
+        }
+    })
+}
+
+/// One token goes around.
+fn ring(size: u32, hops: u32) -> Program {
+    let member = |me: u32| {
+        actor(move |got, post| match got.value == hops {
+            true => post.report((hops + me).into()),
+            false => post.send((me + 1) % size, note(REQUEST, me, got.value + 1)),
+        })
+    };
+    Program { actors: (0..size).map(member).collect(), started: 1, reports: 1, sum: (hops + hops % size).into() }
+}
+
+fn fan_in(each: u32) -> Program {
+    const SENDERS: u32 = 8;
+    let sender = |me| actor(move |_, post| (0..each).for_each(|value| post.send(SENDERS, note(REQUEST, me, value))));
+    let actors = (0..SENDERS).map(sender).chain([sink(SENDERS * each)]).collect();
+    Program { actors, started: SENDERS, reports: 1, sum: u64::from(SENDERS) * sum_below(each) }
+}
+
+/// Each new actor handles one note.
+fn fork_join(count: u32) -> Program {
+    let actors = (0..count).map(|me| actor(move |_, post| post.report(me.into()))).collect();
+    Program { actors, started: count, reports: count, sum: sum_below(count) }
+}
+
+/// Creatures meet in pairs at a mall, and both take the third colour.
+fn chameneos(meetings: u32) -> Program {
+    const MALL: u32 = 100;
+    let creature = |me: u32| {
+        let mut colour = me % 3;
+        let mut met = 0;
+        actor(move |got, post| {
+            match got.kind {
+                END => return post.report(met),
+                REQUEST => {
+                    colour = (6 - colour - got.value) % 3;
+                    post.send(got.actor, note(ANSWER, me, colour));
+                }
+                ANSWER => colour = got.value,
+                _ => {}
+            }
+            met += u64::from(got.kind != START);
+            post.send(MALL, note(REQUEST, me, colour));
+        })
+    };
+    let mut left = meetings;
+    let mut waiting = None;
+    let mall = actor(move |got, post| match waiting.take() {
+        Some(other) => {
+            left -= 1;
+            post.send(other, got);
+        }
+        None if left == 0 => post.send(got.actor, note(END, MALL, 0)),
+        None => waiting = Some(got.actor),
+    });
+    Program {
+        actors: (0..MALL).map(creature).chain([mall]).collect(),
+        started: MALL,
+        reports: MALL,
+        sum: 2 * u64::from(meetings),
+    }
+}
+
+/// Each actor pings random others, one at a time.
+fn many_to_many(pings: u32) -> Program {
+    const ACTORS: u32 = 120;
+    let member = |me: u32| {
+        actor(move |got, post| match got.kind {
+            REQUEST => post.send(got.actor, note(ANSWER, me, got.value + 1)),
+            _ if got.value == pings => post.report((me + pings).into()),
+            _ => post.send(random_below(ACTORS, me * pings + got.value), note(REQUEST, me, got.value)),
+        })
+    };
+    Program {
+        actors: (0..ACTORS).map(member).collect(),
+        started: ACTORS,
+        reports: ACTORS,
+        sum: sum_below(ACTORS) + u64::from(ACTORS * pings),
+    }
+}
+
+/// Producers wait while the buffer is full, and consumers while it is empty.
+fn bounded_buffer(each: u32) -> Program {
+    const PAIRS: u32 = 40;
+    const BUFFER: u32 = 2 * PAIRS;
+    const CAPACITY: usize = 10;
+    let producer = |me| {
+        let mut items = 0..each;
+        actor(move |_, post| items.next().into_iter().for_each(|item| post.send(BUFFER, note(ANSWER, me, item))))
+    };
+    let consumer = |me| {
+        let mut requests = 0..each;
+        let mut sum = 0;
+        actor(move |got, post| {
+            sum += u64::from(got.value);
+            match requests.next() {
+                Some(_) => post.send(BUFFER, note(REQUEST, me, 0)),
+                None => post.report(sum),
+            }
+        })
+    };
+    let mut offers = VecDeque::<Note>::new();
+    let mut consumers = VecDeque::<Note>::new();
+    let mut items = VecDeque::new();
+    let buffer = actor(move |got, post| {
+        if got.kind == REQUEST { &mut consumers } else { &mut offers }.push_back(got);
+        for offer in offers.drain(..offers.len().min(CAPACITY + consumers.len() - items.len())) {
+            items.push_back(offer.value);
+            post.send(offer.actor, note(REQUEST, BUFFER, 0));
+        }
+        let served = items.len().min(consumers.len());
+        items
+            .drain(..served)
+            .zip(consumers.drain(..served))
+            .for_each(|(item, to)| post.send(to.actor, note(ANSWER, BUFFER, item)));
+    });
+    let actors = (0..PAIRS).map(producer).chain((PAIRS..BUFFER).map(consumer)).chain([buffer]).collect();
+    Program { actors, started: BUFFER, reports: PAIRS, sum: u64::from(PAIRS) * sum_below(each) }
+}
+
+/// A waiter hands out pairs of forks. It keeps requests until they can be met, so all systems pass the same number of notes.
+fn philosophers(meals: u32) -> Program {
+    const SEATS: u32 = 20;
+    let philosopher = |me| {
+        let mut eaten = 0;
+        actor(move |got, post| {
+            if got.kind == ANSWER {
+                eaten += 1;
+                post.send(SEATS, note(END, me, 0));
+            }
+            match eaten == meals {
+                true => post.report(eaten.into()),
+                false => post.send(SEATS, note(REQUEST, me, 0)),
+            }
+        })
+    };
+    let mut states = [END; SEATS as usize];
+    let around = |seat: u32| [seat + SEATS - 1, seat, seat + 1].map(|seat| seat % SEATS);
+    let waiter = actor(move |got, post| {
+        states[got.actor as usize] = got.kind;
+        for seat in around(got.actor) {
+            if states[seat as usize] == REQUEST && around(seat).iter().all(|other| states[*other as usize] != ANSWER) {
+                states[seat as usize] = ANSWER;
+                post.send(seat, note(ANSWER, SEATS, 0));
+            }
+        }
+    });
+    Program {
+        actors: (0..SEATS).map(philosopher).chain([waiter]).collect(),
+        started: SEATS,
+        reports: SEATS,
+        sum: (SEATS * meals).into(),
+    }
+}
+
+/// A transfer goes from the teller to one account, on to another, and back. An account makes one at a time. An audit ends the day.
+fn bank(transfers: u32) -> Program {
+    const ACCOUNTS: u32 = 1_000;
+    const OPENING: u64 = 1 << 40;
+    const CREDIT: u8 = 4;
+    let mut open = transfers;
+    let teller = actor(move |got, post| {
+        let account = |seed| 1 + random_below(ACCOUNTS, seed);
+        match got.kind {
+            START => (0..transfers)
+                .for_each(|amount| post.send(account(2 * amount), note(REQUEST, account(2 * amount + 1), amount))),
+            _ => open -= 1,
+        }
+        if open == 0 {
+            (1..=ACCOUNTS).for_each(|account| post.send(account, note(END, 0, 0)));
+        }
+    });
+    let account = |me| {
+        let mut balance = OPENING;
+        let mut orders = VecDeque::new();
+        actor(move |got, post| {
+            match got.kind {
+                END => return post.report(balance),
+                CREDIT => {
+                    balance += u64::from(got.value);
+                    return post.send(got.actor, note(ANSWER, me, 0));
+                }
+                REQUEST => orders.push_back(got),
+                _ => {
+                    orders.pop_front();
+                    post.send(0, got);
+                }
+            }
+            if let Some(order) = orders.front().filter(|_| got.kind == ANSWER || orders.len() == 1) {
+                balance -= u64::from(order.value);
+                post.send(order.actor, note(CREDIT, me, order.value));
+            }
+        })
+    };
+    let actors = [teller].into_iter().chain((1..=ACCOUNTS).map(account)).collect();
+    Program { actors, started: 1, reports: ACCOUNTS, sum: u64::from(ACCOUNTS) * OPENING }
+}

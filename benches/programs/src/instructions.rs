@@ -1,0 +1,90 @@
+//! Counts of instructions. Unlike times, they hardly depend on the machine or on its load.
+//!
+//! A caller that waits runs its task or call itself, so the count of its thread includes all of it.
+
+use std::{fs, hint::black_box, process::Command};
+
+use actinic::prelude::*;
+
+use crate::Outcome;
+
+/// For x86-64 with glibc. A deliberate change of speed, or a new compiler, needs new figures.
+const STORED: [(&str, f64); 2] = [("task", 1.0), ("call", 1.0)];
+const TOLERANCE: f64 = 0.05;
+const REPETITIONS: u64 = 50_000;
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub(crate) enum Operation {
+    Task,
+    Call,
+}
+
+#[remote]
+fn successor(number: u64) -> u64 {
+    number + 1
+}
+
+#[remote]
+struct Counter;
+
+#[remote]
+impl Counter {
+    fn new() -> Self {
+        Self
+    }
+
+    fn after(&mut self, number: u64) -> u64 {
+        number + 1
+    }
+}
+
+#[inline(never)]
+fn counted_loop(step: &dyn Fn(u64) -> ObjectRef<u64>) -> Result<u64, TaskError> {
+    black_box((0..REPETITIONS).try_fold(0, |number, _| step(number).get()))
+}
+
+pub(crate) fn repeat(operation: Operation) -> Outcome<()> {
+    let _rt = Runtime::builder().num_cpus(2).init()?;
+    let counter = Counter::remote();
+    counter.after(0).get()?;
+    let counted = match operation {
+        Operation::Task => counted_loop(&|number| successor.remote(number))?,
+        Operation::Call => counted_loop(&|number| counter.after(number))?,
+    };
+    Ok((counted == REPETITIONS).then_some(()).ok_or("the result is wrong")?)
+}
+
+fn count(operation: &str) -> Outcome<f64> {
+    let file = tempfile::NamedTempFile::new()?;
+    let mut command = Command::new("valgrind");
+    command.args(["--quiet", "--tool=callgrind", "--toggle-collect=*::counted_loop"]);
+    command.arg(format!("--callgrind-out-file={}", file.path().display()));
+    command.arg(std::env::current_exe()?).args(["counted", operation]);
+    if !command.status().map_err(|error| format!("cannot start valgrind: {error}"))?.success() {
+        return Err("the program fails under valgrind; `make instructions` builds it as needed".into());
+    }
+    let profile = fs::read_to_string(file.path())?;
+    let total =
+        profile.lines().find_map(|line| line.strip_prefix("totals:")).ok_or("callgrind has written no total")?;
+    Ok(total.trim().parse::<f64>()? / REPETITIONS as f64)
+}
+
+pub(crate) fn compare() -> Outcome<()> {
+    println!("\n| submit and get | instructions | stored | change |\n|---|--:|--:|--:|");
+    let mut differs = false;
+    for (operation, stored) in STORED {
+        let counted = count(operation)?;
+        let change = counted / stored - 1.0;
+        println!("| one {operation} | {counted:.0} | {stored} | {:+.1} % |", 100.0 * change);
+        differs |= change.abs() > TOLERANCE && cfg!(target_arch = "x86_64");
+    }
+    if differs {
+        return Err(format!(
+            "a count has changed by over {} %; find the cause, or store it in {}",
+            100.0 * TOLERANCE,
+            file!()
+        )
+        .into());
+    }
+    Ok(())
+}

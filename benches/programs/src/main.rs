@@ -1,0 +1,68 @@
+//! Small programs with the system's allocator, beside their peers. Each result is checked.
+
+mod actors;
+mod idle;
+mod instructions;
+mod map;
+
+use clap::{Parser, Subcommand};
+
+type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+
+#[derive(Parser)]
+struct Arguments {
+    /// One run with a hundredth of the work
+    #[arg(long, global = true)]
+    quick: bool,
+    /// Without one: actors, map and idle
+    #[command(subcommand)]
+    section: Option<Section>,
+}
+
+#[derive(Subcommand)]
+enum Section {
+    /// Programs after the Savina suite, beside Actix, kameo and ractor
+    Actors {
+        /// Only the programs with this text in their names
+        #[arg(default_value = "")]
+        only: String,
+    },
+    /// `f.map` beside rayon
+    Map,
+    /// The processor time of nodes without work
+    Idle,
+    /// Counts the instructions of a task and of a call with callgrind, and fails if they differ from the stored figures
+    Instructions,
+    #[command(hide = true)]
+    Counted { operation: instructions::Operation },
+}
+
+#[derive(Clone, Copy)]
+struct Effort {
+    runs: usize,
+    divisor: u32,
+}
+
+impl Effort {
+    /// Measures the systems in turns, and returns the median of each.
+    fn medians(self, systems: usize, mut measure: impl FnMut(usize) -> Outcome<f64>) -> Outcome<Vec<f64>> {
+        let mut all = vec![Vec::new(); systems];
+        for turn in 0..self.runs * systems {
+            all[turn % systems].push(measure(turn % systems)?);
+        }
+        Ok(all.iter_mut().map(|runs| *runs.select_nth_unstable_by(self.runs / 2, f64::total_cmp).1).collect())
+    }
+}
+
+fn main() -> Outcome<()> {
+    let Arguments { quick, section } = Arguments::parse();
+    let effort = if quick { Effort { runs: 1, divisor: 100 } } else { Effort { runs: 5, divisor: 1 } };
+    match section {
+        Some(Section::Actors { only }) => actors::run(effort, &only),
+        Some(Section::Map) => map::run(effort),
+        Some(Section::Idle) => idle::run(effort),
+        Some(Section::Instructions) => instructions::compare(),
+        Some(Section::Counted { operation }) => instructions::repeat(operation),
+        None => actors::run(effort, "").and_then(|()| map::run(effort)).and_then(|()| idle::run(effort)),
+    }
+}
