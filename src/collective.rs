@@ -33,9 +33,12 @@
 //!
 //! # Data and algorithms
 //!
-//! An operation is a series of *steps*. In a step, each rank writes parts of its tensor, the group's actor passes their places on,
-//! and each rank reads its parts. Only parts up to 32 KiB go through that actor. Larger ones go through the object store. On one
-//! host, reductions use 8 MiB of shared memory for each rank instead, which the others read in place.
+//! Barriers and reductions move their data directly. On one host, the ranks read each other's parts in shared memory, about 512 KiB for
+//! each rank. Between hosts, each rank streams to the next one, with the cluster's encryption. A waiting rank polls for 2 ms, and then
+//! sleeps.
+//!
+//! Broadcasts and gathers take one step through the group's actor, with parts over 32 KiB in the object store. Reductions take that
+//! way, too, if the ranks cannot connect to each other: behind a firewall, or if one of them is a driver on another host.
 //!
 //! A reduction divides the tensor into one [`segment`] for each rank; see [`Algorithm`]. The elements of segment `s` are combined in
 //! the order of the ranks `s + 1`, `s + 2`, …, `s`. So the result has the same bits on all ranks, with all algorithms, embedded and
@@ -43,15 +46,18 @@
 //!
 //! # Failures
 //!
-//! If a rank is lost, drops its communicator, is late or calls another operation, the operation fails on all ranks that have not
+//! If a rank or its connection is lost, or if it drops its communicator, is late or calls another operation, the operation fails on all ranks that have not
 //! completed it. All later operations fail, too, and a tensor that was being reduced has unspecified values. To continue, create a
 //! new group. A group also ends with the process that created it.
 
 mod communicator;
 mod core;
 mod exchange;
+mod member;
 mod reduce;
-mod round;
+mod relay;
+mod ring;
+mod route;
 mod window;
 
 use std::{ops::Range, time::Duration};
@@ -182,4 +188,10 @@ impl Group {
 pub fn segment(len: usize, size: usize, rank: usize) -> Range<usize> {
     let start = |rank: usize| rank * (len / size) + rank.min(len % size);
     start(rank)..start(rank + 1)
+}
+
+/// The piece with this number of a segment. It is empty beyond the end.
+fn piece_of(segment: Range<usize>, number: usize, len: usize) -> Range<usize> {
+    let start = |number: usize| (segment.start + number * len).min(segment.end);
+    start(number)..start(number + 1)
 }

@@ -49,6 +49,7 @@ mod idle_monitor;
 pub mod lineage;
 mod links;
 mod log_output;
+pub mod neighbours;
 mod next_work;
 mod node_link;
 pub mod objects;

@@ -3,7 +3,8 @@
 //! Invariants:
 //!
 //! - A step completes when all ranks have arrived with the same operation. So no rank is more than one step ahead.
-//! - The first failure ends the group. Each waiting rank gets it, and each later one.
+//! - A rank that moves its data itself arrives only to sleep. It stays until its step has completed, or until it arrives at a later one.
+//! - The first failure ends the group. If a rank has left in order, the others can still end the steps that it has completed.
 //! - Each arrival is answered at most once.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -24,20 +25,25 @@ pub(super) type Received<P> = Result<Vec<P>, CollectiveError>;
 
 /// One rank in a step. `W` takes its answer.
 pub(super) struct Arrival<P, W> {
+    pub(super) step: u64,
     pub(super) operation: String,
-    pub(super) parts: Vec<(Target, P)>,
+    /// `None` if the rank only sleeps here.
+    pub(super) parts: Option<Vec<(Target, P)>>,
     pub(super) waiter: W,
 }
 
 pub(super) struct GroupCore<P, W> {
     joined: Vec<bool>,
     arrived: BTreeMap<usize, Arrival<P, W>>,
-    failure: Option<CollectiveError>,
+    /// The latest step that a rank has reported as complete.
+    completed: u64,
+    /// In the order of their reports, each with the last step that it spares.
+    failures: Vec<(u64, CollectiveError)>,
 }
 
 impl<P: Clone, W> GroupCore<P, W> {
     pub(super) fn new(size: usize) -> Self {
-        Self { joined: vec![false; size], arrived: BTreeMap::new(), failure: None }
+        Self { joined: vec![false; size], arrived: BTreeMap::new(), completed: 0, failures: Vec::new() }
     }
 
     pub(super) fn on_join(&mut self, rank: usize) -> Vec<(W, Received<P>)> {
@@ -50,29 +56,56 @@ impl<P: Clone, W> GroupCore<P, W> {
     }
 
     pub(super) fn on_arrival(&mut self, rank: usize, arrival: Arrival<P, W>) -> Vec<(W, Received<P>)> {
-        let other = self.arrived.first_key_value().filter(|(_, first)| first.operation != arrival.operation);
-        let mismatch = other.map(|(other, first)| CollectiveError::Mismatch {
-            first: (*other, first.operation.clone()),
-            second: (rank, arrival.operation.clone()),
+        let step = arrival.step;
+        let latest = self.arrived.get(&rank).map(|latest| latest.step);
+        let other = self.arrived.iter().find(|(_, other)| other.step == step);
+        let mismatch = other.filter(|(_, first)| first.operation != arrival.operation).map(|(other, first)| {
+            CollectiveError::Mismatch {
+                first: (*other, first.operation.clone()),
+                second: (rank, arrival.operation.clone()),
+            }
         });
-        let repeated = self.arrived.contains_key(&rank).then_some(CollectiveError::JoinedTwice(rank));
-        if let Some(failure) = self.failure.clone().or(repeated).or(mismatch) {
-            let mut answers = self.on_failure(failure.clone());
+        let repeated = (latest == Some(step)).then_some(CollectiveError::JoinedTwice(rank));
+        let mut answers = repeated.or(mismatch).map(|failure| self.on_failure(failure)).unwrap_or_default();
+        if let Some(failure) = self.failure_at(step) {
             answers.push((arrival.waiter, Err(failure)));
             return answers;
         }
-        self.arrived.insert(rank, arrival);
-        if self.arrived.len() < self.joined.len() {
-            return Vec::new();
+        let outdated = if step <= self.completed || latest > Some(step) {
+            Some(arrival)
+        } else {
+            self.arrived.insert(rank, arrival)
+        };
+        answers.extend(outdated.map(|outdated| (outdated.waiter, Ok(Vec::new()))));
+        if self.arrived.len() == self.joined.len() && self.arrived.values().all(|arrival| arrival.parts.is_some()) {
+            answers.extend(self.complete());
         }
-        self.complete()
+        answers
+    }
+
+    /// A step has completed without this actor.
+    pub(super) fn on_completed(&mut self, step: u64) -> Vec<(W, Received<P>)> {
+        self.completed = self.completed.max(step);
+        self.answer(|_, arrived| (arrived <= step).then(|| Ok(Vec::new())))
+    }
+
+    /// Answers the arrivals for the steps of which there is an answer.
+    fn answer(&mut self, of_step: impl Fn(&Self, u64) -> Option<Received<P>>) -> Vec<(W, Received<P>)> {
+        let mut answers = Vec::new();
+        for (rank, arrival) in std::mem::take(&mut self.arrived) {
+            match of_step(self, arrival.step) {
+                Some(answer) => answers.push((arrival.waiter, answer)),
+                None => drop(self.arrived.insert(rank, arrival)),
+            }
+        }
+        answers
     }
 
     fn complete(&mut self) -> Vec<(W, Received<P>)> {
         let mut received = vec![Vec::new(); self.joined.len()];
         let mut waiters = Vec::new();
         for (sender, arrival) in std::mem::take(&mut self.arrived) {
-            for (target, part) in arrival.parts {
+            for (target, part) in arrival.parts.into_iter().flatten() {
                 match target {
                     Target::Rank(rank) => received[rank].push(part),
                     Target::Others => {
@@ -88,17 +121,31 @@ impl<P: Clone, W> GroupCore<P, W> {
 
     /// A rank has waited for the whole timeout. If its step has completed meanwhile, nothing fails.
     pub(super) fn on_timeout(&mut self, rank: usize, timeout: Duration) -> Vec<(W, Received<P>)> {
-        let Some(operation) = self.arrived.get(&rank).map(|arrival| arrival.operation.clone()) else {
-            return Vec::new();
-        };
-        let missing = (0..self.joined.len()).filter(|rank| !self.arrived.contains_key(rank)).collect();
-        self.on_failure(CollectiveError::TimedOut { operation, missing, timeout })
+        let Some(Arrival { step, operation, .. }) = self.arrived.get(&rank) else { return Vec::new() };
+        let others = || (0..self.joined.len()).filter(|other| *other != rank);
+        let mut missing: Vec<usize> =
+            others().filter(|other| self.arrived.get(other).is_none_or(|other| other.step < *step)).collect();
+        if missing.is_empty() {
+            // All have begun, and any of them may have stopped since.
+            missing.extend(others());
+        }
+        self.on_failure(CollectiveError::TimedOut { operation: operation.clone(), missing, timeout })
     }
 
     pub(super) fn on_failure(&mut self, failure: CollectiveError) -> Vec<(W, Received<P>)> {
-        let failure = self.failure.get_or_insert(failure);
-        let waiting = std::mem::take(&mut self.arrived).into_values();
-        waiting.map(|arrival| (arrival.waiter, Err(failure.clone()))).collect()
+        self.on_failure_after(0, failure)
+    }
+
+    /// Fails the steps after `spared`.
+    pub(super) fn on_failure_after(&mut self, spared: u64, failure: CollectiveError) -> Vec<(W, Received<P>)> {
+        if self.failure_at(spared + 1).is_none() {
+            self.failures.push((spared, failure));
+        }
+        self.answer(|core, step| core.failure_at(step).map(Err))
+    }
+
+    pub(super) fn failure_at(&self, step: u64) -> Option<CollectiveError> {
+        self.failures.iter().find(|(spared, _)| *spared < step).map(|(_, failure)| failure.clone())
     }
 }
 
@@ -107,7 +154,32 @@ mod tests {
     use super::*;
 
     fn arrive(core: &mut GroupCore<u8, usize>, rank: usize, parts: &[(Target, u8)]) -> Vec<(usize, Received<u8>)> {
-        core.on_arrival(rank, Arrival { operation: "barrier".to_owned(), parts: parts.to_vec(), waiter: rank })
+        core.on_arrival(
+            rank,
+            Arrival { step: 1, operation: "barrier".to_owned(), parts: Some(parts.to_vec()), waiter: rank },
+        )
+    }
+
+    fn sleep(core: &mut GroupCore<u8, usize>, rank: usize, step: u64) -> Vec<(usize, Received<u8>)> {
+        core.on_arrival(rank, Arrival { step, operation: "barrier".to_owned(), parts: None, waiter: rank })
+    }
+
+    #[test]
+    fn a_rank_wakes_also_if_its_step_has_completed_before() {
+        let core = &mut GroupCore::new(3);
+        assert_eq!(sleep(core, 0, 5), []);
+        assert_eq!(core.on_completed(5), [(0, Ok(vec![]))]);
+        assert_eq!(sleep(core, 1, 5), [(1, Ok(vec![]))]);
+        assert_eq!(sleep(core, 1, 6), []);
+    }
+
+    #[test]
+    fn a_rank_that_leaves_fails_only_later_steps() {
+        let core = &mut GroupCore::new(3);
+        let left = CollectiveError::RankLost { rank: 2, reason: String::new() };
+        sleep(core, 0, 5);
+        sleep(core, 1, 6);
+        assert_eq!(core.on_failure_after(5, left.clone()), [(1, Err(left))]);
     }
 
     #[test]

@@ -24,7 +24,6 @@ pub(super) struct Part {
 pub(super) enum Elements {
     Inline(Bytes),
     Stored(ObjectRef<Bytes>),
-    InWindow { rank: usize, place: std::ops::Range<usize> },
 }
 
 /// The answer to a step. It is a value, so that a failure of the group is not wrapped as one of this actor.
@@ -45,19 +44,25 @@ impl Exchange {
     }
 
     /// Runs as long as the rank is a member.
-    pub(super) async fn join(&self, rank: usize, presence: Option<ObjectRef<()>>) {
+    pub(super) async fn join(&self, rank: usize, presence: Option<ObjectRef<u64>>) {
         self.decide(|core| core.on_join(rank));
         let Some(presence) = presence else { return };
-        let reason = match presence.await {
-            Ok(()) => "its communicator was dropped".to_owned(),
-            Err(error) => format!("its process was lost ({error})"),
+        let (completed, reason) = match presence.await {
+            Ok(completed) => (completed, "its communicator was dropped".to_owned()),
+            Err(error) => (0, format!("its process was lost ({error})")),
         };
-        self.decide(|core| core.on_failure(CollectiveError::RankLost { rank, reason }));
+        self.decide(|core| core.on_failure_after(completed, CollectiveError::RankLost { rank, reason }));
     }
 
-    pub(super) async fn step(&self, rank: usize, operation: String, parts: Vec<(Target, Part)>) -> Answer {
+    pub(super) async fn step(
+        &self,
+        rank: usize,
+        step: u64,
+        operation: String,
+        parts: Option<Vec<(Target, Part)>>,
+    ) -> Answer {
         let (waiter, answer) = oneshot::channel();
-        self.decide(|core| core.on_arrival(rank, Arrival { operation, parts, waiter }));
+        self.decide(|core| core.on_arrival(rank, Arrival { step, operation, parts, waiter }));
         Answer(answer.await.unwrap_or_else(|_| Err(CollectiveError::Unavailable("its actor has ended".to_owned()))))
     }
 
@@ -65,8 +70,14 @@ impl Exchange {
         self.decide(|core| core.on_timeout(rank, timeout));
     }
 
-    pub(super) async fn fail(&self, failure: CollectiveError) {
-        self.decide(|core| core.on_failure(failure));
+    pub(super) async fn wake(&self, step: u64) {
+        self.decide(|core| core.on_completed(step));
+    }
+
+    /// Returns the first failure of the group.
+    pub(super) async fn fail(&self, failure: CollectiveError) -> CollectiveError {
+        self.decide(|core| core.on_failure(failure.clone()));
+        self.core.lock().failure_at(u64::MAX).unwrap_or(failure)
     }
 
     #[local]

@@ -21,6 +21,18 @@ pub enum ReduceOp {
 }
 
 impl ReduceOp {
+    /// Combines the values of all ranks into `result`, in the order of each segment.
+    pub(super) fn fold_segments<T: Element>(self, all: Vec<&[T]>, result: &mut [T]) {
+        let size = all.len();
+        for owner in 0..size.min(result.len()) {
+            let range = super::segment(result.len(), size, owner);
+            let of = |rank: usize| &all[rank % size][range.clone()];
+            let result = &mut result[range.clone()];
+            result.copy_from_slice(of(owner));
+            self.fold(&(owner + 1..owner + size).map(of).collect::<Vec<_>>(), result);
+        }
+    }
+
     /// Combines the slices of `earlier` in their order, then `own`. All have the same length.
     pub(super) fn fold<T: Element>(self, earlier: &[&[T]], own: &mut [T]) {
         let is_nan = |value: T| value.partial_cmp(&value).is_none();

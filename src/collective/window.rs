@@ -1,13 +1,13 @@
-//! Windows: memory that one rank writes, and the other ranks of its host read in place.
+//! The window: memory that all ranks of one host map. Each writes its own part, and reads those of the others in place.
 //!
-//! A window is an anonymous file. Others open it through `/proc`, which only processes of the same user may do. It has no name in
+//! It is an anonymous file of rank 0. Others open it through `/proc`, which only processes of the same user may do. It has no name in
 //! any file system, so nothing is left after a crash.
 //!
 //! # Safety
 //!
-//! A window has two slots. Before its `k`-th step with windows, a rank writes slot `k % 2`. The others read that slot after this
-//! step, and drop their views before they arrive at their next step. The writer uses the slot again only after it has completed that
-//! next step. After a failed step, it writes nothing. So no slot is written while it is viewed.
+//! A rank has two slots. Before its `k`-th step in the window, it writes slot `k % 2`, and then raises its counter. The others read that
+//! slot after they have seen all counters, and until they raise their own again. The writer uses the slot again only after it has seen
+//! that. After a failed step, its communicator takes no further one. So no slot is written while it is read.
 #![allow(unsafe_code)]
 
 use std::{
@@ -16,14 +16,32 @@ use std::{
     io,
     ops::Range,
     os::fd::AsRawFd,
-    sync::Arc,
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
 };
 
-use bytes::Bytes;
-use memmap2::{Mmap, MmapMut, MmapOptions};
+use memmap2::MmapRaw;
+
+use super::{
+    communicator::Outcome,
+    member::{spin, Member, Operation},
+    ReduceOp,
+};
+use crate::data::Element;
+
+/// The slots of a few ranks stay in the processor's cache.
+const SLOT_BYTES: usize = 256 << 10;
+const PIECE_BYTES_MIN: usize = 16 << 10;
 
 /// The process, its descriptor of the file, and the random part of the file's name.
 pub(super) type WindowAddress = [u64; 3];
+
+#[repr(C, align(128))]
+struct Counters {
+    /// The latest step at which the rank has arrived.
+    step: AtomicU64,
+    /// The hash of the operation in each slot.
+    operations: [AtomicU64; 2],
+}
 
 fn name(token: u64) -> String {
     format!("actinic-collective-{token:016x}")
@@ -39,75 +57,128 @@ fn anonymous_file(_: &str) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-fn slot_options(slot: usize, slot_bytes: usize) -> MmapOptions {
-    MmapOptions::new().offset((slot * slot_bytes) as u64).len(slot_bytes).clone()
+/// A slot has one piece for each rank.
+pub(super) fn piece_bytes(size: usize) -> usize {
+    SLOT_BYTES.div_ceil(size).next_multiple_of(PIECE_BYTES_MIN)
 }
 
-struct Slot(Arc<Mmap>);
-
-impl AsRef<[u8]> for Slot {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
+/// The file has the counters of each rank, those of the group, and then the slots.
+fn slot_offset(size: usize, slot: usize) -> usize {
+    (size + 1) * size_of::<Counters>() + slot * size * piece_bytes(size)
 }
 
-/// The window of this rank, and those of all ranks for reading.
-pub(super) struct Windows {
-    file: File,
-    token: u64,
-    own: [MmapMut; 2],
-    all: Vec<[Arc<Mmap>; 2]>,
-    /// The slot of the next step, and its used bytes.
-    slot: usize,
-    filled: usize,
+/// Creates the file of a window. It must stay open until all ranks have mapped it.
+pub(super) fn create(size: usize) -> io::Result<(File, WindowAddress)> {
+    let token = RandomState::new().hash_one(0);
+    let file = anonymous_file(&name(token))?;
+    file.set_len(slot_offset(size, 2 * size) as u64)?;
+    let address = [std::process::id().into(), file.as_raw_fd() as u64, token];
+    Ok((file, address))
 }
 
-impl Windows {
-    pub(super) fn create(slot_bytes: usize) -> io::Result<Self> {
-        let token = RandomState::new().hash_one(0);
-        let file = anonymous_file(&name(token))?;
-        file.set_len(2 * slot_bytes as u64)?;
-        // SAFETY: the file keeps its size, and only this value writes to it. For the readers, see the module.
-        let map = |slot| unsafe { slot_options(slot, slot_bytes).map_mut(&file) };
-        Ok(Self { own: [map(0)?, map(1)?], file, token, all: Vec::new(), slot: 0, filled: 0 })
-    }
+pub(super) struct Window {
+    memory: MmapRaw,
+    rank: usize,
+    size: usize,
+    /// The slot of the next step.
+    parity: usize,
+}
 
-    pub(super) fn address(&self) -> WindowAddress {
-        [std::process::id().into(), self.file.as_raw_fd() as u64, self.token]
-    }
-
-    /// Maps the window of the next rank.
-    pub(super) fn open(&mut self, [process, descriptor, token]: WindowAddress) -> io::Result<()> {
-        let (path, slot_bytes) = (format!("/proc/{process}/fd/{descriptor}"), self.own[0].len());
+impl Window {
+    pub(super) fn open([process, descriptor, token]: WindowAddress, rank: usize, size: usize) -> io::Result<Self> {
+        let path = format!("/proc/{process}/fd/{descriptor}");
         // On another host or in another namespace, the numbers mean another file.
         if !fs::read_link(&path)?.to_string_lossy().starts_with(&format!("/memfd:{}", name(token))) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let file = File::open(path)?;
-        if file.metadata()?.len() != 2 * slot_bytes as u64 {
+        let memory = MmapRaw::map_raw(&File::options().read(true).write(true).open(path)?)?;
+        if memory.len() != slot_offset(size, 2 * size) || rank >= size {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        // SAFETY: the file keeps its size, and a slot is viewed only while it is not written; see the module.
-        let map = |slot| unsafe { slot_options(slot, slot_bytes).map(&file) }.map(Arc::new);
-        self.all.push([map(0)?, map(1)?]);
+        Ok(Self { memory, rank, size, parity: 0 })
+    }
+
+    fn counters(&self) -> &[Counters] {
+        // SAFETY: the mapping begins with them at a page, any bits are valid, and all accesses are atomic.
+        unsafe { std::slice::from_raw_parts(self.memory.as_ptr().cast(), self.size + 1) }
+    }
+
+    /// The start of `bytes` from the given piece of a slot on.
+    fn place(&self, rank: usize, parity: usize, piece: usize, bytes: usize) -> *mut u8 {
+        let slot = 2 * rank + parity;
+        let start = slot_offset(self.size, slot) + piece * piece_bytes(self.size);
+        assert!(
+            rank < self.size && start + bytes <= slot_offset(self.size, slot + 1),
+            "invariant: a part fits its slot"
+        );
+        self.memory.as_mut_ptr().wrapping_add(start)
+    }
+
+    /// Writes for the next step.
+    pub(super) fn write<T: Element>(&mut self, piece: usize, values: &[T]) {
+        let place = self.place(self.rank, self.parity, piece, size_of_val(values));
+        // SAFETY: the place is within the mapping and aligned, and no rank reads it now; see the module.
+        unsafe { place.cast::<T>().copy_from_nonoverlapping(values.as_ptr(), values.len()) }
+    }
+
+    /// What a rank has written for the latest step.
+    pub(super) fn read<T: Element>(&self, rank: usize, piece: usize, len: usize) -> &[T] {
+        let place = self.place(rank, 1 - self.parity, piece, len * size_of::<T>());
+        // SAFETY: as for `write`. Any bits are a valid `T`, and the borrow ends before the next step.
+        unsafe { std::slice::from_raw_parts(place.cast(), len) }
+    }
+
+    /// Waits until all ranks have arrived with the same operation.
+    pub(super) fn step(&mut self, member: &mut Member, operation: &Operation) -> Outcome<()> {
+        let step = member.next_step()?;
+        let parity = self.parity;
+        self.parity = 1 - parity;
+        let (ranks, of_group) = self.counters().split_at(self.size);
+        let slept_in = &of_group[0].step;
+        ranks[self.rank].operations[parity].store(operation.hash, SeqCst);
+        ranks[self.rank].step.store(step, SeqCst);
+        let has_arrived =
+            |rank: &Counters| rank.step.load(SeqCst) >= step && rank.operations[parity].load(SeqCst) == operation.hash;
+        let is_complete = || ranks.iter().all(has_arrived);
+        if !spin(&mut || Ok(is_complete()))? {
+            // Either this rank sees the last arrival, or the first rank that sees it finds this mark.
+            slept_in.fetch_max(step, SeqCst);
+            while !is_complete() {
+                if let (Err(failure), false) = (member.sleep(operation, None), is_complete()) {
+                    // A late rank must fail, too.
+                    ranks[self.rank].step.store(step - 1, SeqCst);
+                    return Err(failure);
+                }
+            }
+        }
+        if slept_in.load(SeqCst) == step && slept_in.compare_exchange(step, 0, SeqCst, SeqCst).is_ok() {
+            member.wake_others()?;
+        }
         Ok(())
     }
 
-    /// Appends to the slot of the next step. Returns the place.
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Range<usize> {
-        let place = self.filled..self.filled + bytes.len();
-        self.own[self.slot][place.clone()].copy_from_slice(bytes);
-        self.filled = place.end;
-        place
-    }
-
-    /// A step with windows has completed.
-    pub(super) fn advance(&mut self) {
-        (self.slot, self.filled) = (1 - self.slot, 0);
-    }
-
-    /// What a rank has written for the step that has just completed. The view must be dropped before the next step.
-    pub(super) fn view(&self, rank: usize, place: Range<usize>) -> Bytes {
-        Bytes::from_owner(Slot(self.all[rank][1 - self.slot].clone())).slice(place)
+    /// Reduces one piece of each segment, as [`Algorithm::Direct`](super::Algorithm::Direct).
+    pub(super) fn reduce<T: Element>(
+        &mut self,
+        (member, operation): (&mut Member, &Operation),
+        values: &mut [T],
+        pieces: &[Range<usize>],
+        op: ReduceOp,
+        is_shared: bool,
+    ) -> Outcome<()> {
+        let Self { rank, size, .. } = *self;
+        let others = || (rank + 1..size).chain(0..rank);
+        others().for_each(|other| self.write(other, &values[pieces[other].clone()]));
+        self.step(member, operation)?;
+        let own = &mut values[pieces[rank].clone()];
+        op.fold(&others().map(|other| self.read(other, rank, own.len())).collect::<Vec<_>>(), own);
+        if is_shared {
+            self.write(0, own);
+            self.step(member, operation)?;
+            others().for_each(|other| {
+                values[pieces[other].clone()].copy_from_slice(self.read(other, 0, pieces[other].len()))
+            });
+        }
+        Ok(())
     }
 }

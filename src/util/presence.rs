@@ -4,25 +4,33 @@ use std::sync::Arc;
 
 use actinic_actors::runtime::{context, slot::Stored};
 
-use crate::object_ref::{ObjectCell, ObjectRef};
+use crate::{
+    data::Data,
+    object_ref::{ObjectCell, ObjectRef},
+};
 
 /// A pending object. It is filled when this value is dropped, and gets an error when this process ends.
 #[derive(Default)]
-pub(crate) struct Presence(Option<Arc<ObjectCell<()>>>);
+pub(crate) struct Presence<T: Data + Default = ()> {
+    cell: Option<Arc<ObjectCell<T>>>,
+    /// The value that the object gets.
+    pub(crate) last_words: T,
+}
 
-impl Presence {
+impl<T: Data + Default> Presence<T> {
     /// It has no object if this thread has no runtime.
     pub(crate) fn new() -> Self {
-        Self(context::with_thread(|thread| context::next_put(&thread.node).1).ok().map(ObjectCell::pending))
+        let cell = context::with_thread(|thread| context::next_put(&thread.node).1).ok().map(ObjectCell::pending);
+        Self { cell, last_words: T::default() }
     }
 
-    pub(crate) fn object(&self) -> Option<ObjectRef<()>> {
-        self.0.clone().map(|object| ObjectRef::of(object))
+    pub(crate) fn object(&self) -> Option<ObjectRef<T>> {
+        self.cell.clone().map(|object| ObjectRef::of(object))
     }
 }
 
-impl Drop for Presence {
+impl<T: Data + Default> Drop for Presence<T> {
     fn drop(&mut self) {
-        self.0.iter().for_each(|object| object.fill(Ok(Stored::Live(()))));
+        self.cell.iter().for_each(|object| object.fill(Ok(Stored::Live(self.last_words.clone()))));
     }
 }

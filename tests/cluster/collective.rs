@@ -1,7 +1,7 @@
 //! Collective operations, embedded and between processes.
 
 use actinic::{
-    cluster::Cluster,
+    cluster::{Cluster, NodeTls},
     collective::{segment, Algorithm, CollectiveError, Communicator, Group, ReduceOp},
     prelude::*,
 };
@@ -33,6 +33,8 @@ impl Rank {
         Self { communicator: group.join(rank) }
     }
 
+    fn is_started(&self) {}
+
     fn check_sums(&mut self, len: usize) -> Result<(), CollectiveError> {
         let (rank, size) = (self.communicator.rank(), self.communicator.size());
         let (mut tensor, expected) = (input(rank, len), expected_sum(size, len));
@@ -56,6 +58,17 @@ impl Rank {
             assert!(tensor.get([0]) == Some(expected) && tensor.as_slice()[1].is_nan(), "{op:?}: {tensor}");
         }
         self.communicator.barrier()
+    }
+
+    /// One rank in turn is so late that the others sleep.
+    fn straggle(&mut self) -> Result<(), CollectiveError> {
+        for round in 0..30 {
+            if round % self.communicator.size() == self.communicator.rank() {
+                std::thread::sleep(Duration::from_micros(300 * round as u64));
+            }
+            self.check_sums(round)?;
+        }
+        Ok(())
     }
 
     fn sum_for_ever(&mut self) -> Result<(), CollectiveError> {
@@ -150,4 +163,55 @@ fn a_ring_between_hosts_fails_in_time_if_a_node_is_lost() {
     let running: Vec<_> = ranks.iter().map(RankHandle::sum_for_ever).collect();
     cluster.nodes()[2].kill().unwrap();
     running[..2].iter().map(failure).for_each(|text| assert!(text.contains("has left"), "{text}"));
+}
+
+/// Three ranks that have chosen their route: the window, and streams or the relay.
+fn on_all_routes(timeout: Duration, check: impl Fn(&Runtime, Vec<RankHandle>)) {
+    on_both(|rt, _| {
+        for algorithm in [Algorithm::Direct, Algorithm::Ring] {
+            let ranks = ranks(&Group::new(3).algorithm(algorithm).timeout(timeout));
+            on_all(&rt, &ranks, RankHandle::is_started);
+            on_all(&rt, &ranks, |rank| rank.check_sums(10));
+            check(&rt, ranks);
+        }
+    });
+}
+
+#[test]
+fn sleeping_ranks_wake_and_notice_different_calls() {
+    on_all_routes(PATIENCE, |rt, ranks| {
+        on_all(rt, &ranks, RankHandle::straggle);
+        for result in [ranks[0].check_sums(5), ranks[1].check_sums(5), ranks[2].check_sums(600_000)] {
+            assert!(failure(&result).contains("f32[600000]"), "{}", failure(&result));
+        }
+    });
+    on_all_routes(PATIENCE, |_, ranks| {
+        for result in [ranks[0].check_sums(5), ranks[1].check_others(5), ranks[2].check_sums(5)] {
+            assert!(failure(&result).contains("all_gather"), "{}", failure(&result));
+        }
+    });
+}
+
+#[test]
+fn a_rank_that_stops_calling_is_named_on_all_routes() {
+    on_all_routes(Duration::from_secs(3), |_, ranks| {
+        let waiting = [ranks[0].check_sums(5), ranks[2].check_sums(5)].map(|result| failure(&result));
+        for text in waiting.into_iter().chain([failure(&ranks[1].check_sums(5))]) {
+            assert!(text.contains("the ranks [1] did not reach"), "{text}");
+        }
+    });
+}
+
+#[remote(num_cpus = 0)]
+fn sum_and_leave(group: Group, rank: usize) -> Result<(), CollectiveError> {
+    Rank::new(group, rank).check_sums(1_000_003)
+}
+
+#[test]
+fn ranks_of_an_encrypted_ring_can_leave_after_their_last_sum() {
+    let cluster = Cluster::builder().tls(NodeTls { always: true, files: None }).start(&[&[]]).unwrap();
+    let rt = connect(cluster.address());
+    let group = Group::new(3).algorithm(Algorithm::Ring);
+    let sums: Vec<_> = (0..3).map(|rank| sum_and_leave.remote(group.clone(), rank)).collect();
+    rt.get_timeout(&sums, 4 * PATIENCE).unwrap();
 }

@@ -145,6 +145,8 @@ pub enum Purpose {
     Entities,
     /// A tool of another machine sends one request.
     Tool,
+    /// A rank of a collective group connects to the next one, which listens on this address.
+    Ring(String),
 }
 
 /// Names a session between two nodes.

@@ -34,7 +34,7 @@ impl TcpChannel {
         registry.register(&mut SourceFd(&self.socket.as_raw_fd()), token, Interest::READABLE | Interest::WRITABLE)
     }
 
-    pub(super) fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+    pub(in crate::core_worker) fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.read(bytes) };
         loop {
             match tls.reader().read(bytes) {
@@ -51,15 +51,20 @@ impl TcpChannel {
         }
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    pub(in crate::core_worker) fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.write(bytes) };
         // TLS buffers one write at most. The rest waits in the session, which is bounded.
         write_out(tls, &mut self.socket)?;
         tls.writer().write(bytes)
     }
 
+    /// Another descriptor of the socket, to wait for it on another thread.
+    pub(in crate::core_worker) fn duplicate(&self) -> io::Result<TcpStream> {
+        self.socket.try_clone()
+    }
+
     /// Writes what TLS has buffered.
-    pub(super) fn flush(&mut self) -> io::Result<()> {
+    pub(in crate::core_worker) fn flush(&mut self) -> io::Result<()> {
         self.tls.as_mut().map_or(Ok(()), |tls| write_out(tls, &mut self.socket))
     }
 }

@@ -200,7 +200,7 @@ impl Admission {
         let destination = match &hello.purpose {
             Purpose::Admin => Destination::Admin,
             // Workers and the replicas of a service have their own listeners.
-            Purpose::Process { .. } | Purpose::Entities => return Err(Refusal::OtherProcess),
+            Purpose::Process { .. } | Purpose::Entities | Purpose::Ring(_) => return Err(Refusal::OtherProcess),
             Purpose::Identity => match proved.tls.identity() {
                 Some(identity) => Destination::Identity(identity.to_pem().to_owned()),
                 None => return Err(Refusal::NoIdentity),

@@ -1,0 +1,135 @@
+//! `Member`: the calls of one rank to the group's actor.
+//!
+//! A rank that polls for the others in vain sleeps in such a call. So the actor alone finds losses, timeouts and different operations,
+//! however the data moves.
+
+use std::{
+    fmt,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::runtime::{blocking, context, wait::WaitKind};
+
+use super::{
+    communicator::Outcome,
+    core::Target,
+    exchange::{Answer, Part},
+    CollectiveError, Group,
+};
+use crate::{object_ref::ObjectRef, util::presence::Presence};
+
+/// A rank polls with its CPU for the first time, and without it for the second. A sleep and its end take a tenth of that.
+const POLL_WITH_CPU: Duration = Duration::from_micros(50);
+const POLL_MAX: Duration = Duration::from_millis(2);
+/// The least wait for the actor's answer to a timeout.
+const VERDICT_WAIT_MIN: Duration = Duration::from_secs(10);
+
+/// What a rank calls, with all arguments that must be equal.
+pub(super) struct Operation {
+    pub(super) text: String,
+    pub(super) hash: u64,
+}
+
+impl Operation {
+    pub(super) fn new(text: String) -> Self {
+        Self { hash: xxhash_rust::xxh3::xxh3_64(text.as_bytes()), text }
+    }
+}
+
+/// Polls for a short time, and returns whether it has succeeded. It yields, since the awaited rank may need this processor.
+pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
+    let began = Instant::now();
+    let mut poll_for = |limit| loop {
+        if poll()? {
+            return Ok(true);
+        }
+        if began.elapsed() > limit {
+            return Ok(false);
+        }
+        std::thread::yield_now();
+    };
+    if poll_for(POLL_WITH_CPU)? {
+        return Ok(true);
+    }
+    let node = context::with_thread(|thread| thread.node.clone())?;
+    blocking::blocked(&node, || poll_for(POLL_MAX))
+}
+
+pub(super) struct Member {
+    pub(super) group: Group,
+    pub(super) rank: usize,
+    /// Equal on all ranks that have made the same calls.
+    step: u64,
+    /// The call in which this rank has slept during this step.
+    sleeping: Option<ObjectRef<Answer>>,
+    /// Ends with the last step that this rank has completed.
+    presence: Presence<u64>,
+}
+
+impl Member {
+    pub(super) fn join(group: Group, rank: usize) -> Self {
+        let presence = Presence::new();
+        group.exchange.join(rank, presence.object());
+        Self { group, rank, step: 0, sleeping: None, presence }
+    }
+
+    pub(super) fn next_step(&mut self) -> Outcome<u64> {
+        // A rank that never sleeps would not notice that otherwise.
+        if let Some(task) = crate::is_cancelled().then(context::current_task).flatten() {
+            return Err(task.head().cancelled_error().into());
+        }
+        self.sleeping = None;
+        self.step += 1;
+        Ok(self.step)
+    }
+
+    /// An operation has ended, so the others can complete it without this rank.
+    pub(super) fn on_completed(&mut self) {
+        self.presence.last_words = self.step;
+    }
+
+    /// A step through the actor: sends parts, waits for all ranks, and returns the parts for this rank.
+    pub(super) fn exchange(&mut self, operation: &str, parts: Vec<(Target, Part)>) -> Outcome<Vec<Part>> {
+        let step = self.next_step()?;
+        let answer = self.group.exchange.step(self.rank, step, operation, Some(parts));
+        match answer.get_timeout(self.group.timeout) {
+            Err(error) if error.is_timeout() => self.time_out(&answer),
+            received => received?.0,
+        }
+    }
+
+    /// Sleeps until another rank wakes this one, `signal` is ready, or the group fails.
+    pub(super) fn sleep(&mut self, operation: &Operation, signal: Option<ObjectRef<()>>) -> Outcome<()> {
+        let call = || self.group.exchange.step(self.rank, self.step, &operation.text, None);
+        let answer = self.sleeping.get_or_insert_with(call).clone();
+        let objects: Vec<_> = signal.iter().map(ObjectRef::as_object).chain([answer.as_object()]).collect();
+        let node = context::with_thread(|thread| thread.node.clone())?;
+        if !blocking::sleep_for(&node, WaitKind::Some, &objects, 1, blocking::deadline_after(self.group.timeout))? {
+            self.time_out(&answer)?;
+        } else if answer.has_come() {
+            self.sleeping = None;
+            answer.get()?.0?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the answer, since the actor may need this rank's CPU.
+    pub(super) fn wake_others(&self) -> Outcome<()> {
+        Ok(self.group.exchange.wake(self.step).get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?)
+    }
+
+    fn time_out(&self, answer: &ObjectRef<Answer>) -> Outcome<Vec<Part>> {
+        self.group.exchange.time_out(self.rank, self.group.timeout);
+        answer.get_timeout(self.group.timeout.max(VERDICT_WAIT_MIN))?.0
+    }
+
+    /// Data of another rank cannot be read or written. Returns the group's first failure, which is mostly the cause.
+    pub(super) fn on_broken(&self, rank: usize, reason: impl fmt::Display) -> CollectiveError {
+        let failure = CollectiveError::RankLost { rank, reason: reason.to_string() };
+        self.group.exchange.fail(failure.clone()).get_timeout(self.group.timeout).unwrap_or(failure)
+    }
+
+    pub(super) fn lost(&self, reason: impl fmt::Display) -> CollectiveError {
+        CollectiveError::RankLost { rank: self.rank, reason: reason.to_string() }
+    }
+}

@@ -1,0 +1,126 @@
+//! Steps through the group's actor. Large parts go through the object store.
+
+use std::ops::Range;
+
+use super::{
+    communicator::Outcome,
+    core::Target,
+    exchange::{Elements, Part},
+    member::Member,
+    ReduceOp,
+};
+use crate::{
+    data::{Bytes, Element, Tensor},
+    object_ref::ObjectRef,
+};
+
+/// Parts up to this size travel within the messages of a step.
+pub(super) const INLINE_BYTES_MAX: usize = 32 << 10;
+/// A reduction handles this much of each segment at a time. So its use of the object store has a bound.
+pub(super) const STORED_PIECE_BYTES: usize = 16 << 20;
+
+impl Member {
+    /// Sends parts, waits for all ranks, and returns the parts for this rank in the order of their senders.
+    pub(super) fn relay<T: Element>(&mut self, operation: &str, parts: Vec<(Target, Part)>) -> Outcome<Vec<Tensor<T>>> {
+        let parts = self.exchange(operation, parts)?;
+        let stored: Vec<ObjectRef<Bytes>> = parts.iter().filter_map(Part::object).collect();
+        let unreadable = |error| self.on_broken(self.rank, format_args!("it cannot read a part: {error}"));
+        let mut stored = crate::get(&stored).map_err(unreadable)?.into_iter();
+        let tensors = parts.into_iter().map(|part| {
+            let bytes = match part.elements {
+                Elements::Inline(bytes) => bytes,
+                Elements::Stored(_) => stored.next().unwrap_or_default(),
+            };
+            Tensor::from_bytes(part.shape, bytes.into()).map_err(|error| self.lost(error))
+        });
+        tensors.collect()
+    }
+
+    pub(super) fn gather<T: Element>(&mut self, operation: &str, tensor: &Tensor<T>) -> Outcome<Vec<Tensor<T>>> {
+        let mut all = self.relay(operation, vec![(Target::Others, self.whole(tensor)?)])?;
+        all.insert(self.rank, tensor.clone());
+        Ok(all)
+    }
+
+    pub(super) fn whole<T: Element>(&self, tensor: &Tensor<T>) -> Outcome<Part> {
+        Ok(Part { shape: tensor.shape().to_vec(), elements: self.copy(tensor.to_bytes())? })
+    }
+
+    /// Copies elements. The result keeps no reference to the tensor, since the next write would then copy all of it.
+    fn copy(&self, bytes: bytes::Bytes) -> Outcome<Elements> {
+        if bytes.len() <= INLINE_BYTES_MAX {
+            return Ok(Elements::Inline(Bytes::copy_from_slice(&bytes)));
+        }
+        // A value below the limit of the object store is kept as it is.
+        let is_kept = bytes.len() <= actinic_actors::runtime::engine::INLINE_BYTES_MAX;
+        let bytes = if is_kept { Bytes::copy_from_slice(&bytes) } else { bytes.into() };
+        Ok(Elements::Stored(crate::put(bytes).map_err(|error| self.lost(error))?))
+    }
+}
+
+impl Part {
+    fn object(&self) -> Option<ObjectRef<Bytes>> {
+        match &self.elements {
+            Elements::Inline(_) => None,
+            Elements::Stored(object) => Some(object.clone()),
+        }
+    }
+}
+
+/// A reduction of one piece of each segment.
+pub(super) struct Round<'a, T: Element> {
+    pub(super) member: &'a mut Member,
+    pub(super) operation: &'a str,
+    pub(super) tensor: &'a mut Tensor<T>,
+    /// The elements of each rank's piece.
+    pub(super) pieces: Vec<Range<usize>>,
+}
+
+impl<T: Element> Round<'_, T> {
+    /// Sends each of these pieces to its target, in one step.
+    fn send(&mut self, pieces: impl IntoIterator<Item = (Target, usize)>) -> Outcome<Vec<Tensor<T>>> {
+        let mut parts = Vec::new();
+        for (target, piece) in pieces {
+            let range = &self.pieces[piece];
+            let bytes = self.tensor.to_bytes().slice(range.start * size_of::<T>()..range.end * size_of::<T>());
+            parts.push((target, Part { shape: vec![range.len()], elements: self.member.copy(bytes)? }));
+        }
+        self.member.relay(self.operation, parts)
+    }
+
+    fn piece(&mut self, rank: usize) -> &mut [T] {
+        &mut self.tensor.make_mut()[self.pieces[rank].clone()]
+    }
+
+    pub(super) fn direct(&mut self, op: ReduceOp, is_shared: bool) -> Outcome<()> {
+        let (rank, size) = (self.member.rank, self.pieces.len());
+        let others = (0..size).filter(|other| *other != rank);
+        let mut received = self.send(others.clone().map(|other| (Target::Rank(other), other)))?;
+        received.rotate_left(rank);
+        op.fold(&received.iter().map(Tensor::as_slice).collect::<Vec<_>>(), self.piece(rank));
+        if is_shared {
+            for (other, result) in others.zip(self.send([(Target::Others, rank)])?) {
+                self.piece(other).copy_from_slice(result.as_slice());
+            }
+        }
+        Ok(())
+    }
+
+    /// In step `k`, rank `r` sends piece `r - 1 - k` to rank `r + 1`. After `n - 1` steps it has the result of piece `r`, which
+    /// then goes around the ring.
+    pub(super) fn ring(&mut self, op: ReduceOp, is_shared: bool) -> Outcome<()> {
+        let (rank, size) = (self.member.rank, self.pieces.len());
+        let behind = |steps: usize| (rank + 2 * size - steps) % size;
+        for step in 0..(size - 1) * if is_shared { 2 } else { 1 } {
+            for received in self.send([(Target::Rank((rank + 1) % size), behind(step + 1))])? {
+                let piece = self.piece(behind(step + 2));
+                if step < size - 1 {
+                    op.fold(&[received.as_slice()], piece);
+                } else {
+                    piece.copy_from_slice(received.as_slice());
+                }
+            }
+        }
+        Ok(())
+    }
+}

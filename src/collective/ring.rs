@@ -1,0 +1,158 @@
+//! Operations over the streams between neighbours. Each counts as one step, and begins with a check that all ranks call the same.
+
+use std::ops::Range;
+
+use actinic_actors::core_worker::neighbours::Neighbours;
+use bytemuck::{cast_slice, cast_slice_mut};
+
+use super::{
+    communicator::Outcome,
+    member::{spin, Member, Operation},
+    piece_of, segment, ReduceOp,
+};
+use crate::{data::Element, util::presence::Presence};
+
+/// A piece stays in the processor's cache between its arrival and its departure.
+const PIECE_BYTES: usize = 256 << 10;
+/// The pieces of a segment that go around the ring together, so that one is added while the others travel.
+const LANES: usize = 2;
+
+pub(super) struct Ring<'a> {
+    pub(super) neighbours: &'a mut Neighbours,
+    pub(super) member: &'a mut Member,
+    pub(super) operation: &'a Operation,
+}
+
+impl Ring<'_> {
+    /// The rank this number of places before this one.
+    fn behind(&self, places: usize) -> usize {
+        let size = self.member.group.size;
+        (self.member.rank + size - places % size) % size
+    }
+
+    /// Waits until something is sent to the next rank or received from the previous one, and returns both counts. Without any bytes,
+    /// it waits until those that were sent have left this process.
+    fn transfer(&mut self, outgoing: &[u8], incoming: &mut [u8]) -> Outcome<(usize, usize)> {
+        let previous = self.behind(1);
+        let next = self.behind(self.member.group.size - 1);
+        let Self { neighbours, member, operation } = self;
+        let mut moved = (0, 0);
+        let mut is_sending = true;
+        loop {
+            let broken = |rank, error| member.on_broken(rank, format_args!("the connection to it has ended ({error})"));
+            let has_moved = spin(&mut || {
+                moved.0 = neighbours.send(outgoing).map_err(|error| broken(next, error))?;
+                is_sending = !neighbours.flush().map_err(|error| broken(next, error))? || !outgoing.is_empty();
+                moved.1 = neighbours.receive(incoming).map_err(|error| broken(previous, error))?;
+                Ok(moved != (0, 0) || (!is_sending && incoming.is_empty()))
+            })?;
+            if has_moved {
+                return Ok(moved);
+            }
+            let signal = Presence::<()>::new();
+            let ready = signal.object();
+            let _watch = neighbours
+                .watch(!incoming.is_empty(), is_sending, Box::new(signal))
+                .map_err(|error| member.lost(error))?;
+            member.sleep(operation, ready)?;
+        }
+    }
+
+    fn shift(&mut self, mut outgoing: &[u8], mut incoming: &mut [u8]) -> Outcome<()> {
+        loop {
+            let (sent, received) = self.transfer(outgoing, incoming)?;
+            if sent + received == 0 {
+                return Ok(());
+            }
+            outgoing = &outgoing[sent..];
+            incoming = &mut incoming[received..];
+        }
+    }
+
+    /// Begins an operation. Returns the values of all ranks in their order, which have the same length.
+    pub(super) fn share<T: Element>(&mut self, own: &[T]) -> Outcome<Vec<Vec<T>>> {
+        self.member.next_step()?;
+        let hash = self.operation.hash.to_le_bytes();
+        let mut all = vec![own.to_vec(); self.member.group.size];
+        let mut outgoing = [&hash, cast_slice(own)].concat();
+        let mut incoming = outgoing.clone();
+        for places in 1..all.len() {
+            self.shift(&outgoing, &mut incoming)?;
+            // The other ranks fall asleep, too, and the group's actor reports the difference.
+            while !incoming.starts_with(&hash) {
+                self.member.sleep(self.operation, None)?;
+            }
+            cast_slice_mut(&mut all[self.behind(places)]).copy_from_slice(&incoming[hash.len()..]);
+            std::mem::swap(&mut outgoing, &mut incoming);
+        }
+        Ok(all)
+    }
+
+    /// In hop `k`, rank `r` sends a piece of segment `r - 1 - k`. After `n - 1` hops it has the result for segment `r`, which then goes
+    /// around the ring. Sending is never behind receiving, and less than one hop ahead.
+    pub(super) fn reduce<T: Element>(&mut self, values: &mut [T], op: ReduceOp, is_shared: bool) -> Outcome<()> {
+        self.share::<u8>(&[])?;
+        let size = self.member.group.size;
+        let len = values.len();
+        let longest = segment(len, size, 0).len().max(1);
+        let piece_len = longest.min(PIECE_BYTES / size_of::<T>());
+        let lanes = LANES.min(longest.div_ceil(piece_len));
+        let hops = (size - 1) * if is_shared { 2 } else { 1 };
+        let moves = longest.div_ceil(piece_len * lanes) * hops * lanes;
+        let hop_of = |number: usize| number / lanes % hops;
+        let piece = |number: usize, owner: usize| -> Range<usize> {
+            piece_of(segment(len, size, owner), number / (lanes * hops) * lanes + number % lanes, piece_len)
+        };
+        let mut partial = vec![<T as bytemuck::Zeroable>::zeroed(); piece_len];
+        let mut sending = Cursor::default();
+        let mut receiving = Cursor::default();
+        while sending.number.min(receiving.number) < moves {
+            let may_send = sending.number < moves.min(receiving.number + lanes);
+            let may_receive = receiving.number < moves.min(sending.number + 1);
+            let ranges =
+                [(may_send, sending.number, 1), (may_receive, receiving.number, 2)].map(|(may, number, places)| {
+                    match may {
+                        true => piece(number, self.behind(hop_of(number) + places)),
+                        false => 0..0,
+                    }
+                });
+            let [outgoing, own] =
+                values.get_disjoint_mut(ranges).expect("invariant: lanes and segments do not overlap");
+            let is_partial = hop_of(receiving.number) < size - 1;
+            let incoming = if is_partial { &mut partial[..own.len()] } else { &mut *own };
+            let (sent, received) = match (may_send && outgoing.is_empty()) || (may_receive && incoming.is_empty()) {
+                true => (0, 0),
+                false => self.transfer(
+                    &cast_slice(outgoing)[sending.bytes..],
+                    &mut cast_slice_mut(incoming)[receiving.bytes..],
+                )?,
+            };
+            if may_send {
+                sending.advance(sent, size_of_val(outgoing));
+            }
+            if may_receive && receiving.advance(received, size_of_val(own)) && is_partial {
+                op.fold(&[&partial[..own.len()]], own);
+            }
+        }
+        self.shift(&[], &mut [])
+    }
+}
+
+/// The current piece of a stream, and its completed bytes.
+#[derive(Default)]
+struct Cursor {
+    number: usize,
+    bytes: usize,
+}
+
+impl Cursor {
+    /// Returns whether the piece is complete.
+    fn advance(&mut self, moved: usize, piece_bytes: usize) -> bool {
+        self.bytes += moved;
+        let is_complete = self.bytes == piece_bytes;
+        if is_complete {
+            *self = Self { number: self.number + 1, bytes: 0 };
+        }
+        is_complete
+    }
+}
