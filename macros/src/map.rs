@@ -1,4 +1,4 @@
-//! `map` and `map_unordered` of a remote function.
+//! `map` of a remote function, and its variants.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -13,6 +13,36 @@ pub(crate) struct MapItems {
     pub(crate) of_options: TokenStream,
 }
 
+/// The pattern and the type of one input for these parameters.
+fn input_of(params: &[Param]) -> Option<(TokenStream, TokenStream)> {
+    let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
+    match params {
+        [] => None,
+        [Param { name, of }] => Some((quote!(#name), quote!(#of))),
+        _ => Some((quote!((#(#names),*)), quote!((#(#types),*)))),
+    }
+}
+
+fn runner(params: &[Param], returned: &Returned, output: &TokenStream) -> Option<TokenStream> {
+    let (Param { name: first, of: shared }, others) = params.split_first()?;
+    let names = params.iter().map(|param| &param.name);
+    let given = returned.given(&quote!(__body(#(#names),*)));
+    let with_shared = input_of(others).map(|(pattern, input)| {
+        quote! {
+            if let ::std::option::Option::Some(__shared) = __shared {
+                return ::actinic::__private::run_chunk_with::<#shared, #input, #output>(__shared, __inputs, |#first, #pattern| #given);
+            }
+        }
+    });
+    let (pattern, input) = input_of(params)?;
+    Some(quote! {
+        const RUN_CHUNK: ::std::option::Option<::actinic::__private::ChunkRunner> = ::std::option::Option::Some(|__shared, __inputs| {
+            #with_shared
+            ::actinic::__private::run_chunk::<#input, #output>(__inputs, |#pattern| #given)
+        });
+    })
+}
+
 pub(crate) fn items(params: &[Param], returned: &Returned, is_async: bool) -> MapItems {
     let mut items = MapItems::default();
     let output = match &returned.kind {
@@ -20,45 +50,43 @@ pub(crate) fn items(params: &[Param], returned: &Returned, is_async: bool) -> Ma
         Kind::Tuple(all) if !is_async => quote!((#(#all),*)),
         _ => return items,
     };
-    let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
-    let (pattern, input) = match params {
-        [] => return items,
-        [Param { name, of }] => (quote!(#name), quote!(#of)),
-        _ => (quote!((#(#names),*)), quote!((#(#types),*))),
-    };
-    if !is_async {
-        let given = returned.given(&quote!(__body(#(#names),*)));
-        items.of_trait = quote! {
-            const RUN_CHUNK: ::std::option::Option<::actinic::__private::ChunkRunner> = ::std::option::Option::Some(|__inputs| {
-                ::actinic::__private::run_chunk::<#input, #output>(__inputs, |#pattern| #given)
-            });
-        };
-    }
-    for (method, is_ordered, order) in [("map", true, "in their order"), ("map_unordered", false, "as they are ready")]
-    {
-        let method = format_ident!("{method}");
-        let about = format!("Calls the function for each input in parallel, and returns the results {order}.");
+    items.of_trait.extend(runner(params, returned, &output).filter(|_| !is_async));
+    let clause = returned.data_clause(params);
+    for (is_ordered, is_shared) in [(true, false), (false, false), (true, true), (false, true)] {
+        let Some((shared, own)) = params.split_at_checked(is_shared.into()) else { continue };
+        let Some((pattern, input)) = input_of(own) else { continue };
+        let shared_type = shared.iter().map(|param| &param.of);
+        let shared: Vec<_> = shared.iter().map(|_| quote!(__shared)).collect();
+        let names = own.iter().map(|param| &param.name);
+        let plain = format_ident!("{}", if is_ordered { "map" } else { "map_unordered" });
+        let method = format_ident!("{plain}{}", if is_shared { "_with" } else { "" });
         // Calls that wait overlap only as tasks of their own.
         let (results, body) = match is_async {
             true => (
                 quote!(::actinic::__private::Mapped<__I::IntoIter, #output, ::actinic::__private::Submit<#input, #output>>),
                 quote! {
+                    #(let #shared = ::std::clone::Clone::clone(#shared);)*
                     let __submit: ::actinic::__private::Submit<#input, #output> =
-                        ::std::boxed::Box::new(move |#pattern| ::std::clone::Clone::clone(&self).remote(#(#names),*));
-                    ::actinic::util::#method(__inputs, __submit, ::actinic::util::Progress::Hidden)
+                        ::std::boxed::Box::new(move |#pattern| ::std::clone::Clone::clone(&self).remote(#(&#shared,)* #(#names),*));
+                    ::actinic::util::#plain(__inputs, __submit, ::actinic::util::Progress::Hidden)
                 },
             ),
             false => (
                 quote!(::actinic::Map<__I::IntoIter, #output>),
-                quote!(::actinic::Map::new(&__REMOTE.registered, self.options, __inputs.into_iter(), #is_ordered)),
+                quote!(::actinic::Map::new(&__REMOTE.registered, self.options, __inputs.into_iter(), #is_ordered)#(.sharing(#shared))*),
             ),
         };
-        let clause = is_async.then(|| returned.data_clause(params));
-        let head = quote!(#[doc = #about] #[allow(clippy::type_complexity)] pub fn #method<__I: ::std::iter::IntoIterator<Item = #input>>);
-        items.of_options.extend(quote!(#head(self, __inputs: __I) -> #results #clause { #body }));
-        items
-            .of_function
-            .extend(quote!(#head(&self, __inputs: __I) -> #results #clause { self.options().#method(__inputs) }));
+        let head = quote! {
+            /// Calls the function for each input in parallel; see `actinic::Map`.
+            #[allow(clippy::type_complexity)]
+            pub fn #method<__I: ::std::iter::IntoIterator<Item = #input>>(
+                self,
+                #(#shared: &::actinic::ObjectRef<#shared_type>,)*
+                __inputs: __I,
+            ) -> #results #clause
+        };
+        items.of_options.extend(quote!(#head { #body }));
+        items.of_function.extend(quote!(#head { self.options().#method(#(#shared,)* __inputs) }));
     }
     items
 }

@@ -14,10 +14,11 @@ use std::{
 };
 
 use actinic_actors::{
-    error::TaskError,
+    error::{TaskError, TaskErrorKind},
     options::{RunSettings, TaskOptions},
 };
 use actinic_gcs::{resources::CPU, FunctionId};
+use rustix::time::{clock_gettime, ClockId};
 
 use self::chunk::{ChunkResult, Errors, Packed};
 use super::{
@@ -39,16 +40,28 @@ const CPUS_MIN: f64 = 1.0 / 64.0;
 /// A cluster can grow, so its CPUs are counted again after this time.
 const SLOTS_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// Exact to a few milliseconds, and cheap enough to read after each input.
+#[inline]
+fn coarse_time() -> Duration {
+    #[cfg(target_os = "linux")]
+    let now = clock_gettime(ClockId::MonotonicCoarse);
+    #[cfg(not(target_os = "linux"))]
+    let now = clock_gettime(ClockId::Monotonic);
+    now.try_into().unwrap_or_default()
+}
+
 /// The position of a chunk among the inputs.
 struct Span {
     start: usize,
     len: usize,
-    encoded_bytes: usize,
+    /// On a cluster, the inputs are kept in case of a crash.
+    encoded: Option<Packed>,
 }
 
 /// The chunks that have not ended. Dropping it cancels them.
 struct Running {
     function: FunctionId,
+    shared: Option<Result<Packed, TaskError>>,
     options: Arc<TaskOptions>,
     chunks: Completions<ChunkResult, Span>,
     /// The number of chunks that can run at once, and when that was found.
@@ -66,17 +79,21 @@ impl Running {
     }
 
     fn submit(&mut self, start: usize, len: usize, inputs: Result<Packed, TaskError>) {
-        let span = Span { start, len, encoded_bytes: inputs.as_ref().map_or(0, Packed::encoded_bytes) };
-        let task = |inputs| {
-            submit::<chunk::chunk>((Arg::Value(self.function), Arg::Value(inputs)), Some(self.options.clone()))
-        };
-        self.chunks.push(inputs.map_or_else(ObjectRef::failed, task), span);
+        let encoded = inputs.as_ref().ok().filter(|inputs| inputs.encoded_bytes() > 0).cloned();
+        let args = inputs.and_then(|inputs| {
+            Ok((Arg::Value(self.function), Arg::Value(self.shared.clone().transpose()?), Arg::Value(inputs)))
+        });
+        let task = args.map_or_else(ObjectRef::failed, |args| submit::<chunk::chunk>(args, Some(self.options.clone())));
+        self.chunks.push(task, Span { start, len, encoded });
     }
 
     /// Whether an option counts or limits single calls.
     fn needs_single_inputs(&self) -> bool {
         let settings = RunSettings::of(&self.options.labels);
-        self.options.retry_exceptions.is_some() || settings.time_limit.is_some() || settings.max_calls.is_some()
+        self.options.retry_exceptions.is_some()
+            || self.options.max_retries == Some(0)
+            || settings.time_limit.is_some()
+            || settings.max_calls.is_some()
     }
 }
 
@@ -87,11 +104,12 @@ impl Drop for Running {
 }
 
 /// The results of `f.map(inputs)` or `f.map_unordered(inputs)`: one for each input. A function with several parameters takes tuples.
+/// `f.map_with(&object, inputs)` and `f.map_unordered_with` pass a clone of one object as the first argument of each call.
 ///
 /// One task handles as many inputs as take about 5 ms. The iterator reads inputs and starts tasks only within `next`, and only a few
 /// tasks for each CPU ahead, so the inputs can be endless. Dropping it cancels the rest.
 ///
-/// An `Err` or a panic is the result of its own input. If a task is lost more often than `max_retries` allows, all its inputs get that error.
+/// An `Err`, a panic or a crash is the result of its own input.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -128,6 +146,7 @@ impl<I: Iterator, O> Map<I, O> {
             returned: BTreeMap::new(),
             running: Running {
                 function: (function.id)(),
+                shared: None,
                 options: options.into(),
                 chunks: Completions::new(),
                 slots: None,
@@ -137,6 +156,13 @@ impl<I: Iterator, O> Map<I, O> {
             due: is_ordered.then_some(0),
             current: Vec::new().into_iter(),
         }
+    }
+
+    /// For generated code only.
+    #[doc(hidden)]
+    pub fn sharing<S: Data>(mut self, shared: &ObjectRef<S>) -> Self {
+        self.running.shared = Some(Packed::of(shared.clone()));
+        self
     }
 }
 
@@ -152,12 +178,11 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
 
     /// Inputs that are slow to read are large, or come from far away. So a chunk also ends after a time.
     fn read_inputs(&mut self) -> Option<(usize, Vec<I::Item>)> {
-        let began = Instant::now();
+        let deadline = coarse_time() + core::DURATION;
         let mut inputs = Vec::with_capacity(self.chunk_len);
-        loop {
-            let wanted = inputs.len() + core::stride(self.chunk_len);
-            inputs.extend(self.inputs.by_ref().take(core::stride(self.chunk_len)));
-            if inputs.len() < wanted || wanted >= self.chunk_len || began.elapsed() > core::DURATION {
+        for input in self.inputs.by_ref().take(self.chunk_len) {
+            inputs.push(input);
+            if coarse_time() > deadline {
                 break;
             }
         }
@@ -185,10 +210,11 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         ended: ObjectRef<ChunkResult>,
         span: &Span,
     ) -> Result<Vec<Result<O, TaskError>>, TaskError> {
-        let ChunkResult { values, errors, rest, took } = ended.get()?;
+        let ChunkResult { values, errors, rest, setup, took } = ended.get()?;
         // Otherwise the values would be cloned.
         drop(ended);
-        let bytes = (span.encoded_bytes + values.encoded_bytes()).saturating_sub(rest.encoded_bytes());
+        let bytes = (span.encoded.as_ref().map_or(0, Packed::encoded_bytes) + values.encoded_bytes())
+            .saturating_sub(rest.encoded_bytes());
         let mut values = values.unpack::<Vec<O>>()?.into_iter().map(Ok);
         let mut results = Vec::with_capacity(values.len());
         for (at, error) in errors.unpack::<Errors>()? {
@@ -200,9 +226,21 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             self.returned.insert(span.start + results.len(), rest.unpack::<Vec<I::Item>>()?.into());
         }
         if !self.running.needs_single_inputs() {
-            self.chunk_len = core::next_len(results.len(), took, bytes);
+            self.chunk_len = core::next_len(results.len(), setup, took, bytes);
         }
         Ok(results)
+    }
+
+    fn on_failed(&mut self, span: Span, error: TaskError) {
+        let is_divided = span.len > 1 && matches!(error.kind(), TaskErrorKind::WorkerLost { .. });
+        let Some(Ok(inputs)) = span.encoded.filter(|_| is_divided).map(Packed::unpack::<Vec<I::Item>>) else {
+            self.ended.insert(span.start, vec![Err(error); span.len]);
+            return;
+        };
+        let part_len = span.len.div_ceil(core::PARTS_AFTER_CRASH);
+        for (number, part) in inputs.chunks(part_len).enumerate() {
+            self.running.submit(span.start + number * part_len, part.len(), Packed::of(part.to_vec()));
+        }
     }
 
     fn next_chunk(&mut self) -> Option<Vec<Result<O, TaskError>>> {
@@ -214,8 +252,10 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             }
             self.submit_chunks();
             let (ended, span) = self.running.chunks.next()?;
-            let results = self.results_of(ended, &span).unwrap_or_else(|error| vec![Err(error); span.len]);
-            self.ended.insert(span.start, results);
+            match self.results_of(ended, &span) {
+                Ok(results) => drop(self.ended.insert(span.start, results)),
+                Err(error) => self.on_failed(span, error),
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `f.map`, embedded and through workers.
 
-use std::{cell::Cell, collections::BTreeSet, num::ParseIntError, path::PathBuf};
+use std::{cell::Cell, collections::BTreeSet, num::ParseIntError, path::PathBuf, sync::Arc};
 
 use actinic::prelude::*;
 
@@ -46,11 +46,11 @@ fn first_waits(folder: PathBuf, number: u32) -> u32 {
 #[test]
 fn short_inputs_share_tasks_and_long_ones_do_not() {
     on_both(|_rt, _| {
-        let inputs = (0..20_040).map(|number| (number, if number < 20_000 { 0 } else { 25 }));
+        let inputs = (0..20_040).map(|number| (number, if number < 20_000 { 0 } else { 35 }));
         let (numbers, tasks): (Vec<_>, Vec<_>) = traced.map(inputs).map(Result::unwrap).unzip();
         assert!(numbers.into_iter().eq(0..20_040));
         assert!(BTreeSet::from_iter(&tasks[..20_000]).len() < 5_000);
-        assert!(BTreeSet::from_iter(&tasks[20_000..]).len() > 2, "a chunk returns what it has not begun");
+        assert!(BTreeSet::from_iter(&tasks[20_000..]).len() >= 20, "a chunk returns what it has not begun");
         assert_eq!(traced.map([]).count(), 0);
         assert_eq!(later.map(0..3).collect::<Result<Vec<_>, _>>().unwrap(), [1, 2, 3]);
     });
@@ -105,4 +105,32 @@ fn a_map_has_each_result_once_after_the_loss_of_a_node() {
     assert!(numbers.by_ref().take(200).eq(0..200));
     cluster.nodes()[1].kill().unwrap();
     assert!(numbers.eq(200..1_000));
+}
+
+#[remote]
+fn look_up(table: Arc<Vec<u64>>, at: usize) -> u64 {
+    table[at]
+}
+
+#[test]
+fn all_calls_get_the_shared_object() {
+    on_both(|rt, _| {
+        let table = rt.put(Arc::new((100..40_100).collect::<Vec<u64>>())).unwrap();
+        assert!(look_up.map_with(&table, 0..40_000).map(Result::unwrap).eq(100..40_100));
+    });
+}
+
+#[remote(max_retries = 1)]
+fn exits_at_700(number: u32) -> u32 {
+    if number == 700 {
+        std::process::exit(1);
+    }
+    number
+}
+
+#[test]
+fn a_crash_fails_only_its_own_input() {
+    let (_cluster, _rt, _) = two_nodes();
+    let results: Vec<_> = exits_at_700.map(0..1_000).map(Result::ok).collect();
+    assert_eq!(results, (0..1_000).map(|number| (number != 700).then_some(number)).collect::<Vec<_>>());
 }

@@ -18,10 +18,10 @@ use actinic_gcs::FunctionId;
 use actinic_macros::remote;
 use serde::{Deserialize, Serialize};
 
-use super::core::{stride, DURATION_MAX};
+use super::{coarse_time, core::duration_max};
 use crate::{
     data::{local::Local, Data},
-    object_ref::opaque::Opaque,
+    object_ref::{opaque::Opaque, ObjectRef},
     task::{
         function::RegisteredFunction,
         task_cell::{untyped, Given},
@@ -74,19 +74,20 @@ pub struct ChunkResult {
     pub(super) errors: Packed,
     /// The inputs at the end that it has not begun.
     pub(super) rest: Packed,
+    pub(super) setup: Duration,
     pub(super) took: Duration,
 }
 
-/// Runs a chunk of one function.
-pub type ChunkRunner = fn(Packed) -> Given<ChunkResult>;
+/// Runs a chunk of one function, perhaps with a shared first argument.
+pub type ChunkRunner = fn(Option<Packed>, Packed) -> Given<ChunkResult>;
 
 #[remote]
-pub(super) fn chunk(function: FunctionId, inputs: Packed) -> Result<ChunkResult, UserError> {
+pub(super) fn chunk(function: FunctionId, shared: Option<Packed>, inputs: Packed) -> Result<ChunkResult, UserError> {
     static RUNNERS: LazyLock<BTreeMap<FunctionId, ChunkRunner>> = LazyLock::new(|| {
         let functions = inventory::iter::<RegisteredFunction>.into_iter();
         functions.filter_map(|function| Some(((function.id)(), function.run_chunk?))).collect()
     });
-    RUNNERS.get(&function).ok_or("this executable lacks the function of the map")?(inputs)
+    RUNNERS.get(&function).ok_or("this executable lacks the function of the map")?(shared, inputs)
 }
 
 /// Calls `function` for each input, until the time of a chunk is over.
@@ -94,25 +95,37 @@ pub(super) fn chunk(function: FunctionId, inputs: Packed) -> Result<ChunkResult,
 /// # Errors
 /// If a value cannot be encoded or decoded. The error of a single input is that of its task, to which the task's options apply.
 pub fn run_chunk<I: Data, O: Data>(inputs: Packed, function: fn(I) -> Given<O>) -> Given<ChunkResult> {
+    run(inputs, Duration::ZERO, &function)
+}
+
+/// As [`run_chunk`]. Each call gets a clone of the shared argument, which is read once.
+///
+/// # Errors
+/// As [`run_chunk`], or the error of that argument.
+pub fn run_chunk_with<S: Data, I: Data, O: Data>(
+    shared: Packed,
+    inputs: Packed,
+    function: fn(S, I) -> Given<O>,
+) -> Given<ChunkResult> {
+    let began = Instant::now();
+    let shared = shared.unpack::<ObjectRef<S>>()?.get()?;
+    run(inputs, began.elapsed(), &|input| function(shared.clone(), input))
+}
+
+fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -> Given<O>) -> Given<ChunkResult> {
     let mut inputs = inputs.unpack::<Vec<I>>()?.into_iter();
     let len = inputs.len();
     let mut values = Vec::with_capacity(len);
     let mut errors = Errors::new();
     let began = Instant::now();
-    while inputs.len() > 0 {
-        for input in inputs.by_ref().take(stride(len)) {
-            let called = if len == 1 { Ok(Ok(function(input)?)) } else { panics::catch(|| function(input)) };
-            let failure = match called {
-                Ok(Ok(value)) => {
-                    values.push(value);
-                    continue;
-                }
-                Ok(Err(error)) => Ok(error),
-                Err(panic) => Err(panic),
-            };
-            errors.push((values.len() + errors.len(), error_of(failure)?));
+    let deadline = coarse_time() + duration_max(setup);
+    for (at, input) in inputs.by_ref().enumerate() {
+        match if len == 1 { Ok(Ok(function(input)?)) } else { panics::catch(|| function(input)) } {
+            Ok(Ok(value)) => values.push(value),
+            Ok(Err(error)) => errors.push((at, error_of(Ok(error))?)),
+            Err(panic) => errors.push((at, error_of(Err(panic))?)),
         }
-        if began.elapsed() > DURATION_MAX {
+        if coarse_time() > deadline {
             break;
         }
     }
@@ -121,6 +134,7 @@ pub fn run_chunk<I: Data, O: Data>(inputs: Packed, function: fn(I) -> Given<O>) 
         values: Packed::of(values)?,
         errors: Packed::of(errors)?,
         rest: Packed::of(Vec::from_iter(inputs))?,
+        setup,
         took,
     })
 }
