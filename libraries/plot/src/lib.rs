@@ -39,6 +39,15 @@ pub fn short(value: f64) -> String {
     }
 }
 
+/// Whole numbers on an axis have no decimals.
+fn label(value: &f64) -> String {
+    if value.fract() == 0.0 && value.abs() <= 1e5 {
+        value.to_string()
+    } else {
+        short(*value)
+    }
+}
+
 /// Longer lines have no marks at their points.
 const MARKED_POINTS_MAX: usize = 30;
 
@@ -83,7 +92,7 @@ impl Plot<'_> {
                 let y = (bottom / 1.5..top * 1.5).log_scale();
                 lines(builder.build_cartesian_2d(x, y)?, self, SeriesLabelPosition::UpperLeft)?;
             } else if is_log_x {
-                let x = (left / 1.2..right * 1.2 * (right / left).powf(0.2)).log_scale();
+                let x = (left / 1.2..right * 1.2 * (right / left).powf(0.35)).log_scale();
                 lines(builder.build_cartesian_2d(x, from_zero(bottom, top))?, self, SeriesLabelPosition::LowerRight)?;
             } else {
                 lines(
@@ -124,8 +133,8 @@ where
         .configure_mesh()
         .x_desc(plot.x)
         .y_desc(plot.y)
-        .x_label_formatter(&|value| short(*value))
-        .y_label_formatter(&|value| short(*value))
+        .x_label_formatter(&label)
+        .y_label_formatter(&label)
         .light_line_style(WHITE)
         .draw()?;
     for (at, line) in plot.lines.iter().enumerate() {
