@@ -26,7 +26,6 @@ pub(crate) static ACTOR_BYTES: Reference =
 struct Echo;
 
 enum Ping {
-    Note,
     Ask(RpcReplyPort<()>),
 }
 
@@ -41,7 +40,6 @@ impl Actor for Echo {
 
     async fn handle(&self, _: ActorRef<Ping>, message: Ping, (): &mut ()) -> Result<(), ActorProcessingErr> {
         match message {
-            Ping::Note => Ok(()),
             Ping::Ask(reply) => Ok(reply.send(())?),
         }
     }
