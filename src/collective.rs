@@ -34,7 +34,7 @@
 //! # Data and algorithms
 //!
 //! Barriers and reductions move their data directly. On one host, the ranks read each other's parts in shared memory, about 512 KiB for
-//! each rank. Between hosts, each rank streams to the next one, with the cluster's encryption. A waiting rank polls for 2 ms, and then
+//! each rank. Between hosts, each rank streams to the next one, with the cluster's encryption. A waiting rank polls for up to 2 ms, and then
 //! sleeps.
 //!
 //! Broadcasts and gathers take one step through the group's actor, with parts over 32 KiB in the object store. Reductions take that
@@ -109,7 +109,7 @@ pub enum CollectiveError {
     /// A rank has joined twice, for example after a restart of its actor.
     #[error("rank {0} has joined the collective group twice; create a new group after a restart")]
     JoinedTwice(usize),
-    /// The group's actor cannot be reached, or the calling task was cancelled.
+    /// The group was aborted, its actor cannot be reached, or the calling task was cancelled.
     #[error("the collective group is not available: {0}")]
     Unavailable(String),
 }
@@ -170,6 +170,12 @@ impl Group {
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
+    }
+
+    /// Ends the waits of all ranks with an error that has this reason. Call it if a task or actor has ended before it could join, since the
+    /// others would wait for it until the timeout.
+    pub fn abort(&self, reason: impl Into<String>) {
+        self.exchange.fail(CollectiveError::Unavailable(reason.into()));
     }
 
     /// Joins as `rank`, without waiting for the others. If the rank is invalid or taken, operations return that error.

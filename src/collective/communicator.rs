@@ -115,6 +115,7 @@ impl Communicator {
         let outcome = operation(self);
         self.failure = outcome.as_ref().err().cloned();
         match &self.failure {
+            Some(CollectiveError::Unavailable(why)) => drop(self.member.group.exchange.fail(self.member.lost(why))),
             Some(failure) => drop(self.member.group.exchange.fail(failure.clone())),
             None => self.member.on_completed(),
         }

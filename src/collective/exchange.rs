@@ -11,7 +11,7 @@ use super::{
     core::{Arrival, GroupCore, Received, Target},
     CollectiveError,
 };
-use crate::{data::Bytes, object_ref::ObjectRef};
+use crate::{data::Bytes, error::TaskErrorKind, object_ref::ObjectRef};
 
 /// The elements that one rank sends to others in a step.
 #[derive(Clone, Serialize, Deserialize)]
@@ -49,7 +49,10 @@ impl Exchange {
         let Some(presence) = presence else { return };
         let (completed, reason) = match presence.await {
             Ok(completed) => (completed, "its communicator was dropped".to_owned()),
-            Err(error) => (0, format!("its process was lost ({error})")),
+            Err(error) => match error.kind() {
+                TaskErrorKind::OwnerDied { reason, .. } => (0, format!("its process was lost ({reason})")),
+                _ => (0, format!("its process was lost ({error})")),
+            },
         };
         self.decide(|core| core.on_failure_after(completed, CollectiveError::RankLost { rank, reason }));
     }

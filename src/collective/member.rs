@@ -4,6 +4,7 @@
 //! however the data moves.
 
 use std::{
+    cell::Cell,
     fmt,
     time::{Duration, Instant},
 };
@@ -21,6 +22,10 @@ use crate::{object_ref::ObjectRef, util::presence::Presence};
 /// A rank polls with its CPU for the first time, and without it for the second. A sleep and its end take a tenth of that.
 const POLL_WITH_CPU: Duration = Duration::from_micros(50);
 const POLL_MAX: Duration = Duration::from_millis(2);
+/// A longer yield has given a whole time slice to a thread that computes. On such a busy machine a sleep ends sooner, so the next waits
+/// do not yield.
+const YIELD_MAX: Duration = Duration::from_micros(1_500);
+const BUSY_WAITS: u32 = 32;
 /// The least wait for the actor's answer to a timeout.
 const VERDICT_WAIT_MIN: Duration = Duration::from_secs(10);
 
@@ -36,23 +41,34 @@ impl Operation {
     }
 }
 
+thread_local! {
+    static WAITS_WITHOUT_YIELD: Cell<u32> = const { Cell::new(0) };
+}
+
 /// Polls for a short time, and returns whether it has succeeded. It yields, since the awaited rank may need this processor.
 pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
+    let yields = WAITS_WITHOUT_YIELD.replace(WAITS_WITHOUT_YIELD.get().saturating_sub(1)) == 0;
     let began = Instant::now();
     let mut poll_for = |limit| loop {
         if poll()? {
-            return Ok(true);
+            return Outcome::Ok(true);
         }
-        if began.elapsed() > limit {
+        let now = Instant::now();
+        if now > began + limit {
             return Ok(false);
         }
-        std::thread::yield_now();
+        if yields {
+            std::thread::yield_now();
+            if now.elapsed() > YIELD_MAX {
+                WAITS_WITHOUT_YIELD.set(BUSY_WAITS);
+            }
+        }
     };
     if poll_for(POLL_WITH_CPU)? {
         return Ok(true);
     }
     let node = context::with_thread(|thread| thread.node.clone())?;
-    blocking::blocked(&node, || poll_for(POLL_MAX))
+    Ok(yields && blocking::blocked(&node, || poll_for(POLL_MAX))?)
 }
 
 pub(super) struct Member {

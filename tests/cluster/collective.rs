@@ -7,8 +7,9 @@ use actinic::{
 };
 
 use crate::{
+    lineage::{note, runs},
     parity::on_both,
-    processes::{connect, PATIENCE},
+    processes::{connect, wait_until, PATIENCE},
 };
 
 /// Numbers of very different sizes, so that their sum depends on its order.
@@ -69,6 +70,11 @@ impl Rank {
             self.check_sums(round)?;
         }
         Ok(())
+    }
+
+    fn note_and_sum(&mut self, folder: std::path::PathBuf) -> Result<(), CollectiveError> {
+        note(&folder, &format!("rank-{}", self.communicator.rank()));
+        self.sum_for_ever()
     }
 
     fn sum_for_ever(&mut self) -> Result<(), CollectiveError> {
@@ -214,4 +220,19 @@ fn ranks_of_an_encrypted_ring_can_leave_after_their_last_sum() {
     let group = Group::new(3).algorithm(Algorithm::Ring);
     let sums: Vec<_> = (0..3).map(|rank| sum_and_leave.remote(group.clone(), rank)).collect();
     rt.get_timeout(&sums, 4 * PATIENCE).unwrap();
+}
+
+#[test]
+fn a_cancelled_rank_is_named_and_an_abort_ends_all_waits() {
+    on_all_routes(PATIENCE, |rt, ranks| {
+        let folder = tempfile::tempdir().unwrap();
+        let running: Vec<_> = ranks.iter().map(|rank| rank.note_and_sum(folder.path().to_owned())).collect();
+        wait_until("all have begun", || runs(folder.path(), "rank") == 3);
+        rt.cancel(&running[2]);
+        running[..2].iter().map(failure).for_each(|text| assert!(text.contains("rank 2 has left"), "{text}"));
+        let group = Group::new(2);
+        let alone = sum_and_leave.remote(group.clone(), 0);
+        group.abort("rank 1 never started");
+        assert!(failure(&alone).contains("never started"));
+    });
 }
