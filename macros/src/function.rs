@@ -147,6 +147,12 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
 
             #entry
 
+            ::actinic::__private::inventory::submit! {{
+                #[allow(unused_imports)]
+                use ::actinic::__private::NoRunner as _;
+                ::actinic::__private::RegisteredMap(__REMOTE.registered.id, ::actinic::__private::RunnerOf::<#name>::RUNNER)
+            }}
+
             #error
 
             #[allow(dead_code, unreachable_pub, clippy::too_many_arguments)]

@@ -64,7 +64,6 @@ pub struct RegisteredFunction {
     pub id: fn() -> FunctionId,
     /// Converts a call from another process into a task of this process.
     pub import: Importer,
-    pub(super) run_chunk: Option<ChunkRunner>,
 }
 
 inventory::collect!(RegisteredFunction);
@@ -84,13 +83,8 @@ impl<A, R> RemoteFunction<A, R> {
     where
         F::Out: Output<Refs = R>,
     {
-        let registered = RegisteredFunction {
-            name: F::NAME,
-            signature: F::SIGNATURE,
-            id: function_id::<F>,
-            import: import::<F>,
-            run_chunk: F::RUN_CHUNK,
-        };
+        let registered =
+            RegisteredFunction { name: F::NAME, signature: F::SIGNATURE, id: function_id::<F>, import: import::<F> };
         Self { submit: submit::<F>, registered }
     }
 }

@@ -23,7 +23,7 @@ use crate::{
     data::{local::Local, Data},
     object_ref::{opaque::Opaque, ObjectRef},
     task::{
-        function::RegisteredFunction,
+        function::Function,
         task_cell::{untyped, Given},
     },
 };
@@ -81,11 +81,34 @@ pub struct ChunkResult {
 /// Runs a chunk of one function, perhaps with a shared first argument.
 pub type ChunkRunner = fn(Option<Packed>, Packed) -> Given<ChunkResult>;
 
+/// The id and the runner of a function with a map, collected at link time.
+pub struct RegisteredMap(pub fn() -> FunctionId, pub Option<ChunkRunner>);
+
+inventory::collect!(RegisteredMap);
+
+/// Has the runner of `F`. If a type of `F` is invalid, [`NoRunner`] applies instead, so that the function causes only one error.
+pub struct RunnerOf<F>(std::marker::PhantomData<F>);
+
+impl<F: Function> RunnerOf<F> {
+    /// [`Function::RUN_CHUNK`].
+    pub const RUNNER: Option<ChunkRunner> = F::RUN_CHUNK;
+}
+
+/// See [`RunnerOf`].
+pub trait NoRunner {
+    /// There is none.
+    const RUNNER: Option<ChunkRunner> = None;
+}
+
+impl<F> NoRunner for RunnerOf<F> {}
+
 #[remote]
 pub(super) fn chunk(function: FunctionId, shared: Option<Packed>, inputs: Packed) -> Result<ChunkResult, UserError> {
     static RUNNERS: LazyLock<BTreeMap<FunctionId, ChunkRunner>> = LazyLock::new(|| {
-        let functions = inventory::iter::<RegisteredFunction>.into_iter();
-        functions.filter_map(|function| Some(((function.id)(), function.run_chunk?))).collect()
+        inventory::iter::<RegisteredMap>
+            .into_iter()
+            .filter_map(|RegisteredMap(id, runner)| Some((id(), (*runner)?)))
+            .collect()
     });
     RUNNERS.get(&function).ok_or("this executable lacks the function of the map")?(shared, inputs)
 }
