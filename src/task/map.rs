@@ -193,7 +193,9 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
     fn submit_chunks(&mut self) {
         let slots = self.running.slots();
         let began = Instant::now();
-        while self.running.chunks.len() < CHUNKS_PER_SLOT * slots {
+        // Before the first result, further chunks would have a single input.
+        let chunks_max = if self.read == 0 { slots } else { CHUNKS_PER_SLOT * slots };
+        while self.running.chunks.len() < chunks_max {
             let has_room = self.ended.len() < ENDED_PER_SLOT * slots;
             let Some((start, inputs)) = self.take_returned().or_else(|| has_room.then(|| self.read_inputs())?) else {
                 return;

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(super) const DURATION: Duration = Duration::from_millis(5);
 const BYTES_MAX: usize = 1 << 20;
 const LEN_MAX: usize = 1 << 16;
-/// A few inputs say little about the next thousand.
+/// A few inputs say little about the next thousand. But with a slow setup, each cautious step would repeat it.
 const GROWTH_MAX: usize = 8;
 
 /// The parts into which a chunk is divided after it has crashed its workers, to find the input that does so.
@@ -25,7 +25,8 @@ pub(super) fn duration_max(setup: Duration) -> Duration {
 /// The length after a chunk of `len` inputs, with these durations and this size of its encoded inputs and results.
 pub(super) fn next_len(len: usize, setup: Duration, took: Duration, bytes: usize) -> usize {
     let by_time = (len as u128 * duration(setup).as_nanos() / took.as_nanos().max(1)) as usize;
-    by_time.min(len * BYTES_MAX / bytes.max(1)).min(len * GROWTH_MAX).clamp(1, LEN_MAX)
+    let by_growth = if setup > DURATION { LEN_MAX } else { len * GROWTH_MAX };
+    by_time.min(len * BYTES_MAX / bytes.max(1)).min(by_growth).clamp(1, LEN_MAX)
 }
 
 #[cfg(test)]
@@ -39,6 +40,7 @@ mod tests {
         assert_eq!(next_len(1_000, us(0), us(1_000), 10_000), 5_000);
         assert_eq!(next_len(1_000, us(0), us(1_000), 100 << 20), 10);
         assert_eq!(next_len(100, us(10_000), us(50_000), 0), 200);
+        assert_eq!(next_len(1, us(10_000), us(10), 0), 10_000);
         assert_eq!(next_len(16, us(0), us(1_000_000), 0), 1);
         assert_eq!(next_len(LEN_MAX, us(0), us(0), 0), LEN_MAX);
     }
