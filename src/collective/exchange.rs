@@ -50,7 +50,9 @@ impl Exchange {
         let (completed, reason) = match presence.await {
             Ok(completed) => (completed, "its communicator was dropped".to_owned()),
             Err(error) => match error.kind() {
-                TaskErrorKind::OwnerDied { reason, .. } => (0, format!("its process was lost ({reason})")),
+                TaskErrorKind::OwnerDied { reason, .. } => {
+                    (0, format!("its process was lost ({})", reason.split(';').next().unwrap_or(reason)))
+                }
                 _ => (0, format!("its process was lost ({error})")),
             },
         };
