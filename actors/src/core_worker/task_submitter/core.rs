@@ -534,6 +534,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         while let Some(first) = of.queue.front() {
             let (share_us, runs_alone) = (of.pace.share_us(first.key), first.runs_alone);
             let Some(slot) = of.first() else {
+                of.pace.overlap.on_full(of.pace.open(), of.pace.mean_us());
                 if of.spread.as_ref().is_some_and(SpreadNodes::holds_back) {
                     self.held_back.insert(class);
                 }
@@ -541,6 +542,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             };
             let Some(held) = self.held.at(slot) else { return };
             if !held.has_room(share_us) || (runs_alone && !held.is_empty()) {
+                of.pace.overlap.on_full(of.pace.open(), of.pace.mean_us());
                 of.shared.delays_first = held.under_way.is_empty();
                 let Some(spread) = &mut of.spread else { return self.send_additional(class, effects) };
                 spread.set_busy(held.lease.node);

@@ -3,6 +3,8 @@
 //! In a graph, few tasks are ready at a time. All fit into the pipeline of one worker, so no queue forms, although a second worker
 //! could halve the time. So the owner adds up the work that it has sent behind other tasks. When that reaches [`SPREAD_US`] for each
 //! lease, it requests up to twice as many. A single burst never reaches that sum, since a pipeline is shorter.
+//!
+//! Tasks of a few milliseconds wait at the owner instead, too briefly for another lease. The last of each such queue counts, too.
 
 use super::SPREAD_US;
 
@@ -13,17 +15,30 @@ pub(super) struct Overlap {
     behind_us: u64,
     /// The most tasks that were ready together.
     width: u64,
+    /// The same while the current queue has found no room.
+    queued_width: u64,
 }
 
 impl Overlap {
     /// If fewer than one of so many tasks wait, a further worker gains too little.
     const RARE: u64 = 8;
 
+    /// A queue behind longer tasks lasts until any node can grant a lease.
+    const BRIEF_US_MAX: u64 = 4 * SPREAD_US;
+
+    /// No lease has room for the first queued task.
+    pub(super) fn on_full(&mut self, open: u64, mean_us: Option<u64>) {
+        if mean_us.is_some_and(|mean_us| mean_us <= Self::BRIEF_US_MAX) {
+            self.queued_width = self.queued_width.max(open);
+        }
+    }
+
     /// The last queued task was sent, and `open` ones are unfinished.
     pub(super) fn on_sent(&mut self, share_us: u64, is_behind: bool, open: u64, leases: u32) {
-        if is_behind {
+        let queued_width = std::mem::take(&mut self.queued_width);
+        if is_behind || queued_width > u64::from(leases) {
             self.behind_us = (self.behind_us + share_us).min(2 * SPREAD_US * u64::from(leases));
-            self.width = self.width.max(open);
+            self.width = self.width.max(open).max(queued_width);
         } else {
             self.behind_us = self.behind_us.saturating_sub(share_us.div_ceil(Self::RARE));
         }

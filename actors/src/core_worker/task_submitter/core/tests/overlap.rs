@@ -19,7 +19,7 @@ fn demands(rows: u64, width: u64, task_us: u64) -> Vec<u32> {
 
 #[test]
 fn tasks_that_keep_waiting_at_a_worker_request_another() {
-    for (width, task_us) in [(2, 100), (2, 1_000), (8, 100)] {
+    for (width, task_us) in [(2, 100), (2, 1_000), (2, 1_500), (8, 100)] {
         let demands = demands(100, width, task_us);
         assert_eq!((demands.iter().max(), demands.last()), (Some(&2), Some(&1)), "{width} of {task_us} µs");
     }
