@@ -183,6 +183,12 @@ impl Shelf {
         Self
     }
 
+    /// Without a yield, which takes a whole time slice on a busy machine.
+    fn glance(&self, gate: Gate) -> usize {
+        let _inside = gate.enter();
+        1
+    }
+
     fn read(&self, gate: Gate) -> usize {
         let _inside = gate.enter();
         std::thread::yield_now();

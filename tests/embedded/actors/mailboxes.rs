@@ -117,9 +117,9 @@ fn calls_with_dropped_results_all_run() {
         let rt = runtime(2);
         let log = Shelf::remote();
         let gate = Gate::new();
-        let mut last = log.read(gate);
+        let mut last = log.glance(gate);
         for _ in 0..200_000 {
-            last = log.read(gate);
+            last = log.glance(gate);
         }
         assert_eq!(rt.get(&last).unwrap(), 1);
         assert_eq!(gate.arrived(), 200_001);
