@@ -3,6 +3,8 @@
 //! `#[remote]` generates a handle for each class, which wraps an [`ActorHandle`]. An actor is in this process or in a worker of the
 //! cluster; its handle is the same in both cases.
 
+pub(crate) mod call;
+pub(crate) mod class;
 mod create;
 pub(crate) mod method;
 mod place;
@@ -16,9 +18,11 @@ pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creati
 pub(crate) use self::place::Place;
 
 use std::{
+    any::TypeId,
     collections::{btree_map::Entry, BTreeSet},
     fmt,
     hash::{Hash, Hasher},
+    marker::PhantomData,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -48,10 +52,10 @@ use actinic_actors::{
 use actinic_gcs::{spec, ActorId};
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
-use self::{create::typed, place::Referent};
+use self::{class::ClassEntry, create::typed, place::Referent};
 use crate::{
     data::Data,
-    entity::address::{EntityRef, TypedEntity},
+    entity::address::EntityRef,
     error::{Error, Result},
     object_ref::{ObjectCell, ObjectRef},
     runtime::services::Services,
@@ -110,7 +114,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// After a kill, a handle that leaves its process has no id: its calls, `watch` and `link` give errors.
     #[must_use]
     fn current() -> Option<Self> {
-        ActorHandle::current().map(Self::from_raw)
+        Some(Self::from_raw(AnyHandle::current(TypeId::of::<Self::Actor>())?.cast()))
     }
 
     /// Calls `tick` every `period`, as long as a handle exists. See [`ActorHandle::timer`].
@@ -193,27 +197,26 @@ pub trait Handle: Clone + Send + Sync + 'static {
 }
 
 /// A handle to an actor. After its last handle is dropped, the actor answers the remaining calls and ends, unless it is detached.
-pub struct ActorHandle<A: Send + Sync + 'static>(Referent<A>);
+pub struct ActorHandle<A: Send + Sync + 'static>(Referent, PhantomData<fn() -> A>);
+
+/// A handle to an actor of any class.
+pub(crate) type AnyHandle = ActorHandle<()>;
 
 /// A handle that does not keep its actor alive.
-pub struct WeakHandle<A: Send + Sync + 'static>(WeakPlace<A>);
+pub struct WeakHandle<A: Send + Sync + 'static>(WeakPlace, PhantomData<fn() -> A>);
 
-enum WeakPlace<A: Send + Sync + 'static> {
-    Here(Weak<ActorCell<A>>),
+#[derive(Clone)]
+enum WeakPlace {
+    Here(Weak<ActorCell>),
     There(WeakRemoteActor),
-    Entity(Arc<TypedEntity<A>>),
+    Entity(Arc<EntityRef>),
     /// The actor could not be created.
     Nowhere,
 }
 
 impl<A: Send + Sync + 'static> Clone for WeakHandle<A> {
     fn clone(&self) -> Self {
-        Self(match &self.0 {
-            WeakPlace::Here(cell) => WeakPlace::Here(cell.clone()),
-            WeakPlace::There(remote) => WeakPlace::There(remote.clone()),
-            WeakPlace::Entity(entity) => WeakPlace::Entity(entity.clone()),
-            WeakPlace::Nowhere => WeakPlace::Nowhere,
-        })
+        Self(self.0.clone(), PhantomData)
     }
 }
 
@@ -244,19 +247,19 @@ impl<A: Send + Sync + 'static> WeakHandle<A> {
 impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Creates another handle to an actor of this process. `None` if the actor has ended. If no handle exists at present, also
     /// `None`, unless `revived` is set.
-    pub(crate) fn to(cell: &Arc<ActorCell<A>>, revived: bool) -> Option<Self> {
+    pub(crate) fn to(cell: &Arc<ActorCell>, revived: bool) -> Option<Self> {
         cell.hold(revived).then(|| Self::here(cell.clone()))
     }
 
-    fn current() -> Option<Self> {
+    fn current(class: TypeId) -> Option<Self> {
         let task = context::current_task()?;
         let kind = task.head().kind();
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
         let cell =
             task.local_actor().or_else(|| context::with_thread(|thread| thread.node.actors.get(actor)).ok()?)?;
-        let cell = cell.into_any().downcast::<ActorCell<A>>().ok()?;
+        let cell = Some(cell.into_cell()).filter(|cell| cell.class() == class)?;
         if let Some(entity) = EntityRef::of_cell(&*cell) {
-            return Some(Self::of_entity(entity.typed()));
+            return Some(Self::of_entity(entity));
         }
         // A killed actor counts no further handles, but its code that still runs expects one.
         let Some(handle) = Self::to(&cell, true) else { return Some(Self::here(cell)) };
@@ -376,7 +379,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Err(error) => return ObjectRef::failed(error),
         };
         // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
-        let stop = Arc::new(stop::StopOnDrop(self.clone()));
+        let stop = Arc::new(stop::StopOnDrop(self.clone().cast()));
         let _ = self.engine().map(|node| Services::of(&node).forwarders.flush(self.id().ok(), stop));
         exit
     }
@@ -396,7 +399,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// As [`ActorHandle::watch`], but ready only once the state is dropped.
-    pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell<A>>) -> ObjectRef<Exit> {
+    pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell>) -> ObjectRef<Exit> {
         let object = ObjectCell::<Exit>::pending(context::next_put(cell.node()).1);
         let (watcher, own) = (Watcher(object.clone()), cell.clone());
         let on_death = move |exit| own.after_drop(Box::new(move || watcher.fill(exit)));
@@ -495,7 +498,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     pub(crate) fn after_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
         match self.place() {
             Ok(Place::Here(cell)) => {
-                let weak: Weak<dyn AnyActor> = Arc::<ActorCell<A>>::downgrade(cell);
+                let weak: Weak<dyn AnyActor> = Arc::<ActorCell>::downgrade(cell);
                 cell.node().supervisor.watch(cell.id(), after_orderly_end(cell.node(), weak, Box::new(on_death)));
             }
             Ok(Place::There(remote)) => remote.on_death(Box::new(on_death)),
@@ -546,12 +549,15 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Returns a handle that does not keep the actor alive.
     #[must_use]
     pub fn downgrade(&self) -> WeakHandle<A> {
-        WeakHandle(match self.place() {
-            Ok(Place::Here(cell)) => WeakPlace::Here(Arc::downgrade(cell)),
-            Ok(Place::There(remote)) => WeakPlace::There(remote.downgrade()),
-            Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers().typed()),
-            Err(_) => WeakPlace::Nowhere,
-        })
+        WeakHandle(
+            match self.place() {
+                Ok(Place::Here(cell)) => WeakPlace::Here(Arc::downgrade(cell)),
+                Ok(Place::There(remote)) => WeakPlace::There(remote.downgrade()),
+                Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers().into()),
+                Err(_) => WeakPlace::Nowhere,
+            },
+            PhantomData,
+        )
     }
 
     /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false`, the timer is cancelled, or the
@@ -615,7 +621,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
 /// As [`ActorHandle::timer`], within the actor. The timer needs no handle, since an accepted call may wait for it.
 fn start_own_timer<A: Send + Sync + 'static>(
-    cell: &Arc<ActorCell<A>>,
+    cell: &Arc<ActorCell>,
     period: Duration,
     repeat: bool,
     tick: impl Fn(&ActorHandle<A>) -> bool + Send + Sync + 'static,
@@ -750,20 +756,24 @@ impl Runtime {
     /// # Errors
     /// If there is none, or it has another class.
     pub fn get_actor_in<H: Handle>(&self, namespace: &str, name: &str) -> Result<H> {
+        Ok(H::from_raw(self.find_actor(ClassEntry::of::<H::Actor>(), namespace, name)?.cast()))
+    }
+
+    fn find_actor(&self, class: &'static ClassEntry, namespace: &str, name: &str) -> Result<AnyHandle> {
         let no_such_actor = || Error::NoSuchActor { name: name.to_owned(), namespace: namespace.to_owned() };
         let here = match self.node.actors.find(namespace, name) {
-            Some(cell) => typed::<H::Actor>(&self.node, cell, name)?,
+            Some(cell) => typed(class, &self.node, cell, name)?,
             None => None,
         };
         let handle = match (here, CoreWorker::of(&self.node)) {
             (Some(handle), _) => handle,
             (None, Some(core)) => {
-                let search = || remote::find::<H::Actor>(&core, &self.node.gcs, namespace, name);
+                let search = || remote::find(class, &core, &self.node.gcs, namespace, name);
                 blocking::briefly_blocked(&self.node, search)?.ok_or_else(no_such_actor)?
             }
             (None, None) => return Err(no_such_actor()),
         };
-        Ok(H::from_raw(handle.raw().clone()))
+        Ok(handle)
     }
 
     /// The names of living actors in `namespace`. If the control store of a cluster cannot be reached, it has only in-process ones.

@@ -61,7 +61,7 @@
 mod activation;
 mod actor_cache;
 pub(crate) mod address;
-pub(crate) mod call;
+mod call;
 pub(crate) mod class;
 mod client;
 mod clock;
@@ -72,16 +72,18 @@ pub(crate) mod directory;
 mod gauges;
 mod host;
 mod host_actor;
+pub(crate) mod hosted_call;
 pub(crate) mod identity;
 mod journal;
 mod keeper;
 mod member;
+pub(crate) mod method;
 mod mover;
 mod own_timer;
 pub(crate) mod pace;
 #[cfg(feature = "web")]
 mod probe;
-mod remote_call;
+pub(crate) mod remote_call;
 pub(crate) mod replica;
 mod router;
 pub(crate) mod rows;
@@ -128,10 +130,11 @@ pub use self::{
     },
 };
 use crate::{
-    actor::method::Method,
-    actor::{remote::own_name, ActorHandle, Handle, Place},
+    actor::method::MethodEntry,
+    actor::{ActorHandle, Handle, Place},
     object_ref::{ObjectCell, ObjectRef},
-    task::arg::{Arg, ArgSet},
+    task::arg::Arg,
+    task::task_cell::args::{dropped, AnyArgs},
 };
 
 /// The maximum size of a reminder's name.
@@ -170,7 +173,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
     #[must_use]
     fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
         let entity = entity_ref(self).and_then(|entity| entity.with_idempotency_key(key.as_ref()));
-        Self::from_raw(entity.map(EntityRef::typed).map_or_else(ActorHandle::nowhere, ActorHandle::of_entity))
+        Self::from_raw(entity.map_or_else(ActorHandle::nowhere, ActorHandle::of_entity))
     }
 
     /// A sender for a message that is delivered as soon as it is stored.
@@ -252,13 +255,15 @@ impl Sender {
         Self { to: address_of(handle), reminder, if_absent: false, key }
     }
 
-    pub(crate) fn send<M: Method>(self, args: M::Args) -> ObjectRef<()> {
+    pub(crate) fn send(self, method: &MethodEntry, args: &dyn AnyArgs) -> ObjectRef<()> {
         let message = self.to.and_then(|to| {
             // The trace of a periodic reminder would never end.
             let is_once = matches!(self.reminder, None | Some((_, _, 0)));
             let action = Action::Call {
-                method: own_name(M::INFO).to_owned(),
-                input: Input::Stored(stored(&args.resolve()?)?),
+                method: method.own_name().to_owned(),
+                input: Input::Stored(
+                    method.codec().store(&args.resolve(false).ok_or_else(dropped)??, Vec::new())?.into(),
+                ),
                 version: class::named(to.class_name()).map_or(0, class::EntityType::version),
                 trace: crate::task::trace::current().filter(|_| is_once),
                 key: self.key.filter(|_| is_once),
@@ -278,11 +283,6 @@ impl Sender {
             Ok(Message { to, action })
         });
         message.map_or_else(fail_message, post)
-    }
-
-    /// For classes that are not of entities, which have no sender.
-    pub(crate) fn refuse<A>(self, _args: A) -> ObjectRef<()> {
-        ObjectRef::failed(TaskErrorKind::codec("a handle", "it refers to no entity".to_owned()))
     }
 }
 
@@ -410,6 +410,6 @@ impl<'a> Stored<'a> {
 #[doc(hidden)]
 pub fn entity_of<A: EntityClass>(key: Arg<A::Key>) -> A::Handle {
     let address = key.resolve().and_then(|key| Address::of_key(A::entity_type(), &key));
-    let entity = address.map(|address| EntityRef::new(A::entity_type(), address).typed());
+    let entity = address.map(|address| EntityRef::new(A::entity_type(), address));
     A::Handle::from_raw(entity.map_or_else(ActorHandle::nowhere, ActorHandle::of_entity))
 }

@@ -6,6 +6,7 @@
 pub(crate) mod as_completed;
 pub(crate) mod borrowed;
 pub(crate) mod opaque;
+mod value;
 
 use std::{
     any::Any,
@@ -23,14 +24,11 @@ use std::{
 
 use actinic_actors::{
     core_worker::{CoreWorker, FingerprintHasher},
-    data::codec::{self, AnyRef, Encoded, Measured, OwnedMeasured, Parts},
-    error::{sentence, TaskError, TaskErrorKind},
-    panics,
+    data::codec::{self, AnyRef},
+    error::{TaskError, TaskErrorKind},
     runtime::{
         blocking, cancel,
-        context::{self, PendingAwait, ThreadState},
-        counters::{Count, Counters},
-        engine::Engine,
+        context::{self, PendingAwait},
         polling, recursion,
         references::{BorrowedRef, OwnedRef, Untyped},
         remote_object::Fetching,
@@ -45,6 +43,8 @@ use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
+use self::value::read;
+pub(crate) use self::value::{codec_error, decode, encode, encoded, parts_here, remote, seal, seal_if_large};
 use crate::{data::Data, object_ref::borrowed::BorrowedObject};
 
 /// An object of a known type.
@@ -80,12 +80,35 @@ impl<T> Clone for ObjectRef<T> {
 
 impl<T> Drop for ObjectRef<T> {
     fn drop(&mut self) {
-        // The last reference to a value that may contain references itself, such as a linked list.
-        let is_last = |cell: &Arc<_>| std::mem::needs_drop::<T>() && Arc::strong_count(cell) == 1;
-        if let Some(cell) = self.cell.take_if(|cell| is_last(cell)) {
-            let object: Arc<dyn Object> = cell;
-            recursion::bounded(move || drop(object));
+        if std::mem::needs_drop::<T>() {
+            if let Some(cell) = self.cell.take() {
+                release(cell);
+            }
         }
+    }
+}
+
+/// Drops a reference to a value that may contain references itself, such as a linked list.
+fn release(object: Arc<dyn Object>) {
+    if Arc::strong_count(&object) == 1 {
+        recursion::bounded(move || drop(object));
+    }
+}
+
+/// Returns `Ok` if the object is ready.
+fn wait_for(
+    object: &dyn Fn() -> Arc<dyn Object>,
+    is_ready: &dyn Fn() -> bool,
+    deadline: Option<Instant>,
+) -> Result<(), TaskError> {
+    let waited = blocking::help_or_wait(object, is_ready, deadline);
+    if waited.as_ref().is_err_and(TaskError::is_timeout) {
+        // With a short timeout the state of another process's object may still be unknown.
+        borrowed::catch_up(&[object()]);
+    }
+    match is_ready() {
+        true => Ok(()),
+        false => Err(waited.err().unwrap_or_else(|| TaskErrorKind::TimedOut { waited: Duration::ZERO }.into())),
     }
 }
 
@@ -103,13 +126,7 @@ impl<T: Data> ObjectRef<T> {
     /// A reference that is ready with `error`.
     #[must_use]
     pub fn failed(error: TaskError) -> Self {
-        let id = ObjectId::of_return(without_task(), 0);
-        Self::of(Arc::new(ObjectCell {
-            id,
-            slot: ResultSlot::filled(Err(error)),
-            producer: Mutex::default(),
-            hash: AtomicU64::new(0),
-        }))
+        Self::of(ObjectCell::filled(ObjectId::of_return(without_task(), 0), Err(error)))
     }
 
     /// The id of the object.
@@ -182,17 +199,12 @@ impl<T: Data> ObjectRef<T> {
     }
 
     pub(crate) fn get_until(&self, deadline: Option<Instant>) -> Result<T, TaskError> {
-        if let Some(outcome) = self.cell().slot().outcome() {
-            return read(outcome, deadline);
-        }
-        let waited = blocking::help_or_wait(|| self.as_object(), || self.has_come(), deadline);
-        if waited.as_ref().is_err_and(TaskError::is_timeout) {
-            // With a short timeout the state of another process's object may still be unknown.
-            borrowed::catch_up(&[self.as_object()]);
-        }
-        match self.cell().slot().outcome() {
-            Some(outcome) => read(outcome, deadline),
-            None => Err(waited.err().unwrap_or_else(|| TaskErrorKind::TimedOut { waited: Duration::ZERO }.into())),
+        let slot = self.cell().slot();
+        loop {
+            match slot.outcome() {
+                Some(outcome) => return read(outcome, deadline),
+                None => wait_for(&|| self.as_object(), &|| slot.outcome().is_some(), deadline)?,
+            }
         }
     }
 
@@ -272,136 +284,6 @@ fn without_task() -> TaskId {
     TaskId(u128::from(process) << 64 | u128::from(NEXT.fetch_add(1, Ordering::Relaxed)))
 }
 
-/// Reads a value: a clone of a value in memory, or a view of one in the store. An object on another node is first brought to this
-/// one.
-fn read<T: Data>(outcome: &Outcome<T>, deadline: Option<Instant>) -> Result<T, TaskError> {
-    match outcome {
-        Ok(Stored::Remote(remote)) => {
-            let parts = context::with_thread(|thread| remote.parts(&thread.node, deadline)).unwrap_or_else(|_| {
-                let message =
-                    "the value was in the memory of the cluster, and the runtime was shut down; read it before that"
-                        .to_owned();
-                Err(TaskErrorKind::ObjectStore { message }.into())
-            })?;
-            decode(&parts)
-        }
-        Ok(Stored::Live(value)) => Ok(value.clone()),
-        Ok(Stored::Encoded(parts)) => decode(parts),
-        Ok(Stored::InStore(object)) => {
-            let parts = object.parts().map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) })?;
-            decode(&parts)
-        }
-        Err(error) => Err(error.read()),
-    }
-}
-
-/// Decodes a value.
-pub(crate) fn decode<T: Data>(parts: &Parts) -> Result<T, TaskError> {
-    codec::decode(parts).map_err(|error| codec_error::<T>(&error))
-}
-
-/// Encodes a value.
-pub(crate) fn encode<T: Data>(value: &T) -> Result<Parts, TaskError> {
-    Ok(codec::encode(value).map_err(|error| codec_error::<T>(&error))?.into())
-}
-
-/// The wire form of the value in `slot`. `None` if the slot is empty.
-pub(crate) fn encoded<T: Data>(slot: &ResultSlot<T>) -> Option<Result<WireForm, TaskError>> {
-    match slot.outcome()? {
-        // Another process has requested the value. If its `Serialize` panics, that is the answer.
-        Ok(Stored::Live(value)) => Some(
-            panics::catch(|| encode(value).map(WireForm::Inline))
-                .unwrap_or_else(|panic| Err(TaskErrorKind::codec(std::any::type_name::<T>(), panic.message))),
-        ),
-        Ok(Stored::Remote(remote)) => Some(Ok(WireForm::Remote(remote.clone()))),
-        _ => Some(parts_here(slot).map(WireForm::Inline)),
-    }
-}
-
-/// The locator of the value in `slot`, if it is a large one in the memory of some node.
-pub(crate) fn remote<T>(slot: &ResultSlot<T>) -> Option<Arc<RemoteObject>> {
-    match slot.outcome()? {
-        Ok(Stored::Remote(remote)) => Some(remote.clone()),
-        _ => None,
-    }
-}
-
-/// The encoded value in `slot`, which is on this machine.
-pub(crate) fn parts_here<T>(slot: &ResultSlot<T>) -> Result<Parts, TaskError> {
-    match slot.outcome() {
-        Some(Ok(Stored::Encoded(parts))) => Ok(Parts::clone(parts)),
-        Some(Ok(Stored::InStore(object))) => {
-            object.parts().map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) }.into())
-        }
-        Some(Err(error)) => Err(error.read()),
-        Some(Ok(Stored::Live(_) | Stored::Remote(_))) | None => {
-            let message = "its bytes were requested, but are not on this machine".to_owned();
-            Err(TaskErrorKind::ObjectStore { message }.into())
-        }
-    }
-}
-
-pub(crate) fn codec_error<T>(error: &codec::CodecError) -> TaskError {
-    TaskErrorKind::Codec { type_name: std::any::type_name::<T>().to_owned(), message: sentence(error) }.into()
-}
-
-/// Creates an object of `value`: unencoded if it is small, otherwise in the store.
-#[inline]
-pub(crate) fn seal<T: Data>(node: &Arc<Engine>, counters: &Counters, id: ObjectId, value: T) -> Outcome<T> {
-    counters.add(Count::Objects, 1);
-    if !std::mem::needs_drop::<T>() && size_of::<T>() <= node.config.inline_bytes_max {
-        counters.add(Count::ObjectBytes, size_of::<T>() as u64);
-        return Ok(Stored::Live(value));
-    }
-    measure_and_seal(node, counters, id, value)
-}
-
-fn measure_and_seal<T: Data>(node: &Arc<Engine>, counters: &Counters, id: ObjectId, value: T) -> Outcome<T> {
-    match codec::encode_owned_if_larger(value, node.config.inline_bytes_max)
-        .map_err(|error| codec_error::<T>(&error))?
-    {
-        OwnedMeasured::Large(encoded) => {
-            counters.add(Count::ObjectBytes, encoded.size_bytes() as u64);
-            store(node, id, encoded)
-        }
-        OwnedMeasured::Small(value, size) => {
-            counters.add(Count::ObjectBytes, size as u64);
-            Ok(Stored::Live(value))
-        }
-    }
-}
-
-/// Stores an encoded value in shared memory: that of the node in a cluster, otherwise that of this process.
-fn store<T>(node: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<T> {
-    let stored = if let Some(cluster) = CoreWorker::of(node) {
-        Stored::Remote(cluster.values.objects.put(node, id, encoded)?)
-    } else {
-        let put = node.store().and_then(|store| store.put(id, encoded));
-        let object = put.map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) })?;
-        node.observer.on_object(&object, (id, object.size_bytes() as u64, node.id), true);
-        Stored::InStore(object)
-    };
-    let maker = context::current_task().map_or("the driver".to_owned(), |task| task.head().name().to_owned());
-    node.observer.on_object_made(id, if id.is_put() { format!("an argument in {maker}") } else { maker });
-    Ok(stored)
-}
-
-/// Creates an object of `value` if it is large. `None` if it is small or cannot be encoded.
-pub(crate) fn seal_if_large<T: Data>(thread: &ThreadState, value: &T) -> Option<ObjectRef<T>> {
-    let node = &thread.node;
-    let limit = node.config.inline_bytes_max;
-    if !std::mem::needs_drop::<T>() && size_of::<T>() <= limit {
-        return None;
-    }
-    // If the encoding fails or panics, the task gets the error when it is sent.
-    let measured = panics::catch(|| codec::encode_if_larger(value, limit));
-    let Ok(Ok(Measured::Large(encoded))) = measured else { return None };
-    let (_, id) = context::next_put(node);
-    thread.counters.add(Count::Objects, 1);
-    thread.counters.add(Count::ObjectBytes, encoded.size_bytes() as u64);
-    Some(ObjectRef::of(ObjectCell::filled(id, store(node, id, encoded))))
-}
-
 /// An object that is not the single result of a task: from `put`, or one of several results.
 pub(crate) struct ObjectCell<T> {
     id: ObjectId,
@@ -417,6 +299,13 @@ enum Producer {
     Unfinished(Arc<dyn Task>),
     /// The task refers to its objects, too. So they keep only its children.
     Ended(Option<Arc<Children>>),
+}
+
+fn cancel_children_of(producer: &Mutex<Option<Producer>>, task: TaskId) {
+    let Some(Producer::Ended(children)) = producer.lock().clone() else { return };
+    children.iter().for_each(|children| cancel::cancel_children_of_ended(children, task));
+    let _ =
+        context::with_thread(|thread| CoreWorker::of(&thread.node).map(|core| core.children.cancel_children_of(task)));
 }
 
 impl<T: Data> ObjectCell<T> {
@@ -492,11 +381,7 @@ impl<T: Data> Object for ObjectCell<T> {
     }
 
     fn cancel_children(&self) {
-        let Some(Producer::Ended(children)) = self.producer.lock().clone() else { return };
-        children.iter().for_each(|children| cancel::cancel_children_of_ended(children, self.id.task));
-        let _ = context::with_thread(|thread| {
-            CoreWorker::of(&thread.node).map(|core| core.children.cancel_children_of(self.id.task))
-        });
+        cancel_children_of(&self.producer, self.id.task);
     }
 
     fn encoded(&self) -> Option<Result<WireForm, TaskError>> {

@@ -343,7 +343,7 @@ impl Runtime {
         let _entered = context::enter_if_other(&self.node);
         context::with_thread(|thread| {
             let (_, id) = context::next_put(&thread.node);
-            let stored = seal(&thread.node, &thread.counters, id, value)?;
+            let stored = seal(&thread.node, id, value)?;
             if !matches!(stored, Stored::Live(_)) {
                 thread.node.observer.on_object_made(id, format!("put at {}:{}", place.file(), place.line()));
             }

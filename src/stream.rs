@@ -45,8 +45,9 @@ use self::remote::{ConsumerEnd, DueCredit, ProducerEnd};
 use crate::{
     data::Data,
     object_ref::{seal, ObjectCell, ObjectRef},
+    task::arg::ArgSet,
     task::output::{failed_here, Output},
-    task::task_cell::{Invoke, TaskCell},
+    task::task_cell::TaskCell,
 };
 
 /// The default number of objects that a task may be ahead of its consumer.
@@ -156,7 +157,7 @@ impl<T> Inner<T> {
 impl<T: Data> Streaming<T> {
     fn seal_next(&self, node: &Arc<Engine>, value: T) -> Result<ObjectRef<T>, TaskError> {
         let id = ObjectId::of_return(self.producer, self.inner.lock().delivered);
-        let sealed = context::with_thread(|thread| seal(node, &thread.counters, id, value))??;
+        let sealed = context::with_thread(|_| seal(node, id, value))??;
         Ok(ObjectRef::of(ObjectCell::filled(id, Ok(sealed))))
     }
 
@@ -257,8 +258,11 @@ impl<T: Data> Output for Streaming<T> {
         Ok(())
     }
 
-    fn objects<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Vec<Arc<dyn Object>> {
-        vec![cell.output().serve()]
+    fn objects<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Vec<Arc<dyn Object>>
+    where
+        TaskCell<K, P, Self>: Task,
+    {
+        vec![cell.out.serve()]
     }
 
     fn new(task: TaskId, options: Option<&TaskOptions>) -> Self {
@@ -331,9 +335,12 @@ impl<T: Data> Output for Streaming<T> {
         self.inner.lock().is_paused
     }
 
-    fn refs<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> ObjectRefStream<T> {
+    fn refs<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> ObjectRefStream<T>
+    where
+        TaskCell<K, P, Self>: Task,
+    {
         let task: Arc<dyn Task> = cell.clone();
-        ObjectRefStream { inner: cell.output().inner.clone(), task: Some(task), awaited: PendingAwait::default() }
+        ObjectRefStream { inner: cell.out.inner.clone(), task: Some(task), awaited: PendingAwait::default() }
     }
 
     fn failed(error: TaskError, _num_returns: Option<usize>) -> ObjectRefStream<T> {

@@ -77,3 +77,5 @@ mod sync;
 mod text;
 mod thread_safe;
 mod ticks;
+
+pub use self::sync::{BriefMutex, Yield};

@@ -129,8 +129,14 @@ fn log(what: &str, Panic { message, location }: Panic) {
 /// Drops a value of a user's type. A panic in its `Drop` is logged.
 pub fn contain_drop<T>(value: T) {
     if std::mem::needs_drop::<T>() {
-        contain("the `Drop` of a value", || drop(value));
+        let mut value = Some(value);
+        contain_drop_by(&mut || drop(value.take()));
     }
+}
+
+/// As [`contain_drop`], for code that drops the value. It is compiled once.
+pub fn contain_drop_by(drop_value: &mut dyn FnMut()) {
+    contain("the `Drop` of a value", drop_value);
 }
 
 fn message_of(payload: &(dyn Any + Send)) -> String {

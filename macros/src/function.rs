@@ -271,7 +271,7 @@ pub(crate) fn known_id(id_function: &TokenStream) -> TokenStream {
     quote! {
         fn id() -> ::actinic::__private::FunctionId {
             static ID: ::std::sync::OnceLock<::actinic::__private::FunctionId> = ::std::sync::OnceLock::new();
-            *ID.get_or_init(::actinic::__private::#id_function::<Self>)
+            ::actinic::__private::cached_id(&ID, ::actinic::__private::#id_function::<Self>)
         }
     }
 }

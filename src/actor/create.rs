@@ -16,7 +16,7 @@ use actinic_actors::{
     runtime::{
         actor::{
             cell::{ActorParts, OnChildDeath},
-            ActorCell, AnyActor, CheckpointFns, Extras,
+            ActorCell, AnyActor, CheckpointFns, Extras, Factory, StateCodec,
         },
         context::{self, group, ThreadState},
         counters::Count,
@@ -29,18 +29,19 @@ use actinic_actors::{
 use actinic_gcs::{
     spec::{self, ActorSpec, Limit},
     tables::{IfExists, TableError},
-    ActorId, ObjectId, TaskId,
+    ActorId, TaskId,
 };
-use parking_lot::Mutex;
 use serde::{de::DeserializeOwned, Serialize};
 
-use super::{remote, ActorClass, ActorHandle, Handle};
+use super::{
+    class::{erased, ClassEntry},
+    remote, ActorClass, ActorHandle, AnyHandle, Handle,
+};
 use crate::{
-    entity::address::EntityRef,
     error::{Error, Result},
     runtime::running,
     runtime::services::Services,
-    task::arg::ArgSet,
+    task::task_cell::args::{AnyArgs, ArgSlot},
 };
 
 /// The options of an actor of class `A`, with the functions that save its state.
@@ -66,23 +67,25 @@ pub fn checkpoint_fns<A: Serialize + DeserializeOwned + 'static>(every: u64) -> 
         every,
         save: |state| codec::encode(state).map(Into::into).map_err(|error| sentence(&error)),
         load: |parts| codec::decode(parts).map_err(|error| sentence(&error)),
-        replay: super::replay::replay::<A>,
+        replay: super::replay::replay,
     }
 }
 
 /// Creates an actor. If that fails, the calls of its handle return the error.
 pub fn create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> A::Handle {
-    try_create(args, creation).unwrap_or_else(|error| {
-        let error = match error {
-            Error::Task(error) => error,
-            other => TaskErrorKind::ActorDied {
-                actor: A::NAME.to_owned(),
-                method: "new".to_owned(),
-                reason: other.to_string(),
-            }
-            .into(),
-        };
-        A::Handle::from_raw(ActorHandle::nowhere(error))
+    match try_create(args, creation) {
+        Ok(handle) => handle,
+        Err(error) => A::Handle::from_raw(failed(A::NAME, error).cast()),
+    }
+}
+
+fn failed(class: &str, error: Error) -> AnyHandle {
+    AnyHandle::nowhere(match error {
+        Error::Task(error) => error,
+        other => {
+            TaskErrorKind::ActorDied { actor: class.to_owned(), method: "new".to_owned(), reason: other.to_string() }
+                .into()
+        }
     })
 }
 
@@ -90,8 +93,22 @@ pub fn create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> A::Handle 
 ///
 /// # Errors
 /// If the name is taken, the demand can never be met, an option is invalid, or no runtime is running.
-pub fn try_create<A: ActorClass>(args: A::Args, mut creation: Creation<A>) -> Result<A::Handle> {
-    check::<A>(&creation)?;
+pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result<A::Handle> {
+    let Creation { options, checkpoints, is_in_process } = creation;
+    let creation = AnyCreation { options, checkpoints: erased(checkpoints), is_in_process };
+    let handle = create_as(const { ClassEntry::of::<A>() }, Box::new(ArgSlot::new(Some(args))), creation)?;
+    Ok(A::Handle::from_raw(handle.cast()))
+}
+
+/// A [`Creation`] of any class.
+pub(super) struct AnyCreation {
+    pub(super) options: ActorOptions,
+    pub(super) checkpoints: Option<Box<dyn StateCodec>>,
+    is_in_process: bool,
+}
+
+fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: AnyCreation) -> Result<AnyHandle> {
+    check(class, &creation)?;
     context::with_thread(|thread| {
         let node = &thread.node;
         if let Some(id) =
@@ -100,10 +117,10 @@ pub fn try_create<A: ActorClass>(args: A::Args, mut creation: Creation<A>) -> Re
             let hint = "it belongs to another runtime; call `enter` on that runtime first".to_owned();
             return Err(Error::Setting { name: "supervisor", value: id.to_string(), hint });
         }
-        let is_local = creation.is_in_process || A::IS_IN_PROCESS;
+        let is_local = creation.is_in_process || class.is_in_process;
         let ActorOptions { strategy, labels, name, lifetime, .. } = &mut creation.options;
         if let Some(hint) = RunSettings::of(labels).refusal(node.config.cluster.is_some() && !is_local) {
-            return Err(Error::Setting { name: "env_var", value: A::NAME.to_owned(), hint });
+            return Err(Error::Setting { name: "env_var", value: class.name.to_owned(), hint });
         }
         if let Some(own) =
             group::of_child(strategy).filter(|_| !is_local && name.is_none() && *lifetime == Lifetime::Job)
@@ -114,33 +131,36 @@ pub fn try_create<A: ActorClass>(args: A::Args, mut creation: Creation<A>) -> Re
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
             let namespace = creation.options.namespace.as_ref().unwrap_or(&node.config.namespace);
             if let Some(cell) = node.actors.find(namespace, name) {
-                if let Some(found) = typed::<A>(node, cell, name)? {
+                if let Some(found) = typed(class, node, cell, name)? {
                     return Ok(found);
                 }
             }
         }
         let is_supervised = creation.options.supervisor.is_some();
         let ends_with_job = creation.options.lifetime == Lifetime::Job || node.config.cluster.is_none();
-        let stops_in_order = ends_with_job && (is_supervised || A::HOOKS.stopping.is_some());
+        let stops_in_order = ends_with_job && (is_supervised || class.hooks.stopping.is_some());
         let (parent, task) = context::next_child(node);
         let handle = match CoreWorker::of(node).filter(|_| !is_local) {
-            Some(core) => remote::create::<A>(&core, thread, (parent, task), args, &creation)?,
-            None => create_here::<A>(thread, (parent, task), args, creation)?,
+            Some(core) => remote::create(class, &core, thread, (parent, task), args, &creation)?,
+            None => create_here(class, thread, (parent, task), args, creation)?,
         };
         let id = ActorId::of_creation(task);
-        if (stops_in_order || parent != node.driver.id()) && handle.raw().id() == Ok(id) {
-            on_created(node, id, handle.raw(), stops_in_order, is_supervised);
+        if (stops_in_order || parent != node.driver.id()) && handle.id() == Ok(id) {
+            on_created(node, id, &handle, stops_in_order, is_supervised);
         }
         Ok(handle)
     })?
 }
 
 /// Refuses invalid options.
-fn check<A: ActorClass>(creation: &Creation<A>) -> Result<()> {
-    if A::IS_ENTITY {
-        return Err(Error::Unsupported(format!("{} is a class of entities; use `of(key)`, not `remote(..)`", A::NAME)));
+fn check(class: &'static ClassEntry, creation: &AnyCreation) -> Result<()> {
+    if class.is_entity {
+        return Err(Error::Unsupported(format!(
+            "{} is a class of entities; use `of(key)`, not `remote(..)`",
+            class.name
+        )));
     }
-    if let Some(error) = invalid_demand(A::NAME, &creation.options.demand) {
+    if let Some(error) = invalid_demand(class.name, &creation.options.demand) {
         return Err(error.into());
     }
     if creation.options.max_pending_calls == 0 {
@@ -151,17 +171,11 @@ fn check<A: ActorClass>(creation: &Creation<A>) -> Result<()> {
         let hint = "a checkpoint ends the log, so set checkpoint_every, too".to_owned();
         return Err(Error::Setting { name: "replay_calls", value: "true".to_owned(), hint });
     }
-    check_groups::<A>(&creation.options)
+    check_groups(class, &creation.options)
 }
 
 /// Connects a new actor to the hook of its parent, and to the drain.
-fn on_created<A: ActorClass>(
-    node: &Arc<Engine>,
-    id: ActorId,
-    handle: &ActorHandle<A>,
-    stops_in_order: bool,
-    is_supervised: bool,
-) {
+fn on_created(node: &Arc<Engine>, id: ActorId, handle: &AnyHandle, stops_in_order: bool, is_supervised: bool) {
     let kind = context::current_task().map(|task| task.head().kind());
     if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind {
         if let Some(on_child_death) = node.actors.get(parent).and_then(AnyActor::child_watcher) {
@@ -181,56 +195,61 @@ fn on_created<A: ActorClass>(
 
 /// Creates the callback that calls the hook `on_child_death` of `parent`.
 pub fn child_watcher<A: ActorClass>(parent: Arc<dyn AnyActor>, call: fn(&A::Handle, ActorId, Exit)) -> OnChildDeath {
-    let parent = parent.into_any().downcast::<ActorCell<A>>().ok().as_ref().map(Arc::downgrade).unwrap_or_default();
+    let parent = Arc::downgrade(&parent.into_cell());
     Box::new(move |child, exit| {
-        let handle_to = |cell: Arc<ActorCell<A>>| match EntityRef::of_cell(&*cell) {
-            Some(entity) => Some(ActorHandle::of_entity(entity.typed())),
-            None => ActorHandle::to(&cell, true),
-        };
-        if let Some(handle) = parent.upgrade().filter(|cell| !cell.is_ending()).and_then(handle_to) {
-            context::with_essential_calls(|| call(&A::Handle::from_raw(handle), child, exit));
+        if let Some(handle) = AnyHandle::unless_ending(&parent) {
+            context::with_essential_calls(|| call(&A::Handle::from_raw(handle.cast()), child, exit));
         }
     })
 }
 
-fn create_here<A: ActorClass>(
+fn create_here(
+    class: &'static ClassEntry,
     thread: &ThreadState,
     (parent, task): (TaskId, TaskId),
-    args: A::Args,
-    Creation { mut options, checkpoints, .. }: Creation<A>,
-) -> Result<A::Handle> {
+    args: Box<dyn AnyArgs>,
+    AnyCreation { mut options, checkpoints, .. }: AnyCreation,
+) -> Result<AnyHandle> {
     let node = &thread.node;
     let namespace = options.namespace.clone().unwrap_or_else(|| node.config.namespace.clone());
     let name = options.name.clone();
     let is_on_cluster = node.config.cluster.is_some();
     if is_on_cluster && (demand_options(&options).is_some() || !RunSettings::conditions(&options.labels).is_empty()) {
         let why = "it lives in the process that creates it, so on a cluster it can have no resources and no placement";
-        return Err(Error::Unsupported(format!("{} is an in-process actor: {why}", A::NAME)));
+        return Err(Error::Unsupported(format!("{} is an in-process actor: {why}", class.name)));
     }
-    if let Some(error) = node.scheduler.actor_refusal(A::NAME, &options) {
+    if let Some(error) = node.scheduler.actor_refusal(class.name, &options) {
         return Err(error.into());
     }
     let id = ActorId::of_creation(task);
-    let mut dependencies = Vec::new();
-    args.each(&mut |object| dependencies.push(object));
-    let ids: Vec<ObjectId> = dependencies.iter().map(|object| object.id()).collect();
-    let edges = (!ids.is_empty()).then(|| ids.into_boxed_slice());
-    let head = TaskHead::new(task, parent, &A::NAME, TaskKind::Creation(id), edges, demand_options(&options));
+    let dependencies = args.objects();
+    let edges = args.dependencies();
+    let head = TaskHead::new(task, parent, &class.name, TaskKind::Creation(id), edges, demand_options(&options));
     group::enter(&head, GroupContext::of_actor(&options));
     options.namespace = Some(namespace.clone());
     // On a cluster, the name of an in-process actor is known only in its process.
     let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(node).local_names.lock());
     let found = match &name {
-        Some(name) if is_on_cluster => holder_of::<A>(node, &namespace, name, options.get_if_exists)?,
+        Some(name) if is_on_cluster => holder_of(class, node, &namespace, name, options.get_if_exists)?,
         None if is_on_cluster => None,
-        _ => register::<A>(node, id, task, &options, checkpoints.as_ref().map(|fns| fns.every))?,
+        _ => register(class, node, id, task, &options, checkpoints.as_ref().map(|fns| fns.every()))?,
     };
     if let Some(found) = found {
         return Ok(found);
     }
-    let factory = factory::<A>(args, is_built_once(&options));
-    let (has_async_readers, extras) = (A::methods().has_async_readers, Extras::of(A::HOOKS, A::HAS_ARBITER, None));
-    let parts = ActorParts { head, options, factory, dependencies, checkpoints, has_async_readers, extras };
+    let factory = factory(class, args, is_built_once(&options));
+    let (has_async_readers, extras) =
+        ((class.methods)().has_async_readers, Extras::of(&class.hooks, class.has_arbiter, None));
+    let parts = ActorParts {
+        head,
+        options,
+        factory,
+        dependencies,
+        checkpoints,
+        state: (class.empty_state)(),
+        has_async_readers,
+        extras,
+    };
     let cell = ActorCell::new(node, parts);
     let handle = ActorHandle::here(cell.clone());
     if let Some(name) = &name {
@@ -242,18 +261,19 @@ fn create_here<A: ActorClass>(
     };
     running.start_actor(cell, thread);
     running.pace_creator(id);
-    Ok(A::Handle::from_raw(handle))
+    Ok(handle)
 }
 
 /// The in-process actor with this name, if it may be shared. `None` if the name is free.
-fn holder_of<A: ActorClass>(
+fn holder_of(
+    class: &'static ClassEntry,
     node: &Arc<Engine>,
     namespace: &str,
     name: &str,
     shares: bool,
-) -> Result<Option<A::Handle>> {
+) -> Result<Option<AnyHandle>> {
     let Some(cell) = node.actors.find(namespace, name) else { return Ok(None) };
-    match shares.then(|| typed::<A>(node, cell.clone(), name)).transpose()?.flatten() {
+    match shares.then(|| typed(class, node, cell.clone(), name)).transpose()?.flatten() {
         None if !node.wait_for_end(&*cell) => {
             Err(Error::NameTaken { name: name.to_owned(), namespace: namespace.to_owned() })
         }
@@ -262,9 +282,9 @@ fn holder_of<A: ActorClass>(
 }
 
 /// Checks that the options declare the concurrency group of each method. If they declare none, all methods use the default one.
-fn check_groups<A: ActorClass>(options: &ActorOptions) -> Result<()> {
+fn check_groups(class: &'static ClassEntry, options: &ActorOptions) -> Result<()> {
     let declared: Vec<&str> = options.concurrency_groups.iter().map(|(name, _)| name.as_str()).collect();
-    match A::methods().groups.iter().find(|group| !declared.is_empty() && !declared.contains(group)) {
+    match (class.methods)().groups.iter().find(|group| !declared.is_empty() && !declared.contains(group)) {
         None => Ok(()),
         Some(group) => {
             let hint = format!("a method belongs to the group '{group}'; correct the name, or declare this group, too");
@@ -291,18 +311,10 @@ pub(super) fn is_built_once(options: &ActorOptions) -> bool {
 }
 
 /// Runs the constructor with its arguments. They are kept for restarts, unless it runs only `once`.
-pub(super) fn factory<A: ActorClass>(args: A::Args, once: bool) -> actinic_actors::runtime::actor::Factory<A> {
-    let kept = Mutex::new(Some(Arc::new(args)));
+pub(super) fn factory(class: &'static ClassEntry, args: Box<dyn AnyArgs>, once: bool) -> Factory {
     Box::new(move || {
-        // Cloned without the lock, since the arguments' `Clone` is user code.
-        let args = if once { kept.lock().take() } else { kept.lock().clone() };
-        let Some(args) = args else {
-            let message = "the constructor's arguments were not kept, since the actor has no restarts".to_owned();
-            return Err(TaskErrorKind::codec(A::NAME, message));
-        };
-        let params = Arc::unwrap_or_clone(args).resolve()?;
-        let node = || context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
-        A::build(params).map_err(|error| TaskError::failed(A::NAME, &node(), error))
+        let message = "the constructor's arguments were not kept, since the actor has no restarts";
+        class.build(args.resolve(!once).ok_or_else(|| TaskErrorKind::codec(class.name, message.to_owned()))??)
     })
 }
 
@@ -313,7 +325,8 @@ pub(super) const NAME_PATIENCE: Duration = Duration::from_secs(1);
 const DEATH_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The specification for the control store.
-pub(super) fn spec_of<A: ActorClass>(
+pub(super) fn spec_of(
+    class: &'static ClassEntry,
     node: &Engine,
     id: ActorId,
     creation_task: TaskId,
@@ -322,8 +335,8 @@ pub(super) fn spec_of<A: ActorClass>(
 ) -> ActorSpec {
     ActorSpec {
         id,
-        class: remote::class_id::<A>(),
-        class_name: A::NAME.into(),
+        class: class.id(),
+        class_name: class.name.into(),
         creation_task,
         name: options.name.as_deref().map(Into::into),
         namespace: options.namespace.as_deref().unwrap_or_default().into(),
@@ -341,7 +354,7 @@ pub(super) fn spec_of<A: ActorClass>(
             times => Limit::AtMost(times),
         },
         max_concurrency: options
-            .concurrency_limits(A::methods().has_async_readers)
+            .concurrency_limits((class.methods)().has_async_readers)
             .into_iter()
             .fold(0, |sum, limit| sum.saturating_add(u32::try_from(limit.max(1)).unwrap_or(u32::MAX))),
         max_pending_calls: Limit::AtMost(u32::try_from(options.max_pending_calls).unwrap_or(u32::MAX)),
@@ -354,14 +367,15 @@ pub(super) fn spec_of<A: ActorClass>(
 
 /// Registers the actor in the control store, which ensures that names are unique. Returns the existing actor if the options allow
 /// it.
-fn register<A: ActorClass>(
+fn register(
+    class: &'static ClassEntry,
     node: &Arc<Engine>,
     id: ActorId,
     creation_task: TaskId,
     options: &ActorOptions,
     checkpoint_every: Option<u64>,
-) -> Result<Option<A::Handle>> {
-    let spec = spec_of::<A>(node, id, creation_task, options, checkpoint_every);
+) -> Result<Option<AnyHandle>> {
+    let spec = spec_of(class, node, id, creation_task, options, checkpoint_every);
     if spec.name.is_none() {
         return node.gcs.register_actor(spec, IfExists::Fail).map(|_| None).map_err(Error::Gcs);
     }
@@ -376,7 +390,7 @@ fn register<A: ActorClass>(
         let is_taken = match node.actors.get(holder) {
             Some(cell) => {
                 if let Some(found) =
-                    options.get_if_exists.then(|| typed::<A>(node, cell.clone(), &name)).transpose()?.flatten()
+                    options.get_if_exists.then(|| typed(class, node, cell.clone(), &name)).transpose()?.flatten()
                 {
                     return Ok(Some(found));
                 }
@@ -397,11 +411,18 @@ fn register<A: ActorClass>(
 }
 
 /// A handle to an actor of this process that was found by name. `None` if it is ending.
-pub(super) fn typed<A: ActorClass>(node: &Engine, cell: Arc<dyn AnyActor>, name: &str) -> Result<Option<A::Handle>> {
+pub(super) fn typed(
+    class: &'static ClassEntry,
+    node: &Engine,
+    cell: Arc<dyn AnyActor>,
+    name: &str,
+) -> Result<Option<AnyHandle>> {
     if node.has_ended(&*cell) {
         return Ok(None);
     }
-    let cell = cell.into_any().downcast::<ActorCell<A>>();
-    let cell = cell.map_err(|_| Error::WrongClass { name: name.to_owned(), class: A::NAME })?;
-    Ok(ActorHandle::to(&cell, true).map(A::Handle::from_raw))
+    let cell = cell.into_cell();
+    if cell.class() != class.state_id() {
+        return Err(Error::WrongClass { name: name.to_owned(), class: class.name });
+    }
+    Ok(ActorHandle::to(&cell, true))
 }

@@ -2,7 +2,10 @@
 //!
 //! Invariant: one allocation lies between a handle and the cell of a local actor, also for an entity. Each further one is a cache miss.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    marker::PhantomData,
+    sync::{Arc, OnceLock, Weak},
+};
 
 use actinic_actors::{
     core_worker::actor_client::RemoteActor,
@@ -15,33 +18,34 @@ use actinic_gcs::ActorId;
 use once_cell::race::OnceBox;
 
 use super::ActorHandle;
-use crate::{entity::address::TypedEntity, object_ref::ObjectRef};
+use crate::{entity::address::EntityRef, object_ref::ObjectRef};
 
 /// The process of an actor.
-pub(crate) enum Place<'a, A> {
+pub(crate) enum Place<'a> {
     /// This process.
-    Here(&'a Arc<ActorCell<A>>),
+    Here(&'a Arc<ActorCell>),
     /// Another process of the cluster.
     There(&'a Arc<RemoteActor>),
     /// Wherever the entity is activated.
-    Entity(&'a TypedEntity<A>),
+    Entity(&'a EntityRef),
 }
 
 /// What the clones of a handle share.
-pub(super) enum Referent<A: Send + Sync + 'static> {
-    Actor(Arc<HeldActor<A>>),
-    Entity(Arc<TypedEntity<A>>),
+#[derive(Clone)]
+pub(super) enum Referent {
+    Actor(Arc<HeldActor>),
+    Entity(Arc<EntityRef>),
 }
 
 /// It counts as one handle of its actor.
-pub(super) struct HeldActor<A: Send + Sync + 'static> {
-    place: HeldPlace<A>,
+pub(super) struct HeldActor {
+    place: HeldPlace,
     /// Boxed, since few handles have them.
     rare: OnceBox<RareHandleFields>,
 }
 
-enum HeldPlace<A> {
-    Here(Arc<ActorCell<A>>),
+enum HeldPlace {
+    Here(Arc<ActorCell>),
     There(Arc<RemoteActor>),
     /// The actor could not be created.
     Nowhere(TaskError),
@@ -55,7 +59,7 @@ pub(super) struct RareHandleFields {
     pub(super) counted: OnceLock<Arc<RemoteActor>>,
 }
 
-impl<A: Send + Sync + 'static> Drop for HeldActor<A> {
+impl Drop for HeldActor {
     fn drop(&mut self) {
         match &self.place {
             HeldPlace::Here(cell) if cell.options().lifetime == Lifetime::Job => cell.clone().handle_gone(),
@@ -68,21 +72,24 @@ impl<A: Send + Sync + 'static> Drop for HeldActor<A> {
 impl<A: Send + Sync + 'static> Clone for ActorHandle<A> {
     #[inline]
     fn clone(&self) -> Self {
-        Self(match &self.0 {
-            Referent::Actor(actor) => Referent::Actor(actor.clone()),
-            Referent::Entity(entity) => Referent::Entity(entity.clone()),
-        })
+        Self(self.0.clone(), PhantomData)
     }
 }
 
 impl<A: Send + Sync + 'static> ActorHandle<A> {
-    fn at(place: HeldPlace<A>) -> Self {
-        Self(Referent::Actor(Arc::new(HeldActor { place, rare: OnceBox::new() })))
+    fn at(place: HeldPlace) -> Self {
+        Self(Referent::Actor(Arc::new(HeldActor { place, rare: OnceBox::new() })), PhantomData)
     }
 
     /// A handle that `cell` has already counted.
-    pub(super) fn here(cell: Arc<ActorCell<A>>) -> Self {
+    pub(super) fn here(cell: Arc<ActorCell>) -> Self {
         Self::at(HeldPlace::Here(cell))
+    }
+
+    /// A new handle to an actor or entity of this process.
+    pub(super) fn unless_ending(cell: &Weak<ActorCell>) -> Option<Self> {
+        let cell = cell.upgrade().filter(|cell| !cell.is_ending())?;
+        EntityRef::of_cell(&*cell).map(Self::of_entity).or_else(|| Self::to(&cell, true))
     }
 
     pub(super) fn there(remote: Arc<RemoteActor>) -> Self {
@@ -95,12 +102,18 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     #[inline]
-    pub(crate) fn of_entity(entity: Arc<TypedEntity<A>>) -> Self {
-        Self(Referent::Entity(entity))
+    pub(crate) fn of_entity(entity: impl Into<Arc<EntityRef>>) -> Self {
+        Self(Referent::Entity(entity.into()), PhantomData)
+    }
+
+    /// `B` must be the class of the actor, or `()`.
+    #[inline]
+    pub(crate) fn cast<B: Send + Sync + 'static>(self) -> ActorHandle<B> {
+        ActorHandle(self.0, PhantomData)
     }
 
     #[inline]
-    pub(crate) fn place(&self) -> Result<Place<'_, A>, TaskError> {
+    pub(crate) fn place(&self) -> Result<Place<'_>, TaskError> {
         match &self.0 {
             Referent::Entity(entity) => Ok(Place::Entity(entity)),
             Referent::Actor(actor) => match &actor.place {

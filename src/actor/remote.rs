@@ -1,6 +1,6 @@
 //! Actors in other processes of a cluster: creation, lookup and hosting.
 //!
-//! This is the typed part of `actinic_actors::core_worker`. A constructor is sent once all its arguments are ready. Classes and
+//!  A constructor is sent once all its arguments are ready. Classes and
 //! methods are found by name; the names are the same in all processes of a job, since all run the same executable.
 
 use std::{
@@ -26,7 +26,7 @@ use actinic_actors::{
     protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
     runtime::task::TaskEncoder,
     runtime::{
-        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, CheckpointFns, Extras, Factory, MethodInfo},
+        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, CheckpointFns, Extras, Factory},
         context::{self, ThreadState},
         counters::Count,
         slot::{Dependent, Waiter},
@@ -42,16 +42,17 @@ use parking_lot::Mutex;
 use serde::{de::DeserializeOwned, Serialize};
 
 use super::{
-    create::{checkpoint_fns, factory, is_built_once, spec_of, Creation, NAME_PATIENCE},
+    class::ClassEntry,
+    create::{checkpoint_fns, factory, is_built_once, spec_of, AnyCreation, NAME_PATIENCE},
     stop::{self, Stop},
-    ActorClass, ActorHandle, Handle, Place,
+    ActorClass, ActorHandle, AnyHandle, Place,
 };
 use crate::{
-    actor::method::Method,
-    entity::{class::EntityMethod, direct},
+    actor::method::{Method, MethodEntry},
+    entity::direct,
     error::{Error, Result},
     runtime::running,
-    task::arg::ArgSet,
+    task::task_cell::args::{dropped, AnyArgs},
 };
 
 /// An actor class of this program, collected at link time.
@@ -77,7 +78,7 @@ pub struct ClassMethods {
     /// Their concurrency groups.
     pub(crate) groups: Vec<&'static str>,
     /// The methods by their names, without that of the class.
-    pub(crate) by_name: BTreeMap<&'static str, &'static RegisteredMethod>,
+    pub(crate) by_name: BTreeMap<&'static str, &'static MethodEntry>,
 }
 
 impl ClassMethods {
@@ -85,22 +86,13 @@ impl ClassMethods {
     #[must_use]
     pub fn of(class: TypeId) -> Self {
         let blocks = inventory::iter::<RegisteredMethods>.into_iter().filter(|block| (block.class)() == class);
-        let all: Vec<&RegisteredMethod> = blocks.flat_map(|block| block.methods).collect();
+        let all: Vec<&MethodEntry> = blocks.flat_map(|block| block.methods).map(|method| method.entry).collect();
         Self {
             has_async_readers: all.iter().any(|method| method.info.is_async && !method.info.exclusive),
             groups: all.iter().filter_map(|method| method.info.group).collect(),
-            by_name: all.into_iter().map(|method| (own_name(method.info), method)).collect(),
+            by_name: all.into_iter().map(|method| (method.own_name(), method)).collect(),
         }
     }
-}
-
-/// The name of a method without that of its class.
-pub(crate) const fn own_name(method: &MethodInfo) -> &'static str {
-    let mut start = method.name.len();
-    while start > 0 && method.name.as_bytes()[start - 1] != b'.' {
-        start -= 1;
-    }
-    method.name.split_at(start).1
 }
 
 /// A method of [`RegisteredMethods`].
@@ -109,11 +101,7 @@ pub struct RegisteredMethod {
     pub id: fn() -> FunctionId,
     /// Converts a call from another process into one of this process.
     pub import: CallImporter,
-    /// Runs a logged call again.
-    pub(crate) replay: super::replay::Replayer,
-    pub(crate) info: &'static MethodInfo,
-    /// `None` if its class is not one of entities.
-    pub(crate) entity: Option<EntityMethod>,
+    pub(crate) entry: &'static MethodEntry,
 }
 
 inventory::collect!(RegisteredClass);
@@ -122,7 +110,7 @@ inventory::collect!(RegisteredMethods);
 /// The id of a class, by which a worker finds it.
 #[must_use]
 pub fn class_id<A: ActorClass>() -> FunctionId {
-    FunctionId::of(std::any::type_name::<A>(), "")
+    ClassEntry::of::<A>().id()
 }
 
 /// All classes of this executable.
@@ -177,31 +165,32 @@ impl<A> NotSaved<A> for &Probe<A> {
 // --- creating --------------------------------------------------------------------------------------------------------
 
 /// Creates an actor in the cluster.
-pub(super) fn create<A: ActorClass>(
+pub(super) fn create(
+    class: &'static ClassEntry,
     core: &Arc<CoreWorker>,
     thread: &ThreadState,
     (parent, task): (TaskId, TaskId),
-    args: A::Args,
-    creation: &Creation<A>,
-) -> Result<A::Handle> {
+    args: Box<dyn AnyArgs>,
+    creation: &AnyCreation,
+) -> Result<AnyHandle> {
     if core.link.is_gone() {
         return Err(disconnected().into());
     }
     let node = &thread.node;
     let mut options = creation.options.clone();
     options.namespace.get_or_insert_with(|| node.config.namespace.clone());
-    let every = creation.checkpoints.as_ref().map(|fns| fns.every);
+    let every = creation.checkpoints.as_ref().map(|fns| fns.every());
     let id = ActorId::of_creation(task);
     // A child ends with the process of its supervisor.
     let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
     let owner = core.link.owner_of_new(is_detached);
-    let mut spec = spec_of::<A>(node, id, task, &options, every);
+    let mut spec = spec_of(class, node, id, task, &options, every);
     if !is_detached {
         spec.lifetime = spec::Lifetime::Job(node.config.job);
     }
     spec.owner = Some(ActorLocation { node: owner.node, worker: owner.worker });
     if options.name.is_some() {
-        let register = |patience| register::<A>(core, &node.gcs, &spec, options.get_if_exists, patience);
+        let register = |patience| register(class, core, &node.gcs, &spec, options.get_if_exists, patience);
         // A task that waits briefly keeps its CPU. Otherwise many tasks that share a name would all start, and only one can go on.
         let registered = match register(BRIEF) {
             Err(Error::NameTaken { .. }) => {
@@ -214,14 +203,17 @@ pub(super) fn create<A: ActorClass>(
             return Ok(there);
         }
     }
-    let wire = wire_of::<A>(&spec);
-    let actor =
-        core.actors.declare(NewActor { spec, owner, parent, options, is_movable: A::checkpoints(0).is_some() }, wire);
+    let wire = wire_of(class, &spec);
+    let actor = core
+        .actors
+        .declare(NewActor { spec, owner, parent, options, is_movable: (class.checkpoints)(0).is_some() }, wire);
     thread.counters.add(Count::ActorsCreated, 1);
     // The arguments of a detached actor are sent with the request, because it outlives this process.
-    let args = if actor.wire().detached { args } else { args.promoted(thread) };
-    construct_when_ready::<A>(core, &actor, args);
-    Ok(A::Handle::from_raw(ActorHandle::there(actor)))
+    if !actor.wire().detached {
+        args.promote(thread);
+    }
+    construct_when_ready(core, &actor, args);
+    Ok(ActorHandle::there(actor))
 }
 
 /// The longest wait for the end of an actor that cannot be shared, because it has no handle left.
@@ -231,13 +223,14 @@ const ENDING_PATIENCE: Duration = Duration::from_secs(10);
 const BRIEF: Duration = Duration::from_millis(100);
 
 /// Registers a named actor. Returns the existing one if the options allow it.
-fn register<A: ActorClass>(
+fn register(
+    class: &'static ClassEntry,
     core: &Arc<CoreWorker>,
     gcs: &GcsPort,
     spec: &spec::ActorSpec,
     share: bool,
     patience: Duration,
-) -> Result<Option<A::Handle>> {
+) -> Result<Option<AnyHandle>> {
     let if_exists = if share { IfExists::Get } else { IfExists::Fail };
     let mut began = Instant::now();
     let (mut until, mut last_holder) = (began + patience, None);
@@ -245,7 +238,7 @@ fn register<A: ActorClass>(
         let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
             Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
                 let info = if core.actors.has_ended(actor) { None } else { gcs.actor(actor)? };
-                if let Some(there) = info.map(|info| found::<A>(core, info)).transpose()?.flatten() {
+                if let Some(there) = info.map(|info| found(class, core, info)).transpose()?.flatten() {
                     return Ok(Some(there));
                 }
                 actor
@@ -288,18 +281,19 @@ fn is_dropping(core: &Arc<CoreWorker>, gcs: &GcsPort, actor: ActorId) -> Result<
 }
 
 /// Finds an actor by its name. `None` if there is none, or it is ending.
-pub(super) fn find<A: ActorClass>(
+pub(super) fn find(
+    class: &'static ClassEntry,
     core: &Arc<CoreWorker>,
     gcs: &GcsPort,
     namespace: &str,
     name: &str,
-) -> Result<Option<A::Handle>> {
+) -> Result<Option<AnyHandle>> {
     let until = Instant::now() + NAME_PATIENCE;
     loop {
         // Its managing node may not have recorded the death yet.
         let info = gcs.find_actor(namespace, name)?.filter(|info| !core.actors.has_ended(info.spec.id));
         let Some(info) = info else { return Ok(None) };
-        let handle = found::<A>(core, info)?;
+        let handle = found(class, core, info)?;
         if handle.is_some() || Instant::now() >= until {
             return Ok(handle);
         }
@@ -308,14 +302,14 @@ pub(super) fn find<A: ActorClass>(
     }
 }
 
-fn wire_of<A>(spec: &spec::ActorSpec) -> WireActor {
+fn wire_of(class: &'static ClassEntry, spec: &spec::ActorSpec) -> WireActor {
     let limit = |limit: spec::Limit, none: u32| match limit {
         spec::Limit::AtMost(max) => max,
         spec::Limit::Unlimited => none,
     };
     WireActor {
         id: spec.id,
-        type_name: std::any::type_name::<A>().to_owned(),
+        type_name: class.type_name().to_owned(),
         label: spec
             .name
             .as_ref()
@@ -330,10 +324,10 @@ fn wire_of<A>(spec: &spec::ActorSpec) -> WireActor {
 }
 
 /// A handle to an actor from the control store. `None` if it is ending.
-pub(crate) fn found<A: ActorClass>(core: &Arc<CoreWorker>, info: ActorInfo) -> Result<Option<A::Handle>> {
+pub(crate) fn found(class: &'static ClassEntry, core: &Arc<CoreWorker>, info: ActorInfo) -> Result<Option<AnyHandle>> {
     let name = || info.spec.name.as_deref().unwrap_or_default().to_owned();
-    if &*info.spec.class_name != A::NAME {
-        return Err(Error::WrongClass { name: name(), class: A::NAME });
+    if &*info.spec.class_name != class.name {
+        return Err(Error::WrongClass { name: name(), class: class.name });
     }
     let Some(owner) = info.spec.owner else {
         let why = format!("the actor '{}' is in its driver's process, and cannot be called from others", name());
@@ -343,19 +337,19 @@ pub(crate) fn found<A: ActorClass>(core: &Arc<CoreWorker>, info: ActorInfo) -> R
     if info.state == spec::ActorState::Dead || core.host.has_ended_in_host(&info) {
         return Ok(None);
     }
-    let wire = wire_of::<A>(&info.spec);
-    Ok(core.actors.found(wire, owner).map(|actor| A::Handle::from_raw(ActorHandle::there(actor))))
+    let wire = wire_of(class, &info.spec);
+    Ok(core.actors.found(wire, owner).map(ActorHandle::there))
 }
 
 /// Waits for the arguments of a constructor.
-struct Constructor<A: ActorClass> {
+struct Constructor {
     core: Arc<CoreWorker>,
     actor: Arc<RemoteActor>,
-    args: Mutex<Option<A::Args>>,
+    args: Mutex<Option<Box<dyn AnyArgs>>>,
     missing: AtomicUsize,
 }
 
-impl<A: ActorClass> Dependent for Constructor<A> {
+impl Dependent for Constructor {
     fn dependency_ready(self: Arc<Self>) {
         if self.missing.fetch_sub(1, Ordering::AcqRel) != 1 {
             return;
@@ -364,18 +358,19 @@ impl<A: ActorClass> Dependent for Constructor<A> {
         let args = Arc::new(Contained::new(args));
         let failed = |panic: Panic| Err(TaskErrorKind::codec("an argument", panic.message));
         // Encoding runs user code.
-        let export = |exporter: &dyn TaskEncoder| panics::catch(|| args.export(exporter)).unwrap_or_else(failed);
+        let export = |exporter: &dyn TaskEncoder| {
+            panics::catch(|| args.export(exporter).ok_or_else(dropped)?).unwrap_or_else(failed)
+        };
         self.core.actors.construct(&self.actor, export, args.clone());
     }
 }
 
-fn construct_when_ready<A: ActorClass>(core: &Arc<CoreWorker>, actor: &Arc<RemoteActor>, args: A::Args) {
-    let mut dependencies = Vec::new();
-    args.each(&mut |object| dependencies.push(object));
+fn construct_when_ready(core: &Arc<CoreWorker>, actor: &Arc<RemoteActor>, args: Box<dyn AnyArgs>) {
+    let dependencies = args.objects();
     // This function itself holds one count.
     let missing = AtomicUsize::new(dependencies.len() + 1);
     let (core, actor, args) = (core.clone(), actor.clone(), Mutex::new(Some(args)));
-    let constructor = Arc::new(Constructor::<A> { core, actor, args, missing });
+    let constructor = Arc::new(Constructor { core, actor, args, missing });
     for object in dependencies {
         if object.register(Waiter::Dependent(constructor.clone())).is_none() {
             constructor.clone().dependency_ready();
@@ -391,29 +386,39 @@ fn construct_when_ready<A: ActorClass>(core: &Arc<CoreWorker>, actor: &Arc<Remot
 /// # Errors
 /// If the number of arguments is wrong.
 pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> Result<(), TaskError> {
+    import_as(ClassEntry::of::<A>(), |actor| save_for_move(ClassEntry::of::<A>(), actor), core, host)
+}
+
+fn import_as(
+    class: &'static ClassEntry,
+    save: fn(Arc<dyn AnyActor>) -> Result<Parts, String>,
+    core: &Arc<CoreWorker>,
+    host: HostActor,
+) -> Result<(), TaskError> {
     let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, log, .. } = host;
     let NewActor { spec, parent, options, owner, .. } = new;
-    core.host.describe_hosted(wire_of::<A>(&spec), owner, save_for_move::<A>);
+    core.host.describe_hosted(wire_of(class, &spec), owner, save);
     let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
     let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
-    let args = A::Args::import(ReceivedArgs::new(core, ProcessId::manager(managing_node), args))?;
+    let received = ReceivedArgs::new(core, ProcessId::manager(managing_node), args);
+    let args = (class.empty_args)();
+    args.import(received)?;
     core.values.take_over(managing_node, &objects);
     // Large arguments may still be on their way to this node.
-    let mut dependencies = Vec::new();
-    args.each(&mut |object| dependencies.push(object));
+    let dependencies = args.objects();
     let kind = TaskKind::Creation(spec.id);
-    let head = TaskHead::new(spec.creation_task, parent, &A::NAME, kind, args.dependencies(), None);
+    let head = TaskHead::new(spec.creation_task, parent, &class.name, kind, args.dependencies(), None);
     head.set_attempts(incarnation);
     context::group::enter(&head, GroupContext::of_actor(&options));
     if !gpus.is_empty() || !options.demand.of(crate::resources::CPU).is_zero() {
         head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }
-    let checkpoints = spec.checkpoint_every.map(u64::from).and_then(A::checkpoints);
+    let checkpoints = spec.checkpoint_every.map(u64::from).and_then(class.checkpoints);
     let options = hosted(&spec, options, restarts_left);
     let mut checkpoint = checkpoint.map(|bytes| core.host.import_checkpoint(managing_node, &bytes)).transpose()?;
-    let mut factory = factory::<A>(args, is_built_once(&options));
+    let mut factory = factory(class, args, is_built_once(&options));
     if let Some(moved) = checkpoint.take_if(|_| checkpoints.is_none()) {
-        factory = continuing(moved, factory);
+        factory = continuing(class, moved, factory);
     }
     let parts = ActorParts {
         head,
@@ -421,8 +426,9 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
         factory,
         dependencies,
         checkpoints,
-        has_async_readers: A::methods().has_async_readers,
-        extras: Extras::of(A::HOOKS, A::HAS_ARBITER, None),
+        state: (class.empty_state)(),
+        has_async_readers: (class.methods)().has_async_readers,
+        extras: Extras::of(&class.hooks, class.has_arbiter, None),
     };
     context::with_thread(|thread| {
         let cell = ActorCell::new(&thread.node, parts);
@@ -436,26 +442,25 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     })?
 }
 
-fn save_for_move<A: ActorClass>(actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
-    let (cell, fns) =
-        actor.into_any().downcast::<ActorCell<A>>().ok().zip(A::checkpoints(0)).ok_or("it cannot be encoded")?;
-    let state = match crate::entity::address::noting_timers(|| cell.save_for_move(fns.save)) {
+fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
+    let fns = (class.checkpoints)(0).ok_or("it cannot be encoded")?;
+    let state = match crate::entity::address::noting_timers(|| actor.into_cell().save_for_move(&*fns)) {
         (_, true) => return Err("it has set timers for an entity, which end with its handle".to_owned()),
         (state, false) => state?,
     };
     // The next host has no other copy of the state.
     let loaded =
-        actinic_actors::panics::catch(|| (fns.load)(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));
+        actinic_actors::panics::catch(|| fns.load(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));
     loaded.map(|()| state).map_err(|error| format!("its encoded state cannot be decoded: {error}"))
 }
 
 /// The first life of an actor without checkpoints continues with the state that it had before a move.
-fn continuing<A: ActorClass>(moved: Parts, later: Factory<A>) -> Factory<A> {
+fn continuing(class: &'static ClassEntry, moved: Parts, later: Factory) -> Factory {
     let moved = Mutex::new(Some(moved));
     Box::new(move || {
         let moved = moved.lock().take();
-        match moved.zip(A::checkpoints(0)) {
-            Some((state, fns)) => (fns.load)(&state).map_err(|message| TaskErrorKind::codec(A::NAME, message)),
+        match moved.zip((class.checkpoints)(0)) {
+            Some((state, fns)) => fns.load(&state).map_err(|message| TaskErrorKind::codec(class.name, message)),
             None => later(),
         }
     })

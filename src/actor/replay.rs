@@ -1,33 +1,40 @@
 //! Runs logged calls again on the state of a restarted actor (option `replay_calls`).
 
-use std::{any::Any, collections::BTreeMap, sync::LazyLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
 
-use actinic_actors::{core_worker::ReceivedArgs, protocol::WireArg, runtime::actor::StateLock};
+use actinic_actors::{
+    core_worker::ReceivedArgs,
+    protocol::WireArg,
+    runtime::actor::{cell::StateRef, AnyState},
+};
 use actinic_gcs::FunctionId;
 
-use super::remote::RegisteredMethods;
-use crate::{actor::method::Method, task::arg::ArgSet};
+use super::{method::MethodEntry, remote::RegisteredMethods};
+use crate::task::task_cell::args::{dropped, Params};
 
-/// Runs one method on a [`StateLock`] of its class, and discards the result.
-pub(crate) type Replayer = fn(&dyn Any, ReceivedArgs<'_>) -> Result<(), String>;
-
-/// Runs the method with this id.
-pub(super) fn replay<A: 'static>(state: &StateLock<A>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
-    static METHODS: LazyLock<BTreeMap<FunctionId, Replayer>> = LazyLock::new(|| {
+/// Runs the method with this id, and discards its result. An `Err` of the method is a result like any other.
+pub(super) fn replay(state: Arc<dyn AnyState>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
+    static METHODS: LazyLock<BTreeMap<FunctionId, &MethodEntry>> = LazyLock::new(|| {
         let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
-        methods.map(|method| ((method.id)(), method.replay)).collect()
+        methods.map(|method| ((method.id)(), method.entry)).collect()
     });
-    METHODS.get(&method).ok_or("this executable has no such method")?(state, ReceivedArgs::without_refs(args))
-}
-
-/// The [`Replayer`] of `M`. An `Err` of the method is a result like any other.
-pub(crate) fn replay_call<M: Method>(state: &dyn Any, args: ReceivedArgs<'_>) -> Result<(), String> {
-    let state: &StateLock<M::Actor> = state.downcast_ref().ok_or("the method belongs to another class")?;
-    let params = M::Args::import(args).and_then(ArgSet::resolve).map_err(|error| error.to_string())?;
-    if M::INFO.is_async {
-        drop(futures::executor::block_on(M::start(state.clone(), params)));
+    let method = METHODS.get(&method).ok_or("this executable has no such method")?;
+    if state.class() != (method.class)() {
+        return Err("the method belongs to another class".to_owned());
+    }
+    let slot = (method.signature.empty_args)();
+    let params =
+        slot.import(ReceivedArgs::without_refs(args)).and_then(|()| slot.resolve(false).ok_or_else(dropped)?);
+    let params = Params::Resolved(params.map_err(|error| error.to_string())?);
+    if method.info.is_async {
+        drop(futures::executor::block_on(method.start(state, params)));
     } else {
-        drop(M::run(state.write().as_mut().ok_or("the actor has no state")?, params));
+        drop(
+            method.run(StateRef::Exclusive(state.slot().write().state_mut().ok_or("the actor has no state")?), params),
+        );
     }
     Ok(())
 }

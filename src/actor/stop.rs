@@ -16,17 +16,17 @@ use actinic_actors::{
 use futures::future::{self, BoxFuture};
 
 use crate::{
-    actor::method::{call_there, Method},
-    actor::{ActorHandle, Place},
+    actor::method::{Method, MethodEntry},
+    actor::{call::cell::call_as, AnyHandle, Place},
     runtime::services::Services,
     task::output::Single,
     task::task_cell::{Body, Given},
 };
 
 /// Its drop requests the stop.
-pub(super) struct StopOnDrop<A: Send + Sync + 'static>(pub(super) ActorHandle<A>);
+pub(super) struct StopOnDrop(pub(super) AnyHandle);
 
-impl<A: Send + Sync + 'static> Drop for StopOnDrop<A> {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         match self.0.place() {
             Ok(Place::Here(cell)) => {
@@ -72,7 +72,9 @@ impl Method for Stop {
 
 /// Sends the request. It is essential, since the calls that wait for the start of the actor have a limit.
 pub(crate) fn send(actor: &Arc<RemoteActor>) {
-    drop(context::with_essential_calls(|| call_there::<Stop>(actor, ())));
+    drop(context::with_essential_calls(|| {
+        call_as::<(), Single<()>>(Ok(Place::There(actor)), MethodEntry::of::<Stop>(), ())
+    }));
 }
 
 /// Stops the actor. The answer is that of any call to a stopped actor.

@@ -103,8 +103,7 @@ pub(crate) struct Activation {
     pub(super) class: &'static EntityType,
     pub(super) address: Address,
     pub(super) host: Arc<Host>,
-    pub(super) cell: Arc<dyn AnyActor>,
-    typed_cell: Box<dyn Any + Send + Sync>,
+    pub(super) cell: Arc<ActorCell>,
     /// The number of threads that are adding a call, and [`CLOSED`].
     callers: AtomicUsize,
     /// The number of the latest call at the last check for idleness, or [`IN_USE`].
@@ -123,7 +122,6 @@ actinic_actors::thread_safe!(Activation {
     address,
     host,
     cell,
-    typed_cell,
     callers,
     checked_call,
     must_stop,
@@ -157,13 +155,12 @@ impl Activation {
         earlier.retain(|activation| !activation.gone.is_ready());
         let awaited = earlier.iter().map(|activation| activation.gone.clone() as Arc<dyn Object>).collect();
         Arc::new_cyclic(|myself| {
-            let (cell, typed_cell) = (class.create_cell)(thread, myself.clone(), awaited);
+            let cell = class.create_cell(thread, myself.clone(), awaited);
             Self {
                 class,
                 address,
                 host: host.clone(),
                 cell,
-                typed_cell,
                 callers: AtomicUsize::new(0),
                 checked_call: AtomicU64::new(IN_USE),
                 must_stop: AtomicBool::new(false),
@@ -187,11 +184,6 @@ impl Activation {
 
     pub(super) fn of_cell(cell: &dyn AnyActor) -> Option<Arc<Self>> {
         (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()
-    }
-
-    #[inline]
-    pub(super) fn actor<A: 'static>(&self) -> &Arc<ActorCell<A>> {
-        self.typed_cell.downcast_ref().expect("invariant: an activation is found by the name of its class")
     }
 
     /// `None` if the activation is closed.

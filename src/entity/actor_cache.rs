@@ -7,53 +7,34 @@ use std::sync::{
     Arc, OnceLock,
 };
 
-use actinic_actors::runtime::actor::{cell::PrefetchHint, ActorCell};
+use actinic_actors::runtime::actor::ActorCell;
 use parking_lot::Mutex;
 
-pub(super) struct FoundActor<A> {
-    pub(super) cell: Arc<ActorCell<A>>,
-    pub(super) hint: PrefetchHint,
-}
-
-impl<A> FoundActor<A> {
-    #[inline]
-    fn prefetched(&self) -> &Arc<ActorCell<A>> {
-        self.cell.prefetch(Some(&self.hint));
-        &self.cell
-    }
-}
-
-pub(super) struct ActorCache<A> {
+#[derive(Default)]
+pub(super) struct ActorCache {
     /// It is read without a lock, so it stays until the handle is dropped.
-    first: OnceLock<FoundActor<A>>,
+    first: OnceLock<Arc<ActorCell>>,
     /// Whether `later` has replaced `first`.
     has_later: AtomicBool,
-    later: Mutex<Option<FoundActor<A>>>,
+    later: Mutex<Option<Arc<ActorCell>>>,
 }
 
-impl<A> Default for ActorCache<A> {
-    #[inline]
-    fn default() -> Self {
-        Self { first: OnceLock::new(), has_later: AtomicBool::new(false), later: Mutex::new(None) }
-    }
-}
-
-impl<A> ActorCache<A> {
+impl ActorCache {
     /// The actor for a call. `clone` keeps the result alive if the cache cannot.
     #[inline(always)] // Otherwise each call drops `clone`.
-    pub(super) fn get<'a>(&'a self, clone: &'a mut Option<Arc<ActorCell<A>>>) -> Option<&'a Arc<ActorCell<A>>> {
+    pub(super) fn get<'a>(&'a self, clone: &'a mut Option<Arc<ActorCell>>) -> Option<&'a Arc<ActorCell>> {
         if !self.has_later.load(Ordering::Relaxed) {
-            return self.first.get().map(FoundActor::prefetched);
+            return self.first.get();
         }
-        *clone = self.later.lock().as_ref().map(FoundActor::prefetched).cloned();
+        *clone = self.later.lock().clone();
         clone.as_ref()
     }
 
     #[inline]
-    pub(super) fn set(&self, actor: FoundActor<A>) {
+    pub(super) fn set(&self, actor: Arc<ActorCell>) {
         let Err(actor) = self.first.set(actor) else { return };
         // Two threads can find the first actor at the same time.
-        let is_later = self.first.get().is_some_and(|first| !Arc::ptr_eq(&first.cell, &actor.cell));
+        let is_later = self.first.get().is_some_and(|first| !Arc::ptr_eq(first, &actor));
         let _dropped_after_the_lock = self.later.lock().replace(actor);
         self.has_later.store(is_later, Ordering::Relaxed);
     }

@@ -4,7 +4,6 @@ use std::{
     any::TypeId,
     cell::Cell,
     fmt,
-    ops::Deref,
     sync::{atomic::Ordering, Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -178,23 +177,10 @@ impl fmt::Display for Address {
     }
 }
 
-/// The content of a handle to an entity of class `A`.
-pub(crate) struct TypedEntity<A> {
-    /// Only set in an embedded runtime, for a class that is not durable.
-    pub(super) actor: ActorCache<A>,
-    entity: EntityRef,
-}
-
-impl<A> Deref for TypedEntity<A> {
-    type Target = EntityRef;
-
-    fn deref(&self) -> &EntityRef {
-        &self.entity
-    }
-}
-
-/// The part of a [`TypedEntity`] that is the same for all classes.
+/// The content of a handle to an entity.
 pub(crate) struct EntityRef {
+    /// Only set in an embedded runtime, for a class that is not durable.
+    pub(super) actor: ActorCache,
     pub(crate) class: &'static EntityType,
     pub(crate) address: Address,
     /// The hash of the key of [`Entity::idempotent`](super::Entity::idempotent). It is boxed, since few handles have one.
@@ -207,7 +193,7 @@ pub(crate) struct EntityRef {
     timers: OnceLock<Arc<HandleTimers>>,
 }
 
-actinic_actors::thread_safe!(EntityRef { class, address, idempotency_key, target, made_in, timers });
+actinic_actors::thread_safe!(EntityRef { actor, class, address, idempotency_key, target, made_in, timers });
 
 /// The engines that have such timers.
 #[derive(Default)]
@@ -263,7 +249,15 @@ impl Drop for HandleTimers {
 impl EntityRef {
     #[inline]
     pub(crate) fn new(class: &'static EntityType, address: Address) -> Self {
-        Self { class, address, idempotency_key: None, target: OnceLock::new(), made_in: None, timers: OnceLock::new() }
+        Self {
+            actor: ActorCache::default(),
+            class,
+            address,
+            idempotency_key: None,
+            target: OnceLock::new(),
+            made_in: None,
+            timers: OnceLock::new(),
+        }
     }
 
     pub(super) fn with_idempotency_key(&self, key: &[u8]) -> Result<Self, TaskError> {
@@ -272,21 +266,15 @@ impl EntityRef {
         Ok(Self { idempotency_key: Some(key), ..Self::new(self.class, self.address.clone()) })
     }
 
-    /// `A` must be the type of its class.
-    #[inline]
-    pub(crate) fn typed<A>(self) -> Arc<TypedEntity<A>> {
-        Arc::new(TypedEntity { actor: ActorCache::default(), entity: self })
-    }
-
     /// The reference in a decoded handle of class `A`.
-    pub(crate) fn decoded<A: 'static>(key: &[u8]) -> Result<Arc<TypedEntity<A>>, TaskError> {
+    pub(crate) fn decoded<A: 'static>(key: &[u8]) -> Result<Self, TaskError> {
         let other = || TaskErrorKind::codec(std::any::type_name::<A>(), "it is no class of entities".to_owned());
         let class = class::of_type(TypeId::of::<A>()).ok_or_else(other)?;
         let append_key = |bytes: &mut Vec<u8>| {
             bytes.extend_from_slice(key);
             Ok(())
         };
-        Ok(Self::new(class, Address::new(class.name, append_key)?).typed())
+        Ok(Self::new(class, Address::new(class.name, append_key)?))
     }
 
     /// The entity of which `cell` is an activation.
@@ -386,7 +374,7 @@ impl EntityRef {
     }
 }
 
-impl<A> fmt::Display for TypedEntity<A> {
+impl fmt::Display for EntityRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.address.fmt(f)
     }

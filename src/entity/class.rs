@@ -8,18 +8,15 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::ReceivedTask,
     data::codec::unknown_fields::UnknownFields,
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
-    protocol::RunTask,
     runtime::{
         actor::{
-            cell::{replaying, ActorParts},
-            ActorCell, AnyActor, Extras, MethodInfo,
+            cell::{replaying, ActorParts, StateRef},
+            ActorCell, Extras, OWN_STATE,
         },
         context::{self, ThreadState},
-        engine::Engine,
         task::{Object, TaskHead, TaskKind},
     },
     supervision::Backoff,
@@ -31,28 +28,24 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     activation::Activation,
     address::Address,
-    call, direct,
     ledger::Lane,
-    member::Member,
+    method::{self, EntityMethod},
     policy::CallPolicy,
     schema::{
         core::{ClassSchema, MethodSchema},
         fields_of,
     },
     upcast::Upcast,
-    wire::{from_stored, stored_record, to_stored, Delivery, Input},
+    wire::{stored_record, to_stored, Input},
     Sender, Stored,
 };
 use crate::{
-    actor::method::Method,
-    actor::{
-        remote::{own_name, ClassMethods},
-        ActorClass,
-    },
+    actor::method::MethodEntry,
+    actor::{class::ClassEntry, ActorClass},
     data::Data,
     error::Error,
     task::arg::{Arg, ArgSet},
-    task::task_cell::Given,
+    task::task_cell::{args::Params, AnyValue, Given},
 };
 
 /// The default `idle_timeout` of a durable entity (as in Akka).
@@ -100,7 +93,6 @@ pub(super) type Unknown = Option<Box<UnknownFields>>;
 type AddUnknown = fn(&UnknownFields, &dyn Any, &[u8], bool) -> Option<(Vec<u8>, Unknown)>;
 type LoadState = fn(&[u8]) -> Result<(AnyState, Unknown), TaskError>;
 type UpcastState = Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>;
-type CreateCell = fn(&ThreadState, Weak<Activation>, Vec<Arc<dyn Object>>) -> Cell;
 type UpcastEvent = Box<dyn Fn(&mut dyn Any, Stored<'_>) -> Given<bool> + Send + Sync>;
 
 /// How the state of a durable class is stored.
@@ -124,8 +116,6 @@ pub struct EntitySettings {
     /// Whether the state has fields that are not stored.
     pub(super) has_skipped_fields: bool,
 }
-
-const OWN_STATE: &str = "invariant: the functions of a class get only its own state";
 
 impl EntitySettings {
     /// The settings of a class that is not durable. `options` are those of its activations.
@@ -185,9 +175,6 @@ impl EntitySettings {
     }
 }
 
-/// The actor of an activation, and the same `Arc` as a value of its own type.
-pub(super) type Cell = (Arc<dyn AnyActor>, Box<dyn Any + Send + Sync>);
-
 /// A class of entities, without its Rust type.
 pub struct EntityType {
     /// The name in stores and messages.
@@ -195,15 +182,12 @@ pub struct EntityType {
     module: &'static str,
     pub(super) has_started_hook: bool,
     pub(super) has_stopping_hook: bool,
-    type_id: fn() -> TypeId,
-    methods: fn() -> &'static ClassMethods,
+    actor: &'static ClassEntry,
     settings_of: fn() -> EntitySettings,
     settings: OnceLock<EntitySettings>,
-    /// Runs the constructor with an encoded key.
-    construct: fn(&[u8]) -> Result<AnyState, TaskError>,
-    deliver_upcast: Deliver,
-    /// Creates the actor of an activation. It starts when the objects are ready.
-    pub(super) create_cell: CreateCell,
+    /// Decodes the parameters of the constructor.
+    load_params: fn(&[u8]) -> Result<AnyValue, TaskError>,
+    upcast: &'static MethodEntry,
 }
 
 impl EntityType {
@@ -223,13 +207,11 @@ impl EntityType {
             module,
             has_started_hook: A::HOOKS.started.is_some(),
             has_stopping_hook: A::HOOKS.stopping.is_some(),
-            type_id: TypeId::of::<A>,
-            methods: A::methods,
+            actor: ClassEntry::of::<A>(),
             settings_of: settings,
             settings: OnceLock::new(),
-            construct: construct::<A>,
-            deliver_upcast: call::deliver::<Upcast<A>>,
-            create_cell: create_cell::<A>,
+            load_params: method::load::<<A::Args as ArgSet>::Params>,
+            upcast: MethodEntry::of::<Upcast<A>>(),
         }
     }
 
@@ -256,8 +238,8 @@ impl EntityType {
     /// `None` if it is not durable. Runs user code.
     pub(super) fn schema(&self) -> Option<ClassSchema> {
         let fields = (self.settings().durability.as_ref()?.fields)().iter().copied().map(str::to_owned).collect();
-        let methods = (self.methods)().by_name.iter().filter_map(|(name, method)| {
-            let EntityMethod { is_event, source: (params, code), .. } = method.entity?;
+        let methods = (self.actor.methods)().by_name.iter().filter_map(|(name, method)| {
+            let EntityMethod { is_event, source: (params, code), .. } = *method.entity.as_ref()?;
             Some((
                 (*name).to_owned(),
                 MethodSchema {
@@ -272,7 +254,7 @@ impl EntityType {
     /// A hash of its name, its version and the names of its methods.
     pub(super) fn interface_hash(&self) -> u64 {
         let seed = xxh3_64_with_seed(self.name.as_bytes(), self.version().into());
-        let methods = (self.methods)().by_name.keys().map(|name| xxh3_64_with_seed(name.as_bytes(), seed));
+        let methods = (self.actor.methods)().by_name.keys().map(|name| xxh3_64_with_seed(name.as_bytes(), seed));
         methods.fold(seed, u64::wrapping_add)
     }
 
@@ -283,7 +265,7 @@ impl EntityType {
         method: &str,
         input: Input,
         version: u32,
-    ) -> Result<(Deliver, Input), TaskError> {
+    ) -> Result<(&'static MethodEntry, Input), TaskError> {
         let has_upcast =
             self.settings().durability.as_ref().is_some_and(|durability| durability.upcast_event.is_some());
         let (found, is_earlier) = (self.method(method), (1..self.version()).contains(&version));
@@ -297,7 +279,7 @@ impl EntityType {
                 })
             }
             Input::Stored(args) if has_upcast && is_earlier && found.is_none_or(|found| !found.info.is_async) => {
-                Ok((self.deliver_upcast, Input::Stored(stored_record(&((version, method, args),))?)))
+                Ok((self.upcast, Input::Stored(stored_record(&((version, method, args),))?)))
             }
             input => {
                 let unknown = || {
@@ -310,14 +292,14 @@ impl EntityType {
                     Input::Live(args) if has_upcast && is_earlier => Input::Earlier(version, args),
                     input => input,
                 };
-                Ok((found.ok_or_else(unknown)?.deliver, input))
+                Ok((found.ok_or_else(unknown)?, input))
             }
         }
     }
 
     /// The number of calls that can run at once, outside of groups.
     pub(super) fn concurrency(&self) -> usize {
-        self.settings().options.concurrency_limits((self.methods)().has_async_readers)[0]
+        self.settings().options.concurrency_limits((self.actor.methods)().has_async_readers)[0]
     }
 
     /// `None` if the class has no such method.
@@ -335,20 +317,47 @@ impl EntityType {
     }
 
     pub(super) fn policy(&self, method: &str) -> CallPolicy {
-        self.method(method).map(|method| (method.policy)()).unwrap_or_default()
+        self.method(method).map(|method| (method.of_entity().policy)()).unwrap_or_default()
     }
 
     /// `None` if the method takes no direct calls.
-    pub(super) fn direct_method(&self, name: &[u8]) -> Option<DirectMethod> {
-        self.method(std::str::from_utf8(name).ok()?)?.direct
+    pub(super) fn direct_method(&self, name: &[u8]) -> Option<&'static MethodEntry> {
+        self.method(std::str::from_utf8(name).ok()?).filter(|method| !method.has_reply)
     }
 
-    fn method(&self, name: &str) -> Option<&'static EntityMethod> {
-        (self.methods)().by_name.get(name)?.entity.as_ref()
+    fn method(&self, name: &str) -> Option<&'static MethodEntry> {
+        (self.actor.methods)().by_name.get(name).copied()
     }
 
     pub(super) fn new_state(&self, key: &[u8]) -> Result<AnyState, TaskError> {
-        (self.construct)(key)
+        // The parameters are a tuple of one value, which MessagePack encodes as an array.
+        const ARRAY_OF_ONE: u8 = 0x91;
+        self.actor.build((self.load_params)(&[&[ARRAY_OF_ONE], key].concat())?)
+    }
+
+    /// Creates the actor of an activation. It starts when the objects are ready.
+    pub(super) fn create_cell(
+        &self,
+        thread: &ThreadState,
+        activation: Weak<Activation>,
+        dependencies: Vec<Arc<dyn Object>>,
+    ) -> Arc<ActorCell> {
+        let class = self.actor;
+        let (parent, task) = context::next_child(&thread.node);
+        let owner = activation.clone();
+        let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
+        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
+        let parts = ActorParts {
+            head: TaskHead::new(task, parent, &class.name, TaskKind::Creation(ActorId::of_creation(task)), edges, None),
+            options: self.settings().options.clone(),
+            factory: Box::new(move || owner.upgrade().ok_or_else(ended)?.build()),
+            dependencies,
+            checkpoints: None,
+            state: (class.empty_state)(),
+            has_async_readers: (class.methods)().has_async_readers,
+            extras: Extras::of(&class.hooks, class.has_arbiter, Some(activation)),
+        };
+        ActorCell::new(&thread.node, parts)
     }
 
     /// Splits a stored value into its version and the rest.
@@ -410,7 +419,11 @@ impl EntityType {
         const HINT: &str = "raise `version` and give `upcast_event`, or run the newer build that has stored it";
         let applied = match self.method(method) {
             Some(found) if found.info.is_async => Err("an `async` method cannot apply a stored event".to_owned()),
-            Some(found) => (found.replay)(state, bytes).map_err(|error| error.to_string()),
+            Some(found) => found
+                .codec()
+                .load(bytes)
+                .map(|params| drop(found.run(StateRef::Exclusive(state), Params::Resolved(params))))
+                .map_err(|error| error.to_string()),
             None => Err("the class has no such method".to_owned()),
         };
         applied.map_err(|why| format!("`{method}` of version {version}: {why}; {HINT}"))
@@ -422,89 +435,6 @@ fn load<A: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Result<(AnyS
         TaskErrorKind::codec(std::any::type_name::<A>(), format!("the stored value does not fit: {error}"))
     })?;
     Ok((Box::new(state), unknown))
-}
-
-fn construct<A: EntityClass>(key: &[u8]) -> Result<AnyState, TaskError> {
-    // The parameters are a tuple of one value, which MessagePack encodes as an array.
-    const ARRAY_OF_ONE: u8 = 0x91;
-    let params = from_stored(&[&[ARRAY_OF_ONE], key].concat())?;
-    let node = || context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
-    Ok(Box::new(A::build(params).map_err(|error| TaskError::failed(A::NAME, &node(), error))?))
-}
-
-fn create_cell<A: EntityClass>(
-    thread: &ThreadState,
-    activation: Weak<Activation>,
-    dependencies: Vec<Arc<dyn Object>>,
-) -> Cell {
-    let (parent, task) = context::next_child(&thread.node);
-    let (id, owner) = (ActorId::of_creation(task), activation.clone());
-    let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
-    let factory = Box::new(move || {
-        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
-        Ok(*owner.upgrade().ok_or_else(ended)?.build()?.downcast::<A>().expect(OWN_STATE))
-    });
-    let parts = ActorParts {
-        head: TaskHead::new(task, parent, &A::NAME, TaskKind::Creation(id), edges, None),
-        options: A::entity_type().settings().options.clone(),
-        factory,
-        dependencies,
-        checkpoints: None,
-        has_async_readers: A::methods().has_async_readers,
-        extras: Extras::of(A::HOOKS, A::HAS_ARBITER, Some(activation)),
-    };
-    let cell = ActorCell::new(&thread.node, parts);
-    (cell.clone(), Box::new(cell))
-}
-
-/// Adds a call to the mailbox of an activation.
-type Deliver = fn(&ThreadState, &Arc<Activation>, Input, Arc<Delivery>);
-
-/// A method of an entity class, without its Rust types.
-#[derive(Clone, Copy)]
-pub(crate) struct EntityMethod {
-    deliver: Deliver,
-    /// `None` if the method has a `Reply`.
-    direct: Option<DirectMethod>,
-    info: &'static MethodInfo,
-    /// Runs the method with stored arguments, and discards the result.
-    replay: fn(&mut dyn Any, &[u8]) -> Result<(), TaskError>,
-    is_event: bool,
-    source: (&'static str, u64),
-    policy: fn() -> CallPolicy,
-}
-
-/// The functions that accept a [direct call](super::direct) of a method.
-#[derive(Clone, Copy)]
-pub(super) struct DirectMethod {
-    pub(super) name: &'static str,
-    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, &direct::ReceivedCall<'_>) -> ReceivedTask,
-    pub(super) park: Park,
-}
-
-type Park = fn(&Arc<Engine>, &Arc<Member>, Address, Option<u16>, &RunTask) -> (ReceivedTask, Arc<Delivery>);
-
-impl EntityMethod {
-    pub(crate) const fn of<M: Method>() -> Self {
-        let replay: fn(&mut dyn Any, &[u8]) -> _ = |state, args| {
-            drop(M::run(state.downcast_mut().expect(OWN_STATE), from_stored(args)?));
-            Ok(())
-        };
-        let direct = if M::HAS_REPLY {
-            None
-        } else {
-            Some(DirectMethod { name: own_name(M::INFO), deliver: call::deliver_direct::<M>, park: direct::park::<M> })
-        };
-        Self {
-            deliver: call::deliver::<M>,
-            direct,
-            info: M::INFO,
-            replay,
-            is_event: M::IS_EVENT,
-            source: M::SOURCE,
-            policy: M::policy,
-        }
-    }
 }
 
 /// All classes of this executable by their names.
@@ -527,7 +457,7 @@ pub(super) fn named(name: &str) -> Option<&'static EntityType> {
 
 pub(super) fn of_type(id: TypeId) -> Option<&'static EntityType> {
     static BY_TYPE: LazyLock<BTreeMap<TypeId, &'static EntityType>> =
-        LazyLock::new(|| all().map(|class| ((class.type_id)(), class)).collect());
+        LazyLock::new(|| all().map(|class| (class.actor.state_id(), class)).collect());
     BY_TYPE.get(&id).copied()
 }
 
@@ -541,7 +471,7 @@ pub(crate) fn check() -> Result<(), Error> {
                 hint: hint.to_owned(),
             })
         };
-        let (options, methods) = (&class.settings().options, (class.methods)());
+        let (options, methods) = (&class.settings().options, (class.actor.methods)());
         if named(class.name).is_some_and(|other| !std::ptr::eq(other, class)) {
             return invalid(
                 "entity_name",
@@ -557,9 +487,7 @@ pub(crate) fn check() -> Result<(), Error> {
         if options.max_pending_calls == 0 {
             return invalid("max_pending_calls", "the limit must be at least 1");
         }
-        if !class.is_durable()
-            && methods.by_name.values().any(|method| method.entity.is_some_and(|method| method.is_event))
-        {
+        if !class.is_durable() && methods.by_name.values().any(|method| method.of_entity().is_event) {
             return invalid("event", "only a durable class has events; use `#[remote(durable)]`");
         }
     }

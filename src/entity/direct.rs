@@ -8,7 +8,7 @@
 //! - Its method has no `Reply`, so it has ended when its activation is gone.
 //! - It is sent once. If the host rejects it, the [client](super::client) continues it as a request.
 
-use std::{any::TypeId, marker::PhantomData, sync::Arc};
+use std::sync::Arc;
 
 use actinic_actors::{
     core_worker::{EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
@@ -18,7 +18,7 @@ use actinic_actors::{
     runtime::{
         context,
         engine::Engine,
-        task::{RunMark, Task, TaskHead, TaskKind},
+        task::{RunMark, TaskHead},
         WireForm,
     },
 };
@@ -28,17 +28,17 @@ use bytes::{Buf, Bytes};
 use super::{
     activation::Activation,
     address::Address,
-    class::DirectMethod,
     host::Partition,
     member::Member,
     wire::{Delivery, Outcome, Urgency},
 };
 use crate::{
-    actor::method::Method,
+    actor::{
+        call::{submit, Route},
+        method::MethodEntry,
+    },
     object_ref::opaque::Opaque,
     runtime::services::Services,
-    task::output::Output,
-    task::task_cell::{Invoke, TaskCell},
 };
 
 /// The function of all direct calls. The header names class and method, since the host may run another version of the program.
@@ -56,11 +56,6 @@ pub(super) fn rejection() -> TaskError {
 
 pub(super) fn is_rejection(error: &TaskError) -> bool {
     matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
-}
-
-/// Whether a method has no parameters. The arguments of its calls are then not encoded.
-pub(super) fn has_no_params<M: Method>() -> bool {
-    TypeId::of::<M::Args>() == TypeId::of::<()>()
 }
 
 /// The arguments for a request. That needs an encoded value, also if there are no parameters.
@@ -89,7 +84,6 @@ const FIXED_BYTES: usize = 14;
 
 impl<'a> DirectHeader<'a> {
     /// The bytes are written in place. `SmallVec::extend_from_slice` for each part takes three times as long.
-    #[inline(always)] // The name of the method is then a constant.
     fn encode(&self, params: &[u8], bytes: &mut Payload) {
         let len = FIXED_BYTES + self.method.len() + self.to.len() + params.len();
         *bytes = match len <= PAYLOAD_INLINE_BYTES {
@@ -168,7 +162,6 @@ impl From<DirectArgs> for Encoded {
 
 impl DirectHeader<'_> {
     /// The message for the task with this head. The parameters are either in `params` or in `args`.
-    #[inline(always)] // As `DirectHeader::encode`.
     pub(super) fn export(&self, head: &TaskHead, params: &[u8], args: Vec<WireArg>) -> Box<RunTask> {
         let mut run = Box::new(RunTask {
             id: head.id,
@@ -229,11 +222,6 @@ pub(super) struct ReceivedCall<'a> {
 
 impl ReceivedCall<'_> {
     #[inline]
-    pub(super) fn has_args(&self) -> bool {
-        !self.params.is_empty() || self.full.is_some()
-    }
-
-    #[inline]
     pub(super) fn args(&self) -> EncodedArg {
         self.full.clone().map_or_else(|| EncodedArg::Plain(self.params.into()), EncodedArg::Parts)
     }
@@ -241,7 +229,7 @@ impl ReceivedCall<'_> {
 
 /// The activation and the method of the latest direct call to a partition. Calls often come in bursts, which then need no lookup.
 #[derive(Default)]
-pub(super) struct LatestTarget(Option<(Arc<Activation>, DirectMethod)>);
+pub(super) struct LatestTarget(Option<(Arc<Activation>, &'static MethodEntry)>);
 
 impl LatestTarget {
     /// The latest activation of the entity, which may be closed, and the method. `None` if one of them does not exist.
@@ -250,10 +238,10 @@ impl LatestTarget {
         &mut self,
         partition: &Partition,
         header: &DirectHeader<'_>,
-    ) -> Option<&(Arc<Activation>, DirectMethod)> {
+    ) -> Option<&(Arc<Activation>, &'static MethodEntry)> {
         // An entity has at most one activation that is not closed.
-        let is_target = |(activation, method): &(Arc<Activation>, DirectMethod)| {
-            method.name.as_bytes() == header.method
+        let is_target = |(activation, method): &(Arc<Activation>, &'static MethodEntry)| {
+            method.own_name().as_bytes() == header.method
                 && activation.address.as_bytes() == header.to
                 && !activation.is_closed()
         };
@@ -265,57 +253,45 @@ impl LatestTarget {
     }
 }
 
-/// [`Invoke`] for a direct call that has arrived during a move. It waits for the outcome of a parked request.
-struct Parked<M: Method> {
+/// The content of [`Route::Parked`]: a direct call that has arrived during a move. It waits for the outcome of a parked request.
+pub(crate) struct Parked {
     member: Arc<Member>,
     partition: u16,
-    method: PhantomData<fn() -> M>,
 }
 
 /// Returns the task of a direct call that is parked, and the delivery that ends this task.
-pub(super) fn park<M: Method>(
+pub(super) fn park(
+    method: &'static MethodEntry,
     node: &Arc<Engine>,
     member: &Arc<Member>,
     to: Address,
     origin: Option<u16>,
     run: &RunTask,
 ) -> (ReceivedTask, Arc<Delivery>) {
-    let (partition, name_and_kind) = (to.partition(), (&M::INFO.name, TaskKind::Method(member.actor)));
-    let kind = || Parked::<M> { member: member.clone(), partition, method: PhantomData };
-    let cell = TaskCell::imported(run, name_and_kind, None, None, kind);
-    cell.head.keep_here();
-    cell.head.set_run_mark(RunMark::Elsewhere);
-    let _ = cell.head.mark_queued() && cell.head.claim();
-    let (received, node) = (ReceivedTask { objects: M::Out::objects(&cell), task: cell.clone() }, node.clone());
-    let id = Member::id_of_direct(cell.head.id);
-    let urgency = Urgency { is_essential: cell.head.is_essential(), origin, is_suspect: false };
+    let partition = to.partition();
+    let call = submit::receive(
+        method,
+        run,
+        member.actor,
+        Route::Parked(Box::new(Parked { member: member.clone(), partition })),
+    );
+    call.cell().on_imported(run);
+    call.head().set_run_mark(RunMark::Elsewhere);
+    let _ = call.head().mark_queued() && call.head().claim();
+    let (received, node) = (ReceivedTask { objects: call.clone().objects(), task: call.clone() }, node.clone());
+    let id = Member::id_of_direct(call.head().id);
+    let urgency = Urgency { is_essential: call.head().is_essential(), origin, is_suspect: false };
     let delivery = member.open_request((partition, id), None, urgency, move |outcome| match outcome {
-        Outcome::Rejected => cell.settle(&node, vec![Err(rejection())]),
-        outcome => cell.settle(&node, outcome.into_results(&to, M::INFO.name)),
+        Outcome::Rejected => call.settle(&node, vec![Err(rejection())]),
+        outcome => call.settle(&node, outcome.into_results(&to, method.info.name)),
     });
     delivery.set_waiter(Arc::downgrade(&received.task));
     (received, delivery)
 }
 
-impl<M: Method> Invoke for Parked<M> {
-    type Args = ();
-    type Out = M::Out;
-
-    fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
-        // Its request runs instead, so this cell is never in a queue of tasks.
-    }
-
-    fn help(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) -> bool {
-        false
-    }
-
-    fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
-        cell.kind.member.cancel(cell.kind.partition, Member::id_of_direct(cell.head.id));
-        true
-    }
-
-    fn may_retry(_cell: &TaskCell<Self>, _error: Option<&TaskError>) -> bool {
-        false
+impl Parked {
+    pub(crate) fn on_cancel(&self, call: &TaskHead) {
+        self.member.cancel(self.partition, Member::id_of_direct(call.id));
     }
 }
 

@@ -22,7 +22,7 @@ use super::{
     replica::roster::StoredRoster,
 };
 use crate::{
-    actor::remote::found,
+    actor::{class::ClassEntry, remote::found, Handle},
     error::{Error, Result},
     storage::StorageUrl,
 };
@@ -114,5 +114,6 @@ pub(super) fn has_ended(node: &Engine, job: JobId) -> Result<bool, GcsError> {
 
 /// A handle to a host. `None` if it has ended or cannot be reached.
 pub(super) fn handle_of(node: &Arc<Engine>, actor: ActorId) -> Option<EntityHostHandle> {
-    found::<EntityHost>(&CoreWorker::of(node)?, node.gcs.actor(actor).ok()??).ok()?
+    let host = found(ClassEntry::of::<EntityHost>(), &CoreWorker::of(node)?, node.gcs.actor(actor).ok()??).ok()??;
+    Some(EntityHostHandle::from_raw(host.cast()))
 }

@@ -2,7 +2,6 @@
 //! has one, and each node of a cluster has one in a worker. There, its [member](super::member) decides which partitions it owns.
 
 use std::{
-    any::Any,
     collections::HashMap,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -19,7 +18,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     panics,
     runtime::{
-        actor::{cell::PrefetchHint, ActorCell},
+        actor::{ActorCell, AnyActor},
         blocking,
         context::{self, ThreadState},
         counters::Count,
@@ -35,7 +34,6 @@ use parking_lot::{Mutex, RwLock};
 
 use super::{
     activation::Activation,
-    actor_cache::FoundActor,
     address::Address,
     class::{self, EntityType},
     client::Client,
@@ -63,13 +61,12 @@ const REOPEN_AFTER: Duration = Duration::from_millis(500);
 struct Listed {
     activation: Arc<Activation>,
     /// Its actor. A lookup through the activation would cost two more cache misses.
-    actor: Arc<dyn Any + Send + Sync>,
-    hint: PrefetchHint,
+    actor: Arc<ActorCell>,
 }
 
 impl Listed {
     fn new(activation: Arc<Activation>) -> Self {
-        Self { actor: activation.cell.clone().into_any(), hint: activation.cell.prefetch_hint(), activation }
+        Self { actor: activation.cell.clone(), activation }
     }
 }
 
@@ -280,11 +277,8 @@ impl Host {
     }
 
     /// The actor of the latest activation, which may be closed.
-    pub(super) fn find_actor<A: Send + Sync + 'static>(&self, address: &Address) -> Option<FoundActor<A>> {
-        let activations = self.partitions[usize::from(address.partition())].activations.read();
-        let Listed { actor, hint, .. } = activations.get(address)?;
-        actor.downcast_ref::<ActorCell<A>>()?.prefetch(Some(hint));
-        Some(FoundActor { cell: actor.clone().downcast().ok()?, hint: *hint })
+    pub(super) fn find_actor(&self, address: &Address) -> Option<Arc<ActorCell>> {
+        Some(self.partitions[usize::from(address.partition())].activations.read().get(address)?.actor.clone())
     }
 
     /// Whether `actor` is an activation of this entity that is not gone.
@@ -369,10 +363,10 @@ impl Host {
                 if let Some(id) = key.map(|key| CallId::of_key(&message.to, &method, key)).or_else(of_receipt) {
                     delivery.id.get_or_init(|| id);
                 }
-                let (deliver, input) = class.delivery_of(&message.to, &method, input, version)?;
+                let (method, input) = class.delivery_of(&message.to, &method, input, version)?;
                 self.with_activation(thread, class, &message.to, |activation| {
                     crate::task::trace::within(trace.as_deref(), || {
-                        deliver(thread, activation, input, delivery.clone())
+                        super::hosted_call::deliver(method, thread, activation, input, &delivery)
                     })
                 })
             }

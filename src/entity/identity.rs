@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use serde::Serialize;
 use xxhash_rust::xxh3::{xxh3_64, Xxh3};
 
 use super::{
@@ -18,7 +17,7 @@ use super::{
     rows::{Change, ANSWER},
     store::json,
     tenure::Tenure,
-    wire::{stored_record, Input},
+    wire::Input,
 };
 use crate::storage::{successor, StorageError};
 
@@ -63,9 +62,9 @@ impl CallId {
     }
 
     /// Runs user code.
-    pub(super) fn with_arguments(self, arguments: &impl Serialize) -> Self {
+    pub(super) fn with_arguments(self, record: impl FnOnce() -> Option<Bytes>) -> Self {
         // As JSON, the order within a map does not count.
-        let Some(mut json) = self.is_idempotent.then(|| json(&stored_record(arguments).ok()?)).flatten() else {
+        let Some(mut json) = self.is_idempotent.then(|| json(&record()?)).flatten() else {
             return self;
         };
         json.sort_all_objects();

@@ -35,6 +35,7 @@ use super::{
     direct::{opaque_args, rejection, DirectHeader, LatestTarget, ReceivedCall},
     directory::Roster,
     host::{Host, Partition},
+    hosted_call::deliver_direct,
     ledger::Receipt,
     mover::Mover,
     pace,
@@ -253,7 +254,7 @@ impl Member {
         let is_served = gate.parked.is_none() && self.serves(gate, header.generation);
         let live = is_served.then(|| gate.latest.find(&self.host.partitions[usize::from(partition)], header)).flatten();
         if let Some((live, method, _entered)) = live.and_then(|(live, method)| Some((live, method, live.enter()?))) {
-            return Ok((method.deliver)(thread, live, call));
+            return Ok(deliver_direct(method, thread, live, call));
         }
         self.activate_or_park(thread, gate, call)
     }
@@ -272,16 +273,16 @@ impl Member {
         let method = class.direct_method(method).ok_or_else(rejection)?;
         // The class may be durable in this build only.
         if gate.parked.is_some() || class.is_durable() {
-            let (received, delivery) = (method.park)(&thread.node, self, to.clone(), origin, call.run);
+            let (received, delivery) = super::direct::park(method, &thread.node, self, to.clone(), origin, call.run);
             let message =
-                Message::of_call(to, method.name, opaque_args(call.args().into()), received.task.head(), None);
+                Message::of_call(to, method.own_name(), opaque_args(call.args().into()), received.task.head(), None);
             self.admit(gate, Arrival { generation, message, delivery });
             return Ok(received);
         }
         if !self.serves(gate, generation) {
             return Err(rejection());
         }
-        let deliver = |activation: &_| (method.deliver)(thread, activation, call);
+        let deliver = |activation: &_| deliver_direct(method, thread, activation, call);
         self.host.with_activation(thread, class, &to, deliver).map_err(|_| rejection())
     }
 

@@ -2,26 +2,22 @@
 //!
 //! A call is sent once its arguments are ready. The later calls of the same caller to the same entity wait behind it.
 
-use std::{
-    marker::PhantomData,
-    sync::{
-        atomic::{AtomicBool, AtomicU64, Ordering},
-        Arc, Weak,
-    },
+use std::sync::{
+    atomic::{AtomicBool, AtomicU64, Ordering},
+    Arc,
 };
 
 use actinic_actors::{
     core_worker::CoreWorker,
-    data::codec::{self, Encoded},
+    data::codec::Encoded,
     error::TaskError,
     panics,
     protocol::{RunTask, WireArg},
     runtime::{
+        actor::AnyActor,
         context::{self, ThreadState},
-        counters::Count,
         engine::{Engine, INLINE_BYTES_MAX},
-        services::refused_by_drain,
-        task::{RunMark, Task, TaskEncoder, TaskKind, TaskState},
+        task::{RunMark, Task, TaskEncoder, TaskHead, TaskState},
         WireForm,
     },
 };
@@ -31,19 +27,14 @@ use parking_lot::Mutex;
 use super::{
     activation::Activation,
     address::{Address, EntityRef},
-    call::is_write,
     client::{Client, QueueKey},
-    direct::{has_no_params, is_rejection, opaque_args, rejection, DirectArgs, DirectHeader},
+    direct::{is_rejection, opaque_args, rejection, DirectArgs, DirectHeader},
     system,
     wire::{Delivery, Message, Outcome, Urgency},
 };
-use crate::{
-    actor::method::{arm, Method},
-    actor::remote::own_name,
-    object_ref::codec_error,
-    task::arg::ArgSet,
-    task::output::Output,
-    task::task_cell::{AfterAnswer, Invoke, TaskCell},
+use crate::actor::call::{
+    cell::{AnyCall, Draft},
+    submit, Route,
 };
 
 /// A call in the queue of its caller.
@@ -138,15 +129,12 @@ impl EncodedCall {
     }
 }
 
-/// [`Invoke`] for calls that go to a host.
-struct ToHost<M: Method> {
+/// The content of [`Route::Host`].
+pub(crate) struct ToHost {
     to: Arc<Target>,
-    caller: TaskId,
     /// See [`Urgency::origin`].
     origin: Option<u16>,
-    is_claimed: AtomicBool,
     sent: Sent,
-    method: PhantomData<fn() -> M>,
 }
 
 /// How a call was sent. The sending thread sets `takes_cancel` last.
@@ -191,197 +179,147 @@ impl Origin {
     }
 }
 
-pub(super) fn call<M: Method>(
-    thread: &ThreadState,
-    client: &Arc<Client>,
-    entity: &EntityRef,
-    args: M::Args,
-) -> <M::Out as Output>::Refs {
+pub(super) fn call(thread: &ThreadState, client: &Arc<Client>, entity: &EntityRef, draft: &mut dyn Draft) {
     let origin = (!client.calls_from_outside(&thread.node)).then(|| Origin::current(thread, &entity.address));
-    submit::<M>(thread, Target::of(entity, client), origin.unwrap_or_default(), args)
+    submit(thread, Target::of(entity, client), origin.unwrap_or_default(), draft);
 }
 
-pub(super) fn submit<M: Method>(
-    thread: &ThreadState,
-    to: Arc<Target>,
-    origin: Origin,
-    args: M::Args,
-) -> <M::Out as Output>::Refs {
-    let kind = TaskKind::Method(origin.own_actor.unwrap_or(to.id));
-    let cell = TaskCell::<ToHost<M>>::with(thread, &M::INFO.name, kind, Some(args), None, |parent| ToHost {
-        to,
-        caller: thread.caller(parent),
-        origin: origin.partition,
-        is_claimed: AtomicBool::new(false),
-        sent: Sent::default(),
-        method: PhantomData,
-    });
-    let (client, is_refused) = (&cell.kind.to.client, thread.is_refused_by_drain(cell.head.parent));
-    let is_plain = cell.head.dependencies().is_none();
-    let leaves_now = is_plain && !is_refused && !client.has_stalled(&cell.kind.queue());
-    if leaves_now {
-        cell.head.claim_new();
+pub(super) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draft: &mut dyn Draft) {
+    let actor = origin.own_actor.unwrap_or(to.id);
+    let route = Route::Host(Box::new(ToHost { to, origin: origin.partition, sent: Sent::default() }));
+    let (call, _) = submit::create(thread, actor, route, draft);
+    let route = ToHost::of(&*call);
+    let queue = (call.caller(), route.to.id);
+    let is_plain = call.head().dependencies().is_none();
+    if !submit::register(thread, &thread.node, &call) {
+        return;
     }
-    let refs = M::Out::refs(&cell);
-    thread.node.register_weak(&cell.head, Arc::downgrade(&cell) as Weak<dyn Task>, thread);
-    thread.counters.add(Count::ActorCalls, 1);
-    if leaves_now {
-        cell.send_claimed(&thread.node);
-    } else if is_refused {
-        cell.fail(refused_by_drain());
-    } else {
-        let is_ready = is_plain && cell.head.mark_queued();
-        let is_first = client.stall(cell.kind.queue(), cell.clone());
-        if !is_ready {
-            arm(&cell);
-        } else if is_first {
-            // The earlier calls have left since the check.
-            cell.kind.send_ready();
-        }
+    let is_ready = is_plain && call.head().mark_queued();
+    if is_plain && !route.to.client.has_stalled(&queue) {
+        return route.send(&call, &thread.node);
     }
-    refs
+    let is_first =
+        route.to.client.stall(queue, Arc::new(Stalled { call: call.clone(), is_claimed: AtomicBool::new(false) }));
+    if !is_ready {
+        submit::arm(&call);
+    } else if is_first {
+        // The earlier calls have left since the check.
+        route.send_ready(call.caller());
+    }
 }
 
-impl<M: Method> ToHost<M> {
-    fn queue(&self) -> QueueKey {
-        (self.caller, self.to.id)
+/// A call that waits for its arguments, or behind such a call.
+struct Stalled {
+    call: Arc<dyn AnyCall>,
+    is_claimed: AtomicBool,
+}
+
+impl StalledCall for Stalled {
+    fn claim_if_ready(&self) -> bool {
+        self.call.head().state() != TaskState::Waiting && !self.is_claimed.swap(true, Ordering::AcqRel)
+    }
+
+    fn send(self: Arc<Self>, node: &Arc<Engine>) {
+        ToHost::of(&*self.call).send(&self.call, node);
+    }
+}
+
+/// Runs user code. `None` after a shutdown.
+fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
+    Some(call.cell().resolved_params(false)?.and_then(|params| {
+        let encoded = panics::catch(move || call.envelope().method.codec().encode(params));
+        encoded.unwrap_or_else(|panic| Err(call.cell().panicked(panic))).map(DirectArgs::from)
+    }))
+}
+
+impl ToHost {
+    fn of(call: &dyn AnyCall) -> &Self {
+        let Route::Host(route) = &call.envelope().route else { unreachable!("invariant: `submit` has set this route") };
+        route
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.to.is_durable
     }
 
     /// The direct call has an outcome. Returns its arguments, once.
-    #[inline]
     fn take_direct(&self) -> Option<DirectArgs> {
-        self.sent.is_direct.swap(false, Ordering::AcqRel).then(|| match has_no_params::<M>() {
-            true => DirectArgs::default(),
-            false => std::mem::take(&mut *self.sent.args.lock()),
-        })
+        self.sent.is_direct.swap(false, Ordering::AcqRel).then(|| std::mem::take(&mut *self.sent.args.lock()))
     }
 
     /// The host of the direct call, while that has no outcome.
-    fn direct_host(&self) -> Option<ActorId> {
+    pub(crate) fn direct_host(&self) -> Option<ActorId> {
         self.sent.is_direct.load(Ordering::Acquire).then(|| self.to.client.host_of(self.to.partition))?
     }
 
-    /// Sends the calls at the front of this call's queue that are ready, on a worker thread.
-    fn send_ready(&self) {
-        let (client, key) = (self.to.client.clone(), self.queue());
+    /// Sends the calls at the front of the queue of `caller` that are ready, on a worker thread.
+    pub(crate) fn send_ready(&self, caller: TaskId) {
+        let client = self.to.client.clone();
+        let key: QueueKey = (caller, self.to.id);
         let send = move |node: &Arc<Engine>| {
             client.send_stalled(key, node);
             node.config.cluster.iter().for_each(|cluster| cluster.flush());
         };
         let _ = context::with_thread(|thread| thread.node.call_back("the calls to an entity", send));
     }
-}
 
-impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
-    fn claim_if_ready(&self) -> bool {
-        self.head.state() != TaskState::Waiting && !self.kind.is_claimed.swap(true, Ordering::AcqRel)
-    }
-
-    fn send(self: Arc<Self>, node: &Arc<Engine>) {
-        if self.head.claim() {
-            self.send_claimed(node);
+    fn encoded(&self, call: &Arc<dyn AnyCall>, args: DirectArgs) -> EncodedCall {
+        let urgency = Urgency { is_essential: call.head().is_essential(), origin: self.origin, is_suspect: false };
+        EncodedCall {
+            task: call.clone(),
+            to: self.to.clone(),
+            method: call.envelope().method.own_name(),
+            args: args.into(),
+            urgency,
         }
     }
-}
 
-impl<M: Method> TaskCell<ToHost<M>> {
-    /// Runs user code. `None` after a shutdown.
-    #[inline]
-    fn encode_args(&self) -> Option<Result<DirectArgs, TaskError>> {
-        if has_no_params::<M>() {
-            return Some(Ok(DirectArgs::default()));
+    /// Sends the call, unless it has ended.
+    fn send(&self, call: &Arc<dyn AnyCall>, node: &Arc<Engine>) {
+        let head = call.head();
+        if !head.claim() {
+            return;
         }
-        Some(self.params()?.and_then(|params| {
-            let not_encoded = |error| codec_error::<<M::Args as ArgSet>::Params>(&error);
-            panics::catch(move || codec::encode(&params).map(DirectArgs::from).map_err(not_encoded))
-                .unwrap_or_else(|panic| Err(self.panicked(panic)))
-        }))
-    }
-
-    fn encoded(self: &Arc<Self>, args: Encoded) -> EncodedCall {
-        let urgency = Urgency { is_essential: self.head.is_essential(), origin: self.kind.origin, is_suspect: false };
-        EncodedCall { task: self.clone(), to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args, urgency }
-    }
-
-    #[inline]
-    fn send_claimed(self: Arc<Self>, node: &Arc<Engine>) {
-        let args = match self.encode_args() {
-            _ if self.head.is_withdrawn() => return self.end_without_retry(node, self.head.cancelled_error()),
+        let args = match encode_args(&**call) {
+            _ if head.is_withdrawn() => return call.cell().end_without_retry(node, head.cancelled_error()),
             Some(Ok(args)) => args,
-            Some(Err(error)) => return self.end_without_retry(node, error),
+            Some(Err(error)) => return call.cell().end_without_retry(node, error),
             None => return,
         };
-        self.head.set_run_mark(RunMark::Elsewhere);
-        let (Target { client, is_durable, partition, .. }, sent) = (&*self.kind.to, &self.kind.sent);
-        let has_baggage = self.head.trace_context().is_some_and(|context| !context.is_bare());
-        let may_be_direct = !is_durable && !M::HAS_REPLY && !has_baggage && args.size_bytes() <= INLINE_BYTES_MAX;
-        if let Some((number, host, generation)) = may_be_direct.then(|| client.route_direct(*partition)).flatten() {
-            if !has_no_params::<M>() {
-                *sent.args.lock() = args;
-            }
+        head.set_run_mark(RunMark::Elsewhere);
+        let Self { to, sent, .. } = self;
+        let has_baggage = head.trace_context().is_some_and(|context| !context.is_bare());
+        let may_be_direct =
+            !to.is_durable && !call.has_reply() && !has_baggage && args.size_bytes() <= INLINE_BYTES_MAX;
+        if let Some((number, host, generation)) = may_be_direct.then(|| to.client.route_direct(to.partition)).flatten()
+        {
+            *sent.args.lock() = args;
             sent.generation.store(generation, Ordering::Relaxed);
             sent.is_direct.store(true, Ordering::Release);
             sent.set_number(number);
             // After an earlier cancel, the call is not sent.
-            let parent = self.head.parent;
-            return host.forward(self, parent);
+            return host.forward(call.clone(), head.parent);
         }
-        self.send_request(args.into(), node);
-    }
-
-    #[inline(never)]
-    fn send_request(self: &Arc<Self>, args: Encoded, node: &Arc<Engine>) {
-        let (message, delivery) = self.encoded(args).into_request(node.clone());
-        self.kind.sent.set_number(self.kind.to.client.submit(message, delivery, self.kind.to.is_durable));
-        if self.head.is_cancelled() {
-            ToHost::on_cancel(self);
-        } else if self.head.is_withdrawn() {
-            ToHost::on_withdrawn(self);
+        let (message, delivery) = self.encoded(call, args).into_request(node.clone());
+        sent.set_number(to.client.submit(message, delivery, to.is_durable));
+        if head.is_cancelled() {
+            self.on_cancel(head);
+        } else if head.is_withdrawn() {
+            self.on_withdrawn();
         }
     }
 
-    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
-    #[cold]
-    fn on_direct_failure(self: &Arc<Self>, args: DirectArgs, error: TaskError) {
-        let number = self.kind.sent.number.load(Ordering::Relaxed);
-        self.kind.to.client.on_direct_failure(number, self.encoded(args.into()), error);
-    }
-}
-
-impl<M: Method> Invoke for ToHost<M> {
-    type Args = M::Args;
-    type Out = M::Out;
-    const HAS_REPLY: bool = M::HAS_REPLY;
-    const IS_ASYNC: bool = M::INFO.is_async && !M::INFO.exclusive;
-
-    fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
-        // The call runs in a host, so this cell is never in a queue of tasks.
-    }
-
-    fn help(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) -> bool {
-        false
-    }
-
-    fn arguments_ready(cell: &TaskCell<Self>) {
-        cell.head.mark_queued();
-        cell.kind.send_ready();
-    }
-
-    fn failed(cell: &TaskCell<Self>) {
-        if cell.head.dependencies().is_some() {
-            cell.kind.send_ready();
-        }
-    }
-
-    fn export(cell: &TaskCell<Self>, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let ToHost { to, origin, sent, .. } = &cell.kind;
+    /// Encodes a direct call.
+    pub(crate) fn export(
+        &self,
+        call: &dyn AnyCall,
+        exporter: &dyn TaskEncoder,
+    ) -> Option<Result<Box<RunTask>, TaskError>> {
+        let Self { to, origin, sent } = self;
         let generation = sent.is_direct.load(Ordering::Acquire).then(|| sent.generation.load(Ordering::Relaxed))?;
-        let (method, to) = (const { own_name(M::INFO) }.as_bytes(), to.address.as_bytes());
-        let header = DirectHeader { generation, origin: *origin, method, to };
-        let export = |params: &[u8], args| header.export(&cell.head, params, args);
-        if has_no_params::<M>() {
-            return Some(Ok(export(&[], Vec::new())));
-        }
+        let method = call.envelope().method.own_name().as_bytes();
+        let header = DirectHeader { generation, origin: *origin, method, to: to.address.as_bytes() };
+        let export = |params: &[u8], args| header.export(call.head(), params, args);
         let args = match &*sent.args.lock() {
             // The loss of the host has taken the arguments.
             _ if !sent.is_direct.load(Ordering::Acquire) => return None,
@@ -392,56 +330,49 @@ impl<M: Method> Invoke for ToHost<M> {
         Some(exporter.value(WireForm::Inline(args.into())).map(|value| export(&[], vec![WireArg::Value(value)])))
     }
 
-    #[inline]
-    fn on_answer(cell: &Arc<TaskCell<Self>>, outcomes: &[Result<WireForm, TaskError>]) -> AfterAnswer {
-        let Some(args) = cell.kind.take_direct() else { return AfterAnswer::End(None) };
-        if matches!(outcomes.first(), Some(Err(error)) if is_rejection(error)) {
-            cell.on_direct_failure(args, rejection());
-            return AfterAnswer::Repeat;
+    pub(crate) fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
+        // The arguments are dropped once the outcomes are stored.
+        let mut args = self.take_direct();
+        if let Some(args) = args.take_if(|_| matches!(outcomes.first(), Some(Err(error)) if is_rejection(error))) {
+            return self.on_direct_failure(call, args, rejection());
         }
-        cell.kind.to.client.on_direct_answer(cell.kind.to.partition);
-        AfterAnswer::End(if let DirectArgs::Full(args) = args { Some(args) } else { None })
-    }
-
-    fn on_unanswered(cell: Arc<TaskCell<Self>>, error: TaskError) {
-        if let Some(args) = cell.kind.take_direct() {
-            cell.on_direct_failure(args, error);
+        if args.is_some() {
+            self.to.client.on_direct_answer(self.to.partition);
         }
+        call.end(node, call.cell().fill_received(outcomes));
     }
 
-    fn outlasts_caller(cell: &TaskCell<Self>) -> bool {
-        is_write::<M>() && cell.kind.to.is_durable
-    }
-
-    fn on_withdrawn(cell: &TaskCell<Self>) {
-        let ToHost { to, sent, .. } = &cell.kind;
-        if sent.takes_cancel.load(Ordering::SeqCst) {
-            to.client.withdraw(to.partition, sent.number.load(Ordering::Relaxed));
+    pub(crate) fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError) {
+        if let Some(args) = self.take_direct() {
+            self.on_direct_failure(call, args, error);
         }
     }
 
-    fn forwarded_to(cell: &TaskCell<Self>) -> Option<ActorId> {
-        cell.kind.direct_host()
+    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    #[cold]
+    fn on_direct_failure(&self, call: &Arc<dyn AnyCall>, args: DirectArgs, error: TaskError) {
+        self.to.client.on_direct_failure(self.sent.number.load(Ordering::Relaxed), self.encoded(call, args), error);
     }
 
-    fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
-        let sent = &cell.kind.sent;
+    pub(crate) fn on_withdrawn(&self) {
+        if self.sent.takes_cancel.load(Ordering::SeqCst) {
+            self.to.client.withdraw(self.to.partition, self.sent.number.load(Ordering::Relaxed));
+        }
+    }
+
+    /// Returns whether this has dealt with the cancel.
+    pub(crate) fn on_cancel(&self, head: &TaskHead) -> bool {
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
-        if sent.takes_cancel.fetch_and(cell.head.state() != TaskState::Done, Ordering::SeqCst) {
-            let (number, host) = (sent.number.load(Ordering::Relaxed), cell.kind.direct_host());
-            match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), host) {
-                (Some(core), Some(host)) => core.cancel_forwarded(&cell.head, host),
+        if self.sent.takes_cancel.fetch_and(head.state() != TaskState::Done, Ordering::SeqCst) {
+            match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), self.direct_host()) {
+                (Some(core), Some(host)) => core.cancel_forwarded(head, host),
                 // The results of a direct call are visible before its state is `Done`.
-                (Some(core), None) => core.children.cancel_children_of(cell.head.id),
+                (Some(core), None) => core.children.cancel_children_of(head.id),
                 (None, _) => {}
             }
-            cell.kind.to.client.cancel(cell.kind.to.partition, number);
+            self.to.client.cancel(self.to.partition, self.sent.number.load(Ordering::Relaxed));
         }
         // The core worker cancels the children of a direct call that has ended.
-        cell.head.state() != TaskState::Done
-    }
-
-    fn may_retry(_cell: &TaskCell<Self>, _error: Option<&TaskError>) -> bool {
-        false
+        head.state() != TaskState::Done
     }
 }

@@ -12,7 +12,7 @@ use actinic_actors::{
     gcs::FOLDER_LABEL,
     protocol::DrainStep,
     runtime::{
-        actor::dropping_here, context, drain::let_all_end, engine::Engine, services::refused_by_drain,
+        actor::dropping_here, actor::AnyActor, context, drain::let_all_end, engine::Engine, services::refused_by_drain,
         shutdown::wait_until, slot::Stored,
     },
     state::rows::EntityRow,

@@ -26,6 +26,8 @@ impl<A: EntityClass> Method for Upcast<A> {
     const INFO: &'static MethodInfo =
         &MethodInfo { name: "upcast_event", group: None, exclusive: true, is_async: false };
 
+    const IS_OF_ENTITY: bool = true;
+
     fn run(state: &mut A, ((version, method, bytes),): (OldMessage,)) -> Body<()> {
         // An `Err` would count as the effect of the message. A panic rolls the state back, and keeps the message.
         if let Err(why) = A::entity_type().apply(state, Stored { version, method: &method, bytes: &bytes }) {

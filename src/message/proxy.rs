@@ -19,7 +19,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     panics,
     runtime::{
-        actor::{mailbox::ActorPhase, ActorCell, AnyActor},
+        actor::{mailbox::ActorPhase, AnyActor},
         blocking, context,
         engine::Engine,
         shutdown::wait_until,
@@ -368,7 +368,9 @@ impl Drop for ActixActor {
             }
             return;
         }
-        let Some(proxy) = proxy.and_then(|proxy| proxy.into_any().downcast::<ActorCell<Self>>().ok()) else {
+        let Some(proxy) =
+            proxy.map(AnyActor::into_cell).filter(|proxy| proxy.class() == std::any::TypeId::of::<Self>())
+        else {
             return lives.end();
         };
         if proxy.ends_in_order() {

@@ -89,8 +89,16 @@ enum Element {
     Away(Arc<RemoteArg<()>>),
 }
 
-impl<T: Data> Gather<T> for Gathered {
-    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+impl Gathered {
+    fn of(values: Vec<WireForm>) -> Arc<Self> {
+        let element = |value| match value {
+            WireForm::Inline(parts) => Element::Here(parts),
+            WireForm::Remote(remote) => Element::Away(Arc::new(RemoteArg::new(remote))),
+        };
+        Arc::new(Self(values.into_iter().map(element).collect()))
+    }
+
+    fn each_object(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
         for element in &self.0 {
             if let Element::Away(cell) = element {
                 visit(cell.clone());
@@ -98,21 +106,34 @@ impl<T: Data> Gather<T> for Gathered {
         }
     }
 
-    fn gather(&self) -> Result<T, TaskError> {
-        let parts_of = |element: &Element| match element {
+    fn parts(&self) -> Result<Vec<Parts>, TaskError> {
+        let each = |element: &Element| match element {
             Element::Here(parts) => Ok(parts.clone()),
             Element::Away(cell) => crate::object_ref::parts_here(cell.slot()),
         };
-        let all = self.0.iter().map(parts_of).collect::<Result<Vec<_>, _>>()?;
-        codec::decode_all(&all).map_err(|error| codec_error::<T>(&error))
+        self.0.iter().map(each).collect()
     }
 
-    fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
+    fn wire_forms(&self) -> Result<Vec<WireForm>, TaskError> {
         let each = |element: &Element| match element {
             Element::Here(parts) => Ok(parts.clone().into()),
             Element::Away(cell) => cell.encoded().unwrap_or_else(|| Err(missing())),
         };
-        Ok(Some(self.0.iter().map(each).collect::<Result<Vec<_>, _>>()?))
+        self.0.iter().map(each).collect()
+    }
+}
+
+impl<T: Data> Gather<T> for Gathered {
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        self.each_object(visit);
+    }
+
+    fn gather(&self) -> Result<T, TaskError> {
+        codec::decode_all(&self.parts()?).map_err(|error| codec_error::<T>(&error))
+    }
+
+    fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
+        self.wire_forms().map(Some)
     }
 }
 
@@ -121,7 +142,17 @@ fn missing() -> TaskError {
 }
 
 impl<T: Data> Arg<T> {
+    #[inline]
     pub(crate) fn resolve(self) -> Result<T, TaskError> {
+        if let Self::Value(value) = self {
+            Ok(value)
+        } else {
+            self.read()
+        }
+    }
+
+    #[inline(never)]
+    fn read(self) -> Result<T, TaskError> {
         match self {
             Self::Value(value) => Ok(value),
             Self::Received(encoded) => panics::catch(|| decode(&encoded.into()))
@@ -131,66 +162,24 @@ impl<T: Data> Arg<T> {
         }
     }
 
-    fn export(&self, exporter: &dyn TaskEncoder) -> Result<WireArg, TaskError> {
-        let mut edges = Vec::new();
-        self.each(&mut |object| edges.extend(exporter.dependency(&object)));
-        match self {
-            _ if edges.is_empty() => {}
-            Self::Gather(_) => return edges.into_iter().collect::<Result<_, _>>().map(WireArg::Gather),
-            _ => return edges.remove(0).map(WireArg::Value),
-        }
-        Ok(WireArg::Value(match self {
-            Self::Value(value) => exporter.value(encode(value)?.into())?,
-            Self::Received(encoded) => exporter.value(Parts::from(encoded.clone()).into())?,
-            Self::Ref(object) => exporter.value(object.encoded()?)?,
-            Self::Gather(objects) => match objects.portable()? {
-                None => exporter.value(encode(&objects.gather()?)?.into())?,
-                Some(all) => {
-                    let all = all.into_iter().map(|value| exporter.value(value)).collect::<Result<_, _>>()?;
-                    return Ok(WireArg::Gather(all));
-                }
-            },
-        }))
-    }
-
-    fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()> {
-        match self {
-            Self::Value(value) => hasher.add_value(&encode(value).ok()?.into()),
-            Self::Received(encoded) => hasher.add_value(&Parts::from(encoded.clone()).into()),
-            Self::Ref(object) => hasher.add_object(&object.as_object()),
-            Self::Gather(objects) => {
-                let mut all = Vec::new();
-                objects.each(&mut |object| all.push(object));
-                all.len().hash(hasher);
-                all.iter().try_for_each(|object| hasher.add_object(object))
-            }
-        }
-    }
-
     fn import(arg: Option<ReceivedArg>) -> Result<Self, TaskError> {
         match arg {
             Some(ReceivedArg::Value(WireForm::Inline(parts))) => Ok(Self::Received(parts.into())),
             Some(ReceivedArg::Value(WireForm::Remote(remote))) => {
                 Ok(Self::Ref(ObjectRef::of(Arc::new(RemoteArg::new(remote)))))
             }
-            Some(ReceivedArg::Gather(values)) => {
-                let element = |value| match value {
-                    WireForm::Inline(parts) => Element::Here(parts),
-                    WireForm::Remote(remote) => Element::Away(Arc::new(RemoteArg::new(remote))),
-                };
-                Ok(Self::Gather(Arc::new(Gathered(values.into_iter().map(element).collect()))))
-            }
-            None => {
-                let message = "the number of arguments does not fit the function".to_owned();
-                Err(TaskErrorKind::Codec { type_name: std::any::type_name::<T>().to_owned(), message }.into())
-            }
+            Some(ReceivedArg::Gather(values)) => Ok(Self::Gather(Gathered::of(values))),
+            None => Err(TaskErrorKind::codec(
+                std::any::type_name::<T>(),
+                "the number of arguments does not fit the function".to_owned(),
+            )),
         }
     }
 
     /// Moves a large value into the node's shared memory, so that it is not copied with the call.
     fn promoted(self, thread: &ThreadState) -> Self {
         match self {
-            Self::Value(value) => match seal_if_large(thread, &value) {
+            Self::Value(value) => match seal_if_large(&thread.node, &value) {
                 Some(object) => {
                     panics::contain_drop(value);
                     Self::Ref(object)
@@ -201,6 +190,25 @@ impl<T: Data> Arg<T> {
         }
     }
 
+    fn is_value(&self) -> bool {
+        matches!(self, Self::Value(_) | Self::Received(_))
+    }
+}
+
+/// An [`Arg`] of any type.
+trait AnyArg {
+    fn is_gather(&self) -> bool;
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
+    /// See [`Gather::portable`].
+    fn elements(&self) -> Result<Option<Vec<WireForm>>, TaskError>;
+    fn wire_form(&self) -> Result<WireForm, TaskError>;
+}
+
+impl<T: Data> AnyArg for Arg<T> {
+    fn is_gather(&self) -> bool {
+        matches!(self, Self::Gather(_))
+    }
+
     fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
         match self {
             Self::Value(_) | Self::Received(_) => {}
@@ -209,9 +217,55 @@ impl<T: Data> Arg<T> {
         }
     }
 
-    fn is_value(&self) -> bool {
-        matches!(self, Self::Value(_) | Self::Received(_))
+    fn elements(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
+        if let Self::Gather(objects) = self {
+            objects.portable()
+        } else {
+            Ok(None)
+        }
     }
+
+    fn wire_form(&self) -> Result<WireForm, TaskError> {
+        let parts = match self {
+            Self::Value(value) => encode(value),
+            Self::Received(encoded) => Ok(encoded.clone().into()),
+            Self::Ref(object) => return object.encoded(),
+            Self::Gather(objects) => encode(&objects.gather()?),
+        };
+        parts.map(WireForm::Inline)
+    }
+}
+
+fn export_all(args: &[&dyn AnyArg], exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError> {
+    let mut all = Vec::with_capacity(args.len());
+    for arg in args {
+        let mut edges = Vec::new();
+        arg.each(&mut |object| edges.extend(exporter.dependency(&object)));
+        all.push(match (edges.is_empty(), arg.is_gather()) {
+            (false, true) => WireArg::Gather(edges.into_iter().collect::<Result<_, _>>()?),
+            (false, false) => WireArg::Value(edges.remove(0)?),
+            (true, _) => match arg.elements()? {
+                Some(elements) => {
+                    WireArg::Gather(elements.into_iter().map(|value| exporter.value(value)).collect::<Result<_, _>>()?)
+                }
+                None => WireArg::Value(exporter.value(arg.wire_form()?)?),
+            },
+        });
+    }
+    Ok(all)
+}
+
+fn hash_all(args: &[&dyn AnyArg], hasher: &mut FingerprintHasher) -> Option<()> {
+    args.iter().try_for_each(|arg| {
+        let mut objects = Vec::new();
+        arg.each(&mut |object| objects.push(object));
+        if arg.is_gather() {
+            objects.len().hash(hasher);
+        } else if objects.is_empty() {
+            return hasher.add_value(&arg.wire_form().ok()?);
+        }
+        objects.iter().try_for_each(|object| hasher.add_object(object))
+    })
 }
 
 /// An argument for a parameter of type `T`.
@@ -352,9 +406,8 @@ macro_rules! arg_set {
                 Ok(($(self.$at.resolve()?,)*))
             }
 
-            #[allow(unused_variables)]
             fn export(&self, exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError> {
-                Ok(vec![$(self.$at.export(exporter)?),*])
+                export_all(&[$(&self.$at),*], exporter)
             }
 
             #[allow(unused_variables, unused_mut)]
@@ -372,10 +425,8 @@ macro_rules! arg_set {
                 $(self.$at.each(visit);)*
             }
 
-            #[allow(unused_variables)]
             fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()> {
-                $(self.$at.add_to(hasher)?;)*
-                Some(())
+                hash_all(&[$(&self.$at),*], hasher)
             }
 
             fn all_values(&self) -> bool {

@@ -1,16 +1,18 @@
 //! Results of remote calls: one object, one for each element of a tuple, `n` for a vector, or a stream.
 
-use std::{sync::Arc, task::Waker};
+use std::{
+    sync::Arc,
+    task::{Context, Poll, Waker},
+};
 
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     runtime::{
-        context::{self, ThreadState},
-        counters::Counters,
+        context,
         engine::Engine,
         slot::{ResultSlot, Stored},
-        task::{Object, RemoteStream},
+        task::{Object, RemoteStream, Task},
         WireForm,
     },
 };
@@ -22,11 +24,9 @@ use crate::{
     object_ref::borrowed::came,
     object_ref::opaque::Opaque,
     object_ref::{seal, ObjectCell, ObjectRef, TypedObject},
-    task::task_cell::{Invoke, TaskCell},
+    task::arg::ArgSet,
+    task::task_cell::{typed, AnyValue, TaskCell},
 };
-
-/// See [`Output::SEAL`].
-type Seal<O> = fn(&ThreadState, TaskId, <O as Output>::Value) -> Result<<O as Output>::Refs, TaskError>;
 
 /// The results of a task.
 pub trait Output: Send + Sync + Sized + 'static {
@@ -57,8 +57,6 @@ pub trait Output: Send + Sync + Sized + 'static {
     fn encode(_value: &Self::Value) -> Result<Vec<Opaque>, TaskError> {
         Err(TaskErrorKind::codec(std::any::type_name::<Self>(), "it is no result of a method".to_owned()))
     }
-    /// Creates the reference to the result of a call without a task. `None` if a call has other results than one object.
-    const SEAL: Option<Seal<Self>> = None;
     /// Whether this is a stream.
     const IS_STREAM: bool = false;
     /// See [`Task::stream`](actinic_actors::runtime::task::Task::stream).
@@ -73,7 +71,9 @@ pub trait Output: Send + Sync + Sized + 'static {
     /// If their number is wrong.
     fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError>;
     /// The results as objects.
-    fn objects<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Vec<Arc<dyn Object>>;
+    fn objects<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Vec<Arc<dyn Object>>
+    where
+        TaskCell<K, P, Self>: Task;
     /// Stores an error in each empty result.
     fn fail(&self, error: TaskError);
     /// Whether the caller accepts no more results, so that the task can end.
@@ -91,16 +91,79 @@ pub trait Output: Send + Sync + Sized + 'static {
         false
     }
     /// The references for the caller.
-    fn refs<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Self::Refs;
+    fn refs<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Self::Refs
+    where
+        TaskCell<K, P, Self>: Task;
     /// References to an error. For a call with `num_returns`, there are this many.
     fn failed(error: TaskError, num_returns: Option<usize>) -> Self::Refs;
 }
 
-fn seal_here<T: Data>(node: &Arc<Engine>, id: ObjectId, value: T) -> Result<Stored<T>, TaskError> {
-    let mut value = Some(value);
-    let mut seal_with = |counters: &_| seal(node, counters, id, value.take().expect("invariant: it is sealed once"));
-    // The code has run, so the end of the runtime must not give it the error `NoRuntime`, which is safe to retry.
-    context::with_thread(|thread| seal_with(&thread.counters)).unwrap_or_else(|_| seal_with(&Counters::default()))
+/// An [`Output`] of any type.
+pub(crate) trait AnyOutput: Send + Sync {
+    fn store(&self, node: &Arc<Engine>, task: TaskId, value: AnyValue) -> Result<(), TaskError>;
+    fn store_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError>;
+    fn store_error(&self, error: TaskError);
+    fn close(&self);
+    fn as_stream(&self) -> Option<&dyn AnyStream>;
+}
+
+impl<O: Output> AnyOutput for O {
+    fn store(&self, node: &Arc<Engine>, task: TaskId, value: AnyValue) -> Result<(), TaskError> {
+        self.fill(node, task, typed(value))
+    }
+
+    fn store_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
+        self.fill_encoded(parts)
+    }
+
+    fn store_error(&self, error: TaskError) {
+        self.fail(error);
+    }
+
+    fn close(&self) {
+        self.on_closed();
+    }
+
+    fn as_stream(&self) -> Option<&dyn AnyStream> {
+        // The constant keeps other results from compiling this trait.
+        if O::IS_STREAM {
+            Some(self)
+        } else {
+            None
+        }
+    }
+}
+
+/// An [`Output`] that is a stream.
+pub(crate) trait AnyStream: Send + Sync {
+    fn store_items<'a>(
+        &'a self,
+        node: &'a Arc<Engine>,
+        task: TaskId,
+        source: AnyValue,
+    ) -> BoxFuture<'a, Result<(), TaskError>>;
+    /// Ready when the caller accepts no more items.
+    fn poll_over(&self, cx: &Context<'_>) -> Poll<()>;
+}
+
+impl<O: Output> AnyStream for O {
+    fn store_items<'a>(
+        &'a self,
+        node: &'a Arc<Engine>,
+        task: TaskId,
+        source: AnyValue,
+    ) -> BoxFuture<'a, Result<(), TaskError>> {
+        self.fill_async(node, task, typed(source))
+    }
+
+    fn poll_over(&self, cx: &Context<'_>) -> Poll<()> {
+        self.wake_when_over(cx.waker());
+        if self.is_over() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    }
 }
 
 /// The error of the current task for a failure that the runtime has found.
@@ -126,17 +189,13 @@ pub struct Single<T>(pub(crate) ResultSlot<T>);
 impl<T: Data> Output for Single<T> {
     type Value = T;
     type Refs = ObjectRef<T>;
-    const SEAL: Option<Seal<Self>> = Some(|thread, task, value| {
-        let id = ObjectId::of_return(task, 0);
-        Ok(ObjectRef::of(ObjectCell::filled(id, Ok(seal(&thread.node, &thread.counters, id, value)?))))
-    });
 
     fn new(_task: TaskId, _options: Option<&TaskOptions>) -> Self {
         Self(ResultSlot::default())
     }
 
     fn fill(&self, node: &Arc<Engine>, task: TaskId, value: T) -> Result<(), TaskError> {
-        let stored = seal_here(node, ObjectId::of_return(task, 0), value)?;
+        let stored = seal(node, ObjectId::of_return(task, 0), value)?;
         self.0.fill(Ok(stored));
         Ok(())
     }
@@ -151,7 +210,10 @@ impl<T: Data> Output for Single<T> {
         Ok(())
     }
 
-    fn objects<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Vec<Arc<dyn Object>> {
+    fn objects<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Vec<Arc<dyn Object>>
+    where
+        TaskCell<K, P, Self>: Task,
+    {
         vec![cell.clone()]
     }
 
@@ -163,7 +225,10 @@ impl<T: Data> Output for Single<T> {
         self.0.is_awaited()
     }
 
-    fn refs<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> ObjectRef<T> {
+    fn refs<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> ObjectRef<T>
+    where
+        TaskCell<K, P, Self>: Task,
+    {
         ObjectRef::of(cell.clone())
     }
 
@@ -186,7 +251,7 @@ macro_rules! tuple_output {
             }
 
             fn fill(&self, node: &Arc<Engine>, _task: TaskId, value: Self::Value) -> Result<(), TaskError> {
-                let sealed = ($(seal_here(node, self.$at.id(), value.$at)?,)+);
+                let sealed = ($(seal(node, self.$at.id(), value.$at)?,)+);
                 $(self.$at.fill(Ok(sealed.$at));)+
                 Ok(())
             }
@@ -204,8 +269,8 @@ macro_rules! tuple_output {
                 Ok(())
             }
 
-            fn objects<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Vec<Arc<dyn Object>> {
-                let all = cell.output();
+            fn objects<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Vec<Arc<dyn Object>> where TaskCell<K, P, Self>: Task {
+                let all = &cell.out;
                 vec![$(all.$at.clone()),+]
             }
 
@@ -217,8 +282,8 @@ macro_rules! tuple_output {
                 $(self.$at.slot().is_awaited())||+
             }
 
-            fn refs<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Self::Refs {
-                let all = cell.output();
+            fn refs<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Self::Refs where TaskCell<K, P, Self>: Task {
+                let all = &cell.out;
                 $(all.$at.set_result_of(cell.clone());)+
                 ($(ObjectRef::of(all.$at.clone()),)+)
             }
@@ -261,7 +326,7 @@ impl<T: Data> Output for Many<T> {
             return Err(failed_here(node, message));
         }
         let sealed: Result<Vec<_>, _> =
-            self.objects.iter().zip(value).map(|(cell, value)| seal_here(node, cell.id(), value)).collect();
+            self.objects.iter().zip(value).map(|(cell, value)| seal(node, cell.id(), value)).collect();
         for (cell, stored) in self.objects.iter().zip(sealed?) {
             cell.fill(Ok(stored));
         }
@@ -284,8 +349,11 @@ impl<T: Data> Output for Many<T> {
         Ok(())
     }
 
-    fn objects<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Vec<Arc<dyn Object>> {
-        let Self { objects, end } = cell.output();
+    fn objects<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Vec<Arc<dyn Object>>
+    where
+        TaskCell<K, P, Self>: Task,
+    {
+        let Self { objects, end } = &cell.out;
         let end = end.iter().cloned().map(|end| end as Arc<dyn Object>);
         objects.iter().cloned().map(|object| object as Arc<dyn Object>).chain(end).collect()
     }
@@ -301,8 +369,11 @@ impl<T: Data> Output for Many<T> {
         self.objects.iter().any(|object| object.slot().is_awaited())
     }
 
-    fn refs<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Self::Refs {
-        let all = &cell.output().objects;
+    fn refs<K, P: ArgSet>(cell: &Arc<TaskCell<K, P, Self>>) -> Self::Refs
+    where
+        TaskCell<K, P, Self>: Task,
+    {
+        let all = &cell.out.objects;
         all.iter().for_each(|object| object.set_result_of(cell.clone()));
         all.iter().map(|object| ObjectRef::of(object.clone())).collect()
     }

@@ -1,10 +1,10 @@
 //! Deferred answers: a method keeps a [`Reply`], and fulfils it later.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, marker::PhantomData, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::task::task_cell::Given;
+use crate::task::task_cell::{AnyValue, Given};
 
 /// The answer to one call, to be sent later and from anywhere in this process.
 ///
@@ -44,23 +44,29 @@ use crate::task::task_cell::Given;
 /// assert_eq!(rt.get(word)?, "sesame");
 /// # Ok::<(), actinic::Error>(())
 /// ```
-pub struct Reply<T>(Arc<Mutex<Slot<T>>>);
+pub struct Reply<T> {
+    slot: SharedSlot,
+    erase: fn(T) -> AnyValue,
+}
 
 /// The side of a [`Reply`] that the runtime keeps until the method has returned.
-pub struct Deferred<T>(Arc<Mutex<Slot<T>>>);
+pub struct Deferred<T>(SharedSlot, PhantomData<fn() -> T>);
 
-enum Slot<T> {
+#[derive(Clone)]
+struct SharedSlot(Arc<Mutex<Slot>>);
+
+enum Slot {
     Empty,
     /// The method has answered before it returned. `None` if it has dropped the reply.
-    Early(Option<Given<T>>),
-    Bound(Arc<dyn DeferredCall<T>>),
+    Early(Option<Given<AnyValue>>),
+    Bound(Arc<dyn DeferredCall>),
     Used,
 }
 
 /// A call that waits for its [`Reply`].
-pub(crate) trait DeferredCall<T>: Send + Sync {
+pub(crate) trait DeferredCall: Send + Sync {
     /// Ends the call. `None` if the reply was dropped.
-    fn answer(self: Arc<Self>, given: Option<Given<T>>);
+    fn answer(self: Arc<Self>, given: Option<Given<AnyValue>>);
     fn is_cancelled(&self) -> bool;
 }
 
@@ -68,9 +74,12 @@ impl<T> Reply<T> {
     /// For generated code.
     #[doc(hidden)]
     #[must_use]
-    pub fn pair() -> (Self, Deferred<T>) {
-        let slot = Arc::new(Mutex::new(Slot::Empty));
-        (Self(slot.clone()), Deferred(slot))
+    pub fn pair() -> (Self, Deferred<T>)
+    where
+        T: Send + 'static,
+    {
+        let slot = SharedSlot(Arc::new(Mutex::new(Slot::Empty)));
+        (Self { slot: slot.clone(), erase: |value| Box::new(value) }, Deferred(slot, PhantomData))
     }
 
     /// Answers with a value.
@@ -78,12 +87,12 @@ impl<T> Reply<T> {
     /// If the method of this call panics afterwards, the caller gets the panic. An answer that another thread sends
     /// after a kill arrives only in an embedded runtime.
     pub fn send(self, value: T) {
-        self.give(Some(Ok(value)));
+        self.slot.give(Some(Ok((self.erase)(value))));
     }
 
     /// Answers with an error, like a method that returns `Err`.
     pub fn fail(self, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) {
-        self.give(Some(Err(error.into())));
+        self.slot.give(Some(Err(error.into())));
     }
 
     /// Whether the call was cancelled. An answer has no effect then.
@@ -91,10 +100,12 @@ impl<T> Reply<T> {
     /// The end of the caller's process does not cancel its accepted calls to an entity.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        matches!(&*self.0.lock(), Slot::Bound(call) if call.is_cancelled())
+        matches!(&*self.slot.0.lock(), Slot::Bound(call) if call.is_cancelled())
     }
+}
 
-    fn give(&self, given: Option<Given<T>>) {
+impl SharedSlot {
+    fn give(&self, given: Option<Given<AnyValue>>) {
         let mut slot = self.0.lock();
         match std::mem::replace(&mut *slot, Slot::Used) {
             Slot::Empty => *slot = Slot::Early(given),
@@ -109,7 +120,7 @@ impl<T> Reply<T> {
 
 impl<T> Drop for Reply<T> {
     fn drop(&mut self) {
-        self.give(None);
+        self.slot.give(None);
     }
 }
 
@@ -120,9 +131,15 @@ impl<T> fmt::Debug for Reply<T> {
 }
 
 impl<T> Deferred<T> {
+    pub(crate) fn erased(self) -> Deferred<AnyValue> {
+        Deferred(self.0, PhantomData)
+    }
+}
+
+impl Deferred<AnyValue> {
     /// Connects the reply to its call, after the method has returned.
-    pub(crate) fn bind(self, call: Arc<dyn DeferredCall<T>>) {
-        let mut slot = self.0.lock();
+    pub(crate) fn bind(self, call: Arc<dyn DeferredCall>) {
+        let mut slot = self.0 .0.lock();
         match std::mem::replace(&mut *slot, Slot::Used) {
             Slot::Early(given) => {
                 drop(slot);

@@ -44,7 +44,7 @@ const API: [&[&str]; 15] = [
 const API_EXCEPTIONS: &[(&str, &[&str])] = &[
     // A handle can stand for an entity.
     ("src/actor.rs", &["entity"]),
-    ("src/actor/create.rs", &["entity"]),
+    ("src/actor/call.rs", &["entity"]),
     ("src/actor/method.rs", &["entity"]),
     ("src/actor/place.rs", &["entity"]),
     ("src/actor/remote.rs", &["entity"]),
@@ -56,8 +56,8 @@ const API_EXCEPTIONS: &[(&str, &[&str])] = &[
     // `Error` has a variant for each of their errors.
     ("src/error.rs", &["cluster", "collective", "entity", "message", "state", "storage", "topic", "util"]),
     // Wrappers of a body, and errors that contain a `TaskError`.
-    ("src/task/task_cell.rs", &["chaos", "telemetry"]),
-    ("src/task/task_cell/untyped.rs", &["topic", "util"]),
+    ("src/task/task_cell/life.rs", &["chaos", "telemetry"]),
+    ("src/task/task_cell/errors.rs", &["topic", "util"]),
     ("src/task/trace.rs", &["telemetry"]),
 ];
 

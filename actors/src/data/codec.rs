@@ -12,7 +12,11 @@
 //! Invariant: the decoder does not trust lengths. Invalid input causes an error, never a panic, and no allocation larger than a
 //! small multiple of the input.
 
-use std::{any::Any, cell::Cell, sync::Arc};
+use std::{
+    any::{Any, TypeId},
+    cell::Cell,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use serde::{de::DeserializeOwned, Serialize};
@@ -76,20 +80,10 @@ impl From<Encoded> for Parts {
 
 /// The result of [`encode_if_larger`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Measured {
     /// The value is within the limit. Contains its encoded size; the encoding was dropped.
     Small(usize),
     /// The value exceeds the limit.
-    Large(Encoded),
-}
-
-/// The result of [`encode_owned_if_larger`].
-#[derive(Debug)]
-pub enum OwnedMeasured<T> {
-    /// The value is within the limit. Contains the value and its encoded size.
-    Small(T, usize),
-    /// The value exceeds the limit, and was consumed.
     Large(Encoded),
 }
 
@@ -151,12 +145,33 @@ pub enum CodecError {
 
 crate::debug_as_sentence!(CodecError);
 
+/// A value of any type that can be encoded. Only this trait is compiled for each type.
+pub trait Encodable: Any {
+    /// Appends the structure of the value.
+    ///
+    /// # Errors
+    ///
+    /// Those of its `Serialize`.
+    fn write_meta(&self, meta: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error>;
+    fn name_of_type(&self) -> &'static str;
+}
+
+impl<T: Serialize + 'static> Encodable for T {
+    fn write_meta(&self, meta: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+        write(self, meta)
+    }
+
+    fn name_of_type(&self) -> &'static str {
+        std::any::type_name::<T>()
+    }
+}
+
 /// Encodes a value. Bulk types within it are shared; a `Vec` of numbers is copied once.
 ///
 /// # Errors
 ///
 /// [`CodecError::Encode`].
-pub fn encode<T: Serialize + 'static>(value: &T) -> Result<Encoded, CodecError> {
+pub fn encode(value: &dyn Encodable) -> Result<Encoded, CodecError> {
     match raw::view(value) {
         Some(raw) => Ok(raw.encode()),
         None => structured(value),
@@ -168,11 +183,8 @@ pub fn encode<T: Serialize + 'static>(value: &T) -> Result<Encoded, CodecError> 
 /// # Errors
 ///
 /// [`CodecError::Encode`].
-pub fn encode_owned<T: Serialize + 'static>(value: T) -> Result<Encoded, CodecError> {
-    match raw::take(value) {
-        Ok(raw) => Ok(raw.encode()),
-        Err(value) => structured(&value),
-    }
+pub fn encode_owned<T: Serialize + 'static>(mut value: T) -> Result<Encoded, CodecError> {
+    raw::take(&mut value).map_or_else(|| structured(&value), |raw| Ok(raw.encode()))
 }
 
 /// Encodes a value if it is larger than `limit` bytes, otherwise only measures it. A small value needs no allocation, because the
@@ -181,9 +193,10 @@ pub fn encode_owned<T: Serialize + 'static>(value: T) -> Result<Encoded, CodecEr
 /// # Errors
 ///
 /// [`CodecError::Encode`].
-#[inline]
-pub fn encode_if_larger<T: Serialize + 'static>(value: &T, limit: usize) -> Result<Measured, CodecError> {
-    if let Some(size_bytes) = raw::scalar_bytes_max::<T>().filter(|size_bytes| *size_bytes <= limit) {
+pub fn encode_if_larger(value: &dyn Encodable, limit: usize) -> Result<Measured, CodecError> {
+    // MessagePack writes one byte before a number.
+    let size_bytes = 1 + size_of_val(value);
+    if raw::is_scalar((value as &dyn Any).type_id()) && size_bytes <= limit {
         return Ok(Measured::Small(size_bytes));
     }
     match raw::view(value) {
@@ -193,25 +206,17 @@ pub fn encode_if_larger<T: Serialize + 'static>(value: &T, limit: usize) -> Resu
     }
 }
 
-/// As [`encode_if_larger`], but consumes the value if it is larger.
+/// As [`encode_if_larger`], but it may take the buffer out of a larger value.
 ///
 /// # Errors
 ///
 /// [`CodecError::Encode`].
-#[inline]
-pub fn encode_owned_if_larger<T: Serialize + 'static>(value: T, limit: usize) -> Result<OwnedMeasured<T>, CodecError> {
-    if let Some(raw) = raw::view(&value) {
-        let size_bytes = raw.size_bytes();
-        return if size_bytes <= limit {
-            Ok(OwnedMeasured::Small(value, size_bytes))
-        } else {
-            encode_owned(value).map(OwnedMeasured::Large)
-        };
+pub fn take_if_larger(value: &mut dyn Encodable, limit: usize) -> Result<Measured, CodecError> {
+    match raw::view(value).map(|raw| raw.size_bytes()) {
+        Some(size_bytes) if size_bytes <= limit => Ok(Measured::Small(size_bytes)),
+        Some(_) => Ok(Measured::Large(raw::take(value).expect("invariant: it has a buffer").encode())),
+        None => measure_structured(value, limit),
     }
-    Ok(match measure_structured(&value, limit)? {
-        Measured::Small(size_bytes) => OwnedMeasured::Small(value, size_bytes),
-        Measured::Large(encoded) => OwnedMeasured::Large(encoded),
-    })
 }
 
 /// Decodes a value. Bulk types within it are views of the buffers in `parts`, and keep them alive.
@@ -220,17 +225,29 @@ pub fn encode_owned_if_larger<T: Serialize + 'static>(value: T, limit: usize) ->
 ///
 /// Any [`CodecError`] other than `Encode`.
 pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecError> {
-    if let Some(result) = raw::decode(parts) {
-        return result;
-    }
+    let mut slot = None::<T>;
+    match raw::has_form(TypeId::of::<T>()) {
+        true => raw::decode(parts, &mut slot),
+        false => decode_structured(parts, TypeId::of::<T>(), &mut |reader| {
+            slot = Some(reader.read()?);
+            Ok(())
+        }),
+    }?;
+    Ok(slot.expect("invariant: decoding without an error fills the slot"))
+}
+
+fn decode_structured(
+    parts: &Parts,
+    of: TypeId,
+    read: &mut dyn FnMut(&mut Reader<'_>) -> Result<(), rmp_serde::decode::Error>,
+) -> Result<(), CodecError> {
     if let [raw::RAW_MARKER, kind, ..] = *parts.meta {
         return Err(CodecError::Kind { expected: 0, found: Some(kind) });
     }
-    // A number has no buffers and no references.
-    let _decoding = raw::scalar_bytes_max::<T>().is_none().then(|| context::Decoding::begin(parts));
+    let _decoding = (!raw::is_scalar(of)).then(|| context::Decoding::begin(parts));
     let mut reader = Reader::new(&parts.meta, true);
-    let value = reader.read()?;
-    reader.bytes.is_empty().then_some(value).ok_or(CodecError::TrailingBytes)
+    read(&mut reader)?;
+    reader.bytes.is_empty().then_some(()).ok_or(CodecError::TrailingBytes)
 }
 
 /// For the `Serialize` implementations of object references: registers the reference and returns its index. `None` if this codec is
@@ -285,24 +302,24 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Ok(Reader::new(bytes, true).read()?)
 }
 
-fn structured<T: Serialize + 'static>(value: &T) -> Result<Encoded, CodecError> {
+fn structured(value: &dyn Encodable) -> Result<Encoded, CodecError> {
     let mut meta = Vec::with_capacity(META_BYTES_MIN);
-    if raw::scalar_bytes_max::<T>().is_some() {
-        write(value, &mut meta)?;
+    if raw::is_scalar((value as &dyn Any).type_id()) {
+        value.write_meta(&mut meta)?;
         return Ok(Encoded { meta, ..Encoded::default() });
     }
     let encoding = context::Encoding::begin();
-    write(value, &mut meta)?;
+    value.write_meta(&mut meta)?;
     let context::Collected { buffers, refs } = encoding.finish();
     Ok(Encoded { meta, buffers, refs })
 }
 
-fn measure_structured<T: Serialize>(value: &T, limit: usize) -> Result<Measured, CodecError> {
+fn measure_structured(value: &dyn Encodable, limit: usize) -> Result<Measured, CodecError> {
     // A nested encode on this thread finds no buffer and allocates one.
     let mut scratch = SCRATCH.try_with(Cell::take).unwrap_or_default();
     scratch.clear();
     let encoding = context::Encoding::begin();
-    let result = write(value, &mut scratch);
+    let result = value.write_meta(&mut scratch);
     let measured = result.map(|()| {
         let size_bytes = scratch.len() + encoding.buffer_bytes();
         if size_bytes <= limit {

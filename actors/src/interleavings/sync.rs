@@ -15,6 +15,8 @@ pub(crate) use loom::sync::atomic;
 
 use self::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+pub(crate) type BriefMutex<T> = Mutex<T>;
+
 /// `parking_lot::Mutex`.
 #[derive(Default)]
 pub(crate) struct Mutex<T>(model::Mutex<T>);

@@ -20,7 +20,8 @@ pub mod timer;
 pub mod user_actor;
 
 pub use cell::{
-    is_replaying, ActorCell, AnyActor, Call, CheckpointFns, Extras, Factory, Hooks, MethodInfo, Ran, StateLock,
+    is_replaying, ActorCell, AnyActor, AnyState, Call, CheckpointFns, Extras, Factory, Hooks, MethodInfo, Ran,
+    StateCodec, StateLock, OWN_STATE,
 };
 pub use directory::Directory;
 pub(super) use names::wait_max;

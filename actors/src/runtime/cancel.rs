@@ -119,6 +119,8 @@ fn cancel_children(
 /// This thread has registered with objects, and is about to wait. Cancels those of their calls that a task on this thread has made
 /// before it was cancelled.
 pub fn on_wait(objects: &[Arc<dyn Object>]) {
+    // First: either a cancel finds the call among the children, or this thread sees the cancel.
+    context::link_awaited_calls(objects);
     if !context::runs_cancelled(|_| true) {
         return;
     }

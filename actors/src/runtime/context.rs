@@ -9,7 +9,6 @@
 
 mod cpu;
 pub mod group;
-pub mod lazy_call;
 pub mod seat;
 
 use std::{
@@ -34,7 +33,8 @@ use crate::{
         engine::Engine,
         log_label,
         run_queue::{LifoSlot, Work},
-        task::{Task, TaskHead, TaskKind},
+        task::{Object, Task, TaskHead, TaskKind},
+        task_registry,
         thread_origin::Origin,
     },
 };
@@ -52,8 +52,8 @@ pub struct Frame {
     children: u64,
     puts: u32,
     groups: u32,
-    /// Whether it belongs to a [lazy call](lazy_call) that has no task yet.
-    is_lazy: bool,
+    /// Whether the task has made calls that are not among its children yet ([`link_awaited_calls`]).
+    has_unlinked_calls: bool,
 }
 
 impl Frame {
@@ -61,17 +61,17 @@ impl Frame {
     #[must_use]
     #[inline]
     pub fn of_callback(id: TaskId, name: &'static str) -> Self {
-        Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0, is_lazy: false }
+        Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0, has_unlinked_calls: false }
     }
 
     /// The actor of a method or constructor.
-    fn actor(&mut self) -> Option<ActorId> {
-        let head = self.needed_task()?.head();
+    fn actor(&self) -> Option<ActorId> {
+        let head = self.task.as_ref()?.head();
         (head.kind() != TaskKind::Function).then(|| head.actor())
     }
 
     /// See [`ThreadState::caller`].
-    fn caller(&mut self) -> TaskId {
+    fn caller(&self) -> TaskId {
         self.actor().map_or(self.id, |actor| TaskId(actor.0))
     }
 
@@ -81,7 +81,7 @@ impl Frame {
     pub fn of(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) -> Self {
         let head = task.head();
         let (id, name, seed) = (head.id, head.function(), head.seed());
-        Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0, is_lazy: false }
+        Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0, has_unlinked_calls: false }
     }
 }
 
@@ -174,7 +174,7 @@ impl ThreadState {
         if parent == self.node.driver.id() {
             self.caller
         } else {
-            with_stack(|stack| stack.last_mut().filter(|frame| frame.id == parent).map(Frame::caller)).unwrap_or(parent)
+            with_stack(|stack| stack.last().filter(|frame| frame.id == parent).map(Frame::caller)).unwrap_or(parent)
         }
     }
 }
@@ -360,8 +360,12 @@ pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError>
     }
 }
 
+/// The state of this thread.
+///
+/// # Errors
+/// As [`with_thread`].
 #[inline]
-fn running_state() -> Result<Rc<ThreadState>, TaskError> {
+pub fn running_state() -> Result<Rc<ThreadState>, TaskError> {
     state().filter(|state| !state.node.is_down()).map_or_else(join_latest, Ok)
 }
 
@@ -487,7 +491,7 @@ pub fn frames() -> Vec<(TaskId, &'static str)> {
 
 /// The methods and constructors on this thread, with their actors.
 pub(super) fn calls() -> Vec<(TaskId, ActorId)> {
-    with_stack(|stack| stack.iter_mut().filter_map(|frame| Some((frame.id, frame.actor()?))).collect())
+    with_stack(|stack| stack.iter().filter_map(|frame| Some((frame.id, frame.actor()?))).collect())
 }
 
 /// Whether this thread runs a task of this function.
@@ -499,7 +503,7 @@ pub(super) fn runs_function(name: &str) -> bool {
 #[must_use]
 pub fn runs_caller(caller: TaskId) -> bool {
     let is_thread = state().is_some_and(|state| state.caller == caller);
-    is_thread || with_stack(|stack| stack.iter_mut().any(|frame| frame.caller() == caller))
+    is_thread || with_stack(|stack| stack.iter().any(|frame| frame.caller() == caller))
 }
 
 /// The number of tasks on this thread. `usize::MAX` if the thread is ending, so it cannot run any.
@@ -512,7 +516,7 @@ pub fn depth() -> usize {
 /// The current task, if there is one.
 #[must_use]
 pub fn current_task() -> Option<Arc<dyn Task>> {
-    with_stack(|stack| stack.last_mut()?.needed_task().cloned())
+    with_stack(|stack| stack.last()?.task.clone())
 }
 
 /// Whether the current task was cancelled. `false` outside of tasks.
@@ -581,12 +585,62 @@ pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
     of_task.unwrap_or_else(|| (node.driver.id(), node.driver.next_child()))
 }
 
+/// The identity of a new call to an actor.
+pub struct NewCall {
+    pub id: TaskId,
+    pub parent: TaskId,
+    /// See [`ThreadState::caller`].
+    pub caller: TaskId,
+    /// Whether the parent needs no edge to the call before it waits for it: it is no task, or a synchronous method.
+    pub may_be_unlisted: bool,
+}
+
+/// As [`next_child`], for a call.
+#[must_use]
+#[inline(always)] // Built in place.
+pub fn next_call(thread: &ThreadState) -> NewCall {
+    let driver = &thread.node.driver;
+    let of_frame = with_stack(|stack| {
+        let frame = stack.last_mut()?;
+        frame.children += 1;
+        let (caller, may_be_unlisted) = match frame.task.as_ref().map(|task| task.head()) {
+            Some(head) if head.is_plain_call() => {
+                frame.has_unlinked_calls = true;
+                (TaskId(head.actor().0), true)
+            }
+            _ if frame.id == driver.id() => (thread.caller, true),
+            task => (frame.caller(), task.is_none()),
+        };
+        Some(NewCall { id: frame.seed.child(frame.children), parent: frame.id, caller, may_be_unlisted })
+    });
+    of_frame.unwrap_or_else(|| NewCall {
+        id: driver.next_child(),
+        parent: driver.id(),
+        caller: thread.caller,
+        may_be_unlisted: true,
+    })
+}
+
+/// This thread waits for `objects`. If methods on this thread have made their calls, these calls become their children.
+pub(super) fn link_awaited_calls(objects: &[Arc<dyn Object>]) {
+    let parents: Vec<_> = with_stack(|stack| {
+        stack.iter().filter(|frame| frame.has_unlinked_calls).filter_map(|frame| frame.task.clone()).collect()
+    });
+    for parent in parents.iter().map(|parent| parent.head()) {
+        let calls = objects.iter().filter_map(|object| object.clone().producer());
+        for call in calls.filter(|call| call.head().parent == parent.id && !call.head().is_cleanup()) {
+            task_registry::list(call.head().live(), || Arc::downgrade(&call));
+            parent.children_or_default().add(call.head().live());
+        }
+    }
+}
+
 /// Adds a child to the current task, if there is one. Calls that a task makes after it was cancelled are not added, so no later cancel
 /// reaches them.
 #[inline]
 pub fn add_child(child: &TaskHead) {
     with_stack(|stack| {
-        let Some(parent) = stack.last_mut().and_then(Frame::needed_task) else { return };
+        let Some(parent) = stack.last().and_then(|frame| frame.task.as_ref()) else { return };
         let is_cancelled = parent.head().is_cancelled();
         if is_cancelled || (parent.head().kind() == TaskKind::Function && parent.is_abandoned()) {
             child.mark_cleanup();

@@ -4,7 +4,7 @@
 //! decreases.
 
 use std::sync::{
-    atomic::{AtomicBool, AtomicU64, Ordering},
+    atomic::{AtomicU64, Ordering},
     Arc,
 };
 
@@ -22,18 +22,6 @@ use super::{
 pub struct Counters {
     cells: [AtomicU64; COUNTS],
     pub(super) functions: FunctionCounters,
-    /// Whether the thread runs a [lazy call](super::context::lazy_call), which the task registry may lack.
-    is_in_lazy_call: AtomicBool,
-}
-
-/// While it exists, its thread counts as running a lazy call.
-pub(super) struct InLazyCall<'a>(&'a AtomicBool);
-
-impl Drop for InLazyCall<'_> {
-    #[inline]
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
-    }
 }
 
 const COUNTS: usize = 8;
@@ -58,13 +46,6 @@ impl Counters {
     pub fn add(&self, count: Count, amount: u64) {
         let cell = &self.cells[count as usize];
         cell.store(cell.load(Ordering::Relaxed).wrapping_add(amount), Ordering::Relaxed);
-    }
-
-    /// Only the owning thread calls this.
-    #[inline]
-    pub(super) fn begin_lazy_call(&self) -> InLazyCall<'_> {
-        self.is_in_lazy_call.store(true, Ordering::SeqCst);
-        InLazyCall(&self.is_in_lazy_call)
     }
 
     /// Adds the counters of this thread to `sum`.
@@ -150,12 +131,6 @@ impl TaskStatistics {
             counters.sum_into(&mut sum);
         }
         sum
-    }
-
-    /// Whether a thread runs a lazy call, except the one with the counters `own`.
-    pub(super) fn has_lazy_call(&self, own: Option<&Counters>) -> bool {
-        let is_other = |counters: &Counters| own.is_none_or(|own| !std::ptr::eq(own, counters));
-        self.counters.lock().threads.iter().any(|of| of.is_in_lazy_call.load(Ordering::SeqCst) && is_other(of))
     }
 
     /// The sums by function.

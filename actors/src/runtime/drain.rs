@@ -14,7 +14,7 @@ use super::{
     blocking::deadline_after,
     callback, context,
     engine::Engine,
-    shutdown::{has_lazy_call, lacks_resources, unfinished, wait_until},
+    shutdown::{lacks_resources, unfinished, wait_until},
 };
 
 /// Returns whether all phases have ended within `timeout`.
@@ -56,9 +56,6 @@ pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
 }
 
 fn tasks_left(engine: &Engine, own: &BTreeSet<TaskId>) -> TasksLeft {
-    if has_lazy_call(engine) {
-        return TasksLeft::Some;
-    }
     let mut tasks = unfinished(engine);
     tasks.retain(|task| !own.contains(&task.head().id));
     match tasks.iter().all(|task| lacks_resources(task.head())) {

@@ -168,7 +168,7 @@ static NEXT_TAG: AtomicU32 = AtomicU32::new(1);
 /// The tag of a new engine. A process that a task has started inherits the mark of an engine in another process. The threads of this
 /// process must not count as threads of tasks, so that tag is left out.
 fn new_tag() -> u32 {
-    let next = || NEXT_TAG.fetch_add(1, Ordering::Relaxed);
+    let next = || NEXT_TAG.fetch_add(1, Ordering::Relaxed).wrapping_sub(1) % task_registry::ENGINE_MAX + 1;
     let tag = next();
     if Origin::current().is_task_of(tag) {
         next()
@@ -265,6 +265,13 @@ impl Engine {
             thread.counters.add(crate::runtime::counters::Count::TasksSubmitted, 1);
         }
         self.observer.statistics.record(head);
+    }
+
+    /// Whether a new call may stay out of the registry. A drain, a shutdown and the record of the run need each call at once.
+    #[inline]
+    pub(super) fn allows_unlisted_calls(&self) -> bool {
+        let port = &self.actors.port;
+        !port.is_draining() && !port.is_ending() && !self.is_down() && self.config.record_graph.is_none()
     }
 
     /// The arguments of a task are ready: queues it, or requests its resources.

@@ -51,7 +51,7 @@ pub const TASK_EVENTS_DEFAULT: usize = 10_000;
 const FLUSH_EVERY: Duration = Duration::from_millis(500);
 /// A budget is full again after so many flushes.
 const REFILLS: i64 = 8;
-/// Calls that could be lazy get one in so many events of the budget.
+/// Inline calls from outside of tasks get one in so many events of the budget.
 const INLINE_SHARE: i64 = 10;
 const FAILURES_MAX: i64 = 1_000;
 const DETAIL_BYTES_MAX: usize = 600;
@@ -69,8 +69,13 @@ impl Budget {
     }
 
     #[inline]
+    fn is_empty(&self) -> bool {
+        self.left.load(Relaxed) <= 0
+    }
+
+    #[inline]
     fn take(&self) -> bool {
-        self.left.load(Relaxed) > 0 && self.left.fetch_sub(1, Relaxed) > 0
+        !self.is_empty() && self.left.fetch_sub(1, Relaxed) > 0
     }
 
     fn refill(&self) {
@@ -96,11 +101,9 @@ pub struct Observer {
     engine: Weak<Engine>,
     pub(super) statistics: TaskStatistics,
     starts: Budget,
-    /// The share of `starts` for calls that could be lazy. Without this limit, a busy web server would leave no event for other tasks.
+    /// The share of `starts` for such inline calls. Without this limit, a busy web server would leave no event for other tasks.
     inline_starts: Budget,
     failures: Budget,
-    /// Whether the task graph is recorded, or this process is a worker. A worker needs each task for its log label and its lease.
-    wants_all_tasks: bool,
     has_timer: AtomicBool,
     events: Mutex<Vec<TaskRow>>,
     /// For threads without counters of their own.
@@ -134,8 +137,7 @@ impl Observer {
             failures: Budget::new(starts.max.min(FAILURES_MAX)),
             inline_starts: Budget::new(starts.max / INLINE_SHARE),
             starts,
-            wants_all_tasks: config.record_graph.is_some()
-                || config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver()),
+
             has_timer: AtomicBool::new(false),
             events: Mutex::default(),
             shared_counters: Mutex::default(),
@@ -148,22 +150,19 @@ impl Observer {
     /// An attempt starts on this thread.
     #[inline]
     pub fn on_start(&self, head: &TaskHead) {
-        head.set_run_mark(if self.starts.take() { self.stamp() } else { RunMark::Untimed });
+        let is_excluded = || head.run_mark() == RunMark::Untimed && matches!(head.kind(), TaskKind::Method(_));
+        head.set_run_mark(if !self.starts.is_empty() && !is_excluded() && self.starts.take() {
+            self.stamp()
+        } else {
+            RunMark::Untimed
+        });
     }
 
-    /// Whether a call that could be lazy needs its task from the start: for an event, which this reserves, or because all do.
-    #[inline]
-    pub(super) fn claims_task(&self) -> bool {
-        self.wants_all_tasks || self.inline_starts.take()
-    }
-
-    /// A [lazy call](context::lazy_call) of this method has returned a value, and has no task.
-    #[inline]
-    pub fn on_lazy_end(&self, thread: &context::ThreadState, method: &'static str) {
-        thread.counters.add(Count::TasksFinished, 1);
-        let tallies = thread.counters.functions.of(method);
-        tallies.add(Tally::Finished, 1);
-        tallies.add(Tally::Dropped, 1);
+    /// A call is about to run inline. If such calls have used their share of the events, it gets none.
+    pub(super) fn on_inline(&self, head: &TaskHead) {
+        if context::current_task().is_none() && !self.inline_starts.take() {
+            head.set_run_mark(RunMark::Untimed);
+        }
     }
 
     #[inline(never)]

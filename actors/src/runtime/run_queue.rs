@@ -30,7 +30,7 @@ use super::sync::{
     atomic::{fence, AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering},
     deque::{Injector, Steal, Stealer, Worker as Deque},
     thread::{self, Thread},
-    Mutex, RwLock,
+    BriefMutex, Mutex, RwLock,
 };
 use crate::runtime::{
     cluster_port::ClusterPort,
@@ -60,7 +60,7 @@ pub enum Work {
 /// The slot for the work that a thread submitted last.
 #[derive(Default)]
 pub struct LifoSlot {
-    slot: Mutex<Option<Work>>,
+    slot: BriefMutex<Option<Work>>,
     submitted: AtomicU64,
     seen: AtomicU64,
 }
@@ -200,7 +200,10 @@ impl RunQueue {
         if let Some(former) = lifo_slot.replace(work) {
             self.push_work(former);
         }
-        self.announce();
+        // No fence is needed, since `monitor_sleeps` locks the slot after it has set this flag.
+        if self.monitor_asleep.load(Ordering::Relaxed) {
+            self.wake_monitor();
+        }
     }
 
     fn push_work(&self, work: Work) {

@@ -70,12 +70,6 @@ pub(super) fn unfinished(node: &Engine) -> Vec<Arc<dyn Task>> {
     all
 }
 
-/// Whether another thread runs a lazy call. Check it before [`unfinished`], which then contains the children of the ended ones.
-pub(super) fn has_lazy_call(node: &Engine) -> bool {
-    let own = context::with_thread(|thread| thread.counters.clone());
-    node.observer.statistics.has_lazy_call(own.as_deref().ok())
-}
-
 fn look(node: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     let head = task.head();
     let (begun, mut needs) = (head.has_begun(), Vec::new());
@@ -95,7 +89,7 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
     let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let mut running: Option<BTreeSet<TaskId>> = None;
     wait_until(Some(until), || {
-        let (has_lazy_call, mut tasks) = (has_lazy_call(node), unfinished(node));
+        let mut tasks = unfinished(node);
         // Actors end later, with their remaining calls.
         tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind(), TaskKind::Creation(_)));
         sort_latest_first(&mut tasks);
@@ -110,7 +104,7 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         }
         let now = running_of(&views, &own);
         let running = running.get_or_insert_with(|| now.clone());
-        now.is_disjoint(running) && !has_lazy_call
+        now.is_disjoint(running)
     });
 }
 

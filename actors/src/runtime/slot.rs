@@ -1,9 +1,9 @@
 //! `ResultSlot`: the place of one value, which is written once, with the waiters for it.
 //!
-//! A waiter registers under the slot's lock. The writer stores the value, closes the list under the same lock, and wakes all
+//! A waiter registers under the slot's lock. The writer stores the value, takes the list under the same lock, and wakes all
 //! registered waiters. So a waiter is either woken, or learns at once that the value is ready.
 //!
-//! Invariant: a slot is filled at most once, and its list is closed exactly when it is filled.
+//! Invariant: a slot is filled at most once, and no waiter is added once it has its value.
 
 use std::{sync::Arc, task::Waker, time::Instant};
 
@@ -11,7 +11,7 @@ use slab::Slab;
 
 use super::sync::{
     atomic::{AtomicBool, Ordering},
-    Condvar, Mutex, OnceLock,
+    BriefMutex, Condvar, Mutex, OnceLock,
 };
 use crate::{
     data::codec::Parts,
@@ -82,50 +82,71 @@ impl Waiter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaiterKey(usize);
 
-enum WaitList {
-    Empty,
-    /// Most slots have at most one waiter, which needs no allocation. It has the first key.
-    One(Waiter),
-    Many(Box<Slab<Waiter>>),
-    Closed,
+#[derive(Default)]
+struct WaitList {
+    /// Most lists have one waiter, which needs no further allocation. It has the key [`FIRST`].
+    first: Option<Waiter>,
+    others: Slab<Waiter>,
 }
 
-impl WaitList {
-    fn insert(&mut self, waiter: Waiter) -> Option<WaiterKey> {
-        let mut all = match std::mem::replace(self, Self::Closed) {
-            Self::Closed => return None,
-            Self::Empty => {
-                *self = Self::One(waiter);
-                return Some(WaiterKey(0));
-            }
-            Self::One(first) => Box::new(Slab::from_iter([(0, first)])),
-            Self::Many(all) => all,
-        };
-        let key = WaiterKey(all.insert(waiter));
-        *self = Self::Many(all);
-        Some(key)
+const FIRST: WaiterKey = WaiterKey(usize::MAX);
+
+/// The part of a slot that does not depend on its type. The first waiter allocates the list.
+#[derive(Default)]
+struct Waiters(BriefMutex<Option<Box<WaitList>>>);
+
+impl Waiters {
+    fn insert(&self, waiter: Waiter, is_filled: &dyn Fn() -> bool) -> Option<WaiterKey> {
+        let mut list = self.0.lock();
+        if is_filled() {
+            return None;
+        }
+        let WaitList { first, others } = &mut **list.get_or_insert_default();
+        if first.is_some() {
+            return Some(WaiterKey(others.insert(waiter)));
+        }
+        *first = Some(waiter);
+        Some(FIRST)
     }
 
-    fn remove(&mut self, key: WaiterKey) -> Option<Waiter> {
-        match self {
-            Self::Many(all) => all.try_remove(key.0),
-            Self::One(_) => match std::mem::replace(self, Self::Empty) {
-                Self::One(waiter) => Some(waiter),
-                _ => None,
-            },
-            Self::Empty | Self::Closed => None,
-        }
+    fn remove(&self, key: WaiterKey) {
+        let waiter = self.0.lock().as_mut().and_then(|list| {
+            if key == FIRST {
+                list.first.take()
+            } else {
+                list.others.try_remove(key.0)
+            }
+        });
+        // The lock is released before, because dropping a waker runs code of its executor.
+        panics::contain_drop(waiter);
+    }
+
+    fn wake(&self, error: Option<&TaskError>) {
+        let Some(list) = self.0.lock().take() else { return };
+        let others = list.others.into_iter().map(|(_, waiter)| waiter);
+        list.first.into_iter().chain(others).for_each(|waiter| waiter.wake(error));
+    }
+
+    fn is_awaited(&self) -> bool {
+        let waits = |waiter: &Waiter| match waiter {
+            Waiter::Dependent(dependent) => dependent.is_waiting(),
+            Waiter::Latch(_) | Waiter::UntilFailure(_) | Waiter::Waker(_) => true,
+        };
+        self.0
+            .lock()
+            .as_ref()
+            .is_some_and(|list| list.first.iter().chain(list.others.iter().map(|(_, waiter)| waiter)).any(waits))
     }
 }
 
 pub struct ResultSlot<T> {
     value: OnceLock<Outcome<T>>,
-    waiters: Mutex<WaitList>,
+    waiters: Waiters,
 }
 
 impl<T> Default for ResultSlot<T> {
     fn default() -> Self {
-        Self { value: OnceLock::new(), waiters: Mutex::new(WaitList::Empty) }
+        Self { value: OnceLock::new(), waiters: Waiters::default() }
     }
 }
 
@@ -133,7 +154,7 @@ impl<T> ResultSlot<T> {
     /// Creates a slot that has its value from the start.
     #[must_use]
     pub fn filled(outcome: Outcome<T>) -> Self {
-        Self { value: OnceLock::from(outcome), waiters: Mutex::new(WaitList::Closed) }
+        Self { value: OnceLock::from(outcome), waiters: Waiters::default() }
     }
 
     /// The value or error, if the slot is filled.
@@ -150,43 +171,29 @@ impl<T> ResultSlot<T> {
 
     /// Fills the slot and wakes all waiters. If it is filled already, drops `outcome` and returns `false`.
     pub fn fill(&self, outcome: Outcome<T>) -> bool {
-        let error = outcome.as_ref().err().cloned();
-        if self.value.set(outcome).is_err() {
-            error.iter().for_each(TaskError::mark_read);
-            return false;
+        let error = if let Err(error) = &outcome { Some(error.clone()) } else { None };
+        let is_first = self.value.set(outcome).is_ok();
+        match &error {
+            _ if is_first => self.waiters.wake(error.as_ref()),
+            Some(error) => error.mark_read(),
+            None => {}
         }
-        let waiters = std::mem::replace(&mut *self.waiters.lock(), WaitList::Closed);
-        match waiters {
-            WaitList::One(waiter) => waiter.wake(error.as_ref()),
-            WaitList::Many(all) => all.into_iter().for_each(|(_, waiter)| waiter.wake(error.as_ref())),
-            WaitList::Empty | WaitList::Closed => {}
-        }
-        true
+        is_first
     }
 
     /// Registers `waiter`. Returns `None` if the value is ready.
     pub fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
-        self.waiters.lock().insert(waiter)
+        self.waiters.insert(waiter, &|| self.value.get().is_some())
     }
 
     /// Whether a thread or a future waits for the value.
     pub fn is_awaited(&self) -> bool {
-        let waits = |waiter: &Waiter| match waiter {
-            Waiter::Dependent(dependent) => dependent.is_waiting(),
-            Waiter::Latch(_) | Waiter::UntilFailure(_) | Waiter::Waker(_) => true,
-        };
-        match &*self.waiters.lock() {
-            WaitList::One(waiter) => waits(waiter),
-            WaitList::Many(all) => all.iter().any(|(_, waiter)| waits(waiter)),
-            WaitList::Empty | WaitList::Closed => false,
-        }
+        self.waiters.is_awaited()
     }
 
     /// Removes a waiter.
     pub fn unregister(&self, key: WaiterKey) {
-        let waiter = self.waiters.lock().remove(key);
-        // The lock is released before, because dropping a waker runs code of its executor.
-        panics::contain_drop(waiter);
+        self.waiters.remove(key);
     }
 }
 
@@ -194,7 +201,7 @@ impl<T> Drop for ResultSlot<T> {
     fn drop(&mut self) {
         // The last reference may be dropped on any thread, also on one of another library that holds a waker.
         if std::mem::needs_drop::<T>() {
-            panics::contain_drop(self.value.take());
+            panics::contain_drop_by(&mut || self.value = OnceLock::new());
         }
     }
 }

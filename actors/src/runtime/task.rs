@@ -117,6 +117,9 @@ pub trait Task: std::any::Any + Send + Sync {
         false
     }
 
+    /// For the constructor of an actor: enters the unlisted calls of that actor into the registry.
+    fn list_calls(&self) {}
+
     /// Passes a received call to its actor.
     fn pass_to_actor(self: Arc<Self>) {}
 
@@ -165,6 +168,11 @@ pub trait Task: std::any::Any + Send + Sync {
 
     /// Notifies the process that has this call of [`TaskHead::withdraw`].
     fn on_withdrawn(&self) {}
+
+    /// Whether it is a call that answers by a `Reply`.
+    fn has_reply(&self) -> bool {
+        false
+    }
 
     /// Whether a thread or a future waits for a result.
     fn is_awaited(&self) -> bool {

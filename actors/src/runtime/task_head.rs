@@ -254,23 +254,13 @@ impl TaskHead {
         }
     }
 
-    /// Sets the span in which the call was made. Call it directly after [`TaskHead::new`].
-    #[must_use]
-    #[inline]
-    pub fn with_trace(self, trace: Option<Box<TraceParent>>) -> Self {
-        self.with_trace_context(trace.map(|parent| Box::new(TraceContext::from(*parent))))
-    }
-
-    /// As [`TaskHead::with_trace`], with the state and the baggage.
-    #[must_use]
-    #[inline]
-    pub fn with_trace_context(mut self, trace: Option<Box<TraceContext>>) -> Self {
-        if trace.is_some() {
-            let dependencies = self.dependencies().map(Box::from);
-            self.rare =
-                OnceBox::with_value(Box::new(RareTaskFields { dependencies, trace, ..RareTaskFields::default() }));
+    /// Sets the data edges, and the span in which the call was made. Call it directly after [`TaskHead::new`] without dependencies.
+    pub fn set_origins(&self, dependencies: Option<Box<[ObjectId]>>, trace: Option<Box<TraceContext>>) {
+        if dependencies.is_some() || trace.is_some() {
+            let is_first =
+                self.rare.set(Box::new(RareTaskFields { dependencies, trace, ..RareTaskFields::default() })).is_ok();
+            assert!(is_first, "invariant: the origins of a task are set first");
         }
-        self
     }
 
     /// The span in which the call was made.
@@ -295,6 +285,13 @@ impl TaskHead {
             flags if flags & Flag::Creation as u16 != 0 => TaskKind::Creation(self.actor),
             _ => TaskKind::Function,
         }
+    }
+
+    /// Whether it is a call from this process that runs without a future, and is not cancelled.
+    #[inline]
+    pub(super) fn is_plain_call(&self) -> bool {
+        const READ: u16 = Flag::Method as u16 | Flag::Cancelled as u16 | Flag::Inflight as u16 | Flag::KeptHere as u16;
+        self.flags.load(Ordering::SeqCst) & READ == Flag::Method as u16
     }
 
     /// The actor of a method or constructor.
@@ -336,6 +333,16 @@ impl TaskHead {
     #[must_use]
     pub fn future_or_default(&self) -> &parking_lot::Mutex<Option<Arc<Inflight>>> {
         &self.rare_or_default().inflight
+    }
+
+    /// Keeps the running future until the task ends.
+    pub fn keep_future(&self, future: Arc<Inflight>) {
+        let _dropped_after_the_lock = self.future_or_default().lock().replace(future);
+    }
+
+    #[must_use]
+    pub fn take_future(&self) -> Option<Arc<Inflight>> {
+        self.future()?.lock().take()
     }
 
     /// The grant of the scheduler, if there is one.
@@ -385,6 +392,14 @@ impl TaskHead {
     #[inline]
     pub fn claim_new(&self) {
         self.state.store(TaskState::Running as u8, Ordering::Release);
+    }
+
+    /// A mailbox of the engine with this number has accepted the call, which no other thread can reach yet.
+    #[inline]
+    pub(super) fn queue_unlisted(&self, engine: u32, sequence: u64) {
+        self.live.set_unlisted(engine);
+        self.sequence.store(sequence, Ordering::Relaxed);
+        self.state.store(TaskState::Queued as u8, Ordering::Release);
     }
 
     /// Returns the claim, because the task has not started.

@@ -1,7 +1,8 @@
 //! The registry of living tasks and `put` objects: those with references.
 //!
 //! It consists of weak references, from which the task graph, `explain` and recursive `cancel` are answered. An entry is created
-//! when a task is submitted, and removed when its last reference is dropped.
+//! when a task is submitted, and removed when its last reference is dropped. Most calls to actors of this process are *unlisted*: their
+//! mailbox has them, and they get an entry only on demand (`actor/cell/post.rs`).
 //!
 //! The registry is sharded. Each thread uses a few shards in turn, so it rarely contends with the worker that drops its recent
 //! tasks.
@@ -40,10 +41,13 @@ const SPENT_MAX: usize = 4 * STAY;
 /// The slots that an empty shard keeps.
 const IDLE_SLOTS_MAX: usize = 256;
 const NONE: u64 = u64::MAX;
-/// A [`LiveKey`] has the key within its shard in the lowest bits, then the shard, and then the low bits of the engine's number.
+/// A [`LiveKey`] has the key within its shard in the lowest bits, then the shard, and then the engine's number.
 const SHARD_SHIFT: u32 = 32;
 const ENGINE_SHIFT: u32 = 40;
 const PLACE_MASK: u64 = (1 << ENGINE_SHIFT) - 1;
+
+/// The highest number of an engine that fits into a key.
+pub(super) const ENGINE_MAX: u32 = (NONE >> ENGINE_SHIFT) as u32 - 1;
 
 struct Entry {
     node: u32,
@@ -76,22 +80,33 @@ impl Default for LiveKey {
 }
 
 impl Drop for LiveKey {
+    #[inline]
     fn drop(&mut self) {
         let packed = *self.0.get_mut();
-        if packed != NONE {
-            let (shard, key) = unpack(packed);
-            // The weak reference can be dropped under the lock, since its drop runs no other code.
-            let is_own = FIRST.with(|first| (*first..first + ROUND).contains(&shard));
-            let mut shard = LIVE[shard].lock();
-            let entry = shard.entries.remove(key);
-            if let Some(spent) = shard.spent.as_mut().filter(|spent| !is_own && spent.len() < SPENT_MAX) {
-                spent.push(entry.task);
-            }
+        if packed & PLACE_MASK != PLACE_MASK {
+            remove(packed);
         }
     }
 }
 
+fn remove(packed: u64) {
+    let (shard, key) = unpack(packed);
+    // The weak reference can be dropped under the lock, since its drop runs no other code.
+    let is_own = FIRST.with(|first| (*first..first + ROUND).contains(&shard));
+    let mut shard = LIVE[shard].lock();
+    let entry = shard.entries.remove(key);
+    if let Some(spent) = shard.spent.as_mut().filter(|spent| !is_own && spent.len() < SPENT_MAX) {
+        spent.push(entry.task);
+    }
+}
+
 impl LiveKey {
+    /// The call belongs to the engine with the number `node`, and has no entry.
+    #[inline]
+    pub(crate) fn set_unlisted(&self, node: u32) {
+        self.0.store(u64::from(node) << ENGINE_SHIFT | PLACE_MASK, Ordering::Relaxed);
+    }
+
     /// Whether the task is registered with another engine than the one with the number `node`. It takes no lock.
     #[inline]
     pub(super) fn is_foreign_to(&self, node: u32) -> bool {
@@ -101,8 +116,8 @@ impl LiveKey {
 
     /// The number of the engine with which the task is registered.
     pub(super) fn engine(&self) -> Option<u32> {
-        let (shard, key) = unpack(self.0.load(Ordering::Relaxed));
-        LIVE.get(shard)?.lock().entries.get(key).map(|entry| entry.node)
+        let packed = self.0.load(Ordering::Relaxed);
+        (packed != NONE).then_some((packed >> ENGINE_SHIFT) as u32)
     }
 }
 
@@ -169,7 +184,11 @@ impl Children {
 
 fn task_at(place: u64) -> Option<Weak<dyn Task>> {
     let (shard, key) = unpack(place);
-    LIVE[shard].lock().entries.get(key).map(|entry| entry.task.clone())
+    LIVE.get(shard)?.lock().entries.get(key).map(|entry| entry.task.clone())
+}
+
+fn pack(node: u32, shard: usize, key: usize) -> u64 {
+    (u64::from(node) << ENGINE_SHIFT) | ((shard as u64) << SHARD_SHIFT) | key as u64
 }
 
 fn unpack(place: u64) -> (usize, usize) {
@@ -178,14 +197,33 @@ fn unpack(place: u64) -> (usize, usize) {
 
 /// Registers `task`, which belongs to the engine with the number `node`. `live` is its key.
 pub fn enter(node: u32, live: &LiveKey, task: Weak<dyn Task>) {
+    insert(node, task, |packed| {
+        live.0.store(packed, Ordering::Relaxed);
+        true
+    });
+}
+
+/// Registers a call if it is unlisted. Several threads may do so at once.
+#[inline]
+pub(super) fn list(live: &LiveKey, call: impl FnOnce() -> Weak<dyn Task>) {
+    let unlisted = live.0.load(Ordering::Acquire);
+    if unlisted & PLACE_MASK == PLACE_MASK && unlisted != NONE {
+        let set_key = |packed| live.0.compare_exchange(unlisted, packed, Ordering::AcqRel, Ordering::Acquire).is_ok();
+        insert((unlisted >> ENGINE_SHIFT) as u32, call(), set_key);
+    }
+}
+
+/// Adds an entry if `set_key` accepts its key.
+fn insert(node: u32, task: Weak<dyn Task>, set_key: impl FnOnce(u64) -> bool) {
     let made = MADE.get();
     MADE.set(made.wrapping_add(1));
-    let shard = FIRST.with(|first| (first + made / STAY % ROUND) % SHARDS);
-    let (key, _spent) = {
-        let mut shard = LIVE[shard].lock();
-        (shard.entries.insert(Entry { node, task }), shard.spent.get_or_insert_default().pop())
-    };
-    live.0.store((u64::from(node) << ENGINE_SHIFT) | ((shard as u64) << SHARD_SHIFT) | key as u64, Ordering::Relaxed);
+    let index = FIRST.with(|first| (first + made / STAY % ROUND) % SHARDS);
+    let mut shard = LIVE[index].lock();
+    if set_key(pack(node, index, shard.entries.vacant_key())) {
+        shard.entries.insert(Entry { node, task });
+    }
+    let _freed_after_the_lock = shard.spent.get_or_insert_default().pop();
+    drop(shard);
 }
 
 /// Frees the memory of all dropped tasks. An engine calls it when it becomes idle.
@@ -202,6 +240,12 @@ pub(crate) fn release_spent() {
 /// All living tasks of the engine with the number `node`.
 #[must_use]
 pub fn snapshot(node: u32) -> Vec<Arc<dyn Task>> {
+    // Each actor is listed, as its constructor.
+    listed(node).into_iter().for_each(|task| task.list_calls());
+    listed(node)
+}
+
+fn listed(node: u32) -> Vec<Arc<dyn Task>> {
     let mut all = Vec::new();
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.

@@ -2,7 +2,10 @@
 
 use std::{any::Any, cell::LazyCell, sync::Arc};
 
-use actinic_actors::{error::TaskError, runtime::engine::Engine};
+use actinic_actors::{
+    error::TaskError,
+    runtime::{actor::AnyActor, engine::Engine},
+};
 use actinic_gcs::TaskId;
 use bytes::Bytes;
 

@@ -24,7 +24,7 @@ use crate::{
     object_ref::{opaque::Opaque, ObjectRef},
     task::{
         function::Function,
-        task_cell::{untyped, Given},
+        task_cell::{errors, Given},
     },
 };
 
@@ -167,7 +167,7 @@ fn error_of(failure: Result<UserError, Panic>) -> Given<TaskError> {
     let task = context::current_task().ok_or("a chunk runs outside of a task")?;
     let node = context::with_thread(|thread| thread.node.clone())?;
     Ok(match failure {
-        Ok(error) => untyped::failed(task.head(), &node, error),
-        Err(panic) => untyped::panicked(task.head(), panic),
+        Ok(error) => errors::failed(task.head(), &node, error),
+        Err(panic) => errors::panicked(task.head(), panic),
     })
 }

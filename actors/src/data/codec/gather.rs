@@ -30,9 +30,19 @@ impl<'de> Deserializer<'de> for Elements<'_, 'de> {
         visitor.visit_seq(self)
     }
 
+    // Every type of an argument compiles this deserializer, but only vectors get it. So the code of a struct is left out.
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        Err(serde::de::Error::invalid_type(serde::de::Unexpected::Seq, &visitor))
+    }
+
     forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
-        newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
+        newtype_struct seq tuple tuple_struct map enum identifier ignored_any
     }
 }
 

@@ -51,10 +51,20 @@ impl<T: bytemuck::NoUninit> AsRef<[u8]> for AsBytes<Vec<T>> {
     }
 }
 
-/// The value as one buffer, if it has one of these types. The compiler reduces the check to a constant.
+/// Whether it is one of these types.
 #[inline]
-pub(super) fn view<T: 'static>(value: &T) -> Option<Raw<'_>> {
-    let value: &dyn Any = value;
+pub(super) fn has_form(of: TypeId) -> bool {
+    macro_rules! is_vector {
+        ($($number:ty => $kind:literal),* $(,)?) => { $(of == TypeId::of::<Vec<$number>>())||* };
+    }
+    of == TypeId::of::<String>() || of == TypeId::of::<Vec<bool>>() || vectors!(is_vector)
+}
+
+/// The value as one buffer, if it has one of these types.
+pub(super) fn view(value: &dyn Any) -> Option<Raw<'_>> {
+    if !has_form(value.type_id()) {
+        return None;
+    }
     if let Some(text) = value.downcast_ref::<String>() {
         return Some(Raw { kind: TEXT, bytes: text.as_bytes() });
     }
@@ -72,36 +82,32 @@ pub(super) fn view<T: 'static>(value: &T) -> Option<Raw<'_>> {
     None
 }
 
-/// The maximum encoded size of a single number or `bool`, or of `()`. `None` for other types.
+/// Whether it is a single number or `bool`, or `()`. These have no buffers and no references.
 #[inline]
-pub(super) fn scalar_bytes_max<T: 'static>() -> Option<usize> {
+pub(super) fn is_scalar(of: TypeId) -> bool {
     macro_rules! is_any_of {
-        ($($scalar:ty),*) => { $(TypeId::of::<T>() == TypeId::of::<$scalar>())||* };
+        ($($scalar:ty),*) => { $(of == TypeId::of::<$scalar>())||* };
     }
-    // MessagePack writes one byte before a number.
-    is_any_of!((), bool, i8, i16, i32, i64, isize, u8, u16, u32, u64, usize, f32, f64).then_some(1 + size_of::<T>())
+    is_any_of!((), bool, i8, i16, i32, i64, isize, u8, u16, u32, u64, usize, f32, f64)
 }
 
-/// The buffer of the value, if it has one of these types. Otherwise returns the value.
-#[inline]
-pub(super) fn take<T: 'static>(value: T) -> Result<OwnedRaw, T> {
-    let mut slot = Some(value);
-    let any: &mut dyn Any = &mut slot;
-    if let Some(text) = any.downcast_mut::<Option<String>>().and_then(Option::take) {
-        return Ok(OwnedRaw { kind: TEXT, bytes: text.into() });
+/// Takes the buffer out of the value, if it has one of these types.
+pub(super) fn take(any: &mut dyn Any) -> Option<OwnedRaw> {
+    if let Some(text) = any.downcast_mut::<String>().map(std::mem::take) {
+        return Some(OwnedRaw { kind: TEXT, bytes: text.into() });
     }
-    if let Some(truths) = any.downcast_mut::<Option<Vec<bool>>>().and_then(Option::take) {
-        return Ok(OwnedRaw { kind: BOOL, bytes: Bytes::from_owner(AsBytes(truths)) });
+    if let Some(truths) = any.downcast_mut::<Vec<bool>>().map(std::mem::take) {
+        return Some(OwnedRaw { kind: BOOL, bytes: Bytes::from_owner(AsBytes(truths)) });
     }
     macro_rules! take_as {
         ($($number:ty => $kind:literal),* $(,)?) => {$(
-            if let Some(numbers) = any.downcast_mut::<Option<Vec<$number>>>().and_then(Option::take) {
-                return Ok(OwnedRaw { kind: $kind, bytes: Bytes::from_owner(AsBytes(numbers)) });
+            if let Some(numbers) = any.downcast_mut::<Vec<$number>>().map(std::mem::take) {
+                return Some(OwnedRaw { kind: $kind, bytes: Bytes::from_owner(AsBytes(numbers)) });
             }
         )*};
     }
     vectors!(take_as);
-    Err(slot.expect("invariant: a value of any other type was returned above"))
+    None
 }
 
 impl Raw<'_> {
@@ -136,14 +142,9 @@ fn encode_inline(kind: u8, bytes: &[u8]) -> Encoded {
     Encoded { meta, buffers: Vec::new(), refs: Vec::new() }
 }
 
-/// Decodes the result of [`view`] or [`take`]. `None` if `T` is not one of these types.
-pub(super) fn decode<T: 'static>(parts: &Parts) -> Option<Result<T, CodecError>> {
-    macro_rules! is_vector {
-        ($($number:ty => $kind:literal),* $(,)?) => { $(TypeId::of::<T>() == TypeId::of::<Vec<$number>>())||* };
-    }
-    let (mut slot, is_numbers): (Option<T>, bool) = (None, vectors!(is_vector));
-    let any: &mut dyn Any = &mut slot;
-    let done = if let Some(slot) = any.downcast_mut::<Option<String>>() {
+/// Decodes the result of [`view`] or [`take`] into an `Option` of one of these types.
+pub(super) fn decode(parts: &Parts, any: &mut dyn Any) -> Result<(), CodecError> {
+    if let Some(slot) = any.downcast_mut::<Option<String>>() {
         contents(parts, TEXT).and_then(|bytes| {
             *slot = Some(std::str::from_utf8(bytes).map_err(CodecError::Text)?.to_owned());
             Ok(())
@@ -154,12 +155,9 @@ pub(super) fn decode<T: 'static>(parts: &Parts) -> Option<Result<T, CodecError>>
             *slot = Some(truths.to_vec());
             Ok(())
         })
-    } else if is_numbers {
-        decode_numbers(parts, any)?
     } else {
-        return None;
-    };
-    Some(done.map(|()| slot.expect("invariant: decoding without an error fills the slot")))
+        decode_numbers(parts, any).expect("invariant: the type has this form")
+    }
 }
 
 fn decode_numbers(parts: &Parts, any: &mut dyn Any) -> Option<Result<(), CodecError>> {

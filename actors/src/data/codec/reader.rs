@@ -141,25 +141,43 @@ impl<'de> Reader<'de> {
         }
     }
 
-    fn scalar<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+    #[inline]
+    fn take_scalar(&mut self) -> Result<Scalar, Error> {
         let [marker] = self.take_array()?;
-        match Marker::from_u8(marker) {
-            Marker::Null => visitor.visit_unit(),
-            Marker::True => visitor.visit_bool(true),
-            Marker::False => visitor.visit_bool(false),
-            Marker::FixPos(value) => visitor.visit_u8(value),
-            Marker::FixNeg(value) => visitor.visit_i8(value),
-            Marker::U8 => visitor.visit_u8(u8::from_be_bytes(self.take_array()?)),
-            Marker::U16 => visitor.visit_u16(u16::from_be_bytes(self.take_array()?)),
-            Marker::U32 => visitor.visit_u32(u32::from_be_bytes(self.take_array()?)),
-            Marker::U64 => visitor.visit_u64(u64::from_be_bytes(self.take_array()?)),
-            Marker::I8 => visitor.visit_i8(i8::from_be_bytes(self.take_array()?)),
-            Marker::I16 => visitor.visit_i16(i16::from_be_bytes(self.take_array()?)),
-            Marker::I32 => visitor.visit_i32(i32::from_be_bytes(self.take_array()?)),
-            Marker::I64 => visitor.visit_i64(i64::from_be_bytes(self.take_array()?)),
-            Marker::F32 => visitor.visit_f32(f32::from_be_bytes(self.take_array()?)),
-            Marker::F64 => visitor.visit_f64(f64::from_be_bytes(self.take_array()?)),
-            other => Err(Error::TypeMismatch(other)),
+        Ok(match Marker::from_u8(marker) {
+            Marker::Null => Scalar::Unit,
+            Marker::True => Scalar::Bool(true),
+            Marker::False => Scalar::Bool(false),
+            Marker::FixPos(value) => Scalar::U8(value),
+            Marker::FixNeg(value) => Scalar::I8(value),
+            Marker::U8 => Scalar::U8(u8::from_be_bytes(self.take_array()?)),
+            Marker::U16 => Scalar::U16(u16::from_be_bytes(self.take_array()?)),
+            Marker::U32 => Scalar::U32(u32::from_be_bytes(self.take_array()?)),
+            Marker::U64 => Scalar::U64(u64::from_be_bytes(self.take_array()?)),
+            Marker::I8 => Scalar::I8(i8::from_be_bytes(self.take_array()?)),
+            Marker::I16 => Scalar::I16(i16::from_be_bytes(self.take_array()?)),
+            Marker::I32 => Scalar::I32(i32::from_be_bytes(self.take_array()?)),
+            Marker::I64 => Scalar::I64(i64::from_be_bytes(self.take_array()?)),
+            Marker::F32 => Scalar::F32(f32::from_be_bytes(self.take_array()?)),
+            Marker::F64 => Scalar::F64(f64::from_be_bytes(self.take_array()?)),
+            other => return Err(Error::TypeMismatch(other)),
+        })
+    }
+
+    fn scalar<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        match self.take_scalar()? {
+            Scalar::Unit => visitor.visit_unit(),
+            Scalar::Bool(value) => visitor.visit_bool(value),
+            Scalar::U8(value) => visitor.visit_u8(value),
+            Scalar::U16(value) => visitor.visit_u16(value),
+            Scalar::U32(value) => visitor.visit_u32(value),
+            Scalar::U64(value) => visitor.visit_u64(value),
+            Scalar::I8(value) => visitor.visit_i8(value),
+            Scalar::I16(value) => visitor.visit_i16(value),
+            Scalar::I32(value) => visitor.visit_i32(value),
+            Scalar::I64(value) => visitor.visit_i64(value),
+            Scalar::F32(value) => visitor.visit_f32(value),
+            Scalar::F64(value) => visitor.visit_f64(value),
         }
     }
 
@@ -168,10 +186,10 @@ impl<'de> Reader<'de> {
     fn header(&mut self) -> Result<ValueHeader<'de>, Error> {
         use Marker as M;
         Ok(match self.peek()? {
-            M::FixStr(len) => ValueHeader::Text(&self.take(1 + u32::from(len))?[1..]),
+            M::FixStr(len) => ValueHeader::Text(std::str::from_utf8(&self.take(1 + u32::from(len))?[1..])?),
             M::Str8 | M::Str16 | M::Str32 => {
                 let len = decode::read_str_len(&mut self.bytes)?;
-                ValueHeader::Text(self.take(len)?)
+                ValueHeader::Text(std::str::from_utf8(self.take(len)?)?)
             }
             M::Bin8 | M::Bin16 | M::Bin32 => ValueHeader::Binary(self.binary()?),
             M::FixArray(_) | M::Array16 | M::Array32 => ValueHeader::Array(decode::read_array_len(&mut self.bytes)?),
@@ -187,10 +205,10 @@ impl<'de> Reader<'de> {
     fn value<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
         match self.header()? {
             ValueHeader::Scalar => self.scalar(visitor),
-            ValueHeader::Text(text) => visitor.visit_borrowed_str(std::str::from_utf8(text)?),
+            ValueHeader::Text(text) => visitor.visit_borrowed_str(text),
             ValueHeader::Binary(bytes) => visitor.visit_borrowed_bytes(bytes),
-            ValueHeader::Array(len) => self.nested(len, |entries| visitor.visit_seq(entries)),
-            ValueHeader::Map(len) => self.nested(len, |entries| visitor.visit_map(entries)),
+            ValueHeader::Array(len) => self.nested(len, false, visitor),
+            ValueHeader::Map(len) => self.nested(len, true, visitor),
             ValueHeader::Extension(kind, data) => visit_extension(kind, data, visitor),
         }
     }
@@ -205,17 +223,13 @@ impl<'de> Reader<'de> {
     }
 
     #[inline]
-    fn nested<T>(
-        &mut self,
-        len: u32,
-        visit: impl FnOnce(&mut Entries<'_, 'de>) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+    fn nested<V: Visitor<'de>>(&mut self, len: u32, is_map: bool, visitor: V) -> Result<V::Value, Error> {
         if self.depth_left <= 1 {
             return Err(Error::DepthLimitExceeded);
         }
         self.depth_left -= 1;
         let mut entries = Entries { reader: self, left: len };
-        let result = visit(&mut entries);
+        let result = if is_map { visitor.visit_map(&mut entries) } else { visitor.visit_seq(&mut entries) };
         let left = entries.left;
         self.depth_left += 1;
         if left > 0 && result.is_ok() {
@@ -225,9 +239,24 @@ impl<'de> Reader<'de> {
     }
 }
 
+enum Scalar {
+    Unit,
+    Bool(bool),
+    U8(u8),
+    U16(u16),
+    U32(u32),
+    U64(u64),
+    I8(i8),
+    I16(i16),
+    I32(i32),
+    I64(i64),
+    F32(f32),
+    F64(f64),
+}
+
 enum ValueHeader<'de> {
     Scalar,
-    Text(&'de [u8]),
+    Text(&'de str),
     Binary(&'de [u8]),
     Array(u32),
     Map(u32),

@@ -52,9 +52,10 @@ fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Deb
         Measured::Large(encoded) => assert_eq!(decode::<T>(&encoded.into()).unwrap(), value),
         Measured::Small(size_bytes) => panic!("{size_bytes} bytes are larger than none"),
     }
-    match encode_owned_if_larger(value.clone(), usize::MAX).unwrap() {
-        OwnedMeasured::Small(back, _) => assert_eq!(back, value),
-        OwnedMeasured::Large(_) => panic!("nothing is larger than everything"),
+    let mut back = value.clone();
+    match take_if_larger(&mut back, usize::MAX).unwrap() {
+        Measured::Small(_) => assert_eq!(back, value),
+        Measured::Large(_) => panic!("nothing is larger than everything"),
     }
 }
 

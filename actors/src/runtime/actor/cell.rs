@@ -10,15 +10,16 @@ mod call_log;
 mod checkpoints;
 mod constructor;
 mod hooks;
-mod inline;
 mod life;
 pub(crate) mod long_reads;
-mod prefetch;
+mod post;
 mod running;
 mod saving;
+mod state;
 mod turn;
 
 use std::{
+    any::{Any, TypeId},
     cell::RefCell,
     sync::{atomic::Ordering, Arc, Weak},
     time::Duration,
@@ -29,6 +30,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use parking_lot::{Mutex, RwLock};
+use smallvec::SmallVec;
 
 use self::{
     admission::Admission,
@@ -41,11 +43,10 @@ pub use self::{
     hooks::{Companion, Extras, Hooks, OnChildDeath},
     life::life_of,
     long_reads::BlockedWrite,
-    prefetch::PrefetchHint,
+    state::{AnyState, StateCodec, StateSlot, OWN_STATE},
 };
 use super::{
     arbiter::OwnArbiter,
-    inflight::Inflight,
     mailbox::{Access, ActorPhase, MailboxCore, Offer},
     timer::{Tick, TimerHandle, TimerOwner},
 };
@@ -96,29 +97,28 @@ pub enum Ran {
     Crashed(Panic),
 }
 
-/// A call that has panicked.
-pub type Crash<A> = Box<(Arc<dyn Call<A>>, Panic)>;
-
 /// The state of an actor. `None` while it is not built.
 pub type StateLock<A> = Arc<RwLock<Option<A>>>;
 
-/// A call to an actor of class `A`.
-pub trait Call<A>: Task {
+/// The state on which a synchronous method runs.
+pub enum StateRef<'a> {
+    Exclusive(&'a mut dyn Any),
+    Shared(&'a dyn Any),
+}
+
+/// A call to an actor.
+pub trait Call: Task {
     fn method(&self) -> &'static MethodInfo;
     /// The task that made the call.
     fn caller(&self) -> TaskId;
-    /// Runs a synchronous method with exclusive access.
-    fn run(self: Arc<Self>, state: &mut A) -> Ran;
-    /// Runs a synchronous method with shared access.
-    fn run_shared(self: Arc<Self>, state: &A) -> Ran;
+    /// Runs a synchronous method. `this` refers to the same call; the few calls that end later clone it.
+    fn run(&self, this: &Arc<dyn Call>, state: StateRef<'_>) -> Ran;
     /// Starts an `async` method. It holds the lock of the state until it ends, and fills its own result slot.
-    fn start(self: Arc<Self>, state: StateLock<A>) -> BoxFuture<'static, ()>;
-    /// Keeps the started method alive until the call ends, even if no waker refers to it.
-    fn keep(&self, future: Arc<Inflight>);
+    fn start(self: Arc<Self>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()>;
 }
 
 /// The constructor. Creates the state.
-pub type Factory<A> = Box<dyn Fn() -> Result<A, TaskError> + Send + Sync>;
+pub type Factory = Box<dyn Fn() -> Result<Box<dyn Any>, TaskError> + Send + Sync>;
 
 /// Functions that save and load the state.
 pub struct CheckpointFns<A> {
@@ -126,16 +126,16 @@ pub struct CheckpointFns<A> {
     pub every: u64,
     pub save: fn(&A) -> Result<Parts, String>,
     pub load: fn(&Parts) -> Result<A, String>,
-    pub replay: Replay<A>,
+    pub replay: Replay,
 }
 
 /// Runs a logged call of this method on the state.
-pub type Replay<A> = fn(&StateLock<A>, FunctionId, Vec<WireArg>) -> Result<(), String>;
+pub type Replay = fn(Arc<dyn AnyState>, FunctionId, Vec<WireArg>) -> Result<(), String>;
 
 /// Reports the end of an actor.
 pub type OnGone = Box<dyn FnOnce() + Send>;
 
-/// An actor of any class.
+/// What the other components use of an [`ActorCell`].
 pub trait AnyActor: Send + Sync {
     fn id(&self) -> ActorId;
     /// The class, and the actor's name if it has one.
@@ -144,9 +144,7 @@ pub trait AnyActor: Send + Sync {
     fn options(&self) -> &ActorOptions;
     /// The phase of its life.
     fn phase(&self) -> ActorPhase;
-    /// Returns the actor as `Any`, to downcast it to its class.
-    fn into_any(self: Arc<Self>) -> Arc<dyn std::any::Any + Send + Sync>;
-    fn prefetch_hint(&self) -> PrefetchHint;
+    fn into_cell(self: Arc<Self>) -> Arc<ActorCell>;
     /// Whether a call must wait until all running ones have ended.
     fn awaits_all_calls(&self) -> bool;
     /// The call on `&mut self` that waits for an `async` call on `&self`, if there is one.
@@ -268,8 +266,10 @@ impl MethodRules {
     }
 }
 
-struct Inner<A> {
-    core: MailboxCore<Arc<dyn Call<A>>>,
+struct Inner {
+    core: MailboxCore<Arc<dyn Call>>,
+    /// The exclusive calls that the turn has taken from the mailbox.
+    batch: SmallVec<[Weak<dyn Call>; 1]>,
     /// `None` until the first failure, tick of a timer or the end, so that an idle actor stays small.
     life_end: Option<Box<LifeEnd>>,
 }
@@ -286,7 +286,7 @@ struct LifeEnd {
     admission: Admission,
 }
 
-impl<A> Inner<A> {
+impl Inner {
     fn life_end(&mut self) -> &mut LifeEnd {
         self.life_end.get_or_insert_default()
     }
@@ -309,21 +309,21 @@ impl<A> Inner<A> {
     }
 }
 
-/// An actor of class `A`.
+/// An actor of any class.
 ///
 /// A process can have millions of idle actors. So the parts that few actors need are allocated on demand.
 ///
 /// The order of the fields is fixed. Fields that a turn writes for each call share no cache line with those that callers only read.
 #[repr(C)]
-pub struct ActorCell<A> {
+pub struct ActorCell {
     /// The constructor, as a task.
     head: TaskHead,
     node: Arc<Engine>,
     options: Arc<ActorOptions>,
-    state: StateLock<A>,
+    state: Arc<dyn AnyState>,
     /// `None` if the state is not saved.
-    checkpoints: Option<Box<Checkpoints<A>>>,
-    extras: Option<Box<Extras<A>>>,
+    checkpoints: Option<Box<Checkpoints>>,
+    extras: Option<Box<Extras>>,
     signals: TurnSignals,
     rules: MethodRules,
     /// `None` for an actor without a name, which has the label of its class.
@@ -331,26 +331,28 @@ pub struct ActorCell<A> {
     label: Option<Box<String>>,
     /// Separate from the mailbox, which has a contended lock.
     running: RunningCalls,
-    constructor: Constructor<A>,
+    constructor: Constructor,
     myself: Weak<Self>,
 
-    inner: Mutex<Inner<A>>,
+    inner: Mutex<Inner>,
 }
 
 /// The parts of a new actor.
-pub struct ActorParts<A> {
+pub struct ActorParts {
     /// The constructor, as a task. It has the id and the class of the actor.
     pub head: TaskHead,
     pub options: ActorOptions,
     /// The constructor.
-    pub factory: Factory<A>,
+    pub factory: Factory,
     /// The object references among the constructor's arguments.
     pub dependencies: Vec<Arc<dyn Object>>,
     /// Functions that save and load the state, if checkpoints are enabled.
-    pub checkpoints: Option<CheckpointFns<A>>,
+    pub checkpoints: Option<Box<dyn StateCodec>>,
+    /// An empty [`StateLock`] of the class.
+    pub state: Arc<dyn AnyState>,
     /// Whether the class has `async` methods on `&self`.
     pub has_async_readers: bool,
-    pub extras: Option<Box<Extras<A>>>,
+    pub extras: Option<Box<Extras>>,
 }
 
 /// The options of a new actor. They are large, so the actors of a thread share equal ones, also if their classes alternate.
@@ -373,11 +375,11 @@ fn shared(options: ActorOptions) -> Arc<ActorOptions> {
     })
 }
 
-impl<A: Send + Sync + 'static> ActorCell<A> {
+impl ActorCell {
     /// Creates an actor without starting it.
     #[must_use]
-    pub fn new(node: &Arc<Engine>, parts: ActorParts<A>) -> Arc<Self> {
-        let ActorParts { head, options, factory, dependencies, checkpoints, has_async_readers, extras } = parts;
+    pub fn new(node: &Arc<Engine>, parts: ActorParts) -> Arc<Self> {
+        let ActorParts { head, options, factory, dependencies, checkpoints, state, has_async_readers, extras } = parts;
         let limits = options.concurrency_limits(has_async_readers);
         Arc::new_cyclic(|myself| Self {
             label: options.name.as_ref().map(|name| Box::new(format!("{} '{name}'", head.function()))),
@@ -386,11 +388,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             node: node.clone(),
             inner: Mutex::new(Inner {
                 core: MailboxCore::new(&limits, options.max_pending_calls, options.overflow),
+                batch: SmallVec::new(),
                 life_end: None,
             }),
             running: RunningCalls::default(),
             signals: TurnSignals::default(),
-            state: Arc::default(),
+            state,
             constructor: Constructor::new(factory, dependencies),
             checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions, options.replay_calls))),
 
@@ -398,6 +401,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             myself: myself.clone(),
             options: shared(options),
         })
+    }
+
+    /// The type of the state.
+    #[must_use]
+    pub fn class(&self) -> TypeId {
+        self.state.class()
     }
 
     /// The engine that the actor belongs to.
@@ -443,7 +452,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     ///
     /// # Errors
     /// Why something would be lost.
-    pub fn save_for_move(&self, save: fn(&A) -> Result<Parts, String>) -> Result<Parts, String> {
+    pub fn save_for_move(&self, codec: &dyn StateCodec) -> Result<Parts, String> {
         let busy = || "it has calls from its own process".to_owned();
         let idle_since = || {
             let inner = self.inner.lock();
@@ -459,14 +468,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if self.node.actors.open_watches.lock().contains_key(&self.id()) {
             return Err("it waits for `on_death` or `on_child_death`, which end with its process".to_owned());
         }
-        let (before, state) = (idle_since().ok_or_else(busy)?, self.state.try_read().ok_or_else(busy)?);
-        let state = state.as_ref().ok_or_else(busy)?;
-        let saved = crate::panics::catch(|| save(state)).unwrap_or_else(|panic| Err(panic.message))?;
+        let (before, state) = (idle_since().ok_or_else(busy)?, self.state.slot().try_read().ok_or_else(busy)?);
+        let state = state.state().ok_or_else(busy)?;
+        let saved = crate::panics::catch(|| codec.save(state)).unwrap_or_else(|panic| Err(panic.message))?;
         (idle_since() == Some(before)).then_some(saved).ok_or_else(busy)
     }
 
-    /// Adds a call to the mailbox. `ready` tells whether all its arguments are.
-    pub fn offer(self: &Arc<Self>, call: Arc<dyn Call<A>>, ready: bool, thread: Option<&context::ThreadState>) {
+    /// Adds a registered call to the mailbox. `ready` tells whether all its arguments are.
+    pub fn offer(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool, thread: Option<&context::ThreadState>) {
         let waits = self.signals.callers.has_precedence()
             && !call.head().is_essential()
             && self.cycle_through_mailbox().is_none()
@@ -477,41 +486,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
     }
 
-    /// As [`ActorCell::offer`] for a ready call. Returns the call if the mailbox is full or closed.
-    #[inline]
-    pub fn offer_if_open(
-        self: &Arc<Self>,
-        call: Arc<dyn Call<A>>,
-        thread: &context::ThreadState,
-    ) -> Option<Arc<dyn Call<A>>> {
-        match self.signals.callers.has_precedence() {
-            true => Some(call),
-            false => self.try_offer(call, true, Some(thread), |call, _| Some(call)),
-        }
-    }
-
     /// As [`ActorCell::offer`]. Returns the call if the mailbox is full.
     fn offer_unless_full(
         self: &Arc<Self>,
-        call: Arc<dyn Call<A>>,
+        call: Arc<dyn Call>,
         ready: bool,
         thread: Option<&context::ThreadState>,
-    ) -> Option<Arc<dyn Call<A>>> {
-        self.try_offer(call, ready, thread, |call, reason| {
-            self.fail_dead(call.as_ref(), &reason);
-            None
-        })
-    }
-
-    /// Returns the call if the mailbox is full, and the result of `on_closed` if it is closed.
-    #[inline]
-    fn try_offer(
-        self: &Arc<Self>,
-        call: Arc<dyn Call<A>>,
-        ready: bool,
-        thread: Option<&context::ThreadState>,
-        on_closed: impl FnOnce(Arc<dyn Call<A>>, String) -> Option<Arc<dyn Call<A>>>,
-    ) -> Option<Arc<dyn Call<A>>> {
+    ) -> Option<Arc<dyn Call>> {
         if ready {
             call.head().mark_queued();
         }
@@ -521,7 +502,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         // Dropped after the lock, since a destructor is user code.
         let _cancelled;
         let mut inner = self.inner.lock();
-        let Inner { core, life_end } = &mut *inner;
+        let Inner { core, life_end, .. } = &mut *inner;
         let is_late = match life_end.as_mut().map_or(Ok(false), |end| end.admission.on_call(&*call, core.is_held())) {
             Ok(is_late) => is_late,
             Err(error) => {
@@ -550,6 +531,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 }
             }
             Offer::Displaced { wake, oldest } => {
+                post::list(&oldest);
                 drop(inner);
                 if wake {
                     self.queue_turn(thread);
@@ -560,14 +542,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             Offer::Dead(call) => {
                 let reason = inner.died_of().unwrap_or(STOPPED).to_owned();
                 drop(inner);
-                return on_closed(call, reason);
+                self.fail_dead(call.as_ref(), &reason);
             }
         }
         None
     }
 
     /// Waits for room in the mailbox, if the actor's options say so.
-    fn on_full(self: &Arc<Self>, call: Arc<dyn Call<A>>, ready: bool) {
+    fn on_full(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool) {
         let OverflowPolicy::Block(longest) = self.options.overflow else { return self.refuse(call.as_ref()) };
         if let Some(cycle) = self.cycle_through_mailbox() {
             self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
@@ -597,16 +579,18 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// Calls that have started or were cancelled take no place in the mailbox. Returns the cancelled ones.
-    fn make_room(&self, inner: &mut Inner<A>) -> Vec<Arc<dyn Call<A>>> {
+    fn make_room(&self, inner: &mut Inner) -> Vec<Arc<dyn Call>> {
         inner.core.on_begun(self.running.begun());
         if !inner.core.is_full() || !self.signals.take_cancelled() {
             return Vec::new();
         }
-        inner.core.remove_ended(|call| call.head().state() == TaskState::Done)
+        let cancelled = inner.core.remove_ended(|call| call.head().state() == TaskState::Done);
+        cancelled.iter().for_each(post::list);
+        cancelled
     }
 
     /// A call of this actor was cancelled, perhaps before it started.
-    pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call<A>) {
+    pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call) {
         self.signals.on_cancelled();
         // The number is read under the lock, since a refused call has one for a moment.
         let (group, sequence) = (self.group_of(call.method()), || call.head().sequence.load(Ordering::Relaxed));
@@ -615,7 +599,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
     }
 
-    fn refuse(&self, call: &dyn Call<A>) {
+    fn refuse(&self, call: &dyn Call) {
         self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
         if call.head().attempts() > 0 {
             // A retried call has already run in part.
@@ -645,7 +629,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// The arguments of a call are ready.
-    pub fn call_ready(self: &Arc<Self>, call: &dyn Call<A>) {
+    pub fn call_ready(self: &Arc<Self>, call: &dyn Call) {
         call.head().mark_queued();
         // Set before the call could become ready.
         let sequence = call.head().sequence.load(Ordering::Relaxed);

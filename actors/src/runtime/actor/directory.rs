@@ -15,10 +15,7 @@ use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
 use super::{cell::AnyActor, timer::TimerTable, user_actor::UserActor};
-use crate::runtime::{services::ServicePort, task::Task};
-
-/// Returns the function that fails a call of a dead actor, if that actor still runs a batch.
-pub(super) type DeadBatch = Box<dyn FnOnce() -> Option<Box<dyn Fn(&dyn Task)>> + Send>;
+use crate::runtime::services::ServicePort;
 
 struct Entry {
     cell: Arc<dyn AnyActor>,
@@ -40,8 +37,6 @@ pub struct Directory {
     tables: Mutex<Tables>,
     /// Notified when an actor was added or removed.
     changed: Condvar,
-    /// Dead actors that wait for one common search for their calls.
-    pub(super) dead_batches: Mutex<Vec<(ActorId, DeadBatch)>>,
     /// The number of [open watches](super::open_watch) of each actor that has some.
     pub(super) open_watches: Mutex<FxHashMap<ActorId, usize>>,
     /// The number of actors with CPUs that drop their state at present.

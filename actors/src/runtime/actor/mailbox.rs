@@ -248,6 +248,18 @@ impl<C> MailboxCore<C> {
 
     // --- calls -----------------------------------------------------------------------------------------------------
 
+    /// Whether any call is accepted, and displaces no other.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        !self.refuses_calls() && !self.is_full()
+    }
+
+    /// Adds a ready call to an [open](MailboxCore::is_open) mailbox. Returns whether to queue a turn.
+    #[inline]
+    pub fn post(&mut self, call: C, caller: TaskId, group: usize, access: Access) -> bool {
+        self.accept(Queued { call, access, sequence: self.next_sequence(), is_essential: false }, caller, group, true)
+    }
+
     /// Offers a call. If its arguments are not `ready`, it keeps its place among the caller's calls.
     pub fn offer(&mut self, call: C, caller: TaskId, group: usize, access: Access, ready: bool) -> Offer<C> {
         if self.refuses_calls() {
@@ -729,10 +741,10 @@ impl<C> MailboxCore<C> {
         }
     }
 
-    /// The address of the default group's queue, for a prefetch.
-    #[must_use]
-    pub fn queue_address(&self) -> usize {
-        self.groups[0].queue.as_slices().0.as_ptr().addr()
+    /// All calls in the mailbox, in no particular order.
+    pub fn calls(&self) -> impl Iterator<Item = &C> {
+        let stalled = self.stalled.values().flatten().map(|stalled| &stalled.queued);
+        self.groups.iter().flat_map(|group| &group.queue).chain(stalled).map(|queued| &queued.call)
     }
 
     /// Starts a queued turn. Returns `false` if another one is active.
@@ -749,13 +761,6 @@ impl<C> MailboxCore<C> {
     /// A caller has removed the queued turn, and runs it itself.
     pub fn forget_queued_turn(&mut self) {
         self.turn.queued = false;
-    }
-
-    /// Reverts a step from [`MailboxCore::start_next`] other than a call, because it cannot start in this turn.
-    pub fn undo_start(&mut self) {
-        self.creating = false;
-        self.life.is_discarding = false;
-        self.exclusive = false;
     }
 
     /// Ends the turn. Returns whether to queue another one.

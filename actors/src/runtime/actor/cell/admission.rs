@@ -23,11 +23,16 @@ pub(super) struct Admission {
 }
 
 impl Admission {
+    /// Whether no call is late or refused.
+    pub(super) fn is_plain(&self) -> bool {
+        self.ticking.is_empty() && self.late.is_empty() && self.refused.is_none()
+    }
+
     /// Returns whether even a closed mailbox accepts the call.
     ///
     /// # Errors
     /// If its method is refused.
-    pub(super) fn on_call<A: 'static>(&mut self, call: &dyn Call<A>, is_held: bool) -> Result<bool, TaskError> {
+    pub(super) fn on_call(&mut self, call: &dyn Call, is_held: bool) -> Result<bool, TaskError> {
         if let Some((_, error)) = self.refused.as_ref().filter(|(method, _)| *method == call.method().name) {
             return Err(error.clone());
         }
@@ -41,15 +46,15 @@ impl Admission {
 }
 
 /// Ends a tick, also after a panic.
-struct Ticking<'a, A>(&'a ActorCell<A>, TaskId);
+struct Ticking<'a>(&'a ActorCell, TaskId);
 
-impl<A> Drop for Ticking<'_, A> {
+impl Drop for Ticking<'_> {
     fn drop(&mut self) {
         self.0.inner.lock().life_end().admission.ticking.retain(|(timer, _)| *timer != self.1);
     }
 }
 
-impl<A: Send + Sync + 'static> ActorCell<A> {
+impl ActorCell {
     /// Whether this thread runs the constructor, a method or an own timer of the actor.
     #[must_use]
     pub fn runs_here(&self) -> bool {
@@ -83,6 +88,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let mut inner = self.inner.lock();
         inner.life_end().admission.refused = Some((method, error.clone()));
         let calls = inner.core.remove_ended(|call| call.method().name == method);
+        calls.iter().for_each(super::post::list);
         drop(inner);
         calls.iter().for_each(|call| call.fail(error.clone()));
     }

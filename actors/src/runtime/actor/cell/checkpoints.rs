@@ -1,6 +1,12 @@
 //! The saved state of an actor, and the [calls](super::call_log) that have followed it.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{
+    any::Any,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc,
+    },
+};
 
 use actinic_gcs::TaskId;
 use bytes::Bytes;
@@ -8,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::{
     call_log::{self, CallLog},
-    CheckpointFns, StateLock,
+    AnyState, StateCodec,
 };
 use crate::{
     data::codec::Parts,
@@ -20,8 +26,8 @@ use crate::{
 /// A state, or why a restart would lose answered calls.
 pub(super) type SavedOrLost = Result<Parts, String>;
 
-pub(super) struct Checkpoints<A> {
-    functions: CheckpointFns<A>,
+pub(super) struct Checkpoints {
+    functions: Box<dyn StateCodec>,
     /// The latest checkpoint, with the number of calls that had ended. Its references keep their objects and actors alive.
     saved: Mutex<(u64, Option<SavedOrLost>)>,
     calls_done: AtomicU64,
@@ -42,8 +48,8 @@ fn has_objects(state: &Parts) -> bool {
     state.refs.iter().any(|inner| inner.is::<OwnedRef>() || inner.is::<BorrowedRef>())
 }
 
-impl<A> Checkpoints<A> {
-    pub(super) fn new(functions: CheckpointFns<A>, has_log: bool) -> Self {
+impl Checkpoints {
+    pub(super) fn new(functions: Box<dyn StateCodec>, has_log: bool) -> Self {
         Self {
             functions,
             saved: Mutex::default(),
@@ -86,7 +92,7 @@ impl<A> Checkpoints<A> {
     }
 
     pub(super) fn saves_each_call(&self) -> bool {
-        self.log.is_some() || self.functions.every == 1
+        self.log.is_some() || self.functions.every() == 1
     }
 
     /// Whether the next life begins with a saved state.
@@ -95,17 +101,17 @@ impl<A> Checkpoints<A> {
     }
 
     /// Loads the saved state, if there is one. Runs user code.
-    pub(super) fn load(&self) -> Option<Result<A, String>> {
+    pub(super) fn load(&self) -> Option<Result<Box<dyn Any>, String>> {
         let saved = self.saved.lock().1.clone()?;
-        Some(saved.and_then(|saved| (self.functions.load)(&saved)))
+        Some(saved.and_then(|saved| self.functions.load(&saved)))
     }
 
     /// Runs the logged calls on a new state. Runs user code.
-    pub(super) fn replay(&self, state: &StateLock<A>) -> Result<(), String> {
+    pub(super) fn replay(&self, state: &Arc<dyn AnyState>) -> Result<(), String> {
         let calls = self.log.as_ref().map(|log| log.lock().calls().to_vec()).unwrap_or_default();
         calls.iter().try_for_each(|call| {
             let (method, args) = call_log::decode(call)?;
-            let replayed = panics::catch(|| (self.functions.replay)(state, method, args));
+            let replayed = panics::catch(|| self.functions.replay(state.clone(), method, args));
             replayed.unwrap_or_else(|panic| Err(format!("it panicked at {}: {}", panic.location, panic.message)))
         })
     }
@@ -130,7 +136,7 @@ impl<A> Checkpoints<A> {
 
     /// A call has ended. Returns the number of calls so far, and what must be saved.
     pub(super) fn on_call(&self, call: TaskId) -> (u64, Due) {
-        let (done, every) = (self.calls_done.fetch_add(1, Ordering::Relaxed) + 1, self.functions.every);
+        let (done, every) = (self.calls_done.fetch_add(1, Ordering::Relaxed) + 1, self.functions.every());
         let due = match &self.log {
             Some(log) => log.lock().on_end(call, every).map_or(Due::Checkpoint, Due::Entry),
             None if every > 0 && done.is_multiple_of(every) => Due::Checkpoint,
@@ -145,8 +151,8 @@ impl<A> Checkpoints<A> {
     }
 
     /// Encodes the state. Runs user code.
-    pub(super) fn save(&self, state: &A) -> Result<Parts, String> {
-        panics::catch(|| (self.functions.save)(state)).unwrap_or_else(|panic| Err(panic.message))
+    pub(super) fn save(&self, state: &dyn Any) -> Result<Parts, String> {
+        panics::catch(|| self.functions.save(state)).unwrap_or_else(|panic| Err(panic.message))
     }
 }
 

@@ -1,6 +1,6 @@
 //! `Constructor`: builds the state of an actor.
 
-use std::sync::Arc;
+use std::{any::Any, sync::Arc};
 
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
@@ -11,15 +11,15 @@ use crate::{
     runtime::task::Object,
 };
 
-pub(super) struct Constructor<A> {
+pub(super) struct Constructor {
     /// Contains the arguments. `None` once no further state is built, since handles and results keep the actor.
-    factory: Mutex<Option<Arc<Factory<A>>>>,
+    factory: Mutex<Option<Arc<Factory>>>,
     /// The object references among the arguments, until all are available. Boxed, since few actors have some.
     dependencies: OnceBox<Mutex<Vec<Arc<dyn Object>>>>,
 }
 
-impl<A> Constructor<A> {
-    pub(super) fn new(factory: Factory<A>, dependencies: Vec<Arc<dyn Object>>) -> Self {
+impl Constructor {
+    pub(super) fn new(factory: Factory, dependencies: Vec<Arc<dyn Object>>) -> Self {
         let dependencies = match dependencies.is_empty() {
             true => OnceBox::new(),
             false => OnceBox::with_value(Box::new(Mutex::new(dependencies))),
@@ -28,10 +28,10 @@ impl<A> Constructor<A> {
     }
 
     /// Runs the constructor, which is user code.
-    pub(super) fn run(&self) -> Result<A, TaskError> {
+    pub(super) fn run(&self, class: &str) -> Result<Box<dyn Any>, TaskError> {
         let factory = self.factory.lock().clone();
         let message = "the constructor's arguments were not kept, since the actor has no restarts";
-        factory.ok_or_else(|| TaskErrorKind::codec(std::any::type_name::<A>(), message.to_owned()))?()
+        factory.ok_or_else(|| TaskErrorKind::codec(class, message.to_owned()))?()
     }
 
     /// Removes the constructor with its arguments. Their drop is user code.

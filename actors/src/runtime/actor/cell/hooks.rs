@@ -14,7 +14,7 @@ use crate::{runtime::actor::arbiter::OwnArbiter, supervision::Exit};
 pub type OnChildDeath = Box<dyn FnOnce(ActorId, Exit) + Send>;
 
 /// The hooks of an actor class.
-pub struct Hooks<A> {
+pub struct Hooks<A: ?Sized> {
     /// Runs when the state is built, before the first call of each life.
     pub started: Option<fn(&mut A)>,
     /// Whether the state has fields that are not saved.
@@ -25,7 +25,7 @@ pub struct Hooks<A> {
     pub on_child_death: Option<fn(Arc<dyn AnyActor>) -> OnChildDeath>,
 }
 
-impl<A> Hooks<A> {
+impl<A: ?Sized> Hooks<A> {
     /// A class without hooks.
     pub const NONE: Self = Self { started: None, has_skipped_fields: false, stopping: None, on_child_death: None };
 
@@ -49,16 +49,20 @@ pub trait Companion: Any + Send + Sync {
 }
 
 /// What an actor has beside its constructor and methods. Few actors have any of it.
-pub struct Extras<A> {
-    pub hooks: Hooks<A>,
+pub struct Extras {
+    pub hooks: &'static Hooks<dyn Any>,
     pub companion: Option<Weak<dyn Companion>>,
     pub arbiter: Option<Arc<OwnArbiter>>,
 }
 
-impl<A> Extras<A> {
+impl Extras {
     /// `None` if there is nothing.
     #[must_use]
-    pub fn of(hooks: Hooks<A>, has_arbiter: bool, companion: Option<Weak<dyn Companion>>) -> Option<Box<Self>> {
+    pub fn of(
+        hooks: &'static Hooks<dyn Any>,
+        has_arbiter: bool,
+        companion: Option<Weak<dyn Companion>>,
+    ) -> Option<Box<Self>> {
         let has_hooks = hooks.started.is_some() || hooks.stopping.is_some() || hooks.on_child_death.is_some();
         let arbiter = has_arbiter.then(Arc::default);
         (has_hooks || has_arbiter || companion.is_some()).then(|| Box::new(Self { hooks, companion, arbiter }))

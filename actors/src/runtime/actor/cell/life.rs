@@ -1,14 +1,13 @@
 //! Changes in the life of an actor: creation, crash, restart and death. Every call gets an answer.
 
 use std::{
-    collections::BTreeMap,
-    sync::{atomic::Ordering, Arc, LazyLock},
+    sync::{atomic::Ordering, Arc, LazyLock, Weak},
     time::{Duration, Instant},
 };
 
 use actinic_gcs::{ActorId, TaskId};
 
-use super::{call_log, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
+use super::{call_log, post, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
 use crate::{
     error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
@@ -17,7 +16,6 @@ use crate::{
     runtime::actor::names,
     runtime::{
         actor::{
-            directory::DeadBatch,
             mailbox::{Access, ActorPhase, Place},
             timer::{self, Tick, TimerOwner, TimerTarget},
             user_actor::Crashed,
@@ -25,17 +23,14 @@ use crate::{
         },
         context,
         engine::Engine,
-        task::{Object, Task, TaskHead, TaskKind, TaskState},
-        task_registry, wait,
+        task::{Object, Task, TaskHead, TaskState},
+        wait,
     },
     text::{shortened, REASON_BYTES_MAX},
 };
 
 /// The reason in the errors of calls that a restart interrupts.
 const RESTARTING: &str = "it is being restarted";
-
-/// How long the calls in the batch of a dead actor wait for its running call.
-const BATCH_WAIT: Duration = Duration::from_millis(20);
 
 /// Marks the attempt of a constructor while it replays calls.
 const REPLAY_ATTEMPTS: u32 = 1 << 30;
@@ -49,25 +44,10 @@ pub fn life_of(head: &TaskHead) -> u32 {
     head.attempts() & !(REPLAY_ATTEMPTS | STARTED_ATTEMPTS)
 }
 
-/// Fails the unstarted calls in the batches of dead actors. One pass over all tasks serves all of them.
-fn fail_dead_batches(node: &Arc<Engine>) {
-    let batches = std::mem::take(&mut *node.actors.dead_batches.lock());
-    let running: BTreeMap<_, _> = batches.into_iter().filter_map(|(actor, batch)| Some((actor, batch()?))).collect();
-    if running.is_empty() {
-        return;
-    }
-    for call in task_registry::snapshot(node.tag) {
-        let TaskKind::Method(actor) = call.head().kind() else { continue };
-        if let Some(fail) = running.get(&actor).filter(|_| call.head().end_unstarted()) {
-            fail(&*call);
-        }
-    }
-}
-
 /// The minimum time between two log lines about constructors that fail.
 const FAILURE_LINE_EVERY: Duration = Duration::from_secs(10);
 
-impl<A: Send + Sync + 'static> ActorCell<A> {
+impl ActorCell {
     pub(super) fn create(self: &Arc<Self>) {
         self.drop_state();
         {
@@ -155,13 +135,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let built = self.framed(task, || {
             panics::catch(|| match self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.load()) {
                 Some(loaded) => loaded.map_err(|message| {
-                    TaskErrorKind::Codec { type_name: std::any::type_name::<A>().to_owned(), message }.into()
+                    TaskErrorKind::Codec { type_name: self.state.class_name().to_owned(), message }.into()
                 }),
                 // A companion may load the state instead, so it ends the timers itself.
-                None if self.companion().is_some() => self.constructor.run(),
+                None if self.companion().is_some() => self.constructor.run(self.state.class_name()),
                 None => {
                     self.end_constructor_timers();
-                    self.constructor.run()
+                    self.constructor.run(self.state.class_name())
                 }
             })
         });
@@ -169,7 +149,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let state = built
             .map_err(|panic| format!("its constructor panicked at {}: {}", panic.location, panic.message))?
             .map_err(|error| format!("its constructor failed: {error}"))?;
-        *self.state.write() = Some(state);
+        self.state.slot().write().put(state);
         Ok(())
     }
 
@@ -197,7 +177,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.running.set_only(self.head.id);
         // What the hook creates must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
-        let ran = self.framed(self.clone(), || panics::catch(|| self.state.write().iter_mut().for_each(started)));
+        let ran = self.framed(self.clone(), || {
+            panics::catch(|| self.state.slot().write().state_mut().into_iter().for_each(started))
+        });
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
         self.running.clear_only();
         ran.map_err(|panic| {
@@ -255,9 +237,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Drops the state, if there is one. The caller ensures that no call runs.
     pub(super) fn drop_state(&self) {
-        let Some(mut state) = self.state.write().take() else { return };
+        let Some(mut state) = self.state.slot().write().remove() else { return };
         if let Some(companion) = self.companion().filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed)) {
-            panics::contain("the last snapshot of an actor", || companion.before_stopping(&state));
+            panics::contain("the last snapshot of an actor", || companion.before_stopping(&*state));
         }
         let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
         let stopping = stopping.filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
@@ -265,7 +247,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         let end = || {
             if let Some(stopping) = stopping {
-                let ran = panics::catch(|| stopping(&mut state));
+                let ran = panics::catch(|| stopping(&mut *state));
                 self.node.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
                 if let Err(Panic { message, location }) = ran {
                     tracing::error!(actor = %self.label(), message, location, "the hook `stopping` panicked");
@@ -288,7 +270,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// A call panicked, which ends the current life.
-    pub(super) fn on_crash(self: &Arc<Self>, call: &Arc<dyn Call<A>>, panic: &Panic, access: Access, group: usize) {
+    pub(super) fn on_crash(self: &Arc<Self>, call: &Arc<dyn Call>, panic: &Panic, access: Access, group: usize) {
         let method = call.method().name;
         let (was_alive, again) = {
             let mut inner = self.inner.lock();
@@ -318,7 +300,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// Returns an interrupted call to the mailbox, if it may run again.
-    pub(super) fn try_again(&self, inner: &mut Inner<A>, call: &Arc<dyn Call<A>>, group: usize) -> bool {
+    pub(super) fn try_again(&self, inner: &mut Inner, call: &Arc<dyn Call>, group: usize) -> bool {
         let head = call.head();
         let again = head.attempts() < call.max_task_retries()
             && !self.is_built_once()
@@ -334,7 +316,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// How a call uses the state, and its place in the order of calls.
-    pub(super) fn place_of(&self, call: &dyn Call<A>) -> Place {
+    pub(super) fn place_of(&self, call: &dyn Call) -> Place {
         // A cancelled call does not run.
         let access =
             if call.head().state() == TaskState::Done { Access::Shared } else { self.rules.access_of(call.method()) };
@@ -343,7 +325,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// Ends the current life by a crash. Returns `false` if it was over already.
-    fn end_life(&self, inner: &mut Inner<A>) -> bool {
+    fn end_life(&self, inner: &mut Inner) -> bool {
         let was_alive = inner.core.crashed();
         // Also if the actor is being ended: a call may have panicked meanwhile.
         if was_alive || inner.core.is_serving() {
@@ -360,21 +342,6 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         // Callers must see the crash as the reason, and not the restart that follows.
         self.running.abandon(&format!("it crashed: {reason}"));
         self.report_exit(reason);
-    }
-
-    /// Fails the calls that a turn has taken from the mailbox, if the call before them runs on. Only a search of all tasks finds them.
-    fn fail_batch_soon(self: &Arc<Self>, reason: String) {
-        let cell = Arc::downgrade(self);
-        let batch: DeadBatch = Box::new(move || {
-            let cell = cell.upgrade().filter(|cell| cell.inner.lock().core.is_serving())?;
-            Some(Box::new(move |call: &dyn Task| cell.fail_dead(call, &reason)))
-        });
-        let mut batches = self.node.actors.dead_batches.lock();
-        batches.push((self.id(), batch));
-        if batches.len() > 1 {
-            return;
-        }
-        self.node.call_back_after(BATCH_WAIT, "the calls of a dead actor", fail_dead_batches);
     }
 
     /// Reports the end of a life to the `UserActor`. A dead actor has none.
@@ -421,7 +388,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 }
 
-impl<A: Send + Sync + 'static> Task for ActorCell<A> {
+impl Task for ActorCell {
     fn head(&self) -> &TaskHead {
         &self.head
     }
@@ -452,6 +419,10 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
         self.constructor.dependencies().into_iter().for_each(visit);
     }
 
+    fn list_calls(&self) {
+        self.list_all_calls();
+    }
+
     fn is_abandoned(&self) -> bool {
         self.is_taken_down() && self.is_ending()
     }
@@ -465,7 +436,7 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
     }
 }
 
-impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
+impl AnyActor for ActorCell {
     fn id(&self) -> ActorId {
         self.head.actor()
     }
@@ -482,12 +453,8 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         self.inner.lock().core.phase()
     }
 
-    fn into_any(self: Arc<Self>) -> Arc<dyn std::any::Any + Send + Sync> {
+    fn into_cell(self: Arc<Self>) -> Arc<Self> {
         self
-    }
-
-    fn prefetch_hint(&self) -> super::PrefetchHint {
-        self.current_hint()
     }
 
     fn blocked_write(&self) -> Option<super::BlockedWrite> {
@@ -603,17 +570,17 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn die(self: Arc<Self>, reason: &str) {
-        let (pending, calls) = {
+        let (mut batch, calls) = {
             let mut inner = self.inner.lock();
             self.signals.set_taken_down(true);
             inner.life_end().died_of.get_or_insert_with(|| reason.into());
-            (inner.core.pending(), inner.core.die())
+            inner.core.calls().for_each(post::list);
+            (inner.batch.iter().filter_map(Weak::upgrade).collect::<Vec<_>>(), inner.core.die())
         };
-        // A worker answers all calls of a killed actor itself.
-        if pending > calls.len() && self.node.managing_worker(self.id()).is_none() {
-            self.fail_batch_soon(reason.to_owned());
-        }
-        for call in calls {
+        // The call before them may run for any time. A worker answers all calls of a killed actor itself.
+        let is_own = self.node.managing_worker(self.id()).is_none();
+        batch.retain(|call| is_own && call.head().end_unstarted());
+        for call in batch.into_iter().chain(calls) {
             self.fail_dead(call.as_ref(), reason);
         }
         self.running.abandon(reason);
@@ -636,8 +603,9 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
                 .for_each(|owner| self.node.actors.timers.end_on_workers(owner, &self.node)),
         }
         if here && self.arbiter().is_none() {
-            if self.inner.lock().core.begin_help() {
-                self.drive();
+            let mut inner = self.inner.lock();
+            if inner.core.begin_help() {
+                self.drive(inner, None);
             }
         } else if self.inner.lock().core.wants_turn() {
             self.queue_turn(None);

@@ -36,7 +36,7 @@ impl std::fmt::Display for BlockedWrite {
     }
 }
 
-impl<A: Send + Sync + 'static> ActorCell<A> {
+impl ActorCell {
     pub(super) fn find_blocked_write(&self) -> Option<BlockedWrite> {
         let write = self.inner.lock().core.blocked_exclusive()?.clone();
         Some(BlockedWrite { write, read: self.running.oldest_future()? })

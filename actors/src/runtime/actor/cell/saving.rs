@@ -3,6 +3,7 @@
 //! Invariant: an actor that saves each call never restarts from a state without an answered call. If it has no other, it ends.
 
 use std::{
+    any::Any,
     sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
@@ -18,7 +19,7 @@ use crate::{
     runtime::task::TaskHead,
 };
 
-impl<A: Send + Sync + 'static> ActorCell<A> {
+impl ActorCell {
     fn no_checkpoint(&self, error: &str) -> String {
         tracing::error!(actor = %self.label(), error, "a checkpoint could not be saved");
         // A restart would now fail or lose calls, so a program without a subscriber must see it, too.
@@ -31,7 +32,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// A call starts. Encodes it if calls are logged, since the method consumes its arguments.
     #[inline]
-    pub(super) fn log_start(&self, call: &Arc<dyn Call<A>>) {
+    pub(super) fn log_start(&self, call: &Arc<dyn Call>) {
         if let Some(checkpoints) = &self.checkpoints {
             let may_replay = self.extras.as_ref().is_none_or(|extras| extras.hooks.allow_replay());
             let encode =
@@ -41,7 +42,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// A call has ended. Saves the state if that is due; there is none if another call changes it.
-    pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&A>) {
+    pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&dyn Any>) {
         let (Some(checkpoints), call) = (&self.checkpoints, head.id) else { return };
         if head.is_cancelled() {
             // It may have ended early, which a replay would not.
@@ -70,7 +71,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// Keeps a state for restarts, and records it outside of the process. If that fails, a restart in this process still uses it.
-    fn set_checkpoint(&self, checkpoints: &Checkpoints<A>, done: u64, state: SavedOrLost) {
+    fn set_checkpoint(&self, checkpoints: &Checkpoints, done: u64, state: SavedOrLost) {
         let cluster = self.node.managing_worker(self.id());
         let mut encoded = Some(state.as_ref().map_err(String::clone).and_then(|state| match cluster {
             Some(cluster) => {

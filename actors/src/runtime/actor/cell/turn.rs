@@ -2,6 +2,7 @@
 //! that waits for its own call.
 
 use std::{
+    any::Any,
     collections::VecDeque,
     sync::{atomic::Ordering, Arc},
 };
@@ -9,7 +10,7 @@ use std::{
 use actinic_gcs::resources::CPU;
 use parking_lot::MutexGuard;
 
-use super::{ActorCell, AnyActor, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET};
+use super::{post, ActorCell, AnyActor, Call, Inner, Ran, StateRef, TURN_BATCH, TURN_BUDGET};
 use crate::{
     error::TaskErrorKind,
     panics::Panic,
@@ -31,7 +32,7 @@ fn has_started(call: &TaskHead) -> bool {
     !matches!(call.state(), TaskState::Waiting | TaskState::Queued)
 }
 
-impl<A: Send + Sync + 'static> ActorCell<A> {
+impl ActorCell {
     /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
     pub fn help_call(self: &Arc<Self>, call: &TaskHead) -> bool {
         if context::depth() >= 64 || self.arbiter().is_some() || context::is_in_executor(&self.node) {
@@ -44,49 +45,16 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let _ = context::with_thread(|thread| thread.lifo_slot.reclaim_turn(Arc::as_ptr(self).cast()));
         // The queued turn may have been removed from the LIFO slot just before.
         inner.core.forget_queued_turn();
-        let start = self.start_next(&mut inner);
         drop(inner);
         // The other calls of the actor may take long, and may need this CPU.
-        let drive = || context::with_io(&self.node, || self.drive_until(start, call));
+        let drive = || context::with_io(&self.node, || self.drive(self.inner.lock(), Some(call)));
         blocking::without_cpu(&self.node, || blocking::with_stack(drive));
         call.state() == TaskState::Done
     }
 
-    #[inline]
-    pub(super) fn drive_until(self: &Arc<Self>, start: Option<Start<Arc<dyn Call<A>>>>, until: &TaskHead) {
-        match start {
-            Some(Start::Call(call, Access::Exclusive, group)) if call.head().id == until.id => {
-                match self.run_one(&call) {
-                    Ran::Done => self.end_turn_of_one(None, group),
-                    Ran::Crashed(panic) => self.end_turn_of_one(Some((&call, &panic)), group),
-                }
-            }
-            start => self.drive_from(start, Some(until)),
-        }
-    }
-
-    /// Ends a turn with one exclusive call. It locks the mailbox once.
-    #[inline]
-    pub(super) fn end_turn_of_one(self: &Arc<Self>, crash: Option<(&Arc<dyn Call<A>>, &Panic)>, group: usize) {
-        self.running.clear_only();
-        if let Some((call, panic)) = crash {
-            self.on_crash(call, panic, Access::Exclusive, group);
-        }
-        let mut inner = self.inner.lock();
-        if crash.is_none() {
-            inner.core.done(Access::Exclusive, group);
-        }
-        let wake = inner.core.end_turn();
-        drop(inner);
-        if wake {
-            self.queue_turn(None);
-        }
-        self.end_if_drained();
-    }
-
     /// The running calls for which `call` waits.
     #[must_use]
-    pub fn calls_before(&self, call: &dyn Call<A>) -> CallsBefore {
+    pub fn calls_before(&self, call: &dyn Call) -> CallsBefore {
         let (group, Place { access, sequence, .. }) = (self.group_of(call.method()), self.place_of(call));
         let inner = self.inner.lock();
         match inner.core.blocked_by(group, access, sequence) {
@@ -99,176 +67,185 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
     }
 
-    /// The next step of the mailbox.
-    fn start_next(&self, inner: &mut Inner<A>) -> Option<Start<Arc<dyn Call<A>>>> {
+    /// Runs a turn that has begun. The turn of a waiting caller ends once its call `until` has started.
+    #[inline]
+    pub(super) fn drive(self: &Arc<Self>, mut inner: MutexGuard<'_, Inner>, until: Option<&TaskHead>) {
         let start = inner.core.start_next();
-        if let Some(Start::Call(call, access, group)) = &start {
-            if *access != Access::Exclusive {
-                self.running.add(call.head().id, *access, *group);
-            }
-        }
-        start
+        self.drive_from(inner, start, until);
     }
 
-    pub(super) fn drive(self: &Arc<Self>) {
-        let start = self.start_next(&mut self.inner.lock());
-        self.drive_from(start, None);
-    }
-
-    fn drive_from(self: &Arc<Self>, mut start: Option<Start<Arc<dyn Call<A>>>>, until: Option<&TaskHead>) {
-        for handled in 0.. {
-            start = match start {
-                None => break,
-                Some(Start::Create) => {
-                    self.create();
-                    self.start_next(&mut self.inner.lock())
-                }
-                Some(Start::Discard) => {
-                    self.discard();
-                    self.start_next(&mut self.inner.lock())
-                }
-                Some(Start::Call(call, access, group)) if call.method().is_async => {
-                    self.start_async(call, access, group);
-                    self.start_next(&mut self.inner.lock())
-                }
-                Some(Start::Call(call, access, group)) if access.is_exclusive() => {
-                    self.run_exclusive(call, group, until)
-                }
-                // The turn runs it itself, since there is one reader at a time.
-                Some(Start::Call(call, Access::Reader, group)) => {
-                    self.start_next(&mut self.run_shared(&call, Access::Reader, group))
-                }
-                // A caller that waits for another call must not run this one: it may take longer, or wait for this thread. A worker
-                // thread continues the turn.
-                Some(Start::Call(call, access, group)) if until.is_some_and(|until| until.id != call.head().id) => {
-                    self.give_back(Start::Call(call, access, group));
-                    break;
-                }
-                Some(Start::Call(call, access, group)) => {
-                    self.end_turn();
-                    let mut inner = self.run_shared(&call, access, group);
-                    if !inner.core.begin_help() {
-                        return;
-                    }
-                    self.start_next(&mut inner)
-                }
+    /// The end of one step and the start of the next share one lock of the mailbox.
+    pub(super) fn drive_from<'a>(
+        self: &'a Arc<Self>,
+        mut inner: MutexGuard<'a, Inner>,
+        mut next: Option<Start<Arc<dyn Call>>>,
+        until: Option<&TaskHead>,
+    ) {
+        let mut steps = 0;
+        while let Some(start) = next {
+            inner = match start {
+                Start::Call(call, Access::Exclusive, group) => self.run_batch(inner, call, group, until),
+                start => match self.run_step(inner, start, until) {
+                    Some(inner) => inner,
+                    None => return,
+                },
             };
-            let enough = until.map_or(handled >= TURN_BUDGET, has_started);
-            if enough {
-                if let Some(start) = start {
-                    self.give_back(start);
-                }
-                break;
-            }
+            steps += 1;
+            let is_enough = until.map_or(steps >= TURN_BUDGET, has_started);
+            next = if is_enough { None } else { inner.core.start_next() };
         }
-        self.end_turn();
+        self.end_turn(inner);
         self.end_if_drained();
     }
 
-    pub(super) fn give_back(&self, start: Start<Arc<dyn Call<A>>>) {
-        let mut inner = self.inner.lock();
-        match start {
-            Start::Create | Start::Discard => inner.core.undo_start(),
-            Start::Call(call, running, group) => {
-                self.end_call(&mut inner, &call, running, group);
-                let place = self.place_of(call.as_ref());
-                if let Err(call) = inner.core.put_back(call, group, place) {
-                    let reason = inner.died_of().unwrap_or_default().to_owned();
-                    drop(inner);
-                    self.fail_dead(call.as_ref(), &reason);
+    /// Runs a step other than a batch. Returns the locked mailbox, unless the turn has ended.
+    #[inline(never)]
+    fn run_step<'a>(
+        self: &'a Arc<Self>,
+        mut inner: MutexGuard<'a, Inner>,
+        start: Start<Arc<dyn Call>>,
+        until: Option<&TaskHead>,
+    ) -> Option<MutexGuard<'a, Inner>> {
+        let Start::Call(call, access, group) = start else {
+            MutexGuard::unlocked(&mut inner, || {
+                if matches!(start, Start::Create) {
+                    self.create()
+                } else {
+                    self.discard()
                 }
-            }
+            });
+            return Some(inner);
+        };
+        // The turn runs a reader itself, since there is one at a time.
+        let leaves_turn = !call.method().is_async && access != Access::Reader;
+        if leaves_turn && until.is_some_and(|until| until.id != call.head().id) {
+            // A caller that waits for another call must not run this one: it may take longer, or wait for this thread. A worker
+            // thread continues the turn. The actor is alive, since the call has started under this lock.
+            let place = self.place_of(&*call);
+            inner.core.done(access, group);
+            let _ = inner.core.put_back(call, group, place);
+            self.end_turn(inner);
+            return None;
         }
+        post::list(&call);
+        self.running.add(call.head().id, access, group);
+        match leaves_turn {
+            true => self.end_turn(inner),
+            false => drop(inner),
+        }
+        match call.method().is_async {
+            true => self.start_async(call, access, group),
+            false => self.run_shared(call, access, group),
+        }
+        let mut inner = self.inner.lock();
+        (!leaves_turn || inner.core.begin_help()).then_some(inner)
     }
 
-    pub(super) fn end_turn(self: &Arc<Self>) {
-        if self.inner.lock().core.end_turn() {
+    #[inline]
+    fn end_turn(self: &Arc<Self>, mut inner: MutexGuard<'_, Inner>) {
+        let wake = inner.core.end_turn();
+        drop(inner);
+        if wake {
             self.queue_turn(None);
         }
     }
 
     /// Runs an exclusive call and those directly after it, without a request to the mailbox for each.
-    pub(super) fn run_exclusive(
-        self: &Arc<Self>,
-        first: Arc<dyn Call<A>>,
+    #[inline]
+    fn run_batch<'a>(
+        self: &'a Arc<Self>,
+        mut inner: MutexGuard<'a, Inner>,
+        first: Arc<dyn Call>,
         group: usize,
         until: Option<&TaskHead>,
-    ) -> Option<Start<Arc<dyn Call<A>>>> {
-        let mut calls = VecDeque::new();
+    ) -> MutexGuard<'a, Inner> {
+        let mut rest = VecDeque::new();
+        inner.batch.push(Arc::downgrade(&first));
         // A caller that runs its own call stops after it.
-        if until.is_none_or(|until| until.id != first.head().id) {
-            let mut inner = self.inner.lock();
-            inner.core.start_more(group, TURN_BATCH, &mut calls);
-
+        let has_more = inner.core.pending() > 0 && until.is_none_or(|until| until.id != first.head().id);
+        if has_more {
+            rest.reserve(inner.core.pending().min(TURN_BATCH));
+            inner.core.start_more(group, TURN_BATCH, &mut rest);
+            inner.batch.extend(rest.iter().map(Arc::downgrade));
             self.running.set_begun(0);
         }
-        let (mut next, mut begun, mut crash) = (Some(first), 0, None);
-        while let Some(call) = next.take() {
-            if let Ran::Crashed(panic) = self.run_one(&call) {
-                crash = Some((call, panic));
-                break;
-            }
-            if until.is_some_and(has_started) || self.signals.is_taken_down() {
-                break;
-            }
-            next = calls.pop_front();
-            begun += usize::from(next.is_some());
-            self.running.set_begun(begun);
-        }
+        drop(inner);
+        let crash = self.run_each(first, &mut rest, until);
         self.running.clear_only();
         let mut inner = self.inner.lock();
-        inner.core.on_begun(begun);
-
-        inner.core.give_back(group, &mut calls, |call| self.place_of(call.as_ref()));
-        if let Some((call, panic)) = crash {
-            drop(inner);
-            self.on_crash(&call, &panic, Access::Exclusive, group);
-            inner = self.inner.lock();
-        } else {
-            inner.core.done(Access::Exclusive, group);
+        if has_more {
+            inner.core.on_begun(self.running.begun());
+            inner.core.give_back(group, &mut rest, |call| self.place_of(call.as_ref()));
+            rest.iter().for_each(post::list);
         }
-        let reason = if calls.is_empty() { None } else { Some(inner.died_of().unwrap_or_default().to_owned()) };
-        let start = self.start_next(&mut inner);
-        drop(inner);
-        for call in calls {
-            self.fail_dead(call.as_ref(), reason.as_deref().unwrap_or_default());
+        inner.batch.clear();
+        match crash {
+            None => inner.core.done(Access::Exclusive, group),
+            Some(crash) => MutexGuard::unlocked(&mut inner, move || {
+                let (call, panic) = *crash;
+                self.on_crash(&call, &panic, Access::Exclusive, group);
+            }),
         }
-        start
+        if !rest.is_empty() {
+            let reason = inner.died_of().unwrap_or_default().to_owned();
+            let unanswered = rest.into_iter().filter(|call| call.head().claim());
+            MutexGuard::unlocked(&mut inner, || unanswered.for_each(|call| self.fail_dead(&*call, &reason)));
+        }
+        inner
     }
 
-    /// Runs an exclusive call.
-    pub(super) fn run_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>) -> Ran {
+    /// Runs the calls of a batch, until one crashes or the turn must stop.
+    #[inline]
+    fn run_each(
+        &self,
+        mut call: Arc<dyn Call>,
+        rest: &mut VecDeque<Arc<dyn Call>>,
+        until: Option<&TaskHead>,
+    ) -> Option<Box<(Arc<dyn Call>, Panic)>> {
+        let mut slot = self.state.slot().write();
+        let mut state = slot.state_mut();
+        loop {
+            if let Ran::Crashed(panic) = self.run_exclusive(&call, state.as_deref_mut()) {
+                post::list(&call);
+                return Some(Box::new((call, panic)));
+            }
+            if Arc::strong_count(&call) > 1 {
+                post::list(&call);
+            }
+            drop(call);
+            if until.is_some_and(has_started) || self.signals.is_taken_down() {
+                return None;
+            }
+            call = rest.pop_front()?;
+            self.running.set_begun(self.running.begun() + 1);
+        }
+    }
+
+    #[inline]
+    fn run_exclusive(&self, call: &Arc<dyn Call>, state: Option<&mut dyn Any>) -> Ran {
         let head = call.head();
         if !head.claim() {
             return Ran::Done;
         }
         self.running.set_only(head.id);
-        let mut state = self.state.write();
-        let Some(state) = state.as_mut() else {
+        let Some(state) = state else {
             self.fail_dead(call.as_ref(), "it ended when the call started");
             return Ran::Done;
         };
         self.log_start(call);
-        let ran = self.framed(call.clone(), || call.clone().run(state));
+        let ran = self.framed(call.clone(), || call.run(call, StateRef::Exclusive(state)));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
             self.count_and_checkpoint(head, Some(state));
         }
         ran
     }
 
-    /// Returns the locked mailbox for the next step.
-    fn run_shared<'a>(
-        self: &'a Arc<Self>,
-        call: &Arc<dyn Call<A>>,
-        access: Access,
-        group: usize,
-    ) -> MutexGuard<'a, Inner<A>> {
+    fn run_shared(self: &Arc<Self>, call: Arc<dyn Call>, access: Access, group: usize) {
         let mut ran = Ran::Done;
         if call.head().claim() {
-            let state = self.state.read();
-            if let Some(state) = state.as_ref() {
-                self.log_start(call);
-                ran = self.framed(call.clone(), || call.clone().run_shared(state));
+            if let Some(state) = self.state.slot().read().state() {
+                self.log_start(&call);
+                ran = self.framed(call.clone(), || call.run(&call, StateRef::Shared(state)));
                 if matches!(ran, Ran::Done) {
                     self.count_and_checkpoint(call.head(), Some(state));
                 }
@@ -276,17 +253,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 self.fail_dead(call.as_ref(), "it ended when the call started");
             }
         }
-        if let Ran::Crashed(panic) = ran {
-            self.on_crash(call, &panic, access, group);
-            return self.inner.lock();
+        match ran {
+            Ran::Crashed(panic) => self.on_crash(&call, &panic, access, group),
+            Ran::Done => self.end_call(&mut self.inner.lock(), &call, access, group),
         }
-        let mut inner = self.inner.lock();
-        self.end_call(&mut inner, call, access, group);
-        inner
     }
 
     /// A call that is not part of a batch has ended.
-    pub(super) fn end_call(&self, inner: &mut Inner<A>, call: &Arc<dyn Call<A>>, access: Access, group: usize) {
+    pub(super) fn end_call(&self, inner: &mut Inner, call: &Arc<dyn Call>, access: Access, group: usize) {
         inner.core.done(access, group);
         self.running.remove(call.head().id);
     }
@@ -326,7 +300,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.head.grant().map(|grant| grant.gpus.clone())
     }
 
-    pub(super) fn start_async(self: &Arc<Self>, call: Arc<dyn Call<A>>, access: Access, group: usize) {
+    pub(super) fn start_async(self: &Arc<Self>, call: Arc<dyn Call>, access: Access, group: usize) {
         if !call.head().claim() {
             return self.end_call(&mut self.inner.lock(), &call, access, group);
         }
@@ -339,7 +313,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let frame = Frame::of(call.clone(), self.gpus());
         let inflight = Inflight::new(self.node.clone(), frame, future, on_end, Some(self.cpu()));
         self.arbiter().into_iter().for_each(|arbiter| inflight.bind(arbiter));
-        call.keep(inflight.clone());
+        call.head().keep_future(inflight.clone());
         self.running.add_future(&inflight);
         if !access.is_exclusive() {
             self.watch_reads();
@@ -351,11 +325,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         inflight.poll_claimed();
     }
 
-    pub(super) fn async_ended(self: &Arc<Self>, call: &Arc<dyn Call<A>>, end: End, access: Access, group: usize) {
+    pub(super) fn async_ended(self: &Arc<Self>, call: &Arc<dyn Call>, end: End, access: Access, group: usize) {
         // The call ends before the next one starts, which would otherwise wait for the lock, or run on a broken state.
         if matches!(end, End::Completed) {
-            let state = self.state.try_read();
-            self.count_and_checkpoint(call.head(), state.as_ref().and_then(|state| state.as_ref()));
+            let state = self.state.slot().try_read();
+            self.count_and_checkpoint(call.head(), state.as_ref().and_then(|slot| slot.state()));
         }
         if let End::Panicked(panic) = &end {
             self.on_crash(call, panic, access, group);
@@ -390,10 +364,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 }
 
-impl<A: Send + Sync + 'static> Turn for ActorCell<A> {
+impl Turn for ActorCell {
     fn run(self: Arc<Self>, _node: &Arc<Engine>) {
-        if self.inner.lock().core.begin_turn() {
-            self.drive();
+        let mut inner = self.inner.lock();
+        if inner.core.begin_turn() {
+            self.drive(inner, None);
         }
     }
 }

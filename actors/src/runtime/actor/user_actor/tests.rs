@@ -12,13 +12,15 @@ use super::*;
 use crate::{
     options::{ActorOptions, RestartOptions},
     runtime::{
-        actor::{cell::ActorParts, mailbox::ActorPhase, ActorCell, AnyActor, Factory},
+        actor::{cell::ActorParts, mailbox::ActorPhase, ActorCell, AnyActor, StateLock},
         context,
         engine::EngineConfig,
         start::RunningEngine,
         task::{Task, TaskHead, TaskKind, TaskState},
     },
 };
+
+type Factory<A> = Box<dyn Fn() -> Result<A, crate::error::TaskError> + Send + Sync>;
 
 fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let until = Instant::now() + Duration::from_secs(30);
@@ -29,10 +31,7 @@ fn wait_until(what: &str, holds: impl Fn() -> bool) {
 }
 
 /// Starts an actor that restarts once, with this constructor.
-fn start<A: Send + std::marker::Sync + 'static>(
-    running: &Arc<RunningEngine>,
-    factory: Factory<A>,
-) -> Arc<ActorCell<A>> {
+fn start<A: Send + std::marker::Sync + 'static>(running: &Arc<RunningEngine>, factory: Factory<A>) -> Arc<ActorCell> {
     let node = running.node();
     let (parent, task) = context::next_child(node);
     let id = ActorId::of_creation(task);
@@ -43,7 +42,8 @@ fn start<A: Send + std::marker::Sync + 'static>(
             restarts: RestartOptions { max: Some(1), ..RestartOptions::default() },
             ..ActorOptions::default()
         },
-        factory,
+        factory: Box::new(move || Ok(Box::new(factory()?))),
+        state: StateLock::<A>::default(),
         dependencies: Vec::new(),
         checkpoints: None,
         has_async_readers: false,

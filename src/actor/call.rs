@@ -1,0 +1,370 @@
+//! A call to an actor or an entity, from its start to its end. It has one form, and its [`Route`] says where it goes.
+//!
+//! | route | the actor | the call ends |
+//! |---|---|---|
+//! | `Mailbox` | is in this process | when its method returns, or by its `Reply` |
+//! | `Process` | is in another process | with the answer of that process |
+//! | `Attempt` | is an entity of this process | when its changes are stored. A stored message runs this way, too |
+//! | `Host` | is an entity of any host | with the answer of that host |
+//! | `Parked` | is an entity that moves to this host | with the request that waits in its place |
+
+pub(crate) mod cell;
+pub(crate) mod submit;
+
+use std::sync::{
+    atomic::{fence, AtomicBool, Ordering},
+    Arc, Weak,
+};
+
+use actinic_actors::{
+    core_worker::actor_client::RemoteActor,
+    error::{TaskError, TaskErrorKind},
+    options::Lifetime,
+    panics,
+    protocol::RunTask,
+    runtime::{
+        actor::{cell::StateRef, ActorCell, AnyActor, AnyState, Call, Ran},
+        context,
+        engine::Engine,
+        shutdown,
+        task::{CallsBefore, TaskEncoder, TaskState},
+        WireForm,
+    },
+};
+use actinic_gcs::{ActorId, TaskId};
+use futures::future::BoxFuture;
+
+use self::cell::AnyCall;
+use super::{method::MethodEntry, stop};
+use crate::{
+    entity::{direct::Parked, hosted_call::Hosted, remote_call::ToHost},
+    task::reply::{Deferred, DeferredCall},
+    task::task_cell::{
+        args::Params,
+        errors,
+        life::{let_go_of_future, pass_on_cancel, AnyCell},
+        AnyValue, Body, Given,
+    },
+};
+
+/// What a call has besides the parts of any task.
+pub(crate) struct Envelope {
+    pub(crate) method: &'static MethodEntry,
+    /// Calls of one caller keep their order.
+    pub(crate) caller: TaskId,
+    pub(crate) route: Route,
+}
+
+pub(crate) enum Route {
+    Mailbox {
+        actor: Arc<ActorCell>,
+        /// Whether the call counts as a handle, while it waits for its reply.
+        holds_actor: AtomicBool,
+    },
+    Process {
+        /// A completed call no longer needs its actor. A pending call is kept by the actor.
+        actor: Weak<RemoteActor>,
+        max_retries: u32,
+    },
+    Attempt(Box<Hosted>),
+    Host(Box<ToHost>),
+    Parked(Box<Parked>),
+}
+
+impl Route {
+    #[inline]
+    fn to_mailbox(actor: Arc<ActorCell>) -> Self {
+        Self::Mailbox { actor, holds_actor: AtomicBool::new(false) }
+    }
+}
+
+/// The answers to the engine's questions: see the methods of `Task` with these names.
+impl Envelope {
+    /// The actor of this process that runs the call.
+    fn actor(&self) -> Option<&Arc<ActorCell>> {
+        match &self.route {
+            Route::Mailbox { actor, .. } => Some(actor),
+            Route::Attempt(hosted) => Some(hosted.actor()),
+            Route::Process { .. } | Route::Host(_) | Route::Parked(_) => None,
+        }
+    }
+
+    fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
+        Some(self.actor()?.clone())
+    }
+
+    #[inline]
+    fn max_task_retries(&self) -> u32 {
+        match &self.route {
+            Route::Mailbox { actor, .. } => (self.method.max_task_retries)().unwrap_or(actor.max_task_retries()),
+            Route::Process { max_retries, .. } => *max_retries,
+            Route::Attempt(_) | Route::Host(_) | Route::Parked(_) => 0,
+        }
+    }
+
+    fn can_leave(&self) -> bool {
+        matches!(self.route, Route::Process { .. })
+    }
+
+    fn is_async(&self) -> bool {
+        matches!(self.route, Route::Process { .. } | Route::Host(_))
+            && self.method.info.is_async
+            && !self.method.info.exclusive
+    }
+
+    fn is_saved_change(&self) -> bool {
+        self.method.info.exclusive && matches!(&self.route, Route::Mailbox { actor, .. } if actor.saves_each_call())
+    }
+
+    fn is_abandoned(&self) -> bool {
+        matches!(&self.route, Route::Mailbox { actor, .. } if actor.is_taken_down() && actor.is_ending())
+    }
+
+    fn outlasts_caller(&self) -> bool {
+        let is_durable = match &self.route {
+            Route::Attempt(hosted) => hosted.is_durable(),
+            Route::Host(to) => to.is_durable(),
+            Route::Mailbox { .. } | Route::Process { .. } | Route::Parked(_) => false,
+        };
+        // A kept `Reply` must learn that its caller has left.
+        is_durable && self.method.info.exclusive && !self.method.has_reply
+    }
+
+    fn forwarded_to(&self) -> Option<ActorId> {
+        let Route::Host(to) = &self.route else { return None };
+        to.direct_host()
+    }
+
+    fn on_withdrawn(&self) {
+        if let Route::Host(to) = &self.route {
+            to.on_withdrawn();
+        }
+    }
+
+    fn on_error(&self, error: &TaskError) {
+        match &self.route {
+            // A stop that was sent to a lost worker must reach the next one, whatever `max_task_retries` is.
+            Route::Process { actor, .. }
+                if self.method.is_stop && matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }) =>
+            {
+                actor.upgrade().filter(|actor| !actor.is_ended()).iter().for_each(stop::send);
+            }
+            Route::Attempt(hosted) => hosted.on_error(error),
+            _ => {}
+        }
+    }
+
+    /// The call begins or ceases to wait for its reply. It may cease several times.
+    fn on_deferred(&self, waits: bool) {
+        let Route::Mailbox { actor, holds_actor } = &self.route else { return };
+        // On a cluster, the owner of the actor counts an unanswered call as a handle.
+        let holds = waits && actor.options().lifetime == Lifetime::Job && actor.hold(true);
+        if holds_actor.swap(holds, Ordering::AcqRel) {
+            actor.clone().handle_gone();
+        }
+    }
+}
+
+const IN_MAILBOX: &str = "invariant: only calls to this process enter a mailbox";
+
+impl dyn AnyCall {
+    #[inline]
+    pub(crate) fn cell(&self) -> &dyn AnyCell {
+        self
+    }
+
+    /// `this` refers to the same call.
+    fn shared(&self, this: &Arc<dyn Call>) -> Arc<Self> {
+        (self.envelope().method.signature.downcast)(this.clone())
+    }
+
+    /// The parameters. After a crash, the actor may return the call to its mailbox, so the arguments are kept for that.
+    #[inline]
+    fn params(&self, envelope: &Envelope) -> Option<Result<Params<'_>, TaskError>> {
+        self.cell().params(self.head().attempts() < envelope.max_task_retries())
+    }
+
+    /// See [`Call::run`].
+    fn run_now(&self, this: &Arc<dyn Call>, state: StateRef<'_>) -> Ran {
+        let envelope = self.envelope();
+        let node = match &envelope.route {
+            Route::Mailbox { actor, .. } => actor.node(),
+            Route::Attempt(_) => return Hosted::run(self.shared(this), state),
+            _ => unreachable!("{IN_MAILBOX}"),
+        };
+        let params = match self.params(envelope) {
+            Some(Ok(params)) => params,
+            Some(Err(error)) => {
+                self.end(node, Err(error));
+                return Ran::Done;
+            }
+            None => return Ran::Done,
+        };
+        let cell = self.cell();
+        let ran = panics::catch(|| match cell.observed(|| envelope.method.run(state, params)) {
+            Body::Now(given) => Ok(cell.fill(node, given)),
+            Body::Deferred(deferred) => Err(deferred),
+            Body::Later(_) => Ok(Err(errors::dropped_reply(self.head()))),
+        });
+        match ran {
+            Ok(Ok(filled)) => self.end(node, filled),
+            Ok(Err(deferred)) => self.shared(this).defer(node, deferred),
+            Err(panic) => return Ran::Crashed(panic),
+        }
+        Ran::Done
+    }
+
+    /// See [`Call::start`].
+    fn run_later(self: Arc<Self>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
+        let envelope = self.envelope();
+        let node = match &envelope.route {
+            Route::Mailbox { actor, .. } => actor.node().clone(),
+            Route::Attempt(_) => return Box::pin(Hosted::run_async(self, state)),
+            _ => unreachable!("{IN_MAILBOX}"),
+        };
+        let started =
+            self.params(envelope).map(|params| Ok(self.cell().observed_later(envelope.method.start(state, params?))));
+        // The call keeps its future until it ends, so it may end only once it has one.
+        Box::pin(async move {
+            match started {
+                Some(Ok(future)) => self.end(&node, self.cell().fill_later(&node, future).await),
+                Some(Err(error)) => self.end(&node, Err(error)),
+                None => let_go_of_future(self.head()),
+            }
+        })
+    }
+
+    /// Only a crash or a loss makes a call run again. Its actor or its sender decides that.
+    #[inline]
+    pub(crate) fn end(&self, node: &Engine, result: Result<(), TaskError>) {
+        match result {
+            Ok(()) => self.cell().succeed(node),
+            Err(error) => self.cell().end_without_retry(node, shutdown::after_run(self.head(), node, error)),
+        }
+    }
+
+    /// Stores the result of a method that has returned earlier, and ends the call.
+    pub(crate) fn finish(&self, node: &Arc<Engine>, given: Given<AnyValue>) {
+        let filled = panics::catch(|| self.cell().fill(node, given));
+        self.end(node, filled.unwrap_or_else(|panic| Err(self.cell().panicked(panic))));
+    }
+
+    /// The method has returned, and its reply ends the call. From now on a cancel ends it at once.
+    #[cold]
+    pub(crate) fn defer(self: Arc<Self>, node: &Arc<Engine>, deferred: Deferred<AnyValue>) {
+        self.envelope().on_deferred(true);
+        let _ = context::with_thread(|thread| thread.node.actors.port.on_deferred(Arc::<Self>::downgrade(&self)));
+        let _ = self.head().suspend();
+        deferred.bind(Arc::new(Unanswered(self.clone(), node.clone())));
+        // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the state.
+        fence(Ordering::SeqCst);
+        self.end_if_deferred_and_cancelled();
+    }
+
+    fn end_if_deferred_and_cancelled(&self) {
+        let head = self.head();
+        let is_deferred =
+            head.state() == TaskState::Suspended && head.future().is_none_or(|future| future.lock().is_none());
+        if is_deferred && head.is_cancelled() {
+            self.envelope().on_deferred(false);
+            self.fail(head.cancelled_error());
+        }
+    }
+
+    fn on_cancel(self: Arc<Self>) {
+        let is_handled = match &self.envelope().route {
+            Route::Host(to) => to.on_cancel(self.head()),
+            Route::Parked(parked) => return parked.on_cancel(self.head()),
+            Route::Mailbox { .. } | Route::Process { .. } | Route::Attempt(_) => false,
+        };
+        if !is_handled && !pass_on_cancel(&(self.clone() as _)) {
+            self.end_if_deferred_and_cancelled();
+        }
+    }
+
+    /// The last missing argument is ready.
+    fn on_arguments_ready(&self) {
+        let envelope = self.envelope();
+        match &envelope.route {
+            Route::Process { actor, .. } => {
+                actor.upgrade().iter().for_each(|actor| actor.call_ready(self.head(), envelope.caller))
+            }
+            Route::Host(to) => {
+                self.head().mark_queued();
+                to.send_ready(envelope.caller);
+            }
+            _ => envelope.actor().iter().for_each(|actor| actor.call_ready(self)),
+        }
+    }
+
+    /// The call was ended from outside, so later calls no longer wait for it.
+    fn leave_order(&self) {
+        let envelope = self.envelope();
+        match &envelope.route {
+            _ if !self.head().is_cancelled() => {}
+            Route::Process { actor, .. } => actor.upgrade().iter().for_each(|actor| actor.on_cancelled_call()),
+            _ => envelope.actor().iter().for_each(|actor| actor.on_cancelled_call(self)),
+        }
+        let has_engine =
+            || envelope.actor().map_or_else(|| context::running_state().is_ok(), |actor| !actor.node().is_down());
+        if self.head().dependencies().is_some() && has_engine() {
+            self.on_arguments_ready();
+        }
+    }
+
+    fn help_actor(&self) -> bool {
+        self.envelope().actor().is_some_and(|actor| actor.help_call(self.head()))
+    }
+
+    fn blockers(&self) -> CallsBefore {
+        self.envelope().actor().map_or(CallsBefore::Each(Vec::new()), |actor| actor.calls_before(self))
+    }
+
+    fn to_wire(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        let Envelope { method, caller, route } = self.envelope();
+        let caller = match route {
+            // The call stays in this process, but it may be logged. The effect of a stream depends on its reader, so it needs a checkpoint.
+            Route::Mailbox { .. } if self.stream().is_none() => None,
+            Route::Process { .. } => Some(*caller).filter(|caller| *caller != self.head().parent),
+            Route::Host(to) => return to.export(self, exporter),
+            Route::Mailbox { .. } | Route::Attempt(_) | Route::Parked(_) => return None,
+        };
+        self.cell().to_wire((method.id)(), caller, exporter)
+    }
+
+    /// Another process has sent these outcomes.
+    fn on_answer(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        match &self.envelope().route {
+            Route::Host(to) => to.on_answer(&self, node, outcomes),
+            _ => self.end(node, self.cell().fill_received(outcomes)),
+        }
+    }
+
+    fn on_no_answer(self: Arc<Self>, error: TaskError) {
+        match &self.envelope().route {
+            Route::Host(to) => to.on_unanswered(&self, error),
+            _ => self.fail(error),
+        }
+    }
+}
+
+/// A call that waits for its reply.
+struct Unanswered(Arc<dyn AnyCall>, Arc<Engine>);
+
+impl DeferredCall for Unanswered {
+    fn answer(self: Arc<Self>, given: Option<Given<AnyValue>>) {
+        let Self(call, node) = &*self;
+        // First, so that a caller with the answer can drop the last handle and reuse the actor's name.
+        call.envelope().on_deferred(false);
+        match (given, &call.envelope().route) {
+            _ if call.head().state() == TaskState::Done => {}
+            (Some(given), Route::Attempt(_)) => Hosted::on_reply(call.clone(), node, given),
+            (Some(given), _) => call.finish(node, given),
+            (None, _) => call.cell().end_without_retry(node, errors::dropped_reply(call.head())),
+        }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.0.head().is_cancelled()
+    }
+}

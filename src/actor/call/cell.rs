@@ -1,0 +1,234 @@
+//! The part of a call that is compiled for each signature: its allocation, and methods that forward to the untyped code.
+
+use std::{any::Any, sync::Arc};
+
+use actinic_actors::{
+    error::TaskError,
+    protocol::RunTask,
+    runtime::{
+        actor::{cell::StateRef, AnyActor, AnyState, Call, MethodInfo, Ran},
+        engine::Engine,
+        task::{CallsBefore, Object, RemoteStream, Task, TaskEncoder, TaskHead},
+        WireForm,
+    },
+};
+use actinic_gcs::{ActorId, TaskId};
+use futures::future::BoxFuture;
+
+use super::{submit, Envelope};
+use crate::{
+    actor::{method::MethodEntry, Place},
+    task::arg::ArgSet,
+    task::output::{AnyOutput, Output},
+    task::task_cell::{
+        args::{AnyArgs, ArgSlot},
+        common_task_methods,
+        life::AnyCell,
+        TaskCell, OWN_TYPE,
+    },
+};
+
+/// A call of any method.
+pub(crate) trait AnyCall: AnyCell + Call {
+    fn envelope(&self) -> &Envelope;
+}
+
+/// A call that has no route yet.
+pub(crate) trait Draft {
+    fn method(&self) -> &'static MethodEntry;
+    /// Whether a reference is among the arguments.
+    fn has_refs(&self) -> bool {
+        false
+    }
+    /// Allocates the call.
+    fn create(&mut self, head: TaskHead, envelope: Envelope) -> Arc<dyn AnyCall>;
+    /// Takes the arguments of that call again, for another route.
+    fn take_back(&mut self, _args: &dyn AnyArgs) {}
+}
+
+/// The call of a message, which has its arguments in its route.
+impl Draft for &'static MethodEntry {
+    fn method(&self) -> &'static MethodEntry {
+        self
+    }
+
+    fn create(&mut self, head: TaskHead, envelope: Envelope) -> Arc<dyn AnyCall> {
+        (self.signature.create)(head, envelope)
+    }
+}
+
+/// A call through a handle. It lies on the stack of the caller.
+struct TypedDraft<A, O: Output> {
+    method: &'static MethodEntry,
+    args: Option<A>,
+    refs: Option<O::Refs>,
+}
+
+impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
+    fn method(&self) -> &'static MethodEntry {
+        self.method
+    }
+
+    fn has_refs(&self) -> bool {
+        matches!(&self.args, Some(args) if !args.all_values())
+    }
+
+    fn create(&mut self, head: TaskHead, envelope: Envelope) -> Arc<dyn AnyCall> {
+        let cell = CallCell::<A, O>::new(head, envelope, self.args.take());
+        self.refs = Some(O::refs(&cell));
+        cell
+    }
+
+    fn take_back(&mut self, args: &dyn AnyArgs) {
+        self.args = (args as &dyn Any).downcast_ref::<ArgSlot<A>>().expect(OWN_TYPE).take();
+    }
+}
+
+pub(crate) fn call_as<A: ArgSet, O: Output>(
+    place: Result<Place<'_>, TaskError>,
+    method: &'static MethodEntry,
+    args: A,
+) -> O::Refs {
+    let mut draft = TypedDraft::<A, O> { method, args: Some(args), refs: None };
+    match submit::submit(place, &mut draft) {
+        Ok(()) => draft.refs.expect("invariant: a call was created"),
+        Err(error) => O::failed(error, None),
+    }
+}
+
+type CallCell<A, O> = TaskCell<Envelope, A, O>;
+
+pub(crate) fn create<A: ArgSet, O: Output>(head: TaskHead, envelope: Envelope) -> Arc<dyn AnyCall> {
+    CallCell::<A, O>::new(head, envelope, None)
+}
+
+pub(crate) fn downcast<A: ArgSet, O: Output>(call: Arc<dyn Any + Send + Sync>) -> Arc<dyn AnyCall> {
+    let Ok(call) = call.downcast::<CallCell<A, O>>() else { unreachable!("{OWN_TYPE}") };
+    call
+}
+
+impl<A: ArgSet, O: Output> AnyCall for CallCell<A, O> {
+    fn envelope(&self) -> &Envelope {
+        &self.kind
+    }
+}
+
+impl<A: ArgSet, O: Output> AnyCell for CallCell<A, O> {
+    fn args(&self) -> &dyn AnyArgs {
+        &self.args
+    }
+
+    fn output(&self) -> &dyn AnyOutput {
+        &self.out
+    }
+
+    fn objects(self: Arc<Self>) -> Vec<Arc<dyn Object>> {
+        O::objects(&self)
+    }
+
+    fn on_error(&self, error: &TaskError) {
+        self.kind.on_error(error);
+    }
+
+    fn on_aborted(&self) {
+        <dyn AnyCall>::leave_order(self);
+    }
+}
+
+impl<A: ArgSet, O: Output> Call for CallCell<A, O> {
+    fn method(&self) -> &'static MethodInfo {
+        self.kind.method.info
+    }
+
+    fn caller(&self) -> TaskId {
+        self.kind.caller
+    }
+
+    fn run(&self, this: &Arc<dyn Call>, state: StateRef<'_>) -> Ran {
+        <dyn AnyCall>::run_now(self, this, state)
+    }
+
+    fn start(self: Arc<Self>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
+        <dyn AnyCall>::run_later(self, state)
+    }
+}
+
+impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
+    common_task_methods!();
+
+    fn execute(self: Arc<Self>, _node: &Arc<Engine>) {
+        // A method runs in a turn of its actor, so a call is never in a queue of tasks.
+    }
+
+    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+        <dyn AnyCall>::help_actor(&*self)
+    }
+
+    fn pass_to_actor(self: Arc<Self>) {
+        submit::pass_to_actor(self);
+    }
+
+    fn calls_before(&self) -> CallsBefore {
+        <dyn AnyCall>::blockers(self)
+    }
+
+    fn nudge(self: Arc<Self>) {
+        <dyn AnyCall>::on_cancel(self);
+    }
+
+    fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        <dyn AnyCall>::to_wire(self, exporter)
+    }
+
+    fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        <dyn AnyCall>::on_answer(self, node, outcomes);
+    }
+
+    fn on_unanswered(self: Arc<Self>, error: TaskError) {
+        <dyn AnyCall>::on_no_answer(self, error);
+    }
+
+    fn on_withdrawn(&self) {
+        self.kind.on_withdrawn();
+    }
+
+    fn forwarded_to(&self) -> Option<ActorId> {
+        self.kind.forwarded_to()
+    }
+
+    fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
+        self.kind.local_actor()
+    }
+
+    fn max_task_retries(&self) -> u32 {
+        self.kind.max_task_retries()
+    }
+
+    fn outlasts_caller(&self) -> bool {
+        self.kind.outlasts_caller()
+    }
+
+    fn can_leave(&self) -> bool {
+        self.kind.can_leave()
+    }
+
+    fn has_reply(&self) -> bool {
+        self.kind.method.has_reply
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.kind.is_abandoned() || self.out.is_over()
+    }
+
+    fn is_async(&self) -> bool {
+        self.kind.is_async()
+    }
+
+    fn is_exclusive(&self) -> bool {
+        self.kind.can_leave() && self.kind.method.info.exclusive
+    }
+
+    fn is_saved_change(&self) -> bool {
+        self.kind.is_saved_change()
+    }
+}

@@ -1,0 +1,89 @@
+//! `ClassEntry`: an [`ActorClass`] without its types.
+
+use std::{
+    any::{type_name, Any, TypeId},
+    sync::Arc,
+};
+
+use actinic_actors::{
+    error::TaskError,
+    runtime::{
+        actor::{AnyState, CheckpointFns, Hooks, StateCodec, OWN_STATE},
+        context,
+    },
+};
+use actinic_gcs::FunctionId;
+use parking_lot::RwLock;
+
+use super::{method::empty_args, remote::ClassMethods, ActorClass};
+use crate::task::task_cell::{args::AnyArgs, typed, AnyValue, Given};
+
+/// The fields are the constants and functions of the class.
+pub(crate) struct ClassEntry {
+    pub(crate) name: &'static str,
+    pub(crate) state_type: fn() -> (TypeId, &'static str),
+    pub(crate) is_entity: bool,
+    pub(crate) is_in_process: bool,
+    pub(crate) has_arbiter: bool,
+    pub(crate) hooks: Hooks<dyn Any>,
+    pub(crate) methods: fn() -> &'static ClassMethods,
+    pub(crate) checkpoints: fn(u64) -> Option<Box<dyn StateCodec>>,
+    pub(crate) empty_state: fn() -> Arc<dyn AnyState>,
+    pub(crate) empty_args: fn() -> Box<dyn AnyArgs>,
+    build: fn(AnyValue) -> Given<Box<dyn Any>>,
+}
+
+impl ClassEntry {
+    pub(crate) const fn of<A: ActorClass>() -> &'static Self {
+        fn run<A: 'static>(hook: Option<fn(&mut A)>, state: &mut dyn Any) {
+            if let Some(hook) = hook {
+                hook(state.downcast_mut().expect(OWN_STATE));
+            }
+        }
+        &const {
+            let Hooks { started, stopping, has_skipped_fields, on_child_death } = A::HOOKS;
+            Self {
+                name: A::NAME,
+                state_type: || (TypeId::of::<A>(), type_name::<A>()),
+                is_entity: A::IS_ENTITY,
+                is_in_process: A::IS_IN_PROCESS,
+                has_arbiter: A::HAS_ARBITER,
+                hooks: Hooks {
+                    started: if started.is_some() { Some(|state| run(A::HOOKS.started, state)) } else { None },
+                    stopping: if stopping.is_some() { Some(|state| run(A::HOOKS.stopping, state)) } else { None },
+                    has_skipped_fields,
+                    on_child_death,
+                },
+                methods: A::methods,
+                // An entity has its own way to store its state.
+                checkpoints: if A::IS_ENTITY { |_| None } else { |every| erased(A::checkpoints(every)) },
+                empty_state: || Arc::new(RwLock::new(None::<A>)),
+                empty_args: empty_args::<A::Args>,
+                build: |params| Ok(Box::new(A::build(typed(params))?)),
+            }
+        }
+    }
+
+    pub(crate) fn state_id(&self) -> TypeId {
+        (self.state_type)().0
+    }
+
+    pub(crate) fn type_name(&self) -> &'static str {
+        (self.state_type)().1
+    }
+
+    /// The id by which a worker finds the class.
+    pub(crate) fn id(&self) -> FunctionId {
+        FunctionId::of(self.type_name(), "")
+    }
+
+    /// Runs the constructor.
+    pub(crate) fn build(&self, params: AnyValue) -> Result<Box<dyn Any>, TaskError> {
+        let node = || context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
+        (self.build)(params).map_err(|error| TaskError::failed(self.name, &node(), error))
+    }
+}
+
+pub(super) fn erased<A: Send + Sync + 'static>(functions: Option<CheckpointFns<A>>) -> Option<Box<dyn StateCodec>> {
+    Some(Box::new(functions?))
+}

@@ -1,0 +1,59 @@
+//! The errors with which calls end.
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    panics::Panic,
+    runtime::{
+        context,
+        engine::Engine,
+        task::{TaskHead, TaskKind},
+    },
+};
+
+use crate::{error::Error, util::QueueError};
+
+type UserError = Box<dyn std::error::Error + Send + Sync>;
+
+pub(crate) fn failed(head: &TaskHead, node: &Engine, error: UserError) -> TaskError {
+    let error = TaskError::failed(head.name(), &node.name, unwrapped(error));
+    if node.config.cluster.is_some() {
+        error.encode_value();
+    }
+    error
+}
+
+/// The [`TaskError`] within an error of this crate, so that it counts as passed on. Otherwise `error`.
+fn unwrapped(error: UserError) -> UserError {
+    #[cfg(feature = "topics")]
+    if let Some(crate::topic::TopicError::Failed(inner)) = error.downcast_ref() {
+        return inner.clone().into();
+    }
+    match (error.downcast_ref(), error.downcast_ref()) {
+        (Some(Error::Task(inner)), _) | (_, Some(QueueError::Task(inner))) => inner.clone().into(),
+        _ => error,
+    }
+}
+
+fn node_name() -> String {
+    context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default()
+}
+
+pub(crate) fn panicked(head: &TaskHead, Panic { message, location }: Panic) -> TaskError {
+    TaskErrorKind::Panicked { task: head.name().to_owned(), node: node_name(), message, location }.into()
+}
+
+pub(crate) fn dropped_reply(head: &TaskHead) -> TaskError {
+    let actor = head.function().split('.').next().unwrap_or_default().to_owned();
+    let reason = "its `Reply` was dropped, perhaps with the state of the actor".to_owned();
+    TaskErrorKind::ActorUnavailable { actor, method: head.function().to_string(), reason }.into()
+}
+
+/// Replaces an error that is safe to retry, if an earlier attempt of the function may have had effects.
+pub(super) fn after_earlier_attempts(head: &TaskHead, error: TaskError) -> TaskError {
+    if head.kind() != TaskKind::Function || head.attempts() == 0 || !error.is_safe_to_retry() {
+        return error;
+    }
+    let message = "an attempt has failed, and the next one cannot start".to_owned();
+    let causes = vec![error.to_string()];
+    TaskErrorKind::Failed { task: head.name().to_owned(), node: node_name(), message, causes }.into()
+}
