@@ -35,7 +35,7 @@ END
 }
 
 examples() {
-    local archive release crates files=()
+    local archive release source crates files=()
     describe
     mapfile -t crates < <(grep -x -A 1 --no-group-separator -e --extern -e -L "$work/rustdoc.arguments")
     for archive in tests/releases/*/examples.tar.gz; do
@@ -43,7 +43,16 @@ examples() {
         rm -rf "$release"
         mkdir "$release"
         tar -xmzf "$archive" -C "$release"
-        files+=("$release"/{examples,libraries}/{*.rs,*/examples/*.rs,*/src/main.rs})
+        files+=("$release"/{examples,libraries}/{*.rs,*/examples/*.rs})
+        for source in "$release"/examples/*/src; do
+            case $source in
+            # It needs candle, which tests/releases/Cargo.toml lacks.
+            */models/src) ;;
+            # Its main.rs only calls its library.
+            */shop-service/src) echo 'fn main() {}' >>"$source/lib.rs" && files+=("$source/lib.rs") ;;
+            *) files+=("$source/main.rs") ;;
+            esac
+        done
     done
     printf '%s\n' "${files[@]:?no release has examples}" |
         xargs -d '\n' -P "$(nproc)" -I {} rustc --edition 2021 --allow deprecated --emit 'metadata={}.rmeta' "${crates[@]}" {}

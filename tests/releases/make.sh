@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make.sh COMMIT [OPTIONS OF CARGO BUILD]` builds a released commit, and lets it write the archives in the folder COMMIT here.
-# It needs that commit in git, COMMIT/write.rs, PostgreSQL, and a free port 27391. The tests never run it.
+# It needs that commit in git, COMMIT/write.rs, PostgreSQL, and the free ports 27391 and 27392. The tests never run it.
 set -euo pipefail
 shopt -s nullglob
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -11,7 +11,7 @@ out=$PWD/tests/releases/$release
 build=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$release")
 scratch=$(mktemp -d)
 postgres=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -n 1)
-unset "${!ACTINIC_@}"
+unset "${!ACTINIC_@}" RUST_BACKTRACE
 export ACTINIC_RUN_DIR=$scratch/run
 
 # PostgreSQL refuses to run as root.
@@ -28,13 +28,24 @@ mkdir -p "$build/source/tests/releases"
 git archive "$release" | tar -x -C "$build/source"
 cp -r tests/releases/writers "$out" "$build/source/tests/releases"
 cd "$build/source"
+if [[ -f scripts/compatible.sh ]]; then
+    CARGO_TARGET_DIR=$build/target scripts/compatible.sh list | gzip -9n >"$out/api.txt.gz"
+fi
 programs=(examples/*.{rs,html} {examples,libraries}/*/examples {examples,libraries}/{,*/}data/*.gz)
+# This example includes the licence as a sample text.
+if [[ -d examples/models ]]; then programs+=(LICENSE-APACHE); fi
 for main in examples/*/src/main.rs; do programs+=("$(dirname "$main")"); done
 pack examples "${programs[@]}"
 printf '\n[[example]]\nname = "releases"\npath = "tests/releases/%s/write.rs"\n' "$release" >>Cargo.toml
 if [[ -d examples/tune || -d libraries/tune ]]; then
-    printf '[dev-dependencies.actinic-%s]\nworkspace = true\n' data rl tune >>Cargo.toml
+    printf '[dev-dependencies.actinic-%s]\nworkspace = true\n' data rl train tune >>Cargo.toml
     set -- "$@" --features actinic/postgres
+fi
+# A node restarts on its stored port, and the tests of two releases run at the same time.
+port=27391
+if [[ -f src/workflow.rs ]]; then
+    port=27392
+    set -- "$@" --features actinic/workflows
 fi
 cargo build --target-dir "$build/target" --bin actinic --example releases --message-format json-render-diagnostics "$@" |
     sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' | xargs -d '\n' cp -t "$scratch"
@@ -46,7 +57,7 @@ database pg_ctl start -o "-k $scratch/postgres -c listen_addresses="
 export POSTGRES_URL="postgres:///postgres?user=actinic&host=$scratch/postgres"
 
 cd "$scratch/data"
-../actinic start --head --tls --num-cpus 4 --listen 127.0.0.1:27391 --gcs-folder "$PWD/node" >/dev/null
+../actinic start --head --tls --num-cpus 4 --listen "127.0.0.1:$port" --gcs-folder "$PWD/node" >/dev/null
 ../releases
 ../actinic stop
 for history in "$ACTINIC_RUN_DIR"/history-*; do mv "$history" history; done
@@ -54,4 +65,6 @@ if [[ -d sqlite ]]; then
     # Without the settings and commands that only some versions of PostgreSQL have.
     "$postgres/pg_dump" --no-owner --inserts "$POSTGRES_URL" | grep -vE '^(--|SET |\\|$)' >postgres.sql
 fi
-pack data --exclude 'node/exe/*' --exclude 'LOG*' --exclude 'OPTIONS-*' ./*
+# Executables are too large to keep. The packages of submissions lie among them, and a node unpacks those again.
+find node -path 'node/exe/*' -type f -size +100k -delete
+pack data --exclude 'node/exe/*.d' --exclude 'LOG*' --exclude 'OPTIONS-*' ./*

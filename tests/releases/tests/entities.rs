@@ -14,15 +14,15 @@ use crate::{
     CHANGED, SECOND,
 };
 
-fn in_folder(folder: &Path) -> RuntimeBuilder {
+pub(crate) fn in_folder(folder: &Path) -> RuntimeBuilder {
     embedded().storage(format!("folder:{}", folder.display()))
 }
 
-fn database(folder: &Path) -> Connection {
+pub(crate) fn database(folder: &Path) -> Connection {
     Connection::open(folder.join("default.sqlite")).unwrap()
 }
 
-fn assert_whole(builder: RuntimeBuilder) {
+pub(crate) fn assert_whole(builder: RuntimeBuilder) {
     let rt = builder.init().unwrap();
     rt.kv_delete("closed").unwrap();
     assert_eq!(rt.get(Account::of("ada").profile()).unwrap(), Some(services::profile()));

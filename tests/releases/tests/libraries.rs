@@ -1,16 +1,17 @@
-//! The folders of tune, RL and data.
+//! The folders of tune, RL, train and data.
 
 use std::{fs, path::Path};
 
 use actinic::{util::FormatVersion, Bytes};
-use actinic_data::Dataset;
+use actinic_data::{col, lit, Dataset, Output};
 use actinic_rl::{Algorithm, Curve, Policy};
 use tempfile::TempDir;
 
 use crate::{
     assert_refused_untouched, data_of, embedded, files, unchanged,
+    writers::learning,
     writers::libraries::{self, dqn, es, pipeline, ppo, search, training},
-    CHANGED, SECOND,
+    CHANGED, SECOND, THIRD,
 };
 
 const CHECKPOINT: &str = "checkpoint.msgpack";
@@ -99,4 +100,51 @@ fn newer_folders_of_the_libraries_are_refused_untouched() {
     assert_refused_untouched(&output, || pipeline().write_csv(&output));
     assert_refused_untouched(&output, || Dataset::read_csv(&output).count());
     assert_refused_untouched(&rl, || training(&rl).run(&mut es(), |_| ()));
+}
+
+#[test]
+fn a_search_keeps_its_winner_and_its_metrics() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(THIRD);
+    let results = learning::search(&data.path().join("tune"), 3);
+    let best = results.best().unwrap();
+    assert_eq!((results.trials.len(), best.score(), results.metric(best, "cost")), (3, Some(99.0), Some(0.5)));
+    assert!(best.config.flag("rope"));
+    assert_eq!(results.best_state().unwrap().as_ref(), b"release");
+}
+
+#[test]
+fn a_normalized_policy_resumes_and_acts_as_released() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(THIRD);
+    let folder = data.path().join("ppo");
+    let mut ppo = learning::normalized_ppo();
+    let best = training(&folder).run(&mut ppo, |_| panic!("it has trained again")).unwrap().policy;
+    let released: f32 = fs::read_to_string(data.path().join("action.txt")).unwrap().parse().unwrap();
+    for policy in [&best, ppo.policy(), &Policy::load(folder.join("policy.safetensors")).unwrap()] {
+        assert!((policy.act_once(&learning::OBSERVATION).unwrap()[0] - released).abs() < 1e-5);
+    }
+    let state = rmp_serde::to_vec_named(&ppo.save()).unwrap();
+    assert!(fs::read(folder.join(CHECKPOINT)).unwrap().windows(state.len()).any(|part| part == state), "{CHANGED}");
+}
+
+#[test]
+fn a_trainer_resumes_from_its_checkpoint() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(THIRD);
+    let trainer = actinic_train::Trainer::new(1).folder(data.path().join("trainer"));
+    let (builds, weights) = trainer.run(&learning::OneStep).unwrap().output.unwrap();
+    assert_eq!(builds, ["release", "today"]);
+    assert_eq!(weights.as_slice(), [0.5, -2.0]);
+}
+
+#[test]
+fn appended_and_partitioned_outputs_resume() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(THIRD);
+    let [appended, parts] = ["appended", "parts"].map(|name| data.path().join(name));
+    assert_eq!(pipeline().write(Output::csv(&appended).append()).unwrap().resumed_files, 3);
+    assert_eq!(pipeline().write(Output::csv(&parts).partition_by(["n"])).unwrap().resumed_files, 6);
+    let right_rows = |folder| Dataset::read_csv(folder).filter(col("twice").eq(col("n") * lit(2))).count().unwrap();
+    assert_eq!([&appended, &parts].map(right_rows), [12, 6]);
 }

@@ -14,11 +14,13 @@ use actinic_gcs::replica::SingleReplica;
 use serde::{de::DeserializeOwned, Serialize};
 use tempfile::TempDir;
 
+mod calls;
 mod control_store;
 mod detached;
 mod entities;
 mod first_api;
 mod history;
+mod ids;
 mod libraries;
 mod nodes;
 #[path = "../../support/postgres.rs"]
@@ -30,6 +32,8 @@ mod rl_states;
 mod skips;
 #[path = "../writers"]
 mod writers {
+    pub(crate) mod calls;
+    pub(crate) mod learning;
     pub(crate) mod libraries;
     pub(crate) mod program;
     pub(crate) mod second_layout;
@@ -39,6 +43,9 @@ mod writers {
 
 const FIRST: &str = "61661cfb";
 const SECOND: &str = "a10b2ba6";
+const THIRD: &str = "5ac21ebe";
+/// The writers put it into their results. It is "release" in `write.rs`.
+const BUILD: &str = "today";
 const CHANGED: &str = "stored bytes have changed; give their format a new version (CONTRIBUTING.md)";
 
 /// A copy of all that a release has written.

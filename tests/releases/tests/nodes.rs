@@ -1,14 +1,15 @@
-//! The folders of released nodes: a restart from one, and a restore from each.
+//! The folders and backups of released nodes: restarts and restores.
 
 use std::fs;
 
 use actinic::{
     cluster::{restore, LocalNode, NodeBuilder},
-    Runtime,
+    state::State,
+    PlacementStrategy, ResourceSet, Runtime,
 };
 use serde_json::Value;
 
-use crate::{assert_too_new, data_of, files, FIRST, SECOND};
+use crate::{assert_too_new, data_of, files, processes::wait_until, CHANGED, FIRST, SECOND, THIRD};
 
 fn assert_has_values(node: &LocalNode) {
     let rt = Runtime::builder().address(&node.card.address).namespace("kept").host_entities(false).init().unwrap();
@@ -40,9 +41,42 @@ fn a_released_node_restarts_with_its_token_and_its_fields() {
 
 #[test]
 fn the_folder_of_each_release_is_restored() {
-    for release in [FIRST, SECOND] {
+    for release in [FIRST, SECOND, THIRD] {
         let data = data_of(release);
         restore(&[data.path().join("node")], data.path().join("new")).unwrap();
         assert_has_values(&NodeBuilder::head().gcs_folder(data.path().join("new")).spawn().unwrap());
     }
+}
+
+fn assert_succeeds(node: &LocalNode, submission: &str) {
+    let state = State::connect(&node.card.address).unwrap();
+    wait_until("the submission ends", || state.submission(submission).unwrap().has_ended());
+    assert_eq!(state.submission(submission).unwrap().state, "SUCCEEDED");
+    assert_eq!(state.submission_log(submission, 0).unwrap().bytes, b"packed green\n");
+}
+
+#[test]
+fn a_queued_submission_runs_from_its_released_package() {
+    let data = data_of(THIRD);
+    let node = NodeBuilder::head().gcs_folder(data.path().join("node")).label("zone", "later").spawn().unwrap();
+    assert_succeeds(&node, "s2");
+}
+
+#[test]
+fn a_backup_has_values_submissions_and_names_of_groups() {
+    let data = data_of(THIRD);
+    restore(&[data.path().join("backup")], data.path().join("new")).unwrap();
+    let node = NodeBuilder::head().gcs_folder(data.path().join("new")).spawn().unwrap();
+    assert_has_values(&node);
+    assert_succeeds(&node, "s1");
+
+    // A group ends with its node, so a new one replaces the released claim of its name.
+    let driver = |name| Runtime::builder().address(&node.card.address).namespace(name).host_entities(false).init();
+    let claim = || driver("_actinic_groups").unwrap().kv_get("4/kept/pool").unwrap().unwrap();
+    assert_eq!(claim().len(), 32);
+    let rt = driver("kept").unwrap();
+    let group = rt.detached_placement_group("pool", vec![ResourceSet::new().with("CPU", 0.5)], PlacementStrategy::Pack);
+    let ids = [group.unwrap().id().0, rt.node_id().0].map(u128::to_be_bytes);
+    drop(rt);
+    assert_eq!(claim().as_ref(), ids.as_flattened(), "{CHANGED}");
 }
