@@ -8,6 +8,8 @@
 //! If more workers compute than there are CPUs, a further one adds no throughput. Then the core waits for [`CPU_BOUND_TICKS`] without
 //! progress. Otherwise a thousand actors with methods of a millisecond would get a thread each.
 //!
+//! In an embedded runtime, turns that keep waiting get a thread for each CPU, unless fewer threads are faster (`core/width.rs`).
+//!
 //! The monitor ticks less often while a web server starts its own calls, since the ticks take processor time from its
 //! requests.
 //!
@@ -15,8 +17,12 @@
 //! progress a worker is woken or, if none sleeps or is about to run, added, up to the limit. The same holds if no thread polls the
 //! connections to other processes.
 
+mod width;
+
 use std::time::Duration;
 
+pub use self::width::Tally;
+use self::width::{Width, WINDOW_TICKS};
 use crate::runtime::threads::leader::PollerState;
 
 /// The ticks without progress after which a worker is woken or added although the others use all CPUs.
@@ -54,6 +60,8 @@ pub struct ThreadPoolView {
     pub has_round: bool,
     /// Whether a thread polls the connections to other processes.
     pub lead: PollerState,
+    /// Set if [`ThreadPoolCore::wants_tally`], in an embedded runtime.
+    pub tally: Option<Tally>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +70,8 @@ pub enum ThreadPoolEffect {
     Wake,
     /// Start another worker thread.
     Spawn,
+    /// Make one worker sleep, although turns wait.
+    Rest,
     /// Run the next tick after this time.
     TickAgain(Duration),
     /// Sleep until work is submitted.
@@ -109,12 +119,29 @@ pub struct ThreadPoolCore {
     stalled_ticks: u32,
     quiet_ticks: u32,
     at_limit: bool,
+    width: Width,
+    /// The ticks with progress in the current window, and those of them at which a turn has waited.
+    window: (u32, u32),
 }
 
 impl ThreadPoolCore {
     #[must_use]
     pub fn new(limits: ThreadPoolLimits) -> Self {
-        Self { limits, last_progress: 0, stalled_ticks: 0, quiet_ticks: 0, at_limit: false }
+        Self {
+            limits,
+            last_progress: 0,
+            stalled_ticks: 0,
+            quiet_ticks: 0,
+            at_limit: false,
+            width: Width::default(),
+            window: (0, 0),
+        }
+    }
+
+    /// Whether the next tick ends a window.
+    #[must_use]
+    pub fn wants_tally(&self) -> bool {
+        self.window.0 >= WINDOW_TICKS
     }
 
     /// One tick of the monitor.
@@ -127,8 +154,15 @@ impl ThreadPoolCore {
         self.quiet_ticks = if quiet { self.quiet_ticks + 1 } else { 0 };
         self.stalled_ticks = if runnable && !progressed { self.stalled_ticks + 1 } else { 0 };
 
+        let has_backlog = self.measure(view, progressed);
+        let awake = view.threads.saturating_sub(view.parked);
+        let limit = self.width.limit().filter(|_| self.stalled_ticks < 2 && !view.tasks_waiting);
         // A received task is left to the thread that received it, unless that thread is already running something.
-        if runnable && view.searching == 0 && view.lead != PollerState::Busy {
+        if limit.is_some_and(|limit| awake >= limit) {
+            effects.extend((view.tally.is_some() && limit < Some(awake)).then_some(ThreadPoolEffect::Rest));
+        } else if has_backlog && view.parked == 0 && view.threads < view.cpus.min(self.limits.threads_max) {
+            self.add(view, effects);
+        } else if runnable && view.searching == 0 && view.lead != PollerState::Busy {
             self.add_worker_if_stalled(view, progressed, effects);
         } else if view.lead == PollerState::NeedsLeader {
             self.appoint(view, effects);
@@ -139,6 +173,19 @@ impl ThreadPoolCore {
         } else {
             effects.push(ThreadPoolEffect::TickAgain(self.interval(view)));
         }
+    }
+
+    /// Returns whether a window has ended in which turns have mostly waited.
+    fn measure(&mut self, view: ThreadPoolView, progressed: bool) -> bool {
+        let (ticks, waits) = self.window;
+        if !self.wants_tally() {
+            self.window = (ticks + u32::from(progressed), waits + u32::from(progressed && view.turns_waiting));
+            return false;
+        }
+        self.window = (0, 0);
+        let Some(tally) = view.tally else { return false };
+        self.width.on_window(tally, view.threads.saturating_sub(view.parked), view.cpus);
+        2 * waits > ticks
     }
 
     /// A thread is about to block. The next tick must act without waiting for a stall.

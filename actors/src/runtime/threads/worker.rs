@@ -13,7 +13,7 @@ use crossbeam::deque::Worker as Deque;
 
 use super::{
     computing::{thread_id, ComputingWorkers},
-    core::{ThreadPoolCore, ThreadPoolEffect, ThreadPoolLimits, ThreadPoolView},
+    core::{Tally, ThreadPoolCore, ThreadPoolEffect, ThreadPoolLimits, ThreadPoolView},
     leader::PollerState,
 };
 use crate::{
@@ -55,6 +55,8 @@ pub struct Threads {
     pub(in crate::runtime) has_round: AtomicBool,
     /// Threads that were started and have not run yet.
     starting: AtomicUsize,
+    /// Whether one worker is to sleep: [`ThreadPoolEffect::Rest`].
+    must_rest: AtomicBool,
     /// Whether all threads end.
     down: AtomicBool,
     computing: ComputingWorkers,
@@ -178,6 +180,7 @@ impl WorkerLoop<'_> {
         if self.ahead_of_tasks >= AHEAD_MAX {
             self.ahead_of_tasks = 0;
             context::hand_over();
+            self.rest_if_requested();
             // Turns can run without a free permit, so that none may be left for tasks.
             if !self.permit && self.node.run_queue.free_permits() < 0 && self.node.run_queue.has_tasks() {
                 self.node.run_queue.force_permit();
@@ -212,6 +215,19 @@ impl WorkerLoop<'_> {
             return false;
         }
         self.node.config.cluster.as_ref().is_some_and(|cluster| cluster.help(self.node))
+    }
+
+    /// The monitor wakes this worker again if work stalls.
+    fn rest_if_requested(&mut self) {
+        let must_rest = &self.node.threads.must_rest;
+        if must_rest.load(Ordering::Relaxed) && must_rest.swap(false, Ordering::Relaxed) {
+            self.leave_permit();
+            self.node.run_queue.announce_sleep(self.worker, None);
+            if !self.node.is_down() {
+                thread::park_timeout(IDLE_MAX);
+            }
+            self.node.run_queue.retract_sleep(self.worker);
+        }
     }
 
     /// Runs `own` or a queued task, if a permit is free.
@@ -352,14 +368,21 @@ pub fn spawn_monitor(node: &Arc<Engine>, limits: ThreadPoolLimits) -> std::io::R
         let mut core = ThreadPoolCore::new(if is_worker { limits.for_worker() } else { limits });
         let mut effects = Vec::new();
         let refused = LogRateLimit::new(1, REFUSED_LINE_EVERY);
+        let began = Instant::now();
         while !ours.is_down() {
-            tick(&ours, &mut core, &mut effects, &refused);
+            tick(&ours, began, &mut core, &mut effects, &refused);
         }
     })?;
     Ok(())
 }
 
-fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadPoolEffect>, refused: &LogRateLimit) {
+fn tick(
+    node: &Arc<Engine>,
+    began: Instant,
+    core: &mut ThreadPoolCore,
+    effects: &mut Vec<ThreadPoolEffect>,
+    refused: &LogRateLimit,
+) {
     let run_queue = &node.run_queue;
     node.settle_permits();
     node.threads.resumed.on_tick(node);
@@ -381,9 +404,14 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
         lifo_slot_moved,
         has_round: node.threads.has_round.swap(false, Ordering::Relaxed),
         lead: node.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
+        tally: (core.wants_tally() && node.config.cluster.is_none())
+            .then(|| Tally { at: began.elapsed(), ended: node.stats().tasks_finished }),
     };
     if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
         view.computing = node.threads.computing.count(view.cpus + 1);
+    }
+    if view.tally.is_some() {
+        node.threads.must_rest.store(false, Ordering::Relaxed);
     }
     core.on_tick(view, effects);
     for effect in effects.drain(..) {
@@ -398,6 +426,7 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
                     }
                 }
             }
+            ThreadPoolEffect::Rest => node.threads.must_rest.store(true, Ordering::Relaxed),
             ThreadPoolEffect::AtLimit => {
                 tracing::error!(
                     threads = view.threads,

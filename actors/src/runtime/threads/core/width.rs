@@ -1,0 +1,115 @@
+//! Decides how many workers run the turns of actors.
+//!
+//! A call that passes to another core costs several cache misses, which is more than a brief method takes. So actors that only exchange
+//! messages are fastest on one thread, while independent ones gain from each core. The queues do not show which case applies.
+//! This core finds out by *trials*: for one window of ticks it allows one worker more or less, and keeps the better number. After each
+//! trial that loses, the pause before the next one doubles. Long calls always gain from further workers, so they need no trial.
+
+use std::time::Duration;
+
+/// The ticks over which a rate is measured.
+pub(super) const WINDOW_TICKS: u32 = 8;
+/// Below this number of calls in a second, their passing between cores does not matter. Above it, they count as *brief*.
+const BRIEF_RATE: f64 = 400_000.0;
+/// A further worker must add this share of the rate of one worker.
+const GAIN_MIN: f64 = 0.2;
+/// The windows between two trials.
+const PAUSE_MIN: u32 = 4;
+const PAUSE_MAX: u32 = 128;
+
+/// What the engine has done until some moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    pub at: Duration,
+    /// The number of calls and tasks that have ended.
+    pub ended: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Width {
+    /// The number of workers that should be awake for brief calls. `None` if calls are long or rare.
+    limit: Option<usize>,
+    latest: Tally,
+    /// During a trial: the limit and the rate before it.
+    before: Option<(usize, f64)>,
+    tries_more: bool,
+    pause: u32,
+    windows_left: u32,
+}
+
+impl Width {
+    pub(super) fn limit(&self) -> Option<usize> {
+        self.limit
+    }
+
+    /// A window has ended, and `awake` workers are not asleep.
+    pub(super) fn on_window(&mut self, now: Tally, awake: usize, cpus: usize) {
+        let earlier = std::mem::replace(&mut self.latest, now);
+        let rate =
+            now.ended.saturating_sub(earlier.ended) as f64 / now.at.saturating_sub(earlier.at).as_secs_f64().max(1e-6);
+        let limit = self.limit.unwrap_or(awake).max(1);
+        self.limit = match self.before.take() {
+            Some(before) => Some(self.judge(before, (limit, rate))),
+            None if rate < BRIEF_RATE => {
+                (self.pause, self.windows_left, self.tries_more) = (0, 0, false);
+                None
+            }
+            None if self.windows_left > 0 || limit.max(cpus) == 1 => {
+                self.windows_left = self.windows_left.saturating_sub(1);
+                Some(limit)
+            }
+            None => {
+                self.tries_more = limit == 1 || (self.tries_more && limit < cpus);
+                self.before = Some((limit, rate));
+                Some(if self.tries_more { limit + 1 } else { limit - 1 })
+            }
+        };
+    }
+
+    /// Returns the better of two limits, each with its rate.
+    fn judge(&mut self, before: (usize, f64), tried: (usize, f64)) -> usize {
+        let (fewer, more) = if self.tries_more { (before, tried) } else { (tried, before) };
+        let (best, _) = if more.1 > fewer.1 * (1.0 + GAIN_MIN / fewer.0 as f64) { more } else { fewer };
+        let goes_on = best == tried.0 && best > 1;
+        self.pause = if goes_on { 0 } else { (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX) };
+        self.windows_left = self.pause;
+        self.tries_more ^= !goes_on;
+        best
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of workers in each of 1,000 windows of a millisecond, if that many end `calls` in one.
+    fn widths(cpus: usize, calls: impl Fn(u32, usize) -> u64) -> Vec<usize> {
+        let mut width = Width::default();
+        let mut now = Tally::default();
+        let step = |window| {
+            let awake = width.limit().unwrap_or(cpus);
+            now = Tally { at: now.at + Duration::from_millis(1), ended: now.ended + calls(window, awake) };
+            width.on_window(now, awake, cpus);
+            awake
+        };
+        (0..1_000).map(step).collect()
+    }
+
+    fn share_of(width: usize, all: &[usize]) -> f64 {
+        all.iter().filter(|awake| **awake == width).count() as f64 / all.len() as f64
+    }
+
+    #[test]
+    fn brief_calls_get_as_many_workers_as_gain() {
+        for (cpus, useful) in [(1, 1), (2, 1), (2, 2), (8, 1), (8, 3), (8, 8), (64, 1), (64, 20)] {
+            let all = widths(cpus, |_, awake| 4_000 * awake.min(useful) as u64);
+            assert!(share_of(useful, &all[200..]) > 0.95, "{useful} of {cpus}: {all:?}");
+        }
+    }
+
+    #[test]
+    fn long_calls_get_all_workers_at_once() {
+        let all = widths(8, |window, awake| if window < 500 { 4_000 } else { 40 * awake as u64 });
+        assert_eq!((all[500], share_of(8, &all[502..])), (1, 1.0));
+    }
+}
