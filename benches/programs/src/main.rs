@@ -26,6 +26,12 @@ enum Section {
         /// Only the programs with this text in their names
         #[arg(default_value = "")]
         only: String,
+        /// The microseconds of work for each message; one table for each
+        #[arg(long, value_delimiter = ',', default_values_t = actors::WORK_US)]
+        work_us: Vec<u32>,
+        /// Without the peers, for a profiler
+        #[arg(long)]
+        alone: bool,
     },
     /// `f.map` beside rayon
     Map,
@@ -58,11 +64,13 @@ fn main() -> Outcome<()> {
     let Arguments { quick, section } = Arguments::parse();
     let effort = if quick { Effort { runs: 1, divisor: 100 } } else { Effort { runs: 5, divisor: 1 } };
     match section {
-        Some(Section::Actors { only }) => actors::run(effort, &only),
+        Some(Section::Actors { only, work_us, alone }) => actors::run(effort, &only, &work_us, alone),
         Some(Section::Map) => map::run(effort),
         Some(Section::Idle) => idle::run(effort),
         Some(Section::Instructions) => instructions::compare(),
         Some(Section::Counted { operation }) => instructions::repeat(operation),
-        None => actors::run(effort, "").and_then(|()| map::run(effort)).and_then(|()| idle::run(effort)),
+        None => actors::run(effort, "", &actors::WORK_US, false)
+            .and_then(|()| map::run(effort))
+            .and_then(|()| idle::run(effort)),
     }
 }

@@ -13,15 +13,21 @@ use actinic::{remote, LocalOnce, Runtime};
 use super::{Behaviour, Note, Post, Program};
 use crate::Outcome;
 
-type Runner = fn(Program) -> Outcome<Duration>;
+pub(super) type Runner = fn(Program) -> Outcome<Duration>;
 
-pub(super) const SYSTEMS: [(&str, Runner); 5] = [
+pub(super) const SYSTEMS: [(&str, Runner); 7] = [
     ("Actinic", on_actinic),
     ("Actix, one thread", |program| on_actix(program, 1)),
-    ("Actix", |program| on_actix(program, std::thread::available_parallelism()?.get())),
-    ("kameo", on_kameo),
-    ("ractor", on_ractor),
+    ("Actix", |program| on_actix(program, cores()?)),
+    ("kameo, one thread", |program| on_kameo(program, 1)),
+    ("kameo", |program| on_kameo(program, cores()?)),
+    ("ractor, one thread", |program| on_ractor(program, 1)),
+    ("ractor", |program| on_ractor(program, cores()?)),
 ];
+
+fn cores() -> Outcome<usize> {
+    Ok(std::thread::available_parallelism()?.get())
+}
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -141,8 +147,8 @@ impl kameo::message::Message<Note> for Player {
     }
 }
 
-fn on_kameo(program: Program) -> Outcome<Duration> {
-    let tokio = tokio::runtime::Runtime::new()?;
+fn on_kameo(program: Program, threads: usize) -> Outcome<Duration> {
+    let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
     let _entered = tokio.enter();
     timed(program, |players| {
         let start = |player| <Player as kameo::actor::Spawn>::spawn_with_mailbox(player, kameo::mailbox::unbounded());
@@ -173,8 +179,8 @@ impl ractor::Actor for InRactor {
     }
 }
 
-fn on_ractor(program: Program) -> Outcome<Duration> {
-    let tokio = tokio::runtime::Runtime::new()?;
+fn on_ractor(program: Program, threads: usize) -> Outcome<Duration> {
+    let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
     timed(program, |players| {
         let start = |player| Ok(tokio.block_on(ractor::Actor::spawn(None, InRactor, player))?.0);
         let all = players.into_iter().map(start).collect::<Outcome<Vec<_>>>()?;
