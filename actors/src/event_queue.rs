@@ -22,6 +22,14 @@ pub struct Doorbell;
 /// run in between.
 const BATCH: usize = 1_024;
 
+/// When the actor must see an event. The order of the events does not depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Due {
+    Now,
+    /// With the next event that is due now, or at the next [`EventQueue::flush`]. It saves a wake-up for each event.
+    Soon,
+}
+
 pub struct EventQueue<E> {
     queue: SegQueue<E>,
     /// Whether a doorbell is on its way. Every write is a swap: so a drain synchronizes with each push that sent no doorbell,
@@ -60,13 +68,17 @@ impl<E> EventQueue<E> {
     }
 
     pub fn push(&self, event: E) {
+        self.push_due(event, Due::Now);
+    }
+
+    pub fn push_due(&self, event: E, due: Due) {
         self.queue.push(event);
         // Pairs with the fence in `disconnect`: either this thread sees the flag, or a later drain sees the event.
         fence(Ordering::SeqCst);
         if self.closed.load(Ordering::Relaxed) {
             return self.drop_all();
         }
-        if !self.rung.swap(true, Ordering::AcqRel) {
+        if due == Due::Now && !self.rung.swap(true, Ordering::AcqRel) {
             self.ring();
         }
     }
@@ -94,6 +106,11 @@ impl<E> EventQueue<E> {
                 None => return,
             }
         }
+        self.flush();
+    }
+
+    /// Notifies the actor if events wait.
+    pub fn flush(&self) {
         if !self.queue.is_empty() && !self.rung.swap(true, Ordering::AcqRel) {
             self.ring();
         }

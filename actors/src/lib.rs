@@ -78,4 +78,4 @@ mod text;
 mod thread_safe;
 mod ticks;
 
-pub use self::sync::{BriefMutex, Yield};
+pub use self::sync::{Backoff, BriefMutex};

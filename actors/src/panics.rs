@@ -69,25 +69,8 @@ fn precede_hook(passes_all: bool) {
 ///
 /// # Errors
 /// The panic, with its message and location.
-#[inline]
-pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
-    let mut f = Some(f);
-    let mut result = None;
-    let caught = catch_erased(&mut || {
-        if let Some(f) = f.take() {
-            result = Some(f());
-        }
-    });
-    match (caught, result) {
-        (Err(panic), _) => Err(panic),
-        (Ok(()), Some(result)) => Ok(result),
-        (Ok(()), None) => unreachable!("invariant: the closure has returned"),
-    }
-}
-
-/// Not generic, since each remote function catches at several places. The optimiser removes the indirection.
 #[inline(always)]
-fn catch_erased(f: &mut dyn FnMut()) -> Result<(), Panic> {
+pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
     struct Unguard;
     impl Drop for Unguard {
         #[inline]

@@ -11,19 +11,28 @@ pub(crate) use crossbeam::{deque, queue::SegQueue};
 pub(crate) use parking_lot::{Condvar, Mutex, RwLock};
 
 /// A lock that is held for a few instructions, and is rarely contended. Its release is a plain store, so it needs one atomic operation
-/// where a `Mutex` needs two. A thread that finds it locked yields.
-pub type BriefMutex<T> = spin::mutex::SpinMutex<T, Yield>;
+/// where a `Mutex` needs two. A thread that finds it locked [backs off](Backoff).
+pub type BriefMutex<T> = spin::mutex::SpinMutex<T, Backoff>;
 
-pub struct Yield;
+pub(crate) use spin::mutex::SpinMutexGuard as BriefGuard;
 
-impl spin::RelaxStrategy for Yield {
+/// Mostly spins. From time to time it yields or sleeps, since the holder of the lock may be waiting for a processor.
+pub struct Backoff;
+
+impl spin::RelaxStrategy for Backoff {
+    #[cold]
     fn relax() {
-        thread::yield_now();
+        thread_local!(static STEPS: std::cell::Cell<u32> = const { std::cell::Cell::new(1) });
+        match STEPS.replace(STEPS.get().wrapping_add(1)) {
+            step if step % 4_096 == 0 => thread::sleep(std::time::Duration::from_micros(1)),
+            step if step % 32 == 0 => thread::yield_now(),
+            _ => std::hint::spin_loop(),
+        }
     }
 }
 
 /// A value that is written once, with one atomic operation.
-pub(crate) struct OnceLock<T>(spin::once::Once<T, Yield>);
+pub(crate) struct OnceLock<T>(spin::once::Once<T, Backoff>);
 
 impl<T> OnceLock<T> {
     pub(crate) fn new() -> Self {

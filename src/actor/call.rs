@@ -27,7 +27,7 @@ use actinic_actors::{
         context,
         engine::Engine,
         shutdown,
-        task::{CallsBefore, TaskEncoder, TaskState},
+        task::{CallsBefore, TaskEncoder, TaskHead, TaskState},
         WireForm,
     },
 };
@@ -165,8 +165,6 @@ impl Envelope {
     }
 }
 
-const IN_MAILBOX: &str = "invariant: only calls to this process enter a mailbox";
-
 impl dyn AnyCall {
     #[inline]
     pub(crate) fn cell(&self) -> &dyn AnyCell {
@@ -179,37 +177,44 @@ impl dyn AnyCall {
     }
 
     /// The parameters. After a crash, the actor may return the call to its mailbox, so the arguments are kept for that.
-    #[inline]
+    #[inline(never)]
     fn params(&self, envelope: &Envelope) -> Option<Result<Params<'_>, TaskError>> {
         self.cell().params(self.head().attempts() < envelope.max_task_retries())
     }
 
     /// See [`Call::run`].
-    fn run_now(&self, this: &Arc<dyn Call>, state: StateRef<'_>) -> Ran {
-        let envelope = self.envelope();
-        let node = match &envelope.route {
-            Route::Mailbox { actor, .. } => actor.node(),
-            Route::Attempt(_) => return Hosted::run(self.shared(this), state),
-            _ => unreachable!("{IN_MAILBOX}"),
+    fn run_now(&self, head: &TaskHead, envelope: &Envelope, this: &Arc<dyn Call>, state: StateRef<'_>) -> Ran {
+        let Route::Mailbox { actor, .. } = &envelope.route else { return Hosted::run(self.shared(this), state) };
+        let params = match head.has_plain_args() && envelope.max_task_retries() == 0 {
+            true => Params::InSlot(self.args()),
+            false => match self.params(envelope) {
+                Some(Ok(params)) => params,
+                failed => {
+                    failed.into_iter().for_each(|error| self.end(actor.node(), error.map(drop)));
+                    return Ran::Done;
+                }
+            },
         };
-        let params = match self.params(envelope) {
-            Some(Ok(params)) => params,
-            Some(Err(error)) => {
-                self.end(node, Err(error));
-                return Ran::Done;
-            }
-            None => return Ran::Done,
-        };
-        let cell = self.cell();
-        let ran = panics::catch(|| match cell.observed(|| envelope.method.run(state, params)) {
-            Body::Now(given) => Ok(cell.fill(node, given)),
-            Body::Deferred(deferred) => Err(deferred),
-            Body::Later(_) => Ok(Err(errors::dropped_reply(self.head()))),
-        });
-        match ran {
-            Ok(Ok(filled)) => self.end(node, filled),
-            Ok(Err(deferred)) => self.shared(this).defer(node, deferred),
-            Err(panic) => return Ran::Crashed(panic),
+        match panics::catch(
+            #[inline(always)]
+            || self.cell().observed(|| envelope.method.run(state, params)),
+        ) {
+            Ok(Body::Now(Ok(value))) if value.is::<()>() && actor.end_if_unread(this, head) => Ran::Done,
+            Ok(body) => self.end_with(actor.node(), this, body),
+            Err(panic) => Ran::Crashed(panic.into()),
+        }
+    }
+
+    /// Ends the call of a synchronous method, unless it has a `Reply`. After a crash, the results are still empty.
+    #[inline(never)]
+    fn end_with(&self, node: &Arc<Engine>, this: &Arc<dyn Call>, body: Body<AnyValue>) -> Ran {
+        match body {
+            Body::Now(given) => match panics::catch(|| self.cell().fill(node, given)) {
+                Ok(filled) => self.end(node, filled),
+                Err(panic) => return Ran::Crashed(panic.into()),
+            },
+            Body::Deferred(deferred) => self.shared(this).defer(node, deferred),
+            Body::Later(_) => self.end(node, Err(errors::dropped_reply(self.head()))),
         }
         Ran::Done
     }
@@ -217,11 +222,8 @@ impl dyn AnyCall {
     /// See [`Call::start`].
     fn run_later(self: Arc<Self>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
         let envelope = self.envelope();
-        let node = match &envelope.route {
-            Route::Mailbox { actor, .. } => actor.node().clone(),
-            Route::Attempt(_) => return Box::pin(Hosted::run_async(self, state)),
-            _ => unreachable!("{IN_MAILBOX}"),
-        };
+        let Route::Mailbox { actor, .. } = &envelope.route else { return Box::pin(Hosted::run_async(self, state)) };
+        let node = actor.node().clone();
         let started =
             self.params(envelope).map(|params| Ok(self.cell().observed_later(envelope.method.start(state, params?))));
         // The call keeps its future until it ends, so it may end only once it has one.

@@ -377,7 +377,8 @@ fn register(
 ) -> Result<Option<AnyHandle>> {
     let spec = spec_of(class, node, id, creation_task, options, checkpoint_every);
     if spec.name.is_none() {
-        return node.gcs.register_actor(spec, IfExists::Fail).map(|_| None).map_err(Error::Gcs);
+        node.gcs.actor_created(spec, node.urgency_of(options, false));
+        return Ok(None);
     }
     let namespace = options.namespace.clone().unwrap_or_default();
     let mut until = Instant::now() + DEATH_PATIENCE;

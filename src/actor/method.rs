@@ -137,8 +137,8 @@ pub(crate) struct Signature {
 
 /// The user's code.
 enum Code {
-    Exclusive(fn(&mut dyn Any, Params<'_>) -> Result<Body<AnyValue>, TaskError>),
-    Shared(fn(&dyn Any, Params<'_>) -> Result<Body<AnyValue>, TaskError>),
+    Exclusive(fn(&mut dyn Any, Params<'_>) -> Body<AnyValue>),
+    Shared(fn(&dyn Any, Params<'_>) -> Body<AnyValue>),
     Async(fn(Arc<dyn AnyState>, Params<'_>) -> Result<AnyFuture, TaskError>),
 }
 
@@ -153,12 +153,14 @@ impl MethodEntry {
             let code = if M::INFO.is_async {
                 Code::Async(|state, params| Ok(erased_future(M::start(state.typed(), params.take::<M::Args>()?))))
             } else if M::INFO.exclusive {
-                Code::Exclusive(|state, params| {
-                    Ok(M::run(state.downcast_mut().expect(OWN_STATE), params.take::<M::Args>()?).erased())
+                Code::Exclusive(|state, params| match params.take::<M::Args>() {
+                    Ok(params) => M::run(state.downcast_mut().expect(OWN_STATE), params).erased(),
+                    Err(error) => Body::Now(Err(error.into())),
                 })
             } else {
-                Code::Shared(|state, params| {
-                    Ok(M::run_shared(state.downcast_ref().expect(OWN_STATE), params.take::<M::Args>()?).erased())
+                Code::Shared(|state, params| match params.take::<M::Args>() {
+                    Ok(params) => M::run_shared(state.downcast_ref().expect(OWN_STATE), params).erased(),
+                    Err(error) => Body::Now(Err(error.into())),
                 })
             };
             Self {
@@ -181,15 +183,14 @@ impl MethodEntry {
     }
 
     /// Runs a synchronous method.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn run(&self, state: StateRef<'_>, params: Params<'_>) -> Body<AnyValue> {
-        let body = match (&self.code, state) {
+        match (&self.code, state) {
             (Code::Exclusive(run), StateRef::Exclusive(state)) => run(state, params),
             (Code::Shared(run), StateRef::Exclusive(state)) => run(state, params),
             (Code::Shared(run), StateRef::Shared(state)) => run(state, params),
             _ => unreachable!("invariant: a method runs as its `MethodInfo` says"),
-        };
-        body.unwrap_or_else(|error| Body::Now(Err(error.into())))
+        }
     }
 
     /// Starts an `async` or streaming method.
@@ -207,7 +208,7 @@ impl MethodEntry {
 
 /// Calls the method `M` of the actor behind `handle`.
 pub fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> <M::Out as Output>::Refs {
-    cell::call_as::<M::Args, M::Out>(handle.place(), const { MethodEntry::of::<M>() }, args)
+    cell::call_as::<M::Args, M::Out>(&handle.0, const { MethodEntry::of::<M>() }, args)
 }
 
 fn send<M: Method>(sender: Sender, args: M::Args) -> ObjectRef<()> {

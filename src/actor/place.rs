@@ -37,6 +37,20 @@ pub(super) enum Referent {
     Entity(Arc<EntityRef>),
 }
 
+impl Referent {
+    #[inline]
+    pub(crate) fn place(&self) -> Result<Place<'_>, TaskError> {
+        match self {
+            Referent::Entity(entity) => Ok(Place::Entity(entity)),
+            Referent::Actor(actor) => match &actor.place {
+                HeldPlace::Here(cell) => Ok(Place::Here(cell)),
+                HeldPlace::There(remote) => Ok(Place::There(remote)),
+                HeldPlace::Nowhere(error) => Err(error.clone()),
+            },
+        }
+    }
+}
+
 /// It counts as one handle of its actor.
 pub(super) struct HeldActor {
     place: HeldPlace,
@@ -114,14 +128,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     #[inline]
     pub(crate) fn place(&self) -> Result<Place<'_>, TaskError> {
-        match &self.0 {
-            Referent::Entity(entity) => Ok(Place::Entity(entity)),
-            Referent::Actor(actor) => match &actor.place {
-                HeldPlace::Here(cell) => Ok(Place::Here(cell)),
-                HeldPlace::There(remote) => Ok(Place::There(remote)),
-                HeldPlace::Nowhere(error) => Err(error.clone()),
-            },
-        }
+        self.0.place()
     }
 
     /// `None` for an entity.

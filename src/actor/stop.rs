@@ -17,7 +17,10 @@ use futures::future::{self, BoxFuture};
 
 use crate::{
     actor::method::{Method, MethodEntry},
-    actor::{call::cell::call_as, AnyHandle, Place},
+    actor::{
+        call::{cell::TypedDraft, submit},
+        AnyHandle, Place,
+    },
     runtime::services::Services,
     task::output::Single,
     task::task_cell::{Body, Given},
@@ -72,9 +75,11 @@ impl Method for Stop {
 
 /// Sends the request. It is essential, since the calls that wait for the start of the actor have a limit.
 pub(crate) fn send(actor: &Arc<RemoteActor>) {
-    drop(context::with_essential_calls(|| {
-        call_as::<(), Single<()>>(Ok(Place::There(actor)), MethodEntry::of::<Stop>(), ())
-    }));
+    let _ = context::with_essential_calls(|| {
+        context::with_thread(|thread| {
+            submit::to_process(thread, actor, &mut TypedDraft::<(), Single<()>>::new(MethodEntry::of::<Stop>(), ()))
+        })
+    });
 }
 
 /// Stops the actor. The answer is that of any call to a stopped actor.
@@ -86,4 +91,16 @@ pub(super) fn import(
     let (actor, method, reason) = (cell.label().to_owned(), "stop".to_owned(), "it was stopped".to_owned());
     cell.stop();
     Err(TaskErrorKind::ActorDied { actor, method, reason }.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use actinic_gcs::FunctionId;
+
+    use super::{Method, Stop};
+
+    #[test]
+    fn a_stop_has_the_id_that_released_workers_expect() {
+        assert_eq!(Stop::id(), FunctionId::of("actinic::actor::stop::Stop", ""));
+    }
 }

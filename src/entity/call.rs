@@ -25,6 +25,7 @@ use crate::actor::call::{cell::Draft, submit};
 impl EntityRef {
     /// # Errors
     /// Why no call was created.
+    #[inline(never)]
     pub(crate) fn call(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
         if draft.method().entity.is_none() {
             return Err(self.unsupported("a method of another class"));

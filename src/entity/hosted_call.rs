@@ -138,6 +138,7 @@ impl Hosted {
     }
 
     /// Runs a synchronous method.
+    #[inline(never)]
     pub(crate) fn run(call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {
         let run = Run::of(&call);
         let earlier = run.hosted.earlier_version().filter(|_| run.method.info.exclusive);
@@ -157,7 +158,7 @@ impl Hosted {
             let body = method(StateRef::Exclusive(state), params);
             run.commit(attempt, event, Some(state), body);
         });
-        ran.map_or_else(Ran::Crashed, |()| Ran::Done)
+        ran.map_or_else(|panic| Ran::Crashed(panic.into()), |()| Ran::Done)
     }
 
     pub(crate) async fn run_async(call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) {

@@ -115,7 +115,7 @@ pub struct TaskCell<K, A: ArgSet, O: Output> {
 }
 
 impl<K, A: ArgSet, O: Output> TaskCell<K, A, O> {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(head: TaskHead, kind: K, args: Option<A>) -> Arc<Self> {
         Arc::new(Self { out: O::new(head.id, head.options.as_deref()), head, kind, args: ArgSlot::new(args) })
     }
@@ -190,6 +190,7 @@ where
     }
 
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
+        self.head.mark_watched();
         self.out.0.register(waiter)
     }
 

@@ -24,6 +24,7 @@ use std::{
 use actinic_gcs::{ActorId, NodeId, ObjectId, PlacementGroupId, TaskId};
 use parking_lot::RwLock;
 
+pub(super) use self::cpu::has_no_cpu;
 use self::cpu::Suspended;
 pub use self::cpu::{cpu, cpu_of, is_polled_with, lend_cpu, poll_with, with_cpu, with_permit, Cpu, PendingAwait};
 use crate::{
@@ -314,16 +315,21 @@ fn keep(state: Rc<ThreadState>) {
 }
 
 /// The state of this thread, if it has one.
-#[inline]
-fn state() -> Option<Rc<ThreadState>> {
+#[inline(always)]
+pub(super) fn state() -> Option<Rc<ThreadState>> {
     THREAD.try_with(|thread| thread.borrow().clone()).ok().flatten()
 }
 
 /// Runs `f` with the frames of this thread. A thread that is ending may have lost its thread-local state; then the result is the
 /// default.
-#[inline]
+#[inline(always)]
 fn with_stack<R: Default>(f: impl FnOnce(&mut Vec<Frame>) -> R) -> R {
-    STACK.try_with(|stack| f(&mut stack.borrow_mut())).unwrap_or_default()
+    STACK
+        .try_with(
+            #[inline(always)]
+            |stack| f(&mut stack.borrow_mut()),
+        )
+        .unwrap_or_default()
 }
 
 /// Moves work from this thread's LIFO slot to the shared queue.
@@ -352,7 +358,7 @@ pub fn leave(node: &Arc<Engine>) {
 ///
 /// # Errors
 /// `NoRuntime` if no runtime is running.
-#[inline]
+#[inline(always)]
 pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError> {
     match running_state() {
         Ok(state) => Ok(f(&state)),
@@ -364,7 +370,7 @@ pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError>
 ///
 /// # Errors
 /// As [`with_thread`].
-#[inline]
+#[inline(always)]
 pub fn running_state() -> Result<Rc<ThreadState>, TaskError> {
     state().filter(|state| !state.node.is_down()).map_or_else(join_latest, Ok)
 }
@@ -419,10 +425,17 @@ pub fn pop_frame() -> Option<Frame> {
 /// Pushes the frame that `frame` creates. It is built in place, which saves several copies for each task.
 #[inline(always)]
 fn push_new_frame(frame: impl FnOnce() -> Frame) {
-    with_stack(|stack| {
-        stack.extend(std::iter::once_with(frame));
-        stack.last().into_iter().for_each(log_label::begins);
-    });
+    with_stack(
+        #[inline(always)]
+        |stack| {
+            stack.reserve(1);
+            // With this check, the compiler needs no copy of the frame for the case that `push` allocates.
+            if stack.len() < stack.capacity() {
+                stack.push(frame());
+            }
+            stack.last().into_iter().for_each(log_label::begins);
+        },
+    );
 }
 
 /// Pushes the frame for a new run of `task`.
@@ -431,11 +444,28 @@ pub fn begin_task(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) {
     push_new_frame(|| Frame::of(task, gpus));
 }
 
+/// As [`begin_task`], for a caller that has the head of `task`.
+#[inline(always)]
+pub(super) fn begin_run(head: &TaskHead, task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) {
+    let seed = head.seed();
+    push_new_frame(
+        #[inline(always)]
+        || Frame { seed, task: Some(task), gpus, ..Frame::of_callback(head.id, head.function()) },
+    );
+}
+
 /// As [`pop_frame`], for a task that has ended.
-#[inline]
+#[inline(always)]
 pub fn end_task() {
     // Dropped afterwards, since the last reference to a task runs user code.
-    let _task = with_stack(|stack| stack.pop().and_then(|frame| frame.task));
+    let _task = with_stack(
+        #[inline(always)]
+        |stack| {
+            let task = stack.last_mut()?.task.take();
+            stack.pop();
+            task
+        },
+    );
     log_label::ends();
 }
 
@@ -600,19 +630,22 @@ pub struct NewCall {
 #[inline(always)] // Built in place.
 pub fn next_call(thread: &ThreadState) -> NewCall {
     let driver = &thread.node.driver;
-    let of_frame = with_stack(|stack| {
-        let frame = stack.last_mut()?;
-        frame.children += 1;
-        let (caller, may_be_unlisted) = match frame.task.as_ref().map(|task| task.head()) {
-            Some(head) if head.is_plain_call() => {
-                frame.has_unlinked_calls = true;
-                (TaskId(head.actor().0), true)
-            }
-            _ if frame.id == driver.id() => (thread.caller, true),
-            task => (frame.caller(), task.is_none()),
-        };
-        Some(NewCall { id: frame.seed.child(frame.children), parent: frame.id, caller, may_be_unlisted })
-    });
+    let of_frame = with_stack(
+        #[inline(always)]
+        |stack| {
+            let frame = stack.last_mut()?;
+            frame.children += 1;
+            let (caller, may_be_unlisted) = match frame.task.as_ref().map(|task| task.head()) {
+                Some(head) if head.is_plain_call() => {
+                    frame.has_unlinked_calls = true;
+                    (TaskId(head.actor().0), true)
+                }
+                _ if frame.id == driver.id() => (thread.caller, true),
+                task => (frame.caller(), task.is_none()),
+            };
+            Some(NewCall { id: frame.seed.child(frame.children), parent: frame.id, caller, may_be_unlisted })
+        },
+    );
     of_frame.unwrap_or_else(|| NewCall {
         id: driver.next_child(),
         parent: driver.id(),
@@ -677,6 +710,7 @@ pub fn next_group(node: &Engine) -> PlacementGroupId {
 
 /// Removes the work that this thread submitted last, if it is still in the slot.
 #[must_use]
+#[inline]
 pub fn take_lifo_slot() -> Option<Work> {
     THREAD.try_with(|state| state.borrow().as_ref().and_then(|state| state.lifo_slot.take())).ok().flatten()
 }

@@ -10,6 +10,7 @@ use std::sync::{
 
 use crate::error::TaskError;
 use crate::runtime::{
+    context,
     engine::Engine,
     slot::{Dependent, Waiter},
     task::{Task, TaskKind},
@@ -62,20 +63,9 @@ impl Dependent for Edge {
 
     fn dependency_ready(self: Arc<Self>) {
         if self.missing.one_ready() {
-            let task = self.task.clone();
-            let node = self.node.clone();
             // The LIFO slot of this thread keeps a chain of tasks on one worker thread.
-            let mut given = Some(task);
-            let _ = crate::runtime::context::with_thread(|thread| {
-                if Arc::ptr_eq(&thread.node, &node) {
-                    if let Some(task) = given.take() {
-                        node.ready(task, Some(thread));
-                    }
-                }
-            });
-            if let Some(task) = given {
-                node.ready(task, None);
-            }
+            let thread = context::running_state().ok().filter(|thread| Arc::ptr_eq(&thread.node, &self.node));
+            self.node.ready(self.task.clone(), thread.as_deref());
         }
     }
 }

@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 
 use crate::{
     error::TaskError,
+    event_queue::Due,
     gcs::client::GcsPort,
+    options::{ActorOptions, Lifetime},
     runtime::{
         actor::Directory,
         cluster_port::ClusterPort,
@@ -265,6 +267,25 @@ impl Engine {
             thread.counters.add(crate::runtime::counters::Count::TasksSubmitted, 1);
         }
         self.observer.statistics.record(head);
+    }
+
+    /// When the runtime's own actors must learn of the start of an actor. Nothing waits for that after the first start of an ordinary
+    /// actor, so the monitor passes these events on in batches.
+    #[must_use]
+    pub fn urgency_of(&self, options: &ActorOptions, is_restart: bool) -> Due {
+        let is_ordinary = options.name.is_none() && options.supervisor.is_none() && options.lifetime == Lifetime::Job;
+        if is_ordinary && !is_restart && !self.threads.are_simulated {
+            Due::Soon
+        } else {
+            Due::Now
+        }
+    }
+
+    /// Passes on everything that is [due soon](Due::Soon). The monitor calls it at each tick.
+    pub(super) fn announce_new_actors(self: &Arc<Self>) {
+        self.actors.start_user_actors(self);
+        self.supervisor.pass_on();
+        self.gcs.pass_on();
     }
 
     /// Whether a new call may stay out of the registry. A drain, a shutdown and the record of the run need each call at once.

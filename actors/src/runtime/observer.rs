@@ -150,12 +150,15 @@ impl Observer {
     /// An attempt starts on this thread.
     #[inline]
     pub fn on_start(&self, head: &TaskHead) {
-        let is_excluded = || head.run_mark() == RunMark::Untimed && matches!(head.kind(), TaskKind::Method(_));
-        head.set_run_mark(if !self.starts.is_empty() && !is_excluded() && self.starts.take() {
-            self.stamp()
-        } else {
-            RunMark::Untimed
-        });
+        match self.starts.is_empty() {
+            true => head.set_run_mark(RunMark::Untimed),
+            false => self.start_with_event(head),
+        }
+    }
+
+    fn start_with_event(&self, head: &TaskHead) {
+        let is_excluded = head.run_mark() == RunMark::Untimed && matches!(head.kind(), TaskKind::Method(_));
+        head.set_run_mark(if !is_excluded && self.starts.take() { self.stamp() } else { RunMark::Untimed });
     }
 
     /// A call is about to run inline. If such calls have used their share of the events, it gets none.
@@ -192,6 +195,19 @@ impl Observer {
         });
     }
 
+    /// Counts a successful call without an event, and its empty result. Returns `false` if this thread belongs to another engine.
+    pub(super) fn count_unread(&self, head: &TaskHead) -> bool {
+        let Some(thread) = context::state().filter(|thread| std::ptr::eq(self, &thread.node.observer)) else {
+            return false;
+        };
+        thread.counters.add(Count::TasksFinished, 1);
+        thread.counters.add(Count::Objects, 1);
+        let tallies = thread.counters.functions.of(head.function());
+        tallies.add(Tally::Finished, 1);
+        tallies.add(Tally::Dropped, 1);
+        true
+    }
+
     /// As [`Observer::on_end`], on any thread and without the statistics of the runtime.
     pub fn on_end_elsewhere(&self, head: &TaskHead, ending: Ending<'_>) {
         self.record(&self.shared_counters.lock(), head, ending);
@@ -207,9 +223,12 @@ impl Observer {
 
     /// The constructor of an actor has run. Each life counts.
     pub(super) fn on_constructed(&self, head: &TaskHead, node: &str, failure: Option<&str>) {
-        let (task, node) = (head.function().to_string(), node.to_owned());
-        let error =
-            failure.map(|message| TaskErrorKind::Failed { task, node, message: message.into(), causes: vec![] });
+        let error = failure.map(|message| TaskErrorKind::Failed {
+            task: head.function().to_string(),
+            node: node.to_owned(),
+            message: message.into(),
+            causes: vec![],
+        });
         self.on_end_elsewhere(head, error.map(TaskError::from).as_ref().map_or(Ending::Finished, Ending::Failed));
     }
 

@@ -84,12 +84,12 @@ pub struct WaiterKey(usize);
 
 #[derive(Default)]
 struct WaitList {
-    /// Most lists have one waiter, which needs no further allocation. It has the key [`FIRST`].
-    first: Option<Waiter>,
-    others: Slab<Waiter>,
+    /// Most lists have few waiters, which need no further allocation. They have the lowest keys.
+    first: [Option<Waiter>; FIRST],
+    others: Option<Box<Slab<Waiter>>>,
 }
 
-const FIRST: WaiterKey = WaiterKey(usize::MAX);
+const FIRST: usize = 4;
 
 /// The part of a slot that does not depend on its type. The first waiter allocates the list.
 #[derive(Default)]
@@ -102,29 +102,26 @@ impl Waiters {
             return None;
         }
         let WaitList { first, others } = &mut **list.get_or_insert_default();
-        if first.is_some() {
-            return Some(WaiterKey(others.insert(waiter)));
-        }
-        *first = Some(waiter);
-        Some(FIRST)
+        let Some(free) = first.iter().position(Option::is_none) else {
+            return Some(WaiterKey(FIRST + others.get_or_insert_default().insert(waiter)));
+        };
+        first[free] = Some(waiter);
+        Some(WaiterKey(free))
     }
 
     fn remove(&self, key: WaiterKey) {
-        let waiter = self.0.lock().as_mut().and_then(|list| {
-            if key == FIRST {
-                list.first.take()
-            } else {
-                list.others.try_remove(key.0)
-            }
+        let waiter = self.0.lock().as_mut().and_then(|list| match key.0.checked_sub(FIRST) {
+            None => list.first[key.0].take(),
+            Some(key) => list.others.as_mut()?.try_remove(key),
         });
         // The lock is released before, because dropping a waker runs code of its executor.
         panics::contain_drop(waiter);
     }
 
     fn wake(&self, error: Option<&TaskError>) {
-        let Some(list) = self.0.lock().take() else { return };
-        let others = list.others.into_iter().map(|(_, waiter)| waiter);
-        list.first.into_iter().chain(others).for_each(|waiter| waiter.wake(error));
+        let Some(mut list) = self.0.lock().take() else { return };
+        list.first.iter_mut().filter_map(Option::take).for_each(|waiter| waiter.wake(error));
+        list.others.into_iter().flat_map(|others| *others).for_each(|(_, waiter)| waiter.wake(error));
     }
 
     fn is_awaited(&self) -> bool {
@@ -132,10 +129,13 @@ impl Waiters {
             Waiter::Dependent(dependent) => dependent.is_waiting(),
             Waiter::Latch(_) | Waiter::UntilFailure(_) | Waiter::Waker(_) => true,
         };
-        self.0
-            .lock()
-            .as_ref()
-            .is_some_and(|list| list.first.iter().chain(list.others.iter().map(|(_, waiter)| waiter)).any(waits))
+        self.0.lock().as_ref().is_some_and(|list| {
+            list.first
+                .iter()
+                .flatten()
+                .chain(list.others.as_deref().into_iter().flatten().map(|(_, waiter)| waiter))
+                .any(waits)
+        })
     }
 }
 

@@ -34,7 +34,7 @@ use crate::{
     net::Membership,
     panics,
     runtime::{
-        actor::{user_actor::UserActor, AnyActor},
+        actor::AnyActor,
         context, drain,
         engine::{Engine, EngineConfig, GcsStorage},
         resource_scheduler::ResourceScheduler,
@@ -77,8 +77,6 @@ pub struct RunningEngine {
     node: Arc<Engine>,
     system: Mutex<Option<(System, JoinHandle<()>)>>,
     io: Mutex<Option<tokio::runtime::Runtime>>,
-    /// The arbiter of all `UserActor`s, which run no user code.
-    user_actors: ArbiterHandle,
     pace: pace::CreationPace,
     messages: MessageSystem,
     /// Whether the shutdown has started.
@@ -131,13 +129,13 @@ impl RunningEngine {
             system.stop();
             return Err(error.into());
         }
+        let _ = node.actors.arbiter.set(user_actors);
         context::attach_driver(&node);
         context::set_latest(&node);
         Ok(Arc::new(Self {
             node,
             system: Mutex::new(Some((system, thread))),
             io: Mutex::new(Some(io)),
-            user_actors,
             pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
             ends: AtomicBool::new(false),
@@ -154,11 +152,11 @@ impl RunningEngine {
         let node = Engine::numbered(config, id, tokio::runtime::Handle::current(), Some(number));
         ResourceScheduler::new(node.clone()).start();
         NodeSupervisor::new(node.clone()).start();
+        let _ = node.actors.arbiter.set(Arbiter::current());
         Arc::new(Self {
             node,
             system: Mutex::new(None),
             io: Mutex::new(None),
-            user_actors: Arbiter::current(),
             pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
             // A shutdown would wait for threads.
@@ -202,9 +200,10 @@ impl RunningEngine {
 
     /// Starts a class actor: its Actix actor, its supervision and its constructor.
     pub fn start_actor(&self, cell: Arc<dyn AnyActor>, thread: &context::ThreadState) {
-        let address = UserActor::start(cell.id(), &self.node, &self.user_actors);
-        self.node.actors.insert(cell.clone(), address);
-        self.node.supervisor.added(cell.id(), cell.options(), self.node.managing_worker(cell.id()).is_some());
+        let due = self.node.urgency_of(cell.options(), false);
+        self.node.actors.insert(cell.clone(), due);
+        self.node.supervisor.added(cell.id(), cell.options(), self.node.managing_worker(cell.id()).is_some(), due);
+        self.node.run_queue.announce();
         let creation = cell.creation();
         self.node.register(&creation, thread);
         if crate::runtime::dependencies::arm(&self.node, &creation) {

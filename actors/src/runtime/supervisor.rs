@@ -23,7 +23,7 @@ use actix::prelude::*;
 use parking_lot::Mutex;
 
 use crate::{
-    event_queue::{Doorbell, EventQueue},
+    event_queue::{Doorbell, Due, EventQueue},
     options::{ActorOptions, RESTARTS_UNLIMITED},
     protocol::{ActorNotice, ExitReport, SupervisorCommand},
     runtime::{
@@ -101,13 +101,13 @@ fn proxy_of(actor: ActorId) -> ActorId {
 
 impl SupervisorPort {
     /// An actor was created. `is_hosted` tells whether a node manages it.
-    pub fn added(&self, actor: ActorId, options: &ActorOptions, is_hosted: bool) {
+    pub fn added(&self, actor: ActorId, options: &ActorOptions, is_hosted: bool, due: Due) {
         let (role, supervisor) = match (is_hosted, options.supervisor) {
             (false, supervisor) => (Role::Alone, supervisor.map(SupervisorId)),
             (true, None) => (Role::Reporting, None),
             (true, Some(_)) => (Role::Delegating, None),
         };
-        self.events.push(SupervisorEvent::Added(actor, supervisor, options.restarts.spec(role).into()));
+        self.events.push_due(SupervisorEvent::Added(actor, supervisor, options.restarts.spec(role).into()), due);
     }
 
     /// A child of a supervisor of this process is created in another process.
@@ -142,8 +142,13 @@ impl SupervisorPort {
     }
 
     /// The state of an actor was built again.
-    pub fn alive(&self, actor: ActorId) {
-        self.events.push(SupervisorEvent::Alive(actor));
+    pub fn alive(&self, actor: ActorId, due: Due) {
+        self.events.push_due(SupervisorEvent::Alive(actor), due);
+    }
+
+    /// Passes on the events that are [due soon](Due::Soon).
+    pub(super) fn pass_on(&self) {
+        self.events.flush();
     }
 
     /// An actor has answered all calls, and no handle to it is left.

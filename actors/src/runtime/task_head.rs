@@ -121,6 +121,8 @@ enum Flag {
     Overruled = 1 << 13,
     /// Its caller has left, so it must not start.
     Withdrawn = 1 << 14,
+    /// A waiter was registered with its result.
+    Watched = 1 << 15,
 }
 
 /// Identity, state and edges of a task.
@@ -166,11 +168,7 @@ pub type FunctionName = &'static &'static str;
 #[derive(Default)]
 struct RareTaskFields {
     dependencies: Option<Box<[ObjectId]>>,
-    trace: Option<Box<TraceContext>>,
-    group: OnceBox<GroupContext>,
     children: Children,
-    /// A copy for the results, which outlive the task.
-    final_children: OnceBox<Arc<Children>>,
     /// A retry gets a new grant.
     grant: parking_lot::Mutex<Option<Arc<Grant>>>,
     /// Saves the lock for each call of an actor without resources.
@@ -181,6 +179,16 @@ struct RareTaskFields {
     /// The argument of the latest [`TaskHead::set_attempts`].
     attempts_set: std::sync::atomic::AtomicU32,
     call_hash: std::sync::atomic::AtomicU64,
+    rarest: OnceBox<RarestTaskFields>,
+}
+
+/// Without these, glibc frees the other fields without a lock. It does so for up to 120 bytes.
+#[derive(Default)]
+struct RarestTaskFields {
+    trace: Option<Box<TraceContext>>,
+    group: OnceBox<GroupContext>,
+    /// A copy for the results, which outlive the task.
+    final_children: OnceBox<Arc<Children>>,
     stand_in: parking_lot::Mutex<Option<Weak<dyn Task>>>,
 }
 
@@ -257,8 +265,12 @@ impl TaskHead {
     /// Sets the data edges, and the span in which the call was made. Call it directly after [`TaskHead::new`] without dependencies.
     pub fn set_origins(&self, dependencies: Option<Box<[ObjectId]>>, trace: Option<Box<TraceContext>>) {
         if dependencies.is_some() || trace.is_some() {
+            let rarest = match trace {
+                None => OnceBox::new(),
+                trace => OnceBox::with_value(Box::new(RarestTaskFields { trace, ..RarestTaskFields::default() })),
+            };
             let is_first =
-                self.rare.set(Box::new(RareTaskFields { dependencies, trace, ..RareTaskFields::default() })).is_ok();
+                self.rare.set(Box::new(RareTaskFields { dependencies, rarest, ..RareTaskFields::default() })).is_ok();
             assert!(is_first, "invariant: the origins of a task are set first");
         }
     }
@@ -274,7 +286,7 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn trace_context(&self) -> Option<&TraceContext> {
-        self.rare.get()?.trace.as_deref()
+        self.rare.get()?.rarest.get()?.trace.as_deref()
     }
 
     #[must_use]
@@ -294,6 +306,40 @@ impl TaskHead {
         self.flags.load(Ordering::SeqCst) & READ == Flag::Method as u16
     }
 
+    /// A waiter is about to be registered with the result.
+    #[inline]
+    pub fn mark_watched(&self) {
+        if self.flags.load(Ordering::Relaxed) == Flag::Method as u16 {
+            self.set(Flag::Watched);
+        }
+    }
+
+    /// Whether it is a call without an event, to which nothing but its start has happened.
+    #[inline]
+    pub(super) fn is_untouched_call(&self) -> bool {
+        self.flags.load(Ordering::Relaxed) == Flag::Method as u16 && self.run_mark() == RunMark::Untimed
+    }
+
+    /// As [`TaskHead::finish`], for a call that no other thread uses.
+    #[inline]
+    pub(super) fn finish_alone(&self) {
+        self.flags.store(Flag::Method as u16 | Flag::Counted as u16, Ordering::Relaxed);
+        self.state.store(TaskState::Done as u8, Ordering::Release);
+    }
+
+    /// Whether the arguments are values of this process, which only the first attempt needs.
+    #[must_use]
+    #[inline]
+    pub fn has_plain_args(&self) -> bool {
+        self.flags.load(Ordering::SeqCst) & (Flag::KeptHere as u16 | Flag::SharesArgs as u16) == 0
+            && self.dependencies().is_none()
+    }
+
+    #[inline]
+    pub(super) fn was_granted(&self) -> bool {
+        self.rare.get().is_some_and(|rare| rare.was_granted.load(Ordering::SeqCst))
+    }
+
     /// The actor of a method or constructor.
     #[must_use]
     #[inline]
@@ -306,6 +352,10 @@ impl TaskHead {
     #[inline]
     pub fn dependencies(&self) -> Option<&[ObjectId]> {
         self.rare.get()?.dependencies.as_deref()
+    }
+
+    fn rarest_or_default(&self) -> &RarestTaskFields {
+        self.rare_or_default().rarest.get_or_init(Box::default)
     }
 
     fn rare_or_default(&self) -> &RareTaskFields {
@@ -476,11 +526,11 @@ impl TaskHead {
     /// The placement group of a function or constructor.
     #[must_use]
     pub fn group(&self) -> Option<GroupContext> {
-        self.rare.get()?.group.get().cloned()
+        self.rare.get()?.rarest.get()?.group.get().cloned()
     }
 
     pub(super) fn set_group(&self, group: GroupContext) {
-        self.rare_or_default().group.get_or_init(|| Box::new(group));
+        self.rarest_or_default().group.get_or_init(|| Box::new(group));
     }
 
     /// The arguments remain after the end of the task, until [`Task::release_args`](super::task::Task::release_args).
@@ -529,11 +579,11 @@ impl TaskHead {
     /// The task that does the work of this one, which ends after it.
     #[must_use]
     pub fn stand_in(&self) -> Option<Arc<dyn Task>> {
-        self.rare.get()?.stand_in.lock().as_ref()?.upgrade()
+        self.rare.get()?.rarest.get()?.stand_in.lock().as_ref()?.upgrade()
     }
 
     pub fn set_stand_in(&self, task: Weak<dyn Task>) {
-        *self.rare_or_default().stand_in.lock() = Some(task);
+        *self.rarest_or_default().stand_in.lock() = Some(task);
     }
 
     pub fn set_call_hash(&self, hash: u64) {
@@ -731,6 +781,15 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn seed(&self) -> TaskId {
+        if self.attempts() == 0 {
+            self.id
+        } else {
+            self.seed_of_retry()
+        }
+    }
+
+    #[cold]
+    fn seed_of_retry(&self) -> TaskId {
         let attempts = self.attempts();
         let received = || self.rare.get().map_or(0, |rare| rare.attempts_set.load(Ordering::Relaxed));
         match (attempts > 0 && self.has(Flag::AttemptsSet)).then(received) {
@@ -768,7 +827,7 @@ impl TaskHead {
     #[must_use]
     pub fn final_children(&self) -> Option<Arc<Children>> {
         let children = self.children()?;
-        Some(self.rare.get()?.final_children.get_or_init(|| Box::new(Arc::new(children.clone()))).clone())
+        Some(self.rarest_or_default().final_children.get_or_init(|| Box::new(Arc::new(children.clone()))).clone())
     }
 
     /// Creates the list if there is none. Its lock orders a cancel and a new child.

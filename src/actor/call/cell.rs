@@ -7,17 +7,18 @@ use actinic_actors::{
     protocol::RunTask,
     runtime::{
         actor::{cell::StateRef, AnyActor, AnyState, Call, MethodInfo, Ran},
+        context::NewCall,
         engine::Engine,
-        task::{CallsBefore, Object, RemoteStream, Task, TaskEncoder, TaskHead},
+        task::{CallsBefore, Object, RemoteStream, Task, TaskEncoder, TaskHead, TaskKind},
         WireForm,
     },
 };
 use actinic_gcs::{ActorId, TaskId};
 use futures::future::BoxFuture;
 
-use super::{submit, Envelope};
+use super::{submit, Envelope, Route};
 use crate::{
-    actor::{method::MethodEntry, Place},
+    actor::{method::MethodEntry, place::Referent},
     task::arg::ArgSet,
     task::output::{AnyOutput, Output},
     task::task_cell::{
@@ -41,9 +42,14 @@ pub(crate) trait Draft {
         false
     }
     /// Allocates the call.
-    fn create(&mut self, head: TaskHead, envelope: Envelope) -> Arc<dyn AnyCall>;
+    fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall>;
     /// Takes the arguments of that call again, for another route.
     fn take_back(&mut self, _args: &dyn AnyArgs) {}
+}
+
+#[inline(always)] // Built in place.
+fn head_of(method: &'static MethodEntry, ids: &NewCall, actor: ActorId) -> TaskHead {
+    TaskHead::new(ids.id, ids.parent, &method.info.name, TaskKind::Method(actor), None, None)
 }
 
 /// The call of a message, which has its arguments in its route.
@@ -52,16 +58,23 @@ impl Draft for &'static MethodEntry {
         self
     }
 
-    fn create(&mut self, head: TaskHead, envelope: Envelope) -> Arc<dyn AnyCall> {
-        (self.signature.create)(head, envelope)
+    fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
+        (self.signature.create)(head_of(self, ids, actor), Envelope { method: self, caller: ids.caller, route })
     }
 }
 
 /// A call through a handle. It lies on the stack of the caller.
-struct TypedDraft<A, O: Output> {
+pub(crate) struct TypedDraft<A, O: Output> {
     method: &'static MethodEntry,
     args: Option<A>,
     refs: Option<O::Refs>,
+}
+
+impl<A, O: Output> TypedDraft<A, O> {
+    #[inline]
+    pub(crate) fn new(method: &'static MethodEntry, args: A) -> Self {
+        Self { method, args: Some(args), refs: None }
+    }
 }
 
 impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
@@ -73,8 +86,9 @@ impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
         matches!(&self.args, Some(args) if !args.all_values())
     }
 
-    fn create(&mut self, head: TaskHead, envelope: Envelope) -> Arc<dyn AnyCall> {
-        let cell = CallCell::<A, O>::new(head, envelope, self.args.take());
+    fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
+        let envelope = Envelope { method: self.method, caller: ids.caller, route };
+        let cell = CallCell::<A, O>::new(head_of(self.method, ids, actor), envelope, self.args.take());
         self.refs = Some(O::refs(&cell));
         cell
     }
@@ -84,13 +98,9 @@ impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
     }
 }
 
-pub(crate) fn call_as<A: ArgSet, O: Output>(
-    place: Result<Place<'_>, TaskError>,
-    method: &'static MethodEntry,
-    args: A,
-) -> O::Refs {
-    let mut draft = TypedDraft::<A, O> { method, args: Some(args), refs: None };
-    match submit::submit(place, &mut draft) {
+pub(in crate::actor) fn call_as<A: ArgSet, O: Output>(to: &Referent, method: &'static MethodEntry, args: A) -> O::Refs {
+    let mut draft = TypedDraft::<A, O>::new(method, args);
+    match submit::submit(to, &mut draft) {
         Ok(()) => draft.refs.expect("invariant: a call was created"),
         Err(error) => O::failed(error, None),
     }
@@ -145,7 +155,7 @@ impl<A: ArgSet, O: Output> Call for CallCell<A, O> {
     }
 
     fn run(&self, this: &Arc<dyn Call>, state: StateRef<'_>) -> Ran {
-        <dyn AnyCall>::run_now(self, this, state)
+        <dyn AnyCall>::run_now(self, &self.head, &self.kind, this, state)
     }
 
     fn start(self: Arc<Self>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {

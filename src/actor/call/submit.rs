@@ -15,7 +15,7 @@ use actinic_actors::{
         engine::Engine,
         services::refused_by_drain,
         slot::{Dependent, Waiter},
-        task::{TaskHead, TaskKind},
+        task::TaskKind,
     },
 };
 use actinic_gcs::ActorId;
@@ -25,14 +25,14 @@ use super::{
     Envelope, Route,
 };
 use crate::{
-    actor::{method::MethodEntry, Place},
+    actor::{method::MethodEntry, place::Referent, Place},
     task::task_cell::life::imported_head,
 };
 
 /// # Errors
 /// Why no call was created.
-pub(super) fn submit(place: Result<Place<'_>, TaskError>, draft: &mut dyn Draft) -> Result<(), TaskError> {
-    let place = place?;
+pub(super) fn submit(to: &Referent, draft: &mut dyn Draft) -> Result<(), TaskError> {
+    let place = to.place()?;
     let thread = context::running_state()?;
     match place {
         Place::Here(actor) => to_mailbox(&thread, actor, draft),
@@ -43,19 +43,17 @@ pub(super) fn submit(place: Result<Place<'_>, TaskError>, draft: &mut dyn Draft)
 }
 
 /// Creates a call of the current task. Also returns whether a mailbox may keep it unlisted.
-#[inline(always)] // The head is built in place.
+#[inline(always)]
 pub(crate) fn create(
     thread: &ThreadState,
     actor: ActorId,
     route: Route,
     draft: &mut dyn Draft,
 ) -> (Arc<dyn AnyCall>, bool) {
-    let NewCall { id, parent, caller, may_be_unlisted } = context::next_call(thread);
-    let method = draft.method();
+    let ids @ NewCall { parent, may_be_unlisted, .. } = context::next_call(thread);
     let has_refs = draft.has_refs();
     let promotes = matches!(route, Route::Process { .. }) && thread.node.config.cluster.is_some();
-    let head = TaskHead::new(id, parent, &method.info.name, TaskKind::Method(actor), None, None);
-    let call = draft.create(head, Envelope { method, caller, route });
+    let call = draft.create(&ids, actor, route);
     if promotes {
         call.args().promote(thread);
     }
@@ -69,7 +67,7 @@ pub(crate) fn create(
 }
 
 /// Calls an actor of this process.
-#[inline]
+#[inline(always)]
 pub(crate) fn to_mailbox(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Draft) {
     if let Err(call) = post(thread, actor, draft) {
         offer(thread, actor, call);
@@ -80,6 +78,7 @@ pub(crate) fn to_mailbox(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &m
 ///
 /// # Errors
 /// The call, if it needs [`offer`].
+#[inline(always)]
 pub(crate) fn post(
     thread: &ThreadState,
     actor: &Arc<ActorCell>,
@@ -87,7 +86,9 @@ pub(crate) fn post(
 ) -> Result<(), Arc<dyn AnyCall>> {
     let method = draft.method();
     match create(thread, actor.id(), Route::to_mailbox(actor.clone()), draft) {
-        (call, true) => actor.post(call, method.is_inline, thread).map_err(|call| (method.signature.downcast)(call)),
+        (call, true) => {
+            actor.post(call, method.info, method.is_inline, thread).map_err(|call| (method.signature.downcast)(call))
+        }
         (call, false) => Err(call),
     }
 }
@@ -105,6 +106,7 @@ pub(crate) fn register(thread: &ThreadState, node: &Engine, call: &Arc<dyn AnyCa
 }
 
 /// Registers a new call, and adds it to the mailbox of its actor.
+#[inline(never)]
 pub(crate) fn offer(thread: &ThreadState, actor: &Arc<ActorCell>, call: Arc<dyn AnyCall>) {
     if !register(thread, actor.node(), &call) {
         return;
@@ -150,7 +152,7 @@ pub(crate) fn arm(call: &Arc<dyn AnyCall>) {
 }
 
 #[inline(never)]
-fn to_process(thread: &ThreadState, actor: &Arc<RemoteActor>, draft: &mut dyn Draft) {
+pub(crate) fn to_process(thread: &ThreadState, actor: &Arc<RemoteActor>, draft: &mut dyn Draft) {
     let method = draft.method();
     let max_retries = (method.max_task_retries)().unwrap_or(actor.wire().max_task_retries);
     let (call, _) = create(thread, actor.id(), Route::Process { actor: Arc::downgrade(actor), max_retries }, draft);

@@ -16,6 +16,7 @@ use actinic_actors::{
     BriefMutex,
 };
 use actinic_gcs::ObjectId;
+use smallvec::SmallVec;
 
 use super::{typed, AnyValue, OWN_TYPE};
 use crate::task::arg::{ArgSet, SharedArgs};
@@ -51,8 +52,13 @@ impl<A: ArgSet> ArgSlot<A> {
         match self.replace(Held::Nothing) {
             Held::Nothing => None,
             Held::Own(args) => Some(args),
-            Held::Shared(args) => Some(args.into_owned()),
+            Held::Shared(args) => Some(Self::unshared(args)),
         }
+    }
+
+    #[cold]
+    fn unshared(args: A::Shared) -> A {
+        args.into_owned()
     }
 
     /// The slot keeps the arguments, too.
@@ -135,14 +141,16 @@ impl dyn AnyArgs {
 
     /// For a visitor that may end the task.
     pub(crate) fn each_unlocked(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
-        self.objects().into_iter().for_each(visit);
+        let mut all = SmallVec::<[_; 8]>::new();
+        self.each(&mut |object| all.push(object));
+        all.into_iter().for_each(visit);
     }
 
     /// The ids of the referenced objects. `None` if there are none.
     pub(crate) fn dependencies(&self) -> Option<Box<[ObjectId]>> {
-        let mut ids = Vec::new();
+        let mut ids = SmallVec::<[_; 8]>::new();
         self.each(&mut |object| ids.push(object.id()));
-        (!ids.is_empty()).then(|| ids.into())
+        (!ids.is_empty()).then(|| ids[..].into())
     }
 }
 

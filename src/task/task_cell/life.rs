@@ -86,7 +86,7 @@ impl dyn AnyCell {
     #[inline]
     pub(crate) fn params(&self, keeps: bool) -> Option<Result<Params<'_>, TaskError>> {
         let head = self.head();
-        if !keeps && head.dependencies().is_none() && !head.is_kept_here() && !head.shares_args() {
+        if !keeps && head.has_plain_args() {
             return Some(Ok(Params::InSlot(self.args())));
         }
         Some(self.resolved_params(keeps)?.map(Params::Resolved))

@@ -16,6 +16,7 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use super::{actor_states::ActorTransition, port::GcsEvent, GcsError, GcsPort};
+use crate::event_queue::Due;
 use crate::format::FormatVersion;
 
 /// The version of a detached actor's record, with its checkpoint, logged calls and answers. The root has the mark.
@@ -54,7 +55,7 @@ impl GcsPort {
     pub fn register_actor(&self, spec: ActorSpec, if_exists: IfExists) -> Result<(ActorId, bool), GcsError> {
         if spec.name.is_none() {
             let actor = spec.id;
-            self.push(GcsEvent::Actor(Box::new(spec)));
+            self.actor_created(spec, Due::Now);
             return Ok((actor, true));
         }
         let reply = self.wait(|answer| GcsEvent::NamedActor(Box::new(spec), if_exists, answer))?;
@@ -68,7 +69,16 @@ impl GcsPort {
 
     /// An actor's state is built.
     pub fn actor_alive(&self, actor: ActorId) {
-        self.push(GcsEvent::Happened(actor, ActorTransition::Alive));
+        self.actor_built(actor, Due::Now);
+    }
+
+    pub(crate) fn actor_built(&self, actor: ActorId, due: Due) {
+        self.push_due(GcsEvent::Happened(actor, ActorTransition::Alive), due);
+    }
+
+    /// Registers an actor without a name.
+    pub fn actor_created(&self, spec: ActorSpec, due: Due) {
+        self.push_due(GcsEvent::Actor(Box::new(spec)), due);
     }
 
     /// An actor was lost and is being restarted: its next incarnation begins.

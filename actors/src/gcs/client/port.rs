@@ -26,6 +26,7 @@ use crossbeam::utils::CachePadded;
 use parking_lot::{Condvar, Mutex};
 
 use super::{actor_states::ActorTransition, GcsError};
+use crate::event_queue::Due;
 use crate::event_queue::{Doorbell, EventQueue};
 
 /// The callback of a subscription. It runs on the client's thread and must not block.
@@ -227,7 +228,16 @@ impl GcsPort {
     }
 
     pub(super) fn push(&self, event: GcsEvent) {
-        self.events.push(event);
+        self.push_due(event, Due::Now);
+    }
+
+    /// Passes on the events that are [due soon](Due::Soon).
+    pub(crate) fn pass_on(&self) {
+        self.events.flush();
+    }
+
+    pub(super) fn push_due(&self, event: GcsEvent, due: Due) {
+        self.events.push_due(event, due);
         // Pairs with the fence in `disconnect`: either the flag is visible here, or the event is visible there.
         fence(Ordering::SeqCst);
         if self.is_closed() {

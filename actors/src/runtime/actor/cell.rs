@@ -29,8 +29,7 @@ use actinic_gcs::{ActorId, FunctionId, TaskId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use parking_lot::{Mutex, RwLock};
-use smallvec::SmallVec;
+use parking_lot::RwLock;
 
 use self::{
     admission::Admission,
@@ -63,6 +62,7 @@ use crate::{
         task::{Object, Task, TaskHead, TaskState},
     },
     supervision::DeadLetterReason,
+    sync::BriefMutex,
 };
 
 /// The maximum number of steps in a turn. Other work of the worker thread follows. A step is one call, or a batch of exclusive ones.
@@ -94,7 +94,7 @@ pub enum Ran {
     /// The call has a result: a value or an error.
     Done,
     /// The call panicked. Its result is still open.
-    Crashed(Panic),
+    Crashed(Box<Panic>),
 }
 
 /// The state of an actor. `None` while it is not built.
@@ -254,7 +254,7 @@ impl MethodRules {
         method.exclusive || (self.one_reader && !self.has_async_readers)
     }
 
-    #[inline]
+    #[inline(always)]
     fn access_of(&self, method: &MethodInfo) -> Access {
         match (method.exclusive, method.is_async) {
             (true, true) => Access::ExclusiveAsync,
@@ -268,8 +268,8 @@ impl MethodRules {
 
 struct Inner {
     core: MailboxCore<Arc<dyn Call>>,
-    /// The exclusive calls that the turn has taken from the mailbox.
-    batch: SmallVec<[Weak<dyn Call>; 1]>,
+    /// The exclusive calls that the turn has taken from the mailbox: the first one, and the others.
+    batch: (Option<Weak<dyn Call>>, Box<[Weak<dyn Call>]>),
     /// `None` until the first failure, tick of a timer or the end, so that an idle actor stays small.
     life_end: Option<Box<LifeEnd>>,
 }
@@ -287,6 +287,11 @@ struct LifeEnd {
 }
 
 impl Inner {
+    /// The calls of the batch that still exist. Drop them without the lock, since the last reference to a call runs user code.
+    fn batch(&self) -> Vec<Arc<dyn Call>> {
+        self.batch.0.iter().chain(&self.batch.1).filter_map(Weak::upgrade).collect()
+    }
+
     fn life_end(&mut self) -> &mut LifeEnd {
         self.life_end.get_or_insert_default()
     }
@@ -334,7 +339,7 @@ pub struct ActorCell {
     constructor: Constructor,
     myself: Weak<Self>,
 
-    inner: Mutex<Inner>,
+    inner: BriefMutex<Inner>,
 }
 
 /// The parts of a new actor.
@@ -386,9 +391,9 @@ impl ActorCell {
             head,
             rules: MethodRules::of(&options, has_async_readers),
             node: node.clone(),
-            inner: Mutex::new(Inner {
+            inner: BriefMutex::new(Inner {
                 core: MailboxCore::new(&limits, options.max_pending_calls, options.overflow),
-                batch: SmallVec::new(),
+                batch: Default::default(),
                 life_end: None,
             }),
             running: RunningCalls::default(),
@@ -411,6 +416,7 @@ impl ActorCell {
 
     /// The engine that the actor belongs to.
     #[must_use]
+    #[inline]
     pub fn node(&self) -> &Arc<Engine> {
         &self.node
     }
@@ -423,7 +429,7 @@ impl ActorCell {
     }
 
     /// The index of the concurrency group of a method.
-    #[inline]
+    #[inline(always)]
     fn group_of(&self, method: &MethodInfo) -> usize {
         let position = |name| self.options.concurrency_groups.iter().position(|(group, _)| group == name);
         method.group.and_then(position).map_or(0, |at| at + 1)
@@ -431,6 +437,7 @@ impl ActorCell {
 
     /// How often a call is retried after it crashed the actor.
     #[must_use]
+    #[inline]
     pub fn max_task_retries(&self) -> u32 {
         self.options.max_task_retries
     }
@@ -648,6 +655,7 @@ impl ActorCell {
         std::ptr::from_ref(self).addr()
     }
 
+    #[inline(always)]
     fn queue_turn(self: &Arc<Self>, thread: Option<&context::ThreadState>) {
         if let Some(arbiter) = self.arbiter() {
             return arbiter.push_turn(&self.node, self.clone());

@@ -5,21 +5,23 @@
 
 use std::{
     collections::{btree_map, BTreeMap, BTreeSet},
-    sync::{atomic::AtomicUsize, Arc},
+    sync::{atomic::AtomicUsize, Arc, OnceLock},
     time::Duration,
 };
 
 use actinic_gcs::{ActorId, PackedActorId, PlacementGroupId};
-use actix::Addr;
+use actix::{Addr, ArbiterHandle};
 use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
 use super::{cell::AnyActor, timer::TimerTable, user_actor::UserActor};
-use crate::runtime::services::ServicePort;
+use crate::event_queue::Due;
+use crate::runtime::{engine::Engine, services::ServicePort};
 
 struct Entry {
     cell: Arc<dyn AnyActor>,
-    address: Addr<UserActor>,
+    /// `None` until the next tick of the monitor, or the first message.
+    address: Option<Addr<UserActor>>,
 }
 
 #[derive(Default)]
@@ -35,6 +37,10 @@ struct Tables {
 #[derive(Default)]
 pub struct Directory {
     tables: Mutex<Tables>,
+    /// The arbiter of all `UserActor`s, which run no user code.
+    pub(in crate::runtime) arbiter: OnceLock<ArbiterHandle>,
+    /// The new actors, for which [`Directory::start_user_actors`] is due.
+    new: Mutex<Vec<ActorId>>,
     /// Notified when an actor was added or removed.
     changed: Condvar,
     /// The number of [open watches](super::open_watch) of each actor that has some.
@@ -50,12 +56,34 @@ pub struct Directory {
 
 impl Directory {
     /// Adds an actor.
-    pub fn insert(&self, cell: Arc<dyn AnyActor>, address: Addr<UserActor>) {
+    pub fn insert(&self, cell: Arc<dyn AnyActor>, due: Due) {
+        let id = cell.id();
         let mut tables = self.tables.lock();
         tables.by_group.extend(cell.options().strategy.group().map(|group| (group, cell.id())));
-        tables.by_id.insert(cell.id().into(), Box::new(Entry { cell, address }));
+        tables.by_id.insert(cell.id().into(), Box::new(Entry { cell, address: None }));
         drop(tables);
         self.changed.notify_all();
+        match due {
+            Due::Now => drop(self.address(id)),
+            Due::Soon => self.new.lock().push(id),
+        }
+    }
+
+    /// Starts the `UserActor`s of the new actors, with one message to their arbiter.
+    pub(in crate::runtime) fn start_user_actors(&self, node: &Arc<Engine>) {
+        let new = std::mem::take(&mut *self.new.lock());
+        let Some(arbiter) = self.arbiter.get().filter(|_| !new.is_empty()) else { return };
+        let node = node.clone();
+        arbiter.spawn_fn(move || {
+            let started: Vec<_> = new.into_iter().map(|id| (id, UserActor::start_here(id, &node))).collect();
+            let mut tables = node.actors.tables.lock();
+            for (id, address) in started {
+                // A `UserActor` that is not needed ends with its address.
+                if let Some(entry) = tables.by_id.get_mut(&id.into()) {
+                    entry.address.get_or_insert(address);
+                }
+            }
+        });
     }
 
     /// Adds the name of an actor.
@@ -92,7 +120,10 @@ impl Directory {
     /// The address of the `UserActor` of a living actor.
     #[must_use]
     pub fn address(&self, id: ActorId) -> Option<Addr<UserActor>> {
-        self.tables.lock().by_id.get(&id.into()).map(|entry| entry.address.clone())
+        let arbiter = self.arbiter.get()?;
+        let mut tables = self.tables.lock();
+        let Entry { cell, address } = &mut **tables.by_id.get_mut(&id.into())?;
+        Some(address.get_or_insert_with(|| UserActor::start(id, cell.clone().into_cell().node(), arbiter)).clone())
     }
 
     /// Waits until the actor is in the directory or, if `added` is not set, until it is not. Returns `false` after `timeout`.

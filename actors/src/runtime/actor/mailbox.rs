@@ -255,9 +255,17 @@ impl<C> MailboxCore<C> {
     }
 
     /// Adds a ready call to an [open](MailboxCore::is_open) mailbox. Returns whether to queue a turn.
-    #[inline]
-    pub fn post(&mut self, call: C, caller: TaskId, group: usize, access: Access) -> bool {
-        self.accept(Queued { call, access, sequence: self.next_sequence(), is_essential: false }, caller, group, true)
+    #[inline(always)]
+    pub fn post(&mut self, call: C, caller: impl FnOnce(&C) -> TaskId, group: usize, access: Access) -> bool {
+        let sequence = self.next_sequence();
+        if !self.stalled.is_empty() {
+            let caller = caller(&call);
+            return self.accept(Queued { call, access, sequence, is_essential: false }, caller, group, true);
+        }
+        self.sequence = sequence;
+        self.pending += 1;
+        self.groups[group].queue.push_back(Queued { call, access, sequence, is_essential: false });
+        self.wants_turn()
     }
 
     /// Offers a call. If its arguments are not `ready`, it keeps its place among the caller's calls.
@@ -302,7 +310,7 @@ impl<C> MailboxCore<C> {
     }
 
     /// Returns whether to queue a turn.
-    #[inline]
+    #[inline(never)]
     fn accept(&mut self, queued: Queued<C>, caller: TaskId, group: usize, ready: bool) -> bool {
         let group = group.min(self.groups.len() - 1);
         self.sequence = queued.sequence;
@@ -410,10 +418,12 @@ impl<C> MailboxCore<C> {
     }
 
     /// Returns the next step, which counts as running from now on.
+    #[inline(always)]
     pub fn start_next(&mut self) -> Option<Start<C>> {
         match self.phase {
+            ActorPhase::Alive if self.pending == 0 => None,
             ActorPhase::Alive => self.next_call(),
-            _ if !self.can_start() => None,
+            _ if !self.can_change_state() => None,
             ActorPhase::Creating => {
                 (self.creating, self.exclusive) = (true, true);
                 Some(Start::Create)
@@ -425,7 +435,7 @@ impl<C> MailboxCore<C> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn startable(&self) -> Option<usize> {
         if self.exclusive || self.holders.killed {
             return None;
@@ -438,14 +448,21 @@ impl<C> MailboxCore<C> {
         // The oldest call is next, so that none waits for ever. An exclusive call lets the shared ones that run end.
         let ((_, access), group) = match &self.groups[..] {
             [only] => (first(only)?, 0),
-            groups => {
-                let fronts = groups.iter().enumerate().filter_map(|(at, group)| Some((first(group)?, at)));
-                fronts.min_by_key(|((sequence, _), _)| *sequence)?
-            }
+            groups => Self::oldest_of(groups, &first)?,
         };
         (self.shared == 0 || !access.is_exclusive()).then_some(group)
     }
 
+    #[inline(never)] // Few actors have several groups.
+    fn oldest_of(
+        groups: &[ConcurrencyGroup<C>],
+        first: &impl Fn(&ConcurrencyGroup<C>) -> Option<(u64, Access)>,
+    ) -> Option<((u64, Access), usize)> {
+        let fronts = groups.iter().enumerate().filter_map(|(at, group)| Some((first(group)?, at)));
+        fronts.min_by_key(|((sequence, _), _)| *sequence)
+    }
+
+    #[inline(always)]
     fn next_call(&mut self) -> Option<Start<C>> {
         let index = self.startable()?;
         let Queued { call, access, .. } = self.groups[index].queue.pop_front()?;
@@ -462,10 +479,11 @@ impl<C> MailboxCore<C> {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn count_running(&mut self, group: usize, access: Access) -> Access {
-        self.groups[group].running += 1;
-        self.groups[group].runs_serial |= access == Access::Serial;
+        let group = &mut self.groups[group];
+        group.running += 1;
+        group.runs_serial |= access == Access::Serial;
         let access = if access == Access::Reader && self.shared == 0 { Access::Exclusive } else { access };
         match access {
             Access::Exclusive | Access::ExclusiveAsync => self.exclusive = true,
@@ -516,9 +534,11 @@ impl<C> MailboxCore<C> {
     }
 
     /// A call has ended.
+    #[inline(always)]
     pub fn done(&mut self, access: Access, group: usize) {
-        self.groups[group].running -= 1;
-        self.groups[group].runs_serial &= access != Access::Serial;
+        let group = &mut self.groups[group];
+        group.running -= 1;
+        group.runs_serial &= access != Access::Serial;
         self.life.has_served |= self.phase == ActorPhase::Alive;
         match access {
             Access::Exclusive | Access::ExclusiveAsync => self.exclusive = false,
@@ -693,6 +713,7 @@ impl<C> MailboxCore<C> {
     // --- turns -----------------------------------------------------------------------------------------------------
 
     /// Whether to queue a turn: something can start, and no turn is queued or active. The turn then counts as queued.
+    #[inline(always)]
     pub fn wants_turn(&mut self) -> bool {
         let wants = self.turn.is_idle() && self.can_start();
         self.turn.queued |= wants;
@@ -730,13 +751,21 @@ impl<C> MailboxCore<C> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn can_start(&self) -> bool {
         match self.phase {
-            ActorPhase::Pending => false,
+            ActorPhase::Alive => self.pending > 0 && self.startable().is_some(),
+            _ => self.can_change_state(),
+        }
+    }
+
+    /// Whether the state can be built or dropped now.
+    #[cold]
+    fn can_change_state(&self) -> bool {
+        match self.phase {
+            ActorPhase::Pending | ActorPhase::Alive => false,
             // Once the end is decided, a constructor would run while the supervisor removes its actor.
             ActorPhase::Creating => self.running() == 0 && !self.ends_in_order(),
-            ActorPhase::Alive => self.pending > 0 && self.startable().is_some(),
             ActorPhase::Crashed | ActorPhase::Dead => self.life.has_state && self.running() == 0,
         }
     }
@@ -764,6 +793,7 @@ impl<C> MailboxCore<C> {
     }
 
     /// Ends the turn. Returns whether to queue another one.
+    #[inline(always)]
     pub fn end_turn(&mut self) -> bool {
         self.turn.active = false;
         self.wants_turn()

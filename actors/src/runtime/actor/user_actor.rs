@@ -55,6 +55,12 @@ impl UserActor {
         let node = node.clone();
         Supervisor::start_in_arbiter(arbiter, move |_| Self { id, node })
     }
+
+    /// As [`UserActor::start`], on the current arbiter.
+    pub(super) fn start_here(id: ActorId, node: &Arc<Engine>) -> Addr<Self> {
+        let node = node.clone();
+        Supervisor::start(move |_| Self { id, node })
+    }
 }
 
 impl Actor for UserActor {

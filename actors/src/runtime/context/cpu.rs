@@ -260,6 +260,12 @@ pub fn with_cpu<R>(cpu: Cpu, f: impl FnOnce() -> R) -> R {
     f()
 }
 
+/// Whether this thread neither holds nor has lent a CPU.
+#[inline(always)]
+pub(crate) fn has_no_cpu() -> bool {
+    matches!(CPU.get(), Cpu::None)
+}
+
 /// Runs `f` while this thread holds a CPU permit of the run queue.
 #[inline]
 pub fn with_permit<R>(f: impl FnOnce() -> R) -> R {

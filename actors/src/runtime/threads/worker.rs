@@ -385,6 +385,7 @@ fn tick(
 ) {
     let run_queue = &node.run_queue;
     node.settle_permits();
+    node.announce_new_actors();
     node.threads.resumed.on_tick(node);
     let lifo_slot_moved = run_queue.flush_stale();
     if node.threads.take_blocked_note() {

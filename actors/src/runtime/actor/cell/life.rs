@@ -1,7 +1,7 @@
 //! Changes in the life of an actor: creation, crash, restart and death. Every call gets an answer.
 
 use std::{
-    sync::{atomic::Ordering, Arc, LazyLock, Weak},
+    sync::{atomic::Ordering, Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -56,7 +56,8 @@ impl ActorCell {
             // The supervisor may have stopped the actor again.
             self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating || inner.core.is_killed());
         }
-        if self.signals.has_begun.swap(true, Ordering::Relaxed) {
+        let is_restart = self.signals.has_begun.swap(true, Ordering::Relaxed);
+        if is_restart {
             // What the constructor creates has other ids in each life.
             self.head.set_attempts(self.head.attempts() + 1);
             // The constructor runs again, so it has not ended.
@@ -85,7 +86,7 @@ impl ActorCell {
         self.head.finish();
         // Before the mailbox is alive, so that the report of a stop or a crash cannot overtake this one.
         if failure.is_none() && self.inner.lock().core.awaits_constructor() {
-            self.node.supervisor.alive(self.id());
+            self.node.supervisor.alive(self.id(), self.node.urgency_of(&self.options, is_restart));
         }
         let counts = {
             let mut inner = self.inner.lock();
@@ -100,7 +101,7 @@ impl ActorCell {
             _ if !counts => {}
             None => match self.node.managing_worker(self.id()) {
                 Some(cluster) => cluster.hosted_up(self.id()),
-                None => self.node.gcs.actor_alive(self.id()),
+                None => self.node.gcs.actor_built(self.id(), self.node.urgency_of(&self.options, is_restart)),
             },
             Some(reason) => {
                 self.report_constructor_failure();
@@ -111,6 +112,7 @@ impl ActorCell {
                 }
             }
         }
+        self.node.run_queue.announce();
         self.return_resources();
     }
 
@@ -132,7 +134,7 @@ impl ActorCell {
         let task: Arc<dyn Task> = self.clone();
         // Calls wait for the constructor, which may wait for them.
         self.running.set_only(self.head.id);
-        let built = self.framed(task, || {
+        let built = self.framed(&self.head, task, || {
             panics::catch(|| match self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.load()) {
                 Some(loaded) => loaded.map_err(|message| {
                     TaskErrorKind::Codec { type_name: self.state.class_name().to_owned(), message }.into()
@@ -160,7 +162,7 @@ impl ActorCell {
         // What the calls create must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         let replay = || call_log::replaying(self.head.id, || checkpoints.replay(&self.state));
-        let replayed = self.framed(self.clone(), replay);
+        let replayed = self.framed(&self.head, self.clone(), replay);
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         self.running.clear_only();
         // The next life may not replay these calls. So only duplicates of surviving timers end with this one.
@@ -177,7 +179,7 @@ impl ActorCell {
         self.running.set_only(self.head.id);
         // What the hook creates must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
-        let ran = self.framed(self.clone(), || {
+        let ran = self.framed(&self.head, self.clone(), || {
             panics::catch(|| self.state.slot().write().state_mut().into_iter().for_each(started))
         });
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
@@ -437,6 +439,7 @@ impl Task for ActorCell {
 }
 
 impl AnyActor for ActorCell {
+    #[inline]
     fn id(&self) -> ActorId {
         self.head.actor()
     }
@@ -575,7 +578,7 @@ impl AnyActor for ActorCell {
             self.signals.set_taken_down(true);
             inner.life_end().died_of.get_or_insert_with(|| reason.into());
             inner.core.calls().for_each(post::list);
-            (inner.batch.iter().filter_map(Weak::upgrade).collect::<Vec<_>>(), inner.core.die())
+            (inner.batch(), inner.core.die())
         };
         // The call before them may run for any time. A worker answers all calls of a killed actor itself.
         let is_own = self.node.managing_worker(self.id()).is_none();

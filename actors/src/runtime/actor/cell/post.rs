@@ -11,17 +11,20 @@
 //! Invariant: a drain or a shutdown sets its flag before it visits the mailboxes, and `post` reads these flags under the lock of the
 //! mailbox. So either the visit finds the call, or the call is not posted.
 
-use std::sync::{atomic::Ordering, Arc, Weak};
-
-use parking_lot::MutexGuard;
+use std::sync::{
+    atomic::{fence, Ordering},
+    Arc,
+};
 
 use super::{ActorCell, Call, Inner, MethodInfo};
 use crate::runtime::{
     actor::mailbox::{Access, Start},
     context::{self, ThreadState},
     counters::Count,
+    task::TaskHead,
     task_registry,
 };
+use crate::sync::BriefGuard;
 
 /// The maximum number of nested inline calls on a thread.
 const INLINE_DEPTH_MAX: usize = 64;
@@ -36,14 +39,14 @@ impl ActorCell {
     ///
     /// # Errors
     /// The unchanged call, if its admission needs a decision. Register it, and pass it to [`ActorCell::offer`].
-    #[inline]
+    #[inline(always)]
     pub fn post(
         self: &Arc<Self>,
         call: Arc<dyn Call>,
+        method: &MethodInfo,
         is_inline: bool,
         thread: &ThreadState,
     ) -> Result<(), Arc<dyn Call>> {
-        let method = call.method();
         let mut inner = self.inner.lock();
         let is_open = inner.core.is_open()
             && inner.life_end.as_ref().is_none_or(|end| end.admission.is_plain())
@@ -59,8 +62,8 @@ impl ActorCell {
             self.run_inline(inner, &call, started);
             return Ok(());
         }
-        let caller = call.caller();
-        let wake = inner.core.post(call, caller, self.group_of(method), self.rules.access_of(method));
+
+        let wake = inner.core.post(call, |call| call.caller(), self.group_of(method), self.rules.access_of(method));
         drop(inner);
         if wake {
             self.queue_turn(Some(thread));
@@ -87,22 +90,45 @@ impl ActorCell {
 
     fn run_inline(
         self: &Arc<Self>,
-        inner: MutexGuard<'_, Inner>,
+        inner: BriefGuard<'_, Inner>,
         call: &Arc<dyn Call>,
         (sequence, access): (u64, Access),
     ) {
         let head = call.head();
         head.sequence.store(sequence, Ordering::Relaxed);
-        let start = Start::Call(call.clone(), access, self.group_of(call.method()));
-        context::with_io(&self.node, || self.drive_from(inner, Some(start), Some(head)));
+        let group = self.group_of(call.method());
+        context::with_io(&self.node, || {
+            let inner = match access {
+                Access::Exclusive => Some(self.run_batch(inner, call.clone(), group, Some(head))),
+                _ => self.run_step(inner, Start::Call(call.clone(), access, group), Some(head)),
+            };
+            inner.into_iter().for_each(|inner| self.end_turn(inner));
+            self.end_if_drained();
+        });
+    }
+
+    /// A method has returned nothing. If no reference and no waiter can learn of that, this ends its call without storing a result,
+    /// and returns `true`.
+    #[inline]
+    pub fn end_if_unread(&self, call: &Arc<dyn Call>, head: &TaskHead) -> bool {
+        // One reference is that of the turn, and one that of the frame.
+        if Arc::strong_count(call) != 2 {
+            return false;
+        }
+        // Makes visible what other threads have done before they have dropped their references.
+        fence(Ordering::Acquire);
+        let is_unread = head.is_untouched_call() && self.node.observer.count_unread(head);
+        if is_unread {
+            head.finish_alone();
+        }
+        is_unread
     }
 
     /// Lists the calls of the mailbox and of the batch.
     pub(super) fn list_all_calls(&self) {
-        // Dropped after the lock, since the last reference to a call runs user code.
-        let batch: Vec<_>;
         let inner = self.inner.lock();
-        batch = inner.batch.iter().filter_map(Weak::upgrade).collect();
+        let batch = inner.batch();
         inner.core.calls().chain(&batch).for_each(list);
+        drop(inner);
     }
 }

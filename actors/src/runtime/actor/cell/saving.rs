@@ -31,7 +31,7 @@ impl ActorCell {
     }
 
     /// A call starts. Encodes it if calls are logged, since the method consumes its arguments.
-    #[inline]
+    #[inline(never)]
     pub(super) fn log_start(&self, call: &Arc<dyn Call>) {
         if let Some(checkpoints) = &self.checkpoints {
             let may_replay = self.extras.as_ref().is_none_or(|extras| extras.hooks.allow_replay());

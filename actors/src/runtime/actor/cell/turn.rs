@@ -8,7 +8,6 @@ use std::{
 };
 
 use actinic_gcs::resources::CPU;
-use parking_lot::MutexGuard;
 
 use super::{post, ActorCell, AnyActor, Call, Inner, Ran, StateRef, TURN_BATCH, TURN_BUDGET};
 use crate::{
@@ -25,12 +24,16 @@ use crate::{
         run_queue::Turn,
         task::{CallsBefore, Grant, Task, TaskHead, TaskState},
     },
+    sync::BriefGuard,
 };
 
 /// Whether a caller that runs a turn for this call can stop. The answer may follow later.
 fn has_started(call: &TaskHead) -> bool {
     !matches!(call.state(), TaskState::Waiting | TaskState::Queued)
 }
+
+/// A call that has panicked.
+type Crash = (Arc<dyn Call>, Box<Panic>);
 
 impl ActorCell {
     /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
@@ -68,21 +71,12 @@ impl ActorCell {
     }
 
     /// Runs a turn that has begun. The turn of a waiting caller ends once its call `until` has started.
-    #[inline]
-    pub(super) fn drive(self: &Arc<Self>, mut inner: MutexGuard<'_, Inner>, until: Option<&TaskHead>) {
-        let start = inner.core.start_next();
-        self.drive_from(inner, start, until);
-    }
-
+    ///
     /// The end of one step and the start of the next share one lock of the mailbox.
-    pub(super) fn drive_from<'a>(
-        self: &'a Arc<Self>,
-        mut inner: MutexGuard<'a, Inner>,
-        mut next: Option<Start<Arc<dyn Call>>>,
-        until: Option<&TaskHead>,
-    ) {
+    #[inline(always)] // A worker's turn then has no checks of `until`.
+    pub(super) fn drive<'a>(self: &'a Arc<Self>, mut inner: BriefGuard<'a, Inner>, until: Option<&TaskHead>) {
         let mut steps = 0;
-        while let Some(start) = next {
+        while let Some(start) = inner.core.start_next() {
             inner = match start {
                 Start::Call(call, Access::Exclusive, group) => self.run_batch(inner, call, group, until),
                 start => match self.run_step(inner, start, until) {
@@ -91,8 +85,9 @@ impl ActorCell {
                 },
             };
             steps += 1;
-            let is_enough = until.map_or(steps >= TURN_BUDGET, has_started);
-            next = if is_enough { None } else { inner.core.start_next() };
+            if until.map_or(steps >= TURN_BUDGET, has_started) {
+                break;
+            }
         }
         self.end_turn(inner);
         self.end_if_drained();
@@ -100,21 +95,19 @@ impl ActorCell {
 
     /// Runs a step other than a batch. Returns the locked mailbox, unless the turn has ended.
     #[inline(never)]
-    fn run_step<'a>(
+    pub(super) fn run_step<'a>(
         self: &'a Arc<Self>,
-        mut inner: MutexGuard<'a, Inner>,
+        mut inner: BriefGuard<'a, Inner>,
         start: Start<Arc<dyn Call>>,
         until: Option<&TaskHead>,
-    ) -> Option<MutexGuard<'a, Inner>> {
+    ) -> Option<BriefGuard<'a, Inner>> {
         let Start::Call(call, access, group) = start else {
-            MutexGuard::unlocked(&mut inner, || {
-                if matches!(start, Start::Create) {
-                    self.create()
-                } else {
-                    self.discard()
-                }
-            });
-            return Some(inner);
+            drop(inner);
+            match start {
+                Start::Create => self.create(),
+                _ => self.discard(),
+            }
+            return Some(self.inner.lock());
         };
         // The turn runs a reader itself, since there is one at a time.
         let leaves_turn = !call.method().is_async && access != Access::Reader;
@@ -141,8 +134,8 @@ impl ActorCell {
         (!leaves_turn || inner.core.begin_help()).then_some(inner)
     }
 
-    #[inline]
-    fn end_turn(self: &Arc<Self>, mut inner: MutexGuard<'_, Inner>) {
+    #[inline(always)]
+    pub(super) fn end_turn(self: &Arc<Self>, mut inner: BriefGuard<'_, Inner>) {
         let wake = inner.core.end_turn();
         drop(inner);
         if wake {
@@ -151,77 +144,93 @@ impl ActorCell {
     }
 
     /// Runs an exclusive call and those directly after it, without a request to the mailbox for each.
-    #[inline]
-    fn run_batch<'a>(
+    #[inline(always)]
+    pub(super) fn run_batch<'a>(
         self: &'a Arc<Self>,
-        mut inner: MutexGuard<'a, Inner>,
+        mut inner: BriefGuard<'a, Inner>,
         first: Arc<dyn Call>,
         group: usize,
         until: Option<&TaskHead>,
-    ) -> MutexGuard<'a, Inner> {
-        let mut rest = VecDeque::new();
-        inner.batch.push(Arc::downgrade(&first));
+    ) -> BriefGuard<'a, Inner> {
+        inner.batch.0 = Some(Arc::downgrade(&first));
         // A caller that runs its own call stops after it.
-        let has_more = inner.core.pending() > 0 && until.is_none_or(|until| until.id != first.head().id);
-        if has_more {
-            rest.reserve(inner.core.pending().min(TURN_BATCH));
-            inner.core.start_more(group, TURN_BATCH, &mut rest);
-            inner.batch.extend(rest.iter().map(Arc::downgrade));
-            self.running.set_begun(0);
+        if inner.core.pending() > 0 && until.is_none_or(|until| until.id != first.head().id) {
+            return self.run_several(inner, first, group, until);
         }
         drop(inner);
-        let crash = self.run_each(first, &mut rest, until);
-        self.running.clear_only();
-        let mut inner = self.inner.lock();
-        if has_more {
-            inner.core.on_begun(self.running.begun());
-            inner.core.give_back(group, &mut rest, |call| self.place_of(call.as_ref()));
-            rest.iter().for_each(post::list);
-        }
-        inner.batch.clear();
-        match crash {
-            None => inner.core.done(Access::Exclusive, group),
-            Some(crash) => MutexGuard::unlocked(&mut inner, move || {
-                let (call, panic) = *crash;
-                self.on_crash(&call, &panic, Access::Exclusive, group);
-            }),
-        }
-        if !rest.is_empty() {
-            let reason = inner.died_of().unwrap_or_default().to_owned();
-            let unanswered = rest.into_iter().filter(|call| call.head().claim());
-            MutexGuard::unlocked(&mut inner, || unanswered.for_each(|call| self.fail_dead(&*call, &reason)));
-        }
-        inner
+        let crash = self.run_and_release(first, self.state.slot().write().state_mut());
+        self.end_batch(self.inner.lock(), crash, group)
     }
 
-    /// Runs the calls of a batch, until one crashes or the turn must stop.
-    #[inline]
-    fn run_each(
-        &self,
+    /// Runs calls until one crashes or the turn must stop. The others return to the mailbox.
+    #[inline(never)]
+    fn run_several<'a>(
+        self: &'a Arc<Self>,
+        mut inner: BriefGuard<'a, Inner>,
         mut call: Arc<dyn Call>,
-        rest: &mut VecDeque<Arc<dyn Call>>,
+        group: usize,
         until: Option<&TaskHead>,
-    ) -> Option<Box<(Arc<dyn Call>, Panic)>> {
+    ) -> BriefGuard<'a, Inner> {
+        let mut rest = VecDeque::with_capacity(inner.core.pending().min(TURN_BATCH));
+        inner.core.start_more(group, TURN_BATCH, &mut rest);
+        inner.batch.1 = rest.iter().map(Arc::downgrade).collect();
+        self.running.set_begun(0);
+        drop(inner);
         let mut slot = self.state.slot().write();
         let mut state = slot.state_mut();
-        loop {
-            if let Ran::Crashed(panic) = self.run_exclusive(&call, state.as_deref_mut()) {
-                post::list(&call);
-                return Some(Box::new((call, panic)));
-            }
-            if Arc::strong_count(&call) > 1 {
-                post::list(&call);
-            }
-            drop(call);
-            if until.is_some_and(has_started) || self.signals.is_taken_down() {
-                return None;
-            }
-            call = rest.pop_front()?;
+        let crash = loop {
+            let crash = self.run_and_release(call, state.as_deref_mut());
+            let goes_on = crash.is_none() && !until.is_some_and(has_started) && !self.signals.is_taken_down();
+            let Some(next) = goes_on.then(|| rest.pop_front()).flatten() else { break crash };
+            call = next;
             self.running.set_begun(self.running.begun() + 1);
+        };
+        drop(slot);
+        let mut inner = self.inner.lock();
+        inner.core.on_begun(self.running.begun());
+        inner.core.give_back(group, &mut rest, |call| self.place_of(call.as_ref()));
+        // Only a dead actor takes no call back.
+        rest.iter().for_each(post::list);
+        let reason = inner.died_of().map(str::to_owned);
+        let memory = std::mem::take(&mut inner.batch.1);
+        drop((inner, memory));
+        for call in rest.into_iter().filter(|call| call.head().claim()) {
+            self.fail_dead(&*call, reason.as_deref().unwrap_or_default());
         }
+        self.end_batch(self.inner.lock(), crash, group)
     }
 
-    #[inline]
+    #[inline(always)]
+    fn end_batch<'a>(
+        self: &'a Arc<Self>,
+        mut inner: BriefGuard<'a, Inner>,
+        crash: Option<Crash>,
+        group: usize,
+    ) -> BriefGuard<'a, Inner> {
+        self.running.clear_only();
+        inner.batch.0 = None;
+        let Some((call, panic)) = crash else {
+            inner.core.done(Access::Exclusive, group);
+            return inner;
+        };
+        drop(inner);
+        self.on_crash(&call, &panic, Access::Exclusive, group);
+        drop(call);
+        self.inner.lock()
+    }
+
+    /// Runs a call of a batch, and lists it if it lives on.
+    #[inline(always)]
+    fn run_and_release(&self, call: Arc<dyn Call>, state: Option<&mut dyn Any>) -> Option<Crash> {
+        let ran = self.run_exclusive(&call, state);
+        if matches!(ran, Ran::Crashed(_)) || Arc::strong_count(&call) > 1 {
+            post::list(&call);
+        }
+        let Ran::Crashed(panic) = ran else { return None };
+        Some((call, panic))
+    }
+
+    #[inline(always)]
     fn run_exclusive(&self, call: &Arc<dyn Call>, state: Option<&mut dyn Any>) -> Ran {
         let head = call.head();
         if !head.claim() {
@@ -232,8 +241,10 @@ impl ActorCell {
             self.fail_dead(call.as_ref(), "it ended when the call started");
             return Ran::Done;
         };
-        self.log_start(call);
-        let ran = self.framed(call.clone(), || call.run(call, StateRef::Exclusive(state)));
+        if self.checkpoints.is_some() {
+            self.log_start(call);
+        }
+        let ran = self.framed(head, call.clone(), || call.run(call, StateRef::Exclusive(state)));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
             self.count_and_checkpoint(head, Some(state));
         }
@@ -245,7 +256,7 @@ impl ActorCell {
         if call.head().claim() {
             if let Some(state) = self.state.slot().read().state() {
                 self.log_start(&call);
-                ran = self.framed(call.clone(), || call.run(&call, StateRef::Shared(state)));
+                ran = self.framed(call.head(), call.clone(), || call.run(&call, StateRef::Shared(state)));
                 if matches!(ran, Ran::Done) {
                     self.count_and_checkpoint(call.head(), Some(state));
                 }
@@ -265,11 +276,12 @@ impl ActorCell {
         self.running.remove(call.head().id);
     }
 
-    #[inline]
-    pub(super) fn framed<R>(&self, task: Arc<dyn Task>, f: impl FnOnce() -> R) -> R {
-        self.node.observer.on_start(task.head());
-        context::begin_task(task, self.gpus());
-        let result = self.node.scheduler.run_on(self.cpu(), f);
+    #[inline(always)]
+    pub(super) fn framed<R>(&self, head: &TaskHead, task: Arc<dyn Task>, f: impl FnOnce() -> R) -> R {
+        self.node.observer.on_start(head);
+        let (cpu, gpus) = if self.head.was_granted() { (self.cpu(), self.gpus()) } else { (Cpu::None, None) };
+        context::begin_run(head, task, gpus);
+        let result = if cpu == Cpu::None && context::has_no_cpu() { f() } else { self.node.scheduler.run_on(cpu, f) };
         context::end_task();
         result
     }
@@ -288,14 +300,14 @@ impl ActorCell {
     }
 
     /// The CPUs that the actor has for its life. A method lends them while it waits.
-    #[inline]
+    #[inline(never)]
     pub(super) fn cpu(&self) -> Cpu {
         let with_cpus =
             self.head.grant().filter(|grant| grant.id == Grant::ELSEWHERE || !self.options.demand.of(CPU).is_zero());
         with_cpus.map_or(Cpu::None, |grant| Cpu::Granted(grant.id))
     }
 
-    #[inline]
+    #[inline(never)]
     pub(super) fn gpus(&self) -> Option<Arc<[u32]>> {
         self.head.grant().map(|grant| grant.gpus.clone())
     }
