@@ -28,7 +28,6 @@ use self::{
 };
 use crate::{
     gcs::client::{
-        compact::encode_frame,
         messages::{AnswerFrame, Answers, Ask, Frame},
     },
     net::{
@@ -213,7 +212,7 @@ impl ShardLink {
     fn send(&mut self, attempt: u64, frames: &[Frame]) {
         let Some(outgoing) = self.lines.get(&attempt).map(|line| line.outgoing.clone()) else { return };
         for frame in frames {
-            let error = match outgoing.push_encoded(|out| encode_frame(frame, out)) {
+            let error = match outgoing.push(frame) {
                 Ok(()) => continue,
                 // The core will notice the silence, and then everything is sent again.
                 Err(WriteError::Full) => return,

@@ -89,13 +89,6 @@ impl FrameWriter {
         })
     }
 
-    /// Queues a frame with the body that `encode` appends.
-    pub(crate) fn push_encoded(
-        &self,
-        encode: impl FnOnce(&mut BytesMut) -> Result<(), WriteError>,
-    ) -> Result<(), WriteError> {
-        self.push_with(self.bytes_max, encode)
-    }
 
     /// Sets the function by which [`FrameWriter::push_now`] writes.
     pub(crate) fn write_by(&self, now: WriteNow) {
@@ -218,7 +211,7 @@ impl FrameWriter {
 }
 
 /// Appends a body as MessagePack.
-pub(crate) fn encode_body(bytes: &mut BytesMut, body: &impl Serialize) -> Result<(), WriteError> {
+fn encode_body(bytes: &mut BytesMut, body: &impl Serialize) -> Result<(), WriteError> {
     rmp_serde::encode::write(&mut bytes.writer(), body).map_err(|_| WriteError::Unencodable)
 }
 

@@ -1,6 +1,6 @@
-//! A fixed layout for the most frequent frames between a client and a shard: reads and writes of users' values, and their replies.
+//! Reads the fixed layout in which processes of 5ac21ebe send reads and writes of users' values, and their replies.
 //!
-//! Serde would take a sixth of the time of a read. All other frames are MessagePack. Numbers are little-endian.
+//! This build sends only MessagePack. A rolling upgrade needs these decoders, as long as protocol 35 is accepted. Numbers are little-endian.
 //!
 //! ```text
 //! frame   MARKER  GET                  request (8)  namespace  key
@@ -14,15 +14,12 @@ use std::sync::Arc;
 
 use actinic_gcs::{
     shard::{Request, RequestId},
-    tables::{KeyValueRead, KeyValueWrite, Read, Reply, Write},
+    tables::{KeyValueRead, KeyValueWrite, Reply},
 };
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 
 use super::messages::{AnswerFrame, Frame};
-use crate::net::{
-    frame::{self, FrameError},
-    frame_writer::{encode_body, WriteError},
-};
+use crate::net::frame::{self, FrameError};
 
 /// No MessagePack value starts with this byte.
 const MARKER: u8 = 0xc1;
@@ -35,41 +32,8 @@ const NO_VALUE: u8 = 4;
 const STORED: u8 = 5;
 const NOT_STORED: u8 = 6;
 
-fn put(out: &mut BytesMut, kind: u8, request: RequestId, fields: &[&[u8]]) -> Result<(), WriteError> {
-    let mut head = [MARKER, kind, 0, 0, 0, 0, 0, 0, 0, 0];
-    head[2..].copy_from_slice(&request.0.to_le_bytes());
-    out.extend_from_slice(&head);
-    for field in fields {
-        out.put_u32_le(u32::try_from(field.len()).map_err(|_| WriteError::TooLong { bytes: field.len() })?);
-        out.extend_from_slice(field);
-    }
-    Ok(())
-}
 
-/// Appends the body of a frame.
-pub(crate) fn encode_frame(frame: &Frame, out: &mut BytesMut) -> Result<(), WriteError> {
-    let Frame::Request { request, what } = frame else { return encode_body(out, frame) };
-    match &**what {
-        Request::Read(Read::KeyValue(KeyValueRead::Get { namespace, key })) => {
-            put(out, GET, *request, &[namespace.as_bytes(), key])
-        }
-        Request::Write(Write::KeyValue(KeyValueWrite::Put { namespace, key, value, overwrite })) => {
-            put(out, if *overwrite { PUT } else { PUT_IF_ABSENT }, *request, &[namespace.as_bytes(), key, value])
-        }
-        _ => encode_body(out, frame),
-    }
-}
 
-/// Appends the body of an answer.
-pub(crate) fn encode_answer(answer: &AnswerFrame, out: &mut BytesMut) -> Result<(), WriteError> {
-    let AnswerFrame::Reply { request, outcome: Ok(reply) } = answer else { return encode_body(out, answer) };
-    match reply {
-        Reply::Value(Some(value)) => put(out, VALUE, *request, &[value]),
-        Reply::Value(None) => put(out, NO_VALUE, *request, &[]),
-        Reply::Stored(is_stored) => put(out, if *is_stored { STORED } else { NOT_STORED }, *request, &[]),
-        _ => encode_body(out, answer),
-    }
-}
 
 /// The kind, the request and the fields of a body. `None` if it has another layout.
 fn head(body: &[u8]) -> Option<(u8, RequestId, &[u8])> {
@@ -138,7 +102,7 @@ mod tests {
     /// Checks that `body` decodes to `sent`, and that a damaged copy causes no panic.
     fn check<T: std::fmt::Debug>(
         sent: &T,
-        mut body: BytesMut,
+        mut body: Vec<u8>,
         (at, byte): (usize, u8),
         mut decode: impl FnMut(&[u8]) -> Result<T, FrameError>,
     ) {
@@ -149,6 +113,11 @@ mod tests {
         let _ = decode(&body);
     }
 
+    fn body(kind: u8, request: RequestId, fields: &[&[u8]]) -> Vec<u8> {
+        let fields = fields.iter().flat_map(|field| [&(field.len() as u32).to_le_bytes(), *field].concat());
+        [0xc1, kind].into_iter().chain(request.0.to_le_bytes()).chain(fields).collect()
+    }
+
     proptest! {
         #[test]
         fn frames_read_back_and_damage_causes_no_panic(
@@ -156,19 +125,20 @@ mod tests {
         ) {
             let (request, key, value) = (RequestId(number), Bytes::from(key), Bytes::from(value));
             let (namespace, mut decoder) = (Arc::<str>::from(name), FrameDecoder::default());
-            for what in [
-                Request::Read(KeyValueRead::Get { namespace: namespace.clone(), key: key.clone() }.into()),
-                KeyValueWrite::Put { namespace: "other".into(), key: key.clone(), value: value.clone(), overwrite: flag }.into(),
-                KeyValueWrite::Delete { namespace, key }.into(),
+            let get = Request::Read(KeyValueRead::Get { namespace: namespace.clone(), key: key.clone() }.into());
+            let put = KeyValueWrite::Put { namespace: "other".into(), key: key.clone(), value: value.clone(), overwrite: flag };
+            for (what, body) in [
+                (get, body(0, request, &[namespace.as_bytes(), &key])),
+                (put.into(), body(if flag { 1 } else { 2 }, request, &[b"other", &key, &value])),
             ] {
-                let (frame, mut body) = (Frame::Request { request, what: Arc::new(what) }, BytesMut::new());
-                encode_frame(&frame, &mut body).unwrap();
-                check(&frame, body, damage, |body| decoder.decode(body));
+                check(&Frame::Request { request, what: Arc::new(what) }, body, damage, |body| decoder.decode(body));
             }
-            for reply in [Reply::Value(flag.then_some(value)), Reply::Stored(flag), Reply::Deleted(flag)] {
-                let (answer, mut body) = (AnswerFrame::Reply { request, outcome: Ok(reply) }, BytesMut::new());
-                encode_answer(&answer, &mut body).unwrap();
-                check(&answer, body, damage, decode_answer);
+            for (reply, body) in [
+                (Reply::Value(Some(value.clone())), body(3, request, &[&value])),
+                (Reply::Value(None), body(4, request, &[])),
+                (Reply::Stored(flag), body(if flag { 5 } else { 6 }, request, &[])),
+            ] {
+                check(&AnswerFrame::Reply { request, outcome: Ok(reply) }, body, damage, decode_answer);
             }
         }
     }

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use crate::{
     gcs::{
         client::{
-            compact::{self, FrameDecoder},
+            compact::FrameDecoder,
             messages::{AnswerFrame, Answers, Ask, ClientGone, FromPeer, PeerGone},
         },
         GcsShard,
@@ -112,7 +112,7 @@ impl ServerConnection {
 
     fn push(&mut self, frame: &AnswerFrame) -> Result<(), WriteError> {
         if !matches!(frame, AnswerFrame::Change { .. }) {
-            return self.outgoing.push_encoded(|out| compact::encode_answer(frame, out));
+            return self.outgoing.push(frame);
         }
         let unsent = self.outgoing.len();
         self.change_bytes = self.change_bytes.min(unsent);
