@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
+.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -82,6 +82,12 @@ programs: ## Actor programs beside Actix, kameo and ractor, `f.map` beside rayon
 instructions: ## Count the instructions of one task and one call, and compare them with the stored figures.
 	@scripts/setup.sh valgrind
 	$(PROGRAMS) instructions
+
+LIBRARY = $(CARGO) build -p actinic --lib --message-format json-render-diagnostics
+
+compile-cost: setup ## What a method, a class and an application of 100 methods cost the compiler, beside Actix.
+	$(LIBRARY) --all-features | benches/compile_cost.py lines rebuild
+	$(LIBRARY) --no-default-features --release | benches/compile_cost.py release
 
 profile: setup ## Where the time of one row of the bench goes, without its set-up; ROW="actor calls, one at a time". Needs perf.
 	$(CARGO) build --release -p actinic-bench

@@ -153,6 +153,8 @@ fi
 
 step "task graphs with checked results" bounded 300 "$target/suite/actinic-bench-graphs" --lengths 1000
 step "actor programs and maps with checked results" bounded 300 "$target/suite/actinic-bench-programs" --quick
+compile_cost() { "$cargo" build "${suite[@]}" --bins --examples --tests --message-format json | benches/compile_cost.py lines; }
+step "the code that each method compiles" compile_cost
 step "tests of the page of benchmarks" python3 benches/test_page.py
 if [[ ${BENCHES:-} == yes ]]; then
     step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"
