@@ -19,6 +19,7 @@ mod mailboxes;
 mod names;
 mod order;
 mod timers;
+mod unread;
 
 pub(crate) fn runtime(cpus: u32) -> Runtime {
     Runtime::builder().num_cpus(cpus).init().unwrap()

@@ -89,7 +89,7 @@ impl Sum {
     }
 }
 
-fn lazy() -> RuntimeBuilder {
+fn without_events() -> RuntimeBuilder {
     Runtime::builder().num_cpus(2).storage("control-store").task_events(0)
 }
 
@@ -131,12 +131,12 @@ fn agrees_with_the_model(rt: Runtime) {
 }
 
 #[test]
-fn lazy_calls_agree_with_the_model() {
-    agrees_with_the_model(lazy().init().unwrap());
+fn calls_without_events_agree_with_the_model() {
+    agrees_with_the_model(without_events().init().unwrap());
 }
 
 #[test]
-fn calls_with_tasks_agree_with_the_model() {
+fn calls_with_events_agree_with_the_model() {
     agrees_with_the_model(crate::embedded());
 }
 
@@ -147,8 +147,8 @@ fn calls_on_a_cluster_agree_with_the_model() {
 }
 
 #[test]
-fn a_lazy_call_gets_a_task_for_its_reply_and_its_children() {
-    let (rt, sum) = (lazy().init().unwrap(), Sum::remote());
+fn an_inline_call_gets_a_task_for_its_reply_and_its_children() {
+    let (rt, sum) = (without_events().init().unwrap(), Sum::remote());
     let first = when_idle(&rt, &sum, || sum.keep());
     let running = rt.state().list::<TaskRow>(&StateQuery::new().filter("name=Sum.keep")).unwrap().rows;
     assert_eq!(running.iter().map(|task| task.id).collect::<Vec<_>>(), [first.id().task]);
@@ -162,8 +162,8 @@ fn a_lazy_call_gets_a_task_for_its_reply_and_its_children() {
 }
 
 #[test]
-fn lazy_calls_of_several_threads_are_counted_and_exclusive() {
-    let (rt, sum) = (lazy().init().unwrap(), Sum::remote());
+fn inline_calls_of_several_threads_are_counted_and_exclusive() {
+    let (rt, sum) = (without_events().init().unwrap(), Sum::remote());
     let before = when_idle(&rt, &sum, || rt.stats());
     std::thread::scope(|threads| {
         for _ in 0..4 {
@@ -184,8 +184,8 @@ fn lazy_calls_of_several_threads_are_counted_and_exclusive() {
 }
 
 #[test]
-fn a_lazy_call_gets_the_task_of_its_own_actor() {
-    let (rt, sums) = (lazy().init().unwrap(), [Sum::remote(), Sum::remote()]);
+fn an_inline_call_gets_the_task_of_its_own_actor() {
+    let (rt, sums) = (without_events().init().unwrap(), [Sum::remote(), Sum::remote()]);
     for (sum, other) in [(&sums[0], &sums[1]), (&sums[1], &sums[0])] {
         let kept = when_idle(&rt, sum, || when_idle(&rt, other, || sum.keep()));
         let running = rt.state().list::<TaskRow>(&StateQuery::new().filter("name=Sum.keep")).unwrap().rows;
@@ -195,7 +195,7 @@ fn a_lazy_call_gets_the_task_of_its_own_actor() {
 
 #[test]
 fn inline_calls_leave_events_for_other_tasks() {
-    let (rt, sum) = (lazy().task_events(1_000).init().unwrap(), Sum::remote());
+    let (rt, sum) = (without_events().task_events(1_000).init().unwrap(), Sum::remote());
     when_idle(&rt, &sum, || (0..5_000).for_each(|_| drop(sum.read().get())));
     sum.read_queued().get().unwrap();
     let query = StateQuery::new().filter("name=Sum.read_queued");
@@ -220,8 +220,8 @@ impl Forwarder {
 }
 
 #[test]
-fn a_drain_waits_for_a_lazy_call() {
-    let (rt, sum, forwarder) = (lazy().init().unwrap(), Sum::remote(), Forwarder::remote());
+fn a_drain_waits_for_an_inline_call() {
+    let (rt, sum, forwarder) = (without_events().init().unwrap(), Sum::remote(), Forwarder::remote());
     let (began, has_begun) = mpsc::channel();
     let pass_on =
         |is_released: Arc<dyn Fn() -> bool + Send + Sync>| forwarder.pass_on(sum.clone(), Local::from(is_released));
@@ -259,7 +259,7 @@ impl Bystander {
 
 #[test]
 fn a_call_that_outlasts_a_shutdown_is_not_safe_to_retry() {
-    let (rt, (began, has_begun)) = (lazy().init().unwrap(), mpsc::channel());
+    let (rt, (began, has_begun)) = (without_events().init().unwrap(), mpsc::channel());
     let (bystander, ending) = (Bystander::remote(), rt.clone());
     wait_until("the actor has started", || bystander.raw().is_alive());
     let shutdown = std::thread::spawn(move || has_begun.recv().map(|()| ending.shutdown()));

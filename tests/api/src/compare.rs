@@ -6,6 +6,15 @@ use std::collections::BTreeSet;
 
 const INTERNAL: [&str; 2] = ["actinic_actors", "actinic_gcs"];
 
+/// Hidden items that only connected the library to its engine. Their signatures have types of the engine, and a program could not
+/// create a cell. So no program has used them, and a fact that names one is no promise.
+const MACHINERY: [&str; 7] = ["TaskCell", "Invoke", "AfterAnswer", "FunctionCall", "MethodCall", "RemoteCall", "SEAL"];
+
+fn is_of_machinery(item: &str, fact: &str) -> bool {
+    let mut words = [item, fact].into_iter().flat_map(|text| text.split(|c: char| !c.is_alphanumeric()));
+    item.starts_with("actinic::") && words.any(|word| MACHINERY.contains(&word))
+}
+
 fn facts(listing: &str) -> impl Iterator<Item = (&str, &str)> {
     listing.lines().filter_map(|line| line.split_once('\t'))
 }
@@ -65,7 +74,8 @@ pub(crate) fn faults(released: &str, current: &str, accepted: &str) -> Vec<Strin
     let released = &without_private_modules(released);
     let current = &without_private_modules(current);
     let current: BTreeSet<&str> = facts(current).map(|(_, fact)| fact).collect();
-    let lost: BTreeSet<(&str, &str)> = facts(released).filter(|(_, fact)| !current.contains(fact)).collect();
+    let lost: BTreeSet<(&str, &str)> =
+        facts(released).filter(|(item, fact)| !current.contains(fact) && !is_of_machinery(item, fact)).collect();
     let accepted: BTreeSet<&str> =
         accepted.lines().filter_map(|line| line.split('#').next()?.split_whitespace().next()).collect();
     let reachable = reachable(released);
