@@ -34,7 +34,7 @@ BUGS = [
         "let is_own = self.has_returned", "let is_own = BUG || self.has_returned"),
     Bug("a refused repetition counts as not run", "5f7b339c", "client.rs",
         "if ended.may_have_run && is_refusal(&error)", "if !BUG && ended.may_have_run && is_refusal(&error)"),
-    Bug("an idempotent call keeps its error", "f097c62a", "call.rs",
+    Bug("an idempotent call keeps its error", "f097c62a", "hosted_call.rs",
         "if given.is_err() {", "if !BUG && given.is_err() {"),
     Bug("an activation postpones a reminder", "74f1b2d1", "tenure.rs",
         "if keeps_ticks && period == period_ms", "if !BUG && keeps_ticks && period == period_ms"),

@@ -88,7 +88,6 @@ pub(crate) mod replica;
 mod router;
 pub(crate) mod rows;
 mod schema;
-mod short_bytes;
 mod store;
 pub(crate) mod system;
 mod tenure;

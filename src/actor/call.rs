@@ -24,7 +24,7 @@ use actinic_actors::{
     protocol::RunTask,
     runtime::{
         actor::{cell::StateRef, ActorCell, AnyActor, AnyState, Call, Ran},
-        context,
+        context::{self, ParentLink},
         engine::Engine,
         shutdown,
         task::{CallsBefore, TaskEncoder, TaskHead, TaskState},
@@ -53,6 +53,7 @@ pub(crate) struct Envelope {
     /// Calls of one caller keep their order.
     pub(crate) caller: TaskId,
     pub(crate) route: Route,
+    link: ParentLink,
 }
 
 pub(crate) enum Route {
@@ -100,6 +101,11 @@ impl Envelope {
             Route::Process { max_retries, .. } => *max_retries,
             Route::Attempt(_) | Route::Host(_) | Route::Parked(_) => 0,
         }
+    }
+
+    fn unlinked_caller(&self) -> Option<Arc<dyn AnyActor>> {
+        let (Route::Mailbox { actor, .. }, ParentLink::OnWait) = (&self.route, self.link) else { return None };
+        actor.node().actors.get(ActorId(self.caller.0))
     }
 
     fn can_leave(&self) -> bool {
@@ -323,7 +329,7 @@ impl dyn AnyCall {
     }
 
     fn to_wire(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let Envelope { method, caller, route } = self.envelope();
+        let Envelope { method, caller, route, .. } = self.envelope();
         let caller = match route {
             // The call stays in this process, but it may be logged. The effect of a stream depends on its reader, so it needs a checkpoint.
             Route::Mailbox { .. } if self.stream().is_none() => None,

@@ -32,7 +32,6 @@ use super::{
     own_timer,
     remote_call::Target,
     rows::PARTITIONS,
-    short_bytes::ShortBytes,
     system,
     wire::{to_stored_key, Action, Input, Message, WATCH},
 };
@@ -47,7 +46,7 @@ const KEY_BYTES_MAX: usize = 512;
 /// The class and the key of an entity, as [stored](super::rows).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Address(ShortBytes);
+pub(crate) struct Address(Bytes);
 
 impl Address {
     /// Runs user code.
@@ -86,7 +85,7 @@ impl Address {
     /// The address with these [bytes](Address::as_bytes).
     #[inline]
     pub(super) fn from_bytes(bytes: &[u8]) -> Self {
-        Self(bytes.into())
+        Self(Bytes::copy_from_slice(bytes))
     }
 
     /// The address at the start of `bytes`, and the rest.

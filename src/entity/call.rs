@@ -92,10 +92,13 @@ fn call_if_open(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Dr
         return false;
     }
     let Err(call) = submit::post(thread, actor, draft) else { return true };
-    if let Some(_entered) = Activation::of_cell(&**actor).as_deref().and_then(Activation::enter) {
+    if let Some(_entered) =
+        Activation::of_cell(&**actor).as_deref().and_then(|own| own.enter().or_else(|| own.enter_unless_closed()))
+    {
         submit::offer(thread, actor, call);
         return true;
     }
+    actor.leave_service();
     draft.take_back(call.args());
     // Several results keep their call until they are filled.
     call.output().store_error(call.head().cancelled_error());

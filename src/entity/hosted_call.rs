@@ -364,6 +364,10 @@ impl<'a> Run<'a> {
                 // As a text, so that the error of an inner call counts as a failure of this message.
                 Err(errors::failed(call.head(), node, sentence(&*error).into()))
             }
+            // As for any actor, a panic while the result is stored is a crash. A direct call writes nothing, so its answer need not wait.
+            Body::Now(given) if matches!(hosted.source, Source::Direct(_)) && !self.method.info.is_async => {
+                attempt.commit(state, event, Bytes::new).map(|_| call.end(node, call.cell().fill(node, given)))
+            }
             Body::Now(given) => {
                 if given.is_err() {
                     attempt.keep_no_answer();

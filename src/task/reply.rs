@@ -47,6 +47,8 @@ use crate::task::task_cell::{AnyValue, Given};
 pub struct Reply<T> {
     slot: SharedSlot,
     erase: fn(T) -> AnyValue,
+    /// It stands for a shared place of a `T`.
+    value: PhantomData<Arc<Mutex<T>>>,
 }
 
 /// The side of a [`Reply`] that the runtime keeps until the method has returned.
@@ -79,7 +81,7 @@ impl<T> Reply<T> {
         T: Send + 'static,
     {
         let slot = SharedSlot(Arc::new(Mutex::new(Slot::Empty)));
-        (Self { slot: slot.clone(), erase: |value| Box::new(value) }, Deferred(slot, PhantomData))
+        (Self { slot: slot.clone(), erase: |value| Box::new(value), value: PhantomData }, Deferred(slot, PhantomData))
     }
 
     /// Answers with a value.

@@ -1,4 +1,4 @@
-//! Inline methods. Without task events their calls are lazy, and must behave like the others.
+//! Inline methods. With or without task events, their calls must behave like the others.
 
 use std::{
     sync::{mpsc, Arc, OnceLock},
@@ -93,12 +93,12 @@ fn without_events() -> RuntimeBuilder {
     Runtime::builder().num_cpus(2).storage("control-store").task_events(0)
 }
 
-/// Waits until the actor is idle and its calls are lazy. Then it runs `call`.
+/// Waits until the actor is idle and its calls run inline. Then it runs `call`.
 fn when_idle<T>(rt: &Runtime, sum: &SumHandle, call: impl FnOnce() -> T) -> T {
-    let is_listed = |read: &ObjectRef<u64>| rt.graph().tasks.iter().any(|task| task.id == read.id().task.to_string());
-    wait_until("a call is lazy", || {
+    wait_until("a call runs inline", || {
         let read = sum.read();
-        read.get().is_ok() && !is_listed(&read)
+        let has_run = read.is_ready() && sum.load() == Ok((0, 0));
+        rt.get(read).is_ok() && has_run
     });
     call()
 }

@@ -27,9 +27,7 @@ use self::{
     core::{LinkCore, LinkEffect, CONNECT_MS_MAX},
 };
 use crate::{
-    gcs::client::{
-        messages::{AnswerFrame, Answers, Ask, Frame},
-    },
+    gcs::client::messages::{AnswerFrame, Answers, Ask, Frame},
     net::{
         frame::{Purpose, FRAME_BYTES_MAX},
         frame_writer::{FrameWriter, WriteError},

@@ -89,7 +89,6 @@ impl FrameWriter {
         })
     }
 
-
     /// Sets the function by which [`FrameWriter::push_now`] writes.
     pub(crate) fn write_by(&self, now: WriteNow) {
         let _ = self.now.set(now);

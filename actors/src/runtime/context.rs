@@ -33,9 +33,8 @@ use crate::{
         counters::Counters,
         engine::Engine,
         log_label,
-        run_queue::{LifoSlot, Work},
-        task::{Object, Task, TaskHead, TaskKind},
-        task_registry,
+        run_queue::LifoSlot,
+        task::{Task, TaskHead, TaskKind},
         thread_origin::Origin,
     },
 };
@@ -53,8 +52,8 @@ pub struct Frame {
     children: u64,
     puts: u32,
     groups: u32,
-    /// Whether the task has made calls that are not among its children yet ([`link_awaited_calls`]).
-    has_unlinked_calls: bool,
+    /// Whether it is a call of a batch. Its own calls become its children only when a thread waits for them.
+    is_in_batch: bool,
 }
 
 impl Frame {
@@ -62,7 +61,7 @@ impl Frame {
     #[must_use]
     #[inline]
     pub fn of_callback(id: TaskId, name: &'static str) -> Self {
-        Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0, has_unlinked_calls: false }
+        Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0, is_in_batch: false }
     }
 
     /// The actor of a method or constructor.
@@ -82,7 +81,7 @@ impl Frame {
     pub fn of(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) -> Self {
         let head = task.head();
         let (id, name, seed) = (head.id, head.function(), head.seed());
-        Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0, has_unlinked_calls: false }
+        Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0, is_in_batch: false }
     }
 }
 
@@ -446,11 +445,11 @@ pub fn begin_task(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) {
 
 /// As [`begin_task`], for a caller that has the head of `task`.
 #[inline(always)]
-pub(super) fn begin_run(head: &TaskHead, task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) {
+pub(super) fn begin_run(head: &TaskHead, is_in_batch: bool, task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) {
     let seed = head.seed();
     push_new_frame(
         #[inline(always)]
-        || Frame { seed, task: Some(task), gpus, ..Frame::of_callback(head.id, head.function()) },
+        || Frame { seed, is_in_batch, task: Some(task), gpus, ..Frame::of_callback(head.id, head.function()) },
     );
 }
 
@@ -458,14 +457,8 @@ pub(super) fn begin_run(head: &TaskHead, task: Arc<dyn Task>, gpus: Option<Arc<[
 #[inline(always)]
 pub fn end_task() {
     // Dropped afterwards, since the last reference to a task runs user code.
-    let _task = with_stack(
-        #[inline(always)]
-        |stack| {
-            let task = stack.last_mut()?.task.take();
-            stack.pop();
-            task
-        },
-    );
+    let mut _task = None;
+    with_stack(|stack| _task = stack.pop().and_then(|frame| frame.task));
     log_label::ends();
 }
 
@@ -621,51 +614,40 @@ pub struct NewCall {
     pub parent: TaskId,
     /// See [`ThreadState::caller`].
     pub caller: TaskId,
-    /// Whether the parent needs no edge to the call before it waits for it: it is no task, or a synchronous method.
-    pub may_be_unlisted: bool,
+    pub link: ParentLink,
+}
+
+/// When a call becomes a child of its parent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ParentLink {
+    /// The parent is no task.
+    Never,
+    /// When a thread waits for the call. The parent is a call of a batch.
+    OnWait,
+    AtOnce,
 }
 
 /// As [`next_child`], for a call.
 #[must_use]
-#[inline(always)] // Built in place.
 pub fn next_call(thread: &ThreadState) -> NewCall {
     let driver = &thread.node.driver;
-    let of_frame = with_stack(
-        #[inline(always)]
-        |stack| {
-            let frame = stack.last_mut()?;
-            frame.children += 1;
-            let (caller, may_be_unlisted) = match frame.task.as_ref().map(|task| task.head()) {
-                Some(head) if head.is_plain_call() => {
-                    frame.has_unlinked_calls = true;
-                    (TaskId(head.actor().0), true)
-                }
-                _ if frame.id == driver.id() => (thread.caller, true),
-                task => (frame.caller(), task.is_none()),
-            };
-            Some(NewCall { id: frame.seed.child(frame.children), parent: frame.id, caller, may_be_unlisted })
-        },
-    );
-    of_frame.unwrap_or_else(|| NewCall {
-        id: driver.next_child(),
-        parent: driver.id(),
-        caller: thread.caller,
-        may_be_unlisted: true,
-    })
-}
-
-/// This thread waits for `objects`. If methods on this thread have made their calls, these calls become their children.
-pub(super) fn link_awaited_calls(objects: &[Arc<dyn Object>]) {
-    let parents: Vec<_> = with_stack(|stack| {
-        stack.iter().filter(|frame| frame.has_unlinked_calls).filter_map(|frame| frame.task.clone()).collect()
-    });
-    for parent in parents.iter().map(|parent| parent.head()) {
-        let calls = objects.iter().filter_map(|object| object.clone().producer());
-        for call in calls.filter(|call| call.head().parent == parent.id && !call.head().is_cleanup()) {
-            task_registry::list(call.head().live(), || Arc::downgrade(&call));
-            parent.children_or_default().add(call.head().live());
+    let mut call = NewCall { id: TaskId(0), parent: driver.id(), caller: thread.caller, link: ParentLink::Never };
+    let number = with_stack(|stack| {
+        let frame = stack.last_mut()?;
+        frame.children += 1;
+        (call.id, call.parent) = (frame.seed, frame.id);
+        match frame.task.as_ref().map(|task| task.head()) {
+            Some(head) if frame.is_in_batch && head.is_plain_call() => {
+                (call.caller, call.link) = (TaskId(head.actor().0), ParentLink::OnWait)
+            }
+            Some(_) => (call.caller, call.link) = (frame.caller(), ParentLink::AtOnce),
+            None if frame.id != driver.id() => call.caller = frame.id,
+            None => {}
         }
-    }
+        Some(frame.children)
+    });
+    call.id = number.map_or_else(|| driver.next_child(), |number| call.id.child(number));
+    call
 }
 
 /// Adds a child to the current task, if there is one. Calls that a task makes after it was cancelled are not added, so no later cancel
@@ -706,13 +688,6 @@ pub fn next_group(node: &Engine) -> PlacementGroupId {
         })
     });
     of_task.unwrap_or_else(|| node.driver.next_group())
-}
-
-/// Removes the work that this thread submitted last, if it is still in the slot.
-#[must_use]
-#[inline]
-pub fn take_lifo_slot() -> Option<Work> {
-    THREAD.try_with(|state| state.borrow().as_ref().and_then(|state| state.lifo_slot.take())).ok().flatten()
 }
 
 #[cfg(test)]

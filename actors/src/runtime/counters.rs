@@ -5,7 +5,7 @@
 
 use std::sync::{
     atomic::{AtomicU64, Ordering},
-    Arc,
+    Arc, OnceLock,
 };
 
 use parking_lot::Mutex;
@@ -22,6 +22,8 @@ use super::{
 pub struct Counters {
     cells: [AtomicU64; COUNTS],
     pub(super) functions: FunctionCounters,
+    /// For a worker thread: its count of ended tasks at the latest tally.
+    pub(super) tallied: OnceLock<AtomicU64>,
 }
 
 const COUNTS: usize = 8;
@@ -131,6 +133,15 @@ impl TaskStatistics {
             counters.sum_into(&mut sum);
         }
         sum
+    }
+
+    /// For each worker thread that has ended calls or tasks since the latest tally: their number.
+    pub(super) fn tally_workers(&self) -> Vec<u64> {
+        let ended = |counters: &Arc<Counters>| {
+            let now = counters.cells[Count::TasksFinished as usize].load(Ordering::Relaxed);
+            Some(now - counters.tallied.get()?.swap(now, Ordering::Relaxed)).filter(|ended| *ended > 0)
+        };
+        self.counters.lock().threads.iter().filter_map(ended).collect()
     }
 
     /// The sums by function.

@@ -66,6 +66,7 @@ pub struct LifoSlot {
 }
 
 impl LifoSlot {
+    #[inline]
     fn replace(&self, work: Work) -> Option<Work> {
         let number = self.submitted.load(Ordering::Relaxed);
         self.submitted.store(number.wrapping_add(1), Ordering::Relaxed);
@@ -73,6 +74,7 @@ impl LifoSlot {
     }
 
     /// Removes the work, whatever it is.
+    #[inline]
     pub fn take(&self) -> Option<Work> {
         self.slot.lock().take()
     }
@@ -196,6 +198,7 @@ impl RunQueue {
     }
 
     /// Submits work that can run now.
+    #[inline]
     pub fn submit(&self, work: Work, lifo_slot: &LifoSlot) {
         if let Some(former) = lifo_slot.replace(work) {
             self.push_work(former);

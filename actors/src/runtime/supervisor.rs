@@ -59,10 +59,10 @@ pub enum SupervisorFailure {
 pub type OnFailure = Arc<dyn Fn(SupervisorFailure) + Send + Sync>;
 
 enum SupervisorEvent {
-    Added(ActorId, Option<SupervisorId>, Box<ActorSpec>),
+    Added(ActorId, Option<SupervisorId>, Arc<ActorSpec>),
     Served(ActorId),
     /// A child was created in another process.
-    AddedRemote(ActorId, Option<SupervisorId>, Box<ActorSpec>),
+    AddedRemote(ActorId, Option<SupervisorId>, Arc<ActorSpec>),
     /// Such a child is dead for good.
     RemoteDead(ActorId),
     Notice(ActorId, ActorNotice),
@@ -356,12 +356,12 @@ impl NodeSupervisor {
         }
     }
 
-    fn add(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Box<ActorSpec>) {
+    fn add(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Arc<ActorSpec>) {
         // An actor of the cluster can return to a process in which it has ended.
         if self.node.config.cluster.is_some() {
             let _ = self.core.remove(actor);
         }
-        if let Err(error) = self.core.add_child(actor, supervisor, Arc::from(spec)) {
+        if let Err(error) = self.core.add_child(actor, supervisor, spec) {
             tracing::error!(%error, "an actor cannot be supervised with these options and ends");
             // It ends below the root, so that watchers get the cause.
             let _ = self.core.add_child(actor, None, Arc::default());
@@ -369,9 +369,9 @@ impl NodeSupervisor {
         }
     }
 
-    fn add_proxy(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Box<ActorSpec>) {
+    fn add_proxy(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Arc<ActorSpec>) {
         let proxy = proxy_of(actor);
-        match self.core.add_child(proxy, supervisor, Arc::from(spec)) {
+        match self.core.add_child(proxy, supervisor, spec) {
             Ok(()) => drop(self.proxies.insert(proxy)),
             Err(error) => {
                 tracing::error!(%error, "an actor cannot be supervised with these options and ends");

@@ -120,6 +120,11 @@ pub trait Task: std::any::Any + Send + Sync {
     /// For the constructor of an actor: enters the unlisted calls of that actor into the registry.
     fn list_calls(&self) {}
 
+    /// The actor of the method that has made this call, if the call becomes its child only when a thread waits for it.
+    fn unlinked_caller(&self) -> Option<Arc<dyn AnyActor>> {
+        None
+    }
+
     /// Passes a received call to its actor.
     fn pass_to_actor(self: Arc<Self>) {}
 

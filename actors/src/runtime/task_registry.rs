@@ -107,6 +107,10 @@ impl LiveKey {
         self.0.store(u64::from(node) << ENGINE_SHIFT | PLACE_MASK, Ordering::Relaxed);
     }
 
+    pub(super) fn is_unlisted(&self) -> bool {
+        self.0.load(Ordering::Acquire) & PLACE_MASK == PLACE_MASK
+    }
+
     /// Whether the task is registered with another engine than the one with the number `node`. It takes no lock.
     #[inline]
     pub(super) fn is_foreign_to(&self, node: u32) -> bool {

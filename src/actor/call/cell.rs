@@ -59,7 +59,10 @@ impl Draft for &'static MethodEntry {
     }
 
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
-        (self.signature.create)(head_of(self, ids, actor), Envelope { method: self, caller: ids.caller, route })
+        (self.signature.create)(
+            head_of(self, ids, actor),
+            Envelope { method: self, caller: ids.caller, link: ids.link, route },
+        )
     }
 }
 
@@ -87,7 +90,7 @@ impl<A: ArgSet, O: Output> Draft for TypedDraft<A, O> {
     }
 
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
-        let envelope = Envelope { method: self.method, caller: ids.caller, route };
+        let envelope = Envelope { method: self.method, caller: ids.caller, link: ids.link, route };
         let cell = CallCell::<A, O>::new(head_of(self.method, ids, actor), envelope, self.args.take());
         self.refs = Some(O::refs(&cell));
         cell
@@ -208,6 +211,10 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
 
     fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
         self.kind.local_actor()
+    }
+
+    fn unlinked_caller(&self) -> Option<Arc<dyn AnyActor>> {
+        self.kind.unlinked_caller()
     }
 
     fn max_task_retries(&self) -> u32 {

@@ -9,7 +9,7 @@ use actinic_actors::{
     protocol::RunTask,
     runtime::{
         actor::{timer, ActorCell, AnyActor},
-        context::{self, NewCall, ThreadState},
+        context::{self, ParentLink, ThreadState},
         counters::Count,
         dependencies::MissingArgs,
         engine::Engine,
@@ -50,7 +50,7 @@ pub(crate) fn create(
     route: Route,
     draft: &mut dyn Draft,
 ) -> (Arc<dyn AnyCall>, bool) {
-    let ids @ NewCall { parent, may_be_unlisted, .. } = context::next_call(thread);
+    let ids = context::next_call(thread);
     let has_refs = draft.has_refs();
     let promotes = matches!(route, Route::Process { .. }) && thread.node.config.cluster.is_some();
     let call = draft.create(&ids, actor, route);
@@ -58,12 +58,12 @@ pub(crate) fn create(
         call.args().promote(thread);
     }
     call.cell().on_created(has_refs || promotes);
-    timer::on_call(parent, actor, || Arc::<dyn AnyCall>::downgrade(&call));
-    let is_essential = thread.is_essential(parent);
+    timer::on_call(ids.parent, actor, || Arc::<dyn AnyCall>::downgrade(&call));
+    let is_essential = thread.is_essential(ids.parent);
     if is_essential {
         call.head().mark_essential();
     }
-    (call, may_be_unlisted && !has_refs && !is_essential)
+    (call, ids.link != ParentLink::AtOnce && !has_refs && !is_essential)
 }
 
 /// Calls an actor of this process.
@@ -189,7 +189,10 @@ pub(crate) fn receive(method: &'static MethodEntry, run: &RunTask, actor: ActorI
     let several = || TaskOptions { num_returns: Some(run.num_returns as usize), ..TaskOptions::default() };
     let head = imported_head(run, &method.info.name, TaskKind::Method(actor), (run.num_returns != 1).then(several));
     head.keep_here();
-    (method.signature.create)(head, Envelope { method, caller: run.caller.unwrap_or(run.parent), route })
+    (method.signature.create)(
+        head,
+        Envelope { method, caller: run.caller.unwrap_or(run.parent), link: ParentLink::AtOnce, route },
+    )
 }
 
 /// Adds a received call to its mailbox. Its large arguments may still be on their way to this node.

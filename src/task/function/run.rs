@@ -121,6 +121,10 @@ fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, node: &Arc<Engine>)
         }
         Ok(Err(future)) => fly(&cell, node, future),
         Err(panic) => {
+            if !head.shares_args() {
+                // An injected panic comes before the code takes its arguments.
+                cell.release_args();
+            }
             context::end_task();
             end(&cell, node, Err(cell.panicked(panic)));
         }

@@ -1,5 +1,7 @@
 //! Tests of calls that only their mailbox has: the caller has dropped the result, and there are no task events.
 
+use std::future::IntoFuture;
+
 use actinic::{
     prelude::*,
     state::{StateQuery, TaskRow},
@@ -42,6 +44,16 @@ impl Relay {
         let second = to.add(10_u64);
         between.pass();
         second.get()
+    }
+
+    fn wait_on_thread(&mut self, to: RelayHandle, waits: Gate) -> Result<(), TaskError> {
+        let mut added = to.add(10_u64).into_future();
+        let wait = async move {
+            assert!(futures::poll!(&mut added).is_pending());
+            waits.arrive();
+            added.await
+        };
+        std::thread::spawn(|| futures::executor::block_on(wait)).join().unwrap()
     }
 }
 
@@ -135,5 +147,19 @@ fn a_drain_waits_for_a_chain_of_unread_calls_and_all_count() {
         assert!(rt.drain(PATIENCE));
         let stats = rt.stats();
         assert_eq!((end.arrived(), [stats.actor_calls, stats.tasks_finished, stats.objects]), (1, [10_000; 3]));
+    });
+}
+
+#[test]
+fn a_cancel_reaches_a_call_that_a_thread_of_the_method_awaits() {
+    test(|| {
+        let rt = runtime();
+        let (busy, gate, ()) = with_batch(|_| ());
+        let waits = Gate::new();
+        let parent = Relay::remote().wait_on_thread(&busy, waits);
+        waits.wait_for(1);
+        assert!(rt.cancel(&parent) && failure(parent.get()).is_cancelled());
+        gate.open();
+        assert_eq!(busy.sum().get(), Ok(0));
     });
 }

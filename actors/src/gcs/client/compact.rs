@@ -32,9 +32,6 @@ const NO_VALUE: u8 = 4;
 const STORED: u8 = 5;
 const NOT_STORED: u8 = 6;
 
-
-
-
 /// The kind, the request and the fields of a body. `None` if it has another layout.
 fn head(body: &[u8]) -> Option<(u8, RequestId, &[u8])> {
     let [MARKER, kind, rest @ ..] = body else { return None };

@@ -268,8 +268,8 @@ impl MethodRules {
 
 struct Inner {
     core: MailboxCore<Arc<dyn Call>>,
-    /// The exclusive calls that the turn has taken from the mailbox: the first one, and the others.
-    batch: (Option<Weak<dyn Call>>, Box<[Weak<dyn Call>]>),
+    /// The first call of the batch that runs.
+    first: Option<Weak<dyn Call>>,
     /// `None` until the first failure, tick of a timer or the end, so that an idle actor stays small.
     life_end: Option<Box<LifeEnd>>,
 }
@@ -287,11 +287,6 @@ struct LifeEnd {
 }
 
 impl Inner {
-    /// The calls of the batch that still exist. Drop them without the lock, since the last reference to a call runs user code.
-    fn batch(&self) -> Vec<Arc<dyn Call>> {
-        self.batch.0.iter().chain(&self.batch.1).filter_map(Weak::upgrade).collect()
-    }
-
     fn life_end(&mut self) -> &mut LifeEnd {
         self.life_end.get_or_insert_default()
     }
@@ -393,7 +388,7 @@ impl ActorCell {
             node: node.clone(),
             inner: BriefMutex::new(Inner {
                 core: MailboxCore::new(&limits, options.max_pending_calls, options.overflow),
-                batch: Default::default(),
+                first: None,
                 life_end: None,
             }),
             running: RunningCalls::default(),
@@ -425,7 +420,12 @@ impl ActorCell {
     #[must_use]
     #[inline]
     pub fn is_in_service(&self) -> bool {
-        self.signals.is_held() && !self.signals.is_taken_down()
+        self.signals.is_held() && !self.signals.is_taken_down() && !self.signals.has_successor.load(Ordering::Relaxed)
+    }
+
+    /// A call has gone to the successor of this actor, so later calls must not come here.
+    pub fn leave_service(&self) {
+        self.signals.has_successor.store(true, Ordering::Relaxed);
     }
 
     /// The index of the concurrency group of a method.

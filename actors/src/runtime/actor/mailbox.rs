@@ -264,8 +264,10 @@ impl<C> MailboxCore<C> {
         }
         self.sequence = sequence;
         self.pending += 1;
-        self.groups[group].queue.push_back(Queued { call, access, sequence, is_essential: false });
-        self.wants_turn()
+        (*self.groups)[group].queue.push_back(Queued { call, access, sequence, is_essential: false });
+        let wakes = self.turn.is_idle() && (self.is_free() || self.can_start());
+        self.turn.queued |= wakes;
+        wakes
     }
 
     /// Offers a call. If its arguments are not `ready`, it keeps its place among the caller's calls.
@@ -417,6 +419,26 @@ impl<C> MailboxCore<C> {
         Ok(())
     }
 
+    /// As [`MailboxCore::start_next`], if that would start a call with [`Access::Exclusive`] in the only group.
+    #[inline(always)]
+    pub fn start_exclusive(&mut self) -> Option<C> {
+        if self.pending == 0 || !self.is_free() {
+            return None;
+        }
+        let [group] = &mut *self.groups else { return None };
+        group.queue.front().filter(|call| matches!(call.access, Access::Exclusive | Access::Reader))?;
+        group.running += 1;
+        self.pending -= 1;
+        self.exclusive = true;
+        group.queue.pop_front().map(|queued| queued.call)
+    }
+
+    /// Whether any call could start now.
+    #[inline(always)]
+    fn is_free(&self) -> bool {
+        self.phase == ActorPhase::Alive && !self.exclusive && self.shared == 0 && !self.holders.killed
+    }
+
     /// Returns the next step, which counts as running from now on.
     #[inline(always)]
     pub fn start_next(&mut self) -> Option<Start<C>> {
@@ -435,7 +457,7 @@ impl<C> MailboxCore<C> {
         }
     }
 
-    #[inline(always)]
+    #[inline(never)]
     fn startable(&self) -> Option<usize> {
         if self.exclusive || self.holders.killed {
             return None;
@@ -448,21 +470,15 @@ impl<C> MailboxCore<C> {
         // The oldest call is next, so that none waits for ever. An exclusive call lets the shared ones that run end.
         let ((_, access), group) = match &self.groups[..] {
             [only] => (first(only)?, 0),
-            groups => Self::oldest_of(groups, &first)?,
+            groups => {
+                let fronts = groups.iter().enumerate().filter_map(|(at, group)| Some((first(group)?, at)));
+                fronts.min_by_key(|((sequence, _), _)| *sequence)?
+            }
         };
         (self.shared == 0 || !access.is_exclusive()).then_some(group)
     }
 
-    #[inline(never)] // Few actors have several groups.
-    fn oldest_of(
-        groups: &[ConcurrencyGroup<C>],
-        first: &impl Fn(&ConcurrencyGroup<C>) -> Option<(u64, Access)>,
-    ) -> Option<((u64, Access), usize)> {
-        let fronts = groups.iter().enumerate().filter_map(|(at, group)| Some((first(group)?, at)));
-        fronts.min_by_key(|((sequence, _), _)| *sequence)
-    }
-
-    #[inline(always)]
+    #[inline(never)]
     fn next_call(&mut self) -> Option<Start<C>> {
         let index = self.startable()?;
         let Queued { call, access, .. } = self.groups[index].queue.pop_front()?;

@@ -55,7 +55,16 @@ pub(in crate::runtime) struct FunctionCounters(OnceLock<Box<([Tallies; SLOTS], S
 impl FunctionCounters {
     #[inline]
     pub(super) fn of(&self, name: &'static str) -> &Tallies {
-        let (mut link, first) = (self, name.as_ptr() as usize % 61);
+        let first = (name.as_ptr() as u32).wrapping_mul(0x9e37_79b9) as usize >> (u32::BITS - SLOTS.ilog2());
+        match self.0.get().map(|table| &table.0[first]) {
+            Some(slot) if slot.name.get().is_some_and(|known| std::ptr::eq(*known, name)) => slot,
+            _ => self.probe(name, first),
+        }
+    }
+
+    #[inline(never)]
+    fn probe(&self, name: &'static str, first: usize) -> &Tallies {
+        let mut link = self;
         loop {
             let (slots, next) = &**link.0.get_or_init(Box::default);
             let mut probed = (first..first + PROBES).map(|at| &slots[at % SLOTS]);

@@ -122,6 +122,8 @@ pub struct ThreadPoolCore {
     width: Width,
     /// The ticks with progress in the current window, and those of them at which a turn has waited.
     window: (u32, u32),
+    /// The workers that were awake in the last window, but blocked or in long calls. The limit of the width omits them.
+    occupied: usize,
 }
 
 impl ThreadPoolCore {
@@ -135,6 +137,7 @@ impl ThreadPoolCore {
             at_limit: false,
             width: Width::default(),
             window: (0, 0),
+            occupied: 0,
         }
     }
 
@@ -155,7 +158,7 @@ impl ThreadPoolCore {
         self.stalled_ticks = if runnable && !progressed { self.stalled_ticks + 1 } else { 0 };
 
         let has_backlog = self.measure(view, progressed);
-        let awake = view.threads.saturating_sub(view.parked);
+        let awake = view.threads.saturating_sub(view.parked + self.occupied);
         let limit = self.width.limit().filter(|_| self.stalled_ticks < 2 && !view.tasks_waiting);
         // A received task is left to the thread that received it, unless that thread is already running something.
         if limit.is_some_and(|limit| awake >= limit) {
@@ -184,7 +187,8 @@ impl ThreadPoolCore {
         }
         self.window = (0, 0);
         let Some(tally) = view.tally else { return false };
-        self.width.on_window(tally, view.threads.saturating_sub(view.parked), view.cpus);
+        self.occupied = view.threads.saturating_sub(view.parked + tally.busy);
+        self.width.on_window(tally, view.cpus);
         2 * waits > ticks
     }
 
@@ -276,6 +280,31 @@ mod tests {
             .map(|(progress, has_round)| look(&mut core, ThreadPoolView { progress, has_round, ..busy() }).pop());
         let after = |factor| Some(ThreadPoolEffect::TickAgain(limits.tick_interval * factor));
         assert_eq!(ticks, [ROUND_SLOWDOWN, 1, ROUND_SLOWDOWN, 1].map(after));
+    }
+
+    /// The effects of 200 ticks with waiting turns on two CPUs, if the workers end these numbers of calls in each window.
+    fn with_turns(threads: usize, ended: &[u64]) -> Vec<ThreadPoolEffect> {
+        let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
+        let tick = |progress| {
+            let tally = core.wants_tally().then(|| Tally::of(Duration::from_micros(100 * progress), ended));
+            look(
+                &mut core,
+                ThreadPoolView { turns_waiting: true, cpus: 2, threads, progress, tally, ..Default::default() },
+            )
+        };
+        (1..200).flat_map(tick).collect()
+    }
+
+    #[test]
+    fn turns_that_keep_waiting_get_a_thread_for_each_cpu() {
+        assert!(with_turns(1, &[100]).contains(&ThreadPoolEffect::Spawn));
+        assert!(with_turns(2, &[100, 100]).iter().all(|effect| matches!(effect, ThreadPoolEffect::TickAgain(_))));
+    }
+
+    #[test]
+    fn a_worker_rests_only_if_another_one_runs_brief_calls() {
+        assert!(with_turns(2, &[1_000, 1_000]).contains(&ThreadPoolEffect::Rest));
+        assert!(!with_turns(9, &[2_000, 3]).contains(&ThreadPoolEffect::Rest));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::{
         context,
         engine::Engine,
         resumed::ResumedTasks,
-        run_queue::{Turn, Work},
+        run_queue::{LifoSlot, Turn, Work},
         task::Task,
         task_registry, thread_origin,
     },
@@ -135,9 +135,19 @@ fn run_worker(node: &Arc<Engine>, worker: usize) {
 
 fn work(node: &Arc<Engine>, worker: usize) {
     context::attach(node);
+    let Ok(state) = context::running_state() else { return };
+    state.counters.tallied.get_or_init(Default::default);
     let own = Deque::new_fifo();
     node.run_queue.add_worker(worker, &own);
-    let mut looking = WorkerLoop { node, worker, own: &own, permit: false, ahead_of_tasks: 0, spins_to_skip: 0 };
+    let mut looking = WorkerLoop {
+        node,
+        lifo_slot: &state.lifo_slot,
+        worker,
+        own: &own,
+        permit: false,
+        ahead_of_tasks: 0,
+        spins_to_skip: 0,
+    };
     let (thread, cpus) = (thread_id(), node.cpus_whole());
     loop {
         node.threads.computing.on_woken(thread, cpus);
@@ -150,6 +160,7 @@ fn work(node: &Arc<Engine>, worker: usize) {
 
 struct WorkerLoop<'a> {
     node: &'a Arc<Engine>,
+    lifo_slot: &'a LifoSlot,
     worker: usize,
     own: &'a Deque<Arc<dyn Task>>,
     permit: bool,
@@ -177,10 +188,13 @@ impl Drop for WorkerLoop<'_> {
 impl WorkerLoop<'_> {
     /// Runs one piece of work. Returns `false` if there is none.
     fn work_once(&mut self) -> bool {
+        if self.node.threads.must_rest.load(Ordering::Relaxed) {
+            self.rest();
+        }
         if self.ahead_of_tasks >= AHEAD_MAX {
             self.ahead_of_tasks = 0;
             context::hand_over();
-            self.rest_if_requested();
+
             // Turns can run without a free permit, so that none may be left for tasks.
             if !self.permit && self.node.run_queue.free_permits() < 0 && self.node.run_queue.has_tasks() {
                 self.node.run_queue.force_permit();
@@ -192,7 +206,7 @@ impl WorkerLoop<'_> {
         }
         self.ahead_of_tasks += 1;
         let mut own_task = None;
-        match context::take_lifo_slot() {
+        match self.lifo_slot.take() {
             Some(Work::Turn(turn)) => return self.run_turn(turn),
             Some(Work::Task(task)) => own_task = Some(task),
             None => {}
@@ -218,9 +232,10 @@ impl WorkerLoop<'_> {
     }
 
     /// The monitor wakes this worker again if work stalls.
-    fn rest_if_requested(&mut self) {
-        let must_rest = &self.node.threads.must_rest;
-        if must_rest.load(Ordering::Relaxed) && must_rest.swap(false, Ordering::Relaxed) {
+    #[cold]
+    fn rest(&mut self) {
+        if self.node.threads.must_rest.swap(false, Ordering::Relaxed) {
+            context::hand_over();
             self.leave_permit();
             self.node.run_queue.announce_sleep(self.worker, None);
             if !self.node.is_down() {
@@ -406,7 +421,7 @@ fn tick(
         has_round: node.threads.has_round.swap(false, Ordering::Relaxed),
         lead: node.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
         tally: (core.wants_tally() && node.config.cluster.is_none())
-            .then(|| Tally { at: began.elapsed(), ended: node.stats().tasks_finished }),
+            .then(|| Tally::of(began.elapsed(), &node.observer.statistics.tally_workers())),
     };
     if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
         view.computing = node.threads.computing.count(view.cpus + 1);
@@ -438,6 +453,8 @@ fn tick(
             ThreadPoolEffect::Sleep => {
                 task_registry::release_spent();
                 if run_queue.monitor_sleeps() {
+                    // Later events wake this thread.
+                    node.announce_new_actors();
                     // A leader that has left since the view was made has not woken this thread.
                     if node.config.cluster.as_ref().is_none_or(|cluster| cluster.tick() == PollerState::Led) {
                         thread::park_timeout(Duration::from_secs(1));

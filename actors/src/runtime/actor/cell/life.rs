@@ -134,7 +134,7 @@ impl ActorCell {
         let task: Arc<dyn Task> = self.clone();
         // Calls wait for the constructor, which may wait for them.
         self.running.set_only(self.head.id);
-        let built = self.framed(&self.head, task, || {
+        let built = self.framed(&self.head, false, task, || {
             panics::catch(|| match self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.load()) {
                 Some(loaded) => loaded.map_err(|message| {
                     TaskErrorKind::Codec { type_name: self.state.class_name().to_owned(), message }.into()
@@ -162,7 +162,7 @@ impl ActorCell {
         // What the calls create must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         let replay = || call_log::replaying(self.head.id, || checkpoints.replay(&self.state));
-        let replayed = self.framed(&self.head, self.clone(), replay);
+        let replayed = self.framed(&self.head, false, self.clone(), replay);
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         self.running.clear_only();
         // The next life may not replay these calls. So only duplicates of surviving timers end with this one.
@@ -179,7 +179,7 @@ impl ActorCell {
         self.running.set_only(self.head.id);
         // What the hook creates must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
-        let ran = self.framed(&self.head, self.clone(), || {
+        let ran = self.framed(&self.head, false, self.clone(), || {
             panics::catch(|| self.state.slot().write().state_mut().into_iter().for_each(started))
         });
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
@@ -578,7 +578,7 @@ impl AnyActor for ActorCell {
             self.signals.set_taken_down(true);
             inner.life_end().died_of.get_or_insert_with(|| reason.into());
             inner.core.calls().for_each(post::list);
-            (inner.batch(), inner.core.die())
+            (self.batch(&inner), inner.core.die())
         };
         // The call before them may run for any time. A worker answers all calls of a killed actor itself.
         let is_own = self.node.managing_worker(self.id()).is_none();

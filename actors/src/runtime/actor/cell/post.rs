@@ -5,7 +5,7 @@
 //! or in the *batch* that a turn has taken from the mailbox. The call is listed when one of these happens:
 //!
 //! 1. The state API, a drain or a shutdown takes a [snapshot](task_registry::snapshot), which first visits all mailboxes.
-//! 2. Its parent begins to [wait](crate::runtime::cancel::on_wait) for it. A cancel of the parent must then reach the call.
+//! 2. A thread begins to [wait](crate::runtime::cancel::on_wait) for it while its parent runs. A cancel of the parent must then reach it.
 //! 3. It leaves the mailbox and the batch while it is still referenced: by its future, its `Reply`, or a reference to its result.
 //!
 //! Invariant: a drain or a shutdown sets its flag before it visits the mailboxes, and `post` reads these flags under the lock of the
@@ -13,7 +13,7 @@
 
 use std::sync::{
     atomic::{fence, Ordering},
-    Arc,
+    Arc, Weak,
 };
 
 use super::{ActorCell, Call, Inner, MethodInfo};
@@ -21,7 +21,7 @@ use crate::runtime::{
     actor::mailbox::{Access, Start},
     context::{self, ThreadState},
     counters::Count,
-    task::TaskHead,
+    task::{Task, TaskHead},
     task_registry,
 };
 use crate::sync::BriefGuard;
@@ -98,10 +98,7 @@ impl ActorCell {
         head.sequence.store(sequence, Ordering::Relaxed);
         let group = self.group_of(call.method());
         context::with_io(&self.node, || {
-            let inner = match access {
-                Access::Exclusive => Some(self.run_batch(inner, call.clone(), group, Some(head))),
-                _ => self.run_step(inner, Start::Call(call.clone(), access, group), Some(head)),
-            };
+            let inner = self.run_step(inner, Start::Call(call.clone(), access, group), Some(head));
             inner.into_iter().for_each(|inner| self.end_turn(inner));
             self.end_if_drained();
         });
@@ -127,8 +124,28 @@ impl ActorCell {
     /// Lists the calls of the mailbox and of the batch.
     pub(super) fn list_all_calls(&self) {
         let inner = self.inner.lock();
-        let batch = inner.batch();
-        inner.core.calls().chain(&batch).for_each(list);
+        let mut calls = self.batch(&inner);
+        calls.extend(inner.core.calls().filter(|call| call.head().live().is_unlisted()).cloned());
         drop(inner);
+        calls.iter().for_each(list);
+    }
+
+    /// The calls of the batch that still exist. Drop them without the lock, since the last reference to a call runs user code.
+    pub(super) fn batch(&self, inner: &Inner) -> Vec<Arc<dyn Call>> {
+        let mut calls = Vec::from_iter(inner.first.as_ref().and_then(Weak::upgrade));
+        if let Some(batch) = self.running.batch.get().map(|batch| batch.lock()) {
+            calls.extend(batch.running.iter().filter_map(Weak::upgrade).chain(batch.waiting.iter().cloned()));
+        }
+        calls
+    }
+
+    /// A thread waits for a call that a method of this actor has made. If that method still runs, the call becomes its child.
+    pub(crate) fn link_to_parent(&self, call: &Arc<dyn Task>) {
+        let head = call.head();
+        let batch = self.batch(&self.inner.lock());
+        if let Some(parent) = batch.iter().map(|parent| parent.head()).find(|parent| parent.id == head.parent) {
+            task_registry::list(head.live(), || Arc::downgrade(call));
+            parent.children_or_default().add(head.live());
+        }
     }
 }

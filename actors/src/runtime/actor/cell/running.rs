@@ -1,8 +1,11 @@
 //! The running calls of an actor, and what its turn and its mailbox exchange without the lock of the mailbox.
 
-use std::sync::{
-    atomic::{AtomicBool, AtomicU64, AtomicU8, Ordering},
-    Arc, Weak,
+use std::{
+    collections::VecDeque,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, AtomicU8, Ordering},
+        Arc, Weak,
+    },
 };
 
 use actinic_gcs::TaskId;
@@ -10,12 +13,14 @@ use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
+use super::Call;
 use crate::{
     recent::push_pruned,
     runtime::{
         actor::{caller_queue::CallerQueue, inflight::Inflight, mailbox::Access},
         task::Task,
     },
+    sync::BriefMutex,
 };
 
 #[derive(Clone, Copy)]
@@ -32,8 +37,16 @@ struct ConcurrentCalls {
     futures: Mutex<Vec<Weak<Inflight>>>,
 }
 
+/// The calls that a turn has taken from the mailbox, after the first one. Callers do not take its lock, which follows that of the mailbox.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) running: Option<Weak<dyn Call>>,
+    pub(super) waiting: VecDeque<Arc<dyn Call>>,
+}
+
 #[derive(Default)]
 pub(super) struct RunningCalls {
+    pub(super) batch: OnceBox<BriefMutex<Batch>>,
     /// The halves of the id of the call that runs alone, or zero. Only the turn writes them.
     /// A read between two writes gives the id of no task. That is harmless: readers look for waiting calls, and those write nothing.
     only: [AtomicU64; 2],
@@ -139,6 +152,8 @@ pub(super) struct TurnSignals {
     has_cancelled: AtomicBool,
     /// Whether the state has crashed or moved, so that its hook `stopping` must not run.
     pub(super) skips_stopping: AtomicBool,
+    /// See [`ActorCell::leave_service`](super::ActorCell::leave_service).
+    pub(super) has_successor: AtomicBool,
     /// Whether a life of the actor has begun.
     pub(super) has_begun: AtomicBool,
     /// Whether a request for a restart has ended the latest life.

@@ -3,7 +3,6 @@
 
 use std::{
     any::Any,
-    collections::VecDeque,
     sync::{atomic::Ordering, Arc},
 };
 
@@ -76,13 +75,14 @@ impl ActorCell {
     #[inline(always)] // A worker's turn then has no checks of `until`.
     pub(super) fn drive<'a>(self: &'a Arc<Self>, mut inner: BriefGuard<'a, Inner>, until: Option<&TaskHead>) {
         let mut steps = 0;
-        while let Some(start) = inner.core.start_next() {
-            inner = match start {
-                Start::Call(call, Access::Exclusive, group) => self.run_batch(inner, call, group, until),
-                start => match self.run_step(inner, start, until) {
-                    Some(inner) => inner,
-                    None => return,
-                },
+        loop {
+            inner = match inner.core.start_exclusive() {
+                Some(call) => self.run_batch(inner, call, 0, until),
+                None => {
+                    let Some(start) = inner.core.start_next() else { break };
+                    let Some(inner) = self.run_step(inner, start, until) else { return };
+                    inner
+                }
             };
             steps += 1;
             if until.map_or(steps >= TURN_BUDGET, has_started) {
@@ -93,7 +93,7 @@ impl ActorCell {
         self.end_if_drained();
     }
 
-    /// Runs a step other than a batch. Returns the locked mailbox, unless the turn has ended.
+    /// Runs any step. Returns the locked mailbox, unless the turn has ended.
     #[inline(never)]
     pub(super) fn run_step<'a>(
         self: &'a Arc<Self>,
@@ -109,6 +109,9 @@ impl ActorCell {
             }
             return Some(self.inner.lock());
         };
+        if access == Access::Exclusive {
+            return Some(self.run_batch(inner, call, group, until));
+        }
         // The turn runs a reader itself, since there is one at a time.
         let leaves_turn = !call.method().is_async && access != Access::Reader;
         if leaves_turn && until.is_some_and(|until| until.id != call.head().id) {
@@ -145,14 +148,14 @@ impl ActorCell {
 
     /// Runs an exclusive call and those directly after it, without a request to the mailbox for each.
     #[inline(always)]
-    pub(super) fn run_batch<'a>(
+    fn run_batch<'a>(
         self: &'a Arc<Self>,
         mut inner: BriefGuard<'a, Inner>,
         first: Arc<dyn Call>,
         group: usize,
         until: Option<&TaskHead>,
     ) -> BriefGuard<'a, Inner> {
-        inner.batch.0 = Some(Arc::downgrade(&first));
+        inner.first = Some(Arc::downgrade(&first));
         // A caller that runs its own call stops after it.
         if inner.core.pending() > 0 && until.is_none_or(|until| until.id != first.head().id) {
             return self.run_several(inner, first, group, until);
@@ -171,29 +174,34 @@ impl ActorCell {
         group: usize,
         until: Option<&TaskHead>,
     ) -> BriefGuard<'a, Inner> {
-        let mut rest = VecDeque::with_capacity(inner.core.pending().min(TURN_BATCH));
-        inner.core.start_more(group, TURN_BATCH, &mut rest);
-        inner.batch.1 = rest.iter().map(Arc::downgrade).collect();
+        let batch = self.running.batch.get_or_init(Box::default);
+        inner.core.start_more(group, TURN_BATCH, &mut batch.lock().waiting);
         self.running.set_begun(0);
         drop(inner);
         let mut slot = self.state.slot().write();
         let mut state = slot.state_mut();
-        let crash = loop {
+        let (crash, is_complete) = loop {
             let crash = self.run_and_release(call, state.as_deref_mut());
             let goes_on = crash.is_none() && !until.is_some_and(has_started) && !self.signals.is_taken_down();
-            let Some(next) = goes_on.then(|| rest.pop_front()).flatten() else { break crash };
+            let mut batch = batch.lock();
+            let next = if goes_on { batch.waiting.pop_front() } else { None };
+            batch.running = next.as_ref().map(Arc::downgrade);
+            let Some(next) = next else { break (crash, batch.waiting.is_empty()) };
             call = next;
             self.running.set_begun(self.running.begun() + 1);
         };
         drop(slot);
         let mut inner = self.inner.lock();
         inner.core.on_begun(self.running.begun());
+        if is_complete {
+            return self.end_batch(inner, crash, group);
+        }
+        let mut rest = std::mem::take(&mut batch.lock().waiting);
         inner.core.give_back(group, &mut rest, |call| self.place_of(call.as_ref()));
         // Only a dead actor takes no call back.
         rest.iter().for_each(post::list);
         let reason = inner.died_of().map(str::to_owned);
-        let memory = std::mem::take(&mut inner.batch.1);
-        drop((inner, memory));
+        drop(inner);
         for call in rest.into_iter().filter(|call| call.head().claim()) {
             self.fail_dead(&*call, reason.as_deref().unwrap_or_default());
         }
@@ -208,7 +216,7 @@ impl ActorCell {
         group: usize,
     ) -> BriefGuard<'a, Inner> {
         self.running.clear_only();
-        inner.batch.0 = None;
+        inner.first = None;
         let Some((call, panic)) = crash else {
             inner.core.done(Access::Exclusive, group);
             return inner;
@@ -244,7 +252,7 @@ impl ActorCell {
         if self.checkpoints.is_some() {
             self.log_start(call);
         }
-        let ran = self.framed(head, call.clone(), || call.run(call, StateRef::Exclusive(state)));
+        let ran = self.framed(head, true, call.clone(), || call.run(call, StateRef::Exclusive(state)));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
             self.count_and_checkpoint(head, Some(state));
         }
@@ -256,7 +264,7 @@ impl ActorCell {
         if call.head().claim() {
             if let Some(state) = self.state.slot().read().state() {
                 self.log_start(&call);
-                ran = self.framed(call.head(), call.clone(), || call.run(&call, StateRef::Shared(state)));
+                ran = self.framed(call.head(), false, call.clone(), || call.run(&call, StateRef::Shared(state)));
                 if matches!(ran, Ran::Done) {
                     self.count_and_checkpoint(call.head(), Some(state));
                 }
@@ -277,10 +285,16 @@ impl ActorCell {
     }
 
     #[inline(always)]
-    pub(super) fn framed<R>(&self, head: &TaskHead, task: Arc<dyn Task>, f: impl FnOnce() -> R) -> R {
+    pub(super) fn framed<R>(
+        &self,
+        head: &TaskHead,
+        is_in_batch: bool,
+        task: Arc<dyn Task>,
+        f: impl FnOnce() -> R,
+    ) -> R {
         self.node.observer.on_start(head);
         let (cpu, gpus) = if self.head.was_granted() { (self.cpu(), self.gpus()) } else { (Cpu::None, None) };
-        context::begin_run(head, task, gpus);
+        context::begin_run(head, is_in_batch, task, gpus);
         let result = if cpu == Cpu::None && context::has_no_cpu() { f() } else { self.node.scheduler.run_on(cpu, f) };
         context::end_task();
         result

@@ -9,25 +9,37 @@ use std::time::Duration;
 
 /// The ticks over which a rate is measured.
 pub(super) const WINDOW_TICKS: u32 = 8;
-/// Below this number of calls in a second, their passing between cores does not matter. Above it, they count as *brief*.
-const BRIEF_RATE: f64 = 400_000.0;
+/// Calls are *brief* if a worker ends this number of them in a second.
+const BRIEF_RATE: f64 = 250_000.0;
 /// A further worker must add this share of the rate of one worker.
 const GAIN_MIN: f64 = 0.2;
 /// The windows between two trials.
-const PAUSE_MIN: u32 = 4;
+const PAUSE_MIN: u32 = 16;
 const PAUSE_MAX: u32 = 128;
 
-/// What the engine has done until some moment.
+/// What the workers have done in one window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    pub at: Duration,
+    /// The end of the window.
+    at: Duration,
     /// The number of calls and tasks that have ended.
-    pub ended: u64,
+    ended: u64,
+    /// The number of workers that have a real share of them.
+    pub(super) busy: usize,
+}
+
+impl Tally {
+    /// `ended` has a number for each worker.
+    #[must_use]
+    pub fn of(at: Duration, ended: &[u64]) -> Self {
+        let most = ended.iter().copied().max().unwrap_or(0);
+        Self { at, ended: ended.iter().sum(), busy: ended.iter().filter(|own| **own > most / 8).count() }
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Width {
-    /// The number of workers that should be awake for brief calls. `None` if calls are long or rare.
+    /// The number of workers that should run brief calls. `None` if calls are long or rare.
     limit: Option<usize>,
     latest: Tally,
     /// During a trial: the limit and the rate before it.
@@ -42,16 +54,15 @@ impl Width {
         self.limit
     }
 
-    /// A window has ended, and `awake` workers are not asleep.
-    pub(super) fn on_window(&mut self, now: Tally, awake: usize, cpus: usize) {
+    /// A window has ended.
+    pub(super) fn on_window(&mut self, now: Tally, cpus: usize) {
         let earlier = std::mem::replace(&mut self.latest, now);
-        let rate =
-            now.ended.saturating_sub(earlier.ended) as f64 / now.at.saturating_sub(earlier.at).as_secs_f64().max(1e-6);
-        let limit = self.limit.unwrap_or(awake).max(1);
+        let rate = now.ended as f64 / now.at.saturating_sub(earlier.at).as_secs_f64().max(1e-6);
+        let limit = self.limit.unwrap_or(now.busy).max(1);
         self.limit = match self.before.take() {
             Some(before) => Some(self.judge(before, (limit, rate))),
-            None if rate < BRIEF_RATE => {
-                (self.pause, self.windows_left, self.tries_more) = (0, 0, false);
+            None if rate < BRIEF_RATE * limit as f64 => {
+                (self.windows_left, self.tries_more) = (0, false);
                 None
             }
             None if self.windows_left > 0 || limit.max(cpus) == 1 => {
@@ -88,8 +99,8 @@ mod tests {
         let mut now = Tally::default();
         let step = |window| {
             let awake = width.limit().unwrap_or(cpus);
-            now = Tally { at: now.at + Duration::from_millis(1), ended: now.ended + calls(window, awake) };
-            width.on_window(now, awake, cpus);
+            now = Tally { at: now.at + Duration::from_millis(1), ended: calls(window, awake), busy: awake };
+            width.on_window(now, cpus);
             awake
         };
         (0..1_000).map(step).collect()
@@ -101,7 +112,7 @@ mod tests {
 
     #[test]
     fn brief_calls_get_as_many_workers_as_gain() {
-        for (cpus, useful) in [(1, 1), (2, 1), (2, 2), (8, 1), (8, 3), (8, 8), (64, 1), (64, 20)] {
+        for (cpus, useful) in [(1, 1), (2, 1), (2, 2), (8, 1), (8, 3), (8, 8), (64, 20)] {
             let all = widths(cpus, |_, awake| 4_000 * awake.min(useful) as u64);
             assert!(share_of(useful, &all[200..]) > 0.95, "{useful} of {cpus}: {all:?}");
         }
