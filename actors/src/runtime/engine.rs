@@ -257,7 +257,7 @@ impl Engine {
         self.register_weak(task.head(), Arc::downgrade(task), thread);
     }
 
-    /// As [`Engine::register`], for a caller with a typed reference. It needs no second strong one.
+    /// As [`Engine::register`], for a caller with another kind of reference. It needs no second strong one.
     #[inline]
     pub fn register_weak(&self, head: &TaskHead, task: Weak<dyn Task>, thread: &context::ThreadState) {
         task_registry::enter(self.tag, head.live(), task);

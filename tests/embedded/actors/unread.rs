@@ -144,7 +144,7 @@ fn a_drain_waits_for_a_chain_of_unread_calls_and_all_count() {
         let end = Gate::new();
         drop(Relay::remote().hop(Relay::remote(), 9_999_u32, end));
         eventually("the first half has run", || rt.stats().tasks_finished >= 5_000);
-        assert!(rt.drain(PATIENCE));
+        assert!(rt.clone().drain(PATIENCE));
         let stats = rt.stats();
         assert_eq!((end.arrived(), [stats.actor_calls, stats.tasks_finished, stats.objects]), (1, [10_000; 3]));
     });

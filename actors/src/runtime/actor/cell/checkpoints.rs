@@ -158,14 +158,14 @@ impl Checkpoints {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::CheckpointFns, *};
 
     #[test]
     fn an_earlier_checkpoint_does_not_replace_a_later_one() {
         let parts = |number: u8| Parts { meta: vec![number].into(), buffers: Vec::new(), refs: [].into() };
         let load = |parts: &Parts| Ok(parts.meta[0]);
         let functions = CheckpointFns { every: 1, save: |_| Err(String::new()), load, replay: |_, _, _| Ok(()) };
-        let checkpoints = Checkpoints::new(functions, false);
+        let checkpoints = Checkpoints::new(Box::new(functions), false);
         let mut recorded = Vec::new();
         checkpoints.begin_with(Some(parts(0)), Vec::new());
         for done in [2, 1, 3] {
@@ -175,6 +175,7 @@ mod tests {
             };
             drop(checkpoints.set(done.into(), Ok(parts(done)), record));
         }
-        assert_eq!((recorded, checkpoints.load()), (vec![2, 3], Some(Ok(3))));
+        let loaded = checkpoints.load().map(|state| state.map(|state| *state.downcast::<u8>().unwrap()));
+        assert_eq!((recorded, loaded), (vec![2, 3], Some(Ok(3))));
     }
 }

@@ -1,5 +1,7 @@
 //! Turns: run the calls that the [mailbox](crate::runtime::actor::mailbox) starts, on a worker thread or on the thread of a caller
 //! that waits for its own call.
+//!
+//! The steps of an exclusive call are always inlined, since the calls between them would copy their arguments for each message.
 
 use std::{
     any::Any,

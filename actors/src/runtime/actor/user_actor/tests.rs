@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-type Factory<A> = Box<dyn Fn() -> Result<A, crate::error::TaskError> + Send + Sync>;
+type Factory<A> = Box<dyn Fn() -> Result<A, crate::error::TaskError> + Send + std::marker::Sync>;
 
 fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let until = Instant::now() + Duration::from_secs(30);
