@@ -6,6 +6,7 @@
 pub(crate) mod call;
 pub(crate) mod class;
 mod create;
+mod lookup;
 pub(crate) mod method;
 mod place;
 mod placement;
@@ -19,7 +20,7 @@ pub(crate) use self::place::Place;
 
 use std::{
     any::TypeId,
-    collections::{btree_map::Entry, BTreeSet},
+    collections::btree_map::Entry,
     fmt,
     hash::{Hash, Hasher},
     marker::PhantomData,
@@ -40,7 +41,6 @@ use actinic_actors::{
             mailbox::ActorPhase, open_watch::OpenWatch, timer::LatestCall, ActorCell, AnyActor, CheckpointFns, Hooks,
             TimerHandle,
         },
-        blocking,
         cluster_port::disconnected,
         context,
         engine::Engine,
@@ -49,17 +49,16 @@ use actinic_actors::{
     },
     supervision::Exit,
 };
-use actinic_gcs::{spec, ActorId};
+use actinic_gcs::ActorId;
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
-use self::{class::ClassEntry, create::typed, place::Referent};
+use self::place::Referent;
 use crate::{
     data::Data,
     entity::address::EntityRef,
     error::{Error, Result},
     object_ref::{ObjectCell, ObjectRef},
     runtime::services::Services,
-    runtime::Runtime,
     task::arg::ArgSet,
     task::task_cell::Given,
 };
@@ -741,63 +740,3 @@ impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
 
 /// The reason of a restart by [`ActorHandle::restart`].
 const RESTARTED: &str = "it was restarted on request";
-
-impl Runtime {
-    /// Finds the actor with this name in the namespace of the runtime.
-    ///
-    /// # Errors
-    /// If there is none, or it has another class.
-    pub fn get_actor<H: Handle>(&self, name: &str) -> Result<H> {
-        self.get_actor_in(&self.node.config.namespace.clone(), name)
-    }
-
-    /// Finds the actor with this name in `namespace`.
-    ///
-    /// # Errors
-    /// If there is none, or it has another class.
-    pub fn get_actor_in<H: Handle>(&self, namespace: &str, name: &str) -> Result<H> {
-        Ok(H::from_raw(self.find_actor(ClassEntry::of::<H::Actor>(), namespace, name)?.cast()))
-    }
-
-    fn find_actor(&self, class: &'static ClassEntry, namespace: &str, name: &str) -> Result<AnyHandle> {
-        let no_such_actor = || Error::NoSuchActor { name: name.to_owned(), namespace: namespace.to_owned() };
-        let here = match self.node.actors.find(namespace, name) {
-            Some(cell) => typed(class, &self.node, cell, name)?,
-            None => None,
-        };
-        let handle = match (here, CoreWorker::of(&self.node)) {
-            (Some(handle), _) => handle,
-            (None, Some(core)) => {
-                let search = || remote::find(class, &core, &self.node.gcs, namespace, name);
-                blocking::briefly_blocked(&self.node, search)?.ok_or_else(no_such_actor)?
-            }
-            (None, None) => return Err(no_such_actor()),
-        };
-        Ok(handle)
-    }
-
-    /// The names of living actors in `namespace`. If the control store of a cluster cannot be reached, it has only in-process ones.
-    #[must_use]
-    pub fn actor_names(&self, namespace: &str) -> Vec<String> {
-        let Some(core) = CoreWorker::of(&self.node) else { return self.node.actors.names(namespace) };
-        let named = |info: spec::ActorInfo| {
-            // The managing node may not have recorded the death yet.
-            let lives = info.state != spec::ActorState::Dead && !core.actors.has_ended(info.spec.id);
-            let is_here = lives && &*info.spec.namespace == namespace;
-            info.spec.name.filter(|_| is_here).map(|name| name.to_string())
-        };
-        let is_in_process = |name: &String| {
-            self.node.actors.find(namespace, name).is_some_and(|actor| self.node.managing_worker(actor.id()).is_none())
-        };
-        let in_process = self.node.actors.names(namespace).into_iter().filter(is_in_process);
-        let all: BTreeSet<_> =
-            self.list_actors().unwrap_or_default().into_iter().filter_map(named).chain(in_process).collect();
-        all.into_iter().collect()
-    }
-
-    /// The number of living actors in this process.
-    #[must_use]
-    pub fn actor_count(&self) -> usize {
-        self.node.actors.len()
-    }
-}

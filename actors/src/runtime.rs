@@ -58,6 +58,7 @@ pub mod slot;
 pub mod start;
 pub mod supervisor;
 pub mod task;
+pub(crate) mod task_fields;
 pub mod task_graph;
 mod task_head;
 pub mod task_registry;

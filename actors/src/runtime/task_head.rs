@@ -21,7 +21,11 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 use once_cell::race::OnceBox;
 
 use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
-use crate::runtime::task::Task;
+pub use crate::runtime::task_fields::Grant;
+use crate::runtime::{
+    task::Task,
+    task_fields::{RareTaskFields, RarestTaskFields},
+};
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, TaskOptions},
@@ -163,53 +167,6 @@ crate::thread_safe!(TaskHead {
 
 /// The name of a function, method or class. It has half the size of a `&str`.
 pub type FunctionName = &'static &'static str;
-
-/// No transition of the state depends on these, so they are not model-checked.
-#[derive(Default)]
-struct RareTaskFields {
-    dependencies: Option<Box<[ObjectId]>>,
-    children: Children,
-    /// A retry gets a new grant.
-    grant: parking_lot::Mutex<Option<Arc<Grant>>>,
-    /// Saves the lock for each call of an actor without resources.
-    was_granted: std::sync::atomic::AtomicBool,
-    inflight: parking_lot::Mutex<Option<Arc<Inflight>>>,
-    /// The fields of [`RunMark::Timed`].
-    timed: std::sync::atomic::AtomicU64,
-    /// The argument of the latest [`TaskHead::set_attempts`].
-    attempts_set: std::sync::atomic::AtomicU32,
-    call_hash: std::sync::atomic::AtomicU64,
-    rarest: OnceBox<RarestTaskFields>,
-}
-
-/// Without these, glibc frees the other fields without a lock. It does so for up to 120 bytes.
-#[derive(Default)]
-struct RarestTaskFields {
-    trace: Option<Box<TraceContext>>,
-    group: OnceBox<GroupContext>,
-    /// A copy for the results, which outlive the task.
-    final_children: OnceBox<Arc<Children>>,
-    stand_in: parking_lot::Mutex<Option<Weak<dyn Task>>>,
-}
-
-/// The resources that were granted to a task.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Grant {
-    pub id: u64,
-    /// The indices of the assigned GPUs.
-    pub gpus: Arc<[u32]>,
-}
-
-impl Grant {
-    /// The number of a grant that the scheduler of another process has made.
-    pub const ELSEWHERE: u64 = u64::MAX;
-
-    /// The grant of a task that runs beside others of its worker and takes no CPU permit.
-    #[must_use]
-    pub fn beside_others() -> Arc<Self> {
-        Arc::new(Self { id: Self::ELSEWHERE, gpus: Arc::from([]) })
-    }
-}
 
 impl TaskHead {
     /// The name for display: that of this call if it has one, otherwise that of the function.
@@ -436,12 +393,6 @@ impl TaskHead {
     #[inline]
     pub fn mark_queued(&self) -> bool {
         self.exchange(TaskState::Waiting, TaskState::Queued)
-    }
-
-    /// As [`TaskHead::claim`], for a task that no other thread can reach yet.
-    #[inline]
-    pub fn claim_new(&self) {
-        self.state.store(TaskState::Running as u8, Ordering::Release);
     }
 
     /// A mailbox of the engine with this number has accepted the call, which no other thread can reach yet.

@@ -1,5 +1,7 @@
 //! `Holders`: everything besides calls that keeps an actor alive.
 
+use super::{ActorPhase, MailboxCore};
+
 /// The holders of an actor. It ends some time after the last one.
 #[derive(Default)]
 pub(super) struct Holders {
@@ -33,5 +35,81 @@ impl Holders {
         let ends = !self.ending && !has_backlog && (self.count == 0 || self.stopped);
         self.ending |= ends;
         ends
+    }
+}
+
+impl<C> MailboxCore<C> {
+    /// Adds a holder. Returns `false` if the actor has ended. If there is no holder at present, it also returns `false`, unless
+    /// `revived` is set.
+    pub fn hold(&mut self, revived: bool) -> bool {
+        self.phase != ActorPhase::Dead && self.holders.add(revived)
+    }
+
+    /// The actor was killed: it gets no new holder, and no further call starts.
+    pub fn kill(&mut self) {
+        (self.holders.ending, self.holders.killed) = (true, true);
+    }
+
+    #[must_use]
+    pub fn is_killed(&self) -> bool {
+        self.holders.killed
+    }
+
+    /// Whether the actor is dead or will end, whatever its holders and calls do.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        self.holders.ending || self.refuses_calls()
+    }
+
+    /// Whether the actor ends because it has answered all calls, and has no holder or is closed.
+    #[must_use]
+    pub fn ends_in_order(&self) -> bool {
+        self.holders.ending && !self.holders.killed
+    }
+
+    /// Refuses further calls. The actor ends once it has answered the waiting ones, even if it has holders.
+    pub fn close(&mut self) {
+        self.holders.stopped = true;
+    }
+
+    /// Closes the mailbox unless a call waits or runs. Returns whether none does.
+    pub fn close_if_idle(&mut self) -> bool {
+        let is_idle = self.pending == 0 && self.running() == 0;
+        self.holders.stopped |= is_idle;
+        is_idle
+    }
+
+    /// Whether the actor is dead or [closed](MailboxCore::close).
+    #[must_use]
+    pub fn refuses_calls(&self) -> bool {
+        self.phase == ActorPhase::Dead || self.holders.stopped
+    }
+
+    /// Removes a holder. After the last one the actor ends, once it has answered all waiting calls.
+    pub fn release_holder(&mut self) {
+        self.holders.remove();
+    }
+
+    /// Adds `change` to the number of accepted messages that wait outside of the mailbox.
+    pub fn change_backlog(&mut self, change: i32) {
+        self.holders.backlog = self.holders.backlog.saturating_add_signed(change);
+    }
+
+    /// The backlog never delays the end again.
+    pub fn abandon_backlog(&mut self) {
+        self.holders.is_backlog_abandoned = true;
+    }
+
+    /// Whether there is a holder.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.holders.count > 0 && !self.holders.stopped
+    }
+
+    /// Ends an actor without holders that has answered all calls. Returns `true` once.
+    pub fn end_if_drained(&mut self) -> bool {
+        let idle =
+            self.pending == 0 && self.running() == 0 && matches!(self.phase, ActorPhase::Alive | ActorPhase::Crashed);
+        idle && self.holders.end_if_none()
     }
 }

@@ -1,0 +1,60 @@
+//! The fields of a [`TaskHead`](super::task::TaskHead) that an ordinary task lacks. They are allocated on demand.
+
+use std::sync::{
+    atomic::{AtomicBool, AtomicU32, AtomicU64},
+    Arc, Weak,
+};
+
+use actinic_gcs::ObjectId;
+use once_cell::race::OnceBox;
+use parking_lot::Mutex;
+
+use super::{actor::inflight::Inflight, task::Task, task_registry::Children};
+use crate::{options::GroupContext, protocol::TraceContext};
+
+/// No transition of the state depends on these, so they are not model-checked.
+#[derive(Default)]
+pub(crate) struct RareTaskFields {
+    pub(crate) dependencies: Option<Box<[ObjectId]>>,
+    pub(crate) children: Children,
+    /// A retry gets a new grant.
+    pub(crate) grant: Mutex<Option<Arc<Grant>>>,
+    /// Saves the lock for each call of an actor without resources.
+    pub(crate) was_granted: AtomicBool,
+    pub(crate) inflight: Mutex<Option<Arc<Inflight>>>,
+    /// The fields of `RunMark::Timed`.
+    pub(crate) timed: AtomicU64,
+    /// The argument of the latest `TaskHead::set_attempts`.
+    pub(crate) attempts_set: AtomicU32,
+    pub(crate) call_hash: AtomicU64,
+    pub(crate) rarest: OnceBox<RarestTaskFields>,
+}
+
+/// Without these, glibc frees the other fields without a lock. It does so for up to 120 bytes.
+#[derive(Default)]
+pub(crate) struct RarestTaskFields {
+    pub(crate) trace: Option<Box<TraceContext>>,
+    pub(crate) group: OnceBox<GroupContext>,
+    /// A copy for the results, which outlive the task.
+    pub(crate) final_children: OnceBox<Arc<Children>>,
+    pub(crate) stand_in: Mutex<Option<Weak<dyn Task>>>,
+}
+
+/// The resources that were granted to a task.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub id: u64,
+    /// The indices of the assigned GPUs.
+    pub gpus: Arc<[u32]>,
+}
+
+impl Grant {
+    /// The number of a grant that the scheduler of another process has made.
+    pub const ELSEWHERE: u64 = u64::MAX;
+
+    /// The grant of a task that runs beside others of its worker and takes no CPU permit.
+    #[must_use]
+    pub fn beside_others() -> Arc<Self> {
+        Arc::new(Self { id: Self::ELSEWHERE, gpus: Arc::from([]) })
+    }
+}
