@@ -69,10 +69,20 @@ fn without_private_modules(listing: &str) -> String {
     listing.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').map(shortened).collect()
 }
 
+/// Removes the differences that no program notices: the order of `Send` and `Sync`, and the fields of a struct if all are private.
+fn canonical(listing: &str) -> String {
+    let listing = without_private_modules(listing).replace("std::Sync + std::Send", "std::Send + std::Sync");
+    let lines = listing.lines().map(|line| match line.rsplit_once("(_") {
+        Some((name, rest)) if name.contains("pub struct ") && rest.trim_start_matches(", _") == ")" => name,
+        _ => line,
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 /// `accepted` has the path of an item in each line. A `#` begins a comment.
 pub(crate) fn faults(released: &str, current: &str, accepted: &str) -> Vec<String> {
-    let released = &without_private_modules(released);
-    let current = &without_private_modules(current);
+    let released = &canonical(released);
+    let current = &canonical(current);
     let current: BTreeSet<&str> = facts(current).map(|(_, fact)| fact).collect();
     let lost: BTreeSet<(&str, &str)> =
         facts(released).filter(|(item, fact)| !current.contains(fact) && !is_of_machinery(item, fact)).collect();

@@ -11,6 +11,7 @@ const RELEASED: &str = "
     pub enum Wire { Ping, /*message*/ }
     pub trait Store { fn get(&self); /*method*/ }
     #[derive(Clone)] pub struct Handle(Box<u8>);
+    pub struct Marker;
     pub fn start(count: u32) {}";
 
 fn listing(folder: &Path, source: &str) -> String {
@@ -31,6 +32,9 @@ fn breaks_fail_and_additions_pass() {
         ("/*open*/", "Late", "", true),
         ("/*method*/", "fn put(&self) {}", "", true),
         ("count", "number", "", true),
+        ("(Box<u8>);", "(Box<u8>, u8);", "", true),
+        ("(Box<u8>);", "{ inner: Box<u8> }", "", true),
+        ("Marker;", "Marker(u8);", "", false),
         ("/*message*/", "Pong", "actinic_actors::Wire # a new message", true),
         ("/*message*/", "Pong", "", false),
         ("/*message*/", "", "actinic_actors::Wire", false),
