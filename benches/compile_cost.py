@@ -13,7 +13,7 @@ import tempfile
 from pathlib import Path
 
 # Lines of IR with all features, for one more method and for one more class. A new compiler may need new figures.
-STORED = {"actor": (276, 17_300), "durable": (278, 25_100), "function": (242, 18_200)}
+STORED = {"actor": (255, 17_051), "durable": (257, 24_684), "function": (237, 17_995)}
 GROWTH_MAX = 0.2
 DATA = "#[derive(Clone, serde::Serialize, serde::Deserialize)]"
 

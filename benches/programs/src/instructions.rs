@@ -9,7 +9,7 @@ use actinic::prelude::*;
 use crate::Outcome;
 
 /// For x86-64 with glibc. A deliberate change of speed, or a new compiler, needs new figures.
-const STORED: [(&str, f64); 2] = [("task", 2_890.0), ("call", 3_600.0)];
+const STORED: [(&str, f64); 2] = [("task", 3_080.0), ("call", 3_450.0)];
 const TOLERANCE: f64 = 0.05;
 const REPETITIONS: u64 = 50_000;
 
