@@ -90,7 +90,7 @@ pub trait Method: Send + Sync + 'static {
 
 /// The only use of a [`Method`] implementation by generated code, so that an invalid type causes only one error.
 pub struct RemoteMethod<S: Send + Sync + 'static, A, R> {
-    /// [`call`].
+    /// Calls the method on an actor.
     pub call: fn(&ActorHandle<S>, A) -> R,
     /// Stores a call as a message to an entity.
     pub send: fn(Sender, A) -> ObjectRef<()>,

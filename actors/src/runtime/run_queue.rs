@@ -203,10 +203,7 @@ impl RunQueue {
         if let Some(former) = lifo_slot.replace(work) {
             self.push_work(former);
         }
-        // No fence is needed, since `monitor_sleeps` locks the slot after it has set this flag.
-        if self.monitor_asleep.load(Ordering::Relaxed) {
-            self.wake_monitor();
-        }
+        self.announce();
     }
 
     fn push_work(&self, work: Work) {
