@@ -111,9 +111,11 @@ pub(crate) use self::activation::UNLOADABLE;
 pub(crate) use self::tenure::now_ms;
 #[cfg(any(feature = "web", feature = "workflows"))]
 pub(crate) use self::tenure::warn;
+#[cfg(any(feature = "topics", feature = "workflows"))]
+pub(crate) use self::wire::stored;
 pub(crate) use self::{
     activation::Activation,
-    wire::{from_stored, stored, Input},
+    wire::{from_stored, Input},
 };
 use self::{
     address::{Address, EntityRef},

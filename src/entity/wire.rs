@@ -218,6 +218,7 @@ pub(crate) fn to_stored<T: Serialize + DeserializeOwned>(value: &T, into: &mut V
 }
 
 /// As [`to_stored`], into a new buffer.
+#[cfg(any(test, feature = "topics", feature = "workflows"))]
 pub(crate) fn stored<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, TaskError> {
     let mut bytes = Vec::new();
     to_stored(value, &mut bytes)?;
