@@ -202,8 +202,11 @@ impl RunQueue {
     pub fn submit(&self, work: Work, lifo_slot: &LifoSlot) {
         if let Some(former) = lifo_slot.replace(work) {
             self.push_work(former);
+            self.announce();
+        } else if self.monitor_asleep.load(Ordering::Relaxed) {
+            // No fence is needed: `monitor_sleeps` sets this flag, and then takes the lock of the slot.
+            self.wake_monitor();
         }
-        self.announce();
     }
 
     fn push_work(&self, work: Work) {
