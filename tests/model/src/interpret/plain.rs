@@ -85,6 +85,13 @@ pub(super) fn converse(place: Place, own_thread: bool, steps: &Steps) -> Result<
     match ask() {
         // The delayed code has panicked only now.
         Err(_) if place == Place::Later => ask(),
+        // After a panic in `started`, each `send` fails until the next start. If none follows, the program counts as hanging.
+        Err(AskError::NotStarted { .. }) if place == Place::Started => loop {
+            match ask() {
+                Err(AskError::NotStarted { .. }) => std::thread::sleep(Duration::from_millis(1)),
+                answer => return answer,
+            }
+        },
         answer => answer,
     }
 }
