@@ -58,7 +58,7 @@ set_field() {
 
 to_next() {
     git ls-files -z | tar --null --files-from - -c | unpack
-    local frame=$work/source/actors/src/net/frame.rs
+    local frame=$work/source/actors/wire/src/net/frame.rs
     sed -i 's/^\(pub const PROTOCOL_VERSION: u16 = [0-9]*\);/\1 + 1;/' "$frame"
     grep -q '^pub const PROTOCOL_VERSION.* + 1;' "$frame"
     add_field net/frame.rs Handshake
@@ -66,7 +66,7 @@ to_next() {
     add_field protocol/node.rs NodeLoad
     set_field node/local_scheduler/core/stats.rs '^        NodeLoad {'
     # Fields are known by their position, so only the last one can be left out.
-    sed -i 's/, skip_serializing_if = "Option::is_none"//' "$work/source/actors/src/protocol/hello.rs"
+    sed -i 's/, skip_serializing_if = "Option::is_none"//' "$work/source/actors/wire/src/protocol/hello.rs"
     add_field protocol/hello.rs HelloReply
     set_field node/local_listener.rs '^    HelloReply {'
     add_field protocol/node.rs ClusterStatus

@@ -21,13 +21,13 @@ const LINES_MAX: usize = 800;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
 const UNSAFE_ALLOWED: [&str; 8] = [
-    "actors/src/thread_safe.rs",
-    "actors/src/store/copy.rs",
-    "actors/src/core_worker/poller/ring.rs",
+    "actors/base/src/thread_safe.rs",
+    "actors/base/src/store/copy.rs",
+    "actors/worker/src/core_worker/poller/ring.rs",
     "src/collective/window.rs",
-    "actors/src/before_main.rs",
-    "actors/src/store/page.rs",
-    "actors/src/store/shm.rs",
+    "actors/base/src/before_main.rs",
+    "actors/base/src/store/page.rs",
+    "actors/base/src/store/shm.rs",
     "benches/src/floors/memory.rs",
 ];
 
@@ -56,7 +56,7 @@ impl File {
     fn is_core(&self) -> bool {
         let path = &self.path;
         let whole =
-            ["actors/src/placement", "actors/src/supervision", "gcs/src/shard", "gcs/src/tables", "gcs/src/spec"];
+            ["actors/base/src/placement", "actors/base/src/supervision", "gcs/src/shard", "gcs/src/tables", "gcs/src/spec"];
         let core = path.ends_with("/core.rs")
             || path.contains("/core/")
             || path.ends_with("/mailbox.rs")

@@ -9,6 +9,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use actinic_actors_base::label_page::name_in;
 pub use actinic_gcs::fuzzing::Decoder;
 use actinic_gcs::{NodeId, WorkerId};
 use bytes::BytesMut;
@@ -32,7 +33,6 @@ use crate::{
         object_manager::transfer::{serve, ChunkRequest, Served, ASK_BYTES},
     },
     protocol::{Caller, ExecutableHash, Hello, LeaseId, NodeToWorker},
-    runtime::log_label::name_in,
     store::{
         checksum::Checksum,
         own_folder::OwnFolder,

@@ -19,22 +19,23 @@
 //!
 //! # Layers
 //!
-//! From the lowest to the highest; a module imports only from layers below its own (`tests/tidy/layers.rs`).
+//! This crate exports the modules of six crates. A module imports only from modules above it in this table. Between crates the compiler
+//! checks that, and within a crate `tests/tidy/layers.rs`. The node does not depend on the engine, so both compile at the same time.
 //!
-//! | module | contents |
-//! |---|---|
-//! | [`data`] | tensors, bytes, record batches and their codec |
-//! | [`store`] | the object store: shared memory and spill files |
-//! | [`placement`], [`supervision`] | cores for resources and placement groups, and for supervision trees |
-//! | [`net`] | frames, handshake and encryption of connections |
-//! | [`gcs`] | clients and replicas of the control store |
-//! | [`protocol`] | messages between the processes of a cluster |
-//! | [`state`] | rows, queries and history of the state API |
-//! | [`autoscaler`] | the core that starts and drains nodes by demand |
-//! | [`runtime`] | the engine that runs tasks and actors in one process |
-//! | [`entities`] | cores and actors of entities, and the links between replicas |
-//! | [`core_worker`] | the part of a driver or worker that takes part in the cluster |
-//! | [`node`] | the node process |
+//! | crate | module | contents |
+//! |---|---|---|
+//! | `base` | [`data`] | tensors, bytes, record batches and their codec |
+//! | | [`store`] | the object store: shared memory and spill files |
+//! | | [`placement`], [`supervision`] | cores for resources and placement groups, and for supervision trees |
+//! | `wire` | [`net`] | frames, handshake and encryption of connections |
+//! | | [`gcs`] | clients and replicas of the control store |
+//! | | [`protocol`] | messages between the processes of a cluster |
+//! | | [`state`] | rows, queries and history of the state API |
+//! | `engine` | [`runtime`] | the engine that runs tasks and actors in one process |
+//! | `entities` | [`entities`] | cores and actors of entities, and the links between replicas |
+//! | `worker` | [`core_worker`] | the part of a driver or worker that takes part in the cluster |
+//! | `node` | [`autoscaler`] | the core that starts and drains nodes by demand |
+//! | | [`node`] | the node process |
 //!
 //! # Invariants
 //!
@@ -42,40 +43,16 @@
 //!   handshake; beyond loopback, connections are encrypted and authenticated with the join token.
 //! - Demands are absolute values (the total number of leases), so late and repeated messages do no harm.
 //! - The leases, demands and workers of a process end with it.
-#![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod autoscaler;
-pub mod before_main;
-pub mod core_worker;
-pub mod data;
-pub mod entities;
-pub mod environment;
-pub mod error;
-pub mod event_queue;
-pub mod format;
 #[doc(hidden)]
 pub mod fuzzing;
-pub mod gcs;
-pub mod gpus;
-#[cfg(test)]
-mod interleavings;
-pub mod log_rate;
-pub mod net;
-pub mod node;
-pub mod options;
-pub mod panics;
-pub mod placement;
-pub mod protocol;
-#[cfg(test)]
-mod random_cases;
-pub mod recent;
-pub mod runtime;
-pub mod state;
-pub mod store;
-pub mod supervision;
-mod sync;
-mod text;
-mod thread_safe;
-mod ticks;
 
-pub use self::sync::{Backoff, BriefMutex};
+pub use actinic_actors_base::{
+    before_main, data, debug_as_sentence, environment, error, event_queue, format, gpus, log_rate, options, panics,
+    placement, recent, store, supervision, thread_safe, Backoff, BriefMutex,
+};
+pub use actinic_actors_engine::runtime;
+pub use actinic_actors_entities::entities;
+pub use actinic_actors_node::{autoscaler, node};
+pub use actinic_actors_wire::{gcs, net, protocol, state};
+pub use actinic_actors_worker::core_worker;

@@ -30,7 +30,7 @@ pub use self::{
     node::{check_demand, Allocation, Device, DeviceShare, NodeResources},
     plan::plan_bundles,
 };
-pub(crate) use self::{
+pub use self::{
     groups::{misfit, Misfit},
     plan::check_fit,
 };

@@ -1,7 +1,7 @@
 //! The number of random cases of a test.
 
 /// `all`, or a tenth of them if `ACTINIC_TEST_CASES` is `few`, as in `make check`.
-pub(crate) fn random_cases(all: u32) -> u32 {
+pub fn random_cases(all: u32) -> u32 {
     let few = std::env::var_os("ACTINIC_TEST_CASES").is_some_and(|value| value == "few");
     if few {
         all.div_ceil(10)

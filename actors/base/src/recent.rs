@@ -31,16 +31,16 @@ impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
         oldest
     }
 
-    pub(crate) fn get(&self, key: &K) -> Option<&V> {
+    pub fn get(&self, key: &K) -> Option<&V> {
         self.entries.get(key).map(|(_, value)| value)
     }
 
-    pub(crate) fn contains(&self, key: &K) -> bool {
+    pub fn contains(&self, key: &K) -> bool {
         self.entries.contains_key(key)
     }
 
     /// All keys, the latest last.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = K> + '_ {
+    pub fn keys(&self) -> impl Iterator<Item = K> + '_ {
         self.order.values().copied()
     }
 
@@ -56,7 +56,7 @@ const PRUNE_MIN: usize = 64;
 
 /// Adds an item to a list. If the list is full, `prune` first removes the items that are no longer needed. The cost is constant on
 /// average, however many remain.
-pub(crate) fn push_pruned<T>(all: &mut Vec<T>, item: T, prune: impl FnOnce(&mut Vec<T>)) {
+pub fn push_pruned<T>(all: &mut Vec<T>, item: T, prune: impl FnOnce(&mut Vec<T>)) {
     if all.len() >= PRUNE_MIN && all.len() == all.capacity() {
         prune(all);
         if all.len() > all.capacity() / 2 {

@@ -18,7 +18,7 @@
 pub mod core;
 pub mod dead_letters;
 pub mod effect;
-pub(crate) mod life;
+pub mod life;
 mod links;
 pub mod policy;
 mod record;

@@ -3,18 +3,18 @@
 //! `event_queue.rs` and `run_queue.rs`, `slot.rs` and `task_head.rs` of `runtime/` import these names from `super::sync`, never
 //! from the libraries. The tests in `interleavings.rs` compile the same files below a `sync` made of `loom`.
 
-pub(crate) use std::{sync::atomic, thread};
+pub use std::{sync::atomic, thread};
 
-pub(crate) use actix::Recipient;
-pub(crate) use crossbeam::{deque, queue::SegQueue};
+pub use actix::Recipient;
+pub use crossbeam::{deque, queue::SegQueue};
 
-pub(crate) use parking_lot::{Condvar, Mutex, RwLock};
+pub use parking_lot::{Condvar, Mutex, RwLock};
 
 /// A lock that is held for a few instructions, and is rarely contended. Its release is a plain store, so it needs one atomic operation
 /// where a `Mutex` needs two. A thread that finds it locked [backs off](Backoff).
 pub type BriefMutex<T> = spin::mutex::SpinMutex<T, Backoff>;
 
-pub(crate) use spin::mutex::SpinMutexGuard as BriefGuard;
+pub use spin::mutex::SpinMutexGuard as BriefGuard;
 
 /// Mostly spins. From time to time it yields or sleeps, since the holder of the lock may be waiting for a processor.
 pub struct Backoff;
@@ -32,18 +32,18 @@ impl spin::RelaxStrategy for Backoff {
 }
 
 /// A value that is written once, with one atomic operation.
-pub(crate) struct OnceLock<T>(spin::once::Once<T, Backoff>);
+pub struct OnceLock<T>(spin::once::Once<T, Backoff>);
 
 impl<T> OnceLock<T> {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self(spin::once::Once::new())
     }
 
-    pub(crate) fn get(&self) -> Option<&T> {
+    pub fn get(&self) -> Option<&T> {
         self.0.get()
     }
 
-    pub(crate) fn set(&self, value: T) -> Result<(), T> {
+    pub fn set(&self, value: T) -> Result<(), T> {
         let mut value = Some(value);
         self.0.call_once(|| value.take().expect("invariant: the closure runs once"));
         value.map_or(Ok(()), Err)

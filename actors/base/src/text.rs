@@ -4,10 +4,10 @@
 pub(crate) const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// The limit for the reason of an actor's exit. The records of many dead actors keep copies of it.
-pub(crate) const REASON_BYTES_MAX: usize = 1 << 10;
+pub const REASON_BYTES_MAX: usize = 1 << 10;
 
 /// The beginning of a text, with an ellipsis if it has more than `bytes_max` bytes.
-pub(crate) fn shortened(text: &str, bytes_max: usize) -> String {
+pub fn shortened(text: &str, bytes_max: usize) -> String {
     match (0..=bytes_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end)) {
         Some(end) if end < text.len() => format!("{}…", &text[..end]),
         _ => text.to_owned(),

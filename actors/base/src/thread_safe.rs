@@ -7,17 +7,17 @@
 ///
 /// ```
 /// struct Counter { name: String, count: std::sync::atomic::AtomicU64 }
-/// actinic_actors::thread_safe!(Counter { name, count });
+/// actinic_actors_base::thread_safe!(Counter { name, count });
 /// ```
 ///
 /// ```compile_fail,E0277
 /// struct Counter { name: String, count: std::cell::Cell<u64> }
-/// actinic_actors::thread_safe!(Counter { name, count });
+/// actinic_actors_base::thread_safe!(Counter { name, count });
 /// ```
 ///
 /// ```compile_fail
 /// struct Counter { name: String, count: std::cell::Cell<u64> }
-/// actinic_actors::thread_safe!(Counter { name });
+/// actinic_actors_base::thread_safe!(Counter { name });
 /// ```
 #[macro_export]
 #[doc(hidden)]

@@ -5,19 +5,19 @@ use std::time::Duration;
 use actix::{Actor, AsyncContext, Context, SpawnHandle};
 
 /// A little over half a second, so that jitter skips no check that is due twice a second.
-pub(crate) const IDLE_PERIOD: Duration = Duration::from_millis(520);
+pub const IDLE_PERIOD: Duration = Duration::from_millis(520);
 
 /// The timer, and its period.
 #[derive(Default)]
-pub(crate) struct Ticks(Option<(SpawnHandle, Duration)>);
+pub struct Ticks(Option<(SpawnHandle, Duration)>);
 
 impl Ticks {
-    pub(crate) fn is_slow(&self) -> bool {
+    pub fn is_slow(&self) -> bool {
         matches!(self.0, Some((_, IDLE_PERIOD)))
     }
 }
 
-pub(crate) trait Ticking: Actor<Context = Context<Self>> {
+pub trait Ticking: Actor<Context = Context<Self>> {
     const PERIOD: Duration;
 
     fn ticks(&mut self) -> &mut Ticks;

@@ -17,7 +17,7 @@
 mod sync;
 mod tests;
 
-#[path = "event_queue.rs"]
+#[path = "../../base/src/event_queue.rs"]
 mod event_queue;
 #[path = "runtime/run_queue.rs"]
 mod run_queue;

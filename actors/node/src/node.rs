@@ -47,7 +47,7 @@ pub mod error;
 mod executable_cache;
 pub mod executables;
 mod fence;
-pub(crate) mod gcs_membership;
+pub mod gcs_membership;
 pub mod global_scheduler;
 pub mod input_monitor;
 mod lifecycle;

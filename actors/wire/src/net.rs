@@ -17,24 +17,24 @@
 //! - Beyond loopback everything is encrypted, and a caller needs a token or a certificate. There is no setting to change this.
 //! - The token is never sent.
 
-pub(crate) mod blocking;
+pub mod blocking;
 pub mod connection;
 mod error;
 mod fetch_identity;
 pub mod frame;
-pub(crate) mod frame_reader;
-pub(crate) mod frame_writer;
-pub(crate) mod handshake;
-pub(crate) mod pending_handshakes;
+pub mod frame_reader;
+pub mod frame_writer;
+pub mod handshake;
+pub mod pending_handshakes;
 pub mod proof;
-pub(crate) mod rejection_log;
+pub mod rejection_log;
 pub mod session;
 pub mod stream;
 pub mod tls;
 
 use std::time::Duration;
 
-pub(crate) use self::handshake::is_beyond_loopback;
+pub use self::handshake::is_beyond_loopback;
 pub use self::{
     error::{NetError, ServerError},
     fetch_identity::{ask_identity, connect},

@@ -106,7 +106,7 @@ impl ProcessId {
 }
 
 /// Processes that have ended, to recognize late messages from or about them. Process ids are never reused.
-pub(crate) type DeadProcesses = Recent<ProcessId, (), DEAD_PROCESSES_MAX>;
+pub type DeadProcesses = Recent<ProcessId, (), DEAD_PROCESSES_MAX>;
 
 /// The right of an owner to send tasks of one scheduling class to one worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

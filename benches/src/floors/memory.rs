@@ -29,7 +29,7 @@ pub(crate) static COPY_WARM_THREADS: Reference = Reference {
     measure: |ctx| warm(ctx, machine::cores().min(PUT_THREADS_MAX)),
 };
 
-/// The maximum number of threads of a large `put`, if there are enough processors (`actors/src/store/copy.rs`).
+/// The maximum number of threads of a large `put`, if there are enough processors (`actors/base/src/store/copy.rs`).
 const PUT_THREADS_MAX: usize = 4;
 
 /// One thread reads every number of an object of 100 MB in shared memory.

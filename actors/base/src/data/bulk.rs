@@ -6,7 +6,7 @@
 //!
 //! ```
 //! # use serde::{Deserialize, Serialize};
-//! # use actinic_actors::data::bulk;
+//! # use actinic_actors_base::data::bulk;
 //! #[derive(Serialize, Deserialize)]
 //! struct Rollout {
 //!     seed: u64,

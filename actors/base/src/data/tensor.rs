@@ -21,12 +21,12 @@ mod wire;
 /// Cloning takes constant time and shares the buffer. The first write to a shared or viewed buffer copies it.
 ///
 /// ```
-/// # use actinic_actors::data::Tensor;
+/// # use actinic_actors_base::data::Tensor;
 /// let x = Tensor::from_vec([2, 2], vec![1.0, 2.0, 3.0, 4.0])?;
 /// let y = &x * 2.0 + Tensor::full([2, 2], 1.0);
 /// assert_eq!(y.as_slice(), [3.0, 5.0, 7.0, 9.0]);
 /// assert_eq!(x.dot(&y).get([0, 0]), Some(17.0));
-/// # Ok::<(), actinic_actors::data::TensorError>(())
+/// # Ok::<(), actinic_actors_base::data::TensorError>(())
 /// ```
 #[derive(Clone)]
 pub struct Tensor<T: Element> {

@@ -24,7 +24,7 @@ impl TaskError {
         self.0.is_unread.store(!is_exempt, Ordering::Relaxed);
     }
 
-    pub(crate) fn mark_read(&self) {
+    pub fn mark_read(&self) {
         self.0.is_unread.store(false, Ordering::Relaxed);
     }
 

@@ -87,7 +87,7 @@ impl RunSettings {
     }
 
     /// Why a captured child can never start in these bundles: see [`Ancestors`].
-    pub(crate) fn group_refusal<'a>(
+    pub fn group_refusal<'a>(
         &self,
         bundles: impl Iterator<Item = &'a ResourceSet> + Clone,
         index: Option<u32>,

@@ -75,7 +75,7 @@ impl Lease {
 ///
 /// ```
 /// # use actinic_gcs::{resources::CPU, NodeId, ResourceSet};
-/// # use actinic_actors::placement::{NodeResources, PlacementCore};
+/// # use actinic_actors_base::placement::{NodeResources, PlacementCore};
 /// let (mut core, mut effects) = (PlacementCore::new(), Vec::new());
 /// core.add_node(NodeId(1), NodeResources::new(ResourceSet::new().with(CPU, 2.0)), &mut effects);
 /// let lease = core.try_allocate(&ResourceSet::new().with(CPU, 1.5))?;
@@ -83,7 +83,7 @@ impl Lease {
 /// core.release(lease, &mut effects);
 /// let never = core.can_ever_fit(&ResourceSet::new().with(CPU, 3.0)).unwrap_err();
 /// assert_eq!(never.to_string(), "3 CPU are requested, but no node or bundle has more than 2");
-/// # Ok::<_, actinic_actors::placement::Refusal>(())
+/// # Ok::<_, actinic_actors_base::placement::Refusal>(())
 /// ```
 #[derive(Debug, Default)]
 pub struct PlacementCore {

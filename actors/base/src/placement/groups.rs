@@ -63,10 +63,10 @@ impl GroupRequest {
 
 /// How badly a bundle suits a demand: first the kinds of resources that the demand leaves unused, then the size of the bundle.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Misfit(usize, (Quantity, Quantity, u64));
+pub struct Misfit(usize, (Quantity, Quantity, u64));
 
 /// Work without a bundle index takes the bundle with the least misfit, since other work may fit only into the others.
-pub(crate) fn misfit(bundle: &ResourceSet, demand: &ResourceSet) -> Misfit {
+pub fn misfit(bundle: &ResourceSet, demand: &ResourceSet) -> Misfit {
     if demand.is_empty() {
         return Misfit::default();
     }

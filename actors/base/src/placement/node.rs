@@ -57,7 +57,7 @@ impl Allocation {
 ///
 /// ```
 /// # use actinic_gcs::{resources::{CPU, GPU}, ResourceSet};
-/// # use actinic_actors::placement::NodeResources;
+/// # use actinic_actors_base::placement::NodeResources;
 /// let mut node = NodeResources::new(ResourceSet::new().with(CPU, 8.0).with(GPU, 2.0));
 /// let half = node.try_allocate(&ResourceSet::new().with(CPU, 1.0).with(GPU, 0.5))?;
 /// let whole = node.try_allocate(&ResourceSet::new().with(GPU, 1.0))?;
@@ -65,7 +65,7 @@ impl Allocation {
 /// node.release(half);
 /// node.release(whole);
 /// assert_eq!(node.free(), node.total());
-/// # Ok::<_, actinic_actors::placement::Refusal>(())
+/// # Ok::<_, actinic_actors_base::placement::Refusal>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeResources {

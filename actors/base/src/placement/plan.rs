@@ -85,7 +85,7 @@ pub(super) fn reserve(nodes: &mut Nodes, wanted: &Wanted<'_>) -> Result<Vec<Rese
 }
 
 /// Checks whether these pools can take all bundles together.
-pub(crate) fn check_fit<'a>(
+pub fn check_fit<'a>(
     pools: impl Iterator<Item = (NodeId, NodeResources)>,
     strategy: PlacementStrategy,
     bundles: impl Iterator<Item = &'a ResourceSet>,

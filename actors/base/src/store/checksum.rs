@@ -10,18 +10,18 @@ pub(crate) const STEP_BYTES: usize = 256 << 10;
 pub(crate) const SUM_BYTES: usize = 8;
 
 /// The checksum of all added bytes.
-pub(crate) struct Checksum(Digest);
+pub struct Checksum(Digest);
 
 impl Checksum {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self(Digest::new())
     }
 
-    pub(crate) fn add(&mut self, bytes: &[u8]) {
+    pub fn add(&mut self, bytes: &[u8]) {
         self.0.write(bytes);
     }
 
-    pub(crate) fn sum(&self) -> [u8; SUM_BYTES] {
+    pub fn sum(&self) -> [u8; SUM_BYTES] {
         self.0.sum64().to_le_bytes()
     }
 }

@@ -16,7 +16,7 @@ use crate::store::user_id;
 ///
 /// # Errors
 /// That of the system, or `PermissionDenied` for anything other than an ordinary file of this user.
-pub(crate) fn open_own(path: &Path) -> io::Result<File> {
+pub fn open_own(path: &Path) -> io::Result<File> {
     checked(OpenOptions::new().read(true).write(true), path)
 }
 
@@ -24,7 +24,7 @@ pub(crate) fn open_own(path: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// As [`open_own`], and `PermissionDenied` if the file's mode gives other users access.
-pub(crate) fn open_secret(path: &Path) -> io::Result<File> {
+pub fn open_secret(path: &Path) -> io::Result<File> {
     let file = checked(OpenOptions::new().read(true), path)?;
     match file.metadata()?.mode() & 0o077 {
         0 => Ok(file),
@@ -36,7 +36,7 @@ pub(crate) fn open_secret(path: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// That of the system. `AlreadyExists` if the path exists.
-pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+pub fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).read(true).create_new(true).mode(0o600).open(path)
 }
 

@@ -4,16 +4,16 @@ use std::{fs, path::Path};
 
 /// Memory of a machine or a cgroup, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Memory {
+pub struct Memory {
     /// Used, without reclaimable caches.
-    pub(crate) used: u64,
+    pub used: u64,
     /// The limit; 0 if unknown.
-    pub(crate) total: u64,
+    pub total: u64,
 }
 
 impl Memory {
     /// The used fraction.
-    pub(crate) fn part(self) -> f64 {
+    pub fn part(self) -> f64 {
         if self.total == 0 {
             0.0
         } else {
@@ -23,13 +23,13 @@ impl Memory {
 }
 
 /// The machine or cgroup with the largest used fraction.
-pub(crate) fn tightest() -> Memory {
+pub fn tightest() -> Memory {
     let all = cgroups().into_iter().chain(machine());
     all.max_by(|a, b| a.part().total_cmp(&b.part())).unwrap_or_default()
 }
 
 /// The memory limit of this process: that of the machine or of the smallest cgroup around it.
-pub(crate) fn bound_bytes() -> Option<u64> {
+pub fn bound_bytes() -> Option<u64> {
     cgroups()
         .into_iter()
         .map(|memory| memory.total)

@@ -16,7 +16,7 @@ use super::{
 };
 
 #[derive(Debug)]
-pub(crate) struct OwnFolder {
+pub struct OwnFolder {
     path: PathBuf,
     // Dropped after the folder is removed.
     lease: OwnerLock,
@@ -24,7 +24,7 @@ pub(crate) struct OwnFolder {
 
 impl OwnFolder {
     /// Creates a folder in `base`, and `base` if it does not exist.
-    pub(crate) fn create(base: &Path) -> io::Result<Self> {
+    pub fn create(base: &Path) -> io::Result<Self> {
         fs::create_dir_all(base)?;
         let lease = OwnerLock::acquire(base)?;
         let path = base.join(lease.name());
@@ -32,7 +32,7 @@ impl OwnFolder {
         Ok(Self { path, lease })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 

@@ -9,10 +9,10 @@ use std::{fs::File, io, os::fd::AsRawFd, ptr::NonNull, sync::atomic::AtomicU64};
 /// The number of words in a page.
 pub(crate) const PAGE_WORDS: usize = 64;
 /// The size of the page's file.
-pub(crate) const PAGE_BYTES: usize = PAGE_WORDS * size_of::<AtomicU64>();
+pub const PAGE_BYTES: usize = PAGE_WORDS * size_of::<AtomicU64>();
 
 /// The mapping of a file of [`PAGE_BYTES`].
-pub(crate) struct Page {
+pub struct Page {
     words: NonNull<[AtomicU64; PAGE_WORDS]>,
 }
 
@@ -26,7 +26,7 @@ impl Page {
     ///
     /// # Errors
     /// That of the system.
-    pub(crate) fn of(file: &File) -> io::Result<Self> {
+    pub fn of(file: &File) -> io::Result<Self> {
         if file.metadata()?.len() < PAGE_BYTES as u64 {
             file.set_len(PAGE_BYTES as u64)?;
         }
@@ -40,7 +40,7 @@ impl Page {
         NonNull::new(at.cast()).map(|words| Self { words }).ok_or_else(|| io::ErrorKind::OutOfMemory.into())
     }
 
-    pub(crate) fn words(&self) -> &[AtomicU64; PAGE_WORDS] {
+    pub fn words(&self) -> &[AtomicU64; PAGE_WORDS] {
         // SAFETY: the mapping has this length, is aligned to a page, is initialised (new files contain zeros) and lives as long as
         // `self`. Every access by any process is atomic.
         unsafe { self.words.as_ref() }

@@ -417,7 +417,7 @@ fn io_error(error: ShmemError) -> io::Error {
 
 /// Identifies the shared memory that this process can map. The value is equal for processes with the same user, the same boot of
 /// the machine and the same `/dev/shm`. `None` if it cannot be determined.
-pub(crate) fn shared_memory() -> Option<u64> {
+pub fn shared_memory() -> Option<u64> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let device = fs::metadata(folder()).ok()?.dev();
     let said = format!("{} {device} {}", boot.trim(), user_id());
@@ -426,7 +426,7 @@ pub(crate) fn shared_memory() -> Option<u64> {
 }
 
 /// The effective user of this process.
-pub(crate) fn user_id() -> u32 {
+pub fn user_id() -> u32 {
     // SAFETY: has no arguments or side effects, and cannot fail.
     unsafe { libc::geteuid() }
 }

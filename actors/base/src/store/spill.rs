@@ -26,7 +26,7 @@ use crate::{
 
 const MAGIC: [u8; 8] = *b"actspil3";
 /// The buffers of an object are aligned in a mapped file, too.
-pub(crate) const HEADER_BYTES: usize = super::allocator::ALIGNMENT_BYTES;
+pub const HEADER_BYTES: usize = super::allocator::ALIGNMENT_BYTES;
 /// The maximum space that spilling leaves free. On small disks it is a twentieth of the disk.
 const SPARE_BYTES_MAX: u64 = 2 << 30;
 
@@ -255,7 +255,7 @@ fn read_file(path: &Path, into: &mut [u8]) -> io::Result<Option<&'static str>> {
 }
 
 /// As `read_file`, for any reader of `file_bytes` bytes.
-pub(crate) fn read_from(mut file: impl Read, file_bytes: u64, into: &mut [u8]) -> io::Result<Option<&'static str>> {
+pub fn read_from(mut file: impl Read, file_bytes: u64, into: &mut [u8]) -> io::Result<Option<&'static str>> {
     if file_bytes != (HEADER_BYTES + into.len()) as u64 {
         return Ok(Some("its length is wrong"));
     }
@@ -270,7 +270,7 @@ pub(crate) fn read_from(mut file: impl Read, file_bytes: u64, into: &mut [u8]) -
     Ok((found != header(len, &checksum)).then_some("its checksum is wrong"))
 }
 
-pub(crate) fn header(len: usize, checksum: &Checksum) -> [u8; HEADER_BYTES] {
+pub fn header(len: usize, checksum: &Checksum) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..8].copy_from_slice(&MAGIC);
     header[8..16].copy_from_slice(&(len as u64).to_le_bytes());

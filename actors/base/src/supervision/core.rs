@@ -41,7 +41,7 @@ pub(super) enum Timer {
 /// ```
 /// # use std::{sync::Arc, time::Duration};
 /// # use actinic_gcs::ActorId;
-/// # use actinic_actors::supervision::{ActorSpec, Effect, Exit, SupervisionCore, SupervisorSpec};
+/// # use actinic_actors_base::supervision::{ActorSpec, Effect, Exit, SupervisionCore, SupervisorSpec};
 /// let (actor, mut effects) = (ActorId(1), Vec::new());
 /// let mut core = SupervisionCore::new(SupervisorSpec::default(), 42);
 /// core.add_child(actor, None, Arc::new(ActorSpec::default()))?;
@@ -51,7 +51,7 @@ pub(super) enum Timer {
 /// assert_eq!(effects, [Effect::Restart { actor, at }]);
 /// core.on_restarted(actor);
 /// assert_eq!(core.restarts(actor), Some(1));
-/// # Ok::<_, actinic_actors::supervision::SupervisionError>(())
+/// # Ok::<_, actinic_actors_base::supervision::SupervisionError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct SupervisionCore {

@@ -42,7 +42,7 @@ pub struct DeadLetter {
 ///
 /// ```
 /// # use actinic_gcs::ActorId;
-/// # use actinic_actors::supervision::{DeadLetter, DeadLetterReason, DeadLetters};
+/// # use actinic_actors_base::supervision::{DeadLetter, DeadLetterReason, DeadLetters};
 /// let mut letters = DeadLetters::new(2);
 /// for n in 0..3 {
 ///     let message = format!("call {n}");

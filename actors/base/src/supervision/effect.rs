@@ -70,7 +70,6 @@ impl fmt::Display for Cause {
 
 /// What the shell must do, in the given order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Effect {
     /// Stop the actor, and report its end with `on_exit`, whatever it is.
     Stop { actor: ActorId },

@@ -19,7 +19,7 @@ pub enum ActorPhase {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LifeEvent {
+pub enum LifeEvent {
     /// The constructor has its arguments and resources.
     Placed,
     Built,
@@ -34,7 +34,7 @@ pub(crate) enum LifeEvent {
 
 impl ActorPhase {
     /// Returns whether the event has had an effect.
-    pub(crate) fn apply(&mut self, event: LifeEvent) -> bool {
+    pub fn apply(&mut self, event: LifeEvent) -> bool {
         use {ActorPhase::*, LifeEvent::*};
         *self = match (*self, event) {
             (Pending, Placed) => Creating,

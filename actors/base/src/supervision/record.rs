@@ -117,7 +117,7 @@ impl RestartCounter {
     }
 
     /// `salt` determines the jitter.
-    pub(crate) fn of_actor(spec: ActorSpec, salt: u128) -> Self {
+    pub fn of_actor(spec: ActorSpec, salt: u128) -> Self {
         Self { spec, record: Record::default(), salt }
     }
 
@@ -127,17 +127,17 @@ impl RestartCounter {
     }
 
     /// The actor has not run since its last restart, so that time does not reset the back-off.
-    pub(crate) fn on_failed_start(&mut self, now: Duration) {
+    pub fn on_failed_start(&mut self, now: Duration) {
         self.record.streak.started(now);
     }
 
     /// A supervisor has decided on a restart.
-    pub(crate) fn on_restart(&mut self, now: Duration) {
+    pub fn on_restart(&mut self, now: Duration) {
         self.record.allow(now, &self.spec.limit);
     }
 
     /// The limit for the supervisor in the next worker.
-    pub(crate) fn left(&self) -> Option<u32> {
+    pub fn left(&self) -> Option<u32> {
         Some(self.spec.limit.max_restarts? - self.record.counted)
     }
 

@@ -21,7 +21,7 @@ use crate::runtime::{
 use crate::{error::TaskErrorKind, options::RunSettings, protocol::CancelMode};
 
 /// The time in which interrupted code can return, before it counts as stuck.
-pub(crate) const GRACE: Duration = Duration::from_millis(500);
+pub const GRACE: Duration = Duration::from_millis(500);
 
 /// Cancels `task` with its direct and indirect children. A task that has not started never runs; a running one is [interrupted](wait).
 /// Returns `false` if `task` had already ended.
@@ -86,7 +86,7 @@ pub fn cancel_children_of_ended(children: &Children, parent: TaskId) {
 }
 
 /// As [`cancel_children_of_ended`], in the mode of the parent's cancel.
-pub(crate) fn cancel_children_as(children: &Children, parent: TaskId, mode: CancelMode) {
+pub fn cancel_children_as(children: &Children, parent: TaskId, mode: CancelMode) {
     let mut cancelled = Vec::new();
     cancel_children(children, parent, false, mode == CancelMode::Force, &mut cancelled);
     cancel_below(cancelled);

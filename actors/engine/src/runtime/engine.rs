@@ -68,10 +68,11 @@ pub struct EngineConfig {
     pub cluster: Option<Arc<dyn ClusterPort>>,
 }
 
-#[cfg(test)]
 impl EngineConfig {
     /// Settings with one CPU, and everything in memory.
-    pub(crate) fn for_tests() -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_tests() -> Self {
         Self {
             cluster: None,
             resources: ResourceSet::new().with(actinic_gcs::resources::CPU, 1.0),
@@ -426,7 +427,7 @@ impl Engine {
     }
 
     /// Ends all tasks. Tasks that never started get the error `unstarted`. The errors of others say that they may have run in part.
-    pub(crate) fn end_all(&self, reason: &str, unstarted: &TaskError) {
+    pub fn end_all(&self, reason: &str, unstarted: &TaskError) {
         for task in task_registry::snapshot(self.tag) {
             shutdown::end(task.as_ref(), self, reason, unstarted);
         }

@@ -1,32 +1,11 @@
-//! The log label of a worker: the name of its current task or actor, for the prefix of its log lines.
-//!
-//! A worker shares one page of memory with its node, a file in the node's folder. The worker writes the current name there; that
-//! costs a few stores, and no message. The node reads the name when output of the worker arrives. The file survives a crash of the
-//! worker, so its last output has the right prefix, too.
-//!
-//! How output and name stay together:
-//! - The worker does not change the name while its pipes contain output that the node has not read, for up to `DRAIN_MAX`.
-//! - The node reads the name after a pipe has data, and before it reads the data.
-//! - A worker without any output stops checking its pipes after `PIPE_CHECKS_MAX` names, until the node sets `PRINTED`. Tasks without
-//!   output then need no system call.
-//!
-//! ```text
-//!  word  0        1                       2                3 ..
-//!        version  PRINTED: has output     length of name   name
-//!        (odd during a change)
-//! ```
-//!
-//! Invariants: the worker writes all words except `PRINTED`, which the node writes; a reader gets a complete name or none.
+//! Writes the name of the current task or actor to the worker's [label page](crate::label_page).
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File, OpenOptions},
+    fs::{self, OpenOptions},
     io,
-    os::{
-        fd::AsFd,
-        unix::fs::{FileExt, OpenOptionsExt},
-    },
-    path::{Path, PathBuf},
+    os::fd::AsFd,
+    path::Path,
     sync::{
         atomic::{fence, AtomicBool, AtomicU64, Ordering},
         OnceLock,
@@ -38,97 +17,22 @@ use actinic_gcs::{ActorId, WorkerId};
 use parking_lot::Mutex;
 
 use crate::{
+    label_page::{path_of, LENGTH, NAME, NAME_BYTES_MAX, PRINTED, VERSION},
     runtime::{context::Frame, task::TaskKind},
-    store::page::{Page, PAGE_BYTES},
+    store::page::Page,
 };
 
-/// The maximum length of a name in bytes. The rest is cut off.
-const NAME_BYTES_MAX: usize = 256;
 /// The maximum time that a worker waits until its node has read the output under the previous name.
 const DRAIN_MAX: Duration = Duration::from_millis(200);
 /// The interval of its checks.
 const DRAIN_LOOK: Duration = Duration::from_micros(50);
 /// The number of names after which a worker without output stops checking its pipes.
 const PIPE_CHECKS_MAX: u64 = 4_096;
-/// The number of attempts to read a name that is being changed.
-const READS_MAX: usize = 8;
-
-const VERSION: usize = 0;
-const PRINTED: usize = 1;
-const LENGTH: usize = 2;
-const NAME: usize = 3;
-
-fn path_of(socket: &Path, worker: WorkerId) -> PathBuf {
-    socket.with_file_name(format!("w{}.name", worker.0))
-}
 
 /// The name without its module path.
 fn short(name: &str) -> &str {
     name.rsplit("::").next().unwrap_or(name)
 }
-
-// --- the node's side ---------------------------------------------------------------------------------------------------
-
-/// The page of a worker at its node. The file is removed on drop.
-pub(crate) struct LogLabel {
-    file: File,
-    path: PathBuf,
-    printed: AtomicBool,
-}
-
-impl LogLabel {
-    /// Creates the page for a new worker of the node with this socket.
-    pub(crate) fn make(socket: &Path, worker: WorkerId) -> io::Result<Self> {
-        let path = path_of(socket, worker);
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        file.set_len(PAGE_BYTES as u64)?;
-        Ok(Self { file, path, printed: AtomicBool::new(false) })
-    }
-
-    /// The current name. `None` before the first task.
-    pub(crate) fn look(&self) -> Option<String> {
-        if !self.printed.swap(true, Ordering::Relaxed) {
-            // After an error the first lines may have the wrong label.
-            let _ = self.file.write_at(&1_u64.to_ne_bytes(), 8 * PRINTED as u64);
-        }
-        let mut before = self.read()?;
-        for _ in 0..READS_MAX {
-            let again = self.read()?;
-            if before == again && word(&again, VERSION).is_multiple_of(2) {
-                return name_in(&again);
-            }
-            before = again;
-        }
-        None
-    }
-
-    fn read(&self) -> Option<[u8; PAGE_BYTES]> {
-        let mut bytes = [0; PAGE_BYTES];
-        self.file.read_exact_at(&mut bytes, 0).ok()?;
-        Some(bytes)
-    }
-}
-
-impl Drop for LogLabel {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-/// Decodes the name in a copy of the page. The content is not trusted, since the worker can write anything to it.
-pub(crate) fn name_in(page: &[u8; PAGE_BYTES]) -> Option<String> {
-    let length = usize::try_from(word(page, LENGTH)).unwrap_or(0).min(NAME_BYTES_MAX);
-    let name = &page[8 * NAME..8 * NAME + length];
-    (length > 0).then(|| String::from_utf8_lossy(name).into_owned())
-}
-
-fn word(bytes: &[u8; PAGE_BYTES], at: usize) -> u64 {
-    let mut word = [0; 8];
-    word.copy_from_slice(&bytes[8 * at..8 * at + 8]);
-    u64::from_ne_bytes(word)
-}
-
-// --- the worker's side -------------------------------------------------------------------------------------------------
 
 /// Whether this process has a page.
 static HAS_PAGE: AtomicBool = AtomicBool::new(false);
@@ -207,7 +111,7 @@ fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
 
 /// The task that started last on this thread has ended or was suspended.
 #[inline]
-pub(crate) fn ends() {
+pub fn ends() {
     current_label().into_iter().for_each(pop_label);
 }
 
@@ -239,7 +143,7 @@ pub(crate) fn name_process() {
 }
 
 /// This process hosts the actor from now on.
-pub(crate) fn hosts(actor: ActorId, class: &str, name: Option<&str>) {
+pub fn hosts(actor: ActorId, class: &str, name: Option<&str>) {
     let Some(current_label) = current_label() else { return };
     let class = short(class);
     let shown = name.map_or_else(|| class.to_owned(), |name| format!("{class}:{name}"));
@@ -247,7 +151,7 @@ pub(crate) fn hosts(actor: ActorId, class: &str, name: Option<&str>) {
 }
 
 /// This process no longer hosts the actor.
-pub(crate) fn hosts_no_more(actor: ActorId) {
+pub fn hosts_no_more(actor: ActorId) {
     if let Some(current_label) = current_label() {
         current_label.lock().actors.remove(&actor);
     }

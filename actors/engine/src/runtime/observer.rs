@@ -334,7 +334,7 @@ impl Observer {
         }
     }
 
-    pub(crate) fn start_timer(&self) {
+    pub fn start_timer(&self) {
         if self.has_timer.load(Relaxed) || self.has_timer.swap(true, Relaxed) {
             return;
         }

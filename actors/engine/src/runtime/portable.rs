@@ -16,7 +16,7 @@ pub enum WireForm {
 
 impl WireForm {
     /// See [`RemoteObject::latest`].
-    pub(crate) fn latest(&self) -> Self {
+    pub fn latest(&self) -> Self {
         match self {
             Self::Inline(_) => self.clone(),
             Self::Remote(remote) => remote.latest(),

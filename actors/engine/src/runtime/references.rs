@@ -56,24 +56,24 @@ pub struct BorrowedRef {
 }
 
 impl BorrowedRef {
-    pub(crate) fn port(&self) -> Option<Arc<dyn ClusterPort>> {
+    pub fn port(&self) -> Option<Arc<dyn ClusterPort>> {
         self.core.upgrade()
     }
 
     /// Creates a received reference. Its core worker has registered it.
-    pub(crate) fn new(wire: WireRef, core: Weak<dyn ClusterPort>) -> Arc<Self> {
+    pub fn new(wire: WireRef, core: Weak<dyn ClusterPort>) -> Arc<Self> {
         let (looked, is_restored) = (AtomicBool::new(false), AtomicBool::new(false));
         Arc::new(Self { wire, core, fetch: Mutex::new(Fetch::Not), looked, is_restored })
     }
 
     /// Sets the value from a checkpoint, since the owner may be lost.
-    pub(crate) fn restore(&self, value: WireForm) {
+    pub fn restore(&self, value: WireForm) {
         self.is_restored.store(true, Ordering::Relaxed);
         self.fetched(Ok(value));
     }
 
     /// The value of [`BorrowedRef::restore`].
-    pub(crate) fn restored(&self) -> Option<WireForm> {
+    pub fn restored(&self) -> Option<WireForm> {
         match &*self.fetch.lock() {
             Fetch::Done(Ok(value)) if self.is_restored.load(Ordering::Relaxed) => Some(value.clone()),
             _ => None,
@@ -120,7 +120,7 @@ impl BorrowedRef {
     }
 
     /// The value or its error has arrived.
-    pub(crate) fn fetched(&self, outcome: Result<WireForm, TaskError>) {
+    pub fn fetched(&self, outcome: Result<WireForm, TaskError>) {
         let before = std::mem::replace(&mut *self.fetch.lock(), Fetch::Done(outcome.clone()));
         if let Fetch::UnderWay(waiting) = before {
             waiting.into_iter().for_each(|then| then(outcome.clone()));

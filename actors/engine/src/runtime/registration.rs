@@ -52,3 +52,6 @@ fn job_spec(node: &Engine) -> JobSpec {
         metadata: BTreeMap::new(),
     }
 }
+
+#[cfg(test)]
+mod tests;

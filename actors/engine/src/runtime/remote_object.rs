@@ -80,7 +80,7 @@ pub struct RemoteObject {
     /// Dropped with the object.
     kept: OnceLock<Box<dyn Any + Send + Sync>>,
     /// Set for a value that a task of this process has put.
-    pub(crate) content_hash: OnceLock<u64>,
+    pub content_hash: OnceLock<u64>,
 }
 
 /// The bytes of the whole object, while a reader uses any part of them.
@@ -95,12 +95,12 @@ impl AsRef<[u8]> for SharedWhole {
 }
 
 impl RemoteObject {
-    pub(crate) fn cluster(&self) -> Option<u128> {
+    pub fn cluster(&self) -> Option<u128> {
         self.client.cluster()
     }
 
     /// An object that this process holds, or that `sender` keeps alive as long as this value exists.
-    pub(crate) fn new(
+    pub fn new(
         client: Arc<dyn ObjectAccess>,
         locator: Locator,
         refs: Arc<[AnyRef]>,
@@ -117,7 +117,7 @@ impl RemoteObject {
     }
 
     /// Keeps a value until this process frees the object. Returns false if it keeps one already.
-    pub(crate) fn keep_until_freed(&self, value: impl FnOnce() -> Box<dyn Any + Send + Sync>) -> bool {
+    pub fn keep_until_freed(&self, value: impl FnOnce() -> Box<dyn Any + Send + Sync>) -> bool {
         let mut is_new = false;
         self.kept.get_or_init(|| {
             is_new = true;
@@ -138,14 +138,14 @@ impl RemoteObject {
     }
 
     /// As [`RemoteObject::replace`], unless the object is replaced already.
-    pub(crate) fn replace_once(&self, form: &WireForm) {
+    pub fn replace_once(&self, form: &WireForm) {
         if !matches!(form.latest(), WireForm::Remote(latest) if std::ptr::eq(&*latest, self)) {
             self.recovered.lock().get_or_insert_with(|| form.clone());
         }
     }
 
     /// The object was recovered in this form. Returns the previous form.
-    pub(crate) fn replace(&self, form: WireForm) -> Option<WireForm> {
+    pub fn replace(&self, form: WireForm) -> Option<WireForm> {
         self.recovered.lock().replace(form)
     }
 

@@ -251,7 +251,7 @@ impl RunQueue {
     }
 
     /// Wakes the monitor if it sleeps, so that new work is noticed.
-    pub(crate) fn announce(&self) {
+    pub fn announce(&self) {
         // Pairs with the fence in `monitor_sleeps`: either the monitor sees the work, or this thread sees that it sleeps.
         fence(Ordering::SeqCst);
         if self.monitor_asleep.load(Ordering::Relaxed) {

@@ -99,7 +99,7 @@ impl ServicePort {
         self.side_work.clone()
     }
 
-    pub(crate) fn has_side_work(&self) -> bool {
+    pub fn has_side_work(&self) -> bool {
         Arc::strong_count(&self.side_work) > 1
     }
 
@@ -133,7 +133,7 @@ impl ServicePort {
         drop(self.submitting.try_write_until(until));
     }
 
-    pub(crate) fn begin_drain(&self) {
+    pub fn begin_drain(&self) {
         self.drain_began.get_or_init(Instant::now);
         self.is_draining.store(true, Ordering::SeqCst);
     }
@@ -146,7 +146,7 @@ impl ServicePort {
         Some(began + end_of_pause(began.elapsed())?)
     }
 
-    pub(crate) fn drain_step(&self) -> Option<DrainStep> {
+    pub fn drain_step(&self) -> Option<DrainStep> {
         self.drain.lock().step()
     }
 }

@@ -109,13 +109,13 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
 }
 
 /// The order in which to end waiting calls, so that none starts after an earlier one was dropped.
-pub(crate) fn sort_latest_first(calls: &mut [Arc<dyn Task>]) {
+pub fn sort_latest_first(calls: &mut [Arc<dyn Task>]) {
     // Cached, since a call can get its number during the sort. Until then it has zero, and is the latest.
     calls.sort_by_cached_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed).wrapping_sub(1)));
 }
 
 /// Ends a task that has not started. `node` is its engine, if that is known.
-pub(crate) fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
+pub fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
     if task.head().end_unstarted() {
         task.fail(not_run());
     } else if task.head().state() == TaskState::Done {
@@ -146,7 +146,7 @@ pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bo
 }
 
 /// Ends a task because the runtime has ended.
-pub(crate) fn end(task: &dyn Task, node: &Engine, reason: &str, unstarted: &TaskError) {
+pub fn end(task: &dyn Task, node: &Engine, reason: &str, unstarted: &TaskError) {
     let head = task.head();
     // A task that is done has its results, or ended before it started.
     let never_ran = head.state() == TaskState::Done || head.end_unstarted();

@@ -24,9 +24,9 @@ use crate::{
 };
 
 /// Attempts of one recovery have numbers from a range of their own, so that the children of each attempt have new ids.
-pub(crate) const ATTEMPTS_OF_RECOVERY: u32 = 1 << 16;
+pub const ATTEMPTS_OF_RECOVERY: u32 = 1 << 16;
 /// Each heir has its own range of attempts, so that the children of each attempt have new ids.
-pub(crate) const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
+pub const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
 
 /// The number of runs before the attempt with this number. Each range counts as one.
 #[must_use]

@@ -15,10 +15,10 @@ use crate::{options::GroupContext, protocol::TraceContext};
 /// No transition of the state depends on these, so they are not model-checked.
 #[derive(Default)]
 pub(crate) struct RareTaskFields {
-    pub(crate) dependencies: Option<Box<[ObjectId]>>,
-    pub(crate) children: Children,
+    pub dependencies: Option<Box<[ObjectId]>>,
+    pub children: Children,
     /// A retry gets a new grant.
-    pub(crate) grant: Mutex<Option<Arc<Grant>>>,
+    pub grant: Mutex<Option<Arc<Grant>>>,
     /// Saves the lock for each call of an actor without resources.
     pub(crate) was_granted: AtomicBool,
     pub(crate) inflight: Mutex<Option<Arc<Inflight>>>,
@@ -26,15 +26,15 @@ pub(crate) struct RareTaskFields {
     pub(crate) timed: AtomicU64,
     /// The argument of the latest `TaskHead::set_attempts`.
     pub(crate) attempts_set: AtomicU32,
-    pub(crate) call_hash: AtomicU64,
+    pub call_hash: AtomicU64,
     pub(crate) rarest: OnceBox<RarestTaskFields>,
 }
 
 /// Without these, glibc frees the other fields without a lock. It does so for up to 120 bytes.
 #[derive(Default)]
 pub(crate) struct RarestTaskFields {
-    pub(crate) trace: Option<Box<TraceContext>>,
-    pub(crate) group: OnceBox<GroupContext>,
+    pub trace: Option<Box<TraceContext>>,
+    pub group: OnceBox<GroupContext>,
     /// A copy for the results, which outlive the task.
     pub(crate) final_children: OnceBox<Arc<Children>>,
     pub(crate) stand_in: Mutex<Option<Weak<dyn Task>>>,

@@ -267,7 +267,7 @@ fn listed(node: u32) -> Vec<Arc<dyn Task>> {
 }
 
 /// Whether the engine has an unfinished task that is neither among `tasks` nor one of their descendants.
-pub(crate) fn has_work_beside(node: u32, tasks: &[Arc<dyn Task>]) -> bool {
+pub fn has_work_beside(node: u32, tasks: &[Arc<dyn Task>]) -> bool {
     // Listed first, so that a later child does not count as other work.
     let all = snapshot(node);
     let (mut family, mut parents) = (BTreeSet::new(), tasks.to_vec());

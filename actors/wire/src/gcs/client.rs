@@ -24,7 +24,7 @@
 mod actor;
 mod actor_states;
 mod callbacks;
-pub(crate) mod compact;
+pub mod compact;
 mod core;
 mod directory;
 mod merge;
@@ -46,7 +46,7 @@ use actinic_gcs::{
     NodeId,
 };
 
-pub(crate) use self::directory::hostname;
+pub use self::directory::hostname;
 #[cfg(feature = "rocksdb")]
 pub(crate) use self::recover::close_previous_run;
 #[cfg(any(test, feature = "rocksdb"))]
@@ -75,7 +75,7 @@ pub trait ClientHost: Send + Sync {
 }
 
 /// A random id, for one life of a node or client. It must be unique, but not secret.
-pub(crate) fn fresh_id() -> NodeId {
+pub fn fresh_id() -> NodeId {
     use std::hash::{BuildHasher, RandomState};
     let half = |salt: u64| u128::from(RandomState::new().hash_one((salt, std::process::id(), Instant::now())));
     NodeId(half(1) << 64 | half(2))

@@ -60,7 +60,6 @@ pub trait PeerLinks: Send {
 
 /// The store of a replica.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum ShardStore {
     /// In memory; lost with the process.
     Memory,
@@ -529,7 +528,7 @@ impl Handler<GetStatus> for GcsShard {
 /// Requests a view of the rows, with all entries that the replica has applied. A closed replica drops the sender.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct TakeView(pub(crate) std::sync::mpsc::Sender<Result<Box<dyn View>, StoreError>>);
+pub struct TakeView(pub std::sync::mpsc::Sender<Result<Box<dyn View>, StoreError>>);
 
 impl Handler<TakeView> for GcsShard {
     type Result = ();

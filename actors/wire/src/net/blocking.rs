@@ -14,17 +14,17 @@ use tokio::{
 use super::{frame::Purpose, handshake, stream::Stream, Membership, NetError, NetLimits};
 
 /// Either end gives up if the other one sends or reads nothing for this time.
-pub(crate) const STALL_MAX: Duration = Duration::from_secs(120);
+pub const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// All its errors have the kind `ConnectionAborted`, unlike those of a file.
-pub(crate) struct BlockingStream {
+pub struct BlockingStream {
     stream: Stream,
     runtime: Runtime,
     patience: Duration,
 }
 
 impl BlockingStream {
-    pub(crate) fn call(address: &str, membership: &Membership, purpose: Purpose) -> Result<Self, NetError> {
+    pub fn call(address: &str, membership: &Membership, purpose: Purpose) -> Result<Self, NetError> {
         let runtime =
             Builder::new_current_thread().enable_all().build().map_err(|error| NetError::Thread(Some(error)))?;
         let (stream, _) =
@@ -33,13 +33,13 @@ impl BlockingStream {
     }
 
     /// Takes a connection from the listener's thread.
-    pub(crate) fn accept(stream: Stream) -> io::Result<Self> {
+    pub fn accept(stream: Stream) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         Ok(Self { stream: runtime.block_on(async { stream.arrive() })?, runtime, patience: STALL_MAX })
     }
 
     /// Replaces [`STALL_MAX`].
-    pub(crate) fn with_patience(self, patience: Duration) -> Self {
+    pub fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 }

@@ -94,7 +94,7 @@ pub enum NetError {
 
 impl NetError {
     /// Whether another token or certificate might be accepted.
-    pub(crate) fn is_about_credentials(&self) -> bool {
+    pub fn is_about_credentials(&self) -> bool {
         matches!(
             self,
             Self::Tls { .. }
@@ -104,7 +104,7 @@ impl NetError {
     }
 
     /// An error of the connection to `address`.
-    pub(crate) fn of(address: &str, source: io::Error) -> Self {
+    pub fn of(address: &str, source: io::Error) -> Self {
         let address = address.to_owned();
         match HandshakeError::of(&source) {
             Some(source) => Self::Tls { address, source },

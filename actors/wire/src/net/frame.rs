@@ -50,7 +50,7 @@ pub const STATE_BYTES_MAX: usize = 512 << 20;
 /// Size limit of a frame to or from a node. It has room for such a state beside the arguments of the constructor.
 pub const NODE_FRAME_BYTES_MAX: usize = STATE_BYTES_MAX + FRAME_BYTES_MAX;
 /// The size of a frame's length field.
-pub(crate) const LENGTH_BYTES: usize = 4;
+pub const LENGTH_BYTES: usize = 4;
 
 /// The secret that all processes of a cluster share. It is neither printed nor sent: [`super::proof`] proves it.
 #[derive(Clone)]
@@ -326,7 +326,7 @@ pub fn take_frame(bytes: &mut BytesMut, max: usize) -> Result<Option<Bytes>, Fra
 ///
 /// # Errors
 /// [`FrameError::TooLong`].
-pub(crate) fn frame_bytes(bytes: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
+pub fn frame_bytes(bytes: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
     let Some(length) = bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
     if length > max {

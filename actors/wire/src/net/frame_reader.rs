@@ -33,7 +33,7 @@ const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 
 /// Why no more frames can be read.
 #[derive(Debug, Error)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     /// The connection failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -55,7 +55,7 @@ pub(crate) enum ReadError {
 
 impl ReadError {
     /// The error of a connection to `address`.
-    pub(crate) fn at(self, address: String) -> NetError {
+    pub fn at(self, address: String) -> NetError {
         match self {
             Self::Io(source) => NetError::of(&address, source),
             Self::Frame(source) => NetError::Garbled { address, source },
@@ -65,7 +65,7 @@ impl ReadError {
 }
 
 /// The reading side of a connection.
-pub(crate) struct FrameReader<S> {
+pub struct FrameReader<S> {
     socket: S,
     bytes: BytesMut,
     frame_bytes_max: usize,
@@ -75,17 +75,17 @@ pub(crate) struct FrameReader<S> {
 
 impl<S: AsyncRead + Unpin> FrameReader<S> {
     /// A reader for frames of at most `frame_bytes_max` bytes.
-    pub(crate) fn new(socket: S, frame_bytes_max: usize) -> Self {
+    pub fn new(socket: S, frame_bytes_max: usize) -> Self {
         Self { socket, bytes: BytesMut::new(), frame_bytes_max, began: None }
     }
 
     /// All frames that have arrived, at least one. Returns `None` once the other end has closed the connection.
-    pub(crate) async fn frames(&mut self) -> Result<Option<Vec<Bytes>>, ReadError> {
+    pub async fn frames(&mut self) -> Result<Option<Vec<Bytes>>, ReadError> {
         self.next(None).await
     }
 
     /// As [`FrameReader::frames`], with a limit for the time without data.
-    pub(crate) async fn frames_within(&mut self, silence: Duration) -> Result<Option<Vec<Bytes>>, ReadError> {
+    pub async fn frames_within(&mut self, silence: Duration) -> Result<Option<Vec<Bytes>>, ReadError> {
         self.next(Some(silence)).await
     }
 

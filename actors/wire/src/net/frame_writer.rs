@@ -26,7 +26,7 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 
 /// Why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WriteError {
+pub enum WriteError {
     /// The queue is full: the other end does not read.
     Full,
     /// The message is larger than a frame can be.
@@ -45,7 +45,7 @@ struct Queue {
 /// Writes to a socket without blocking.
 pub(crate) type WriteNow = Box<dyn Fn(&[u8]) -> io::Result<usize> + Send + Sync>;
 
-pub(crate) struct FrameWriter {
+pub struct FrameWriter {
     queue: Mutex<Queue>,
     bytes_max: usize,
     frame_bytes_max: usize,
@@ -60,7 +60,7 @@ impl FrameWriter {
         Self::with_frames_up_to(bytes_max, FRAME_BYTES_MAX)
     }
 
-    pub(crate) fn with_frames_up_to(bytes_max: usize, frame_bytes_max: usize) -> Self {
+    pub fn with_frames_up_to(bytes_max: usize, frame_bytes_max: usize) -> Self {
         Self {
             queue: Mutex::default(),
             bytes_max,
@@ -72,7 +72,7 @@ impl FrameWriter {
     }
 
     /// Queues a frame.
-    pub(crate) fn push(&self, body: &impl Serialize) -> Result<(), WriteError> {
+    pub fn push(&self, body: &impl Serialize) -> Result<(), WriteError> {
         self.push_within(self.bytes_max, body)
     }
 
@@ -82,7 +82,7 @@ impl FrameWriter {
     }
 
     /// Queues a frame with this body. An empty one is a keepalive.
-    pub(crate) fn push_bytes(&self, body: &[u8]) -> Result<(), WriteError> {
+    pub fn push_bytes(&self, body: &[u8]) -> Result<(), WriteError> {
         self.push_with(self.bytes_max, |bytes| {
             bytes.put_slice(body);
             Ok(())
@@ -173,7 +173,7 @@ impl FrameWriter {
 
     /// Writes queued frames until the connection fails. Sends a keepalive after `idle` without frames. Fails if the peer reads
     /// nothing for `stall`.
-    pub(crate) async fn write_to(
+    pub async fn write_to(
         &self,
         socket: &mut (impl AsyncWrite + Unpin),
         idle: Option<Duration>,
@@ -230,7 +230,7 @@ fn encode_frame(
 }
 
 /// Writes the length of a frame into the space that was left for it before the body.
-pub(crate) fn seal_frame(frame: &mut [u8], bytes_max: usize) -> Result<(), WriteError> {
+pub fn seal_frame(frame: &mut [u8], bytes_max: usize) -> Result<(), WriteError> {
     let bytes = frame.len() - LENGTH_BYTES;
     if bytes > bytes_max {
         return Err(WriteError::TooLong { bytes });

@@ -30,7 +30,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// Connects to `address` for `purpose`. `within` limits the whole handshake. Also returns the addresses of the shard's replicas, as
 /// far as the listener knows them.
-pub(crate) async fn call(
+pub async fn call(
     address: &str,
     membership: &Membership,
     purpose: Purpose,
@@ -99,12 +99,12 @@ async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Whether the connection to this address leaves the machine.
-pub(crate) fn is_beyond_loopback(address: SocketAddr) -> bool {
+pub fn is_beyond_loopback(address: SocketAddr) -> bool {
     !address.ip().to_canonical().is_loopback()
 }
 
 /// The first message of a caller.
-pub(crate) enum FirstMessage {
+pub enum FirstMessage {
     /// A valid request of a caller that has proved the token. It waits for a decision.
     Hello(Box<Handshake>),
     /// The caller must be refused.
@@ -121,8 +121,8 @@ pub(crate) enum FirstMessage {
 const TLS_BEGINS: u8 = 0x16;
 
 /// A caller that waits for a decision.
-pub(crate) struct Caller {
-    pub(crate) stream: Stream,
+pub struct Caller {
+    pub stream: Stream,
     /// Whether it has proved the previous token.
     pub(crate) is_previous: bool,
     version: u16,
@@ -140,7 +140,7 @@ enum Answers {
 }
 
 /// Reads the request of an inbound connection. If `membership` has TLS, a caller without it is refused.
-pub(crate) async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(Caller, FirstMessage)> {
+pub async fn receive(socket: TcpStream, membership: &Membership) -> io::Result<(Caller, FirstMessage)> {
     socket.set_nodelay(true)?;
     let mut first = [0];
     if socket.peek(&mut first).await? == 0 {
@@ -232,20 +232,20 @@ impl Caller {
     }
 
     /// Accepts the caller, and sends the addresses of the shard's replicas.
-    pub(crate) async fn accept(mut self, addresses: Vec<String>) -> io::Result<Stream> {
+    pub async fn accept(mut self, addresses: Vec<String>) -> io::Result<Stream> {
         self.answer(&HandshakeReply::Accepted { addresses }).await?;
         Ok(self.stream)
     }
 
     /// Sends the reason for a refusal, and waits a moment until the caller has read it.
-    pub(crate) async fn refuse(mut self, refusal: Refusal) -> io::Result<()> {
+    pub async fn refuse(mut self, refusal: Refusal) -> io::Result<()> {
         self.answer(&HandshakeReply::Refused(refusal)).await?;
         self.linger().await
     }
 
     /// Closes the connection once the caller has done so, or after [`LINGER`]. With unread input, the system could discard the reason
     /// that was sent.
-    pub(crate) async fn linger(mut self) -> io::Result<()> {
+    pub async fn linger(mut self) -> io::Result<()> {
         self.stream.shutdown().await?;
         let mut rest = [0; 1_024];
         let drained = async {

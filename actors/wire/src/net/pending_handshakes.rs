@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 pub(crate) const CALLERS_MAX: usize = 256;
 
 /// The source of connections that share one quota. A caller may have any number of addresses within it.
-pub(crate) trait Origin: Copy + 'static {
+pub trait Origin: Copy + 'static {
     /// The machine or network of the caller.
     fn origin(&self) -> IpAddr;
 }
@@ -49,18 +49,18 @@ struct Waiting<C> {
 }
 
 /// The pending handshakes, in the order of their start.
-pub(crate) struct PendingHandshakes<C> {
+pub struct PendingHandshakes<C> {
     callers: Rc<RefCell<VecDeque<Waiting<C>>>>,
     number: u64,
 }
 
 impl<C: Origin> PendingHandshakes<C> {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self { callers: Rc::default(), number: 0 }
     }
 
     /// Runs a handshake on the current thread. Returns the caller of the connection that was closed to make room, if there is one.
-    pub(crate) fn admit(&mut self, caller: C, handshake: impl Future<Output = ()> + 'static) -> Option<C> {
+    pub fn admit(&mut self, caller: C, handshake: impl Future<Output = ()> + 'static) -> Option<C> {
         let gone = self.make_room();
         self.number += 1;
         let (number, callers) = (self.number, self.callers.clone());

@@ -49,7 +49,7 @@ impl Side {
 ///
 /// # Errors
 /// The system has none.
-pub(crate) fn random<const N: usize>() -> std::io::Result<[u8; N]> {
+pub fn random<const N: usize>() -> std::io::Result<[u8; N]> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| std::io::Error::other("the system has no random bytes"))?;

@@ -27,7 +27,7 @@ pub struct RejectedCaller {
     pub why: String,
 }
 
-pub(crate) struct RejectionLog {
+pub struct RejectionLog {
     last: Mutex<VecDeque<RejectedCaller>>,
     pace: LogRateLimit,
 }
@@ -40,7 +40,7 @@ impl Default for RejectionLog {
 
 impl RejectionLog {
     /// Records a refusal.
-    pub(crate) fn note(&self, caller: SocketAddr, why: &str) {
+    pub fn note(&self, caller: SocketAddr, why: &str) {
         let mut last = self.last.lock();
         if last.len() == REFUSED_MAX {
             last.pop_front();

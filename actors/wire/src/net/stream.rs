@@ -85,7 +85,7 @@ impl Stream {
     }
 
     /// Holds a permit of the connection limit until the reading half is dropped.
-    pub(crate) fn take_place(&mut self, place: OwnedSemaphorePermit) {
+    pub fn take_place(&mut self, place: OwnedSemaphorePermit) {
         self.place = Some(place);
     }
 
@@ -143,7 +143,7 @@ impl Stream {
     ///
     /// # Errors
     /// The system's error.
-    pub(crate) fn into_parts(self) -> io::Result<Parts> {
+    pub fn into_parts(self) -> io::Result<Parts> {
         let (socket, tls) = match self.line {
             Transport::Plain(socket) => (socket, None),
             Transport::Tls(stream) => match *stream {

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-pub(crate) use self::error::plainly;
+pub use self::error::plainly;
 pub use self::{
     error::{HandshakeError, TlsError},
     identity::{Fingerprint, Identity},

@@ -3,6 +3,10 @@
 //! Invariant: the protocol version comes first, and every version can read it.
 
 use super::*;
+use crate::net::{
+    tls::{Identity, Tls, TokenError},
+    Membership,
+};
 
 /// The namespace of an embedded runtime that names none.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -96,4 +100,28 @@ pub struct HelloReply {
     /// While the token is rotated: the previous `token` and `identity`. Programs of release a10b2ba6 refuse further fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<(String, Option<String>)>,
+}
+
+impl HelloReply {
+    /// The membership of an accepted process: the cluster's id, token and certificates.
+    ///
+    /// # Errors
+    /// The token or a certificate is invalid.
+    pub fn membership(&self) -> Result<Membership, TokenError> {
+        let membership = self.membership_of(self.token.as_ref(), self.identity.as_ref())?;
+        match &self.previous {
+            Some((token, identity)) => membership.with_previous(self.membership_of(Some(token), identity.as_ref())?),
+            None => Ok(membership),
+        }
+    }
+
+    fn membership_of(&self, token: Option<&String>, identity: Option<&String>) -> Result<Membership, TokenError> {
+        let membership = Membership::new(self.cluster, token.cloned())?;
+        let tls = match (&self.tls_files, identity) {
+            (Some(files), _) => Tls::of_files(files)?,
+            (None, Some(pem)) => Tls::of_identity(Identity::from_pem(pem.clone())?)?,
+            (None, None) => return Ok(membership),
+        };
+        Ok(membership.with_tls(tls))
+    }
 }

@@ -102,7 +102,7 @@ fn run_path(run: Option<OsString>, runtime: Option<OsString>) -> io::Result<Path
     })
 }
 
-pub(crate) fn private_folder(path: &Path, setting: &str) -> io::Result<()> {
+pub fn private_folder(path: &Path, setting: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let meta = fs::symlink_metadata(path)?;
     if !meta.is_dir() || meta.uid() != crate::store::user_id() || meta.mode() & 0o077 != 0 {

@@ -74,6 +74,6 @@ pub fn register(series: &Series, empty: &Sample) -> Arc<Mutex<Sample>> {
 }
 
 /// All series of this process.
-pub(crate) fn snapshot() -> Vec<(Series, Sample)> {
+pub fn snapshot() -> Vec<(Series, Sample)> {
     TABLE.lock().iter().map(|(series, sample)| (series.clone(), sample.lock().clone())).collect()
 }

@@ -86,7 +86,7 @@ impl StateQuery {
     }
 
     /// Whether a filter or the order uses this column.
-    pub(crate) fn uses(&self, column: &str) -> bool {
+    pub fn uses(&self, column: &str) -> bool {
         self.filters.iter().chain(&self.sort).any(|text| text.trim_start_matches([' ', '-']).starts_with(column))
     }
 }

@@ -99,3 +99,31 @@ pub struct LogPart {
     pub start: u64,
     pub bytes: Bytes,
 }
+
+impl Submission {
+    #[must_use]
+    pub fn ended(&self, state: SubmissionState, detail: Option<String>, now_us: u64) -> Self {
+        Self { state, detail, ended_at_us: Some(now_us), ..self.clone() }
+    }
+
+    /// The record after a request to stop it.
+    #[must_use]
+    pub fn stopping(&self, now_us: u64) -> Self {
+        match self.state {
+            SubmissionState::Queued => self.ended(SubmissionState::Stopped, None, now_us),
+            _ => Self { is_stopping: true, ..self.clone() },
+        }
+    }
+
+    /// The record after its program has ended with this code, or could not start.
+    #[must_use]
+    pub fn exited(&self, code: Result<u8, String>, now_us: u64) -> Self {
+        let (state, detail) = match &code {
+            _ if self.is_stopping => (SubmissionState::Stopped, None),
+            Ok(0) => (SubmissionState::Succeeded, None),
+            Ok(code) => (SubmissionState::Failed, Some(format!("its program has exited with code {code}"))),
+            Err(why) => (SubmissionState::Failed, Some(why.clone())),
+        };
+        Self { exit_code: code.ok(), ..self.ended(state, detail, now_us) }
+    }
+}

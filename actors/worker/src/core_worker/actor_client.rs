@@ -285,7 +285,7 @@ impl RemoteActor {
         (!is_own).then(|| self.engine())?
     }
 
-    pub(crate) fn object(&self) -> ObjectId {
+    pub fn object(&self) -> ObjectId {
         self.object
     }
 

@@ -35,10 +35,9 @@ use crate::{
         rejection_log::RejectionLog,
         session::core::{is_opening, RESET},
         stream::Stream,
-        tls::{Identity, Tls, TokenError},
         Membership, NetError,
     },
-    protocol::{ActorStatus, ClassId, ConnectionId, Endpoints, HelloReply, LeaseId, ProcessId, WorkerToNode},
+    protocol::{ActorStatus, ClassId, ConnectionId, Endpoints, LeaseId, ProcessId, WorkerToNode},
     recent::Recent,
 };
 
@@ -87,30 +86,6 @@ pub(super) enum DeferredEvent {
     Granted { class: ClassId, lease: LeaseId, gpus: Vec<u32> },
     Recalled(LeaseId),
     Actor(ActorId, ActorStatus),
-}
-
-impl HelloReply {
-    /// The membership of an accepted process: the cluster's id, token and certificates.
-    ///
-    /// # Errors
-    /// The token or a certificate is invalid.
-    pub fn membership(&self) -> Result<Membership, TokenError> {
-        let membership = self.membership_of(self.token.as_ref(), self.identity.as_ref())?;
-        match &self.previous {
-            Some((token, identity)) => membership.with_previous(self.membership_of(Some(token), identity.as_ref())?),
-            None => Ok(membership),
-        }
-    }
-
-    fn membership_of(&self, token: Option<&String>, identity: Option<&String>) -> Result<Membership, TokenError> {
-        let membership = Membership::new(self.cluster, token.cloned())?;
-        let tls = match (&self.tls_files, identity) {
-            (Some(files), _) => Tls::of_files(files)?,
-            (None, Some(pem)) => Tls::of_identity(Identity::from_pem(pem.clone())?)?,
-            (None, None) => return Ok(membership),
-        };
-        Ok(membership.with_tls(tls))
-    }
 }
 
 /// The TCP listener of this process for processes of other nodes.

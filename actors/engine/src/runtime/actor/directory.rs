@@ -46,7 +46,7 @@ pub struct Directory {
     /// The number of [open watches](super::open_watch) of each actor that has some.
     pub(super) open_watches: Mutex<FxHashMap<ActorId, usize>>,
     /// The number of actors with CPUs that drop their state at present.
-    pub(crate) drops_with_cpus: AtomicUsize,
+    pub drops_with_cpus: AtomicUsize,
     /// The number of `stopping` hooks that have ended.
     pub(crate) ended_hooks: AtomicUsize,
     /// The services that build on the actors.

@@ -75,7 +75,7 @@ impl Engine {
     }
 
     /// Waits for a limited time, since `Drop` is user code.
-    pub(crate) fn wait_for_drop(self: &Arc<Self>, is_dropped: impl Fn() -> bool) {
+    pub fn wait_for_drop(self: &Arc<Self>, is_dropped: impl Fn() -> bool) {
         if !shutdown::wait_until(blocking::deadline_after(DROP_BRIEF), &is_dropped) {
             let wait = || shutdown::wait_until(blocking::deadline_after(DROP_MAX), || self.is_down() || is_dropped());
             blocking::blocked(self, wait);

@@ -130,17 +130,17 @@ impl TimerHandle {
     }
 
     /// Skips the ticks during a round of a move.
-    pub(crate) fn pause(&self, round: u32) {
+    pub fn pause(&self, round: u32) {
         self.0.upgrade().inspect(|timer| timer.calls.lock().pause = Some((round, Instant::now() + PAUSE_MAX)));
     }
 
     /// Ends the pause, unless a later round has renewed it.
-    pub(crate) fn resume(&self, round: u32) {
+    pub fn resume(&self, round: u32) {
         self.0.upgrade().inspect(|timer| _ = timer.calls.lock().pause.take_if(|(of, _)| *of == round));
     }
 
     /// Whether its callback runs now.
-    pub(crate) fn is_ticking(&self) -> bool {
+    pub fn is_ticking(&self) -> bool {
         self.0.upgrade().is_some_and(|timer| timer.calls.lock().frame.is_none())
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::label_page::LogLabel;
 
 fn page() -> (tempfile::TempDir, LogLabel, CurrentLabel) {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Tests of the port with a running engine.
+//! Tests of the control store's port with a running engine.
 
 use std::{
     sync::{mpsc, Arc, Barrier},
@@ -8,13 +8,15 @@ use std::{
 
 use actinic_gcs::{
     shard::Filter,
-    spec::{ActorDeath, ActorState, JobState, Limit, PlacementGroupSpec, PlacementGroupState, PlacementStrategy},
-    tables::{limits, HistoryRead, IfExists, Table, Update},
-    PlacementGroupId,
+    spec::{
+        ActorDeath, ActorSpec, ActorState, JobState, Lifetime, Limit, PlacementGroupSpec, PlacementGroupState,
+        PlacementStrategy,
+    },
+    tables::{limits, HistoryRead, IfExists, Table, TableError, Update},
+    ActorId, FunctionId, JobId, PlacementGroupId, ResourceSet, TaskId,
 };
 use bytes::Bytes;
 
-use super::*;
 use crate::{
     gcs::client::{actor_states::DEAD_LEN_MAX, GcsError},
     runtime::{engine::EngineConfig, start::RunningEngine},
@@ -22,6 +24,27 @@ use crate::{
 
 /// Longer than any step takes, so that a failing test ends.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) fn spec(number: u64, name: Option<&str>) -> ActorSpec {
+    let creation_task = TaskId::driver(JobId(1)).child(number);
+    ActorSpec {
+        id: ActorId::of_creation(creation_task),
+        class: FunctionId(1),
+        class_name: "Counter".into(),
+        creation_task,
+        name: name.map(Into::into),
+        namespace: "default".into(),
+        lifetime: Lifetime::Job(JobId(1)),
+        max_restarts: Limit::Unlimited,
+        max_task_retries: Limit::NEVER,
+        max_concurrency: 1,
+        max_pending_calls: Limit::Unlimited,
+        overflow: Default::default(),
+        checkpoint_every: None,
+        resources: ResourceSet::new(),
+        owner: None,
+    }
+}
 
 fn start() -> Arc<RunningEngine> {
     RunningEngine::start(EngineConfig::for_tests()).unwrap()

@@ -55,7 +55,7 @@ const IDLE: Duration = Duration::from_secs(60);
 const CALL_MAX: Duration = Duration::from_secs(3);
 /// Pause after a chunk that could not be fetched.
 const PAUSE: Duration = Duration::from_millis(100);
-pub(crate) const ASK_BYTES: usize = 40;
+pub const ASK_BYTES: usize = 40;
 /// The bytes follow.
 const HERE: u8 = 0;
 /// The object or the range does not exist here.
@@ -242,14 +242,14 @@ impl TransferStream {
 
 /// A request for a range of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ChunkRequest {
+pub struct ChunkRequest {
     stored: StoredId,
     offset: u64,
     bytes: u64,
 }
 
 impl ChunkRequest {
-    pub(crate) fn encoded(self) -> [u8; ASK_BYTES] {
+    pub fn encoded(self) -> [u8; ASK_BYTES] {
         let mut ask = [0; ASK_BYTES];
         ask[..16].copy_from_slice(&self.stored.node.0.to_le_bytes());
         ask[16..24].copy_from_slice(&self.stored.serial.to_le_bytes());
@@ -258,7 +258,7 @@ impl ChunkRequest {
         ask
     }
 
-    pub(crate) fn decoded(ask: &[u8; ASK_BYTES]) -> Self {
+    pub fn decoded(ask: &[u8; ASK_BYTES]) -> Self {
         let number = |at: usize| {
             let mut bytes = [0; 8];
             bytes.copy_from_slice(&ask[at..at + 8]);
@@ -269,7 +269,7 @@ impl ChunkRequest {
     }
 
     /// The range, unless it overflows.
-    pub(crate) fn range(self) -> Option<Range<usize>> {
+    pub fn range(self) -> Option<Range<usize>> {
         let end = self.offset.checked_add(self.bytes)?;
         Some(usize::try_from(self.offset).ok()?..usize::try_from(end).ok()?)
     }

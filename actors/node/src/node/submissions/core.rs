@@ -45,62 +45,37 @@ pub(super) struct RunnerPlan {
     pub(super) stops: Vec<u64>,
 }
 
-impl Submission {
-    pub(super) fn ended(&self, state: SubmissionState, detail: Option<String>, now_us: u64) -> Self {
-        Self { state, detail, ended_at_us: Some(now_us), ..self.clone() }
+/// The record after a loss, if there was one.
+fn after_loss(record: &Submission, view: &RunnerView) -> Option<Submission> {
+    let lost = |why: &str| record.ended(SubmissionState::Lost, Some(why.to_owned()), view.now_us);
+    if record.spec.cluster != view.cluster {
+        return Some(lost("its cluster was restored from a backup; submit it again"));
     }
+    let node = record.node.or(record.spec.home).filter(|node| view.dead.contains(node))?;
+    let why = format!("attempt {} has ended with its node {}", record.attempt, node.short());
+    // Maintenance uses up no retry. A program without retries must not run twice.
+    let retries = record.retries.saturating_add((record.retries > 0 && view.left.contains(&node)).into());
+    Some(match record.spec.home {
+        _ if record.is_stopping => record.ended(SubmissionState::Stopped, None, view.now_us),
+        Some(_) => lost(&format!("{why}; only an uploaded program is retried")),
+        None if record.attempt > retries => lost(&format!("{why}, and no retry is left")),
+        None => Submission {
+            state: SubmissionState::Queued,
+            node: None,
+            pid: None,
+            retries,
+            detail: Some(why),
+            ..record.clone()
+        },
+    })
+}
 
-    /// The record after a request to stop it.
-    pub(super) fn stopping(&self, now_us: u64) -> Self {
-        match self.state {
-            SubmissionState::Queued => self.ended(SubmissionState::Stopped, None, now_us),
-            _ => Self { is_stopping: true, ..self.clone() },
-        }
-    }
-
-    /// The record after its program has ended with this code, or could not start.
-    pub(super) fn exited(&self, code: Result<u8, String>, now_us: u64) -> Self {
-        let (state, detail) = match &code {
-            _ if self.is_stopping => (SubmissionState::Stopped, None),
-            Ok(0) => (SubmissionState::Succeeded, None),
-            Ok(code) => (SubmissionState::Failed, Some(format!("its program has exited with code {code}"))),
-            Err(why) => (SubmissionState::Failed, Some(why.clone())),
-        };
-        Self { exit_code: code.ok(), ..self.ended(state, detail, now_us) }
-    }
-
-    /// The record after a loss, if there was one.
-    fn after_loss(&self, view: &RunnerView) -> Option<Self> {
-        let lost = |why: &str| self.ended(SubmissionState::Lost, Some(why.to_owned()), view.now_us);
-        if self.spec.cluster != view.cluster {
-            return Some(lost("its cluster was restored from a backup; submit it again"));
-        }
-        let node = self.node.or(self.spec.home).filter(|node| view.dead.contains(node))?;
-        let why = format!("attempt {} has ended with its node {}", self.attempt, node.short());
-        // Maintenance uses up no retry. A program without retries must not run twice.
-        let retries = self.retries.saturating_add((self.retries > 0 && view.left.contains(&node)).into());
-        Some(match self.spec.home {
-            _ if self.is_stopping => self.ended(SubmissionState::Stopped, None, view.now_us),
-            Some(_) => lost(&format!("{why}; only an uploaded program is retried")),
-            None if self.attempt > retries => lost(&format!("{why}, and no retry is left")),
-            None => Self {
-                state: SubmissionState::Queued,
-                node: None,
-                pid: None,
-                retries,
-                detail: Some(why),
-                ..self.clone()
-            },
-        })
-    }
-
-    fn may_run_on(&self, view: &RunnerView) -> bool {
-        match self.spec.home {
-            Some(home) => home == view.me,
-            None if view.is_draining => false,
-            None if self.spec.labels.is_empty() => view.is_voter,
-            None => self.spec.labels.fits(&view.labels),
-        }
+fn may_run_on(record: &Submission, view: &RunnerView) -> bool {
+    match record.spec.home {
+        Some(home) => home == view.me,
+        None if view.is_draining => false,
+        None if record.spec.labels.is_empty() => view.is_voter,
+        None => record.spec.labels.fits(&view.labels),
     }
 }
 
@@ -109,14 +84,14 @@ pub(super) fn plan(view: &RunnerView, open: &[Submission]) -> RunnerPlan {
     let mut plan = RunnerPlan::default();
     let mut running = open.iter().filter(|record| record.node == Some(view.me) && record.spec.home.is_none()).count();
     for record in open {
-        if let Some(next) = record.after_loss(view) {
+        if let Some(next) = after_loss(record, view) {
             plan.changes.extend(view.is_voter.then(|| (record.clone(), next)));
             continue;
         }
         let runs_here = record.node == Some(view.me);
         let is_upload = record.spec.home.is_none();
         let may_start =
-            record.state == SubmissionState::Queued && record.may_run_on(view) && (!is_upload || running < view.slots);
+            record.state == SubmissionState::Queued && may_run_on(record, view) && (!is_upload || running < view.slots);
         plan.stops.extend((runs_here && record.is_stopping).then_some(record.id));
         if !(runs_here || may_start || record.holders.contains(&view.me) || (is_upload && view.is_voter)) {
             continue;

@@ -15,9 +15,9 @@ use actinic_gcs::JobId;
 use tokio::{net::unix::pipe::Receiver, process::Child};
 
 use crate::{
+    label_page::LogLabel,
     node::{state_server::StateEvent, NodeShared},
     protocol::{NodeToWorker, ProcessId, WorkerOutput},
-    runtime::log_label::LogLabel,
 };
 
 /// Bytes per message.

@@ -23,10 +23,10 @@ use tokio::{
 
 use super::output::Writer;
 use crate::{
+    label_page::LogLabel,
     node::{submissions::package::LIBRARIES, NodeShared},
     options::Variables,
     protocol::{JobCode, ProcessId},
-    runtime::log_label::LogLabel,
 };
 
 pub use crate::before_main::ROLE;

@@ -46,13 +46,13 @@ fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// Decodes the frames of one client. Consecutive ones share their namespace if it is the same.
 #[derive(Default)]
-pub(crate) struct FrameDecoder {
+pub struct FrameDecoder {
     namespace: Arc<str>,
 }
 
 impl FrameDecoder {
     /// Decodes a frame in either form.
-    pub(crate) fn decode(&mut self, body: &[u8]) -> Result<Frame, FrameError> {
+    pub fn decode(&mut self, body: &[u8]) -> Result<Frame, FrameError> {
         self.compact(body).map_or_else(|| frame::decode(body), Ok)
     }
 
@@ -76,7 +76,7 @@ impl FrameDecoder {
 }
 
 /// Decodes an answer in either form.
-pub(crate) fn decode_answer(body: &[u8]) -> Result<AnswerFrame, FrameError> {
+pub fn decode_answer(body: &[u8]) -> Result<AnswerFrame, FrameError> {
     let compact = || {
         let (kind, request, mut rest) = head(body)?;
         let reply = match kind {

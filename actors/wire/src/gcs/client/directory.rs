@@ -22,7 +22,7 @@ use crate::format::FormatVersion;
 /// The version of a detached actor's record, with its checkpoint, logged calls and answers. The root has the mark.
 const DETACHED_FORMAT: FormatVersion = FormatVersion(1);
 
-pub(crate) fn hostname() -> String {
+pub fn hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     match name.trim() {
         "" => "localhost".to_owned(),
@@ -72,7 +72,7 @@ impl GcsPort {
         self.actor_built(actor, Due::Now);
     }
 
-    pub(crate) fn actor_built(&self, actor: ActorId, due: Due) {
+    pub fn actor_built(&self, actor: ActorId, due: Due) {
         self.push_due(GcsEvent::Happened(actor, ActorTransition::Alive), due);
     }
 
@@ -135,7 +135,7 @@ impl GcsPort {
     }
 
     /// The living detached actors that have a record. One of a newer format is reported and left out, so no node changes it.
-    pub(crate) fn detached_actors(&self) -> Result<Vec<DetachedActor>, GcsError> {
+    pub fn detached_actors(&self) -> Result<Vec<DetachedActor>, GcsError> {
         let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
         let mut actors = self.all_pages(ActorRead::Detached, page)?;
         actors.retain(|DetachedActor { info, root }| {
@@ -146,7 +146,7 @@ impl GcsPort {
     }
 
     /// The root and the parts of a detached actor's record.
-    pub(crate) fn detached_record(&self, actor: ActorId) -> Result<(Option<Bytes>, BTreeMap<u64, Bytes>), GcsError> {
+    pub fn detached_record(&self, actor: ActorId) -> Result<(Option<Bytes>, BTreeMap<u64, Bytes>), GcsError> {
         let root = expect_reply!(self.read(ActorRead::Root(actor))?, "read a record", Reply::Value(root) => root)?;
         let page = |reply| expect_reply!(reply, "read a record", Reply::Parts(page) => page);
         Ok((root, self.all_pages(|page| ActorRead::Parts(actor, page), page)?.into_iter().collect()))

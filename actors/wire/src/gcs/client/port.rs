@@ -232,7 +232,7 @@ impl GcsPort {
     }
 
     /// Passes on the events that are [due soon](Due::Soon).
-    pub(crate) fn pass_on(&self) {
+    pub fn pass_on(&self) {
         self.events.flush();
     }
 
@@ -279,7 +279,7 @@ impl GcsPort {
     }
 
     /// Closes the port: the client ends, and all waiting threads get [`GcsError::Closed`].
-    pub(crate) fn disconnect(&self) {
+    pub fn disconnect(&self) {
         self.closed.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         // Wakes the client, which then reads the flag.

@@ -1,11 +1,10 @@
-//! Tests of the control store's client against real shard cores, and with a running engine.
+//! Tests of the control store's client against real shard cores.
 
 // In tests an unwrap is an assertion.
 #![allow(clippy::unwrap_used)]
 
 mod core;
 mod ledger;
-mod node;
 
 use actinic_gcs::{
     shard::{ClientId, Effect, RequestId, ShardCore, ShardLimits},

@@ -103,7 +103,7 @@ impl HandshakeError {
 }
 
 /// Translates an error of reading: if the other process was killed, rustls reports a missing `close_notify`.
-pub(crate) fn plainly(error: io::Error) -> io::Error {
+pub fn plainly(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof if error.get_ref().is_some() => {
             io::Error::new(error.kind(), "the other process has ended, or the connection was cut")

@@ -171,7 +171,7 @@ impl Identity {
     }
 
     /// Writes the identity to a file that only this user can read.
-    pub(crate) fn keep(&self, path: &Path) -> io::Result<()> {
+    pub fn keep(&self, path: &Path) -> io::Result<()> {
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)?;
         }

@@ -420,7 +420,7 @@ impl Incoming {
 }
 
 /// Passes the frames of data that arrives in pieces to `keep`, as a connection reads them; for [`crate::fuzzing`].
-pub(crate) fn read_pieces<'a>(
+pub fn read_pieces<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
     mut keep: impl FnMut(&[u8]),
 ) -> Result<(), FrameError> {

@@ -67,12 +67,12 @@ impl TimerTable {
         self.timers.lock().range(owned_by(owner)).next().is_some()
     }
 
-    pub(crate) fn of(&self, owner: TimerOwner) -> Vec<TimerHandle> {
+    pub fn of(&self, owner: TimerOwner) -> Vec<TimerHandle> {
         self.with_each(owner, |timer| TimerHandle(Arc::downgrade(timer)))
     }
 
     /// The first actor of another process that has a timer and at least this id, with the process that owns it.
-    pub(crate) fn remote_from(&self, actor: ActorId) -> Option<(ActorId, ProcessId)> {
+    pub fn remote_from(&self, actor: ActorId) -> Option<(ActorId, ProcessId)> {
         match self.timers.lock().range((TimerOwner::Remote(actor, None), 0)..).next()?.0 .0 {
             TimerOwner::Remote(actor, owner) => Some((actor, owner?)),
             _ => None,
@@ -105,14 +105,14 @@ impl TimerTable {
     }
 
     /// Ends timers. Worker threads drop their callbacks.
-    pub(crate) fn end_on_workers(&self, owner: TimerOwner, engine: &Engine) {
+    pub fn end_on_workers(&self, owner: TimerOwner, engine: &Engine) {
         for timer in self.with_each(owner, Arc::clone) {
             timer.end();
             engine.call_back("timer", move |_| drop(timer));
         }
     }
 
-    pub(crate) fn end_all(&self) {
+    pub fn end_all(&self) {
         let all = std::mem::take(&mut *self.timers.lock());
         all.into_values().for_each(end_here);
     }

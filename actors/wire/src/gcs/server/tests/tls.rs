@@ -21,9 +21,9 @@ use crate::{
     },
 };
 
-#[path = "../../../../../tests/support/addresses.rs"]
+#[path = "../../../../../../tests/support/addresses.rs"]
 mod addresses;
-#[path = "../../../../../tests/support/pki.rs"]
+#[path = "../../../../../../tests/support/pki.rs"]
 mod pki;
 
 /// Time limit for a final error.

@@ -1,0 +1,104 @@
+//! The log label of a worker: the name of its current task or actor, for the prefix of its log lines.
+//!
+//! A worker shares one page of memory with its node, a file in the node's folder. The worker writes the current name there; that
+//! costs a few stores, and no message. The node reads the name when output of the worker arrives. The file survives a crash of the
+//! worker, so its last output has the right prefix, too.
+//!
+//! How output and name stay together:
+//! - The worker does not change the name while its pipes contain output that the node has not read, for up to `DRAIN_MAX`.
+//! - The node reads the name after a pipe has data, and before it reads the data.
+//! - A worker without any output stops checking its pipes after `PIPE_CHECKS_MAX` names, until the node sets `PRINTED`. Tasks without
+//!   output then need no system call.
+//!
+//! ```text
+//!  word  0        1                       2                3 ..
+//!        version  PRINTED: has output     length of name   name
+//!        (odd during a change)
+//! ```
+//!
+//! Invariants: the worker writes all words except `PRINTED`, which the node writes; a reader gets a complete name or none.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io,
+    os::unix::fs::{FileExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use actinic_gcs::WorkerId;
+
+use crate::store::page::PAGE_BYTES;
+
+/// The maximum length of a name in bytes. The rest is cut off.
+pub const NAME_BYTES_MAX: usize = 256;
+/// The number of attempts to read a name that is being changed.
+const READS_MAX: usize = 8;
+
+pub const VERSION: usize = 0;
+pub const PRINTED: usize = 1;
+pub const LENGTH: usize = 2;
+pub const NAME: usize = 3;
+
+pub fn path_of(socket: &Path, worker: WorkerId) -> PathBuf {
+    socket.with_file_name(format!("w{}.name", worker.0))
+}
+
+/// The page of a worker at its node. The file is removed on drop.
+pub struct LogLabel {
+    file: File,
+    path: PathBuf,
+    printed: AtomicBool,
+}
+
+impl LogLabel {
+    /// Creates the page for a new worker of the node with this socket.
+    pub fn make(socket: &Path, worker: WorkerId) -> io::Result<Self> {
+        let path = path_of(socket, worker);
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        file.set_len(PAGE_BYTES as u64)?;
+        Ok(Self { file, path, printed: AtomicBool::new(false) })
+    }
+
+    /// The current name. `None` before the first task.
+    pub fn look(&self) -> Option<String> {
+        if !self.printed.swap(true, Ordering::Relaxed) {
+            // After an error the first lines may have the wrong label.
+            let _ = self.file.write_at(&1_u64.to_ne_bytes(), 8 * PRINTED as u64);
+        }
+        let mut before = self.read()?;
+        for _ in 0..READS_MAX {
+            let again = self.read()?;
+            if before == again && word(&again, VERSION).is_multiple_of(2) {
+                return name_in(&again);
+            }
+            before = again;
+        }
+        None
+    }
+
+    fn read(&self) -> Option<[u8; PAGE_BYTES]> {
+        let mut bytes = [0; PAGE_BYTES];
+        self.file.read_exact_at(&mut bytes, 0).ok()?;
+        Some(bytes)
+    }
+}
+
+impl Drop for LogLabel {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// Decodes the name in a copy of the page. The content is not trusted, since the worker can write anything to it.
+pub fn name_in(page: &[u8; PAGE_BYTES]) -> Option<String> {
+    let length = usize::try_from(word(page, LENGTH)).unwrap_or(0).min(NAME_BYTES_MAX);
+    let name = &page[8 * NAME..8 * NAME + length];
+    (length > 0).then(|| String::from_utf8_lossy(name).into_owned())
+}
+
+fn word(bytes: &[u8; PAGE_BYTES], at: usize) -> u64 {
+    let mut word = [0; 8];
+    word.copy_from_slice(&bytes[8 * at..8 * at + 8]);
+    u64::from_ne_bytes(word)
+}

@@ -1,0 +1,28 @@
+//! Values, errors, options, the object store, and the cores of placement and supervision.
+//!
+//! The crate `actinic-actors` exports these modules, and explains their layers.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod before_main;
+pub mod data;
+pub mod environment;
+pub mod error;
+pub mod event_queue;
+pub mod format;
+pub mod gpus;
+pub mod label_page;
+pub mod log_rate;
+pub mod options;
+pub mod panics;
+pub mod placement;
+#[doc(hidden)]
+pub mod random_cases;
+pub mod recent;
+pub mod store;
+pub mod supervision;
+pub mod sync;
+pub mod text;
+mod thread_safe;
+pub mod ticks;
+
+pub use self::sync::{Backoff, BriefMutex};

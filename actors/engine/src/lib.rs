@@ -1,0 +1,11 @@
+//! The engine that runs tasks and actors in one process.
+//!
+//! The crate `actinic-actors` exports these modules, and explains their layers.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+#[cfg(test)]
+mod interleavings;
+pub mod runtime;
+
+use actinic_actors_base::*;
+use actinic_actors_wire::*;

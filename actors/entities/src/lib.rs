@@ -1,0 +1,10 @@
+//! The cores and actors of entities, and the links between replicas.
+//!
+//! The crate `actinic-actors` exports these modules, and explains their layers.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod entities;
+
+use actinic_actors_base::*;
+use actinic_actors_engine::*;
+use actinic_actors_wire::*;

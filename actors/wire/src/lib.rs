@@ -1,0 +1,11 @@
+//! Connections, the protocol between processes, the actors of the control store, and the rows of the state API.
+//!
+//! The crate `actinic-actors` exports these modules, and explains their layers.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod gcs;
+pub mod net;
+pub mod protocol;
+pub mod state;
+
+use actinic_actors_base::*;
