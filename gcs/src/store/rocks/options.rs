@@ -95,8 +95,9 @@ impl RocksOptions {
         options.set_block_based_table_factory(&tables);
         options.set_compression_type(DBCompressionType::None);
         options.set_write_buffer_size((self.write_buffer_bytes_max / 4).max(64 * KIB));
-        // Most of the many families are small, so their buffers grow in small steps.
-        options.set_arena_block_size(32 * KIB);
+        // Most of the many families are small, so their buffers grow in small steps. A step of each must fit into the limit,
+        // or each write would cause a flush.
+        options.set_arena_block_size((self.write_buffer_bytes_max / 32).clamp(4 * KIB, 32 * KIB));
         options.set_level_compaction_dynamic_level_bytes(true);
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_MAX, DELETIONS_RATIO_MAX);
         options.set_periodic_compaction_seconds(self.rewrite_after_s);
