@@ -69,7 +69,7 @@ api() {
     describe
     list >"$work/api.txt"
     gzip -dc "${listings[@]:?no release has a listing}" >"$work/released.txt"
-    "$cargo" run "${tool[@]}" -- compare "$work/released.txt" "$work/api.txt" tests/api/accepted.txt
+    "$cargo" run "${tool[@]}" -- compare "$work/released.txt" "$work/api.txt"
 }
 
 for check in "${@:-}"; do

@@ -1,6 +1,6 @@
 //! Finds the lines of a released listing that the current one lacks.
 //!
-//! A change can be accepted for an item of an internal crate, unless programs can reach that item through another crate.
+//! An item of an internal crate counts only if programs can reach it through another crate.
 
 use std::collections::BTreeSet;
 
@@ -79,25 +79,13 @@ fn canonical(listing: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// `accepted` has the path of an item in each line. A `#` begins a comment.
-pub(crate) fn faults(released: &str, current: &str, accepted: &str) -> Vec<String> {
+pub(crate) fn faults(released: &str, current: &str) -> Vec<String> {
     let released = &canonical(released);
     let current = &canonical(current);
     let current: BTreeSet<&str> = facts(current).map(|(_, fact)| fact).collect();
     let lost: BTreeSet<(&str, &str)> =
         facts(released).filter(|(item, fact)| !current.contains(fact) && !is_of_machinery(item, fact)).collect();
-    let accepted: BTreeSet<&str> =
-        accepted.lines().filter_map(|line| line.split('#').next()?.split_whitespace().next()).collect();
     let reachable = reachable(released);
-    let mut faults = Vec::new();
-    for (item, fact) in &lost {
-        if reachable.contains(item) {
-            faults.push(format!("{item} breaks programs; restore: {fact}"));
-        } else if !accepted.contains(item) {
-            faults.push(format!("{item} is internal; add it to accepted.txt, or restore: {fact}"));
-        }
-    }
-    let unused = accepted.into_iter().filter(|accepted| lost.iter().all(|(item, _)| item != accepted));
-    faults.extend(unused.map(|item| format!("{item} has not changed; take it out of accepted.txt")));
-    faults
+    let breaks = lost.into_iter().filter(|(item, _)| reachable.contains(item));
+    breaks.map(|(item, fact)| format!("{item} breaks programs; restore: {fact}")).collect()
 }

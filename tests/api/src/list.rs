@@ -32,7 +32,13 @@ pub(crate) fn lines(file: &str) -> Result<BTreeSet<String>, Box<dyn Error>> {
         let target = path_of(&json, &described["inner"]["use"]["id"]).map(|target| format!(" = {target}"));
         lines.insert(format!("{path}\t{text}{}", target.unwrap_or_default()));
     }
-    Ok(lines)
+    Ok(lines.into_iter().map(in_one_engine).collect())
+}
+
+/// Names the items of the engine's crates as `actinic-actors` exports them.
+fn in_one_engine(line: String) -> String {
+    let crates = ["base", "engine", "entities", "node", "wire", "worker"];
+    crates.iter().fold(line, |line, name| line.replace(&format!("actinic_actors_{name}"), "actinic_actors"))
 }
 
 /// The path at which an item is defined. `None` for a part of another item.

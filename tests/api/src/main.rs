@@ -17,13 +17,13 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
             }
             Ok(ExitCode::SUCCESS)
         }
-        [command, released, current, accepted] if command == "compare" => {
+        [command, released, current] if command == "compare" => {
             let released = read_to_string(released)?;
-            let faults = compare::faults(&released, &read_to_string(current)?, &read_to_string(accepted)?);
+            let faults = compare::faults(&released, &read_to_string(current)?);
             faults.iter().for_each(|fault| println!("{fault}"));
             println!("{} lines of released API, {} faults", released.lines().count(), faults.len());
             Ok(if faults.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
-        _ => Err("usage: list RUSTDOC_JSON.. | compare RELEASED CURRENT ACCEPTED".into()),
+        _ => Err("usage: list RUSTDOC_JSON.. | compare RELEASED CURRENT".into()),
     }
 }

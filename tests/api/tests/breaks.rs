@@ -15,45 +15,45 @@ const RELEASED: &str = "
     pub fn start(count: u32) {}";
 
 fn listing(folder: &Path, source: &str) -> String {
-    fs::write(folder.join("actinic_actors.rs"), source).unwrap();
+    fs::write(folder.join("actinic_actors_base.rs"), source).unwrap();
     let mut rustdoc = Command::new("rustdoc");
-    rustdoc.args(["-Zunstable-options", "--output-format=json", "actinic_actors.rs"]).env("RUSTC_BOOTSTRAP", "1");
+    rustdoc.args(["-Zunstable-options", "--output-format=json", "actinic_actors_base.rs"]).env("RUSTC_BOOTSTRAP", "1");
     assert!(rustdoc.current_dir(folder).status().unwrap().success());
-    let listed = Command::new(TOOL).args(["list", "doc/actinic_actors.json"]).current_dir(folder).output().unwrap();
+    let listed =
+        Command::new(TOOL).args(["list", "doc/actinic_actors_base.json"]).current_dir(folder).output().unwrap();
     assert!(listed.status.success(), "{listed:?}");
-    String::from_utf8(listed.stdout).unwrap() + "actinic\tpub use actinic::Settings = actinic_actors::Settings\n"
+    // Programs reach `Mode` through `Settings`, and do not reach `Wire`.
+    let exports = ["Settings", "Failure", "Store", "Handle", "Marker", "start"]
+        .map(|name| format!("actinic\tpub use actinic::{name} = actinic_actors::{name}\n"));
+    String::from_utf8(listed.stdout).unwrap() + &exports.concat()
 }
 
 #[test]
 fn breaks_fail_and_additions_pass() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
     fs::write(folder.join("released"), listing(folder, RELEASED)).unwrap();
-    for (from, to, accepted, passes) in [
-        ("/*open*/", "Late", "", true),
-        ("/*method*/", "fn put(&self) {}", "", true),
-        ("count", "number", "", true),
-        ("(Box<u8>);", "(Box<u8>, u8);", "", true),
-        ("(Box<u8>);", "{ inner: Box<u8> }", "", true),
-        ("Marker;", "Marker(u8);", "", false),
-        ("/*message*/", "Pong", "actinic_actors::Wire # a new message", true),
-        ("/*message*/", "Pong", "", false),
-        ("/*message*/", "", "actinic_actors::Wire", false),
-        ("/*variant*/", "Slow", "actinic_actors::Mode", false),
-        ("/*field*/", "pub size: u8", "", false),
-        ("/*field*/", "size: u8", "", false),
-        ("/*inner*/", "size: u8", "", false),
-        ("/*method*/", "fn put(&self);", "", false),
-        ("/*method*/", "fn put<T>(&self) {}", "", false),
-        ("#[derive(Clone)]", "", "", false),
-        ("Box", "std::rc::Rc", "", false),
-        ("u32", "u64", "", false),
-        ("pub fn start", "fn start", "", false),
+    for (from, to, passes) in [
+        ("/*open*/", "Late", true),
+        ("/*method*/", "fn put(&self) {}", true),
+        ("count", "number", true),
+        ("(Box<u8>);", "(Box<u8>, u8);", true),
+        ("(Box<u8>);", "{ inner: Box<u8> }", true),
+        ("Marker;", "Marker(u8);", false),
+        ("/*message*/", "Pong", true),
+        ("/*variant*/", "Slow", false),
+        ("/*field*/", "pub size: u8", false),
+        ("/*field*/", "size: u8", false),
+        ("/*inner*/", "size: u8", false),
+        ("/*method*/", "fn put(&self);", false),
+        ("/*method*/", "fn put<T>(&self) {}", false),
+        ("#[derive(Clone)]", "", false),
+        ("Box", "std::rc::Rc", false),
+        ("u32", "u64", false),
+        ("pub fn start", "fn start", false),
     ] {
         fs::write(folder.join("current"), listing(folder, &RELEASED.replace(from, to))).unwrap();
-        fs::write(folder.join("accepted"), accepted).unwrap();
         let mut compare = Command::new(TOOL);
-        let compared =
-            compare.args(["compare", "released", "current", "accepted"]).current_dir(folder).output().unwrap();
+        let compared = compare.args(["compare", "released", "current"]).current_dir(folder).output().unwrap();
         assert_eq!(compared.status.success(), passes, "{from} -> {to}: {compared:?}");
     }
 }
