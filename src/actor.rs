@@ -20,7 +20,6 @@ pub(crate) use self::place::Place;
 
 use std::{
     any::TypeId,
-    collections::btree_map::Entry,
     fmt,
     hash::{Hash, Hasher},
     marker::PhantomData,
@@ -47,7 +46,9 @@ use actinic_actors::{
         shutdown,
         task::TaskKind,
     },
+    sorted::Entry,
     supervision::Exit,
+    type_names::type_name,
 };
 use actinic_gcs::ActorId;
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
@@ -731,7 +732,7 @@ impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
             .ok_or_else(|| de::Error::custom("an actor's handle can only be decoded as part of an object"))?;
         let other = || de::Error::custom("the handle belongs to another class");
         match handle.downcast::<RemoteActor>() {
-            Ok(remote) if remote.wire().type_name == std::any::type_name::<A>() => Ok(Self::there(remote)),
+            Ok(remote) if remote.wire().type_name == type_name::<A>() => Ok(Self::there(remote)),
             Ok(_) => Err(other()),
             Err(handle) => handle.downcast::<Self>().map(|handle| Self::clone(&handle)).map_err(|_| other()),
         }

@@ -323,6 +323,7 @@ pub mod __private {
             actor::cell::{CheckpointFns, Hooks, MethodInfo, StateLock},
             supervisor::restart_limit,
         },
+        type_names::type_name,
     };
     pub use actinic_gcs::FunctionId;
     pub use actix;

@@ -41,7 +41,7 @@ use std::{
     task::{Context as TaskContext, Poll},
 };
 
-use actinic_actors::{panics, protocol::TraceContext};
+use actinic_actors::{panics, protocol::TraceContext, type_names::type_name};
 use actix::{
     dev::{MessageResponse, OneshotSender},
     prelude::*,
@@ -207,7 +207,7 @@ fn run_handler<A: Handler<M>, M: Message>(actor: &mut A, message: M, ctx: &mut A
 #[cfg(feature = "chaos")]
 fn run_handler<A: Handler<M>, M: Message>(actor: &mut A, message: M, ctx: &mut A::Context) -> Option<A::Result> {
     use crate::chaos::{inject::CallFaults, Fault};
-    let faults = CallFaults::of(std::any::type_name::<M>(), true);
+    let faults = CallFaults::of(type_name::<M>(), true);
     faults.before();
     if faults.contains(Fault::DropMessage) {
         return None;
@@ -305,7 +305,7 @@ impl<A, M: Message> Answer<A, M> {
     /// Reports a panic to the caller, and ends the life of the actor that handled the message.
     fn panicked(mut self, panic: panics::Panic) {
         if let Some(asker) = self.asker.take() {
-            let (actor, message) = (std::any::type_name::<A>(), std::any::type_name::<M>());
+            let (actor, message) = (type_name::<A>(), type_name::<M>());
             let (text, location) = (panic.message.clone(), panic.location.clone());
             asker.send(Err(AskError::Panicked { actor, message, text, location }));
         }
@@ -317,7 +317,7 @@ impl<A, M: Message> Drop for Answer<A, M> {
     fn drop(&mut self) {
         self.hosting.on_answer_ended();
         if let Some(asker) = self.asker.take() {
-            let (actor, message) = (std::any::type_name::<A>(), std::any::type_name::<M>());
+            let (actor, message) = (type_name::<A>(), type_name::<M>());
             let cause = if self.hosting.lives.killed.is_closed() { "it was killed" } else { "the answer was dropped" };
             let crash = self.hosting.crash_of(self.life);
             let reason = crash.unwrap_or_else(|| cause.to_owned());

@@ -24,7 +24,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use actinic_actors::state::metrics::{register, MetricType, Sample, Series};
+use actinic_actors::{
+    sorted::OrderBy,
+    state::metrics::{register, MetricType, Sample, Series},
+};
 use parking_lot::{Mutex, MutexGuard};
 
 /// The limit of names, label values and help texts, in characters.
@@ -140,7 +143,7 @@ impl Histogram {
     #[must_use]
     pub fn new(name: &str, help: &str, bounds: &[f64]) -> Self {
         let mut bounds: Vec<f64> = bounds.iter().copied().filter(|bound| bound.is_finite()).take(BUCKETS_MAX).collect();
-        bounds.sort_by(f64::total_cmp);
+        bounds.order_by(f64::total_cmp);
         bounds.dedup();
         let buckets = bounds.into_iter().chain([f64::INFINITY]).map(|bound| (bound, 0.0)).collect();
         Self(Metric::new(MetricType::Histogram, name, help, buckets))

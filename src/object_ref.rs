@@ -38,6 +38,7 @@ use actinic_actors::{
         wait::OpenWait,
         RemoteObject, WireForm,
     },
+    type_names::type_name,
 };
 use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
@@ -258,7 +259,7 @@ impl<T: Data> ObjectRef<T> {
 
 impl<T: Data> fmt::Debug for ObjectRef<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ObjectRef<{}>({:?})", std::any::type_name::<T>(), self.id())
+        write!(f, "ObjectRef<{}>({:?})", type_name::<T>(), self.id())
     }
 }
 

@@ -20,6 +20,7 @@ use std::{
 use actinic_actors::{
     entities::core::directory::{self as core, Directory, Member},
     runtime::{engine::Engine, shutdown::wait_until},
+    sorted::SortedSet,
 };
 use serde::Serialize;
 
@@ -82,7 +83,7 @@ pub struct Selection {
 fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String> {
     let staying = || directory.members.iter().filter(|member| !member.is_leaving);
     let Some(chosen) = staying().find(|member| member.release == release) else {
-        let running: std::collections::BTreeSet<&str> = staying().map(|member| member.release.as_str()).collect();
+        let running: SortedSet<&str> = staying().map(|member| member.release.as_str()).collect();
         return Some(format!("no replica of it runs; the running releases are {running:?}"));
     };
     let behind = |earlier: &Member, later: &Member| {

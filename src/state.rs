@@ -41,6 +41,7 @@ use actinic_actors::{
     node::tools::{client::RemoteNodes, ToolReply, ToolRequest},
     protocol::run_dir::{find, Found},
     runtime::{context, engine::Engine},
+    sorted::OrderBy,
     state::{archive::Archive, now_us, query::Selection, Report, Want},
 };
 pub use actinic_actors::{
@@ -376,7 +377,7 @@ impl State {
         let StateSource::Cluster(cluster, last, _) = &self.0 else { return Vec::new() };
         let (mut nodes, last) = (find().unwrap_or_default(), last.lock().clone());
         nodes.retain(|node| node.card.cluster == *cluster);
-        nodes.sort_by_key(|node| node.card.node != last);
+        nodes.order_by_key(|node| node.card.node != last);
         nodes
     }
 

@@ -49,7 +49,7 @@ pub mod fuzzing;
 
 pub use actinic_actors_base::{
     before_main, data, debug_as_sentence, environment, error, event_queue, format, gpus, log_rate, options, panics,
-    placement, recent, store, supervision, thread_safe, Backoff, BriefMutex,
+    placement, recent, sorted, store, supervision, thread_safe, type_names, Backoff, BriefMutex,
 };
 pub use actinic_actors_engine::runtime;
 pub use actinic_actors_entities::entities;

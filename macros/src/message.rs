@@ -40,8 +40,8 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
 
         ::actinic::__private::inventory::submit! {
             ::actinic::__private::RegisteredMessage {
-                actor: || ::std::any::type_name::<#actor>(),
-                message: || ::std::any::type_name::<#message>(),
+                actor: || ::actinic::__private::type_name::<#actor>(),
+                message: || ::actinic::__private::type_name::<#message>(),
                 start: || {
                     #probes
                     (&::actinic::__private::MessageProbe::<(#actor,)>::new()).codec()

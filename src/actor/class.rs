@@ -1,7 +1,7 @@
 //! `ClassEntry`: an [`ActorClass`] without its types.
 
 use std::{
-    any::{type_name, Any, TypeId},
+    any::{Any, TypeId},
     sync::Arc,
 };
 
@@ -11,6 +11,7 @@ use actinic_actors::{
         actor::{AnyState, CheckpointFns, Hooks, StateCodec, OWN_STATE},
         context,
     },
+    type_names::type_name,
 };
 use actinic_gcs::FunctionId;
 use parking_lot::RwLock;

@@ -1,8 +1,6 @@
 //! Finds actors by their names.
 
-use std::collections::BTreeSet;
-
-use actinic_actors::{core_worker::CoreWorker, runtime::blocking};
+use actinic_actors::{core_worker::CoreWorker, runtime::blocking, sorted::SortedSet};
 use actinic_gcs::spec;
 
 use super::{class::ClassEntry, create::typed, remote, AnyHandle, Handle};
@@ -59,7 +57,7 @@ impl Runtime {
             self.node.actors.find(namespace, name).is_some_and(|actor| self.node.managing_worker(actor.id()).is_none())
         };
         let in_process = self.node.actors.names(namespace).into_iter().filter(is_in_process);
-        let all: BTreeSet<_> =
+        let all: SortedSet<_> =
             self.list_actors().unwrap_or_default().into_iter().filter_map(named).chain(in_process).collect();
         all.into_iter().collect()
     }

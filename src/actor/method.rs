@@ -1,7 +1,7 @@
 //! Methods of actors: the typed edge of a call.
 
 use std::{
-    any::{type_name, Any, TypeId},
+    any::{Any, TypeId},
     sync::Arc,
 };
 
@@ -13,6 +13,7 @@ use actinic_actors::{
         actor::{cell::StateRef, AnyActor, AnyState, MethodInfo, StateLock, OWN_STATE},
         task::TaskHead,
     },
+    type_names::type_name,
 };
 use actinic_gcs::FunctionId;
 use futures::future::{self, BoxFuture};

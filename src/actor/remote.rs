@@ -5,7 +5,6 @@
 
 use std::{
     any::TypeId,
-    collections::BTreeMap,
     marker::PhantomData,
     sync::{
         atomic::{AtomicUsize, Ordering},
@@ -32,6 +31,7 @@ use actinic_actors::{
         slot::{Dependent, Waiter},
         task::{Grant, TaskHead, TaskKind},
     },
+    sorted::SortedMap,
 };
 use actinic_gcs::{
     spec::{self, ActorInfo, ActorLocation},
@@ -78,7 +78,7 @@ pub struct ClassMethods {
     /// Their concurrency groups.
     pub(crate) groups: Vec<&'static str>,
     /// The methods by their names, without that of the class.
-    pub(crate) by_name: BTreeMap<&'static str, &'static MethodEntry>,
+    pub(crate) by_name: SortedMap<&'static str, &'static MethodEntry>,
 }
 
 impl ClassMethods {

@@ -1,14 +1,12 @@
 //! Runs logged calls again on the state of a restarted actor (option `replay_calls`).
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, LazyLock},
-};
+use std::sync::{Arc, LazyLock};
 
 use actinic_actors::{
     core_worker::ReceivedArgs,
     protocol::WireArg,
     runtime::actor::{cell::StateRef, AnyState},
+    sorted::SortedMap,
 };
 use actinic_gcs::FunctionId;
 
@@ -17,7 +15,7 @@ use crate::task::task_cell::args::{dropped, Params};
 
 /// Runs the method with this id, and discards its result. An `Err` of the method is a result like any other.
 pub(super) fn replay(state: Arc<dyn AnyState>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
-    static METHODS: LazyLock<BTreeMap<FunctionId, &MethodEntry>> = LazyLock::new(|| {
+    static METHODS: LazyLock<SortedMap<FunctionId, &MethodEntry>> = LazyLock::new(|| {
         let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
         methods.map(|method| ((method.id)(), method.entry)).collect()
     });

@@ -5,7 +5,7 @@
 
 #[cfg(feature = "cli")]
 use std::sync::Mutex;
-use std::{collections::BTreeMap, io::Write as _, path::PathBuf, process::exit};
+use std::{io::Write as _, path::PathBuf, process::exit};
 
 use actinic_actors::{
     core_worker::{
@@ -16,6 +16,7 @@ use actinic_actors::{
     error::sentence,
     node::{input_monitor::InputMonitor, log_file::LogFile, worker_pool::ROLE},
     runtime::log_label,
+    sorted::SortedMap,
 };
 use actinic_gcs::FunctionId;
 
@@ -35,7 +36,7 @@ pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
 const LOG_VARIABLE: &str = "ACTINIC_LOG";
 
 /// All remote functions of this executable.
-pub(crate) fn functions() -> BTreeMap<FunctionId, Importer> {
+pub(crate) fn functions() -> SortedMap<FunctionId, Importer> {
     inventory::iter::<RegisteredFunction>.into_iter().map(|function| ((function.id)(), function.import)).collect()
 }
 

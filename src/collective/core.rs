@@ -7,8 +7,9 @@
 //! - The first failure ends the group. If a rank has left in order, the others can still end the steps that it has completed.
 //! - Each arrival is answered at most once.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use actinic_actors::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::CollectiveError;
@@ -34,7 +35,7 @@ pub(super) struct Arrival<P, W> {
 
 pub(super) struct GroupCore<P, W> {
     joined: Vec<bool>,
-    arrived: BTreeMap<usize, Arrival<P, W>>,
+    arrived: SortedMap<usize, Arrival<P, W>>,
     /// The latest step that a rank has reported as complete.
     completed: u64,
     /// In the order of their reports, each with the last step that it spares.
@@ -43,7 +44,7 @@ pub(super) struct GroupCore<P, W> {
 
 impl<P: Clone, W> GroupCore<P, W> {
     pub(super) fn new(size: usize) -> Self {
-        Self { joined: vec![false; size], arrived: BTreeMap::new(), completed: 0, failures: Vec::new() }
+        Self { joined: vec![false; size], arrived: SortedMap::new(), completed: 0, failures: Vec::new() }
     }
 
     pub(super) fn on_join(&mut self, rank: usize) -> Vec<(W, Received<P>)> {

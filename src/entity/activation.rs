@@ -10,7 +10,6 @@ mod attempt;
 
 use std::{
     any::Any,
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
         Arc,
@@ -27,6 +26,7 @@ use actinic_actors::{
         slot::Stored,
         task::{Object, Task, TaskKind},
     },
+    sorted::SortedMap,
 };
 use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
@@ -59,7 +59,7 @@ const EVENT_BYTES_MIN: usize = 4 << 10;
 const ACKS_MAX: usize = 1_024;
 
 /// For the names of a durable topic and of a subscriber: the offset after the acknowledged messages.
-type Acks = BTreeMap<(String, String), u64>;
+type Acks = SortedMap<(String, String), u64>;
 
 /// Runs when the changes before an answer are decided. The error tells why they may not be written.
 type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), String>) + Send>;

@@ -2,7 +2,6 @@
 
 use std::{
     any::{Any, TypeId},
-    collections::BTreeMap,
     sync::{Arc, LazyLock, OnceLock, Weak},
     time::Duration,
 };
@@ -19,6 +18,7 @@ use actinic_actors::{
         context::{self, ThreadState},
         task::{Object, TaskHead, TaskKind},
     },
+    sorted::SortedMap,
     supervision::Backoff,
 };
 use actinic_gcs::ActorId;
@@ -438,7 +438,7 @@ fn load<A: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Result<(AnyS
 }
 
 /// All classes of this executable by their names.
-static CLASSES: LazyLock<BTreeMap<&'static str, &'static EntityType>> =
+static CLASSES: LazyLock<SortedMap<&'static str, &'static EntityType>> =
     LazyLock::new(|| all().map(|class| (class.name, class)).collect());
 
 fn all() -> impl Iterator<Item = &'static EntityType> {
@@ -456,7 +456,7 @@ pub(super) fn named(name: &str) -> Option<&'static EntityType> {
 }
 
 pub(super) fn of_type(id: TypeId) -> Option<&'static EntityType> {
-    static BY_TYPE: LazyLock<BTreeMap<TypeId, &'static EntityType>> =
+    static BY_TYPE: LazyLock<SortedMap<TypeId, &'static EntityType>> =
         LazyLock::new(|| all().map(|class| (class.actor.state_id(), class)).collect());
     BY_TYPE.get(&id).copied()
 }

@@ -1,7 +1,7 @@
 //! `Client`: sends the requests of one process of a cluster, or of one replica, to the hosts. The shell of one [`RouteCore`] for each partition.
 
 use std::{
-    collections::{hash_map::Entry, BTreeSet, HashMap, VecDeque},
+    collections::{hash_map::Entry, HashMap, VecDeque},
     hash::{BuildHasher, RandomState},
     sync::{
         atomic::{AtomicBool, Ordering},
@@ -25,6 +25,7 @@ use actinic_actors::{
         slot::{Dependent, Waiter},
         task::Task,
     },
+    sorted::SortedSet,
 };
 use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
@@ -84,7 +85,7 @@ pub(super) struct Client {
     /// Whether `stalled` may have a call. Written under its lock.
     any_is_stalled: AtomicBool,
     /// The partitions of which a request may wait for a route.
-    waiting: Mutex<BTreeSet<u16>>,
+    waiting: Mutex<SortedSet<u16>>,
     /// That of its router.
     bell: Arc<Bell>,
     /// `None` on a cluster.

@@ -1,7 +1,6 @@
 //! `Clock`: the component of a host that fires reminders, repeats messages, opens lost partitions again, and passivates idle entities.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicU64, Ordering},
         Arc, Weak,
@@ -15,6 +14,7 @@ use actinic_actors::{
         core::passivation::Cause,
     },
     runtime::{engine::Engine, task::TaskState},
+    sorted::{SortedMap, SortedSet},
 };
 use parking_lot::Mutex;
 
@@ -48,7 +48,7 @@ pub(super) enum Check {
 pub(super) type Watched = (Weak<Activation>, Check);
 
 /// By the time of the next check, and a number that makes the key unique.
-type IdleChecks = BTreeMap<(Instant, u64), Watched>;
+type IdleChecks = SortedMap<(Instant, u64), Watched>;
 
 #[derive(Default)]
 pub(super) struct Clock {
@@ -184,7 +184,7 @@ impl Component for Ticks {
 }
 
 /// The partitions in which a call of an entity waits for its `Reply`.
-fn partitions_with_replies(node: &Arc<Engine>) -> BTreeSet<u16> {
+fn partitions_with_replies(node: &Arc<Engine>) -> SortedSet<u16> {
     let calls = node.actors.port.deferred_calls();
     let waiting = calls.iter().filter(|call| call.head().state() != TaskState::Done);
     let partitions = waiting.filter_map(|call| Some(Activation::of_task(&**call)?.address.partition())).collect();

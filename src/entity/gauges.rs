@@ -2,12 +2,12 @@
 //!
 //! They change only with a ledger. A gauge for an age has its start, which a scrape converts. So it grows even in a stalled host.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, LazyLock},
-};
+use std::sync::{Arc, LazyLock};
 
-use actinic_actors::state::metrics::{register, Sample, Series};
+use actinic_actors::{
+    sorted::SortedMap,
+    state::metrics::{register, Sample, Series},
+};
 use parking_lot::Mutex;
 
 use super::ledger::{Backlog, UnixMs};
@@ -26,7 +26,7 @@ impl Metric {
 }
 
 /// The earliest of the times of all ledgers, or zero.
-struct Earliest(Metric, BTreeMap<UnixMs, usize>);
+struct Earliest(Metric, SortedMap<UnixMs, usize>);
 
 impl Earliest {
     fn replace(&mut self, old: Option<UnixMs>, new: Option<UnixMs>) {
@@ -50,7 +50,7 @@ struct Metrics {
 
 static METRICS: LazyLock<Mutex<Metrics>> = LazyLock::new(|| {
     let messages = |state| Metric::new("messages", "Stored messages that have not taken effect.", &[("state", state)]);
-    let earliest = |name, help| Earliest(Metric::new(name, help, &[]), BTreeMap::new());
+    let earliest = |name, help| Earliest(Metric::new(name, help, &[]), SortedMap::new());
     Mutex::new(Metrics {
         waiting: messages("WAITING"),
         set_aside: messages("SET_ASIDE"),

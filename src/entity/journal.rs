@@ -6,7 +6,7 @@
 //! - No user code runs in that component, except that of a [`Storage`].
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     sync::{
         atomic::{AtomicU64, AtomicUsize, Ordering},
         Arc,
@@ -20,6 +20,7 @@ use actinic_actors::{
     },
     panics,
     runtime::engine::Engine,
+    sorted::SortedMap,
 };
 use parking_lot::{Condvar, Mutex};
 
@@ -76,7 +77,7 @@ struct Part {
 }
 
 /// By partition and epoch.
-type Parts = BTreeMap<(u16, u64), Part>;
+type Parts = SortedMap<(u16, u64), Part>;
 
 struct Commit {
     parts: Vec<Part>,

@@ -3,7 +3,6 @@
 //! An autoscaled node gets a host only if there is no other node. It would never be idle, and each scaling would move partitions.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicBool, Ordering},
         Arc, OnceLock,
@@ -21,6 +20,7 @@ use actinic_actors::{
     error::TaskError,
     options::SchedulingStrategy,
     runtime::{drain::let_all_end, engine::Engine, shutdown::wait_until},
+    sorted::{SortedMap, SortedSet},
     supervision::Exit,
 };
 use actinic_gcs::{JobId, NodeId};
@@ -60,7 +60,7 @@ struct Started {
 pub(super) struct Keeper {
     /// `None` if the job hosts no entities.
     url: Option<StorageUrl>,
-    hosts: Mutex<BTreeMap<NodeId, Started>>,
+    hosts: Mutex<SortedMap<NodeId, Started>>,
     /// In a drain: the time until which the requests of this process delay a move to another job. `None` has no limit.
     requests_until: OnceLock<Option<Instant>>,
     is_closed: AtomicBool,
@@ -91,7 +91,7 @@ impl Component for Rounds {
 }
 
 /// The names of the classes that the program defines.
-pub(super) fn class_names() -> BTreeSet<String> {
+pub(super) fn class_names() -> SortedSet<String> {
     class::of_program().map(|class| class.name.to_owned()).collect()
 }
 
@@ -131,7 +131,7 @@ impl Keeper {
         for member in directory::read(node)?.members.iter().filter(|member| !member.is_leaving) {
             let difference = if member.storage != url.to_string() {
                 format!("in the storage {}", member.storage)
-            } else if !member.classes.is_subset(&classes) && !member.classes.is_superset(&classes) {
+            } else if !member.classes.is_subset(&classes) && !classes.is_subset(&member.classes) {
                 format!("of other classes: {:?}", member.classes)
             } else {
                 continue;

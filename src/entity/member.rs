@@ -1,7 +1,7 @@
 //! `Member`: a [host](super::host) among others. Its gates admit, park or reject the requests for each partition.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::HashMap,
     sync::{
         atomic::{AtomicUsize, Ordering},
         Arc, Weak,
@@ -23,6 +23,7 @@ use actinic_actors::{
     error::TaskError,
     recent::Recent,
     runtime::{cancel, context::ThreadState, engine::Engine, task::Task, task_registry::Children},
+    sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
@@ -73,14 +74,14 @@ struct Gate {
     is_closed: bool,
     parked: Option<Vec<Arrival>>,
     /// If there are any, only the requests for these entities are parked.
-    slow: Option<BTreeSet<Address>>,
+    slow: Option<SortedSet<Address>>,
 }
 
 /// See [`Request::id`].
 pub(super) type RequestId = (u128, u64);
 /// The latest calls that have submitted tasks, by partition and request. A late cancel reaches these tasks.
 type EndedCalls = Recent<(usize, RequestId), (TaskId, Children), 16_384>;
-type OpenRequests = BTreeMap<RequestId, Weak<Delivery>>;
+type OpenRequests = SortedMap<RequestId, Weak<Delivery>>;
 
 pub(super) struct Member {
     pub(super) actor: ActorId,
@@ -368,7 +369,7 @@ impl Gates<Address> for Member {
         gate.parked = Some(parked);
     }
 
-    fn park_only(&self, partition: u16, slow: Option<&BTreeSet<Address>>) {
+    fn park_only(&self, partition: u16, slow: Option<&SortedSet<Address>>) {
         let mut gate = self.gate(partition);
         let Some((slow, mut parked)) = slow.and_then(|slow| Some((slow, gate.parked.take()?))) else {
             gate.slow = None;

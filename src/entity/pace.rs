@@ -9,6 +9,7 @@ use actinic_actors::{
     entities::component::{Bell, Component},
     error::{TaskError, TaskErrorKind},
     runtime::{blocking, engine::Engine, shutdown},
+    sorted::OrderBy,
 };
 use rustix::time::{clock_gettime, ClockId};
 
@@ -110,7 +111,7 @@ pub(super) fn no_thread(error: impl std::fmt::Display) -> TaskError {
 /// Sorts what comes from a hash table, if the run must repeat.
 pub(super) fn ordered<T>(mut items: Vec<T>, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
     if simulator().is_some() {
-        items.sort_by(|one, other| key(one).cmp(key(other)));
+        items.order_by(|one, other| key(one).cmp(key(other)));
     }
     items
 }

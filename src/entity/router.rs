@@ -1,6 +1,6 @@
 //! `Router`: the component that finds the hosts for the waiting requests of a [client](super::client).
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use actinic_actors::{
     entities::{
@@ -8,6 +8,7 @@ use actinic_actors::{
         core::directory::Directory,
     },
     runtime::engine::Engine,
+    sorted::SortedMap,
 };
 use actinic_gcs::ActorId;
 
@@ -31,7 +32,7 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Router {
     client: Arc<Client>,
     /// On a cluster. `None` if a host cannot be reached.
-    hosts: BTreeMap<ActorId, Option<EntityHostHandle>>,
+    hosts: SortedMap<ActorId, Option<EntityHostHandle>>,
     waits_since: Option<Duration>,
     avoids_since: Option<Duration>,
     expired_at: Duration,
@@ -39,7 +40,7 @@ pub(super) struct Router {
 
 impl Router {
     pub(super) fn new(client: Arc<Client>) -> Self {
-        Self { client, hosts: BTreeMap::new(), waits_since: None, avoids_since: None, expired_at: pace::lease_time() }
+        Self { client, hosts: SortedMap::new(), waits_since: None, avoids_since: None, expired_at: pace::lease_time() }
     }
 
     fn peer(&mut self, node: &Arc<Engine>, directory: &Directory, host: ActorId) -> Option<Peer> {

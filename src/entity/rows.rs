@@ -1,9 +1,12 @@
 //! The rows of entities in a [`Storage`]: their version, and their batches. The crate `actinic-actors` has their keys.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
 pub(crate) use actinic_actors::entities::core::{rows::*, PARTITIONS};
-use actinic_actors::format::FormatVersion;
+use actinic_actors::{
+    format::FormatVersion,
+    sorted::{OrderBy, SortedMap},
+};
 
 use crate::storage::{each_row, successor, Batch, Storage, StorageError, StorageUrl};
 
@@ -25,7 +28,7 @@ pub(crate) fn check_format(storage: &dyn Storage, url: &StorageUrl) -> Result<()
 
 /// The batch with the same effect as `changes` in their order. Of several puts to a key, only the last one remains.
 pub(crate) fn batch_of(partition: u16, epoch: u64, changes: Vec<Change>) -> Batch {
-    let (mut deletes, mut puts) = (Vec::<Range<Vec<u8>>>::new(), BTreeMap::new());
+    let (mut deletes, mut puts) = (Vec::<Range<Vec<u8>>>::new(), SortedMap::new());
     for change in changes {
         match change {
             Change::Put(key, value) => drop(puts.insert(key, value)),
@@ -36,7 +39,7 @@ pub(crate) fn batch_of(partition: u16, epoch: u64, changes: Vec<Change>) -> Batc
             }
         }
     }
-    deletes.sort_unstable_by(|one, other| one.start.cmp(&other.start));
+    deletes.order_by(|one, other| one.start.cmp(&other.start));
     deletes.dedup_by(|later, earlier| {
         let overlaps = later.start <= earlier.end;
         if overlaps && later.end > earlier.end {
@@ -64,7 +67,7 @@ mod tests {
             };
             let changes: Vec<Change> = (0..8).map(change).collect();
             let apply = |changes: Vec<Change>| {
-                let mut rows: BTreeMap<_, _> = (0..16).map(|key| (vec![key], vec![])).collect();
+                let mut rows: SortedMap<_, _> = (0..16).map(|key| (vec![key], vec![])).collect();
                 for change in changes {
                     match change {
                         Change::Put(key, value) => drop(rows.insert(key, value)),

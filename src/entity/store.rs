@@ -11,9 +11,9 @@ mod records;
 mod repair;
 mod values;
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
-use actinic_actors::{error::TaskError, runtime::engine::Engine};
+use actinic_actors::{error::TaskError, runtime::engine::Engine, sorted::SortedMap};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -267,7 +267,7 @@ impl Store {
 
     fn messages_if(&self, is_wanted: fn(bool) -> bool) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
         // Those of the partition of the last row.
-        let mut failures = (None, BTreeMap::new());
+        let mut failures = (None, SortedMap::new());
         let mut message = move |(partition, (key, value)): (u16, Row)| {
             if failures.0 != Some(partition) {
                 failures = (Some(partition), self.failures(partition)?);
@@ -282,7 +282,7 @@ impl Store {
     }
 
     /// By the numbers of their messages.
-    fn failures(&self, partition: u16) -> Result<BTreeMap<u64, FailureRecord>> {
+    fn failures(&self, partition: u16) -> Result<SortedMap<u64, FailureRecord>> {
         let rows = self.rows(partition..partition + 1, starting_with(FAILURES));
         rows.map(|row| {
             let (_, (key, record)) = row?;

@@ -1,7 +1,6 @@
 //! `Tenure`: the use of one partition's rows by one host, from its claim until its release or loss. The shell of the [ledger](super::ledger).
 
 use std::{
-    collections::BTreeMap,
     ops::Range,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -14,6 +13,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
     panics,
+    sorted::SortedMap,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -230,9 +230,9 @@ impl Tenure {
 
     /// The schedules of the reminders on which steps depend, with the read that keeps them valid. A failure ends the tenure, as
     /// that of a write does.
-    fn look_up(self: &Arc<Self>, host: &Host, steps: &[Step]) -> (Option<Read>, BTreeMap<Bytes, Schedule>) {
+    fn look_up(self: &Arc<Self>, host: &Host, steps: &[Step]) -> (Option<Read>, SortedMap<Bytes, Schedule>) {
         let (names, mut schedules): (Vec<_>, _) =
-            (steps.iter().filter_map(Step::depends_on).collect(), BTreeMap::new());
+            (steps.iter().filter_map(Step::depends_on).collect(), SortedMap::new());
         if names.is_empty() {
             return (None, schedules);
         }

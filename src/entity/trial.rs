@@ -3,9 +3,12 @@
 //! A message that has outlived two epochs of its outbox is a *suspect*. Its attempt is a *trial*: a row counts it before it starts,
 //! and is deleted at its end. So other messages cost no write. After a crash in a trial, the next one runs beside no such other one.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use actinic_actors::error::{TaskError, TaskErrorKind};
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    sorted::SortedMap,
+};
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 
 use super::{
@@ -33,7 +36,7 @@ pub(super) fn is_verdict(error: &TaskError) -> bool {
 #[derive(Default)]
 pub(super) struct Trials {
     /// By the keys of their rows.
-    open: Mutex<BTreeMap<Vec<u8>, Arc<Tenure>>>,
+    open: Mutex<SortedMap<Vec<u8>, Arc<Tenure>>>,
     turn: Arc<Mutex<()>>,
 }
 

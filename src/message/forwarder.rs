@@ -7,7 +7,6 @@
 //! - It ends with its actor, and passes on nothing during a shutdown.
 
 use std::{
-    collections::BTreeMap,
     future::{Future, IntoFuture},
     marker::PhantomData,
     pin::pin,
@@ -18,6 +17,7 @@ use std::{
 use actinic_actors::{
     panics,
     runtime::{actor::AnyActor, context, engine::Engine, shutdown::wait_until},
+    sorted::SortedMap,
 };
 use actinic_gcs::{ActorId, TaskId};
 use actix::{
@@ -129,7 +129,7 @@ type SendFlush = Arc<dyn Fn(Guard, bool) + Send + Sync>;
 
 /// The forwarders of a runtime, by their actors.
 #[derive(Default)]
-pub(crate) struct Forwarders(Mutex<BTreeMap<(ActorId, TaskId), SendFlush>>);
+pub(crate) struct Forwarders(Mutex<SortedMap<(ActorId, TaskId), SendFlush>>);
 
 impl Forwarders {
     /// Returns whether all forwarders have passed on their present messages by `until`.

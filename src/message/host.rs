@@ -28,6 +28,7 @@ use actinic_actors::{
     error::TaskErrorKind,
     panics::{self, Panic},
     runtime::{actor::AnyActor, context, engine::Engine},
+    type_names::type_name,
 };
 use actix::{
     dev::{channel, AsyncContextParts, ContextFut, ContextParts, Envelope, EnvelopeProxy, Mailbox},
@@ -181,7 +182,7 @@ where
         answered: AtomicBool::new(false),
         crash: Mutex::default(),
         unanswered: AtomicUsize::new(0),
-        lives: Lives::new(std::any::type_name::<A>(), place.node, move || senders.connected()),
+        lives: Lives::new(type_name::<A>(), place.node, move || senders.connected()),
         thread: thread.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
     let (ours, is_from_value) = (hosting.clone(), place.is_from_value);
@@ -311,7 +312,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
 
     /// Drops a crashed life. Returns `false` if no other one is needed.
     fn on_crash(&mut self, panic: Option<Panic>) -> bool {
-        let actor = std::any::type_name::<A>();
+        let actor = type_name::<A>();
         if let Some(panic) = panic {
             self.hosting.crash(self.hosting.restarts(), panic);
         }
@@ -417,7 +418,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
                     continue;
                 }
                 Ok(Poll::Pending) if self.grace.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) => {
-                    let actor = std::any::type_name::<A>();
+                    let actor = type_name::<A>();
                     tracing::warn!(
                         actor,
                         "an actor was ended {CONTINUE_MAX:?} after `stopping` returned `Running::Continue`"
@@ -431,7 +432,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             if self.grace.is_some() {
                 self.life.iter_mut().for_each(|life| life.context.ctx().terminate());
                 panics::contain_drop(self.life.take());
-                tracing::warn!(actor = std::any::type_name::<A>(), ?crash, "an actor panicked while it was stopping");
+                tracing::warn!(actor = type_name::<A>(), ?crash, "an actor panicked while it was stopping");
                 return Poll::Ready(());
             }
             if !self.on_crash(crash) {

@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
         Arc, OnceLock, Weak,
@@ -11,12 +10,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::runtime::{
-    actor::{mailbox::ActorPhase, AnyActor},
-    blocking, context,
-    drain::let_all_end,
-    engine::Engine,
-    shutdown::wait_until,
+use actinic_actors::{
+    runtime::{
+        actor::{mailbox::ActorPhase, AnyActor},
+        blocking, context,
+        drain::let_all_end,
+        engine::Engine,
+        shutdown::wait_until,
+    },
+    sorted::SortedMap,
 };
 use actinic_gcs::ActorId;
 use futures::task::AtomicWaker;
@@ -393,7 +395,7 @@ impl Lives {
 
 /// The plain actors of a runtime that come from a factory. The engine does not see their messages.
 #[derive(Default)]
-pub(crate) struct LocalActors(pub(super) Mutex<BTreeMap<ActorId, Arc<Lives>>>);
+pub(crate) struct LocalActors(pub(super) Mutex<SortedMap<ActorId, Arc<Lives>>>);
 
 impl LocalActors {
     fn all(&self) -> Vec<Arc<Lives>> {

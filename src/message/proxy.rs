@@ -5,7 +5,7 @@
 //! that decodes it. Messages to an actor from a value are calls of the proxy, which passes one at a time to the mailbox of the host.
 
 use std::{
-    any::{type_name, Any},
+    any::Any,
     collections::HashMap,
     marker::PhantomData,
     sync::{
@@ -24,6 +24,7 @@ use actinic_actors::{
         engine::Engine,
         shutdown::wait_until,
     },
+    type_names::type_name,
 };
 use actinic_gcs::ActorId;
 use actix::prelude::*;

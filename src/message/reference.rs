@@ -1,7 +1,6 @@
 //! `ActorRef`: the reference to a plain Actix actor, in this process or another one.
 
 use std::{
-    any::type_name,
     fmt,
     future::{self, Future},
     hash::{Hash, Hasher},
@@ -13,6 +12,7 @@ use actinic_actors::{
     options::OverflowPolicy,
     runtime::{blocking, context},
     supervision::Exit,
+    type_names::type_name,
 };
 use actix::{dev::SendError, prelude::*};
 use futures::future::{select, Either};

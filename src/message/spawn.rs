@@ -1,11 +1,12 @@
 //! Starts plain Actix actors, and finds them by name.
 
-use std::{any::type_name, sync::Arc};
+use std::sync::Arc;
 
 use actinic_actors::{
     options::Lifetime,
     runtime::{actor::AnyActor, context, engine::Engine},
     supervision::Exit,
+    type_names::type_name,
 };
 use actix::prelude::*;
 use serde::{de::DeserializeOwned, Serialize};

@@ -5,7 +5,6 @@
 
 use std::{
     any::Any,
-    collections::BTreeSet,
     future::poll_fn,
     sync::{
         atomic::{AtomicBool, Ordering},
@@ -26,6 +25,7 @@ use actinic_actors::{
         task::{Object, Task},
         RemoteObject, WireForm,
     },
+    sorted::SortedSet,
 };
 use actinic_gcs::ObjectId;
 
@@ -222,7 +222,7 @@ pub(crate) fn request(object: &dyn Object) {
 /// Asks the owners of those `objects` that belong to other processes which are ready. This takes one round trip for all of them,
 /// and only at the first check. Later the owners send the values without a request.
 pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
-    let (mut owners, mut core) = (BTreeSet::new(), None);
+    let (mut owners, mut core) = (SortedSet::new(), None);
     for object in objects.iter().filter(|object| !object.is_ready()) {
         let Some(borrowed) = object.borrowed() else { continue };
         request(&**object);

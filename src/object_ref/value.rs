@@ -1,6 +1,6 @@
 //! How a value becomes an object, and how it is read again. Only a value in memory needs its type; the other forms share their code.
 
-use std::{any::type_name, convert::Infallible, sync::Arc, time::Instant};
+use std::{convert::Infallible, sync::Arc, time::Instant};
 
 use actinic_actors::{
     core_worker::CoreWorker,
@@ -15,6 +15,7 @@ use actinic_actors::{
         RemoteObject, WireForm,
     },
     store::StoredObject,
+    type_names::type_name,
 };
 use actinic_gcs::ObjectId;
 

@@ -3,7 +3,6 @@
 mod directory;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -21,6 +20,7 @@ use actinic_actors::{
         slot::Stored,
         task::{Object, TaskHead, TaskKind},
     },
+    sorted::{SortedMap, SortedSet},
     supervision::Exit,
 };
 use actinic_gcs::{spec, ActorId, PlacementGroupId, ResourceSet, TaskId};
@@ -226,9 +226,9 @@ fn remove(node: &Arc<Engine>, group: PlacementGroupId) {
 /// The groups that the tasks of this process have created and not removed, each with the [life](life_of) of its creator.
 #[derive(Default)]
 pub(crate) struct GroupsOfTasks {
-    all: Mutex<BTreeMap<(TaskId, PlacementGroupId), OwnGroup>>,
+    all: Mutex<SortedMap<(TaskId, PlacementGroupId), OwnGroup>>,
     /// The living actors that have created groups.
-    watched: Mutex<BTreeSet<ActorId>>,
+    watched: Mutex<SortedSet<ActorId>>,
 }
 
 struct OwnGroup {

@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicU64, Ordering},
         Arc, Weak,
@@ -20,6 +19,7 @@ use actinic_actors::{
         shutdown::wait_until,
         task::{Task, TaskKind},
     },
+    sorted::{OrderBy, SortedMap},
     state::rows::EntityRow,
     supervision::Exit,
 };
@@ -51,8 +51,8 @@ struct Stop {
 }
 
 /// Renumbers the actors so that each one stops just before those that it has created. On a cluster, these end with their parent, too.
-fn number_by_families(stops: &mut BTreeMap<ActorId, Stop>) {
-    let mut children: BTreeMap<Option<ActorId>, BTreeMap<u64, ActorId>> = BTreeMap::new();
+fn number_by_families(stops: &mut SortedMap<ActorId, Stop>) {
+    let mut children: SortedMap<Option<ActorId>, SortedMap<u64, ActorId>> = SortedMap::new();
     for (id, stop) in &*stops {
         children.entry(stop.parent.filter(|parent| stops.contains_key(parent))).or_default().insert(stop.number, *id);
     }
@@ -82,12 +82,12 @@ pub(crate) struct Services {
 
     pub(crate) value_hosts: ValueHosts,
     /// The watches of living actors.
-    pub(crate) watches: Mutex<BTreeMap<ActorId, ObjectRef<Exit>>>,
+    pub(crate) watches: Mutex<SortedMap<ActorId, ObjectRef<Exit>>>,
     pub(crate) forwarders: Forwarders,
     pub(crate) groups: GroupsOfTasks,
     pub(crate) local_actors: LocalActors,
     /// The actors that a drain stops one by one.
-    stoppers: Mutex<BTreeMap<ActorId, Stop>>,
+    stoppers: Mutex<SortedMap<ActorId, Stop>>,
     next_stopper: AtomicU64,
     /// Calls that wait for events without end. A drain cancels them.
     pub(crate) polls: Mutex<Slab<Weak<dyn Task>>>,
@@ -161,7 +161,7 @@ impl Services {
         tree.retain(|id| stops.get(id).is_some_and(|stop| stop.is_supervised));
         let mut order: Vec<_> = tree.iter().filter_map(|id| stops.remove(id)).collect();
         let mut others: Vec<_> = stops.into_values().collect();
-        others.sort_by_key(|stop| stop.number);
+        others.order_by_key(|stop| stop.number);
         let mut merged = Vec::with_capacity(order.len() + others.len());
         while let Some(last) = order.last() {
             let is_later = others.last().is_some_and(|other| other.number > last.number);

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic_actors::state::{
-    metrics::{Sample, Series},
-    report::{ActorUsage, NodeUsage},
-    Report,
+use actinic_actors::{
+    sorted::OrderBy,
+    state::{
+        metrics::{Sample, Series},
+        report::{ActorUsage, NodeUsage},
+        Report,
+    },
 };
 use actinic_gcs::{
     spec::{
@@ -108,7 +111,7 @@ impl StateSnapshot {
             usage: report.nodes,
             metrics: report.metrics,
         };
-        snapshot.events.sort_by_key(|event| std::cmp::Reverse(event.occurred_at_us));
+        snapshot.events.order_by_key(|event| std::cmp::Reverse(event.occurred_at_us));
         snapshot
     }
 
@@ -305,7 +308,7 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
 /// The events that nodes have recorded. Each replica records an election, of which the earliest record stays.
 fn recorded_events(report: &Report) -> Vec<EventRow> {
     let (mut events, mut elections) = (report.events.clone(), BTreeSet::new());
-    events.sort_by_key(|event| event.occurred_at_us);
+    events.order_by_key(|event| event.occurred_at_us);
     events.retain(|event| {
         event.label != "LEADER_ELECTED" || elections.insert((event.subject.clone(), event.message.clone()))
     });

@@ -1,10 +1,12 @@
 //! `ActorPool`: distributes calls over several actors.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     iter::{Fuse, Peekable},
     time::{Duration, Instant},
 };
+
+use actinic_actors::sorted::SortedMap;
 
 use crate::{
     actor::{remote::wait_for_status, Handle},
@@ -111,7 +113,7 @@ pub struct Results<'a, H, I: Iterator, R, F> {
     /// Each call with its number and its actor.
     under_way: Completions<R, (u64, H)>,
     /// Results that are ready before those of earlier inputs.
-    early: BTreeMap<u64, ObjectRef<R>>,
+    early: SortedMap<u64, ObjectRef<R>>,
     /// The actors that wait for resources, and the time of their next check.
     unplaced: Vec<H>,
     check_at: Instant,
@@ -121,7 +123,7 @@ pub struct Results<'a, H, I: Iterator, R, F> {
 
 impl<'a, H, I: Iterator, R: Data, F> Results<'a, H, I, R, F> {
     fn new(pool: &'a mut ActorPool<H>, inputs: I, call: F, is_ordered: bool) -> Self {
-        let (inputs, under_way, early) = (inputs.fuse().peekable(), Completions::new(), BTreeMap::new());
+        let (inputs, under_way, early) = (inputs.fuse().peekable(), Completions::new(), SortedMap::new());
         Self {
             pool,
             inputs,

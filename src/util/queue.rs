@@ -1,17 +1,12 @@
 //! `Queue`: a queue that tasks and actors share.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    future::IntoFuture,
-    marker::PhantomData,
-    pin::pin,
-    time::Duration,
-};
+use std::{collections::VecDeque, future::IntoFuture, marker::PhantomData, pin::pin, time::Duration};
 
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
     error::TaskErrorKind,
     runtime::{blocking, context, engine::INLINE_BYTES_MAX, polling, wait},
+    sorted::SortedMap,
 };
 use actinic_gcs::TaskId;
 use actinic_macros::remote;
@@ -133,10 +128,10 @@ struct QueueState {
 #[derive(Default)]
 struct WaitingOperations {
     next_ticket: u64,
-    gets: BTreeMap<u64, oneshot::Sender<()>>,
-    puts: BTreeMap<u64, (Item, oneshot::Sender<()>)>,
+    gets: SortedMap<u64, oneshot::Sender<()>>,
+    puts: SortedMap<u64, (Item, oneshot::Sender<()>)>,
     /// The items of gets that are woken.
-    assigned: BTreeMap<u64, Item>,
+    assigned: SortedMap<u64, Item>,
 }
 
 impl QueueState {

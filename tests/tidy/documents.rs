@@ -170,7 +170,8 @@ fn every_module_is_in_the_code_map() {
     let mut missing = Vec::new();
     for file in rust_files() {
         let Some((folder, name)) = file.path.rsplit_once('/') else { continue };
-        let top = matches!(folder, "src" | "actors/src" | "gcs/src" | "macros/src" | "benches/src");
+        let top = matches!(folder, "src" | "gcs/src" | "macros/src" | "benches/src")
+            || (folder.starts_with("actors/") && folder.ends_with("/src"));
         if top && !matches!(name, "lib.rs" | "main.rs") && !named.contains(file.path.as_str()) {
             missing.push(file.path);
         }

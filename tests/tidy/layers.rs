@@ -1,24 +1,24 @@
-//! Checks the layers of `src` and `actors/src`: a folder imports only from folders below it.
+//! Checks the layers of `src` and within the engine's crates: a folder imports only from folders below it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{code_of, first_word, report, rust_files, File};
 
-/// The folders and files of `actors/src`, the highest first. Those in one line do not import each other.
+/// The folders and files of the engine's crates, the highest first. Those in one line do not import each other.
 const ENGINE: [&[&str]; 13] = [
-    &["fuzzing", "interleavings"],
+    &["interleavings"],
     &["node", "core_worker", "entities"],
     &["runtime", "autoscaler"],
     &["state"],
     &["protocol"],
     &["gcs"],
     &["net"],
-    &["options"],
+    &["options", "label_page"],
     &["store", "placement", "supervision"],
     &["error"],
     &["data"],
-    &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent"],
-    &["before_main", "format", "gpus", "sync", "text", "thread_safe", "ticks"],
+    &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent", "type_names"],
+    &["before_main", "format", "gpus", "reply", "sorted", "spawn", "sync", "text", "thread_safe", "ticks"],
 ];
 
 /// The same for `src`.
@@ -138,7 +138,24 @@ fn check(folder: &str, layers: &[&[&str]], exceptions: &[(&str, &[&str])]) {
 
 #[test]
 fn folders_of_the_engine_import_only_from_lower_layers() {
-    check("actors/src/", &ENGINE, &[]);
+    for name in ["base", "engine", "entities", "node", "wire", "worker"] {
+        check(&format!("actors/{name}/src/"), &ENGINE, &[]);
+    }
+}
+
+#[test]
+fn no_crate_is_too_large() {
+    const LINES_MAX: usize = 45_000;
+    let mut lines = BTreeMap::<String, usize>::new();
+    // The command is a crate of its own.
+    for file in rust_files().iter().filter(|file| !file.path.starts_with("src/bin/")) {
+        if let Some((package, _)) = file.path.split_once("src/") {
+            *lines.entry(format!("{package}src")).or_default() += file.text.lines().count();
+        }
+    }
+    let large: Vec<_> =
+        lines.iter().filter(|(_, lines)| **lines > LINES_MAX).map(|large| format!("{large:?}")).collect();
+    report(&format!("a crate has at most {LINES_MAX} lines, so that an edit compiles quickly"), &large);
 }
 
 #[test]

@@ -18,11 +18,15 @@ pub mod placement;
 #[doc(hidden)]
 pub mod random_cases;
 pub mod recent;
+pub mod reply;
+pub mod sorted;
+pub mod spawn;
 pub mod store;
 pub mod supervision;
 pub mod sync;
 pub mod text;
 mod thread_safe;
 pub mod ticks;
+pub mod type_names;
 
 pub use self::sync::{Backoff, BriefMutex};

@@ -1,20 +1,22 @@
 //! Collections that forget: a bounded map of the latest entries, and lists without the entries that have ended.
 
-use std::{collections::BTreeMap, hash::Hash};
+use std::hash::Hash;
 
 use rustc_hash::FxHashMap;
+
+use crate::sorted::SortedMap;
 
 /// The latest `MAX` entries, in the order of their insertion.
 pub struct Recent<K, V, const MAX: usize> {
     /// Values with their position in `order`.
     entries: FxHashMap<K, (u64, V)>,
-    order: BTreeMap<u64, K>,
+    order: SortedMap<u64, K>,
     next: u64,
 }
 
 impl<K, V, const MAX: usize> Default for Recent<K, V, MAX> {
     fn default() -> Self {
-        Self { entries: FxHashMap::default(), order: BTreeMap::new(), next: 0 }
+        Self { entries: FxHashMap::default(), order: SortedMap::new(), next: 0 }
     }
 }
 

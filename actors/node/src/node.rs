@@ -117,6 +117,7 @@ use crate::{
         run_dir::{NodeCard, NodeRunDir},
         Endpoints, NodeToNode, ProcessId,
     },
+    spawn,
     state::archive::ArchiveWriter,
 };
 
@@ -438,8 +439,8 @@ async fn serve(
     callers.open(&shared, Arbiter::current());
     let members = members::start(shared.clone(), Arbiter::current())?;
     let groups = gcs_membership::start(shared.clone())?;
-    let fence = actix_rt::spawn(fence::keep(shared.clone()));
-    let memory = actix_rt::spawn(memory_monitor::keep(shared.clone(), settings.limits.memory_threshold));
+    let fence = spawn::local(fence::keep(shared.clone()));
+    let memory = spawn::local(memory_monitor::keep(shared.clone(), settings.limits.memory_threshold));
     members::acquainted(&shared).await;
     tools::open(shared.clone())?;
     let submitting = submissions::start(&shared);

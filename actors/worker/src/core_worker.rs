@@ -77,7 +77,6 @@ pub mod worker_process;
 
 use std::{
     any::Any,
-    collections::BTreeMap,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
@@ -122,6 +121,7 @@ use crate::{
         threads::leader::PollerState,
         wait_chain::core::Chains,
     },
+    sorted::SortedMap,
     state::Batch,
     supervision::Exit,
 };
@@ -374,7 +374,7 @@ impl CoreWorker {
 
     /// A core worker on an accepted connection. It neither sends nor receives before [`CoreWorker::attach`].
     #[must_use]
-    pub fn new(connection: NodeConnection, functions: BTreeMap<FunctionId, Importer>, classes: Classes) -> Arc<Self> {
+    pub fn new(connection: NodeConnection, functions: SortedMap<FunctionId, Importer>, classes: Classes) -> Arc<Self> {
         let NodeConnection { stream, poller, socket, hello, is_driver } = connection;
         let me = hello.process;
         // Other processes connect to workers only: a driver opens its connections itself.

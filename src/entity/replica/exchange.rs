@@ -5,7 +5,6 @@
 //! - The requests of one link reach the host in their order.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
         Arc, Weak,
@@ -22,6 +21,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     protocol::waits::{Awaited, WaitPoint, WaitVertex},
     runtime::{cancel, engine::Engine, wait_chain::local_chains},
+    sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{ActorId, JobId};
 use bytes::Bytes;
@@ -91,9 +91,9 @@ struct Dialed {
 
 #[derive(Default)]
 struct Links {
-    dialed: BTreeMap<ActorId, Dialed>,
+    dialed: SortedMap<ActorId, Dialed>,
     /// For each dialed link that is open: its requests without an outcome.
-    sent: BTreeMap<LinkId, BTreeSet<(u16, u64)>>,
+    sent: SortedMap<LinkId, SortedSet<(u16, u64)>>,
 }
 
 pub(in crate::entity) struct Exchange {
@@ -122,7 +122,7 @@ impl Exchange {
         let inbox = Arc::<Inbox>::default();
         let own = inbox.clone();
         let network = listen(Arc::new(move |link, event| own.push(Event::OfLink(link, event))))?;
-        let links = Links { sent: [(LOOPBACK, BTreeSet::new())].into(), ..Links::default() };
+        let links = Links { sent: [(LOOPBACK, SortedSet::new())].into(), ..Links::default() };
         Ok(Self {
             network,
             inbox,
@@ -228,7 +228,7 @@ impl Exchange {
 }
 
 pub(super) fn start(node: &Arc<Engine>, replica: &Arc<Replica>, client: &Arc<Client>) -> Result<(), TaskError> {
-    let dispatch = Dispatch { replica: replica.clone(), client: client.clone(), received: BTreeMap::new() };
+    let dispatch = Dispatch { replica: replica.clone(), client: client.clone(), received: SortedMap::new() };
     pace::start(node, "exchange", &replica.exchange.inbox.bell, dispatch)
 }
 
@@ -237,14 +237,14 @@ struct Dispatch {
     replica: Arc<Replica>,
     client: Arc<Client>,
     /// For each link from another replica: its requests, with some that have ended.
-    received: BTreeMap<LinkId, Vec<Weak<Delivery>>>,
+    received: SortedMap<LinkId, Vec<Weak<Delivery>>>,
 }
 
 impl Dispatch {
     fn on_opened(&mut self, link: LinkId) {
         let mut links = self.replica.exchange.links.lock();
         match links.dialed.values().any(|dialed| dialed.link == link) {
-            true => _ = links.sent.insert(link, BTreeSet::new()),
+            true => _ = links.sent.insert(link, SortedSet::new()),
             false => {
                 self.received.insert(link, Vec::new());
                 self.replica.exchange.was_called.store(true, Ordering::Release);

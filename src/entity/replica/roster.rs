@@ -3,9 +3,9 @@
 //! A storage has no compare-and-swap, but it has epochs. A change of the directory claims its partition, reads, and commits. The commit
 //! fails if another replica has claimed meanwhile. All replicas write their counts with one epoch, which a row of that partition names.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use actinic_actors::{entities::core::directory::Directory, panics};
+use actinic_actors::{entities::core::directory::Directory, panics, sorted::SortedMap};
 use actinic_gcs::JobId;
 use parking_lot::Mutex;
 
@@ -24,7 +24,7 @@ const KEY: &[u8] = &[0];
 
 pub(crate) struct Counts {
     pub(super) epoch: u64,
-    pub(super) of_replicas: BTreeMap<JobId, u64>,
+    pub(super) of_replicas: SortedMap<JobId, u64>,
 }
 
 pub(crate) struct StoredRoster {
@@ -107,7 +107,7 @@ impl StoredRoster {
     }
 
     pub(super) fn counts(&self) -> Result<Counts, StorageError> {
-        let mut counts = Counts { epoch: 0, of_replicas: BTreeMap::new() };
+        let mut counts = Counts { epoch: 0, of_replicas: SortedMap::new() };
         let add = |(key, value): Row| {
             let value = u64::from_be_bytes(value.try_into().map_err(|_| self.error("a count is damaged"))?);
             match key.try_into() {

@@ -1,7 +1,6 @@
 //! Lets the search for deadlocks follow calls from one replica to another.
 
 use std::{
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicU64, Ordering},
         Arc,
@@ -18,6 +17,7 @@ use actinic_actors::{
         task::Task,
         wait_chain::{core::Chains, Replicas},
     },
+    sorted::SortedMap,
 };
 use actinic_gcs::TaskId;
 use parking_lot::Mutex;
@@ -31,7 +31,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Questions {
     latest: AtomicU64,
-    answers: Mutex<BTreeMap<u64, Option<Chains>>>,
+    answers: Mutex<SortedMap<u64, Option<Chains>>>,
 }
 
 impl Questions {

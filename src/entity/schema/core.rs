@@ -1,7 +1,6 @@
 //! `Schema`: the stored description of the durable classes, and the changes that need a new `version`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use actinic_actors::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -9,13 +8,13 @@ use xxhash_rust::xxh3::xxh3_64;
 const BUILDS_MAX: usize = 16;
 
 /// By their stored names.
-pub(crate) type Classes = BTreeMap<String, ClassSchema>;
+pub(crate) type Classes = SortedMap<String, ClassSchema>;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClassSchema {
     pub(crate) version: u32,
-    pub(crate) fields: BTreeSet<String>,
-    pub(crate) methods: BTreeMap<String, MethodSchema>,
+    pub(crate) fields: SortedSet<String>,
+    pub(crate) methods: SortedMap<String, MethodSchema>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

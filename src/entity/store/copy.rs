@@ -1,6 +1,6 @@
 //! Writes to the namespace of a stopped service, and copies one to another storage.
 
-use std::collections::BTreeMap;
+use actinic_actors::sorted::SortedMap;
 
 use super::{all_keys, Store};
 use crate::{
@@ -34,7 +34,7 @@ impl<'a> Target<'a> {
 
     /// Writes changes of any partitions in one commit.
     pub(super) fn write(&self, changes: impl IntoIterator<Item = (u16, Change)>) -> Result<()> {
-        let mut parts = BTreeMap::<u16, Vec<Change>>::new();
+        let mut parts = SortedMap::<u16, Vec<Change>>::new();
         changes.into_iter().for_each(|(partition, change)| parts.entry(partition).or_default().push(change));
         let batch = |(partition, changes)| rows::batch_of(partition, self.epochs[usize::from(partition)], changes);
         let batches: Vec<_> = parts.into_iter().map(batch).collect();

@@ -2,7 +2,9 @@
 //!
 //! Invariant: the whole input is checked before the storage is opened.
 
-use std::{collections::BTreeMap, io::Read};
+use std::io::Read;
+
+use actinic_actors::sorted::SortedMap;
 
 use super::{
     copy::Target,
@@ -76,7 +78,7 @@ fn text_of(bytes: Vec<u8>) -> Result<String, ImportError> {
 #[derive(Default)]
 struct Input {
     /// Each with its line, by its partition and its first key.
-    records: BTreeMap<(u16, Vec<u8>), (usize, Record)>,
+    records: SortedMap<(u16, Vec<u8>), (usize, Record)>,
     is_whole: bool,
     /// From the last line of a whole export.
     digest: Option<Vec<u8>>,

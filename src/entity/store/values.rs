@@ -2,8 +2,7 @@
 //!
 //! What JSON lacks is a *tag*: an object with one field that begins with `$`. `docs/reference/export.md` lists the tags.
 
-use std::collections::BTreeSet;
-
+use actinic_actors::sorted::SortedSet;
 use rmp::{decode, encode, Marker};
 
 use super::json::Json;
@@ -134,7 +133,7 @@ fn of_bytes(bytes: &[u8]) -> Json {
 
 /// `items` alternates between keys and values.
 fn of_map(items: Vec<Json>, form: Form) -> Json {
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     let is_object = (form != Form::Key || items.len() <= 2)
         && items
             .iter()
@@ -212,7 +211,7 @@ fn write_text(text: &str, into: &mut Vec<u8>) -> Result<(), String> {
 
 fn write_object(fields: &[(String, Json)], into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
     written(encode::write_map_len(into, len_of(fields.len())?))?;
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     for (name, value) in fields {
         let checked = match name {
             _ if name.starts_with('$') => Err("a tag must be the only field of its object".to_owned()),
@@ -296,8 +295,8 @@ fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Re
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
 
+    use actinic_actors::sorted::SortedMap;
     use bytes::Bytes;
 
     use super::{super::json::Parser, *};
@@ -327,8 +326,8 @@ mod tests {
                 stored(&(Bytes::from_static(&[0, 255]), "\u{9b}ä\"\n".to_owned())),
                 r#"[{"$bytes":"00ff"},"\u009bä\"\n"]"#,
             ),
-            (stored(&BTreeMap::from([((1, true), ())])), r#"{"$map":[[[1,true],null]]}"#),
-            (stored(&BTreeMap::from([("$int".to_owned(), 1)])), r#"{"$map":[["$int",1]]}"#),
+            (stored(&SortedMap::from([((1, true), ())])), r#"{"$map":[[[1,true],null]]}"#),
+            (stored(&SortedMap::from([("$int".to_owned(), 1)])), r#"{"$map":[["$int",1]]}"#),
             (stored(&Ok::<_, ()>(Some(None::<u8>))), r#"{"$v2":{"Ok":{"$some":1}}}"#),
             (Ok(Bytes::from_static(&[0x92, 1])), r#"{"$raw":"9201"}"#),
         ];

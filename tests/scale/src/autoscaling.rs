@@ -8,12 +8,11 @@ mod cluster;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_actors::{
     autoscaler::{AutoscalerCore, AutoscalerEffect, AutoscalerSettings, ClusterDemand, Instance, NodeKind},
     placement::PlacementStrategy,
     protocol::ClassSpec,
+    sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{
     resources::{CPU, GPU, MEMORY},
@@ -55,14 +54,14 @@ struct AutoscalingWorld {
     core: AutoscalerCore,
     cluster: ModelCluster,
     /// What the provider has, each with its next event.
-    instances: BTreeMap<Instance, Option<(Millis, ProviderEvent)>>,
+    instances: SortedMap<Instance, Option<(Millis, ProviderEvent)>>,
     has_faults: bool,
     has_gpu_work: bool,
     /// Whether no fault has ever been possible.
     is_calm: bool,
     silent_until: Millis,
     /// The reports of impossible demand by the present core.
-    reports: BTreeSet<String>,
+    reports: SortedSet<String>,
     counts: AutoscalingCounts,
 }
 
@@ -97,7 +96,7 @@ impl AutoscalingWorld {
         let settings = draw_settings(&mut rng);
         let is_calm = rng.one_in(4);
         let mut cluster = ModelCluster::default();
-        cluster.add_node(None, resources(rng.below(2) as f64, 0.0), BTreeMap::new());
+        cluster.add_node(None, resources(rng.below(2) as f64, 0.0), Default::default());
         for demand in [resources(64.0, 0.0), resources(1.0, 0.0).with(PROMISED, 1.0)] {
             cluster.impossible.push(ClassSpec { demand, ..ClassSpec::default() });
         }
@@ -108,11 +107,11 @@ impl AutoscalingWorld {
             core: AutoscalerCore::new(settings.clone()),
             settings,
             cluster,
-            instances: BTreeMap::new(),
+            instances: SortedMap::new(),
             has_faults: !is_calm,
             is_calm,
             silent_until: Millis(0),
-            reports: BTreeSet::new(),
+            reports: SortedSet::new(),
             counts: AutoscalingCounts::default(),
         }
     }

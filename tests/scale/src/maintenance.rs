@@ -16,9 +16,10 @@ mod rng;
 #[path = "../../../gcs/tests/sim/store.rs"]
 mod store;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use actinic_actors::node::replica_placement::{replica_of, voters_for, MembershipStep, Roster};
+use actinic_actors::{
+    node::replica_placement::{replica_of, voters_for, MembershipStep, Roster},
+    sorted::{SortedMap, SortedSet},
+};
 use actinic_gcs::{
     replica::{can_spare, salvage, Bootstrap, MembershipChange, PeerMessage, ReplicaEffect, ReplicaId, ReplicaStatus},
     shard::{ClientId, Effect, RequestId},
@@ -65,7 +66,7 @@ enum Fact {
 struct Acknowledged {
     values: Vec<u64>,
     nodes: Vec<(NodeId, String)>,
-    dead: BTreeSet<NodeId>,
+    dead: SortedSet<NodeId>,
     voters: Vec<ReplicaId>,
 }
 
@@ -78,9 +79,9 @@ struct Site {
     /// With the time of arrival, the sender and the receiver.
     messages: Vec<(u64, ReplicaId, ReplicaId, PeerMessage)>,
     requests: u64,
-    unanswered: BTreeMap<u64, Fact>,
+    unanswered: SortedMap<u64, Fact>,
     known: Acknowledged,
-    in_folders: BTreeSet<ReplicaId>,
+    in_folders: SortedSet<ReplicaId>,
     /// The operator's steps, for the report of a failure.
     history: Vec<String>,
 }
@@ -96,9 +97,9 @@ pub(crate) fn run(seed: u64, wrong: Option<WrongRule>) -> Result<(usize, usize),
         machines: Vec::new(),
         messages: Vec::new(),
         requests: 0,
-        unanswered: BTreeMap::new(),
+        unanswered: SortedMap::new(),
         known: Acknowledged::default(),
-        in_folders: BTreeSet::new(),
+        in_folders: SortedSet::new(),
         history: Vec::new(),
     };
     match site.live() {
@@ -183,7 +184,7 @@ impl Site {
     fn check_values(&self, whereabouts: &str, view: &dyn View) -> Checked {
         let rows = view.rows(None, usize::MAX)?;
         let keys = rows.iter().filter(|(column, ..)| *column == Column::KeyValue);
-        let found: BTreeSet<u64> =
+        let found: SortedSet<u64> =
             keys.filter_map(|(_, key, _)| key.last_chunk().copied().map(u64::from_be_bytes)).collect();
         match self.known.values.iter().find(|value| !found.contains(value)) {
             Some(lost) => Err(format!("the acknowledged write {lost} is not in {whereabouts}").into()),
@@ -299,7 +300,7 @@ impl Site {
             return Ok(());
         };
         let in_folders =
-            if self.wrong == Some(WrongRule::FoldersIgnored) { &BTreeSet::new() } else { &self.in_folders };
+            if self.wrong == Some(WrongRule::FoldersIgnored) { &SortedSet::new() } else { &self.in_folders };
         let is_ending = machine.phase == Phase::HandingOver;
         let roster = Roster { wanted: self.wanted, nodes: &machine.view, in_folders, is_ending };
         for step in machine.membership.next(&status, &roster) {

@@ -2,10 +2,9 @@
 //!
 //! Processor time is measured, but does not influence the simulation.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+
+use actinic_actors::sorted::SortedMap;
 
 /// The kinds of cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,7 +54,7 @@ fn on_processor() -> Option<Duration> {
 /// The counters.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
-    sent: BTreeMap<&'static str, Count>,
+    sent: SortedMap<&'static str, Count>,
     spent: [Duration; 6],
     /// The messages and bytes that the first node, the head, received from other nodes.
     pub(crate) at_head: Count,

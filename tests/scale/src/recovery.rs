@@ -25,9 +25,7 @@ mod host;
 mod network;
 mod node;
 
-use std::collections::BTreeMap;
-
-use actinic_actors::protocol::ProcessId;
+use actinic_actors::{protocol::ProcessId, sorted::SortedMap};
 use actinic_gcs::{Millis, NodeId, WorkerId};
 
 use self::{
@@ -155,9 +153,9 @@ struct World {
     bug: Option<Bug>,
     network: Network,
     /// The living nodes and processes.
-    nodes: BTreeMap<NodeId, Node>,
-    hosts: BTreeMap<ProcessId, Host>,
-    callers: BTreeMap<ProcessId, Caller>,
+    nodes: SortedMap<NodeId, Node>,
+    hosts: SortedMap<ProcessId, Host>,
+    callers: SortedMap<ProcessId, Caller>,
     /// The callers that were lost, for their answers.
     lost_callers: Vec<Caller>,
     graph: Graph,
@@ -196,8 +194,8 @@ impl World {
             bug,
             network: Network::new([1, 5, 40][rng.below(3) as usize]),
             nodes: ids.iter().map(|id| (*id, Node::new(*id, &ids, seed))).collect(),
-            hosts: BTreeMap::new(),
-            callers: BTreeMap::new(),
+            hosts: SortedMap::new(),
+            callers: SortedMap::new(),
             lost_callers: Vec::new(),
             graph: Graph::new(&mut rng),
             counts: Counts::default(),

@@ -26,11 +26,12 @@ mod pool;
 mod refs;
 mod worker;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use actinic_actors::{
     node::topology::{Topology, MESH_NODES_MAX},
     protocol::{ExecutableHash, JobCode, ProcessId},
+    sorted::SortedMap,
 };
 use actinic_gcs::{JobId, Millis, NodeId, ResourceSet, TaskId, WorkerId};
 use rustc_hash::FxHashMap;
@@ -129,7 +130,7 @@ pub(crate) struct World {
     row_bytes: u64,
     truth: refs::Truth,
     /// The open direct connections: the connecting and the accepting process.
-    peer_connections: BTreeMap<connections::PeerConnectionId, (u32, u32)>,
+    peer_connections: SortedMap<connections::PeerConnectionId, (u32, u32)>,
     peer_connections_made: connections::PeerConnectionId,
     keepalives: keepalives::Keepalives,
 }
@@ -161,7 +162,7 @@ impl World {
             gcs_requests: GcsRequests::default(),
             row_bytes: 0,
             truth: refs::Truth::default(),
-            peer_connections: BTreeMap::new(),
+            peer_connections: SortedMap::new(),
             peer_connections_made: 0,
             keepalives: keepalives::Keepalives::default(),
         };

@@ -14,7 +14,7 @@ use std::{
 
 use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{data::codec, panics};
+use crate::{data::codec, panics, type_names::type_name};
 
 type AnyError = dyn Error + Send + Sync;
 
@@ -45,7 +45,7 @@ impl ErrorCodec {
     #[must_use]
     pub fn of<E: Error + Serialize + DeserializeOwned + Send + Sync + 'static>() -> Self {
         Self {
-            type_name: std::any::type_name::<E>(),
+            type_name: type_name::<E>(),
             encode: |error| error.downcast_ref::<E>().map(codec::to_vec),
             decode: |bytes| Some(Box::new(codec::from_slice::<E>(bytes).ok()?)),
             warning: Once::new(),

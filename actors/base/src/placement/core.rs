@@ -10,8 +10,6 @@
 //! Invariants: each resource of a node is either free, leased, or reserved by a bundle. A lease on an ended node or bundle
 //! returns nothing, even if another one has the same id now.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{NodeId, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{
@@ -20,6 +18,7 @@ use super::{
     node::{Allocation, DeviceShare, NodeResources},
     plan::Nodes,
 };
+use crate::sorted::{SortedMap, SortedSet};
 
 /// A node, for one membership.
 #[derive(Clone, Debug)]
@@ -88,11 +87,11 @@ impl Lease {
 #[derive(Debug, Default)]
 pub struct PlacementCore {
     pub(super) nodes: Nodes,
-    pub(super) groups: BTreeMap<PlacementGroupId, Group>,
+    pub(super) groups: SortedMap<PlacementGroupId, Group>,
     /// Groups with bundles to place, by age.
-    pub(super) waiting: BTreeMap<u64, PlacementGroupId>,
+    pub(super) waiting: SortedMap<u64, PlacementGroupId>,
     /// The ages of waiting groups that no later one may overtake.
-    pub(super) overdue: BTreeSet<u64>,
+    pub(super) overdue: SortedSet<u64>,
     /// Whether resources were freed since the last retry.
     pub(super) retry_due: bool,
     epoch: u64,

@@ -21,6 +21,7 @@ use super::{
     node::{check_demand, Allocation, NodeResources},
     plan::size,
 };
+use crate::sorted::OrderBy;
 
 /// A request for a placement group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -317,7 +318,7 @@ impl PlacementCore {
             }
             let nodes: Vec<_> = group.bundles.iter().filter_map(|bundle| Some(bundle.place.as_ref()?.node)).collect();
             let mut distinct = nodes.clone();
-            distinct.sort_unstable();
+            distinct.order();
             distinct.dedup();
             match group.strategy {
                 PlacementStrategy::StrictPack => assert!(distinct.len() <= 1),

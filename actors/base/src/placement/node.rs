@@ -3,12 +3,11 @@
 //! Invariants: for each resource and each device, free and allocated quantities add up to the total; a device is never allocated
 //! twice.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{resources::GPU, Quantity, ResourceSet};
 use serde::{Deserialize, Serialize};
 
 use super::explain::{Infeasible, Refusal};
+use crate::sorted::SortedMap;
 
 /// A device of a resource, such as one GPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +33,7 @@ pub struct DeviceShare {
 #[must_use = "resources stay allocated until they are released"]
 pub struct Allocation {
     demand: ResourceSet,
-    devices: BTreeMap<String, Vec<DeviceShare>>,
+    devices: SortedMap<String, Vec<DeviceShare>>,
 }
 
 impl Allocation {
@@ -71,7 +70,7 @@ impl Allocation {
 pub struct NodeResources {
     total: ResourceSet,
     free: ResourceSet,
-    devices: BTreeMap<String, Vec<Device>>,
+    devices: SortedMap<String, Vec<Device>>,
 }
 
 impl NodeResources {
@@ -88,7 +87,7 @@ impl NodeResources {
     /// smaller device.
     #[must_use]
     pub fn with_devices(total: ResourceSet, names: &[&str]) -> Self {
-        let mut devices = BTreeMap::new();
+        let mut devices = SortedMap::new();
         for name in names {
             let units = total.of(name).0.div_ceil(Quantity::UNIT);
             if units == 0 || units > Self::DEVICES_MAX {
@@ -224,8 +223,8 @@ impl NodeResources {
         Refusal::Busy { resource: name.to_owned(), asked, free: self.free.of(name) }
     }
 
-    fn choose(&self, demand: &ResourceSet) -> Result<BTreeMap<String, Vec<DeviceShare>>, Refusal> {
-        let mut chosen = BTreeMap::new();
+    fn choose(&self, demand: &ResourceSet) -> Result<SortedMap<String, Vec<DeviceShare>>, Refusal> {
+        let mut chosen = SortedMap::new();
         for name in self.devices.keys() {
             let asked = demand.of(name);
             if asked.is_zero() {

@@ -14,10 +14,7 @@
 //! Larger bundles are tried first. A plan is never invalid, and bundles count as [impossible](NoPlan::Impossible) only if that is
 //! proven.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::cmp::Reverse;
 
 use actinic_gcs::{
     resources::{CPU, GPU},
@@ -31,8 +28,9 @@ use super::{
     node::{Allocation, NodeResources},
     search::search,
 };
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 
-pub(super) type Nodes = BTreeMap<NodeId, Node>;
+pub(super) type Nodes = SortedMap<NodeId, Node>;
 
 /// A bundle that is allocated on its node.
 #[derive(Debug)]
@@ -64,7 +62,7 @@ pub(super) enum NoPlan {
 /// Reserves all of `wanted`, or nothing.
 pub(super) fn reserve(nodes: &mut Nodes, wanted: &Wanted<'_>) -> Result<Vec<Reserved>, NoPlan> {
     let mut bundles = wanted.bundles.clone();
-    bundles.sort_by_key(|(index, demand)| (Reverse(size(demand)), *index));
+    bundles.order_by_key(|(index, demand)| (Reverse(size(demand)), *index));
     let mut plan = Plan { nodes, prepared: Vec::new() };
     let whole = match wanted.strategy {
         PlacementStrategy::StrictPack => plan.strict_pack(&bundles, &wanted.placed),
@@ -102,7 +100,7 @@ pub fn check_fit<'a>(
 /// allocated in `nodes`. For a planner that must then request each bundle from its node.
 #[must_use]
 pub fn plan_bundles(
-    nodes: &mut BTreeMap<NodeId, NodeResources>,
+    nodes: &mut SortedMap<NodeId, NodeResources>,
     strategy: PlacementStrategy,
     bundles: &[(usize, &ResourceSet)],
     placed: &[NodeId],
@@ -184,7 +182,7 @@ impl Plan<'_> {
     /// Whether unequal fractions of GPUs might fit on other devices than those that their node chooses.
     fn devices_matter(&self, bundles: &[(usize, &ResourceSet)]) -> bool {
         let gpus = bundles.iter().map(|(_, demand)| demand.of(GPU));
-        let fractions: BTreeSet<_> = gpus.filter(|gpus| !gpus.is_zero() && *gpus < Quantity::ONE).collect();
+        let fractions: SortedSet<_> = gpus.filter(|gpus| !gpus.is_zero() && *gpus < Quantity::ONE).collect();
         fractions.len() > 1 && self.nodes.values().any(|node| node.resources.devices(GPU).len() > 1)
     }
 
@@ -203,9 +201,9 @@ impl Plan<'_> {
     }
 
     fn pack(&mut self, mut left: Vec<(usize, &ResourceSet)>, placed: &[NodeId]) -> bool {
-        let own: BTreeSet<_> = placed.iter().copied().collect();
+        let own: SortedSet<_> = placed.iter().copied().collect();
         let mut candidates: Vec<_> = self.nodes.keys().copied().collect();
-        candidates.sort_by_key(|node| (!own.contains(node), *node));
+        candidates.order_by_key(|node| (!own.contains(node), *node));
         while !left.is_empty() {
             let mut best = (0, None);
             for (at, node) in candidates.iter().enumerate() {
@@ -226,7 +224,7 @@ impl Plan<'_> {
     }
 
     fn strict_spread(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
-        let own: BTreeSet<_> = placed.iter().copied().collect();
+        let own: SortedSet<_> = placed.iter().copied().collect();
         let free: Vec<_> = self.nodes.keys().copied().filter(|node| !own.contains(node)).collect();
         if free.len() < bundles.len() || own.len() < placed.len() {
             return false;
@@ -243,13 +241,13 @@ impl Plan<'_> {
 
     fn spread(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {
         self.abort();
-        let mut load: BTreeMap<NodeId, usize> = self.nodes.keys().map(|node| (*node, 0)).collect();
+        let mut load: SortedMap<NodeId, usize> = self.nodes.keys().map(|node| (*node, 0)).collect();
         for node in placed {
             *load.entry(*node).or_default() += 1;
         }
         for (index, demand) in bundles {
             let mut candidates: Vec<_> = load.iter().map(|(node, count)| (*count, *node)).collect();
-            candidates.sort_unstable();
+            candidates.order();
             let Some((_, node)) = candidates.into_iter().find(|(_, node)| self.prepare(*index, *node, demand)) else {
                 return false;
             };

@@ -6,7 +6,7 @@
 //! Invariants: extents never overlap; holes are never adjacent to each other or to the top; an [`Extent`] cannot be cloned or
 //! created elsewhere, so its owner has exclusive access to its bytes. The memory safety of `shm` depends on this.
 
-use std::collections::{BTreeMap, BTreeSet};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The alignment of extents, as SIMD code and Arrow require. Lengths are multiples of it, too.
 pub(super) const ALIGNMENT_BYTES: usize = 64;
@@ -38,16 +38,16 @@ pub(super) struct ExtentAllocator {
     /// The start of the free range at the end.
     top: usize,
     /// The length of each hole, by offset.
-    holes: BTreeMap<usize, usize>,
+    holes: SortedMap<usize, usize>,
     /// The same holes as (length, offset).
-    holes_by_len: BTreeSet<(usize, usize)>,
+    holes_by_len: SortedSet<(usize, usize)>,
     used: usize,
 }
 
 impl ExtentAllocator {
     pub(super) fn new(capacity: usize) -> Self {
         let capacity = capacity / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
-        Self { capacity, top: 0, holes: BTreeMap::new(), holes_by_len: BTreeSet::new(), used: 0 }
+        Self { capacity, top: 0, holes: SortedMap::new(), holes_by_len: SortedSet::new(), used: 0 }
     }
 
     pub(super) fn capacity(&self) -> usize {
@@ -133,7 +133,7 @@ impl ExtentAllocator {
     /// Panics unless the extents in use, given as (offset, length) in order, and the holes cover the segment exactly.
     #[cfg(test)]
     pub(super) fn sanity_check(&self, in_use: impl Iterator<Item = (usize, usize)>) {
-        let by_len: BTreeSet<_> = self.holes.iter().map(|(offset, len)| (*len, *offset)).collect();
+        let by_len: SortedSet<_> = self.holes.iter().map(|(offset, len)| (*len, *offset)).collect();
         assert_eq!(by_len, self.holes_by_len);
         let mut tiles: Vec<_> = self.holes.iter().map(|(offset, len)| (*offset, *len, false)).collect();
         tiles.extend(in_use.map(|(offset, len)| (offset, len, true)));

@@ -12,7 +12,7 @@
 //! - The size of all files never exceeds the limit.
 //! - A freed extent has no reader.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use slab::Slab;
 
@@ -20,6 +20,7 @@ use super::{
     allocator::{Extent, ExtentAllocator},
     warm::Warm,
 };
+use crate::sorted::SortedMap;
 
 mod spilling;
 #[cfg(test)]
@@ -133,7 +134,7 @@ pub(super) struct Core {
     limits: Limits,
     extents: ExtentAllocator,
     entries: Slab<Entry>,
-    by_offset: BTreeMap<usize, Key>,
+    by_offset: SortedMap<usize, Key>,
     warm: Warm,
     uses: u64,
     files_made: u64,
@@ -147,7 +148,7 @@ impl Core {
             limits,
             extents: ExtentAllocator::new(limits.capacity_bytes),
             entries: Slab::new(),
-            by_offset: BTreeMap::new(),
+            by_offset: SortedMap::new(),
             warm: Warm::default(),
             uses: 0,
             files_made: 0,

@@ -13,7 +13,6 @@
 #![allow(unsafe_code)]
 
 use std::{
-    collections::BTreeMap,
     ffi::CString,
     fs, io,
     ops::Range,
@@ -31,6 +30,7 @@ use super::{
     allocator::Extent,
     owner_lock::{self, OwnerLock},
 };
+use crate::sorted::SortedMap;
 
 /// A shared-memory segment that only its user can open (mode 0600). Memory is allocated when it is touched.
 pub(super) struct Segment {
@@ -145,7 +145,7 @@ impl Segment {
 
 /// The start and end of the parts of an object that have a writer.
 #[derive(Debug, Default)]
-struct LentParts(Mutex<BTreeMap<usize, usize>>);
+struct LentParts(Mutex<SortedMap<usize, usize>>);
 
 impl LentParts {
     /// Lends a part of `len` bytes. `None` if it overlaps with one in use, or is out of bounds.

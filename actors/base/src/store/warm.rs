@@ -3,14 +3,16 @@
 //! The first access to a page of shared memory costs tens of times a later write, so memory is touched in the background before it
 //! is needed. A warm byte stays warm.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
+
+use crate::sorted::SortedMap;
 
 /// The warm ranges: one from the start, and some that concurrent puts have touched out of order.
 #[derive(Debug, Default)]
 pub(super) struct Warm {
     end: usize,
     /// The end of each range after `end`, by its start. They are not adjacent.
-    islands: BTreeMap<usize, usize>,
+    islands: SortedMap<usize, usize>,
 }
 
 impl Warm {

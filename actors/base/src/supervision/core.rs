@@ -15,7 +15,7 @@
 //! supervisor orders, for a restart or at the end, is not a failure. A watch reports the final death, once. Links and watches end
 //! with either actor.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::ActorId;
 
@@ -26,6 +26,7 @@ use super::{
     stop::Graveyard,
     tree::{Fate, Life, Phase, Tree, DEPTH_MAX},
 };
+use crate::sorted::SortedSet;
 
 /// The purpose of a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +62,7 @@ pub struct SupervisionCore {
     /// Pairs of watched actor and watcher.
     pub(super) watches: Pairs,
     pub(super) graves: Graveyard,
-    pub(super) timers: BTreeSet<(Duration, Timer)>,
+    pub(super) timers: SortedSet<(Duration, Timer)>,
     armed: Option<Duration>,
 }
 
@@ -106,7 +107,7 @@ impl SupervisionCore {
             links: Pairs::default(),
             watches: Pairs::default(),
             graves: Graveyard::default(),
-            timers: BTreeSet::new(),
+            timers: SortedSet::new(),
             armed: None,
         }
     }

@@ -3,7 +3,7 @@
 //! Invariant: a failure stops or notifies each actor at most once, whatever the structure of the links. The whole chain is
 //! determined at the time of the failure, and an actor that is stopped by it does not fire its links again.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::ActorId;
 
@@ -13,15 +13,16 @@ use super::{
     policy::Exit,
     tree::{Fate, Tree},
 };
+use crate::sorted::SortedSet;
 
 /// Ordered pairs, indexed from both sides.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pairs {
-    forward: BTreeSet<(ActorId, ActorId)>,
-    backward: BTreeSet<(ActorId, ActorId)>,
+    forward: SortedSet<(ActorId, ActorId)>,
+    backward: SortedSet<(ActorId, ActorId)>,
 }
 
-fn after(pairs: &BTreeSet<(ActorId, ActorId)>, first: ActorId) -> impl Iterator<Item = ActorId> + '_ {
+fn after(pairs: &SortedSet<(ActorId, ActorId)>, first: ActorId) -> impl Iterator<Item = ActorId> + '_ {
     pairs.range((first, ActorId(0))..=(first, ActorId(u128::MAX))).map(|(_, second)| *second)
 }
 
@@ -98,7 +99,7 @@ impl SupervisionCore {
 }
 
 fn struck(tree: &Tree, links: &Pairs, origin: ActorId) -> Vec<Strike> {
-    let (mut strikes, mut seen) = (Vec::new(), BTreeSet::from([origin]));
+    let (mut strikes, mut seen) = (Vec::new(), SortedSet::from([origin]));
     let mut failing = VecDeque::from([origin]);
     while let Some(failed) = failing.pop_front() {
         let partners = after(&links.forward, failed).chain(after(&links.backward, failed));

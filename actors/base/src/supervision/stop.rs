@@ -3,8 +3,6 @@
 //! Invariants: a dead actor has no links or watches, so no effect names it again; each watcher is notified exactly once; a closing
 //! supervisor accepts no children, and is removed with its last one.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::ActorId;
 
 use super::{
@@ -13,6 +11,7 @@ use super::{
     policy::Exit,
     tree::{Child, Fate, Life, Phase},
 };
+use crate::sorted::SortedMap;
 
 /// How a dead actor ended.
 #[derive(Clone, Debug)]
@@ -25,8 +24,8 @@ pub(super) struct Grave {
 /// The latest dead actors, for late queries. The oldest are removed first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Graveyard {
-    graves: BTreeMap<ActorId, Grave>,
-    by_age: BTreeMap<u64, ActorId>,
+    graves: SortedMap<ActorId, Grave>,
+    by_age: SortedMap<u64, ActorId>,
     next: u64,
 }
 

@@ -7,11 +7,7 @@
 //! - An actor is in at most one restart round.
 //! - A round counts exactly its actors that are still stopping.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::{ActorId, PackedActorId};
 
@@ -20,6 +16,7 @@ use super::{
     policy::{ActorSpec, Exit, SupervisorSpec},
     record::Record,
 };
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 
 /// The maximum number of levels, so that traversals can use recursion.
 pub(super) const DEPTH_MAX: usize = 64;
@@ -120,7 +117,7 @@ pub(super) struct Branch {
     pub(super) depth: usize,
     pub(super) spec: SupervisorSpec,
     /// By start order. The root can have millions of actors and never restarts them together, so it lists only its supervisors.
-    pub(super) children: BTreeMap<u64, Child>,
+    pub(super) children: SortedMap<u64, Child>,
     pub(super) record: Record,
     /// Its own failures, if its parent is the root.
     pub(super) escalations: Record,
@@ -131,8 +128,8 @@ pub(super) struct Branch {
 /// All living actors and supervisors.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
-    pub(super) members: BTreeMap<ActorId, Member>,
-    pub(super) branches: BTreeMap<SupervisorId, Branch>,
+    pub(super) members: SortedMap<ActorId, Member>,
+    pub(super) branches: SortedMap<SupervisorId, Branch>,
     /// Consecutive actors share equal specs.
     latest_spec: Arc<ActorSpec>,
     /// The number of the next child. It is also the id of a supervisor.
@@ -142,7 +139,7 @@ pub(super) struct Tree {
 impl Tree {
     pub(super) fn new(root: SupervisorSpec) -> Self {
         let mut tree =
-            Self { members: BTreeMap::new(), branches: BTreeMap::new(), latest_spec: Arc::default(), next: 1 };
+            Self { members: SortedMap::new(), branches: SortedMap::new(), latest_spec: Arc::default(), next: 1 };
         tree.branches.insert(SupervisorId::ROOT, Branch::new(None, 1, root));
         tree
     }
@@ -207,7 +204,7 @@ impl Tree {
         if supervisor == SupervisorId::ROOT {
             let own = self.members.iter().filter(|(_, member)| member.supervisor == supervisor && member.order >= from);
             all.extend(own.map(|(actor, member)| (member.order, Child::Actor((*actor).into()))));
-            all.sort_unstable_by_key(|(order, _)| *order);
+            all.order_by_key(|(order, _)| *order);
         }
         all.into_iter().map(|(_, child)| child)
     }
@@ -238,7 +235,7 @@ impl Tree {
     /// Checks the invariants of this module.
     pub(super) fn sanity_check(&self) {
         let (actors, supervisors) = self.below(SupervisorId::ROOT, 0);
-        assert_eq!(actors.iter().collect::<BTreeSet<_>>().len(), actors.len(), "an actor has one supervisor");
+        assert_eq!(actors.iter().collect::<SortedSet<_>>().len(), actors.len(), "an actor has one supervisor");
         assert!(actors.len() == self.members.len() && actors.iter().all(|actor| self.members.contains_key(actor)));
         assert_eq!(supervisors.len() + 1, self.branches.len(), "every supervisor but the root is a child");
         for (actor, member) in &self.members {
@@ -265,7 +262,7 @@ impl Tree {
 
 impl Branch {
     fn new(parent: Option<(SupervisorId, u64)>, depth: usize, spec: SupervisorSpec) -> Self {
-        let (children, record, escalations) = (BTreeMap::new(), Record::default(), Record::default());
+        let (children, record, escalations) = (SortedMap::new(), Record::default(), Record::default());
         Self { parent, depth, spec, children, record, escalations, round: None, life: Life::Open }
     }
 }

@@ -694,7 +694,10 @@ pub fn next_group(node: &Engine) -> PlacementGroupId {
 mod tests {
     use actinic_gcs::{JobId, TaskId};
 
-    use crate::runtime::task::{TaskHead, TaskKind};
+    use crate::{
+        runtime::task::{TaskHead, TaskKind},
+        sorted::SortedSet,
+    };
 
     #[test]
     fn attempts_of_the_owner_and_of_the_actor_s_process_have_different_ids() {
@@ -713,7 +716,7 @@ mod tests {
             head(Some(1), 1),
             head(Some(2), 0),
         ];
-        assert_eq!(all.iter().collect::<std::collections::BTreeSet<_>>().len(), all.len());
+        assert_eq!(all.iter().collect::<SortedSet<_>>().len(), all.len());
         assert_eq!((head(None, 0), head(None, 1)), (all[0], all[3]));
     }
 }

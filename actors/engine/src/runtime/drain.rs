@@ -2,10 +2,7 @@
 
 pub mod core;
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use actinic_gcs::TaskId;
 
@@ -16,6 +13,7 @@ use super::{
     engine::Engine,
     shutdown::{lacks_resources, unfinished, wait_until},
 };
+use crate::sorted::SortedSet;
 
 /// Returns whether all phases have ended within `timeout`.
 pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {
@@ -38,7 +36,7 @@ pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {
 
 /// Waits until all tasks have ended, also those of other processes of the job, but not after `until`. Returns whether they have.
 pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
-    let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
+    let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let began = Instant::now();
     let look = |lull: &mut Lull| {
         let tasks = tasks_left(engine, &own);
@@ -55,7 +53,7 @@ pub fn let_all_end(engine: &Engine, until: Option<Instant>) -> bool {
     wait_until(until, || look(&mut lull) || (lull.has_begun() && look(&mut lull)))
 }
 
-fn tasks_left(engine: &Engine, own: &BTreeSet<TaskId>) -> TasksLeft {
+fn tasks_left(engine: &Engine, own: &SortedSet<TaskId>) -> TasksLeft {
     let mut tasks = unfinished(engine);
     tasks.retain(|task| !own.contains(&task.head().id));
     match tasks.iter().all(|task| lacks_resources(task.head())) {

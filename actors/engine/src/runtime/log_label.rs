@@ -1,7 +1,6 @@
 //! Writes the name of the current task or actor to the worker's [label page](crate::label_page).
 
 use std::{
-    collections::BTreeMap,
     fs::{self, OpenOptions},
     io,
     os::fd::AsFd,
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use crate::{
     label_page::{path_of, LENGTH, NAME, NAME_BYTES_MAX, PRINTED, VERSION},
     runtime::{context::Frame, task::TaskKind},
+    sorted::SortedMap,
     store::page::Page,
 };
 
@@ -67,7 +67,7 @@ struct CurrentLabel {
     /// The running tasks with their threads, in the order of their start.
     running: Vec<(u64, LabelSource)>,
     shown: Option<LabelSource>,
-    actors: BTreeMap<ActorId, String>,
+    actors: SortedMap<ActorId, String>,
     pipe_checks: u64,
     process_name: String,
 }
@@ -78,7 +78,7 @@ struct CurrentLabel {
 /// If the page cannot be mapped. Log lines then have only the worker's name.
 pub fn take_up(socket: &Path, worker: WorkerId) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path_of(socket, worker))?;
-    let (page, actors) = (Page::of(&file)?, BTreeMap::new());
+    let (page, actors) = (Page::of(&file)?, SortedMap::new());
     let current_label =
         CurrentLabel { page, running: Vec::new(), shown: None, actors, pipe_checks: 0, process_name: String::new() };
     let fresh = CURRENT_LABEL.set(Mutex::new(current_label)).is_ok();

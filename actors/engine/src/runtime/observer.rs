@@ -12,7 +12,6 @@ mod report;
 use std::{
     any::Any,
     borrow::Cow,
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
         Arc, OnceLock, Weak,
@@ -35,6 +34,7 @@ use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::{ProcessId, RunTask},
     recent::push_pruned,
+    sorted::SortedMap,
     state::{
         archive::ArchiveWriter,
         metrics::{self, MetricType, Sample, Series},
@@ -91,7 +91,7 @@ impl Budget {
 /// What was passed on so far.
 struct Flushed {
     functions: FunctionCounts,
-    metrics: BTreeMap<Series, Sample>,
+    metrics: SortedMap<Series, Sample>,
     /// Empty in a cluster, where the node keeps it.
     history: History,
     archive: Option<ArchiveWriter>,

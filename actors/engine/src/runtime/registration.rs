@@ -1,7 +1,5 @@
 //! The rows by which an embedded runtime appears in the control store.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{
     spec::{JobSpec, NodeSpec},
     NodeId,
@@ -35,7 +33,7 @@ fn node_spec(node: &Engine) -> NodeSpec {
         hostname: hostname(),
         head: true,
         resources: node.config.resources.clone(),
-        labels: BTreeMap::new(),
+        labels: Default::default(),
         object_store_bytes: node.config.store.capacity_bytes as u64,
         shared_memory: None,
     }
@@ -49,7 +47,7 @@ fn job_spec(node: &Engine) -> JobSpec {
         namespace: node.config.namespace.as_str().into(),
         entrypoint: std::env::args().collect::<Vec<_>>().join(" "),
         executable: None,
-        metadata: BTreeMap::new(),
+        metadata: Default::default(),
     }
 }
 

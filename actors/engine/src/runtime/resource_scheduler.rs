@@ -7,10 +7,9 @@ pub mod core;
 mod waiting;
 
 use std::{
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicI64, Ordering},
-        mpsc, Arc, OnceLock,
+        Arc, OnceLock,
     },
     time::{Duration, Instant},
 };
@@ -25,12 +24,14 @@ use crate::{
     event_queue::{Doorbell, EventQueue},
     options::{ActorOptions, RunSettings, SchedulingStrategy, TaskOptions},
     placement::{check_demand, GroupError, GroupRequest, NodeResources},
+    reply::{self, ReplySender},
     runtime::{
         context::{self, Cpu},
         engine::Engine,
         run_queue::Turn,
         task::{Grant, Task, TaskKind, TaskState},
     },
+    sorted::SortedMap,
 };
 
 /// Called when a placement group was placed for the first time, or will never be.
@@ -38,17 +39,17 @@ pub type OnPlaced = Box<dyn FnOnce(Result<(), TaskError>) + Send>;
 
 enum SchedulerEvent {
     Submit(Arc<dyn Task>),
-    Help(Arc<dyn Task>, Option<u64>, mpsc::SyncSender<Option<Grant>>),
+    Help(Arc<dyn Task>, Option<u64>, ReplySender<Option<Grant>>),
     Cancelled,
     Finished(u64),
     Blocked(u64),
     Unblocked(u64),
     PermitsReturned(u32),
-    CreateGroup(GroupRequest, OnPlaced, mpsc::SyncSender<Result<(), GroupError>>),
+    CreateGroup(GroupRequest, OnPlaced, ReplySender<Result<(), GroupError>>),
     RemoveGroup(PlacementGroupId),
-    Explain(TaskId, mpsc::SyncSender<Option<String>>),
-    Free(mpsc::SyncSender<ResourceSet>),
-    Room(mpsc::SyncSender<ResourceSet>),
+    Explain(TaskId, ReplySender<Option<String>>),
+    Free(ReplySender<ResourceSet>),
+    Room(ReplySender<ResourceSet>),
 }
 
 /// The port to the `ResourceScheduler`.
@@ -56,7 +57,7 @@ enum SchedulerEvent {
 pub struct SchedulerPort {
     events: EventQueue<SchedulerEvent>,
     total: OnceLock<NodeResources>,
-    groups: Mutex<BTreeMap<PlacementGroupId, Vec<ResourceSet>>>,
+    groups: Mutex<SortedMap<PlacementGroupId, Vec<ResourceSet>>>,
     /// The number of threads that run tasks under a grant of another process, and do not wait.
     running_elsewhere: AtomicI64,
 }
@@ -76,7 +77,7 @@ impl SchedulerPort {
     /// Takes a submitted task out of its queue, for a thread that waits for it. See [`SchedulerCore::on_help`].
     #[must_use]
     pub fn grant_to_helper(&self, task: Arc<dyn Task>, holder: Option<u64>) -> Option<Grant> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SchedulerEvent::Help(task, holder, reply));
         answer.recv().ok().flatten()
     }
@@ -174,15 +175,15 @@ impl SchedulerPort {
         // The node of an embedded runtime has no labels.
         let unlabelled = |wanted: &LabelSelector| {
             let text = || format!("it needs a node where {wanted}, but the node of an embedded runtime has no labels");
-            (!wanted.fits(&BTreeMap::new())).then(text)
+            (!wanted.fits(&Default::default())).then(text)
         };
         if let Some(error) = invalid_demand(task, demand) {
             return Some(error);
         }
-        let falls_back = matches!(strategy, SchedulingStrategy::LabelFallback(all) if all.iter().any(|labels| labels.fits(&BTreeMap::new())));
+        let falls_back = matches!(strategy, SchedulingStrategy::LabelFallback(all) if all.iter().any(|labels| labels.fits(&Default::default())));
         let reason = match strategy {
-            _ if !labels.fits(&BTreeMap::new()) && !falls_back => unlabelled(&RunSettings::conditions(labels))?,
-            SchedulingStrategy::NodeLabel { hard, .. } if !hard.fits(&BTreeMap::new()) => unlabelled(hard)?,
+            _ if !labels.fits(&Default::default()) && !falls_back => unlabelled(&RunSettings::conditions(labels))?,
+            SchedulingStrategy::NodeLabel { hard, .. } if !hard.fits(&Default::default()) => unlabelled(hard)?,
             SchedulingStrategy::PlacementGroup { group, bundle } => self.group_refusal(*group, *bundle, demand)?,
             _ => self.total.get()?.can_ever_fit(demand).err()?.to_string(),
         };
@@ -208,7 +209,7 @@ impl SchedulerPort {
     /// # Errors
     /// Why the group can never be placed.
     pub fn create_group(&self, request: GroupRequest, on_placed: OnPlaced) -> Result<(), GroupError> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         let (id, bundles) = (request.id, request.bundles.clone());
         self.groups.lock().insert(id, bundles);
         self.events.push(SchedulerEvent::CreateGroup(request, on_placed, reply));
@@ -228,7 +229,7 @@ impl SchedulerPort {
     /// Explains why a submitted task has not started. `None` if the task is not here.
     #[must_use]
     pub fn explain(&self, task: TaskId) -> Option<String> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SchedulerEvent::Explain(task, reply));
         answer.recv().ok().flatten()
     }
@@ -236,7 +237,7 @@ impl SchedulerPort {
     /// The free resources. CPUs that are lent to the run queue count as free.
     #[must_use]
     pub fn free(&self) -> Option<ResourceSet> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SchedulerEvent::Free(reply));
         answer.recv().ok()
     }
@@ -244,7 +245,7 @@ impl SchedulerPort {
     /// The largest demand that could be served now. `None` after the shutdown.
     #[must_use]
     pub fn room(&self) -> Option<ResourceSet> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SchedulerEvent::Room(reply));
         answer.recv().ok()
     }
@@ -315,7 +316,7 @@ impl Turn for GrantedTurn {
 pub struct ResourceScheduler {
     node: Arc<Engine>,
     core: SchedulerCore<Arc<dyn Task>>,
-    placed: BTreeMap<PlacementGroupId, OnPlaced>,
+    placed: SortedMap<PlacementGroupId, OnPlaced>,
     effects: Vec<SchedulerEffect<Arc<dyn Task>>>,
     began: Instant,
     is_tick_due: bool,
@@ -333,7 +334,7 @@ impl ResourceScheduler {
         // On a cluster, options name the node of the process and not its engine.
         let id = node.config.cluster.as_ref().map_or(node.id, |cluster| cluster.me().node);
         let core = SchedulerCore::new(id, resources);
-        Self { node, core, placed: BTreeMap::new(), effects: Vec::new(), began: Instant::now(), is_tick_due: false }
+        Self { node, core, placed: SortedMap::new(), effects: Vec::new(), began: Instant::now(), is_tick_due: false }
     }
 
     fn on_event(&mut self, event: SchedulerEvent) {

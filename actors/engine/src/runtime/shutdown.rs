@@ -5,7 +5,6 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
     sync::{atomic::Ordering, Arc},
     thread,
     time::{Duration, Instant},
@@ -21,6 +20,7 @@ use crate::{
         task::{Object, Task, TaskHead, TaskKind, TaskState},
         task_registry,
     },
+    sorted::{SortedMap, SortedSet},
 };
 
 /// The first interval of the checks for unfinished tasks. It doubles each time.
@@ -41,14 +41,14 @@ struct Unfinished {
 }
 
 /// The tasks that have not started, and that no started task needs.
-fn needless(tasks: &[Unfinished]) -> BTreeSet<TaskId> {
-    let mut children: BTreeMap<TaskId, Vec<&Unfinished>> = BTreeMap::new();
-    let mut by_id = BTreeMap::new();
+fn needless(tasks: &[Unfinished]) -> SortedSet<TaskId> {
+    let mut children: SortedMap<TaskId, Vec<&Unfinished>> = SortedMap::new();
+    let mut by_id = SortedMap::new();
     for task in tasks {
         children.entry(task.parent).or_default().push(task);
         by_id.insert(task.id, task);
     }
-    let mut needless: BTreeSet<TaskId> = tasks.iter().filter(|task| !task.begun).map(|task| task.id).collect();
+    let mut needless: SortedSet<TaskId> = tasks.iter().filter(|task| !task.begun).map(|task| task.id).collect();
     let mut needed: Vec<&Unfinished> = tasks.iter().filter(|task| task.begun).collect();
     while let Some(task) = needed.pop() {
         let submitted = children.get(&task.id).into_iter().flatten().copied();
@@ -59,7 +59,7 @@ fn needless(tasks: &[Unfinished]) -> BTreeSet<TaskId> {
 }
 
 /// The tasks that can end without this thread, which runs the tasks `own`.
-fn running_of(tasks: &[Unfinished], own: &BTreeSet<TaskId>) -> BTreeSet<TaskId> {
+fn running_of(tasks: &[Unfinished], own: &SortedSet<TaskId>) -> SortedSet<TaskId> {
     let runs = |task: &&Unfinished| task.begun && !task.is_paused && !own.contains(&task.id);
     tasks.iter().filter(runs).map(|task| task.id).collect()
 }
@@ -86,8 +86,8 @@ fn look(node: &Engine, task: &Arc<dyn Task>) -> Unfinished {
 /// Waits until the running tasks have ended, but not after `until`. Tasks that have not started and are not needed fail.
 pub(crate) fn let_running_end(node: &Engine, until: Instant) {
     // A task that calls this function cannot end meanwhile.
-    let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
-    let mut running: Option<BTreeSet<TaskId>> = None;
+    let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
+    let mut running: Option<SortedSet<TaskId>> = None;
     wait_until(Some(until), || {
         let mut tasks = unfinished(node);
         // Actors end later, with their remaining calls.
@@ -248,6 +248,6 @@ mod tests {
     fn a_stream_that_waits_for_its_consumer_does_not_run() {
         let paused = Unfinished { is_paused: true, ..task(1, DRIVER, true, &[]) };
         let all = [paused, task(2, DRIVER, true, &[]), task(3, DRIVER, true, &[]), task(4, DRIVER, false, &[])];
-        assert_eq!(running_of(&all, &BTreeSet::from([id(2)])), BTreeSet::from([id(3)]));
+        assert_eq!(running_of(&all, &SortedSet::from([id(2)])), SortedSet::from([id(3)]));
     }
 }

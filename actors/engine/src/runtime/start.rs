@@ -14,7 +14,7 @@ mod pace;
 use std::{
     sync::{
         atomic::{AtomicBool, Ordering},
-        mpsc, Arc,
+        Arc,
     },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
@@ -33,6 +33,7 @@ use crate::{
     },
     net::Membership,
     panics,
+    reply::{self, ReplySender},
     runtime::{
         actor::AnyActor,
         context, drain,
@@ -117,7 +118,7 @@ impl RunningEngine {
             .build()?;
         let pool = config.pool;
         let node = Engine::new(config, id, io.handle().clone());
-        let (ready, started) = mpsc::sync_channel(1);
+        let (ready, started) = reply::channel();
         let ours = node.clone();
         let thread =
             thread::Builder::new().name("actinic-system".into()).spawn(move || run_system(&ours, setup, &ready))?;
@@ -325,7 +326,7 @@ enum Control {
     There(Membership, Vec<Vec<String>>),
 }
 
-fn run_system(node: &Arc<Engine>, setup: Control, ready: &mpsc::SyncSender<Started>) {
+fn run_system(node: &Arc<Engine>, setup: Control, ready: &ReplySender<Started>) {
     let system = System::new();
     system.block_on(async {
         // Each has its own arbiter, so none waits for another.

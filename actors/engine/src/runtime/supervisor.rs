@@ -10,10 +10,9 @@
 //! arguments. Each runs on a worker thread ([`Engine::call_back`]).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicU64, Ordering},
-        mpsc, Arc,
+        Arc,
     },
     time::Duration,
 };
@@ -26,6 +25,7 @@ use crate::{
     event_queue::{Doorbell, Due, EventQueue},
     options::{ActorOptions, RESTARTS_UNLIMITED},
     protocol::{ActorNotice, ExitReport, SupervisorCommand},
+    reply::{self, ReplySender},
     runtime::{
         actor::{
             user_actor::{Restart, Stop},
@@ -34,6 +34,7 @@ use crate::{
         engine::Engine,
         task::TaskHead,
     },
+    sorted::{SortedMap, SortedSet},
     supervision::{
         ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, Role, SupervisionCore, SupervisionError,
         SupervisorId, SupervisorSpec,
@@ -73,17 +74,12 @@ enum SupervisorEvent {
     End(ActorId, String),
     Watch(ActorId, OnDeath),
     Link(ActorId, ActorId, bool),
-    AddSupervisor(
-        SupervisorId,
-        SupervisorSpec,
-        Option<OnFailure>,
-        mpsc::SyncSender<Result<SupervisorId, SupervisionError>>,
-    ),
-    StopSupervisor(SupervisorId, mpsc::SyncSender<Vec<ActorId>>),
+    AddSupervisor(SupervisorId, SupervisorSpec, Option<OnFailure>, ReplySender<Result<SupervisorId, SupervisionError>>),
+    StopSupervisor(SupervisorId, ReplySender<Vec<ActorId>>),
     /// Reply once the events before this one have taken effect.
-    Sync(mpsc::SyncSender<()>),
-    Supervised(mpsc::SyncSender<Vec<(ActorId, Vec<String>)>>),
-    StartOrder(mpsc::SyncSender<Vec<ActorId>>),
+    Sync(ReplySender<()>),
+    Supervised(ReplySender<Vec<(ActorId, Vec<String>)>>),
+    StartOrder(ReplySender<Vec<ActorId>>),
 }
 
 /// The port to the `NodeSupervisor`.
@@ -181,7 +177,7 @@ impl SupervisorPort {
         spec: SupervisorSpec,
         on_failure: Option<OnFailure>,
     ) -> Result<SupervisorId, SupervisionError> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SupervisorEvent::AddSupervisor(parent, spec, on_failure, reply));
         // This cannot deadlock, since no user code runs on the supervisor's thread.
         answer.recv().unwrap_or(Err(SupervisionError::Closing(parent)))
@@ -190,14 +186,14 @@ impl SupervisorPort {
     /// Ends a supervisor, with all actors and supervisors below it. Returns the actors that may still run calls.
     #[must_use]
     pub fn stop_supervisor(&self, supervisor: SupervisorId) -> Vec<ActorId> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SupervisorEvent::StopSupervisor(supervisor, reply));
         answer.recv().unwrap_or_default()
     }
 
     /// Each actor with a supervisor of this process, and the supervisors above it.
     pub(super) fn supervised(&self) -> Vec<(ActorId, Vec<String>)> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SupervisorEvent::Supervised(reply));
         answer.recv().unwrap_or_default()
     }
@@ -205,13 +201,13 @@ impl SupervisorPort {
     /// The actors of this process and the children of its supervisors, in the order of the supervision tree.
     #[must_use]
     pub fn start_order(&self) -> Vec<ActorId> {
-        let (reply, answer) = mpsc::sync_channel(1);
+        let (reply, answer) = reply::channel();
         self.events.push(SupervisorEvent::StartOrder(reply));
         answer.recv().unwrap_or_default()
     }
 
     /// Replies once all earlier events have taken effect.
-    pub fn sync(&self, reply: mpsc::SyncSender<()>) {
+    pub fn sync(&self, reply: ReplySender<()>) {
         self.events.push(SupervisorEvent::Sync(reply));
     }
 
@@ -250,13 +246,13 @@ pub struct NodeSupervisor {
     node: Arc<Engine>,
     core: SupervisionCore,
     began: tokio::time::Instant,
-    watchers: BTreeMap<ActorId, OnDeath>,
+    watchers: SortedMap<ActorId, OnDeath>,
     next_watcher: u128,
-    on_failure: BTreeMap<SupervisorId, OnFailure>,
-    kill_reasons: BTreeMap<ActorId, String>,
+    on_failure: SortedMap<SupervisorId, OnFailure>,
+    kill_reasons: SortedMap<ActorId, String>,
     /// Hosted actors with the notice [`ActorNotice::EndsNormally`].
-    normal_ends: BTreeSet<ActorId>,
-    proxies: BTreeSet<ActorId>,
+    normal_ends: SortedSet<ActorId>,
+    proxies: SortedSet<ActorId>,
     /// The actor that is about to exit after a completed call.
     served: Option<ActorId>,
     effects: Vec<Effect>,
@@ -272,12 +268,12 @@ impl NodeSupervisor {
             node,
             core,
             began: tokio::time::Instant::now(),
-            watchers: BTreeMap::new(),
+            watchers: SortedMap::new(),
             next_watcher: 0,
-            on_failure: BTreeMap::new(),
-            kill_reasons: BTreeMap::new(),
-            normal_ends: BTreeSet::new(),
-            proxies: BTreeSet::new(),
+            on_failure: SortedMap::new(),
+            kill_reasons: SortedMap::new(),
+            normal_ends: SortedSet::new(),
+            proxies: SortedSet::new(),
             served: None,
             effects: Vec::new(),
         }

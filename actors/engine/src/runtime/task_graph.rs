@@ -9,10 +9,13 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::runtime::{
-    engine::Engine,
-    task::{TaskHead, TaskKind, TaskState},
-    task_registry,
+use crate::{
+    runtime::{
+        engine::Engine,
+        task::{TaskHead, TaskKind, TaskState},
+        task_registry,
+    },
+    sorted::{OrderBy, SortedMap},
 };
 
 /// A task of the graph.
@@ -92,21 +95,21 @@ impl Recorder {
 pub fn graph_of(node: &Engine) -> TaskGraph {
     let mut graph = TaskGraph { driver: node.driver.id().to_string(), ..TaskGraph::default() };
     let mut alive: Vec<TaskNode> = task_registry::snapshot(node.tag).iter().map(|task| describe(task.head())).collect();
-    alive.sort_by(|a, b| a.id.cmp(&b.id));
+    alive.order_by(|a, b| a.id.cmp(&b.id));
     if let Some(recorder) = node.observer.statistics.recorder() {
         let record = recorder.record.lock();
         graph.left_out = record.left_out;
-        let mut calls = std::collections::BTreeMap::<ActorId, u64>::new();
+        let mut calls = SortedMap::<ActorId, u64>::new();
         graph.tasks = record.tasks.iter().map(|task| of_record(task, &mut calls, &alive)).collect();
         let mut known: Vec<String> = graph.tasks.iter().map(|task| task.id.clone()).collect();
-        known.sort_unstable();
+        known.order();
         alive.retain(|task| known.binary_search(&task.id).is_err());
     }
     graph.tasks.extend(alive);
     graph
 }
 
-fn of_record(task: &Recorded, calls: &mut std::collections::BTreeMap<ActorId, u64>, alive: &[TaskNode]) -> TaskNode {
+fn of_record(task: &Recorded, calls: &mut SortedMap<ActorId, u64>, alive: &[TaskNode]) -> TaskNode {
     let id = task.id.to_string();
     if let Ok(at) = alive.binary_search_by(|other| other.id.cmp(&id)) {
         if let TaskKind::Method(actor) = task.kind {
@@ -181,7 +184,7 @@ impl TaskGraph {
             .iter()
             .filter_map(|task| Some((task.actor.as_deref()?, task.sequence?, task.id.as_str())))
             .collect();
-        calls.sort_unstable();
+        calls.order();
         calls
             .windows(2)
             .filter(|pair| pair[0].0 == pair[1].0 && pair[0].1 + 1 == pair[1].1)

@@ -14,7 +14,6 @@
 
 use std::{
     cell::Cell,
-    collections::BTreeSet,
     sync::{
         atomic::{AtomicU64, AtomicUsize, Ordering},
         Arc, LazyLock, Weak,
@@ -29,6 +28,7 @@ use slab::Slab;
 use crate::{
     recent::push_pruned,
     runtime::task::{Task, TaskState},
+    sorted::SortedSet,
 };
 
 const SHARDS: usize = 128;
@@ -270,7 +270,7 @@ fn listed(node: u32) -> Vec<Arc<dyn Task>> {
 pub fn has_work_beside(node: u32, tasks: &[Arc<dyn Task>]) -> bool {
     // Listed first, so that a later child does not count as other work.
     let all = snapshot(node);
-    let (mut family, mut parents) = (BTreeSet::new(), tasks.to_vec());
+    let (mut family, mut parents) = (SortedSet::new(), tasks.to_vec());
     while let Some(task) = parents.pop() {
         if family.insert(task.head().id) {
             parents.extend(task.head().children().into_iter().flat_map(|children| children.of(task.head().id)));

@@ -6,7 +6,6 @@
 pub mod core;
 
 use std::{
-    collections::BTreeSet,
     sync::{atomic::Ordering, Arc, Weak},
     time::Duration,
 };
@@ -23,6 +22,7 @@ use super::{
 use crate::{
     error::TaskErrorKind,
     protocol::waits::{Awaited, Hindrance, WaitPoint, WaitVertex},
+    sorted::SortedSet,
 };
 
 /// The interval between searches.
@@ -190,7 +190,7 @@ fn all_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) 
         Some(cluster) => cluster.clone().chains_at(start),
         None => replicas(engine)?.chains_at(start),
     };
-    let mut silent = BTreeSet::new();
+    let mut silent = SortedSet::new();
     for _ in 0..REQUESTS_MAX {
         let mut edges = chains.values().flat_map(|vertex| &vertex.next);
         let Some(&next) = edges.find(|next| !chains.contains_key(next) && !silent.contains(&next.1)) else { break };

@@ -14,16 +14,16 @@
 //! actor; a cycle through more tasks is not found. No reference is dropped under the lock, since the `Drop` of a user's type may
 //! wait itself.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use actinic_gcs::{ObjectId, TaskId};
 
-use crate::runtime::{
-    task::{CallsBefore, Object, Task, TaskKind, TaskState},
-    wait::{Wait, WaitKind},
+use crate::{
+    runtime::{
+        task::{CallsBefore, Object, Task, TaskKind, TaskState},
+        wait::{Wait, WaitKind},
+    },
+    sorted::{SortedMap, SortedSet},
 };
 
 /// The maximum number of visited tasks. A chain of data edges can be very long, but a cycle contains a blocked task, which is found
@@ -45,13 +45,13 @@ fn place_of(wait: &Arc<Wait>) -> usize {
 #[derive(Default)]
 pub struct WaitGraph {
     /// By task and place, each with the name of its task.
-    waits: BTreeMap<(TaskId, usize), (&'static str, Arc<Wait>)>,
+    waits: SortedMap<(TaskId, usize), (&'static str, Arc<Wait>)>,
     /// The number of threads that are blocked in a task.
     pub(super) blocked: usize,
     /// Whether a search for deadlocks among long waits is due.
     pub(super) is_watched: bool,
     /// The object of the latest search, and all tasks that can be reached from it.
-    reached: Option<(ObjectId, BTreeSet<TaskId>)>,
+    reached: Option<(ObjectId, SortedSet<TaskId>)>,
 }
 
 /// The visited tasks of a search. The caller drops it after it has released the lock of the [`WaitGraph`].
@@ -61,7 +61,7 @@ pub struct Search {
     tasks: Vec<Arc<dyn Task>>,
     steps: Vec<Step>,
     open: Vec<(Next, Option<usize>)>,
-    seen: BTreeSet<TaskId>,
+    seen: SortedSet<TaskId>,
     /// Whether `seen` may lack tasks, now or later.
     is_partial: bool,
     /// Searches from the running calls of concurrent actors.
@@ -121,7 +121,7 @@ impl WaitGraph {
         self.reached.take_if(|(_, tasks)| frames.iter().any(|(id, _)| tasks.contains(id)));
         let only = wait.objects.first().filter(|_| wait.objects.len() == 1).map(|object| object.id());
         if wait.kind == WaitKind::Get && self.reached.as_ref().is_none_or(|(from, _)| Some(*from) != only) {
-            let ours: BTreeMap<TaskId, &'static str> = frames.iter().copied().collect();
+            let ours: SortedMap<TaskId, &'static str> = frames.iter().copied().collect();
             let from = search.add_step(name, None);
             search.add_objects(wait, from);
             if let Some(cycle) = self.find(&ours, search, 0) {
@@ -164,7 +164,7 @@ impl WaitGraph {
     /// Finds a path from the open objects to one of this thread's tasks, and returns its names.
     fn find(
         &self,
-        ours: &BTreeMap<TaskId, &'static str>,
+        ours: &SortedMap<TaskId, &'static str>,
         search: &mut Search,
         concurrent: usize,
     ) -> Option<Vec<String>> {
@@ -225,7 +225,7 @@ impl WaitGraph {
     /// Whether a running call of a concurrent actor waits for one of this thread's tasks.
     fn leads_back(
         &self,
-        ours: &BTreeMap<TaskId, &'static str>,
+        ours: &SortedMap<TaskId, &'static str>,
         search: &mut Search,
         call: TaskId,
         concurrent: usize,

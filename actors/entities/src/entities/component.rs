@@ -11,7 +11,7 @@ use std::{
     io,
     sync::{
         atomic::{AtomicBool, Ordering},
-        mpsc, Arc,
+        Arc,
     },
     thread,
     time::{Duration, Instant},
@@ -21,7 +21,10 @@ use actix::prelude::*;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::AbortHandle};
 
-use crate::runtime::{context, engine::Engine};
+use crate::{
+    reply,
+    runtime::{context, engine::Engine},
+};
 
 /// When the next step follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,7 +175,7 @@ impl Components {
     /// # Errors
     /// If its thread cannot be started.
     pub fn start() -> io::Result<Self> {
-        let (ready, started) = mpsc::sync_channel(1);
+        let (ready, started) = reply::channel();
         thread::Builder::new().name("actinic-entities".into()).spawn(move || {
             let system = System::new();
             let _ =
@@ -202,7 +205,7 @@ impl Components {
         let component = Some(component);
         let driver = Driver { node, component, bell: bell.clone(), timers, timer: None, sleeps_until: None };
         let (driver, name) = (Mutex::new(Some(driver)), format!("actinic-{name}"));
-        let (ready, started) = mpsc::sync_channel(1);
+        let (ready, started) = reply::channel();
         self.arbiter().spawn(async move {
             let thread = move || thread::Builder::new().name(name.clone());
             let take = move || driver.lock().take().expect("invariant: a driver does not stop its context");

@@ -8,7 +8,6 @@
 //! - A link that carries nothing, not even a keepalive, closes after [`SILENCE_MAX`].
 
 use std::{
-    collections::BTreeMap,
     io,
     net::SocketAddr,
     sync::{
@@ -28,15 +27,20 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::net::{
-    frame::{Purpose, NODE_FRAME_BYTES_MAX},
-    frame_reader::FrameReader,
-    frame_writer::FrameWriter,
-    handshake::{self, FirstMessage},
-    pending_handshakes::PendingHandshakes,
-    stream::Stream,
-    tls::{Identity, Tls},
-    Membership, NetError, NetLimits, Refusal, Token,
+use crate::{
+    net::{
+        frame::{Purpose, NODE_FRAME_BYTES_MAX},
+        frame_reader::FrameReader,
+        frame_writer::FrameWriter,
+        handshake::{self, FirstMessage},
+        pending_handshakes::PendingHandshakes,
+        stream::Stream,
+        tls::{Identity, Tls},
+        Membership, NetError, NetLimits, Refusal, Token,
+    },
+    reply,
+    sorted::SortedMap,
+    spawn,
 };
 
 /// The size limit of a packet.
@@ -85,7 +89,7 @@ struct Open {
 struct Shared {
     /// With the certificate of this replica.
     membership: Membership,
-    open: Mutex<BTreeMap<LinkId, Open>>,
+    open: Mutex<SortedMap<LinkId, Open>>,
     latest: AtomicU64,
     on_event: OnLinkEvent,
 }
@@ -122,9 +126,9 @@ impl TcpNetwork {
     #[must_use]
     pub fn refusal_of(&self, other: &Endpoint) -> Option<Refusal> {
         let (shared, other) = (self.shared.clone(), other.clone());
-        let (answer, answered) = std::sync::mpsc::sync_channel(1);
+        let (answer, answered) = reply::channel();
         self.arbiter.spawn_fn(move || {
-            actix_rt::spawn(async move { answer.send(shared.call(&other).await.err()) });
+            spawn::local(async move { answer.send(shared.call(&other).await.err()) });
         });
         match answered.recv().ok()?? {
             NetError::Refused { refusal, .. } => Some(refusal),

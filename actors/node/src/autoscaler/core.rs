@@ -21,7 +21,7 @@ use self::{
     packing::{Packing, Room, RoomSource},
 };
 use super::{AutoscalerEffect, AutoscalerSettings, ClusterDemand, Instance};
-use crate::state::demand::NodeDemand;
+use crate::{sorted::OrderBy, state::demand::NodeDemand};
 
 /// Impossible demand is reported again if it returns after this time.
 const REPORT_MS: u64 = 600_000;
@@ -182,7 +182,7 @@ impl AutoscalerCore {
         }
         // Nodes that stay anyway are filled first.
         let mut nodes: Vec<&NodeDemand> = cluster.nodes.iter().collect();
-        nodes.sort_by_key(|node| (!node.is_busy && owners.contains_key(&node.spec.id), node.spec.id));
+        nodes.order_by_key(|node| (!node.is_busy && owners.contains_key(&node.spec.id), node.spec.id));
         let mut rooms = Vec::new();
         let mut drained = Vec::new();
         for node in nodes {
@@ -280,7 +280,7 @@ impl AutoscalerCore {
         let mut may_drain_a_voter = cluster.voters.values().all(|is_alive| *is_alive)
             && !self.instances.values().any(InstanceState::is_drained);
         let mut idle: Vec<&NodeDemand> = cluster.nodes.iter().filter(|node| !node.is_busy).collect();
-        idle.sort_by_key(|node| (votes(node), node.spec.id));
+        idle.order_by_key(|node| (votes(node), node.spec.id));
         for node in idle {
             let Some(name) = owners.get(&node.spec.id).filter(|_| may_drain_a_voter || !votes(node)) else { continue };
             let Some(why) = self.reason_to_drain(now, &self.instances[name], needed) else { continue };

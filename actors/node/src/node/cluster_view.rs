@@ -1,9 +1,6 @@
 //! A node's copy of the list of nodes and of the control store's replicas. It is replaced as a whole.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use actinic_gcs::{
     replica::ReplicaId,
@@ -24,6 +21,7 @@ use super::{
 use crate::{
     gcs::FOLDER_LABEL,
     protocol::{run_dir::NodeCard, GcsStatus},
+    sorted::{SortedMap, SortedSet},
 };
 
 /// The state of the cluster, as this node last read it.
@@ -45,7 +43,7 @@ impl ClusterView {
     }
 
     /// The state of the control store's replicas. The rows cannot change without a majority, so only `reachable` nodes count.
-    fn gcs_status(&self, reachable: &BTreeSet<NodeId>) -> GcsStatus {
+    fn gcs_status(&self, reachable: &SortedSet<NodeId>) -> GcsStatus {
         let voting: Vec<_> =
             self.nodes.iter().filter(|info| votes(&self.row, info) && reachable.contains(&info.spec.id)).collect();
         let node_of = |replica: &ReplicaId| voting.iter().copied().find(|info| replica_of(info.spec.id) == *replica);
@@ -77,11 +75,11 @@ fn votes(row: &GcsMembers, node: &NodeInfo) -> bool {
 pub(super) struct ClusterState {
     view: RwLock<Arc<ClusterView>>,
     /// The nodes to which this one is connected.
-    connected: RwLock<BTreeMap<NodeId, NodeSpec>>,
+    connected: RwLock<SortedMap<NodeId, NodeSpec>>,
     /// Addresses of the control store's shards when the node started.
     given: Vec<Vec<String>>,
     /// The replica ids of all nodes with a folder, also of dead ones. A node is added here before it is in the view.
-    in_folders: RwLock<BTreeSet<ReplicaId>>,
+    in_folders: RwLock<SortedSet<ReplicaId>>,
 }
 
 impl ClusterState {
@@ -102,7 +100,7 @@ impl ClusterState {
         !self.in_folders.read().is_empty()
     }
 
-    pub(super) fn in_folders(&self) -> BTreeSet<ReplicaId> {
+    pub(super) fn in_folders(&self) -> SortedSet<ReplicaId> {
         self.in_folders.read().clone()
     }
 
@@ -110,7 +108,7 @@ impl ClusterState {
     pub(super) fn misplacement(&self) -> Option<String> {
         let view = self.view();
         let in_folders = self.in_folders();
-        let live: BTreeSet<_> = view.nodes.iter().map(|info| replica_of(info.spec.id)).collect();
+        let live: SortedSet<_> = view.nodes.iter().map(|info| replica_of(info.spec.id)).collect();
         let folders = Some(live.intersection(&in_folders).count()).filter(|folders| *folders > 0)?;
         let aim = voters_for(view.row.wanted as usize, folders);
         view.row.voters.iter().find_map(|voters| match voters.iter().find(|(voter, _)| !in_folders.contains(voter)) {

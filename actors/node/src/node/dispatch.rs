@@ -32,6 +32,7 @@ use crate::{
         placement_groups::{GroupJob, Requester},
         ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, WorkerToNode,
     },
+    spawn,
     supervision::Exit,
 };
 
@@ -212,7 +213,7 @@ impl RemoteNodeHandler {
             NodeToNode::Spread(exe, message) => shared.pool(WorkerPoolEvent::Spread(self.spec.id, exe, message)),
             NodeToNode::FetchExecutable { exe, offset } => {
                 let (shared, sender) = (shared.clone(), self.sender.clone());
-                actix_rt::task::spawn_blocking(move || {
+                spawn::blocking(move || {
                     let bytes = shared.exes.part(exe, offset).map_err(|error| error.to_string());
                     let _ = sender.send(&NodeToNode::ExecutableChunk { exe, offset, bytes });
                 });

@@ -8,7 +8,7 @@
 //! - Only the user can write the files.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     fs::{self, File, OpenOptions},
     io::{self, BufWriter, Read, Seek, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
@@ -20,7 +20,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{executable_cache::ExecutableCache, restart, submissions::package};
-use crate::protocol::ExecutableHash;
+use crate::{protocol::ExecutableHash, sorted::SortedMap};
 
 /// Bytes per chunk.
 pub const PART_BYTES: usize = 4 << 20;
@@ -39,7 +39,7 @@ pub struct ExecutableStore {
     /// Whether the files must survive a crash of the machine.
     is_durable: bool,
     cache: Option<ExecutableCache>,
-    known: Mutex<BTreeMap<FileState, ExecutableHash>>,
+    known: Mutex<SortedMap<FileState, ExecutableHash>>,
     /// Held while an executable is copied.
     adopting: Mutex<()>,
     /// Held while a package is unpacked.

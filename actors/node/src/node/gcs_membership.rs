@@ -11,7 +11,6 @@
 pub mod core;
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{
         atomic::{AtomicBool, Ordering},
@@ -43,6 +42,8 @@ use crate::{
     },
     log_rate::LogRateLimit,
     protocol::NodeToNode,
+    sorted::{OrderBy, SortedMap},
+    spawn,
     state::{now_us, rows::EventRow},
 };
 
@@ -232,7 +233,7 @@ impl LocalReplicas {
 pub(super) fn hold(shared: &Arc<NodeShared>, shard: usize) {
     let Some(server) = shared.replicas.server().filter(|server| server.shard(shard).is_none()) else { return };
     let shared = shared.clone();
-    actix_rt::task::spawn_blocking(move || {
+    spawn::blocking(move || {
         shared.replicas.open(&server, shard);
     });
 }
@@ -274,7 +275,7 @@ pub(super) struct GcsMembership {
 pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
     let (end, ended) = mpsc::channel();
     thread::Builder::new().name("actinic-groups".to_owned()).spawn(move || {
-        let mut cores: BTreeMap<usize, LedGroup> = BTreeMap::new();
+        let mut cores: SortedMap<usize, LedGroup> = SortedMap::new();
         while matches!(ended.recv_timeout(LOOK), Err(mpsc::RecvTimeoutError::Timeout)) {
             let Some(server) = shared.replicas.server() else { return };
             for shard in 0..shared.cluster_view().row.voters.len().max(1) {
@@ -304,7 +305,7 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     }
     let cluster_view = shared.cluster_view();
     let mut nodes = cluster_view.nodes.clone();
-    nodes.sort_by_key(|info| (info.registered_at, info.spec.id));
+    nodes.order_by_key(|info| (info.registered_at, info.spec.id));
     let nodes: Vec<(NodeId, String)> = nodes.into_iter().map(|info| (info.spec.id, info.spec.address)).collect();
     let roster = Roster {
         wanted: cluster_view.row.wanted as usize,

@@ -1,7 +1,6 @@
 //! The time of a node, the renewals of its lease, and its end.
 
 use std::{
-    collections::BTreeSet,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
         OnceLock,
@@ -14,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{drainer::DrainObservers, settings::NodeOptions};
+use crate::sorted::SortedSet;
 
 /// Why a node ends itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +42,7 @@ pub(super) struct Lifecycle {
     /// They outlast the actors of the node, since a tool can connect while it ends.
     pub(super) drains: Mutex<DrainObservers>,
     /// The nodes that are drained, possibly including this one.
-    pub(super) draining: Mutex<BTreeSet<NodeId>>,
+    pub(super) draining: Mutex<SortedSet<NodeId>>,
     /// Whether the node ends after its grace time, whatever its drain has reached.
     pub(super) is_terminating: AtomicBool,
 }

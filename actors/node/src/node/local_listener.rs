@@ -30,6 +30,8 @@ use crate::{
         anonymous_namespace, Caller, ClusterStatus, DrainMessage, ExecutableHash, Hello, HelloReply, JobCode,
         NodeToWorker, ProcessId, StateMessage,
     },
+    sorted::OrderBy,
+    spawn,
 };
 
 /// Log lines per minute about connections that fail.
@@ -41,7 +43,7 @@ pub(super) const ACCEPT_AGAIN: Duration = Duration::from_millis(20);
 /// Opens the socket.
 pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
     let listener = UnixListener::bind(shared.folder.socket())?;
-    actix_rt::spawn(async move {
+    spawn::local(async move {
         let mut pending_handshakes = PendingHandshakes::new();
         let pace = LogRateLimit::new(LINES_MAX, Duration::from_secs(60));
         loop {
@@ -72,7 +74,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
 /// Reads the first message. The answer may take longer than a handshake is allowed to.
 async fn greet(mut stream: UnixStream, shared: Arc<NodeShared>) {
     let read_hello = read_hello(&mut stream).await;
-    actix_rt::spawn(answer(stream, read_hello, shared));
+    spawn::local(answer(stream, read_hello, shared));
 }
 
 async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: Arc<NodeShared>) {
@@ -140,7 +142,7 @@ const TELL_MAX: Duration = Duration::from_secs(5);
 
 /// Sends one message and closes the connection.
 fn reply(stream: UnixStream, frame: NodeToWorker) {
-    actix_rt::spawn(async move {
+    spawn::local(async move {
         use tokio::io::AsyncWriteExt;
         let mut stream = stream;
         let Ok(body) = rmp_serde::to_vec(&frame) else { return };
@@ -180,7 +182,7 @@ async fn driver(
     let worker = shared.processes.next_driver();
     let process = ProcessId { node: shared.spec.id, worker };
     let taking = shared.clone();
-    let taken = actix_rt::task::spawn_blocking(move || {
+    let taken = spawn::blocking(move || {
         let submission = pid.and_then(|pid| intake::submission_of(&taking, pid));
         intake::adopt_driver(&taking, (pid, submission), &executable_of(pid, &exe), &mut code)
             .map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
@@ -247,7 +249,7 @@ pub(super) async fn status(shared: &NodeShared) -> ClusterStatus {
     let mut status = shared.addresses.status().await;
     status.jobs = shared.processes.jobs();
     status.gcs = shared.gcs_status();
-    status.nodes.sort_by_key(|node| node.spec.id != shared.spec.id);
+    status.nodes.order_by_key(|node| node.spec.id != shared.spec.id);
     status
 }
 

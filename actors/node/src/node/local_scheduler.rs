@@ -5,7 +5,7 @@
 
 pub mod core;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
 use actix::prelude::*;
@@ -26,6 +26,7 @@ use crate::{
         placement_groups::PlacementGroupMessage, ClassId, Demand, JobCode, LeaseEnd, LeaseId, NodeLoad, NodeToNode,
         NodeToWorker, ProcessId, SpilledDemand,
     },
+    sorted::SortedSet,
     state::demand::NodeDemand,
     ticks::{Ticking, Ticks, IDLE_PERIOD},
 };
@@ -82,7 +83,7 @@ pub enum LocalSchedulerEvent {
     /// Another node disconnected.
     NodeDied(NodeId),
     /// All nodes that were declared dead in the control store.
-    DeclaredDead(BTreeSet<NodeId>),
+    DeclaredDead(SortedSet<NodeId>),
     /// The drain of a node begins or is cancelled.
     Draining(NodeId, bool),
     /// What the drain of this node waits for.

@@ -12,7 +12,7 @@ use std::{
     time::SystemTime,
 };
 
-use crate::store::files;
+use crate::{sorted::OrderBy, store::files};
 
 /// Maximum size of one file.
 pub const LOG_BYTES_MAX: u64 = 4 << 20;
@@ -103,7 +103,7 @@ fn remove_old(run: &Path) {
         .filter(|path| files::open_own(path).is_ok_and(|file| file.try_lock().is_ok()))
         .filter_map(|path| Some((fs::symlink_metadata(&path).ok()?.modified().ok()?, path)))
         .collect();
-    ended.sort();
+    ended.order();
     let surplus = ended.len().saturating_sub(ENDED_MAX);
     for (_, path) in &ended[..surplus] {
         let _ = (fs::remove_file(path), fs::remove_file(old(path)));

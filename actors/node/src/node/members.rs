@@ -11,7 +11,6 @@
 pub(super) mod core;
 
 use std::{
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicBool, Ordering},
         mpsc, Arc,
@@ -51,6 +50,8 @@ use crate::{
         NetError,
     },
     node::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent},
+    sorted::SortedMap,
+    spawn,
 };
 
 /// Interval between renewals of the lease.
@@ -87,7 +88,7 @@ enum Wake {
 /// The living nodes to which this one is not connected.
 #[derive(Default)]
 struct Unconnected {
-    since: BTreeMap<NodeId, Instant>,
+    since: SortedMap<NodeId, Instant>,
     /// The node that was last checked for the end of its process.
     checked: Option<NodeId>,
 }
@@ -318,7 +319,7 @@ fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, u
         }
         if !is_kept && !shared.sessions.is_lost(node) {
             let (shared, spec) = (shared.clone(), info.spec.clone());
-            arbiter.spawn_fn(move || drop(actix_rt::spawn(sessions::open_dormant(shared, spec))));
+            arbiter.spawn_fn(move || drop(spawn::local(sessions::open_dormant(shared, spec))));
             continue;
         }
         let first = !unconnected.contains_key(&node);
@@ -359,5 +360,5 @@ fn leads(shared: &NodeShared) -> bool {
 /// Connects to another node. After an error, the next check tries again.
 fn call(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, info: &NodeInfo) {
     let (shared, spec) = (shared.clone(), info.spec.clone());
-    arbiter.spawn_fn(move || drop(actix_rt::spawn(sessions::open(shared, spec))));
+    arbiter.spawn_fn(move || drop(spawn::local(sessions::open(shared, spec))));
 }

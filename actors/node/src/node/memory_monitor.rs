@@ -8,13 +8,13 @@
 
 pub(super) mod core;
 
-use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 use actinic_gcs::WorkerId;
 
 use self::core::{Candidate, MemoryCore};
 use super::NodeShared;
-use crate::{node::worker_pool::WorkerPoolEvent, store::machine_memory::tightest};
+use crate::{node::worker_pool::WorkerPoolEvent, sorted::SortedMap, store::machine_memory::tightest};
 
 /// Interval between measurements.
 const LOOK: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
             continue;
         }
         let Some((leases, processes)) = shared.addresses.workers().await else { return };
-        let mut serving: BTreeMap<WorkerId, _> =
+        let mut serving: SortedMap<WorkerId, _> =
             leases.into_iter().map(|served| (served.worker.worker, served)).collect();
         let candidates = processes
             .into_iter()

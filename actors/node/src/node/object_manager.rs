@@ -29,7 +29,6 @@ mod pulls;
 pub mod transfer;
 
 use std::{
-    collections::BTreeMap,
     sync::{atomic::Ordering, Arc},
     time::Duration,
 };
@@ -57,6 +56,8 @@ use crate::{
         objects::{GrantedReservation, ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
         Adoption, DrainMessage, NodeToNode, NodeToWorker, ProcessId, StoredId,
     },
+    sorted::SortedMap,
+    spawn,
     store::{
         maintenance::StoreMaintenance, Location, ObjectStore, ObjectWriter, Reservation, SharedView, StoreConfig,
         StoreError,
@@ -93,11 +94,11 @@ pub struct ObjectManager {
     effects: EffectQueue<Effect>,
     intake: BandwidthMeter,
     /// Reservations that processes are writing.
-    rooms: BTreeMap<StoredId, Reservation>,
-    views: BTreeMap<(StoredId, Reader), Vec<SharedView>>,
+    rooms: SortedMap<StoredId, Reservation>,
+    views: SortedMap<(StoredId, Reader), Vec<SharedView>>,
     loans: SharedMappings,
     /// Reservations that pulls are writing.
-    fillings: BTreeMap<StoredId, Arc<ObjectWriter>>,
+    fillings: SortedMap<StoredId, Arc<ObjectWriter>>,
     connections: TransferConnections,
     served: Arc<Served>,
     reserving: WaitingReservations,
@@ -129,10 +130,10 @@ impl ObjectManager {
             gathers,
             effects: EffectQueue::default(),
             intake: BandwidthMeter::default(),
-            rooms: BTreeMap::new(),
-            views: BTreeMap::new(),
+            rooms: SortedMap::new(),
+            views: SortedMap::new(),
             loans: SharedMappings::default(),
-            fillings: BTreeMap::new(),
+            fillings: SortedMap::new(),
             connections: TransferConnections::default(),
             served: Arc::default(),
             reserving: WaitingReservations::default(),
@@ -278,7 +279,7 @@ impl ObjectManager {
             effects.into_iter().for_each(|effect| self.carry_out_object(effect, ctx));
         }
         let (store, me) = (self.store.clone(), ctx.address());
-        actix_rt::task::spawn_blocking(move || {
+        spawn::blocking(move || {
             let room = match requester {
                 For::Process(..) => store.room_or_file(bytes),
                 For::Pull(..) => store.room_for_transfer(bytes),
@@ -388,7 +389,7 @@ impl ObjectManager {
             return self.viewed(ViewFound { stored, reader, request, view: Ok(view) }, ctx);
         }
         let me = ctx.address();
-        actix_rt::task::spawn_blocking(move || {
+        spawn::blocking(move || {
             let view = sealed.view().map_err(|error| sentence(&error));
             me.do_send(ViewFound { stored, reader, request, view });
         });

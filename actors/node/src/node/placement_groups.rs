@@ -23,10 +23,7 @@
 mod moves;
 mod notices;
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::cmp::Reverse;
 
 use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, Quantity, ResourceSet};
 
@@ -39,6 +36,7 @@ use crate::{
         placement_groups::{GroupJob, PlacementGroupMessage, PlacementGroupUpdate, Requester, Site},
         JobShare, NodeLoad, ProcessId,
     },
+    sorted::{OrderBy, SortedMap, SortedSet},
 };
 
 /// Placement groups created on one node.
@@ -140,8 +138,8 @@ fn subtract(from: &mut ResourceSet, held: &ResourceSet) {
 /// An attempt in progress.
 struct Attempt {
     round: u64,
-    at: BTreeMap<usize, NodeId>,
-    unanswered: BTreeSet<NodeId>,
+    at: SortedMap<usize, NodeId>,
+    unanswered: SortedSet<NodeId>,
     until: Millis,
 }
 
@@ -152,7 +150,7 @@ struct Group {
     bundles: Vec<ResourceSet>,
     at: Vec<Option<NodeId>>,
     /// The indices of the bundles on drained nodes.
-    leaving: BTreeSet<usize>,
+    leaving: SortedSet<usize>,
     attempt: Option<Attempt>,
     /// Time of the next attempt.
     next: Millis,
@@ -182,7 +180,7 @@ impl Group {
     }
 
     /// Chooses a node for each missing bundle, and allocates the bundles in `nodes`.
-    fn plan(&self, nodes: &mut BTreeMap<NodeId, NodeResources>) -> Option<Vec<(usize, NodeId)>> {
+    fn plan(&self, nodes: &mut SortedMap<NodeId, NodeResources>) -> Option<Vec<(usize, NodeId)>> {
         let missing: Vec<_> = self.missing().into_iter().map(|index| (index, &self.bundles[index])).collect();
         plan_bundles(nodes, self.strategy, &missing, &self.staying())
     }
@@ -193,7 +191,7 @@ impl Group {
     }
 
     /// Allocates the bundles that nodes have yet to reserve. The reported resources do not include them.
-    fn allocate_requested(&self, nodes: &mut BTreeMap<NodeId, NodeResources>) {
+    fn allocate_requested(&self, nodes: &mut SortedMap<NodeId, NodeResources>) {
         let Some(attempt) = self.attempt.as_ref().filter(|_| self.keeps_turn()) else { return };
         for (index, node) in attempt.at.iter().filter(|(_, node)| attempt.unanswered.contains(node)) {
             if let Some(free) = nodes.get_mut(node) {
@@ -215,8 +213,8 @@ impl Group {
 
 pub struct PlacementGroupCore {
     node: NodeId,
-    groups: BTreeMap<PlacementGroupId, Group>,
-    draining: BTreeSet<NodeId>,
+    groups: SortedMap<PlacementGroupId, Group>,
+    draining: SortedSet<NodeId>,
     round: u64,
     /// How many further reports of freed resources cause an early pass. Each bundle of a removed group permits two.
     early_passes: usize,
@@ -225,7 +223,7 @@ pub struct PlacementGroupCore {
 impl PlacementGroupCore {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        Self { node, groups: BTreeMap::new(), draining: BTreeSet::new(), round: 0, early_passes: 0 }
+        Self { node, groups: SortedMap::new(), draining: SortedSet::new(), round: 0, early_passes: 0 }
     }
 
     // --- events ----------------------------------------------------------------------------------------------------
@@ -256,7 +254,7 @@ impl PlacementGroupCore {
             is_detached: false,
             bundles,
             at,
-            leaving: BTreeSet::new(),
+            leaving: SortedSet::new(),
             attempt: None,
             next: Millis(0),
             refusals: 0,
@@ -306,7 +304,7 @@ impl PlacementGroupCore {
         let Some(left) = self.early_passes.checked_sub(1) else { return };
         self.early_passes = left;
         let mut waiting: Vec<_> = self.groups.values_mut().filter(|group| !group.is_settled()).collect();
-        waiting.sort_unstable_by_key(|group| group.age);
+        waiting.order_by_key(|group| group.age);
         waiting.into_iter().take(EARLY_MAX).for_each(|group| group.next = Millis(0));
     }
 
@@ -382,7 +380,7 @@ impl PlacementGroupCore {
             return;
         }
         let Some(attempt) = group.attempt.take() else { return };
-        let nodes: BTreeSet<NodeId> = attempt.at.values().copied().collect();
+        let nodes: SortedSet<NodeId> = attempt.at.values().copied().collect();
         effects
             .extend(nodes.into_iter().map(|node| PlacementGroupEffect::Send(node, PlacementGroupMessage::Commit(id))));
         let replace = |(index, node): (usize, NodeId)| Some((index, group.at[index].replace(node)?));
@@ -405,7 +403,7 @@ impl PlacementGroupCore {
     pub fn pass(
         &mut self,
         now: Millis,
-        nodes: impl FnOnce() -> BTreeMap<NodeId, ReportedResources>,
+        nodes: impl FnOnce() -> SortedMap<NodeId, ReportedResources>,
         effects: &mut Vec<PlacementGroupEffect>,
     ) {
         for (id, group) in &mut self.groups {
@@ -422,10 +420,10 @@ impl PlacementGroupCore {
         for (_, known) in reported.iter_mut().filter(|(node, _)| self.draining.contains(node)) {
             *known = ReportedResources { total: known.total.clone(), ..ReportedResources::default() };
         }
-        let mut nodes: BTreeMap<NodeId, NodeResources> =
+        let mut nodes: SortedMap<NodeId, NodeResources> =
             reported.iter().map(|(node, known)| (*node, NodeResources::new(known.free.clone()))).collect();
         self.groups.values().for_each(|group| group.allocate_requested(&mut nodes));
-        let mut notices: BTreeMap<JobId, JobNotices> = BTreeMap::new();
+        let mut notices: SortedMap<JobId, JobNotices> = SortedMap::new();
         for id in candidates {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             self.round += 1;
@@ -450,14 +448,14 @@ impl PlacementGroupCore {
     /// The groups to try: those that are due, and earlier ones that these could overtake. Within a priority, a group is the earlier
     /// the fewer bundles of its job are placed or older, relative to the weight.
     fn candidates(&self, now: Millis) -> Vec<PlacementGroupId> {
-        let (mut by_age, mut bundles) = (Vec::new(), BTreeMap::<JobId, u64>::new());
+        let (mut by_age, mut bundles) = (Vec::new(), SortedMap::<JobId, u64>::new());
         for (id, group) in &self.groups {
             match group.is_settled() || group.attempt.is_some() {
                 true => *bundles.entry(group.asker.job.id).or_default() += group.at.len() as u64,
                 false => by_age.push((*id, group)),
             }
         }
-        by_age.sort_unstable_by_key(|(_, group)| group.age);
+        by_age.order_by_key(|(_, group)| group.age);
         let waiting = by_age.into_iter().map(|(id, group)| {
             let JobShare { priority, weight } = group.asker.job.share;
             let before = bundles.entry(group.asker.job.id).or_default();
@@ -466,7 +464,7 @@ impl PlacementGroupCore {
             ((Reverse(priority), turn, group.age), id, now >= group.next)
         });
         let mut waiting: Vec<_> = waiting.collect();
-        waiting.sort_unstable();
+        waiting.order();
         let count = waiting.iter().rposition(|(_, _, due)| *due).map_or(0, |last| last + 1);
         let mut early = 0;
         waiting.truncate(count);
@@ -544,10 +542,10 @@ fn try_group(
     id: PlacementGroupId,
     group: &mut Group,
     round: u64,
-    nodes: &mut BTreeMap<NodeId, NodeResources>,
+    nodes: &mut SortedMap<NodeId, NodeResources>,
     effects: &mut Vec<PlacementGroupEffect>,
 ) {
-    let plan_on = |nodes: &mut BTreeMap<_, _>| {
+    let plan_on = |nodes: &mut SortedMap<_, _>| {
         if group.keeps_turn() {
             group.plan(nodes)
         } else {
@@ -561,8 +559,8 @@ fn try_group(
         plan
     });
     let Some(plan) = elsewhere.or_else(|| plan_on(nodes)) else { return };
-    let at: BTreeMap<usize, NodeId> = plan.iter().copied().collect();
-    let unanswered: BTreeSet<NodeId> = at.values().copied().collect();
+    let at: SortedMap<usize, NodeId> = plan.iter().copied().collect();
+    let unanswered: SortedSet<NodeId> = at.values().copied().collect();
     for node in &unanswered {
         // In the order of the plan, since it decides which fractions share a GPU.
         let here = plan.iter().filter(|(_, at)| at == node);
@@ -574,7 +572,7 @@ fn try_group(
 }
 
 /// The notification of the owner, if the group would not be placed even on idle nodes.
-fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &BTreeMap<NodeId, ReportedResources>) -> Option<String> {
+fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &SortedMap<NodeId, ReportedResources>) -> Option<String> {
     let idle = nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.total.clone())));
     let why = match check_fit(idle, group.strategy, group.bundles.iter()).err()? {
         why @ GroupInfeasible::NoArrangementFound => why.to_string(),
@@ -585,7 +583,7 @@ fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &BTreeMap<NodeId, Rep
          suitable nodes join",
         group.strategy,
         list_first(group.bundles.iter().map(ToString::to_string)),
-        list_first(nodes.values().map(|known| known.total.to_string())),
+        list_first(Vec::from_iter(nodes.values()).into_iter().map(|known| known.total.to_string())),
     ))
 }
 
@@ -618,7 +616,7 @@ fn release(
     bundles: impl Iterator<Item = (usize, NodeId)>,
     effects: &mut Vec<PlacementGroupEffect>,
 ) {
-    let mut by_node: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
+    let mut by_node: SortedMap<NodeId, Vec<u32>> = SortedMap::new();
     bundles.for_each(|(index, node)| by_node.entry(node).or_default().push(index as u32));
     effects.extend(
         by_node

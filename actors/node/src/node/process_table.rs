@@ -1,11 +1,8 @@
 //! The processes of a node: its workers, and the drivers that are connected to it.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        atomic::{AtomicU32, Ordering},
-        Arc,
-    },
+use std::sync::{
+    atomic::{AtomicU32, Ordering},
+    Arc,
 };
 
 use actinic_gcs::{JobId, NodeId, WorkerId};
@@ -15,6 +12,7 @@ use super::cgroups::Cgroups;
 use crate::{
     protocol::{run_dir::NodeRunDir, Endpoints, JobCode, NodeToNode, ProcessId},
     recent::Recent,
+    sorted::SortedMap,
 };
 
 pub(super) struct ProcessTable {
@@ -25,9 +23,9 @@ pub(super) struct ProcessTable {
     host: Option<String>,
     /// `None` if resources are only counted.
     pub(super) cgroups: Option<Cgroups>,
-    codes: RwLock<BTreeMap<WorkerId, Arc<JobCode>>>,
+    codes: RwLock<SortedMap<WorkerId, Arc<JobCode>>>,
     /// Addresses at which workers accept connections from other machines.
-    addresses: RwLock<BTreeMap<WorkerId, String>>,
+    addresses: RwLock<SortedMap<WorkerId, String>>,
     next_driver: AtomicU32,
     workers: AtomicU32,
     /// The latest jobs that have ended with their driver on this node.

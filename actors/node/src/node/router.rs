@@ -15,7 +15,7 @@
 pub mod core;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     sync::{Arc, OnceLock},
 };
 
@@ -33,6 +33,7 @@ use crate::{
         objects::{ObjectMessage, ObjectUpdate},
         NodeToNode, NodeToWorker, ProcessId,
     },
+    sorted::SortedMap,
 };
 
 /// The number of ended processes that the first use of a session reports.
@@ -42,15 +43,15 @@ const ENDS_MAX: usize = 1_024;
 #[derive(Default)]
 struct UnusedSessions {
     /// The drop of a sender signals the first message.
-    nodes: BTreeMap<NodeId, Option<oneshot::Sender<()>>>,
+    nodes: SortedMap<NodeId, Option<oneshot::Sender<()>>>,
     ends: VecDeque<NodeToNode>,
 }
 
 /// The connections of a node.
 pub struct Router {
     pub node: NodeId,
-    processes: RwLock<BTreeMap<WorkerId, FrameSender>>,
-    nodes: RwLock<BTreeMap<NodeId, FrameSender>>,
+    processes: RwLock<SortedMap<WorkerId, FrameSender>>,
+    nodes: RwLock<SortedMap<NodeId, FrameSender>>,
     unused: Mutex<UnusedSessions>,
     losses: RwLock<UnconfirmedLosses>,
     manager: OnceLock<Box<dyn Fn(NodeToWorker) + Send + Sync>>,

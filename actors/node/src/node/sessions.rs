@@ -16,7 +16,6 @@
 mod core;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     io,
     sync::Arc,
     time::{Duration, Instant},
@@ -48,6 +47,8 @@ use crate::{
         NetError,
     },
     protocol::{NodeToNode, NodeToWorker},
+    sorted::{SortedMap, SortedSet},
+    spawn,
 };
 
 /// The reason why the session with a node has ended that was stopped.
@@ -85,9 +86,9 @@ struct OpenSession {
 #[derive(Default)]
 struct SessionTable {
     core: NodeSessionsCore,
-    open: BTreeMap<NodeId, OpenSession>,
+    open: SortedMap<NodeId, OpenSession>,
     /// Nodes to which the first connection of a session is being opened.
-    connecting: BTreeSet<NodeId>,
+    connecting: SortedSet<NodeId>,
 }
 
 impl SessionTable {
@@ -127,7 +128,7 @@ impl NodeSessions {
         }
     }
 
-    pub(super) fn on_declared_dead(&self, nodes: &BTreeSet<NodeId>) {
+    pub(super) fn on_declared_dead(&self, nodes: &SortedSet<NodeId>) {
         let mut table = self.0.lock();
         for node in nodes {
             table.core.on_declared_dead(*node);
@@ -177,7 +178,7 @@ pub(super) async fn open_dormant(shared: Arc<NodeShared>, other: NodeSpec) {
         _ = first_use => SessionStep::Wake,
         step = steps.recv() => step.unwrap_or_else(closed_here),
     };
-    actix_rt::spawn(NodeSession::new(shared, other, 0, steps, handler).run(step));
+    spawn::local(NodeSession::new(shared, other, 0, steps, handler).run(step));
 }
 
 /// Another node has connected.
@@ -205,15 +206,13 @@ fn on_connection(shared: &Arc<NodeShared>, other: NodeSpec, number: u64, stream:
             let steps = table.insert(other.id, true);
             drop(table);
             let handler = dispatch::add_node(shared, other.clone());
-            actix_rt::spawn(
-                NodeSession::new(shared.clone(), other, number, steps, handler).run(SessionStep::Use(stream)),
-            );
+            spawn::local(NodeSession::new(shared.clone(), other, number, steps, handler).run(SessionStep::Use(stream)));
         }
     }
 }
 
 fn reset(mut stream: Stream) {
-    actix_rt::spawn(timeout(CONNECT_MAX, async move {
+    spawn::local(timeout(CONNECT_MAX, async move {
         stream.write_all(RESET).await?;
         stream.flush().await?;
         // If the socket were closed with unread input, the system could discard the reset.

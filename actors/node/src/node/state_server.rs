@@ -8,7 +8,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, BTreeSet},
     fmt,
     rc::Rc,
     sync::{
@@ -36,6 +35,8 @@ use tokio::{
 use super::{actor_manager::ActorManagerEvent, NodeShared};
 use crate::{
     protocol::{ActorRequest, NodeToNode, NodeToWorker, ProcessId, StateMessage, WorkerOutput},
+    sorted::{SortedMap, SortedSet},
+    spawn,
     state::{
         archive::ArchiveWriter,
         demand::NodeDemand,
@@ -152,9 +153,9 @@ struct ServerState {
     /// The records of drained nodes. They are in the files and the counters of those.
     inherited: RefCell<History>,
     archive: RefCell<Option<ArchiveWriter>>,
-    open: RefCell<BTreeMap<u64, Answers>>,
+    open: RefCell<SortedMap<u64, Answers>>,
     requests: Cell<u64>,
-    drivers: RefCell<BTreeMap<WorkerId, Option<i32>>>,
+    drivers: RefCell<SortedMap<WorkerId, Option<i32>>>,
     /// The number and the time of the last line of output.
     last_line: Cell<(u64, u64)>,
     /// Whether the tables are being saved, and whether they must be saved again afterwards.
@@ -206,7 +207,7 @@ impl Handler<StateEvent> for StateServer {
                 state.open.borrow().get(&number).map(|answers| answers.send((from, Some(report))));
             }
             StateEvent::Received(Reporter::Node(node), StateMessage::Request { number, want }) => {
-                actix_rt::spawn(async move {
+                spawn::local(async move {
                     let Some(want) = Want::decode(&want) else { return };
                     let report = state.node_report(&want).await.encode();
                     state.shared.router.to_node(node, &NodeToNode::State(StateMessage::Report { number, report }));
@@ -216,13 +217,13 @@ impl Handler<StateEvent> for StateServer {
             StateEvent::Output(job, output) => state.add_output(job.origin(), &output),
             StateEvent::DriverStarted(driver, pid) => {
                 state.drivers.borrow_mut().insert(driver, pid);
-                actix_rt::spawn(state.save_soon());
+                spawn::local(state.save_soon());
             }
             StateEvent::Ended(reporter) => {
                 state.open.borrow().values().for_each(|answers| _ = answers.send((reporter, None)));
                 if matches!(reporter, Reporter::Process(process) if state.drivers.borrow_mut().remove(&process.worker).is_some())
                 {
-                    actix_rt::spawn(state.save_soon());
+                    spawn::local(state.save_soon());
                 }
             }
             StateEvent::WorkerDied(worker, reason) => {
@@ -342,7 +343,7 @@ impl ServerState {
 
     async fn read_gcs(&self, with_actors: bool) -> Result<GcsRows, String> {
         let shared = self.shared.clone();
-        let read = actix_rt::task::spawn_blocking(move || GcsRows::read(&shared.gcs, with_actors));
+        let read = spawn::blocking(move || GcsRows::read(&shared.gcs, with_actors));
         match timeout(GCS_WAIT_MAX, read).await {
             Ok(Ok(rows)) => rows.map_err(|error| error.to_string()),
             _ => Err("a majority of its replicas may be down".to_owned()),
@@ -352,14 +353,14 @@ impl ServerState {
     /// Sends a request to each reporter, and merges the answers. Also returns the reporters that have not answered in time.
     async fn gather(
         &self,
-        mut missing: BTreeSet<Reporter>,
+        mut missing: SortedSet<Reporter>,
         want: &Want,
         within: Duration,
-    ) -> (Report, BTreeSet<Reporter>) {
+    ) -> (Report, SortedSet<Reporter>) {
         if self.open.borrow().len() >= OPEN_REQUESTS_MAX {
             return (
                 Report::warning(format!("node {} has too many open requests", self.shared.spec.id.short())),
-                BTreeSet::new(),
+                SortedSet::new(),
             );
         }
         let (number, (answers, mut received)) =
@@ -469,7 +470,7 @@ impl ServerState {
                 false
             }
             Want::StopNode(node) if node == shared.spec.id => {
-                actix_rt::spawn(async move {
+                spawn::local(async move {
                     // The answer leaves first.
                     sleep(Duration::from_millis(100)).await;
                     shared.lifecycle.stop();
@@ -483,7 +484,7 @@ impl ServerState {
                 let Some(pid) = self.drivers.borrow()[&driver].and_then(Pid::from_raw) else { return false };
                 shared.gcs.job_finished(job, JobOutcome::Stopped);
                 let _ = kill_process(pid, Signal::TERM);
-                actix_rt::spawn(async move {
+                spawn::local(async move {
                     sleep(STOP_GRACE).await;
                     // While the connection is open, the process id is still that of the driver.
                     if shared.router.has_process(driver) {
@@ -496,9 +497,9 @@ impl ServerState {
         }
     }
 
-    async fn add_usage(&self, report: &mut Report, missing: BTreeSet<Reporter>) {
+    async fn add_usage(&self, report: &mut Report, missing: SortedSet<Reporter>) {
         let (shared, node) = (self.shared.clone(), self.shared.spec.id);
-        let mut pids: BTreeMap<WorkerId, u32> =
+        let mut pids: SortedMap<WorkerId, u32> =
             shared.addresses.workers().await.into_iter().flat_map(|(_, pids)| pids).collect();
         pids.extend(self.drivers.borrow().iter().filter_map(|(driver, pid)| Some((*driver, (*pid)? as u32))));
         for reporter in missing {
@@ -525,7 +526,7 @@ impl ServerState {
             waiting: waiting.take(20).collect(),
             demand: None,
         });
-        let replicas = actix_rt::task::spawn_blocking(move || {
+        let replicas = spawn::blocking(move || {
             let (server, shards) = (shared.replicas.server()?, shared.gcs_addresses().len());
             Some((0..shards).filter_map(|shard| shard_row(&shared, shard, &server.replica(shard)?)).collect())
         });

@@ -11,7 +11,6 @@ pub(super) mod table;
 pub mod upload;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     io,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
@@ -31,6 +30,7 @@ use self::core::RunnerView;
 use super::{worker_pool::WorkerPoolEvent, NodeShared};
 use crate::{
     protocol::{ClassSpec, ExecutableHash, JobCode, JobShare, ProcessId},
+    sorted::{SortedMap, SortedSet},
     state::{
         now_us,
         submission::{Submission, SubmissionState},
@@ -59,7 +59,7 @@ struct Run {
 #[derive(Default)]
 pub(super) struct Submissions {
     runner: OnceLock<Addr<SubmissionRunner>>,
-    runs: Mutex<BTreeMap<u64, Arc<Run>>>,
+    runs: Mutex<SortedMap<u64, Arc<Run>>>,
     /// The unfinished records of the last pass.
     open: Mutex<Vec<Submission>>,
     is_pass_due: AtomicBool,
@@ -139,13 +139,13 @@ impl Submissions {
 struct SubmissionRunner {
     shared: Arc<NodeShared>,
     /// The packages that the worker pool keeps for this runner.
-    kept: BTreeSet<ExecutableHash>,
+    kept: SortedSet<ExecutableHash>,
 }
 
 /// Starts the runner, and returns its thread.
 pub(super) fn start(shared: &Arc<NodeShared>) -> Arbiter {
     let arbiter = Arbiter::new();
-    let runner = SubmissionRunner { shared: shared.clone(), kept: BTreeSet::new() };
+    let runner = SubmissionRunner { shared: shared.clone(), kept: SortedSet::new() };
     let _ = shared.submissions.runner.set(SubmissionRunner::start_in_arbiter(&arbiter.handle(), |_| runner));
     let weak = Arc::downgrade(shared);
     shared.gcs.subscribe(table::changes(), move |_| weak.upgrade().iter().for_each(|shared| shared.submissions.wake()));
@@ -183,9 +183,9 @@ impl SubmissionRunner {
         let shared = &self.shared;
         let named = open.iter().flat_map(|record| record.holders.iter().chain(&record.node).chain(&record.spec.home));
         let living = shared.cluster_view();
-        let mut dead = BTreeSet::new();
-        let mut left = BTreeSet::new();
-        for node in named.copied().collect::<BTreeSet<NodeId>>() {
+        let mut dead = SortedSet::new();
+        let mut left = SortedSet::new();
+        for node in named.copied().collect::<SortedSet<NodeId>>() {
             // The list may lack a node that has just joined.
             if living.nodes.binary_search_by_key(&node, |info| info.spec.id).is_ok() {
                 continue;

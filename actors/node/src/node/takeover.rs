@@ -36,6 +36,8 @@ use crate::{
     gcs::client::GcsError,
     net::frame::decode,
     protocol::{ActorRequest, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId},
+    sorted::OrderBy,
+    spawn,
 };
 
 #[derive(Message)]
@@ -80,7 +82,7 @@ impl Takeover {
         if let Some(pass) = self.core.begin_pass(now) {
             let shared = self.shared.clone();
             // Requests to the control store block their thread.
-            let answers = actix_rt::task::spawn_blocking(move || run_pass(&shared, &pass));
+            let answers = spawn::blocking(move || run_pass(&shared, &pass));
             ctx.spawn(answers.into_actor(self).map(|answers, this, ctx| {
                 this.on_answers(answers.unwrap_or_default());
                 this.advance(ctx);
@@ -146,7 +148,7 @@ fn carry_out(shared: &NodeShared, effect: TakeoverEffect) {
 /// The living nodes, the oldest first.
 fn alive(shared: &NodeShared) -> Vec<NodeId> {
     let mut nodes: Vec<_> = shared.cluster_view().nodes.iter().map(|info| (info.registered_at, info.spec.id)).collect();
-    nodes.sort_unstable();
+    nodes.order();
     nodes.into_iter().map(|(_, node)| node).collect()
 }
 

@@ -29,6 +29,7 @@ use crate::{
         stream::Stream,
     },
     protocol::{ClusterStatus, DrainMessage},
+    spawn,
     state::submission::{LogPart, LogStart, Submission, SubmissionRequest},
 };
 
@@ -97,7 +98,7 @@ impl Read for UploadReader<'_> {
 /// Opens the socket for tools of this machine.
 pub(super) fn open(shared: Arc<NodeShared>) -> io::Result<()> {
     let listener = UnixListener::bind(shared.folder.path().join(SOCKET))?;
-    actix_rt::spawn(async move {
+    spawn::local(async move {
         loop {
             match listener.accept().await.and_then(|(stream, _)| stream.into_std()) {
                 Ok(stream) => in_thread(shared.clone(), move || {

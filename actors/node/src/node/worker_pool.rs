@@ -12,7 +12,6 @@ mod output;
 mod start;
 
 use std::{
-    collections::{btree_map::Entry, BTreeMap, BTreeSet},
     os::{fd::OwnedFd, unix::process::ExitStatusExt},
     process::ExitStatus,
     sync::Arc,
@@ -31,7 +30,11 @@ use super::{
     executables::IncomingExecutable, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
     state_server::StateEvent, NodeShared,
 };
-use crate::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId, SpreadMessage};
+use crate::{
+    protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId, SpreadMessage},
+    sorted::{Entry, SortedMap, SortedSet},
+    spawn,
+};
 
 /// Interval between checks for idle workers.
 const LOOK: Duration = Duration::from_secs(1);
@@ -58,7 +61,7 @@ pub enum WorkerPoolEvent {
     /// Another node disconnected.
     NodeDied(NodeId),
     /// The nodes that are alive, including this one.
-    Alive(BTreeSet<NodeId>),
+    Alive(SortedSet<NodeId>),
     /// A detached actor needs this executable from now on.
     Keep(Box<JobCode>),
     /// A detached actor with this executable has ended.
@@ -110,21 +113,22 @@ pub struct WorkerPool {
     shared: Arc<NodeShared>,
     core: WorkerPoolCore,
     effects: Vec<WorkerPoolEffect>,
-    running: BTreeMap<WorkerId, Running>,
-    pipes: BTreeMap<WorkerId, Pipes>,
+    running: SortedMap<WorkerId, Running>,
+    pipes: SortedMap<WorkerId, Pipes>,
     /// Killed workers that have not ended yet, with the reason.
-    killed: BTreeMap<WorkerId, String>,
+    killed: SortedMap<WorkerId, String>,
     /// Workers that were told to exit, since they are no longer needed.
-    stopped: BTreeSet<WorkerId>,
+    stopped: SortedSet<WorkerId>,
     exits: Exits,
     /// Partially received executables.
-    arriving: BTreeMap<ExecutableHash, IncomingExecutable>,
+    arriving: SortedMap<ExecutableHash, IncomingExecutable>,
 }
 
 impl WorkerPool {
     #[must_use]
     pub fn new(shared: Arc<NodeShared>, idle_max: Duration, actor_processes: Option<usize>) -> Self {
-        let (running, pipes, killed, arriving) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (running, pipes, killed, arriving) =
+            (SortedMap::new(), SortedMap::new(), SortedMap::new(), SortedMap::new());
         let cpus = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
         let core = WorkerPoolCore::new(shared.spec.id)
             .with_hosts_max(cpus)
@@ -137,7 +141,7 @@ impl WorkerPool {
             running,
             pipes,
             killed,
-            stopped: BTreeSet::new(),
+            stopped: SortedSet::new(),
             exits: Exits::default(),
             arriving,
         }
@@ -219,7 +223,7 @@ impl WorkerPool {
                 }
                 self.pipes.insert(worker, Pipes { driver, pipes });
                 let (node, job) = (self.shared.clone(), code.job);
-                actix_rt::spawn(async move {
+                spawn::local(async move {
                     let how = start::attend(child, log_label, stopped, &node, worker, (driver, job)).await;
                     me.do_send(Exited { worker, how });
                 });
@@ -237,7 +241,7 @@ impl WorkerPool {
         let of_driver = self.pipes.values().filter(|of| of.driver == driver);
         let pipes = of_driver.flat_map(|of| &of.pipes).filter_map(|pipe| pipe.try_clone().ok()).collect();
         let shared = self.shared.clone();
-        actix_rt::spawn(async move {
+        spawn::local(async move {
             output::until_empty(pipes).await;
             shared.router.to_process(driver, NodeToWorker::LogsFlushed { by: shared.spec.id, others });
         });
@@ -375,7 +379,7 @@ impl Handler<Exited> for WorkerPool {
             self.shared.addresses.state(StateEvent::WorkerDied(process, reason.clone()));
         }
         // A killed process leaves its shared memory behind.
-        actix_rt::task::spawn_blocking(crate::store::reclaim);
+        spawn::blocking(crate::store::reclaim);
         self.core.on_exit(worker, &reason, &mut self.effects);
         match self.exits.on_exit(worker, reason, self.shared.router.has_process(worker)) {
             Some(reason) => self.shared.process_died(ProcessId { node: self.shared.spec.id, worker }, &reason),

@@ -53,6 +53,7 @@ pub(crate) use self::recover::close_previous_run;
 pub use self::recover::FolderError;
 pub use self::{
     actor::GcsClient,
+    actor_states::DEAD_LEN_MAX,
     port::{GcsPort, OnChange, Pending},
 };
 

@@ -10,7 +10,6 @@ mod conversation;
 mod core;
 
 use std::{
-    collections::BTreeMap,
     rc::Rc,
     sync::{mpsc, Arc},
     time::{Duration, Instant},
@@ -33,6 +32,8 @@ use crate::{
         frame_writer::{FrameWriter, WriteError},
         handshake, Membership, NetError,
     },
+    sorted::SortedMap,
+    spawn,
 };
 
 /// Limit of the unsent bytes.
@@ -90,7 +91,7 @@ pub struct ShardLink {
     effects: Vec<LinkEffect>,
     answers: Option<Recipient<Answers>>,
     /// By attempt: the connection to the leader, and that of a search.
-    lines: BTreeMap<u64, ReplicaConnection>,
+    lines: SortedMap<u64, ReplicaConnection>,
     timer: Option<(Millis, SpawnHandle)>,
     failure: Option<NetError>,
 }
@@ -110,7 +111,7 @@ impl ShardLink {
             began: Instant::now(),
             effects: Vec::new(),
             answers: None,
-            lines: BTreeMap::new(),
+            lines: SortedMap::new(),
             timer: None,
             failure: None,
         }
@@ -147,7 +148,7 @@ impl ShardLink {
     fn find_addresses(&mut self, ctx: &mut Context<Self>) {
         // Taken, so that one request runs at a time.
         let Some(find) = self.setup.on_demand.take() else { return };
-        let found = actix_rt::task::spawn_blocking(move || (find(), find));
+        let found = spawn::blocking(move || (find(), find));
         ctx.spawn(found.into_actor(self).map(|found, this, ctx| {
             let Ok((addresses, find)) = found else { return };
             this.core.on_addresses(addresses);

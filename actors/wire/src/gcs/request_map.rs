@@ -57,16 +57,16 @@ impl<V> RequestMap<V> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
 
     use proptest::prelude::*;
 
     use super::*;
+    use crate::sorted::SortedMap;
 
     proptest! {
         #[test]
         fn it_behaves_like_an_ordered_map(steps in prop::collection::vec((0..12_u64, any::<Option<u8>>()), 0..60)) {
-            let (mut map, mut model) = (RequestMap::default(), BTreeMap::new());
+            let (mut map, mut model) = (RequestMap::default(), SortedMap::new());
             for (number, value) in steps {
                 match value {
                     Some(value) => _ = (map.insert(RequestId(number), value), model.insert(number, value)),

@@ -48,6 +48,7 @@ use crate::{
         GcsShard, ShardStore,
     },
     net::{is_beyond_loopback, rejection_log::RejectionLog, Membership, NetLimits, RejectedCaller, ServerError},
+    spawn,
 };
 
 /// Time limit for the transfer of the leadership.
@@ -231,7 +232,7 @@ impl GcsServer {
     {
         let (result, answer) = mpsc::sync_channel(1);
         self.system.arbiter().spawn_fn(move || {
-            actix_rt::spawn(async move { drop(result.send(make().await)) });
+            spawn::local(async move { drop(result.send(make().await)) });
         });
         answer.recv_timeout(ANSWER_MAX).ok()
     }

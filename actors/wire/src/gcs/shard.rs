@@ -15,7 +15,7 @@ mod clock;
 mod disk;
 mod error;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 #[cfg(feature = "rocksdb")]
 use actinic_gcs::store::{RocksOptions, StoreIdentity};
@@ -39,7 +39,10 @@ use super::client::messages::{
     AdminError, AnswerFrame, Answers, Ask, ChangeMembers, ClientGone, Frame, FromPeer, GetFailure, GetStatus, PeerGone,
     TransferLeadership,
 };
-use crate::ticks::{Ticking, Ticks};
+use crate::{
+    sorted::SortedMap,
+    ticks::{Ticking, Ticks},
+};
 
 /// The tick interval of a replica in a group: the leader sends heartbeats.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -106,7 +109,7 @@ pub struct GcsShard {
     clock: WallClock,
     core: Option<ReplicaCore>,
     disk: Option<Disk>,
-    clients: BTreeMap<ClientId, Recipient<Answers>>,
+    clients: SortedMap<ClientId, Recipient<Answers>>,
     effects: Vec<ReplicaEffect>,
     admin: Vec<oneshot::Sender<Result<(), AdminError>>>,
     ticks: Ticks,
@@ -120,7 +123,7 @@ pub struct GcsShard {
 }
 
 /// The answers of one activation, by client.
-type Outbox = BTreeMap<ClientId, Vec<AnswerFrame>>;
+type Outbox = SortedMap<ClientId, Vec<AnswerFrame>>;
 
 impl GcsShard {
     /// A replica that is not open yet.
@@ -131,7 +134,7 @@ impl GcsShard {
             clock: WallClock::new(),
             core: None,
             disk: None,
-            clients: BTreeMap::new(),
+            clients: SortedMap::new(),
             effects: Vec::new(),
             admin: Vec::new(),
             ticks: Ticks::default(),

@@ -7,13 +7,15 @@
 
 use std::{
     cell::RefCell,
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     future::Future,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     rc::Rc,
 };
 
 use tokio::task::AbortHandle;
+
+use crate::{sorted::SortedMap, spawn};
 
 /// Limit of pending handshakes for one listener.
 pub(crate) const CALLERS_MAX: usize = 256;
@@ -64,7 +66,7 @@ impl<C: Origin> PendingHandshakes<C> {
         let gone = self.make_room();
         self.number += 1;
         let (number, callers) = (self.number, self.callers.clone());
-        let task = actix_rt::spawn(async move {
+        let task = spawn::local(async move {
             handshake.await;
             let mut callers = callers.borrow_mut();
             if let Ok(at) = callers.binary_search_by_key(&number, |waiting| waiting.number) {
@@ -80,7 +82,7 @@ impl<C: Origin> PendingHandshakes<C> {
         if callers.len() < CALLERS_MAX {
             return None;
         }
-        let mut shares: BTreeMap<IpAddr, usize> = BTreeMap::new();
+        let mut shares: SortedMap<IpAddr, usize> = SortedMap::new();
         callers.iter().for_each(|waiting| *shares.entry(waiting.caller.origin()).or_default() += 1);
         let largest = shares.values().copied().max()?;
         let oldest = callers.iter().position(|waiting| shares[&waiting.caller.origin()] == largest)?;

@@ -181,8 +181,9 @@ impl Tls {
     }
 
     /// The configurations for callers and listeners, for tests. There is none for listeners without a certificate.
-    #[cfg(test)]
-    pub(crate) fn configs(&self) -> Option<(Arc<ClientConfig>, Option<Arc<ServerConfig>>)> {
+    #[doc(hidden)] // For tests.
+    #[must_use]
+    pub fn configs(&self) -> Option<(Arc<ClientConfig>, Option<Arc<ServerConfig>>)> {
         let inside = self.0.as_ref()?;
         let server = inside.acceptor.as_ref().map(|acceptor| acceptor.config().clone());
         Some((inside.connector.config().clone(), server))

@@ -21,7 +21,7 @@ use actinic_gcs::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::environment::variable;
+use crate::{environment::variable, sorted::OrderBy};
 
 /// Environment variable with the path of the run directory.
 pub const RUN_FOLDER: &str = "ACTINIC_RUN_DIR";
@@ -230,7 +230,7 @@ pub fn find() -> io::Result<Vec<Found>> {
             found.push(Found { card, path });
         }
     }
-    found.sort_by_key(|found| (!found.card.is_head, found.card.pid));
+    found.order_by_key(|found| (!found.card.is_head, found.card.pid));
     Ok(found)
 }
 

@@ -7,6 +7,8 @@ use std::collections::{btree_map::Entry, BTreeMap};
 use actinic_gcs::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::sorted::OrderBy;
+
 /// Only the nodes with the most input bytes are listed.
 pub const INPUT_NODES_MAX: usize = 8;
 
@@ -29,9 +31,9 @@ impl InputBytes {
         let mut by_node: BTreeMap<NodeId, u64> = BTreeMap::new();
         on.into_iter().for_each(|(node, bytes)| *by_node.entry(node).or_insert(0) += bytes);
         let mut on: Vec<(NodeId, u64)> = by_node.into_iter().filter(|(_, bytes)| *bytes > 0).collect();
-        on.sort_by_key(|(node, bytes)| (u64::MAX - *bytes, *node));
+        on.order_by_key(|(node, bytes)| (u64::MAX - *bytes, *node));
         on.truncate(INPUT_NODES_MAX);
-        on.sort_unstable();
+        on.order();
         Self { total, on }
     }
 

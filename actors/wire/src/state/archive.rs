@@ -26,7 +26,7 @@ use super::{
     history::{Batch, History, NODE_TASKS_MAX},
     report::{GcsRows, Report, Want},
 };
-use crate::{format::FormatVersion, net::connection::read_frame, store::files};
+use crate::{format::FormatVersion, net::connection::read_frame, sorted::OrderBy, store::files};
 
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 pub const ENDED_MAX: usize = 8;
@@ -127,7 +127,7 @@ fn newest_first(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf>
     let wanted = entries.filter(|entry| is_wanted(&entry.file_name().to_string_lossy()));
     let mut all: Vec<(SystemTime, PathBuf)> =
         wanted.filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))).collect();
-    all.sort_by(|one, other| other.cmp(one));
+    all.order_by(|one, other| other.cmp(one));
     all.into_iter().map(|(_, path)| path).collect()
 }
 

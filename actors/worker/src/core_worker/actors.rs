@@ -55,6 +55,7 @@ use crate::{
         task::{Task, TaskEncoder, TaskHead},
         RemoteObject,
     },
+    sorted::SortedMap,
     supervision::Exit,
 };
 
@@ -78,9 +79,9 @@ pub type StateSaver = fn(Arc<dyn AnyActor>) -> Result<Parts, String>;
 #[derive(Default)]
 pub struct Classes {
     /// By constructor.
-    pub actors: std::collections::BTreeMap<FunctionId, ActorImporter>,
+    pub actors: SortedMap<FunctionId, ActorImporter>,
     /// By method.
-    pub methods: std::collections::BTreeMap<FunctionId, CallImporter>,
+    pub methods: SortedMap<FunctionId, CallImporter>,
     /// The function of direct calls to entities.
     pub direct: Option<(FunctionId, DirectImporter)>,
 }

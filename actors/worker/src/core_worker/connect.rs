@@ -1,7 +1,6 @@
 //! Finds a node on this machine and connects to it.
 
 use std::{
-    collections::BTreeSet,
     io::{self, Read},
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
@@ -21,6 +20,7 @@ use crate::{
         run_dir::{self, Found},
         Caller, ClusterStatus, Hello, HelloReply, NodeToWorker, StateMessage,
     },
+    sorted::{OrderBy, SortedSet},
     state::{Report, Want},
 };
 
@@ -207,7 +207,7 @@ pub fn node_of(address: &str) -> Result<Found, ConnectError> {
 /// first.
 fn choose(nodes: Vec<Found>, address: &str) -> Result<Vec<Found>, ConnectError> {
     let named = |found: &Found| address.split(',').any(|one| one.trim() == found.card.address);
-    let heads: BTreeSet<String> = nodes.iter().map(|found| found.card.head.clone()).collect();
+    let heads: SortedSet<String> = nodes.iter().map(|found| found.card.head.clone()).collect();
     let mut clusters = run_dir::clusters_at(nodes, address);
     // Nodes of an earlier cluster may still list the address.
     if let Some(at) = clusters.iter().position(|nodes| nodes.iter().any(named)) {
@@ -218,7 +218,7 @@ fn choose(nodes: Vec<Found>, address: &str) -> Result<Vec<Found>, ConnectError> 
         return Err(ConnectError::SeveralClusters { addresses: addresses.join(", ") });
     }
     if let Some(mut nodes) = clusters.pop() {
-        nodes.sort_by_key(|found| !named(found));
+        nodes.order_by_key(|found| !named(found));
         return Ok(nodes);
     }
     let here = match heads.is_empty() {

@@ -31,6 +31,8 @@ use crate::{
         StateMessage, WorkerToNode, WorkerToWorker,
     },
     runtime::{cancel, engine::Engine},
+    sorted::OrderBy,
+    spawn,
     state::Want,
 };
 
@@ -51,13 +53,13 @@ impl CoreWorker {
         }
         let _ = std::fs::remove_file(&self.link.hello.listen);
         match UnixListener::bind(&self.link.hello.listen) {
-            Ok(listener) => drop(actix_rt::spawn(listen(self.clone(), listener))),
+            Ok(listener) => drop(spawn::local(listen(self.clone(), listener))),
             // Other processes then send through the node.
             Err(error) => tracing::warn!(%error, "cannot open the socket for other processes"),
         }
         self.peers.open_listener();
         node.observer.start_timer();
-        actix_rt::spawn(tick(self.clone()));
+        spawn::local(tick(self.clone()));
     }
 
     /// Handles a message of another process, on any thread. It may drop the last reference to a user value, and that may panic.
@@ -188,7 +190,7 @@ impl CoreWorker {
         all.extend(self.submitter.workers_on(node));
         all.extend(self.values.references.processes_on(node));
         all.extend(self.runner.receiver.owners_on(node));
-        all.sort_unstable();
+        all.order();
         all.dedup();
         for process in all {
             self.on_end_reported(process, format!("its node was lost: {reason}"), true);

@@ -5,10 +5,7 @@
 //!
 //! Invariant: all processes remember the latest tasks only.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
-};
+use std::sync::{Arc, Weak};
 
 use actinic_gcs::TaskId;
 use parking_lot::Mutex;
@@ -23,6 +20,7 @@ use crate::{
         task::{Task, TaskState},
         task_registry::Children,
     },
+    sorted::SortedMap,
 };
 
 /// Number of ended tasks that are remembered.
@@ -96,7 +94,7 @@ impl ChildCancels {
 
     /// The owner of these tasks is lost. The owner of their parents is unknown here, so all peers are notified.
     pub(super) fn remember_orphans(&self, orphans: &[Arc<dyn Task>]) {
-        let mut by_parent: BTreeMap<TaskId, Children> = BTreeMap::new();
+        let mut by_parent: SortedMap<TaskId, Children> = SortedMap::new();
         for head in orphans.iter().map(|task| task.head()).filter(|head| head.state() == TaskState::Running) {
             by_parent.entry(head.parent).or_default().add(head.live());
         }

@@ -38,7 +38,6 @@ mod resubmission;
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicBool, Ordering},
         Arc, Weak,
@@ -70,6 +69,7 @@ use crate::{
         task::{Task, TaskKind, TaskState},
         RemoteObject, WireForm,
     },
+    sorted::SortedMap,
 };
 
 pub(super) use self::recomputation::first_run_of;
@@ -107,9 +107,9 @@ struct State {
     core: Core,
     results: Results,
     /// Readers of the results of tasks that run again, with the lost object and the node where it was.
-    waiting: BTreeMap<TaskId, Vec<Reader>>,
+    waiting: SortedMap<TaskId, Vec<Reader>>,
     /// Callbacks for all results of tasks that run again for their orphans.
-    reruns: BTreeMap<TaskId, Vec<OnRerun>>,
+    reruns: SortedMap<TaskId, Vec<OnRerun>>,
 }
 
 /// Reports a failed recovery. It runs without the lock.
@@ -124,7 +124,7 @@ pub struct Lineage {
     groups: Arc<PlacementGroups>,
     port: Weak<dyn Reruns>,
     state: Mutex<State>,
-    requested: Mutex<BTreeMap<StoredId, Requested>>,
+    requested: Mutex<SortedMap<StoredId, Requested>>,
     orphans: Orphans,
     inheritance: Inheritance,
     takeovers: Takeovers,
@@ -150,7 +150,7 @@ impl Lineage {
         port: Weak<dyn Reruns>,
     ) -> Arc<Self> {
         let (core, results) = (LineageCore::new(LINEAGE_BYTES_MAX), Results::default());
-        let state = Mutex::new(State { core, results, waiting: BTreeMap::new(), reruns: BTreeMap::new() });
+        let state = Mutex::new(State { core, results, waiting: SortedMap::new(), reruns: SortedMap::new() });
         Arc::new(Self {
             state,
             link: values.link.clone(),

@@ -6,7 +6,7 @@
 //! A driver continues if its own outputs are closed or not read. If its nodes do not answer, it exits after a time limit.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::VecDeque,
     io::Write as _,
     sync::{
         atomic::{AtomicBool, Ordering},
@@ -19,7 +19,10 @@ use actinic_gcs::NodeId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::node_link::NodeLink;
-use crate::protocol::{WorkerOutput, WorkerToNode};
+use crate::{
+    protocol::{WorkerOutput, WorkerToNode},
+    sorted::SortedSet,
+};
 
 /// Limit of the unprinted text, in bytes. Lines beyond it are counted and dropped.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -196,7 +199,7 @@ struct LogFlush {
 #[derive(Default)]
 struct FlushReplies {
     asked: bool,
-    came: BTreeSet<NodeId>,
+    came: SortedSet<NodeId>,
     /// The nodes that will answer. Unknown until the driver's own node has answered.
     expected: Option<Vec<NodeId>>,
     gone: bool,

@@ -8,7 +8,6 @@
 pub(super) mod core;
 
 use std::{
-    collections::BTreeMap,
     future::Future,
     io,
     path::PathBuf,
@@ -41,6 +40,8 @@ use crate::{
     },
     panics,
     protocol::{Caller, ConnectionId, Endpoints, Hello, LeaseId, ProcessId, WorkerToNode, WorkerToWorker},
+    sorted::SortedMap,
+    spawn,
 };
 
 #[derive(Clone)]
@@ -70,13 +71,13 @@ pub struct PeerConnections {
     listener: RemoteListener,
     /// Runs connection attempts and listeners.
     arbiter: OnceLock<actix::ArbiterHandle>,
-    routes: Mutex<BTreeMap<ProcessId, Route>>,
+    routes: Mutex<SortedMap<ProcessId, Route>>,
     relayed: RelayedMessages,
     remote: Mutex<RemoteConnectionsCore<Weak<PeerConnection>>>,
     pub(super) sessions: Mutex<PeerSessions>,
     ends: Mutex<ProcessEndsCore<Weak<PeerConnection>>>,
     /// Events about a remote process, queued until the connection attempt to it finishes.
-    deferred_events: Mutex<BTreeMap<ProcessId, Vec<DeferredEvent>>>,
+    deferred_events: Mutex<SortedMap<ProcessId, Vec<DeferredEvent>>>,
     began: Instant,
 }
 
@@ -158,7 +159,7 @@ impl PeerConnections {
     /// Runs a future on the arbiter. Does nothing before [`PeerConnections::attach`].
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(arbiter) = self.arbiter.get() {
-            arbiter.spawn_fn(move || drop(actix_rt::spawn(task)));
+            arbiter.spawn_fn(move || drop(spawn::local(task)));
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Each callback runs once, and without a lock held.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use actinic_gcs::{spec::PlacementGroupSpec, PlacementGroupId};
 use parking_lot::Mutex;
@@ -15,6 +15,7 @@ use crate::{
         WorkerToNode,
     },
     runtime::resource_scheduler::group_refused,
+    sorted::SortedMap,
 };
 
 pub use crate::runtime::resource_scheduler::OnPlaced;
@@ -22,7 +23,7 @@ pub use crate::runtime::resource_scheduler::OnPlaced;
 /// The placement groups of this process, with the callbacks of those that are not placed yet.
 pub struct PlacementGroups {
     link: Arc<NodeLink>,
-    waiting: Mutex<BTreeMap<PlacementGroupId, Option<OnPlaced>>>,
+    waiting: Mutex<SortedMap<PlacementGroupId, Option<OnPlaced>>>,
 }
 
 impl PlacementGroups {

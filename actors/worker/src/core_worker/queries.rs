@@ -3,7 +3,6 @@
 //! A request ends after its [`time_limit`], or earlier if its receiver or this process's node ends.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -32,6 +31,7 @@ use crate::{
         task_registry,
         wait_chain::{core::Chains, local_chains},
     },
+    sorted::{SortedMap, SortedSet},
 };
 
 /// The thread that reads the connection answers, so running tasks do not delay the answer.
@@ -62,7 +62,7 @@ pub struct Queries {
 #[derive(Default)]
 struct OpenQueries {
     next: u64,
-    open: BTreeMap<u64, Open>,
+    open: SortedMap<u64, Open>,
 }
 
 struct Open {
@@ -221,7 +221,7 @@ impl CoreWorker {
         let own = self.work_for(job, step);
         // A busy process does not end the round, since all others must get the step.
         let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
-        let (mut asked, mut next) = (BTreeSet::from([self.link.me()]), own.known);
+        let (mut asked, mut next) = (SortedSet::from([self.link.me()]), own.known);
         let mut submitted = own.submitted;
         loop {
             next.retain(|process| !process.is_manager() && asked.insert(*process));

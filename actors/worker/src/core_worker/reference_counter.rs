@@ -18,13 +18,14 @@
 
 mod handover;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 
 pub use self::handover::Loan;
 use self::handover::Offers;
-use crate::protocol::{DeadProcesses, ProcessId};
+use crate::{
+    protocol::{DeadProcesses, ProcessId},
+    sorted::{SortedMap, SortedSet},
+};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReferenceEffect {
@@ -43,7 +44,7 @@ struct Entry {
     /// References in this process. The owner's own references are not counted.
     local: u32,
     /// References that were sent and not released, by process.
-    children: BTreeMap<ProcessId, u32>,
+    children: SortedMap<ProcessId, u32>,
     /// The sender of the reference, and the number of references from it.
     parent: Option<(ProcessId, u32)>,
     /// The number of lost children. They may have passed the reference on, and its receivers now register with the owner.
@@ -54,11 +55,11 @@ struct Entry {
 
 pub struct ReferenceCounter {
     me: ProcessId,
-    entries: BTreeMap<ObjectId, Entry>,
+    entries: SortedMap<ObjectId, Entry>,
     /// Processes that have ended. Messages to them, and late messages from them, must not count: nothing would correct them later.
     gone: DeadProcesses,
     /// Processes that have registered for an unknown object. The host of an actor can overtake the references of its checkpoint.
-    early: BTreeSet<Loan>,
+    early: SortedSet<Loan>,
     offers: Offers,
 }
 
@@ -67,9 +68,9 @@ impl ReferenceCounter {
     pub fn new(me: ProcessId) -> Self {
         Self {
             me,
-            entries: BTreeMap::new(),
+            entries: SortedMap::new(),
             gone: DeadProcesses::default(),
-            early: BTreeSet::new(),
+            early: SortedSet::new(),
             offers: Offers::default(),
         }
     }
@@ -340,7 +341,7 @@ fn turn_to_owner(object: ObjectId, entry: &mut Entry, gone: &DeadProcesses, effe
 
 impl Entry {
     fn of(owner: ProcessId) -> Self {
-        Self { owner, local: 0, children: BTreeMap::new(), parent: None, lost: 0, is_handle: false }
+        Self { owner, local: 0, children: SortedMap::new(), parent: None, lost: 0, is_handle: false }
     }
 
     /// Whether other processes have references that this one has sent.

@@ -6,10 +6,7 @@
 //! Invariant: an object or actor of this process is pinned as long as the counter has an entry for it. So the lock of the counter is
 //! held while a pin is added or removed.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
-};
+use std::sync::{Arc, Weak};
 
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 use parking_lot::Mutex;
@@ -24,17 +21,18 @@ use crate::{
     protocol::{ProcessId, WireRef},
     recent::push_pruned,
     runtime::{references::BorrowedRef, task::Object, WireForm},
+    sorted::SortedMap,
 };
 
 pub(super) struct ReferenceTable {
     me: ProcessId,
     counter: Mutex<ReferenceCounter>,
     /// Objects of this process that borrowers need.
-    objects: Mutex<BTreeMap<ObjectId, Arc<dyn Object>>>,
+    objects: Mutex<SortedMap<ObjectId, Arc<dyn Object>>>,
     /// Actors of this process that borrowers need.
     actors: Mutex<FxHashMap<ObjectId, Arc<RemoteActor>>>,
     /// References with a value that was requested from the owner.
-    requested: Mutex<BTreeMap<ObjectId, Requested>>,
+    requested: Mutex<SortedMap<ObjectId, Requested>>,
 }
 
 /// A value that was requested from its owner.

@@ -7,10 +7,7 @@
 //! - The messages of a process are handled in their order. Its end follows, then the later statuses of the actors that it hosted.
 //! - Once its answer has arrived, a call is no longer in flight. So a later status of its actor neither fails nor repeats it.
 
-use std::{
-    collections::{btree_map::Entry, BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
 
@@ -26,6 +23,7 @@ use crate::{
     net::connection::SendError,
     panics,
     protocol::{ProcessId, WireOutcome, WorkerToWorker},
+    sorted::{Entry, SortedMap},
 };
 
 pub(super) enum Relayed {
@@ -40,7 +38,7 @@ pub(super) enum Relayed {
 
 /// The messages that are not handled yet. A process has an entry while a thread handles its messages, or will.
 #[derive(Default)]
-pub(super) struct RelayedMessages(Mutex<BTreeMap<ProcessId, VecDeque<Relayed>>>);
+pub(super) struct RelayedMessages(Mutex<SortedMap<ProcessId, VecDeque<Relayed>>>);
 
 impl RelayedMessages {
     /// Returns whether a thread must start to handle the messages of this process.

@@ -11,7 +11,6 @@
 pub mod core;
 
 use std::{
-    collections::BTreeMap,
     io,
     net::{TcpListener as BoundListener, ToSocketAddrs},
     sync::{Arc, Weak},
@@ -39,6 +38,8 @@ use crate::{
     },
     protocol::{ActorStatus, ClassId, ConnectionId, Endpoints, LeaseId, ProcessId, WorkerToNode},
     recent::Recent,
+    sorted::SortedMap,
+    spawn,
 };
 
 /// Time limit for the handshake of an inbound connection.
@@ -56,7 +57,7 @@ const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The sessions of this process, for connections and relayed segments that name one.
 #[derive(Default)]
 pub(super) struct PeerSessions {
-    open: BTreeMap<ProcessId, Vec<(ConnectionId, Weak<PeerConnection>)>>,
+    open: SortedMap<ProcessId, Vec<(ConnectionId, Weak<PeerConnection>)>>,
     /// These must not open again: the other process would repeat messages that were handled.
     ended: Recent<ConnectionId, (), CALLERS_MAX>,
 }
@@ -135,7 +136,7 @@ impl PeerConnections {
             Err(error) => return tracing::warn!(%error, "cannot listen for processes of other nodes"),
         };
         let peers = self.clone();
-        actix_rt::spawn(async move {
+        spawn::local(async move {
             let (mut pending_handshakes, places) = (PendingHandshakes::new(), Arc::new(Semaphore::new(CALLERS_MAX)));
             let refused = Arc::new(RejectionLog::default());
             loop {
@@ -218,7 +219,7 @@ impl PeerConnections {
             })?;
             let peer = self.session_with(to, name, &[]).map_err(|error| error.to_string())?;
             use_socket(&peer, stream);
-            actix_rt::spawn(reconnect(peer.clone(), address.to_owned(), membership, purpose(to, name, &[])));
+            spawn::local(reconnect(peer.clone(), address.to_owned(), membership, purpose(to, name, &[])));
             Ok::<_, String>(peer)
         };
         let peer = called.await.inspect_err(|error| {

@@ -27,6 +27,7 @@ use crate::{
         task::{Object, Task, TaskEncoder},
         RemoteObject, WireForm,
     },
+    sorted::OrderBy,
 };
 
 /// The values and references that this process shares with others.
@@ -226,7 +227,7 @@ impl Values {
         }
         let engine = self.link.engine().ok_or_else(super::disconnected)?;
         let mut largest: Vec<(u32, &mut WireValue)> = (0..).zip(parts.iter_mut().flat_map(values)).collect();
-        largest.sort_unstable_by_key(|(_, value)| Reverse(value.size_bytes()));
+        largest.order_by_key(|(_, value)| Reverse(value.size_bytes()));
         let mut moved = Vec::new();
         for (place, value) in largest {
             if bytes <= VALUES_BYTES_MAX {

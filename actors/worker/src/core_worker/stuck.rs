@@ -4,7 +4,7 @@
 //!
 //! Invariant: no process is killed while it hosts another actor.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use actinic_gcs::{ActorId, TaskId};
 
@@ -17,6 +17,7 @@ use crate::{
         shutdown,
         task::{Task, TaskHead, TaskKind, TaskState},
     },
+    sorted::SortedMap,
 };
 
 /// The number of calls in one message.
@@ -79,7 +80,7 @@ impl ActorHost {
         if self.linked_hosted(actor).is_none_or(|hosted| hosted.owner.is_manager()) {
             return;
         }
-        let mut by_caller: BTreeMap<ProcessId, Vec<Arc<dyn Task>>> = BTreeMap::new();
+        let mut by_caller: SortedMap<ProcessId, Vec<Arc<dyn Task>>> = SortedMap::new();
         self.runner
             .receiver
             .take_calls(actor)

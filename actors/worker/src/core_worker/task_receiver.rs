@@ -4,7 +4,7 @@
 
 mod inbound;
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use actinic_gcs::{ActorId, FunctionId, NodeId, TaskId};
 use parking_lot::Mutex;
@@ -23,6 +23,7 @@ use crate::{
         engine::Engine,
         task::{Task, TaskState},
     },
+    sorted::SortedMap,
 };
 
 /// The maximum number of tasks that a check examines: all that the owner of a lease sends to its worker.
@@ -38,13 +39,13 @@ pub(super) struct Finished {
 
 pub(super) struct TaskReceiver {
     /// The remote functions of this executable.
-    functions: BTreeMap<FunctionId, Importer>,
+    functions: SortedMap<FunctionId, Importer>,
     inbound: Mutex<InboundTasks>,
     blocked_detector: Mutex<BlockedDetector>,
 }
 
 impl TaskReceiver {
-    pub(super) fn new(functions: BTreeMap<FunctionId, Importer>) -> Self {
+    pub(super) fn new(functions: SortedMap<FunctionId, Importer>) -> Self {
         Self { functions, inbound: Mutex::default(), blocked_detector: Mutex::default() }
     }
 
@@ -278,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_task_is_found_before_and_after_the_first_lookup() {
-        let receiver = TaskReceiver::new(BTreeMap::new());
+        let receiver = TaskReceiver::new(SortedMap::new());
         let count = |task: &Arc<dyn Task>| receiver.executions(task.head().id).len();
         let (first, first_key) = receive(&receiver, 1, TASK);
         assert_eq!(count(&first), 1);
@@ -291,7 +292,7 @@ mod tests {
 
     #[test]
     fn taken_executions_run_until_they_end() {
-        let receiver = TaskReceiver::new(BTreeMap::new());
+        let receiver = TaskReceiver::new(SortedMap::new());
         let (task, call) = (receive(&receiver, 1, TASK), receive(&receiver, 2, CALL));
         let ends = |key| receiver.on_done(key, None).is_some();
         assert_eq!(receiver.take_calls(ACTOR).len(), 1);

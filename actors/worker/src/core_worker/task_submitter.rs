@@ -6,7 +6,6 @@ pub mod core;
 mod sending;
 
 use std::{
-    collections::BTreeMap,
     sync::{
         atomic::{AtomicBool, Ordering},
         Arc, Weak,
@@ -32,6 +31,7 @@ use crate::{
     options::{RunSettings, TaskOptions, MAX_RETRIES_DEFAULT},
     protocol::{ClassId, ClassSpec, LeaseId, ProcessId},
     runtime::task::{Task, TaskState},
+    sorted::SortedMap,
 };
 
 /// Tick interval while tasks are queued.
@@ -50,7 +50,7 @@ struct State {
     plain: ClassId,
     pace: TickPace,
     /// The number of tasks that were sent under each lease with `max_calls`.
-    calls: BTreeMap<LeaseId, u32>,
+    calls: SortedMap<LeaseId, u32>,
 }
 
 impl State {
@@ -96,7 +96,7 @@ impl TaskSubmitter {
     pub(super) fn new(values: Arc<Values>, children: Arc<ChildCancels>) -> Self {
         let mut core = Core::at(values.link.me().node);
         let plain = core.class(&class_of(None));
-        let state = Mutex::new(State { core, plain, pace: TickPace::default(), calls: BTreeMap::new() });
+        let state = Mutex::new(State { core, plain, pace: TickPace::default(), calls: SortedMap::new() });
         let (gpus, wake) = (LeasedGpus::default(), Notify::new());
         Self {
             state,
@@ -367,7 +367,7 @@ impl TaskSubmitter {
 /// Accelerators by lease. Without any, no lock is taken.
 #[derive(Default)]
 struct LeasedGpus {
-    by_lease: Mutex<BTreeMap<LeaseId, Vec<u32>>>,
+    by_lease: Mutex<SortedMap<LeaseId, Vec<u32>>>,
     /// Whether a lease has had any.
     are_used: AtomicBool,
 }

@@ -3,8 +3,6 @@
 //! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
 //! the actors have to drop their states.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{ActorId, TaskId};
 
 use super::actor_client::ActorClient;
@@ -14,6 +12,7 @@ use crate::{
         task::{TaskKind, TaskState},
         task_registry,
     },
+    sorted::SortedMap,
 };
 
 /// The number of calls in one message.
@@ -22,7 +21,7 @@ const CALLS_MAX: usize = 65_536;
 impl ActorClient {
     pub(super) fn withdraw_calls(&self) {
         let Some(engine) = self.link.engine() else { return };
-        let mut sent: BTreeMap<ActorId, Vec<TaskId>> = BTreeMap::new();
+        let mut sent: SortedMap<ActorId, Vec<TaskId>> = SortedMap::new();
         for task in task_registry::snapshot(engine.tag) {
             // A running task may wait for the result.
             if let (TaskKind::Method(actor), TaskState::Running, false) =

@@ -6,6 +6,7 @@ use actinic_actors::{
     autoscaler::{ClusterDemand, Instance},
     placement::{plan_bundles, NodeResources, PlacementStrategy},
     protocol::ClassSpec,
+    sorted::SortedMap,
     state::demand::{NodeDemand, WaitingGroup},
 };
 use actinic_gcs::{resources::GPU, spec::NodeSpec, Millis, NodeId, ResourceSet};
@@ -37,7 +38,7 @@ pub(super) struct ModelCluster {
     pub(super) waiting: Vec<(ModelWork, u64)>,
     /// Tasks that wait for ever.
     pub(super) impossible: Vec<ClassSpec>,
-    nodes: BTreeMap<NodeId, ModelNode>,
+    nodes: SortedMap<NodeId, ModelNode>,
     joins: u128,
 }
 

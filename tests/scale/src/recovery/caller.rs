@@ -1,15 +1,12 @@
 //! Processes that call actors, and the check of their histories.
 
-use std::{
-    cell::Cell,
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-};
+use std::{cell::Cell, rc::Rc};
 
 use actinic_actors::{
     core_worker::actor_client::core::{ActorCallCore, ActorCallEffect, CallLimits, QueuedCall},
     options::{ActorOptions, OverflowPolicy, RestartOptions},
     protocol::{ActorRequest, ActorStatus, ExecutableHash, JobCode, NewActor, NodeToWorker, ProcessId},
+    sorted::{SortedMap, SortedSet},
     supervision::Exit,
 };
 use actinic_gcs::{
@@ -124,7 +121,7 @@ struct Handle {
 
 pub(super) struct Caller {
     me: ProcessId,
-    handles: BTreeMap<ActorId, Handle>,
+    handles: SortedMap<ActorId, Handle>,
     made: u64,
 }
 
@@ -286,7 +283,7 @@ impl World {
             {
                 return Err(format!("actor {} has lost the call that it answered with position {position}", actor.0));
             }
-            let callers: BTreeSet<u128> = state.iter().map(|call| call.0 >> 64).collect();
+            let callers: SortedSet<u128> = state.iter().map(|call| call.0 >> 64).collect();
             let is_ordered = |caller: &u128| {
                 state.iter().filter(|call| call.0 >> 64 == *caller).is_sorted_by(|one, next| one < next)
             };

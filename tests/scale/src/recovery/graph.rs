@@ -2,7 +2,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
     rc::{Rc, Weak},
 };
 
@@ -12,6 +11,7 @@ use actinic_actors::{
         objects::directory::core::DirectoryCore,
     },
     protocol::{NodeToWorker, ProcessId, StoredId},
+    sorted::SortedMap,
 };
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 
@@ -58,7 +58,7 @@ pub(super) struct Graph {
     tasks: Vec<Task>,
     lineage: LineageCore<usize, Rc<Object>>,
     directory: DirectoryCore,
-    attempts: BTreeMap<u64, Attempt>,
+    attempts: SortedMap<u64, Attempt>,
     next: u64,
     dropped: Dropped,
 }
@@ -82,7 +82,7 @@ impl Graph {
             tasks.push(Task { inputs, value, at, is_kept, has_started: false, held: None, result: Weak::new() });
         }
         let (lineage, directory) = (LineageCore::new(u64::MAX), DirectoryCore::default());
-        Self { tasks, lineage, directory, attempts: BTreeMap::new(), next: 0, dropped: Dropped::default() }
+        Self { tasks, lineage, directory, attempts: SortedMap::new(), next: 0, dropped: Dropped::default() }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -179,7 +179,7 @@ impl World {
         };
         graph.tasks[task].result = Rc::downgrade(&object);
         let inputs = graph.tasks[task].inputs.iter().map(|input| id_of(*input)).collect();
-        let recipe = NewRecipe { recipe: task, inputs, bytes: 1, kept: BTreeMap::new() };
+        let recipe = NewRecipe { recipe: task, inputs, bytes: 1, kept: SortedMap::new() };
         let effects = graph.decide(|lineage, find, effects| {
             lineage.on_recipe(TaskId(task as u128), Ok(recipe), find, effects);
             if attempt.is_again {

@@ -1,8 +1,9 @@
 //! Messages and their delivery: ordered channels with random delays, sessions between nodes, cuts and pauses.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use actinic_actors::protocol::{ActorRequest, LeaseId, NodeToWorker, ProcessId, SpilledDemand, StoredId};
+use actinic_actors::{
+    protocol::{ActorRequest, LeaseId, NodeToWorker, ProcessId, SpilledDemand, StoredId},
+    sorted::{SortedMap, SortedSet},
+};
 use actinic_gcs::{
     shard::{Request, RequestError, RequestId},
     tables::Reply,
@@ -64,17 +65,17 @@ pub(super) enum Message {
 const NO_SESSION: u64 = u64::MAX;
 
 pub(super) struct Network {
-    queue: BTreeMap<(u64, u64), Event>,
+    queue: SortedMap<(u64, u64), Event>,
     next: u64,
     delay_ms_max: u64,
     /// The arrival of the last message on each channel.
-    arrivals: BTreeMap<(ProcessId, ProcessId), u64>,
+    arrivals: SortedMap<(ProcessId, ProcessId), u64>,
     /// The number of sessions that two nodes have had before.
-    sessions: BTreeMap<(NodeId, NodeId), u64>,
-    closed: BTreeSet<(NodeId, NodeId)>,
-    cut_until: BTreeMap<NodeId, u64>,
+    sessions: SortedMap<(NodeId, NodeId), u64>,
+    closed: SortedSet<(NodeId, NodeId)>,
+    cut_until: SortedMap<NodeId, u64>,
     /// The unread messages of paused processes.
-    paused: BTreeMap<ProcessId, Vec<(ProcessId, Message)>>,
+    paused: SortedMap<ProcessId, Vec<(ProcessId, Message)>>,
 }
 
 fn pair(one: NodeId, other: NodeId) -> (NodeId, NodeId) {

@@ -1,6 +1,6 @@
 //! A node: the shells of its schedulers, its actor manager and its takeover.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_actors::{
     net::frame::decode,
@@ -13,6 +13,7 @@ use actinic_actors::{
     },
     placement::NodeResources,
     protocol::{ActorNotice, ActorRequest, ActorStatus, LeaseEnd, LeaseId, NodeToWorker, ProcessId, StoredId},
+    sorted::{SortedMap, SortedSet},
     supervision::Exit,
 };
 use actinic_gcs::{
@@ -49,7 +50,7 @@ pub(super) enum Purpose {
     /// The reads after a takeover, each with the earlier results.
     Root(ActorId),
     Parts(ActorId, Option<Bytes>),
-    TakenOver(ActorId, Option<Bytes>, BTreeMap<u64, Bytes>),
+    TakenOver(ActorId, Option<Bytes>, SortedMap<u64, Bytes>),
     List,
     Row(ActorId),
     EndPass,
@@ -72,12 +73,12 @@ pub(super) struct Node {
     replica: Option<Replica>,
     pub(super) client: Client,
     /// The nodes with a session, including this one.
-    pub(super) connected: BTreeSet<NodeId>,
+    pub(super) connected: SortedSet<NodeId>,
     pub(super) losses: UnconfirmedLosses,
     /// The living nodes, as last read.
     alive: Vec<NodeId>,
-    workers: BTreeMap<LeaseId, ProcessId>,
-    pub(super) objects: BTreeMap<StoredId, u64>,
+    workers: SortedMap<LeaseId, ProcessId>,
+    pub(super) objects: SortedMap<StoredId, u64>,
     /// Numbers workers, objects and load reports.
     pub(super) next: u32,
     effects: Effects,
@@ -90,7 +91,7 @@ fn spec_of(id: NodeId) -> NodeSpec {
         hostname: id.0.to_string(),
         head: id == HEAD,
         resources: ResourceSet::new().with(CPU, CPUS),
-        labels: BTreeMap::new(),
+        labels: Default::default(),
         object_store_bytes: 0,
         shared_memory: None,
     }
@@ -111,11 +112,11 @@ impl Node {
             replica: replica_of(id)
                 .map(|replica| Replica::new(replica, crate::rng::Rng::new(seed << 8 | replica.0).number())),
             client: Client::default(),
-            connected: BTreeSet::from([id]),
+            connected: SortedSet::from([id]),
             losses: UnconfirmedLosses::default(),
             alive: all.to_vec(),
-            workers: BTreeMap::new(),
-            objects: BTreeMap::new(),
+            workers: SortedMap::new(),
+            objects: SortedMap::new(),
             next: 0,
             effects: Effects::default(),
         };
@@ -324,7 +325,7 @@ impl World {
         self.at_replica(id, ProcessId::manager(id), Message::Tick);
         let now = self.millis();
         let loads: Vec<_> = self.nodes.values().map(|node| (node.id, node.local.load(now, 0, now.0))).collect();
-        let living: BTreeSet<NodeId> = self.nodes.keys().copied().collect();
+        let living: SortedSet<NodeId> = self.nodes.keys().copied().collect();
         let Some(node) = self.nodes.get_mut(&id) else { return };
         loads.into_iter().for_each(|(of, load)| node.global.on_load(of, load));
         node.manager.on_time(now, &mut node.effects.manager);

@@ -4,11 +4,10 @@
 //! workers are relayed by the nodes. A connection ends with a process, or breaks while both processes are alive. Each
 //! end detects this independently.
 
-use std::collections::BTreeMap;
-
 use actinic_actors::{
     core_worker::remote_connections::core::{ConnectionEnd, RemoteConnectionsCore, GONE_MS_MAX},
     protocol::{ClassId, ConnectionId, LeaseEnd, LeaseId, ProcessId, WorkerToNode},
+    sorted::SortedMap,
 };
 use actinic_gcs::NodeId;
 
@@ -35,8 +34,8 @@ enum DeferredEvent {
 pub(super) struct RemoteConnections {
     core: RemoteConnectionsCore<PeerConnectionId>,
     /// By a direct connection, or relayed by the nodes.
-    routes: BTreeMap<ProcessId, Option<PeerConnectionId>>,
-    coming: BTreeMap<ProcessId, Vec<DeferredEvent>>,
+    routes: SortedMap<ProcessId, Option<PeerConnectionId>>,
+    coming: SortedMap<ProcessId, Vec<DeferredEvent>>,
 }
 
 impl RemoteConnections {

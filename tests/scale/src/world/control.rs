@@ -6,9 +6,7 @@
 //! (`core_worker/placement_groups.rs`). The store itself is not simulated and answers at once. Tasks and objects of a
 //! cluster cause no requests, because their owners store that information.
 
-use std::collections::BTreeMap;
-
-use actinic_actors::node::topology::list_interval_ms;
+use actinic_actors::{node::topology::list_interval_ms, sorted::SortedMap};
 use actinic_gcs::{
     spec::{JobOutcome, JobSpec, NodeInfo, NodeState},
     tables::{limits::PAGE_LEN_MAX, JobWrite, KeyValueRead, NodeRead, NodeWrite, PageRequest, Read, Write},
@@ -27,7 +25,7 @@ const LEASE_MS: u64 = 10_000;
 /// The counted requests.
 #[derive(Debug, Default)]
 pub(crate) struct GcsRequests {
-    by_kind: BTreeMap<&'static str, Count>,
+    by_kind: SortedMap<&'static str, Count>,
     /// The number of listed rows.
     pub(crate) rows: u64,
     pub(crate) row_bytes: u64,
@@ -117,7 +115,7 @@ impl World {
             namespace: "default".into(),
             entrypoint: "/usr/bin/simulated --driver".to_owned(),
             executable: None,
-            metadata: BTreeMap::new(),
+            metadata: Default::default(),
         };
         self.record(JobWrite::Add(Box::new(spec)));
     }

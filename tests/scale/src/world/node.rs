@@ -2,10 +2,7 @@
 //!
 //! Simulates the mailboxes, timers and intervals of the local scheduler, the global scheduler and the worker pool.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use actinic_actors::{
     node::{
@@ -31,6 +28,7 @@ use actinic_actors::{
     },
     placement::NodeResources,
     protocol::{Endpoints, JobCode, NodeLoad, NodeToNode, NodeToWorker, ProcessId, SpilledDemand},
+    sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{resources::CPU, spec::NodeSpec, Millis, NodeId, ResourceSet, WorkerId};
 
@@ -82,10 +80,10 @@ pub(super) struct NodeSim {
     pub(super) local: LocalSchedulerCore,
     pub(super) global: Option<GlobalSchedulerCore>,
     pub(super) pool: WorkerPoolCore,
-    pub(super) router: BTreeMap<u32, u32>,
-    pub(super) procs: BTreeMap<WorkerId, u32>,
-    pub(super) codes: BTreeMap<WorkerId, Arc<JobCode>>,
-    pub(super) running: BTreeSet<WorkerId>,
+    pub(super) router: SortedMap<u32, u32>,
+    pub(super) procs: SortedMap<WorkerId, u32>,
+    pub(super) codes: SortedMap<WorkerId, Arc<JobCode>>,
+    pub(super) running: SortedSet<WorkerId>,
     pub(super) drivers: u32,
     /// Whether the node has the drivers' executable.
     pub(super) has_exe: bool,
@@ -131,7 +129,7 @@ impl NodeSim {
             hostname: format!("node{at}"),
             head: at == 0,
             resources: resources.clone(),
-            labels: BTreeMap::new(),
+            labels: Default::default(),
             object_store_bytes: 0,
             shared_memory: settings.one_machine.then_some(1),
         };
@@ -145,10 +143,10 @@ impl NodeSim {
             local: LocalSchedulerCore::new(id, NodeResources::new(resources)),
             global,
             pool: WorkerPoolCore::new(id).with_hosts_max(settings.cpus as usize),
-            router: BTreeMap::new(),
-            procs: BTreeMap::new(),
-            codes: BTreeMap::new(),
-            running: BTreeSet::new(),
+            router: SortedMap::new(),
+            procs: SortedMap::new(),
+            codes: SortedMap::new(),
+            running: SortedSet::new(),
             drivers: 0,
             has_exe: false,
             exe_arriving: None,

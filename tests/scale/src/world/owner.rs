@@ -3,7 +3,7 @@
 //! Replaces the parts of `core_worker.rs` and `core_worker/dispatch.rs` for tasks, leases and lost workers, and runs a
 //! driver's program. A process handles one event at a time, and each takes some time.
 
-use std::{collections::BTreeMap, collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc};
 
 use actinic_actors::{
     core_worker::{
@@ -14,6 +14,7 @@ use actinic_actors::{
         objects::ObjectUpdate, workload::InputBytes, ClassId, ClassSpec, JobCode, LeaseEnd, LeaseId, NodeToWorker,
         ProcessId,
     },
+    sorted::SortedMap,
 };
 use actinic_gcs::{ActorId, Millis, TaskId};
 
@@ -72,12 +73,12 @@ pub(super) struct Proc {
     pub(super) refs: References,
     pub(super) remote_connections: RemoteConnections,
     /// The actors that run in it, and those that it creates.
-    pub(super) hosted: BTreeMap<ActorId, LeaseId>,
+    pub(super) hosted: SortedMap<ActorId, LeaseId>,
     pub(super) script: Script,
     pub(super) groups_left: u32,
     pub(super) free_at: u64,
     classes: Vec<ClassId>,
-    retries: BTreeMap<TaskId, u32>,
+    retries: SortedMap<TaskId, u32>,
     program: Option<Program>,
     epoch_ms: u64,
     ticking: bool,
@@ -100,12 +101,12 @@ impl Proc {
             directory: DirectoryCore::default(),
             refs: References::new(id),
             remote_connections: RemoteConnections::default(),
-            hosted: BTreeMap::new(),
+            hosted: SortedMap::new(),
             script: Script::default(),
             groups_left: 0,
             free_at: 0,
             classes,
-            retries: BTreeMap::new(),
+            retries: SortedMap::new(),
             program: None,
             epoch_ms,
             ticking: false,
@@ -218,7 +219,7 @@ impl World {
 
     /// Like `TaskSubmitter::carry_out`. Tasks for one worker are sent together.
     pub(super) fn carry_out(&mut self, process: u32, effects: Vec<TaskSubmitterEffect<SimTask>>) {
-        let mut runs: BTreeMap<ProcessId, Vec<Data>> = BTreeMap::new();
+        let mut runs: SortedMap<ProcessId, Vec<Data>> = SortedMap::new();
         for effect in effects {
             match effect {
                 TaskSubmitterEffect::Demand(demand) => {

@@ -8,11 +8,10 @@
 //! exception are objects with references that passed through a lost process. At the end no object may remain, even
 //! after losses.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_actors::{
     core_worker::reference_counter::{ReferenceCounter, ReferenceEffect},
     protocol::ProcessId,
+    sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 
@@ -48,38 +47,38 @@ struct Own {
 /// All references of a process.
 pub(super) struct References {
     core: ReferenceCounter,
-    own: BTreeMap<ObjectId, Own>,
-    foreign: BTreeMap<u64, u32>,
+    own: SortedMap<ObjectId, Own>,
+    foreign: SortedMap<u64, u32>,
     arrivals: u64,
     puts: u32,
     /// The references that its program holds.
     kept: Vec<Handle>,
     /// The arguments of its unfinished tasks.
-    args: BTreeMap<TaskId, Vec<Handle>>,
+    args: SortedMap<TaskId, Vec<Handle>>,
     /// The references that tasks of other processes have brought.
-    here: BTreeMap<TaskId, Vec<Handle>>,
+    here: SortedMap<TaskId, Vec<Handle>>,
     /// The requested objects.
     fetching: Vec<(ObjectId, Handle)>,
     /// All objects to which this process has had references.
-    touched: BTreeSet<ObjectId>,
+    touched: SortedSet<ObjectId>,
     /// The processes with which it has communicated.
-    routes: BTreeSet<ProcessId>,
+    routes: SortedSet<ProcessId>,
 }
 
 impl References {
     pub(super) fn new(me: ProcessId) -> Self {
         Self {
             core: ReferenceCounter::new(me),
-            own: BTreeMap::new(),
-            foreign: BTreeMap::new(),
+            own: SortedMap::new(),
+            foreign: SortedMap::new(),
             arrivals: 0,
             puts: 0,
             kept: Vec::new(),
-            args: BTreeMap::new(),
-            here: BTreeMap::new(),
+            args: SortedMap::new(),
+            here: SortedMap::new(),
             fetching: Vec::new(),
-            touched: BTreeSet::new(),
-            routes: BTreeSet::new(),
+            touched: SortedSet::new(),
+            routes: SortedSet::new(),
         }
     }
 
@@ -118,15 +117,15 @@ impl References {
 #[derive(Debug, Default)]
 pub(super) struct Truth {
     /// The references in flight to a process.
-    flying: BTreeMap<(ObjectId, ProcessId), u32>,
+    flying: SortedMap<(ObjectId, ProcessId), u32>,
     /// The objects with references that passed through a lost process.
-    tainted: BTreeSet<ObjectId>,
+    tainted: SortedSet<ObjectId>,
     /// The violated conditions.
     pub(super) wrong: Vec<String>,
     /// The number of sent references.
     pub(super) sent: u64,
     /// The order in which tasks were submitted.
-    born: BTreeMap<TaskId, u64>,
+    born: SortedMap<TaskId, u64>,
 }
 
 impl Truth {

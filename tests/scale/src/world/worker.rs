@@ -3,13 +3,12 @@
 //! Simulates the run queue of a worker in virtual time. A task that waits for its child tasks frees its place, and its
 //! process runs those children that have not started yet.
 
-use std::{
-    cell::Cell,
-    collections::{BTreeMap, VecDeque},
-    rc::Rc,
-};
+use std::{cell::Cell, collections::VecDeque, rc::Rc};
 
-use actinic_actors::protocol::{objects::ObjectRequest, LeaseId, ProcessId, StoredId, WorkerToNode};
+use actinic_actors::{
+    protocol::{objects::ObjectRequest, LeaseId, ProcessId, StoredId, WorkerToNode},
+    sorted::SortedMap,
+};
 use actinic_gcs::TaskId;
 
 use super::{
@@ -46,9 +45,9 @@ struct Parent {
 pub(super) struct WorkerQueue {
     waiting: VecDeque<ReceivedTask>,
     /// Received tasks that wait for their input, by the number of the request.
-    pending: BTreeMap<u64, ReceivedTask>,
+    pending: SortedMap<u64, ReceivedTask>,
     /// Requests of tasks that were returned in the meantime.
-    unneeded: BTreeMap<u64, StoredId>,
+    unneeded: SortedMap<u64, StoredId>,
     /// Inputs that were read and are not needed any more.
     read: Vec<StoredId>,
     wishes: u64,
@@ -58,8 +57,8 @@ pub(super) struct WorkerQueue {
     serving: Option<LeaseId>,
     /// Children that are not known to have started, with their parents.
     children: VecDeque<SimTask>,
-    parents: BTreeMap<u64, Parent>,
-    parent_of: BTreeMap<TaskId, u64>,
+    parents: SortedMap<u64, Parent>,
+    parent_of: SortedMap<TaskId, u64>,
     next: u64,
     busy: bool,
     /// The lease that was reported as blocked to the node.
@@ -246,7 +245,7 @@ impl World {
         run_queue.busy = false;
         let read = std::mem::take(&mut run_queue.read);
         read.into_iter().for_each(|stored| self.request_object(process, ObjectRequest::Unpin(stored)));
-        let mut to: BTreeMap<ProcessId, Vec<Data>> = BTreeMap::new();
+        let mut to: SortedMap<ProcessId, Vec<Data>> = SortedMap::new();
         for (owner, data) in done {
             match data {
                 Data::Done { lease, task, .. } if lease.number == HELPED => self.child_is_done(process, task),

@@ -1,7 +1,5 @@
 //! Random nodes, demands and groups. No resource is lost or allocated twice, and groups are placed as a whole.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::Quantity;
 use proptest::{
     prelude::{any, prop_assert, prop_assert_eq, prop_oneof, proptest, ProptestConfig},
@@ -9,7 +7,7 @@ use proptest::{
 };
 
 use super::*;
-use crate::{placement::GroupStatus, random_cases::random_cases};
+use crate::{placement::GroupStatus, random_cases::random_cases, sorted::SortedMap};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -58,7 +56,7 @@ fn step() -> impl Generator<Value = Step> {
 struct Model {
     shell: Shell,
     leases: Vec<(Lease, bool)>,
-    bundles: BTreeMap<u128, Vec<ResourceSet>>,
+    bundles: SortedMap<u128, Vec<ResourceSet>>,
 }
 
 impl Model {
@@ -108,7 +106,7 @@ impl Model {
         let plain = |lease: &&(Lease, bool)| lease.1 && lease.0.bundle().is_none();
         for (id, node) in core.nodes() {
             let mut held = node.free().clone();
-            let mut on_device = BTreeMap::new();
+            let mut on_device = SortedMap::new();
             for (lease, _) in self.leases.iter().filter(plain).filter(|(lease, _)| lease.node() == id) {
                 held.add(lease.demand());
             }
@@ -164,7 +162,7 @@ proptest! {
         nodes in proptest::collection::vec(total(), 1..4),
         steps in proptest::collection::vec(step(), 1..80),
     ) {
-        let mut model = Model { shell: Shell::new(nodes), leases: Vec::new(), bundles: BTreeMap::new() };
+        let mut model = Model { shell: Shell::new(nodes), leases: Vec::new(), bundles: SortedMap::new() };
         steps.into_iter().for_each(|step| model.take(step));
         model.settle();
     }

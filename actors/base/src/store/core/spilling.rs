@@ -6,7 +6,7 @@ use super::{
     window::{self, Content, Tile},
     Core, Entry, FileId, Key, ReserveOutcome, SpillOrder, SpillPhase,
 };
-use crate::store::allocator::rounded;
+use crate::{sorted::OrderBy, store::allocator::rounded};
 
 impl Core {
     /// Requests memory for `len` bytes. Without `may_spill`, only objects that already have a file are removed from memory.
@@ -50,7 +50,7 @@ impl Core {
         let may_go = |entry: &Entry| entry.is_evictable() && !entry.is_copy;
         let mut candidates: Vec<_> =
             self.entries.iter().filter(|(_, e)| may_go(e)).map(|(i, e)| (e.last_used, Key(i), e.len)).collect();
-        candidates.sort_unstable();
+        candidates.order();
         let mut freed = 0;
         let victims = candidates.into_iter().take_while(|(_, _, len)| {
             let wanted = freed < excess;
@@ -192,7 +192,7 @@ impl Core {
             let content = if may_go { Content::Spillable(*key, entry.last_used) } else { Content::Fixed };
             Tile { start: *start, len, content }
         }));
-        tiles.sort_unstable_by_key(|tile| tile.start);
+        tiles.order_by_key(|tile| tile.start);
         tiles
     }
 }

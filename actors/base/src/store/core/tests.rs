@@ -1,11 +1,9 @@
 //! Tests of the core against a model, in random order.
 
-use std::collections::BTreeMap;
-
 use proptest::prelude::*;
 
 use super::*;
-use crate::random_cases::random_cases;
+use crate::{random_cases::random_cases, sorted::SortedMap};
 
 fn limits(capacity_bytes: usize, spill_bytes_max: u64) -> Limits {
     Limits { capacity_bytes, high_water_bytes: capacity_bytes / 2, spill_bytes_max, pretouch_bytes: 512 }
@@ -74,7 +72,7 @@ struct Holders {
     views: Vec<(Key, Arc<Extent>)>,
     orders: Vec<SpillOrder>,
     restoring: Vec<(Key, usize)>,
-    files: BTreeMap<FileId, usize>,
+    files: SortedMap<FileId, usize>,
 }
 
 #[derive(Clone, Debug)]

@@ -4,15 +4,17 @@
 //! invariants of the core are checked. At the end failures stop, all effects are carried out, and every actor must be running or
 //! dead.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use proptest::{
     prelude::{any, prop_assert_eq, prop_oneof, proptest, ProptestConfig},
     strategy::Strategy as Generator,
 };
 
 use super::*;
-use crate::{random_cases::random_cases, supervision::SupervisionError};
+use crate::{
+    random_cases::random_cases,
+    sorted::{SortedMap, SortedSet},
+    supervision::SupervisionError,
+};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -64,10 +66,10 @@ struct Model {
     shell: Shell,
     supervisors: Vec<SupervisorId>,
     actors: Vec<ActorId>,
-    states: BTreeMap<ActorId, State>,
-    to_stop: BTreeSet<ActorId>,
-    watches: BTreeSet<(ActorId, ActorId)>,
-    restarts: BTreeMap<ActorId, u32>,
+    states: SortedMap<ActorId, State>,
+    to_stop: SortedSet<ActorId>,
+    watches: SortedSet<(ActorId, ActorId)>,
+    restarts: SortedMap<ActorId, u32>,
 }
 
 impl Model {
@@ -78,10 +80,10 @@ impl Model {
             shell,
             supervisors: vec![ROOT],
             actors: Vec::new(),
-            states: BTreeMap::new(),
-            to_stop: BTreeSet::new(),
-            watches: BTreeSet::new(),
-            restarts: BTreeMap::new(),
+            states: SortedMap::new(),
+            to_stop: SortedSet::new(),
+            watches: SortedSet::new(),
+            restarts: SortedMap::new(),
         }
     }
 

@@ -8,12 +8,11 @@
 use std::{
     any::Any,
     cell::RefCell,
-    collections::BTreeMap,
     future::{poll_fn, Future},
     rc::Rc,
     sync::{
         atomic::{AtomicU64, Ordering},
-        mpsc, Arc,
+        Arc,
     },
     thread::{self, ThreadId},
 };
@@ -27,8 +26,9 @@ use tokio::{
 };
 
 use crate::{
-    panics,
+    panics, reply,
     runtime::{blocking, context, engine::Engine, run_queue::Turn, thread_origin},
+    sorted::SortedMap,
 };
 
 /// As that of a worker thread.
@@ -38,7 +38,7 @@ thread_local! {
     /// What the present life has spawned.
     static SPAWNED: RefCell<Option<(LocalEnterGuard, Rc<LocalSet>)>> = const { RefCell::new(None) };
     /// The futures of [`bound_to_thread`].
-    static FUTURES: RefCell<BTreeMap<u64, Box<dyn Any>>> = const { RefCell::new(BTreeMap::new()) };
+    static FUTURES: RefCell<SortedMap<u64, Box<dyn Any>>> = const { RefCell::new(SortedMap::new()) };
 }
 
 #[derive(Default)]
@@ -94,7 +94,7 @@ fn renew_spawned() {
 /// `None` if the operating system refuses the thread or its event loop.
 fn start(node: &Arc<Engine>) -> Option<ArbiterThread> {
     let (sender, turns) = unbounded_channel();
-    let (ready, is_ready) = mpsc::sync_channel(1);
+    let (ready, is_ready) = reply::channel();
     let counted = node.actors.port.arbiters.clone();
     let node = node.clone();
     let thread = thread::Builder::new().name("actinic-arbiter".into()).stack_size(STACK_BYTES).spawn(move || {

@@ -4,7 +4,6 @@
 //! ensures that names are unique.
 
 use std::{
-    collections::{btree_map, BTreeMap, BTreeSet},
     sync::{atomic::AtomicUsize, Arc, OnceLock},
     time::Duration,
 };
@@ -15,8 +14,11 @@ use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
 use super::{cell::AnyActor, timer::TimerTable, user_actor::UserActor};
-use crate::event_queue::Due;
 use crate::runtime::{engine::Engine, services::ServicePort};
+use crate::{
+    event_queue::Due,
+    sorted::{SortedMap, SortedSet},
+};
 
 struct Entry {
     cell: Arc<dyn AnyActor>,
@@ -28,10 +30,10 @@ struct Entry {
 struct Tables {
     /// Boxed, since a table can be less than half full.
     by_id: FxHashMap<PackedActorId, Box<Entry>>,
-    by_name: BTreeMap<(String, String), ActorId>,
-    by_group: BTreeSet<(PlacementGroupId, ActorId)>,
+    by_name: SortedMap<(String, String), ActorId>,
+    by_group: SortedSet<(PlacementGroupId, ActorId)>,
     /// The number of dead actors that drop their state, by namespace and name.
-    dropping: BTreeMap<Option<(String, String)>, usize>,
+    dropping: SortedMap<Option<(String, String)>, usize>,
 }
 
 #[derive(Default)]
@@ -170,7 +172,7 @@ impl Directory {
     }
 
     pub fn on_dropped(&self, name: Option<(String, String)>) {
-        if let btree_map::Entry::Occupied(mut count) = self.tables.lock().dropping.entry(name) {
+        if let crate::sorted::Entry::Occupied(mut count) = self.tables.lock().dropping.entry(name) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();

@@ -28,7 +28,7 @@ use self::{
     queues::{ConcurrencyGroup, Overflow, Queued, Stalled},
 };
 pub use crate::supervision::life::ActorPhase;
-use crate::{options::OverflowPolicy, supervision::life::LifeEvent};
+use crate::{options::OverflowPolicy, sorted::OrderBy, supervision::life::LifeEvent};
 
 /// How a call uses the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -646,7 +646,7 @@ impl<C> MailboxCore<C> {
         for (_, stalled) in std::mem::take(&mut self.stalled) {
             calls.extend(stalled.into_iter().map(|stalled| stalled.queued));
         }
-        calls.sort_by_key(|queued| queued.sequence);
+        calls.order_by_key(|queued| queued.sequence);
         calls.into_iter().map(|queued| queued.call).collect()
     }
 

@@ -5,7 +5,7 @@
 
 use std::{
     cell::Cell,
-    sync::{mpsc, Arc},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -14,6 +14,7 @@ use actinic_gcs::ActorId;
 use super::{mailbox::ActorPhase, user_actor::Sync, AnyActor};
 use crate::{
     options::ActorOptions,
+    reply,
     runtime::{
         blocking,
         engine::Engine,
@@ -93,7 +94,7 @@ impl Engine {
         }
         // The supervisor removes an actor before a worker thread marks it as dead.
         let Some(address) = self.actors.address(actor.id()) else { return self.actors.get(actor.id()).is_none() };
-        let (reply, decided) = mpsc::sync_channel(1);
+        let (reply, decided) = reply::channel();
         address.do_send(Sync(reply));
         // Neither thread runs user code.
         let _ = decided.recv();

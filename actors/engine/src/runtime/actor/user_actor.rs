@@ -11,12 +11,12 @@
 //! - Each life ends with one report: of a crash, or of the stop that the `NodeSupervisor` requested.
 //! - Stops and restarts take effect in the order of the decisions, because they are messages to the same actor.
 
-use std::sync::{mpsc, Arc};
+use std::sync::Arc;
 
 use actinic_gcs::ActorId;
 use actix::prelude::*;
 
-use crate::{runtime::engine::Engine, supervision::Exit};
+use crate::{reply::ReplySender, runtime::engine::Engine, supervision::Exit};
 
 /// The state crashed, or its constructor failed.
 #[derive(Message)]
@@ -41,7 +41,7 @@ pub struct Restart;
 /// Reply once the supervisor has handled all earlier reports of this actor.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Sync(pub mpsc::SyncSender<()>);
+pub struct Sync(pub ReplySender<()>);
 
 pub struct UserActor {
     id: ActorId,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::label_page::LogLabel;
+use crate::{label_page::LogLabel, sorted::SortedMap};
 
 fn page() -> (tempfile::TempDir, LogLabel, CurrentLabel) {
     let folder = tempfile::tempdir().unwrap();
@@ -14,7 +14,7 @@ fn page() -> (tempfile::TempDir, LogLabel, CurrentLabel) {
         page,
         running: Vec::new(),
         shown: None,
-        actors: BTreeMap::new(),
+        actors: SortedMap::new(),
         pipe_checks: PIPE_CHECKS_MAX,
         process_name: String::new(),
     };
@@ -55,7 +55,8 @@ fn a_changing_label_is_read_whole_or_not_at_all() {
     const NAMES: [&str; 2] = ["a_short_name", "a_name_that_is_so_long_that_it_takes_several_words_of_the_page"];
     let (_folder, log_label, mut current_label) = page();
     // The output of the test itself has no reader.
-    log_label.printed.store(true, Ordering::Relaxed);
+    assert_eq!(log_label.look(), None);
+    current_label.page.words()[PRINTED].store(0, Ordering::Relaxed);
     let done = Arc::new(AtomicBool::new(false));
     let other = done.clone();
     let writer = std::thread::spawn(move || {

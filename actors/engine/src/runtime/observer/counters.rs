@@ -2,13 +2,12 @@
 //!
 //! The table is keyed by the address of the function's name. One thread writes it without a lock, and any thread reads it.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        atomic::{AtomicU64, Ordering::Relaxed},
-        OnceLock,
-    },
+use std::sync::{
+    atomic::{AtomicU64, Ordering::Relaxed},
+    OnceLock,
 };
+
+use crate::sorted::SortedMap;
 
 const SLOTS: usize = 16;
 /// The number of slots that are tried before the next table.
@@ -27,7 +26,7 @@ pub(super) enum Tally {
     Dropped,
 }
 
-pub(in crate::runtime) type FunctionCounts = BTreeMap<&'static str, [u64; TALLIES]>;
+pub(in crate::runtime) type FunctionCounts = SortedMap<&'static str, [u64; TALLIES]>;
 
 #[derive(Debug, Default)]
 pub(super) struct Tallies {

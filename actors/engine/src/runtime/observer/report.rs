@@ -3,7 +3,7 @@
 //! Unfinished tasks come from the [registry](task_registry), so they cost nothing before a request. The registry's references may be
 //! the last ones. So this can run user code, and must not run on a thread of the runtime.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use actinic_gcs::resources::CPU;
 
@@ -17,6 +17,7 @@ use crate::{
         task::{RunMark, Task, TaskHead, TaskKind, TaskState},
         task_registry,
     },
+    sorted::SortedMap,
     state::{
         metrics::{self, MetricType},
         query::{RowPage, Selection, StateQuery},
@@ -114,7 +115,7 @@ impl Engine {
         }
         let mut page = selection.finish();
         let explained = if query.uses("detail") { 0 } else { EXPLAINED_MAX };
-        let mut shown: BTreeMap<_, _> = page.rows.iter_mut().take(explained).map(|row| (row.id, row)).collect();
+        let mut shown: SortedMap<_, _> = page.rows.iter_mut().take(explained).map(|row| (row.id, row)).collect();
         for task in tasks.iter().filter(|task| task.head().state() != TaskState::Done) {
             if let Some(row) = shown.remove(&task.head().id) {
                 let (why, name) = (explain_task(self, task, 0), format!("`{}` ", task.head().name()));
@@ -137,7 +138,7 @@ impl Engine {
         let mut all = self.observer.objects.lock();
         all.retain(|(held, _)| held.strong_count() > 0);
         // A process can have received the same object several times.
-        let mut rows = BTreeMap::new();
+        let mut rows = SortedMap::new();
         all.iter().for_each(|(_, row)| _ = rows.entry(row.id).or_insert_with(|| row.clone()));
         rows.into_values().collect()
     }
@@ -177,7 +178,7 @@ impl Engine {
     }
 
     fn count_tasks(&self, tasks: &[Arc<dyn Task>], held_results: &mut u64) -> Vec<FunctionRow> {
-        let mut rows = BTreeMap::new();
+        let mut rows = SortedMap::new();
         for head in tasks.iter().map(|task| task.head()) {
             let Some(status) = self.status_of(head) else {
                 let has_result = head.state() == TaskState::Done && !matches!(head.kind(), TaskKind::Creation(_));

@@ -1,5 +1,8 @@
 //! Tests of the control store's port with a running engine.
 
+#[path = "../../../../../tests/support/actor_spec.rs"]
+mod actor_spec;
+
 use std::{
     sync::{mpsc, Arc, Barrier},
     thread,
@@ -12,39 +15,19 @@ use actinic_gcs::{
         ActorDeath, ActorSpec, ActorState, JobState, Lifetime, Limit, PlacementGroupSpec, PlacementGroupState,
         PlacementStrategy,
     },
-    tables::{limits, HistoryRead, IfExists, Table, TableError, Update},
-    ActorId, FunctionId, JobId, PlacementGroupId, ResourceSet, TaskId,
+    tables::{limits, HistoryRead, IfExists, Reply, Table, TableError, Update},
+    ActorId, JobId, PlacementGroupId, ResourceSet,
 };
 use bytes::Bytes;
 
+use self::actor_spec::spec;
 use crate::{
-    gcs::client::{actor_states::DEAD_LEN_MAX, GcsError},
+    gcs::client::{GcsError, DEAD_LEN_MAX},
     runtime::{engine::EngineConfig, start::RunningEngine},
 };
 
 /// Longer than any step takes, so that a failing test ends.
 const PATIENCE: Duration = Duration::from_secs(30);
-
-pub(crate) fn spec(number: u64, name: Option<&str>) -> ActorSpec {
-    let creation_task = TaskId::driver(JobId(1)).child(number);
-    ActorSpec {
-        id: ActorId::of_creation(creation_task),
-        class: FunctionId(1),
-        class_name: "Counter".into(),
-        creation_task,
-        name: name.map(Into::into),
-        namespace: "default".into(),
-        lifetime: Lifetime::Job(JobId(1)),
-        max_restarts: Limit::Unlimited,
-        max_task_retries: Limit::NEVER,
-        max_concurrency: 1,
-        max_pending_calls: Limit::Unlimited,
-        overflow: Default::default(),
-        checkpoint_every: None,
-        resources: ResourceSet::new(),
-        owner: None,
-    }
-}
 
 fn start() -> Arc<RunningEngine> {
     RunningEngine::start(EngineConfig::for_tests()).unwrap()

@@ -20,8 +20,6 @@
 mod children;
 mod reservation;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{
     resources::{CPU, GPU},
     NodeId, PlacementGroupId, Quantity, ResourceSet,
@@ -32,6 +30,7 @@ use super::waiting::Waiting;
 use crate::{
     options::SchedulingStrategy,
     placement::{GroupError, GroupRequest, Lease, NodeResources, PlacementCore, PlacementEffect, Refusal},
+    sorted::{SortedMap, SortedSet},
 };
 
 #[derive(Debug, PartialEq, Eq)]
@@ -99,7 +98,7 @@ struct Granted {
 #[derive(Default)]
 struct SpareCpu {
     /// The blocked grants in bundles that have CPUs.
-    blocked: BTreeSet<u64>,
+    blocked: SortedSet<u64>,
     is_lent: bool,
     is_reclaimed: bool,
 }
@@ -107,23 +106,23 @@ struct SpareCpu {
 pub struct SchedulerCore<T> {
     node: NodeId,
     placement: PlacementCore,
-    waiting: BTreeMap<Pool, Waiting<T>>,
+    waiting: SortedMap<Pool, Waiting<T>>,
     /// The number of tasks that were cancelled since `waiting` was last searched for them.
     cancelled: usize,
     /// Tasks that were submitted since the last pass. Each is tried once, which finds those that can never start.
-    fresh: BTreeMap<u64, Pool>,
+    fresh: SortedMap<u64, Pool>,
     /// Groups with resources that were freed since the last pass.
-    due: BTreeSet<PlacementGroupId>,
-    grants: BTreeMap<u64, Granted>,
+    due: SortedSet<PlacementGroupId>,
+    grants: SortedMap<u64, Granted>,
     /// Grants with tasks that run again, and that have not got their CPUs back.
-    lacking: BTreeSet<u64>,
+    lacking: SortedSet<u64>,
     /// The grants of tasks that use CPUs of a bundle and do not wait, after their group and bundle.
-    computing: BTreeSet<(PlacementGroupId, u32, u64)>,
+    computing: SortedSet<(PlacementGroupId, u32, u64)>,
     lent: Vec<Lease>,
     reclaiming: u32,
     next: u64,
     /// The waiting groups, with their tickets and the sums of their bundles.
-    groups: BTreeMap<PlacementGroupId, (u64, ResourceSet)>,
+    groups: SortedMap<PlacementGroupId, (u64, ResourceSet)>,
     reservations: Reservations,
     spare: SpareCpu,
 }
@@ -138,17 +137,17 @@ impl<T> SchedulerCore<T> {
         let mut core = Self {
             node,
             placement,
-            waiting: BTreeMap::new(),
+            waiting: SortedMap::new(),
             cancelled: 0,
-            fresh: BTreeMap::new(),
-            due: BTreeSet::new(),
-            grants: BTreeMap::new(),
-            lacking: BTreeSet::new(),
-            computing: BTreeSet::new(),
+            fresh: SortedMap::new(),
+            due: SortedSet::new(),
+            grants: SortedMap::new(),
+            lacking: SortedSet::new(),
+            computing: SortedSet::new(),
             lent: Vec::new(),
             reclaiming: 0,
             next: 0,
-            groups: BTreeMap::new(),
+            groups: SortedMap::new(),
             reservations: Reservations::default(),
             spare: SpareCpu::default(),
         };

@@ -4,12 +4,11 @@
 //! ordered by their tickets. Each inner node has the minimum of each resource over all leaves below it, so a search skips subtrees
 //! that cannot fit. If demands differ in only one resource, a search takes logarithmic time.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    ops::RangeInclusive,
-};
+use std::{collections::VecDeque, ops::RangeInclusive};
 
 use actinic_gcs::ResourceSet;
+
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The number of children of a node, as a power of two.
 const BITS: u32 = 4;
@@ -22,15 +21,15 @@ const NEAR_MAX: usize = 256;
 
 /// Tasks that wait for the resources of one pool.
 pub(super) struct Waiting<T> {
-    classes: BTreeMap<ResourceSet, VecDeque<(u64, T)>>,
+    classes: SortedMap<ResourceSet, VecDeque<(u64, T)>>,
     len: usize,
     /// The nodes of each level by number. Level 0 has the demand of the oldest task of each class, by its ticket.
-    least: [BTreeMap<u64, ResourceSet>; LEVELS],
+    least: [SortedMap<u64, ResourceSet>; LEVELS],
 }
 
 impl<T> Default for Waiting<T> {
     fn default() -> Self {
-        Self { classes: BTreeMap::new(), len: 0, least: Default::default() }
+        Self { classes: SortedMap::new(), len: 0, least: Default::default() }
     }
 }
 
@@ -177,8 +176,7 @@ impl<T> Waiting<T> {
             assert_eq!(self.least[0].get(oldest), Some(demand));
         }
         for level in 1..LEVELS {
-            let below =
-                self.least[level - 1].keys().map(|node| node >> BITS).collect::<std::collections::BTreeSet<_>>();
+            let below = self.least[level - 1].keys().map(|node| node >> BITS).collect::<SortedSet<_>>();
             assert!(
                 self.least[level].keys().eq(below.iter()),
                 "the nodes of level {level} are not those of their children"

@@ -5,7 +5,7 @@
 
 use std::{
     cell::RefCell,
-    sync::{mpsc, Arc},
+    sync::Arc,
     thread::{self, JoinHandle},
     time::Instant,
 };
@@ -14,7 +14,10 @@ use actix::prelude::*;
 use parking_lot::Mutex;
 
 use super::StartError;
-use crate::runtime::{context, engine::Engine, shutdown};
+use crate::{
+    reply,
+    runtime::{context, engine::Engine, shutdown},
+};
 
 thread_local! {
     /// Counts the thread of an arbiter until it ends. By then it has dropped its actors.
@@ -38,7 +41,7 @@ struct RunningSystem {
 
 impl RunningSystem {
     fn start(engine: &Arc<Engine>) -> Result<Self, StartError> {
-        let ((ready, started), engine) = (mpsc::sync_channel(1), engine.clone());
+        let ((ready, started), engine) = (reply::channel(), engine.clone());
         let thread = thread::Builder::new().name("actinic-messages".into()).spawn(move || {
             let system = System::new();
             // System services run on this thread, and may call actors.

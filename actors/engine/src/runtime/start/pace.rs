@@ -3,15 +3,15 @@
 //! The end of an actor passes through its `UserActor` and the supervisor, and takes longer than a creation. So after each [`ROUND`] of
 //! creations, a creator sends a marker through both, and waits for the marker before it. Neither thread runs user code, so the wait is short.
 
-use std::sync::{
-    atomic::{AtomicUsize, Ordering},
-    mpsc,
-};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix::Addr;
 use parking_lot::Mutex;
 
-use crate::runtime::actor::user_actor::{Sync, UserActor};
+use crate::{
+    reply,
+    runtime::actor::user_actor::{Sync, UserActor},
+};
 
 const ROUND: usize = 512;
 
@@ -19,7 +19,7 @@ const ROUND: usize = 512;
 pub(super) struct CreationPace {
     created: AtomicUsize,
     /// Ready when the last marker has passed, or was dropped.
-    passed: Mutex<Option<mpsc::Receiver<()>>>,
+    passed: Mutex<Option<reply::ReplyReceiver<()>>>,
 }
 
 impl CreationPace {
@@ -28,7 +28,7 @@ impl CreationPace {
             return;
         }
         let Some(address) = address() else { return };
-        let (reply, passed) = mpsc::sync_channel(1);
+        let (reply, passed) = reply::channel();
         address.do_send(Sync(reply));
         drop(address);
         let earlier = self.passed.lock().replace(passed);

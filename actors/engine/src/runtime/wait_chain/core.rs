@@ -3,11 +3,14 @@
 //! A vertex is *stuck* if it remains after all that can end are removed. Whatever is unknown can end. Each process that examines a
 //! deadlock selects the same call: the least of those that block a mailbox.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use crate::protocol::waits::{Hindrance, WaitPoint, WaitVertex};
+use crate::{
+    protocol::waits::{Hindrance, WaitPoint, WaitVertex},
+    sorted::{OrderBy, SortedMap},
+};
 
-pub type Chains = BTreeMap<WaitPoint, WaitVertex>;
+pub type Chains = SortedMap<WaitPoint, WaitVertex>;
 
 fn stuck(mut chains: Chains) -> Chains {
     loop {
@@ -24,8 +27,8 @@ fn stuck(mut chains: Chains) -> Chains {
 }
 
 /// The vertices that `from` waits for, directly or not, each with the one before it on a shortest path.
-fn reached(chains: &Chains, from: WaitPoint) -> BTreeMap<WaitPoint, WaitPoint> {
-    let mut before = BTreeMap::new();
+fn reached(chains: &Chains, from: WaitPoint) -> SortedMap<WaitPoint, WaitPoint> {
+    let mut before = SortedMap::new();
     let mut open = VecDeque::from([from]);
     while let Some(at) = open.pop_front() {
         for next in chains.get(&at).into_iter().flat_map(|vertex| &vertex.next).filter(|next| chains.contains_key(next))
@@ -50,7 +53,7 @@ pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint,
         .map(|at| &chains[at])
         .filter(|vertex| matches!(vertex.hindrance, Hindrance::Mailbox | Hindrance::AsyncRead));
     let mut blockers: Vec<WaitPoint> = queued.flat_map(|vertex| vertex.next.clone()).collect();
-    blockers.sort_unstable();
+    blockers.order();
     blockers.dedup();
     blockers.into_iter().find(|at| reached(&chains, *at).contains_key(&call)).filter(|least| *least == call)?;
     let mut cycle = vec![call];

@@ -7,11 +7,12 @@
 //! - Silence passes only in this replica's own rounds. So an outage of the storage or a pause removes no other replica.
 //! - A count that is read after a removal belongs to the last round that can have renewed the lease of the removed replica.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use actinic_gcs::{ActorId, JobId};
 
 use super::{directory::Directory, lease::LEASE_END};
+use crate::sorted::SortedMap;
 
 /// The time between two rounds.
 pub const ROUND: Duration = Duration::from_millis(250);
@@ -38,18 +39,18 @@ struct Seen {
 
 pub struct BeatCore {
     own: JobId,
-    seen: BTreeMap<JobId, Seen>,
+    seen: SortedMap<JobId, Seen>,
     latest_round: Duration,
 }
 
 impl BeatCore {
     #[must_use]
     pub fn new(own: JobId) -> Self {
-        Self { own, seen: BTreeMap::new(), latest_round: Duration::ZERO }
+        Self { own, seen: SortedMap::new(), latest_round: Duration::ZERO }
     }
 
     /// A round has ended. Returns the replicas to remove.
-    pub fn on_round(&mut self, now: Duration, directory: &Directory, counts: &BTreeMap<JobId, u64>) -> Vec<JobId> {
+    pub fn on_round(&mut self, now: Duration, directory: &Directory, counts: &SortedMap<JobId, u64>) -> Vec<JobId> {
         let passed = now.saturating_sub(std::mem::replace(&mut self.latest_round, now)).min(2 * ROUND);
         let present = || directory.members.iter().map(|member| member.job).chain(directory.dependents.iter().copied());
         let mut before = std::mem::take(&mut self.seen);

@@ -11,14 +11,15 @@
 //! - A job hands over only to one that stays. The last job leaves only after the drains that have handed over.
 //! - Each change of an owner has a new generation.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{ActorId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::PARTITIONS;
-use crate::entities::links::Endpoint;
+use crate::{
+    entities::links::Endpoint,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// The number of jobs with a keeper that are remembered.
 const KEPT_JOBS_MAX: usize = 64;
@@ -47,7 +48,7 @@ pub struct Member {
     pub node: NodeId,
     pub job: JobId,
     /// The names of the classes in its executable.
-    pub classes: BTreeSet<String>,
+    pub classes: SortedSet<String>,
     #[serde(default)]
     pub build: Build,
     /// The name of its build, by which an operator selects it.
@@ -55,7 +56,7 @@ pub struct Member {
     pub release: String,
     /// The version of each durable class.
     #[serde(default)]
-    pub versions: BTreeMap<String, u32>,
+    pub versions: SortedMap<String, u32>,
     /// Only a replica has one.
     #[serde(default)]
     pub endpoint: Option<Endpoint>,
@@ -94,16 +95,16 @@ pub struct Owner {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Directory {
     pub members: Vec<Member>,
-    pub owners: BTreeMap<u16, Owner>,
+    pub owners: SortedMap<u16, Owner>,
     generation: u64,
     /// The latest jobs in which the driver starts the hosts.
-    pub kept_jobs: BTreeSet<JobId>,
+    pub kept_jobs: SortedSet<JobId>,
     /// In the order in which their first hosts have joined.
     #[serde(default)]
     executables: Vec<u64>,
     /// The draining jobs that have handed over. Their tasks and hooks can still call entities.
     #[serde(default)]
-    pub dependents: BTreeSet<JobId>,
+    pub dependents: SortedSet<JobId>,
     /// It has no effect while no host of its release is eligible.
     #[serde(default)]
     pub selection: Option<Selection>,
@@ -304,18 +305,18 @@ impl Directory {
     }
 
     /// The former members that still own partitions.
-    pub fn removed_owners(&self) -> BTreeSet<ActorId> {
+    pub fn removed_owners(&self) -> SortedSet<ActorId> {
         self.owners.values().map(|owner| owner.actor).filter(|actor| self.member(*actor).is_none()).collect()
     }
 
     /// The partitions that `actor` can take. The leases of the former members in `expired` have ended.
-    pub fn free_for(&self, actor: ActorId, expired: &BTreeSet<ActorId>) -> Vec<u16> {
+    pub fn free_for(&self, actor: ActorId, expired: &SortedSet<ActorId>) -> Vec<u16> {
         let assignment = self.assignment();
         let is_free = |partition: &u16| self.is_free(*partition, expired);
         (0..PARTITIONS).filter(|partition| assignment[usize::from(*partition)] == Some(actor)).filter(is_free).collect()
     }
 
-    pub fn is_free(&self, partition: u16, expired: &BTreeSet<ActorId>) -> bool {
+    pub fn is_free(&self, partition: u16, expired: &SortedSet<ActorId>) -> bool {
         self.owners.get(&partition).is_none_or(|owner| expired.contains(&owner.actor))
     }
 
@@ -345,10 +346,10 @@ mod tests {
             actor: ActorId(id),
             node: NodeId(id),
             job: JobId(1),
-            classes: BTreeSet::new(),
+            classes: SortedSet::new(),
             build: Build { executable, ..Build::default() },
             release: executable.to_string(),
-            versions: BTreeMap::new(),
+            versions: SortedMap::new(),
             endpoint: None,
             storage: String::new(),
             is_leaving: false,
@@ -362,7 +363,7 @@ mod tests {
         directory
     }
 
-    fn assigned(directory: &Directory) -> BTreeSet<u128> {
+    fn assigned(directory: &Directory) -> SortedSet<u128> {
         directory.assignment().into_iter().flatten().map(|actor| actor.0).collect()
     }
 
@@ -473,7 +474,7 @@ mod tests {
 
     #[test]
     fn a_partition_passes_on_after_its_release_or_the_lease() {
-        let (mut directory, none) = (directory(2), BTreeSet::new());
+        let (mut directory, none) = (directory(2), SortedSet::new());
         (0..PARTITIONS).for_each(|partition| directory.take(ActorId(1), partition));
         assert!(directory.free_for(ActorId(2), &none).is_empty());
         directory.remove(ActorId(1));

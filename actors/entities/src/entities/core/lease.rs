@@ -4,15 +4,12 @@
 //! of a removed member only later than that (Gray and Cheriton, *Leases*, 1989). The epoch in the storage covers a process that is paused
 //! within a call.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::ActorId;
 
 use super::directory::Directory;
+use crate::sorted::{SortedMap, SortedSet};
 
 pub const LEASE: Duration = Duration::from_secs(1);
 /// Another host's lease has certainly ended after this time. The margin is for clocks that lag or have different rates, and for the
@@ -26,7 +23,7 @@ pub struct View {
     /// The start of the read.
     pub began: Duration,
     /// The removed owners without a lease.
-    pub expired: BTreeSet<ActorId>,
+    pub expired: SortedSet<ActorId>,
 }
 
 impl View {
@@ -39,13 +36,13 @@ impl View {
 pub struct LeaseCore {
     actor: ActorId,
     /// When a read has first shown each owner as removed.
-    removed_at: BTreeMap<ActorId, Duration>,
+    removed_at: SortedMap<ActorId, Duration>,
 }
 
 impl LeaseCore {
     #[must_use]
     pub fn new(actor: ActorId) -> Self {
-        Self { actor, removed_at: BTreeMap::new() }
+        Self { actor, removed_at: SortedMap::new() }
     }
 
     /// A read has lasted from `began` until `now`. Returns `None` if the host was removed, and must end.

@@ -23,8 +23,6 @@ mod floor;
 mod order;
 pub mod reminders;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +40,7 @@ use super::{
     rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, RECEIPT},
     PARTITIONS,
 };
+use crate::sorted::{OrderBy, SortedMap, SortedSet};
 
 /// Milliseconds since 1970.
 pub type UnixMs = u64;
@@ -133,9 +132,9 @@ pub struct Outgoing {
 struct Sender {
     floor: Floor,
     /// `None` while the message runs.
-    receipts: BTreeMap<u64, Option<Bytes>>,
+    receipts: SortedMap<u64, Option<Bytes>>,
     /// The messages of an outbox that have caused their own failure. Later ones overtake them.
-    failed: BTreeSet<u64>,
+    failed: SortedSet<u64>,
     seen_at: UnixMs,
 }
 
@@ -184,28 +183,28 @@ struct Outbox {
     next: u64,
     /// Messages from this number on are not stored yet, or were not sent since the load.
     released: u64,
-    messages: BTreeMap<u64, Message>,
-    by_partition: BTreeSet<(u16, u64)>,
+    messages: SortedMap<u64, Message>,
+    by_partition: SortedSet<(u16, u64)>,
     /// It has no ticks, and no message that has caused its own failure.
     order: Order,
     /// The ticks that can be withdrawn, by their reminder.
-    ticks: BTreeSet<(Bytes, u64)>,
+    ticks: SortedSet<(Bytes, u64)>,
     /// The undelivered last tick of each repeating reminder, unless that was set anew since.
-    last_ticks: BTreeMap<Bytes, u64>,
+    last_ticks: SortedMap<Bytes, u64>,
     /// The messages that are not set aside, the oldest first.
-    waiting: BTreeSet<(UnixMs, u64)>,
-    retries: BTreeSet<(UnixMs, u64)>,
+    waiting: SortedSet<(UnixMs, u64)>,
+    retries: SortedSet<(UnixMs, u64)>,
     /// The number of delayed messages.
     delayed: usize,
     /// For each unavailable entity: the message that is sent again, and those that wait for it.
-    held: BTreeMap<u128, (u64, BTreeSet<u64>)>,
+    held: SortedMap<u128, (u64, SortedSet<u64>)>,
     has_drain_begun: bool,
 }
 
 pub struct LedgerCore {
     partition: u16,
     receiver_of: ReceiverOf,
-    senders: BTreeMap<u128, Sender>,
+    senders: SortedMap<u128, Sender>,
     next_expiry: UnixMs,
     outbox: Outbox,
     pub reminders: Reminders,
@@ -217,7 +216,7 @@ impl LedgerCore {
         Self {
             partition,
             receiver_of,
-            senders: BTreeMap::new(),
+            senders: SortedMap::new(),
             next_expiry: now + SESSION_MS,
             outbox: Outbox { next: epoch << NUMBER_BITS, ..Outbox::default() },
             reminders: Reminders::default(),
@@ -352,7 +351,7 @@ impl LedgerCore {
         if std::mem::replace(has_drain_begun, true) {
             return false;
         }
-        let firsts: BTreeSet<u64> = held.values().map(|(first, _)| *first).collect();
+        let firsts: SortedSet<u64> = held.values().map(|(first, _)| *first).collect();
         firsts.iter().for_each(|first| _ = messages.entry(*first).and_modify(|message| message.attempts = 0));
         *retries =
             retries.iter().map(|&(due, number)| (if firsts.contains(&number) { now } else { due }, number)).collect();
@@ -430,7 +429,7 @@ impl LedgerCore {
     }
 
     /// Returns the messages that wait for this one.
-    fn stop_holding(&mut self, number: u64) -> BTreeSet<u64> {
+    fn stop_holding(&mut self, number: u64) -> SortedSet<u64> {
         let message = self.outbox.messages.get(&number).filter(|message| message.is_delayed);
         let receiver = message.map(|message| message.receiver.entity);
         let held =
@@ -443,12 +442,13 @@ impl LedgerCore {
     /// A message may have had no effect. Returns whether it is sent again in this epoch, and the messages that no longer wait for it.
     pub fn on_failed(&mut self, number: u64, failure: Failure, now: UnixMs) -> (bool, Vec<Outgoing>) {
         self.outbox.set_delayed(number, true);
-        let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { BTreeSet::new() };
+        let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { SortedSet::new() };
         let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
         if failure == Failure::OfMessage {
             self.outbox.order.remove(message.receiver, number);
         } else {
-            let (first, waiting) = self.outbox.held.entry(message.receiver.entity).or_insert((number, BTreeSet::new()));
+            let (first, waiting) =
+                self.outbox.held.entry(message.receiver.entity).or_insert((number, SortedSet::new()));
             if *first < number {
                 waiting.insert(number);
                 return (true, Vec::new());
@@ -557,7 +557,7 @@ impl LedgerCore {
         let later = self.outbox.retries.split_off(&(now + 1, 0));
         let mut numbers: Vec<u64> =
             std::mem::replace(&mut self.outbox.retries, later).into_iter().map(|(_, number)| number).collect();
-        numbers.sort_unstable();
+        numbers.order();
         numbers.into_iter().flat_map(|number| self.retry(number)).collect()
     }
 }

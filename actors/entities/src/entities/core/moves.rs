@@ -11,11 +11,7 @@
 //! - After a [`Handover`], nothing is planned until [`MoveCore::on_published`].
 //! - A host ends if a later read of the directory contradicts its partitions, as after a failover to an older copy.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::{ActorId, JobId};
 
@@ -25,6 +21,7 @@ use super::{
     parking::{Parking, ParkingStep},
     PARTITIONS,
 };
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The time between two steps while requests are parked.
 const PARKED_TICK: Duration = Duration::from_millis(5);
@@ -40,7 +37,7 @@ pub trait Gates<E> {
     /// New requests wait from now on.
     fn park(&self, partition: u16);
     /// As [`Gates::park`], only for the `slow` entities if there are any. The other parked requests run.
-    fn park_only(&self, partition: u16, slow: Option<&BTreeSet<E>>);
+    fn park_only(&self, partition: u16, slow: Option<&SortedSet<E>>);
     /// Runs the parked calls from entities of the partitions for which `is_origin` holds.
     fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool);
     /// Ends the parking. The parked requests run, or are rejected if there is no generation.
@@ -54,7 +51,7 @@ pub struct Handover {
     actor: ActorId,
     pub released: Vec<u16>,
     pub taken: Vec<u16>,
-    expired: BTreeSet<ActorId>,
+    expired: SortedSet<ActorId>,
 }
 
 impl Handover {
@@ -88,8 +85,8 @@ pub struct MoveCore<E> {
     job: JobId,
     has_peers: bool,
     /// The generation of each partition that the host serves.
-    held: BTreeMap<u16, u64>,
-    moves: BTreeMap<u16, Parking<E>>,
+    held: SortedMap<u16, u64>,
+    moves: SortedMap<u16, Parking<E>>,
     directory: Arc<Directory>,
     assignment: Vec<Option<ActorId>>,
     /// An earlier read may lack the host's latest change.
@@ -104,8 +101,8 @@ impl<E: Ord> MoveCore<E> {
             actor,
             job,
             has_peers: false,
-            held: BTreeMap::new(),
-            moves: BTreeMap::new(),
+            held: SortedMap::new(),
+            moves: SortedMap::new(),
             directory: Arc::default(),
             assignment: vec![None; PARTITIONS.into()],
             published_at: None,

@@ -16,7 +16,9 @@
 //!
 //! If the attempt fails, all requests run for as long as it has lasted. The next attempt has four times as long. Windows double after every two failures.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
+
+use crate::sorted::SortedSet;
 
 /// The shortest and the longest time of an attempt or a window.
 const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
@@ -48,7 +50,7 @@ pub struct Parking<E> {
     /// The start of the current window.
     window: Option<Duration>,
     failed_windows: u32,
-    slow: BTreeSet<E>,
+    slow: SortedSet<E>,
 }
 
 impl<E> Default for Parking<E> {
@@ -60,7 +62,7 @@ impl<E> Default for Parking<E> {
             is_active: false,
             window: None,
             failed_windows: 0,
-            slow: BTreeSet::new(),
+            slow: SortedSet::new(),
         }
     }
 }
@@ -77,7 +79,7 @@ impl<E: Ord> Parking<E> {
     }
 
     /// In the second stage: the only entities with parked requests.
-    pub fn slow(&self) -> Option<&BTreeSet<E>> {
+    pub fn slow(&self) -> Option<&SortedSet<E>> {
         (self.is_active && !self.is_in_window()).then_some(&self.slow)
     }
 
@@ -140,6 +142,7 @@ impl<E: Ord> Parking<E> {
 #[cfg(test)]
 mod tests {
     use super::{ParkingStep::*, *};
+    use crate::sorted::SortedSet;
 
     fn ms(count: u64) -> Duration {
         Duration::from_millis(count)
@@ -176,11 +179,11 @@ mod tests {
         assert_eq!(parking.step(500, "a"), GiveUp);
         assert!(parking.begin(ms(1_000), |_| true));
         parking.step(1_005, "abc");
-        assert_eq!(parking.slow(), Some(&BTreeSet::from(['a'])));
+        assert_eq!(parking.slow(), Some(&SortedSet::from(['a'])));
         parking.step(1_100, "bc");
         assert!(parking.is_in_window() && parking.slow().is_none());
         parking.step(1_600, "b");
-        assert_eq!(parking.slow(), Some(&BTreeSet::from(['a', 'b'])));
+        assert_eq!(parking.slow(), Some(&SortedSet::from(['a', 'b'])));
         parking.step(2_900, "");
         assert_eq!([3_899, 3_900].map(|at| parking.step(at, "c")), [Keep, GiveUp]);
     }

@@ -3,9 +3,11 @@
 //! A hook that waits keeps its thread, and the calls for which it waits need other threads. So an activation stays open until there is
 //! room for its hook. A closed one would delay the calls to its entity, for which the running hooks may wait.
 
-use std::collections::{btree_map::Entry, BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::ActorId;
+
+use crate::sorted::{Entry, SortedMap};
 
 /// The limit for each [`Cause`], unless the process has few threads.
 const HOOKS_MAX: usize = 512;
@@ -30,7 +32,7 @@ struct Share<W> {
 pub struct PassivationCore<E, W> {
     hooks_max: usize,
     /// The closed activations that are not gone: the entity of each, and the cause if it has a hook.
-    stopping: BTreeMap<ActorId, (E, Option<Cause>)>,
+    stopping: SortedMap<ActorId, (E, Option<Cause>)>,
     /// By cause.
     shares: [Share<W>; 4],
 }
@@ -39,7 +41,7 @@ impl<E, W> PassivationCore<E, W> {
     /// The three limits together leave half of `threads_max` to other work.
     pub fn new(threads_max: usize) -> Self {
         let shares = std::array::from_fn(|_| Share { hooks: 0, waiting: VecDeque::new() });
-        Self { hooks_max: (threads_max / 6).clamp(1, HOOKS_MAX), stopping: BTreeMap::new(), shares }
+        Self { hooks_max: (threads_max / 6).clamp(1, HOOKS_MAX), stopping: SortedMap::new(), shares }
     }
 
     pub fn has_room(&self, cause: Cause) -> bool {

@@ -6,9 +6,8 @@
 //!   later request that still runs.
 //! - A direct call is sent only if the host has admitted all earlier requests, since it would overtake them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::ledger::Floor;
+use crate::sorted::{SortedMap, SortedSet};
 
 /// How often a request is repeated after the loss of its host. It may be the cause.
 const LOSSES_MAX: u32 = 5;
@@ -52,9 +51,9 @@ impl<C> Entry<C> {
 pub struct RouteCore<C, R> {
     route: Option<R>,
     is_open: bool,
-    calls: BTreeMap<u64, Entry<C>>,
+    calls: SortedMap<u64, Entry<C>>,
     /// The numbers of the requests that are sent again after a loss. Only these need receipts.
-    repeatable: BTreeSet<u64>,
+    repeatable: SortedSet<u64>,
     sent: usize,
     /// The direct calls without an outcome. They are not in `calls`.
     direct: usize,
@@ -68,8 +67,8 @@ impl<C, R> Default for RouteCore<C, R> {
         Self {
             route: None,
             is_open: false,
-            calls: BTreeMap::new(),
-            repeatable: BTreeSet::new(),
+            calls: SortedMap::new(),
+            repeatable: SortedSet::new(),
             sent: 0,
             direct: 0,
             admitted_end: 0,
@@ -210,7 +209,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
 
     /// Removes all requests and the route.
     pub fn close(&mut self) -> Vec<Abandoned<C>> {
-        (self.route, self.is_open, self.sent, self.repeatable) = (None, false, 0, BTreeSet::new());
+        (self.route, self.is_open, self.sent, self.repeatable) = (None, false, 0, SortedSet::new());
         std::mem::take(&mut self.calls).into_values().map(Entry::abandoned).collect()
     }
 }

@@ -17,6 +17,7 @@ use crate::{
     options::SchedulingStrategy,
     placement::{plan_bundles, NodeResources, PlacementStrategy},
     protocol::ClassSpec,
+    sorted::OrderBy,
     state::demand::{NodeDemand, WaitingGroup},
 };
 
@@ -106,7 +107,7 @@ impl<'a> Packing<'a> {
     pub(super) fn pack(&mut self, nodes: &[NodeDemand]) -> Vec<String> {
         let mut impossible = Vec::new();
         let mut groups: Vec<&WaitingGroup> = nodes.iter().flat_map(|node| &node.groups).collect();
-        groups.sort_by_key(|group| Reverse(group.missing.iter().map(size).max()));
+        groups.order_by_key(|group| Reverse(group.missing.iter().map(size).max()));
         for group in groups {
             if !self.pack_group(group) && !self.can_ever_place(group, |_| true) {
                 let largest = group.missing.iter().max_by_key(|bundle| size(bundle)).cloned().unwrap_or_default();
@@ -221,7 +222,7 @@ impl<'a> Packing<'a> {
         is_allowed: impl Fn(&KindState) -> bool,
     ) -> Vec<Vec<Room<'a>>> {
         let mut kinds: Vec<_> = self.kinds.iter().filter(|(_, kind)| is_allowed(kind)).collect();
-        kinds.sort_by_key(|(_, kind)| (kind.resources.of(GPU), kind.resources.iter().count(), size(&kind.resources)));
+        kinds.order_by_key(|(_, kind)| (kind.resources.of(GPU), kind.resources.iter().count(), size(&kind.resources)));
         let useful = if group.strategy == PlacementStrategy::StrictPack { 1 } else { group.missing.len() };
         let rooms = |(name, kind): (&'a String, &'a KindState)| {
             vec![Room::of_kind(RoomSource::New(name), kind); left[name.as_str()].min(useful)]

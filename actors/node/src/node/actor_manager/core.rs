@@ -28,10 +28,7 @@ mod saved;
 mod targets;
 mod ties;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::time::Duration;
 
 use actinic_gcs::{
     spec::{ActorDeath, ActorLocation, Lifetime},
@@ -48,6 +45,7 @@ use crate::{
         Endpoints, ExecutableHash, HostActor, JobCode, LeaseId, LinkedActor, NewActor, ProcessId, WireArg,
     },
     recent::Recent,
+    sorted::{SortedMap, SortedSet},
     supervision::{
         life::{ActorPhase, LifeEvent},
         Exit, RestartCounter, Role,
@@ -166,7 +164,7 @@ struct Record {
     life: ActorPhase,
     restarts: RestartCounter,
     saved: SavedState,
-    watchers: BTreeSet<ProcessId>,
+    watchers: SortedSet<ProcessId>,
     drain: bool,
     /// Whether the actor has ended in its host, which answers all calls.
     ended_in_host: bool,
@@ -206,22 +204,22 @@ impl Record {
 
 pub struct ActorManagerCore {
     me: NodeId,
-    actors: BTreeMap<ActorId, Record>,
+    actors: SortedMap<ActorId, Record>,
     /// The actors that each process owns, watches or hosts.
-    of_process: BTreeSet<(ProcessId, ActorId)>,
+    of_process: SortedSet<(ProcessId, ActorId)>,
     phases: Phases,
-    placing: BTreeMap<ClassId, ActorId>,
+    placing: SortedMap<ClassId, ActorId>,
     dead: Recent<ActorId, (String, Exit), DEAD_MAX>,
     /// Processes that have ended.
     gone: DeadProcesses,
     /// Processes that watch actors which are not declared yet.
-    unknown: BTreeMap<ActorId, (Millis, BTreeSet<ProcessId>)>,
+    unknown: SortedMap<ActorId, (Millis, SortedSet<ProcessId>)>,
     /// The latest actors that were killed while this node did not manage them. A takeover may be under way.
     killed_early: Recent<ActorId, String, DEAD_MAX>,
     /// Requests for links that have arrived before their actor.
     early_links: Recent<ActorId, Vec<(LinkedActor, bool)>, DEAD_MAX>,
     lost_nodes: Recent<NodeId, (), DEAD_MAX>,
-    moves: BTreeMap<ActorId, Move>,
+    moves: SortedMap<ActorId, Move>,
     targets: Targets,
     /// Numbers scheduling classes and the rounds of moves.
     next_class: u32,
@@ -237,17 +235,17 @@ impl ActorManagerCore {
     pub fn new(me: NodeId) -> Self {
         Self {
             me,
-            actors: BTreeMap::new(),
-            of_process: BTreeSet::new(),
+            actors: SortedMap::new(),
+            of_process: SortedSet::new(),
             phases: Phases::new(me),
-            placing: BTreeMap::new(),
+            placing: SortedMap::new(),
             dead: Recent::default(),
             gone: DeadProcesses::default(),
-            unknown: BTreeMap::new(),
+            unknown: SortedMap::new(),
             killed_early: Recent::default(),
             early_links: Recent::default(),
             lost_nodes: Recent::default(),
-            moves: BTreeMap::new(),
+            moves: SortedMap::new(),
             targets: Targets::default(),
             next_class: 0,
             revision: 0,
@@ -342,7 +340,7 @@ impl ActorManagerCore {
                 effects.push(ActorManagerEffect::Tell(from, actor, place_of(record)));
             }
             // The declaration of the actor may arrive later.
-            None => drop(self.unknown.entry(actor).or_insert_with(|| (now, BTreeSet::new())).1.insert(from)),
+            None => drop(self.unknown.entry(actor).or_insert_with(|| (now, SortedSet::new())).1.insert(from)),
         }
     }
 

@@ -13,7 +13,7 @@ use actinic_gcs::{
 use actix::prelude::*;
 
 use super::ActorManagerEvent;
-use crate::{gcs::client::GcsError, node::NodeShared, protocol::NodeToNode};
+use crate::{gcs::client::GcsError, node::NodeShared, protocol::NodeToNode, spawn};
 
 /// The pause before a write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -53,7 +53,7 @@ impl RecordWriter {
         let batch: Vec<Save> = self.saves.drain(..self.saves.len().min(WRITES_MAX)).collect();
         let (shared, announces) = (self.shared.clone(), std::mem::take(&mut self.announces));
         // Requests to the control store block their thread.
-        let written = actix_rt::task::spawn_blocking(move || {
+        let written = spawn::blocking(move || {
             if announces && shared.gcs.flush().is_ok() {
                 shared.router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
             }

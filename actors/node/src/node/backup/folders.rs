@@ -1,7 +1,6 @@
 //! Makes a backup from the folders of nodes that do not run. It opens copies of their replicas.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, Seek},
     path::Path,
@@ -24,13 +23,14 @@ use crate::{
     error::sentence,
     node::restart::{replica_folder, EXECUTABLES},
     protocol::ExecutableHash,
+    sorted::{SortedMap, SortedSet},
     store::files,
 };
 
 /// A backup with the most recent replica among these folders, and the executables of all.
 pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, BackupError> {
     let mut replicas: Vec<(StoreIdentity, Salvaged)> = Vec::new();
-    let mut exes = BTreeMap::new();
+    let mut exes = SortedMap::new();
     for (number, folder) in folders.iter().enumerate() {
         let replica = replica_in(folder, &scratch.join(number.to_string()));
         replicas.extend(replica.map_err(|error| unusable(folder, sentence(&*error)))?);
@@ -49,7 +49,7 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
     let mut file = files::create_private(&scratch.join("backup"))?;
     let mut writer = BackupWriter::new(&file)?;
     writer.part(&BackupPart::Origin { cluster: format!("{:032x}", identity.cluster), taken_at: latest.written_at })?;
-    let given: BTreeSet<ReplicaId> = replicas.iter().map(|(identity, _)| ReplicaId(identity.replica)).collect();
+    let given: SortedSet<ReplicaId> = replicas.iter().map(|(identity, _)| ReplicaId(identity.replica)).collect();
     let voters = latest.voters.len();
     let found = latest.voters.iter().filter(|voter| given.contains(voter)).count();
     if found <= voters / 2 {

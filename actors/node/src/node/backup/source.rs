@@ -1,7 +1,6 @@
 //! Sends a backup from the node that leads the control store. It reads a view, so writes go on meanwhile.
 
 use std::{
-    collections::BTreeSet,
     io,
     sync::{mpsc, Arc},
     thread,
@@ -18,6 +17,7 @@ use crate::{
     net::{blocking::BlockingStream, stream::Stream},
     node::{takeover, NodeShared},
     protocol::ExecutableHash,
+    sorted::SortedSet,
 };
 
 /// Each backup has a thread, and keeps the files of its view.
@@ -59,7 +59,7 @@ fn send(shared: &NodeShared, writer: &mut BackupWriter<BlockingStream>) -> io::R
     Ok(())
 }
 
-fn executables(shared: &NodeShared) -> io::Result<BTreeSet<ExecutableHash>> {
+fn executables(shared: &NodeShared) -> io::Result<SortedSet<ExecutableHash>> {
     Ok(takeover::list(shared).map_err(io::Error::other)?.into_iter().map(|actor| actor.code.exe).collect())
 }
 

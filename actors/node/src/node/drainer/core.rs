@@ -2,11 +2,12 @@
 //!
 //! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not drained.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{JobId, NodeId};
 
-use crate::protocol::{Adoption, DrainMessage, LeaseId, ProcessId, StoredId};
+use crate::{
+    protocol::{Adoption, DrainMessage, LeaseId, ProcessId, StoredId},
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
 
 /// The number of objects that other nodes are requested to adopt at one tick.
 const ADOPTING_MAX: usize = 1_024;
@@ -64,13 +65,13 @@ pub(super) enum DrainEffect {
 
 pub(super) struct DrainerCore {
     me: NodeId,
-    draining: BTreeSet<NodeId>,
+    draining: SortedSet<NodeId>,
     /// Other nodes that have requested the drain, until they acknowledge its completion.
-    requesters: BTreeSet<NodeId>,
+    requesters: SortedSet<NodeId>,
     /// The node that adopts each object, and its last reply.
-    adopters: BTreeMap<StoredId, (NodeId, Option<Adoption>)>,
+    adopters: SortedMap<StoredId, (NodeId, Option<Adoption>)>,
     /// Why actors have not moved.
-    staying: BTreeMap<LeaseId, String>,
+    staying: SortedMap<LeaseId, String>,
     /// Counts the choices of an adopter, so that all nodes take turns.
     turn: usize,
     ticks: u64,
@@ -79,8 +80,8 @@ pub(super) struct DrainerCore {
 
 impl DrainerCore {
     pub(super) fn new(me: NodeId) -> Self {
-        let (draining, adopters, staying) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        Self { me, draining, requesters: BTreeSet::new(), adopters, staying, turn: 0, ticks: 0, clear_surveys: 0 }
+        let (draining, adopters, staying) = (SortedSet::new(), SortedMap::new(), SortedMap::new());
+        Self { me, draining, requesters: SortedSet::new(), adopters, staying, turn: 0, ticks: 0, clear_surveys: 0 }
     }
 
     pub(super) fn is_draining(&self) -> bool {
@@ -142,7 +143,7 @@ impl DrainerCore {
     /// Returns the number of objects without a copy elsewhere.
     fn request_adoptions(&mut self, survey: &Survey, effects: &mut Vec<DrainEffect>) -> usize {
         let mut able: Vec<NodeId> = survey.nodes.iter().filter(|node| !self.draining.contains(node)).copied().collect();
-        able.sort_unstable();
+        able.order();
         let (mut earlier, mut missing) = (std::mem::take(&mut self.adopters), 0);
         for object in &survey.objects {
             let mut adopter = earlier.remove(&object.0).filter(|(node, _)| able.binary_search(node).is_ok());
@@ -173,7 +174,7 @@ impl DrainerCore {
         all.extend(survey.submissions.iter().map(|id| format!("submission s{id} runs on this node")));
         all.extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
         all.extend((objects > 0).then(|| format!("{objects} objects have no copy on another node")));
-        let leases: BTreeSet<LeaseId> = survey.leases.iter().filter_map(|(lease, _)| *lease).collect();
+        let leases: SortedSet<LeaseId> = survey.leases.iter().filter_map(|(lease, _)| *lease).collect();
         self.staying.retain(|lease, _| leases.contains(lease));
         let text = |(lease, text): &(Option<LeaseId>, String)| {
             lease.and_then(|lease| self.staying.get(&lease)).unwrap_or(text).clone()

@@ -20,12 +20,12 @@
 //! - A voter is removed only if most of the others have all committed entries.
 //! - Without a list of nodes, nothing changes.
 
-use std::collections::BTreeSet;
-
 use actinic_gcs::{
     replica::{can_spare, MembershipChange, ReplicaId, ReplicaStatus},
     NodeId,
 };
+
+use crate::sorted::SortedSet;
 
 /// Entries that a learner may lack when it becomes a voter.
 const BEHIND_MAX: u64 = 64;
@@ -53,7 +53,7 @@ pub struct Roster<'a> {
     /// The live nodes with their addresses, the oldest first.
     pub nodes: &'a [(NodeId, String)],
     /// The replica ids of all nodes with a folder, also of dead ones.
-    pub in_folders: &'a BTreeSet<ReplicaId>,
+    pub in_folders: &'a SortedSet<ReplicaId>,
     /// Whether the leader's node waits to end.
     pub is_ending: bool,
 }
@@ -71,13 +71,13 @@ pub enum MembershipStep {
 
 #[derive(Default)]
 pub struct GcsMembershipCore {
-    requested: BTreeSet<NodeId>,
+    requested: SortedSet<NodeId>,
     /// The learner that has no entries and does not answer, and the number of rounds for which this is so.
     silent: Option<(ReplicaId, u32)>,
     /// The end of the log before the learner was added. An answer up to there can be from an earlier membership.
     added_after: u64,
     /// Nodes that could not start a replica.
-    refused: BTreeSet<NodeId>,
+    refused: SortedSet<NodeId>,
 }
 
 impl GcsMembershipCore {
@@ -162,7 +162,7 @@ impl<'a> RaftGroup<'a> {
             true => roster.in_folders.contains(&replica),
             false => !roster.is_ending || replica != status.id,
         };
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let fit = roster.nodes.iter().filter(|(node, _)| is_fit(replica_of(*node)) && seen.insert(replica_of(*node)));
         Self { status, roster, has_folders, fit: fit.collect() }
     }

@@ -32,7 +32,7 @@ mod place;
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    collections::BinaryHeap,
     ops::Bound::{Excluded, Unbounded},
 };
 
@@ -48,6 +48,7 @@ use crate::{
     options::SchedulingStrategy,
     placement::explain::list_first,
     protocol::{ClassId, ClassSpec, InheritedPriority, NodeLoad, ProcessId, SpilledDemand},
+    sorted::{OrderBy, SortedMap, SortedSet},
 };
 
 /// Leases of one demand that are placed at the same time; more would only queue.
@@ -85,7 +86,7 @@ pub(super) struct PendingDemand {
     notified_unschedulable: bool,
     /// Since when its workers fail to start on every suitable node.
     start_failed_since: Option<Millis>,
-    placed: BTreeMap<NodeId, u32>,
+    placed: SortedMap<NodeId, u32>,
     /// Whether to repeat the demand to its nodes, where it would expire otherwise.
     due: bool,
     /// Whether the labels in `last` are those of a fallback, which the owner's node does not serve by itself.
@@ -117,11 +118,11 @@ type DemandKey = (ProcessId, ClassId);
 
 #[derive(Default)]
 pub struct GlobalSchedulerCore {
-    nodes: BTreeMap<NodeId, NodeEstimate>,
-    asked: BTreeMap<DemandKey, PendingDemand>,
+    nodes: SortedMap<NodeId, NodeEstimate>,
+    asked: SortedMap<DemandKey, PendingDemand>,
     effort: Effort,
     /// The nodes with jobs that inherit a priority.
-    inheriting: BTreeSet<NodeId>,
+    inheriting: SortedSet<NodeId>,
 }
 
 impl GlobalSchedulerCore {
@@ -189,7 +190,7 @@ impl GlobalSchedulerCore {
             unschedulable_since: None,
             notified_unschedulable: false,
             start_failed_since: None,
-            placed: BTreeMap::new(),
+            placed: SortedMap::new(),
             due: true,
             has_fallen_back: false,
             may_shift: true,
@@ -211,7 +212,7 @@ impl GlobalSchedulerCore {
         let planned = self.effort.plan(now, self.nodes.len(), &self.asked).into_iter();
         let mut planned: Vec<_> =
             planned.filter_map(|(key, comparison)| Some((order(self.asked.get(&key)?), key, comparison))).collect();
-        planned.sort_unstable();
+        planned.order();
         let (mut kinds, mut holders) = (Kinds::default(), None);
         let has_actors =
             planned.iter().any(|(_, (owner, _), comparison)| owner.is_manager() && *comparison == Comparison::AllNodes);
@@ -267,7 +268,7 @@ impl GlobalSchedulerCore {
 
     /// The reported resources of each node. Demands that were placed since do not count, because a group comes before them.
     #[must_use]
-    pub fn resources(&self) -> BTreeMap<NodeId, ReportedResources> {
+    pub fn resources(&self) -> SortedMap<NodeId, ReportedResources> {
         let resources = |known: &NodeEstimate| ReportedResources::of(&known.load, &known.spec.resources);
         self.nodes.iter().map(|(node, known)| (*node, resources(known))).collect()
     }
@@ -288,8 +289,8 @@ impl GlobalSchedulerCore {
 /// Sends a demand to the nodes with a changed number of leases, or to all of its nodes if it is due.
 fn notify_nodes(
     asked: &mut PendingDemand,
-    before: &BTreeMap<NodeId, u32>,
-    nodes: &BTreeMap<NodeId, NodeEstimate>,
+    before: &SortedMap<NodeId, u32>,
+    nodes: &SortedMap<NodeId, NodeEstimate>,
     effects: &mut Vec<GlobalSchedulerEffect>,
 ) {
     let due = std::mem::take(&mut asked.due);
@@ -302,7 +303,7 @@ fn notify_nodes(
     if !due && *before == asked.placed {
         return;
     }
-    let all: BTreeSet<NodeId> = before.keys().chain(asked.placed.keys()).copied().collect();
+    let all: SortedSet<NodeId> = before.keys().chain(asked.placed.keys()).copied().collect();
     for node in all {
         let count = asked.placed.get(&node).copied().unwrap_or(0);
         if due || before.get(&node).copied().unwrap_or(0) != count {
@@ -314,7 +315,7 @@ fn notify_nodes(
     asked.placed.retain(|_, count| *count > 0);
 }
 
-fn is_unschedulable(asked: &PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) -> bool {
+fn is_unschedulable(asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> bool {
     asked.last.want > 0 && !nodes.values().any(|known| known.can_hold(&asked.last.spec))
 }
 
@@ -323,7 +324,7 @@ fn note_unschedulable(
     now: Millis,
     asked: &mut PendingDemand,
     service: Service,
-    nodes: &BTreeMap<NodeId, NodeEstimate>,
+    nodes: &SortedMap<NodeId, NodeEstimate>,
     effects: &mut Vec<GlobalSchedulerEffect>,
 ) {
     if service != Service::Unschedulable {
@@ -335,7 +336,7 @@ fn note_unschedulable(
         return;
     }
     asked.notified_unschedulable = true;
-    let have = list_first(nodes.values().map(NodeEstimate::describe));
+    let have = list_first(Vec::from_iter(nodes.values()).into_iter().map(NodeEstimate::describe));
     let spec = &asked.last.spec;
     let kind = if asked.last.owner.is_manager() { "actors" } else { "tasks" };
     let text =
@@ -344,7 +345,7 @@ fn note_unschedulable(
 }
 
 /// Replaces labels that no node meets by the first fallback that one does. Withdraws leases from the nodes of a later fallback.
-fn fall_back(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let SchedulingStrategy::LabelFallback(fallbacks) = &asked.last.spec.strategy else { return };
     let is_met = |spec: &ClassSpec| nodes.values().any(|known| known.can_hold(spec));
     if !is_met(&asked.last.spec) {
@@ -359,7 +360,7 @@ fn fall_back(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) 
 }
 
 /// Withdraws an actor that waits on a full node, if another node has room. Other actors may keep the full one for ever.
-fn leave_full_node(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+fn leave_full_node(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, spec, .. } = &asked.last;
     let is_full =
         |node: &NodeId| nodes.get(node).is_some_and(|known| known.load.waiting > 0 && !known.has_room(&spec.demand));
@@ -371,7 +372,7 @@ fn leave_full_node(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstim
 }
 
 /// Withdraws leases from nodes on which the job's workers fail to start.
-fn leave_start_failure(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+fn leave_start_failure(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let job = asked.last.code.job;
     asked.placed.retain(|node, _| nodes.get(node).is_none_or(|known| known.is_fit(job)));
 }
@@ -381,7 +382,7 @@ fn note_start_failure(
     now: Millis,
     asked: &mut PendingDemand,
     service: Service,
-    nodes: &BTreeMap<NodeId, NodeEstimate>,
+    nodes: &SortedMap<NodeId, NodeEstimate>,
     effects: &mut Vec<GlobalSchedulerEffect>,
 ) {
     if service != Service::StartsFail {

@@ -57,7 +57,7 @@ mod spill;
 mod start_failures;
 mod stats;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use actinic_gcs::{
     resources::{CPU, GPU},
@@ -78,6 +78,7 @@ use crate::{
         placement_groups::PlacementGroupMessage, workload::Workload, ClassId, ClassSpec, DeadProcesses, Demand,
         JobCode, LeaseEnd, LeaseFor, LeaseId, NodeLoad, ProcessId, SpilledDemand,
     },
+    sorted::{SortedMap, SortedSet},
 };
 
 /// An unmet demand spills to a global scheduler after this time.
@@ -262,16 +263,16 @@ pub struct LocalSchedulerCore {
     labels: BTreeMap<String, String>,
     placement: PlacementCore,
     wanted: Demands,
-    leases: BTreeMap<u64, GrantedLease>,
+    leases: SortedMap<u64, GrantedLease>,
     /// Leases by owner and by worker.
-    of_process: BTreeSet<(ProcessId, u64)>,
+    of_process: SortedSet<(ProcessId, u64)>,
     loans: CpuLoans,
     recalls: Recalls,
     peers: Peers,
     gone: DeadProcesses,
     groups: Groups,
     /// Jobs with workers that fail to start on this node, with the reason.
-    start_failures: BTreeMap<JobId, String>,
+    start_failures: SortedMap<JobId, String>,
     next: u64,
     revision: u64,
     /// The next deadline, as of the last pass.
@@ -286,17 +287,17 @@ impl LocalSchedulerCore {
         placement.add_node(node, resources, &mut Vec::new());
         Self {
             node,
-            labels: BTreeMap::new(),
+            labels: Default::default(),
             placement,
             wanted: Demands::default(),
-            leases: BTreeMap::new(),
-            of_process: BTreeSet::new(),
+            leases: SortedMap::new(),
+            of_process: SortedSet::new(),
             loans: CpuLoans::default(),
             recalls: Recalls::default(),
             peers: Peers::default(),
             gone: DeadProcesses::default(),
             groups: Groups::default(),
-            start_failures: BTreeMap::new(),
+            start_failures: SortedMap::new(),
             next: 0,
             revision: 0,
             due: None,
@@ -508,7 +509,7 @@ impl LocalSchedulerCore {
     }
 
     /// The control store lists these nodes as dead.
-    pub fn on_declared_dead(&mut self, dead: BTreeSet<NodeId>) {
+    pub fn on_declared_dead(&mut self, dead: SortedSet<NodeId>) {
         self.peers.on_declared_dead(dead);
     }
 
@@ -516,7 +517,7 @@ impl LocalSchedulerCore {
     pub fn on_peer_died(&mut self, now: Millis, node: NodeId, effects: &mut Vec<LocalSchedulerEffect>) {
         self.peers.on_died(now, node);
         let holders = self.leases.values().map(|granted| granted.key.owner).chain(self.recalls.expiry.owners());
-        let gone: BTreeSet<ProcessId> =
+        let gone: SortedSet<ProcessId> =
             self.wanted.owners().chain(holders).filter(|owner| owner.node == node).collect();
         // They are not recorded as dead: the node can connect again.
         for owner in gone {

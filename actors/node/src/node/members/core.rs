@@ -7,16 +7,17 @@
 //!
 //! Invariant: a node that is known to be dead never counts as alive again.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{spec::NodeInfo, Millis, NodeId};
 
-use crate::node::topology::list_interval_ms;
+use crate::{
+    node::topology::list_interval_ms,
+    sorted::{SortedMap, SortedSet},
+};
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeList {
-    alive: BTreeMap<NodeId, NodeInfo>,
-    dead: BTreeSet<NodeId>,
+    alive: SortedMap<NodeId, NodeInfo>,
+    dead: SortedSet<NodeId>,
     /// Time of the last listing, and the number of missed changes at that time.
     listed: Option<(Millis, u64)>,
 }
@@ -47,7 +48,7 @@ impl NodeList {
     }
 
     /// Nodes that were declared dead.
-    pub(crate) fn dead(&self) -> &BTreeSet<NodeId> {
+    pub(crate) fn dead(&self) -> &SortedSet<NodeId> {
         &self.dead
     }
 
@@ -84,7 +85,7 @@ mod tests {
             hostname: String::new(),
             head: false,
             resources: ResourceSet::new(),
-            labels: BTreeMap::new(),
+            labels: Default::default(),
             object_store_bytes: 0,
             shared_memory: None,
         };

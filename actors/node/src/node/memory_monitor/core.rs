@@ -7,12 +7,10 @@
 //!
 //! Invariant: while a worker is ending, no other one is ended, for at most [`END_MS_MAX`].
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{Millis, WorkerId};
 
-use crate::store::machine_memory::Memory;
 use crate::{node::local_scheduler::core::Served, protocol::ProcessId};
+use crate::{sorted::SortedMap, store::machine_memory::Memory};
 
 /// Time to wait for the end of a worker.
 pub(crate) const END_MS_MAX: u64 = 2_000;
@@ -57,7 +55,7 @@ impl MemoryCore {
             }
         }
         let largest = candidates.iter().map(|candidate| candidate.bytes).max()?;
-        let mut of_owner: BTreeMap<ProcessId, usize> = BTreeMap::new();
+        let mut of_owner: SortedMap<ProcessId, usize> = SortedMap::new();
         for served in candidates.iter().filter_map(|candidate| candidate.serves) {
             *of_owner.entry(served.owner).or_default() += 1;
         }

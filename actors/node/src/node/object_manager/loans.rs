@@ -5,8 +5,6 @@
 //!
 //! Invariant: objects mapped by a lost node stay in place until no process holds the lock.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::NodeId;
 use actix::prelude::*;
 
@@ -17,6 +15,7 @@ use crate::{
     error::sentence,
     node::{local_scheduler::LocalSchedulerEvent, object_manager::local_objects::core::MappingSource},
     protocol::objects::{SegmentLocation, SharedMapping},
+    sorted::{SortedMap, SortedSet},
     store::{
         mapping_lock::{MappingGuard, MappingLock},
         view_file, Mapping,
@@ -30,16 +29,16 @@ const FAILURES_MAX: u32 = 3;
 #[derive(Default)]
 pub(super) struct SharedMappings {
     /// Locations of objects in the memory of other nodes.
-    pub(super) places: BTreeMap<StoredId, SegmentLocation>,
+    pub(super) places: SortedMap<StoredId, SegmentLocation>,
     /// Segments that this node could map, with their lock files.
-    proven: BTreeSet<(String, Option<String>)>,
+    proven: SortedSet<(String, Option<String>)>,
     /// Lock files of the nodes that map this node's memory.
-    mapping_locks: BTreeMap<NodeId, MappingLock>,
+    mapping_locks: SortedMap<NodeId, MappingLock>,
     invited: u64,
     /// Lock files of this node's processes.
     pub(super) process_locks: ProcessLocks,
     /// Consecutive failures to map the memory of a node.
-    failures: BTreeMap<NodeId, u32>,
+    failures: SortedMap<NodeId, u32>,
     /// Lock files of lost nodes, with the views that their processes may still read.
     leaving: Vec<(MappingLock, Vec<SharedView>)>,
 }

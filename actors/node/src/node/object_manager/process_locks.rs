@@ -3,18 +3,19 @@
 //! A driver that shuts its runtime down goes on with the views that it holds, and perhaps with a `put` that is being written. So
 //! each process has a lock file beside its socket, which it locks while it maps any memory of this node or of its neighbours.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-};
+use std::path::PathBuf;
 
-use crate::{protocol::ProcessId, store::mapping_lock::MappingLock};
+use crate::{
+    protocol::ProcessId,
+    sorted::{SortedMap, SortedSet},
+    store::mapping_lock::MappingLock,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct ProcessLocks {
-    locks: BTreeMap<ProcessId, MappingLock>,
+    locks: SortedMap<ProcessId, MappingLock>,
     /// Processes that have disconnected, and mapped memory at the last check.
-    left: BTreeSet<ProcessId>,
+    left: SortedSet<ProcessId>,
 }
 
 impl ProcessLocks {

@@ -17,6 +17,7 @@ use crate::{
         transfer::{Job, TransferClient},
     },
     protocol::{objects::ObjectUpdate, ProcessId},
+    spawn,
 };
 
 /// Pause before the next request, if too many reservations wait.
@@ -119,7 +120,7 @@ impl ObjectManager {
         let room = self.fillings.remove(&stored).and_then(|filling| filling.finish());
         match room.ok_or_else(|| "its reservation was lost during the transfer".to_owned()) {
             Ok(room) if room.is_file() => {
-                let checked = actix_rt::task::spawn_blocking(move || room.write_checksum().map(|()| room));
+                let checked = spawn::blocking(move || room.write_checksum().map(|()| room));
                 ctx.spawn(checked.into_actor(self).map(move |checked, this, ctx| {
                     let room = checked.map_err(|error| error.to_string());
                     this.on_checksum(stored, owner, room.and_then(|room| room.map_err(|error| sentence(&error))), ctx);

@@ -15,7 +15,6 @@
 //! - When a source is lost, the requests to it fail at once.
 
 use std::{
-    collections::{btree_map::Entry, BTreeMap},
     io,
     ops::Range,
     sync::{
@@ -42,6 +41,8 @@ use crate::{
         stream::Stream,
     },
     protocol::StoredId,
+    sorted::{Entry, SortedMap},
+    spawn,
     store::{Part, SealedObject, SharedView},
 };
 
@@ -69,7 +70,7 @@ const STEP_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub struct Served {
     /// Sealed objects.
-    pub sealed: RwLock<std::collections::BTreeMap<StoredId, Arc<SealedObject>>>,
+    pub sealed: RwLock<SortedMap<StoredId, Arc<SealedObject>>>,
     pub sent_bytes: AtomicU64,
     pub fetched_bytes: AtomicU64,
 }
@@ -92,7 +93,7 @@ fn stream_threads() -> usize {
 #[derive(Default)]
 pub struct TransferConnections {
     threads: Vec<Arbiter>,
-    clients: BTreeMap<NodeId, TransferClient>,
+    clients: SortedMap<NodeId, TransferClient>,
 }
 
 impl TransferConnections {
@@ -113,7 +114,7 @@ impl TransferConnections {
         let turn = Arc::strong_count(&served) % self.threads.len().max(1);
         let Some(thread) = self.threads.get(turn) else { return };
         thread.spawn_fn(move || match stream.arrive() {
-            Ok(stream) => drop(actix_rt::spawn(serve(stream, served))),
+            Ok(stream) => drop(spawn::local(serve(stream, served))),
             Err(error) => tracing::error!(%error, "cannot move a connection to its thread"),
         });
     }
@@ -160,7 +161,7 @@ impl TransferClient {
             let Some(arbiter) = arbiters.get(stream % arbiters.len().max(1)) else { break };
             let stream = TransferStream { me, address: address.to_owned(), membership: membership.clone(), open: None };
             let (asked, served, is_open) = (asked.clone(), served.clone(), is_open.clone());
-            arbiter.spawn_fn(move || drop(actix_rt::spawn(stream.run(asked, served, is_open))));
+            arbiter.spawn_fn(move || drop(spawn::local(stream.run(asked, served, is_open))));
         }
         Self { jobs, _open: open }
     }
@@ -351,8 +352,7 @@ async fn view_of(sealed: Arc<SealedObject>, range: Range<usize>) -> Option<Share
     if let Some(view) = sealed.view_now() {
         return Some(view);
     }
-    let viewed =
-        actix_rt::task::spawn_blocking(move || sealed.view_in_place().inspect(|view| view.load(range))).await.ok()?;
+    let viewed = spawn::blocking(move || sealed.view_in_place().inspect(|view| view.load(range))).await.ok()?;
     viewed.inspect_err(|error| tracing::warn!(%error, "cannot read an object that another node requested")).ok()
 }
 

@@ -5,15 +5,14 @@
 //!
 //! Invariant: an attempt places lost bundles or moves others, never both. Lost bundles come first.
 
-use std::collections::BTreeSet;
-
 use actinic_gcs::{Millis, NodeId, PlacementGroupId};
 
 use super::{abort, release, Group, PlacementGroupCore, PlacementGroupEffect};
+use crate::sorted::SortedSet;
 
 impl Group {
     /// The indices of the bundles that need a node.
-    pub(super) fn missing(&self) -> BTreeSet<usize> {
+    pub(super) fn missing(&self) -> SortedSet<usize> {
         match self.is_placed() {
             true => self.leaving.clone(),
             false => (0..self.at.len()).filter(|index| self.at[*index].is_none()).collect(),
@@ -32,7 +31,7 @@ impl Group {
     }
 
     /// Updates which bundles are on drained nodes. Returns whether that has changed.
-    pub(super) fn find_leaving(&mut self, draining: &BTreeSet<NodeId>) -> bool {
+    pub(super) fn find_leaving(&mut self, draining: &SortedSet<NodeId>) -> bool {
         let is_leaving = |index: &usize| self.at[*index].is_some_and(|node| draining.contains(&node));
         let leaving = (0..self.at.len()).filter(is_leaving).collect();
         std::mem::replace(&mut self.leaving, leaving) != self.leaving

@@ -5,22 +5,21 @@
 //!
 //! A plan avoids the resources of lasting work if it can. Otherwise only the nodes with that work keep resources for the group.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{Group, PlacementGroupEffect, ReportedResources};
 use crate::{
     placement::NodeResources,
     protocol::placement_groups::{GroupJob, Obstacle, Outlook, PlacementGroupMessage},
+    sorted::SortedMap,
 };
 
 /// The groups of a job that one pass examines, once one has got notices.
 const NOTICE_TRIES_MAX: u32 = 8;
 
-type Reports = BTreeMap<NodeId, ReportedResources>;
+type Reports = SortedMap<NodeId, ReportedResources>;
 /// The resources that a group would take on each node.
-type Needs = BTreeMap<NodeId, ResourceSet>;
+type Needs = SortedMap<NodeId, ResourceSet>;
 
 /// The notices for one job, during one pass.
 #[derive(Default)]

@@ -3,6 +3,7 @@
 use actinic_gcs::{resources::CPU, WorkerId};
 
 use super::*;
+use crate::sorted::{SortedMap, SortedSet};
 
 const GROUP: PlacementGroupId = PlacementGroupId(7);
 /// A group that is created after `GROUP`. Its smaller id shows that the age decides.
@@ -10,8 +11,8 @@ const LATER: PlacementGroupId = PlacementGroupId(3);
 
 struct Kit {
     core: PlacementGroupCore,
-    total: BTreeMap<NodeId, ResourceSet>,
-    free: BTreeMap<NodeId, ResourceSet>,
+    total: SortedMap<NodeId, ResourceSet>,
+    free: SortedMap<NodeId, ResourceSet>,
     effects: Vec<PlacementGroupEffect>,
 }
 
@@ -25,7 +26,7 @@ fn cpus(units: f64) -> ResourceSet {
 }
 
 fn kit(nodes: &[(u128, f64)]) -> Kit {
-    let total: BTreeMap<_, _> = nodes.iter().map(|(id, units)| (NodeId(*id), cpus(*units))).collect();
+    let total: SortedMap<_, _> = nodes.iter().map(|(id, units)| (NodeId(*id), cpus(*units))).collect();
     Kit { core: PlacementGroupCore::new(NodeId(1)), free: total.clone(), total, effects: Vec::new() }
 }
 
@@ -303,7 +304,7 @@ fn a_job_requests_room_on_each_node_with_another_job() {
             PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom { .. }) => Some(node),
             _ => None,
         });
-        assert_eq!(receivers.collect::<BTreeSet<_>>().len(), expected);
+        assert_eq!(receivers.collect::<SortedSet<_>>().len(), expected);
     }
 }
 

@@ -8,9 +8,11 @@
 //! - Two nodes have at most one session. The next one opens after the end of the former was handled.
 //! - A session that has ended is never resumed, and a dead node gets no further one.
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::cmp::Ordering;
 
 use actinic_gcs::NodeId;
+
+use crate::sorted::SortedMap;
 
 /// What to do with a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +34,7 @@ struct SessionCount {
 
 #[derive(Debug, Default)]
 pub(super) struct NodeSessionsCore {
-    nodes: BTreeMap<NodeId, SessionCount>,
+    nodes: SortedMap<NodeId, SessionCount>,
 }
 
 impl NodeSessionsCore {

@@ -7,12 +7,13 @@
 //! - Another attempt starts only after the node of the last one was declared dead.
 //! - The nodes with a replica keep the package of each unfinished upload, so it outlives any one node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use actinic_gcs::NodeId;
 
 use crate::{
     protocol::ExecutableHash,
+    sorted::{SortedMap, SortedSet},
     state::submission::{Submission, SubmissionState},
 };
 
@@ -27,11 +28,11 @@ pub(super) struct RunnerView {
     /// How many uploads it may run at a time.
     pub(super) slots: usize,
     /// The nodes in the records that were declared dead.
-    pub(super) dead: BTreeSet<NodeId>,
+    pub(super) dead: SortedSet<NodeId>,
     /// Those of them that have left on request.
-    pub(super) left: BTreeSet<NodeId>,
+    pub(super) left: SortedSet<NodeId>,
     /// The packages in the records that this node has.
-    pub(super) present: BTreeSet<ExecutableHash>,
+    pub(super) present: SortedSet<ExecutableHash>,
     pub(super) now_us: u64,
 }
 
@@ -40,7 +41,7 @@ pub(super) struct RunnerPlan {
     /// Each record with its replacement. One that changes to `Running` is started here.
     pub(super) changes: Vec<(Submission, Submission)>,
     /// The packages to fetch and keep, each with a node that has had it.
-    pub(super) packages: BTreeMap<ExecutableHash, NodeId>,
+    pub(super) packages: SortedMap<ExecutableHash, NodeId>,
     /// The programs of this node that must end.
     pub(super) stops: Vec<u64>,
 }
@@ -130,12 +131,12 @@ mod tests {
         RunnerView {
             me: NodeId(me),
             cluster: NodeId(9),
-            labels: BTreeMap::new(),
+            labels: Default::default(),
             is_voter: true,
             is_draining: false,
             slots: 1,
-            dead: BTreeSet::new(),
-            left: BTreeSet::new(),
+            dead: SortedSet::new(),
+            left: SortedSet::new(),
             present: [PACKAGE].into(),
             now_us: 5,
         }
@@ -183,7 +184,7 @@ mod tests {
     fn a_voter_keeps_the_package_of_a_submission_for_other_nodes() {
         let mut record = queued(1);
         record.spec.labels = LabelSelector::default().with("zone", "a");
-        let fetched = plan(&RunnerView { present: BTreeSet::new(), ..view(2) }, std::slice::from_ref(&record));
+        let fetched = plan(&RunnerView { present: SortedSet::new(), ..view(2) }, std::slice::from_ref(&record));
         assert_eq!((fetched.packages, fetched.changes.len()), ([(PACKAGE, NodeId(1))].into(), 0));
         let kept = next(&view(2), &record);
         assert_eq!((kept.state, kept.holders.len()), (SubmissionState::Queued, 2));

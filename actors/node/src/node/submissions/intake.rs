@@ -1,7 +1,6 @@
 //! Accepts and stops submissions, and gives their drivers the package as their executable. All functions block.
 
 use std::{
-    collections::BTreeSet,
     fs,
     io::{self, Read},
     path::Path,
@@ -17,6 +16,7 @@ use crate::{
         NodeShared,
     },
     protocol::{ExecutableHash, JobCode},
+    sorted::SortedSet,
     state::{
         now_us,
         submission::{Submission, SubmissionRequest, SubmissionSpec, SubmissionState},
@@ -153,7 +153,7 @@ fn library_folders(pid: i32, package: Option<&Path>) -> String {
     let paths = maps.lines().filter_map(|line| Some(Path::new(&line[line.find('/')?..])));
     let is_library = |path: &&Path| path.file_name().is_some_and(|name| name.to_string_lossy().contains(".so"));
     let is_found = |path: &Path| package::is_in_system(path) || package.is_some_and(|folder| path.starts_with(folder));
-    let folders: BTreeSet<&str> =
+    let folders: SortedSet<&str> =
         paths.filter(is_library).filter(|path| !is_found(path)).filter_map(|path| path.parent()?.to_str()).collect();
     Vec::from_iter(folders).join(":")
 }

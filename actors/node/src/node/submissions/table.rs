@@ -19,6 +19,7 @@ use bytes::Bytes;
 
 use crate::{
     gcs::client::GcsPort,
+    sorted::OrderBy,
     state::submission::{LogPart, LogStart, Submission},
 };
 
@@ -177,7 +178,7 @@ pub(super) fn change(
 /// Removes the logs and the records of the submissions that have ended first, beyond the limits.
 fn prune(gcs: &GcsPort) -> io::Result<()> {
     let mut ended = records(gcs, all_of(ENDED))?;
-    ended.sort_by_key(|record| std::cmp::Reverse(record.ended_at_us));
+    ended.order_by_key(|record| std::cmp::Reverse(record.ended_at_us));
     let (mut deletes, mut puts, mut log_bytes) = (Vec::new(), Vec::new(), 0);
     for (newer, record) in ended.into_iter().enumerate() {
         log_bytes += record.log_bytes;

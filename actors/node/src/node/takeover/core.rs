@@ -12,8 +12,6 @@
 //! - A lease is abandoned only by a list that was requested after the lease became an orphan.
 //! - A takeover is repeated until it is settled. Once its write may be applied, no other node takes the actor.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorState},
     ActorId, Millis, NodeId,
@@ -22,6 +20,7 @@ use actinic_gcs::{
 use crate::{
     node::actor_manager::core::UNKNOWN_MS_MAX,
     protocol::{ActorRequest, ActorStatus, ExecutableHash, JobCode, LeaseId, ProcessId},
+    sorted::{SortedMap, SortedSet},
     supervision::Exit,
 };
 
@@ -73,19 +72,19 @@ struct WaitingRequests {
     since: Millis,
     /// Requests about links, in their order. At most [`LINK_REQUESTS_MAX`].
     of_links: Vec<(ProcessId, ActorRequest)>,
-    requests: BTreeMap<(ProcessId, bool), ActorRequest>,
+    requests: SortedMap<(ProcessId, bool), ActorRequest>,
 }
 
 pub struct TakeoverCore {
     me: NodeId,
     /// Leases of detached actors on this node without a session to their managing node, with their workers.
-    orphans: BTreeMap<LeaseId, ProcessId>,
+    orphans: SortedMap<LeaseId, ProcessId>,
     /// Orphans since the start of the last pass.
-    new_orphans: BTreeMap<LeaseId, ProcessId>,
-    kept: BTreeSet<ExecutableHash>,
+    new_orphans: SortedMap<LeaseId, ProcessId>,
+    kept: SortedSet<ExecutableHash>,
     /// Takeovers that are not settled, with the dead managing nodes.
-    taking: BTreeMap<ActorId, NodeId>,
-    waiting: BTreeMap<ActorId, WaitingRequests>,
+    taking: SortedMap<ActorId, NodeId>,
+    waiting: SortedMap<ActorId, WaitingRequests>,
     is_list_due: bool,
     /// Whether the running pass has requested a list that has not arrived.
     is_listing: bool,
@@ -100,11 +99,11 @@ impl TakeoverCore {
     pub fn new(me: NodeId) -> Self {
         Self {
             me,
-            orphans: BTreeMap::new(),
-            new_orphans: BTreeMap::new(),
-            kept: BTreeSet::new(),
-            taking: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            orphans: SortedMap::new(),
+            new_orphans: SortedMap::new(),
+            kept: SortedSet::new(),
+            taking: SortedMap::new(),
+            waiting: SortedMap::new(),
             is_list_due: false,
             is_listing: false,
             pause_ms: PAUSE_MS,
@@ -129,7 +128,7 @@ impl TakeoverCore {
     }
 
     pub fn on_request(&mut self, now: Millis, from: ProcessId, actor: ActorId, request: ActorRequest) {
-        let new = || WaitingRequests { since: now, of_links: Vec::new(), requests: BTreeMap::new() };
+        let new = || WaitingRequests { since: now, of_links: Vec::new(), requests: SortedMap::new() };
         let waiting = self.waiting.entry(actor).or_insert_with(new);
         if !matches!(request, ActorRequest::Link { .. } | ActorRequest::LinkFailed(..)) {
             waiting.requests.insert((from, matches!(request, ActorRequest::End { .. })), request);
@@ -150,7 +149,7 @@ impl TakeoverCore {
     pub fn begin_pass(&mut self, now: Millis) -> Option<Pass> {
         self.deadline().filter(|deadline| *deadline <= now)?;
         (self.next_pass, self.pause_ms) = (None, PAUSE_MS);
-        self.orphans.append(&mut self.new_orphans);
+        self.orphans.extend(std::mem::take(&mut self.new_orphans));
         self.is_listing = std::mem::take(&mut self.is_list_due);
         let takeovers = self.taking.iter().map(|(actor, from)| (*actor, *from)).collect();
         Some(Pass { takeovers, lists: self.is_listing, rows: self.waiting.keys().copied().collect() })
@@ -164,8 +163,8 @@ impl TakeoverCore {
     /// The detached actors were listed. `alive` lists the living nodes, the oldest first.
     pub fn on_list(&mut self, actors: &[ListedActor], alive: &[NodeId], effects: &mut Vec<TakeoverEffect>) {
         (self.is_listing, self.pause_ms) = (false, PAUSE_MS.max(actors.len() as u64 / LISTED_PER_MS));
-        let living: BTreeSet<NodeId> = alive.iter().copied().collect();
-        let mut orphans = BTreeMap::new();
+        let living: SortedSet<NodeId> = alive.iter().copied().collect();
+        let mut orphans = SortedMap::new();
         for actor in actors {
             let orphan = actor.host.and_then(|(_, lease)| self.orphans.remove_entry(&lease));
             orphans.extend(orphan.filter(|_| actor.manager != self.me));

@@ -19,6 +19,7 @@ use crate::{
     },
     node::{address::each_of, credentials, members, NodeError},
     protocol::run_dir::Found,
+    sorted::OrderBy,
 };
 
 const FRAME_BYTES: usize = 1 << 20;
@@ -119,7 +120,7 @@ impl RemoteNodes {
 
     /// The node at this address has answered.
     pub fn prefer(&self, address: &str) {
-        self.addresses.lock().sort_by_key(|other| other != address);
+        self.addresses.lock().order_by_key(|other| other != address);
     }
 
     /// # Errors

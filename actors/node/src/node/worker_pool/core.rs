@@ -28,10 +28,7 @@ pub mod exits;
 mod fetch;
 mod spread;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use actinic_gcs::{JobId, Millis, NodeId, WorkerId};
 
@@ -45,6 +42,7 @@ use crate::{
     options::Variables,
     protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, SpreadMessage},
     recent::Recent,
+    sorted::{OrderBy, SortedMap, SortedSet},
 };
 
 /// Failed starts in a row after which a job gets no workers for a while.
@@ -105,7 +103,7 @@ enum WorkerPhase {
     /// That actor has ended. Its code may still run, or other processes may need its objects.
     Clearing,
     /// Hosts actors without resource demands; empty since this time.
-    Sharing(BTreeSet<LeaseId>, Millis),
+    Sharing(SortedSet<LeaseId>, Millis),
     /// Its actor has ended, or the owner of its tasks was lost. It was last asked at this time whether it may exit.
     Retired(Millis),
 }
@@ -147,8 +145,8 @@ impl Job {
 }
 
 pub struct WorkerPoolCore {
-    workers: BTreeMap<WorkerId, Worker>,
-    jobs: BTreeMap<JobId, Job>,
+    workers: SortedMap<WorkerId, Worker>,
+    jobs: SortedMap<JobId, Job>,
     next: u32,
     questions: u64,
     hosts_max: usize,
@@ -156,13 +154,13 @@ pub struct WorkerPoolCore {
     alone_max: usize,
     /// An idle worker is asked whether it may exit after this time.
     idle_ms_max: u64,
-    fetches: BTreeMap<ExecutableHash, Fetch>,
+    fetches: SortedMap<ExecutableHash, Fetch>,
     spread: Spread,
     /// Executables of detached actors.
-    keeps: BTreeMap<ExecutableHash, KeptExecutable>,
+    keeps: SortedMap<ExecutableHash, KeptExecutable>,
     node: NodeId,
     /// Other connected nodes.
-    connected: BTreeSet<NodeId>,
+    connected: SortedSet<NodeId>,
     /// Jobs that have ended lately.
     ended: Recent<JobId, (), 1_024>,
     /// Whether the node is drained, so that no worker stays without a lease.
@@ -172,8 +170,8 @@ pub struct WorkerPoolCore {
 impl WorkerPoolCore {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        let (workers, jobs, fetches, keeps) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let connected = BTreeSet::new();
+        let (workers, jobs, fetches, keeps) = (SortedMap::new(), SortedMap::new(), SortedMap::new(), SortedMap::new());
+        let connected = SortedSet::new();
         Self {
             workers,
             jobs,
@@ -339,7 +337,7 @@ impl WorkerPoolCore {
 
     /// A periodic list of the nodes that are alive, whether or not they are connected. If a driver's node is missing in two lists
     /// and not connected, its jobs have ended. One list is not enough: it may be older than the node.
-    pub fn on_alive(&mut self, alive: &BTreeSet<NodeId>, effects: &mut Vec<WorkerPoolEffect>) {
+    pub fn on_alive(&mut self, alive: &SortedSet<NodeId>, effects: &mut Vec<WorkerPoolEffect>) {
         let Self { jobs, connected, node, .. } = self;
         let is_there = |at: &NodeId| at == node || connected.contains(at) || alive.contains(at);
         // The job of a detached actor does not end with a driver.
@@ -404,7 +402,7 @@ impl WorkerPoolCore {
             }
         }
         self.ask_retired(now, effects);
-        let mut kept: BTreeMap<JobId, usize> = BTreeMap::new();
+        let mut kept: SortedMap<JobId, usize> = SortedMap::new();
         let mut ended = Vec::new();
         for (id, worker) in &self.workers {
             let since = match &worker.phase {
@@ -471,7 +469,7 @@ impl WorkerPoolCore {
             WorkerPhase::Sharing(leases, since) if leases.is_empty() => *since = now,
             WorkerPhase::Retired(since) => *since = now,
             WorkerPhase::Clearing if may && !self.is_draining => {
-                worker.phase = WorkerPhase::Sharing(BTreeSet::new(), now);
+                worker.phase = WorkerPhase::Sharing(SortedSet::new(), now);
                 let job = worker.job;
                 return self.serve(job, effects);
             }
@@ -539,7 +537,7 @@ impl WorkerPoolCore {
             }
         };
         let mut serving: Vec<LeaseId> = self.workers.values().flat_map(|worker| leases(&worker.phase)).collect();
-        serving.sort_unstable();
+        serving.order();
         let count = serving.len();
         serving.dedup();
         assert_eq!(serving.len(), count, "a lease has one worker");

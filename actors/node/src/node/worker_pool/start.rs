@@ -27,6 +27,7 @@ use crate::{
     node::{submissions::package::LIBRARIES, NodeShared},
     options::Variables,
     protocol::{JobCode, ProcessId},
+    spawn,
 };
 
 pub use crate::before_main::ROLE;
@@ -208,7 +209,7 @@ pub(super) async fn attend(
     let outputs: Vec<_> = [stdout.map(|out| (out, false)), stderr.map(|out| (out, true))]
         .into_iter()
         .flatten()
-        .map(|(out, stderr)| actix_rt::spawn(writer.clone().pass_on(out, stderr)))
+        .map(|(out, stderr)| spawn::local(writer.clone().pass_on(out, stderr)))
         .collect();
     let input = child.stdin.take();
     // Kills the group also if this future is dropped because the node ends.

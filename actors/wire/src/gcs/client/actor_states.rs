@@ -22,7 +22,7 @@ use rustc_hash::FxHashMap;
 use super::retention::Retired;
 
 /// Limit of the dead actors that are still listed.
-pub(super) const DEAD_LEN_MAX: usize = 1_024;
+pub const DEAD_LEN_MAX: usize = 1_024;
 
 /// A change of an actor's state.
 #[derive(Clone, Debug, PartialEq)]

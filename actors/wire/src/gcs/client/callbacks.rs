@@ -2,15 +2,13 @@
 //!
 //! Invariant: a panic in a callback ends only its subscription.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::shard::{Change, SubscriptionId};
 
 use super::OnChange;
-use crate::panics;
+use crate::{panics, sorted::SortedMap};
 
 #[derive(Default)]
-pub(super) struct Callbacks(BTreeMap<SubscriptionId, OnChange>);
+pub(super) struct Callbacks(SortedMap<SubscriptionId, OnChange>);
 
 impl Callbacks {
     pub(super) fn insert(&mut self, subscription: SubscriptionId, on_change: OnChange) {

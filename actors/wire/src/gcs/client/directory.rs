@@ -3,7 +3,7 @@
 //! Only the registration of a named actor waits for an answer, since the name may be taken. Callers report what happens to an
 //! actor; the [pending actor states](super::actor_states) count its incarnations.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorSpec, JobInfo, JobOutcome, NodeInfo, PlacementGroupInfo, PlacementGroupSpec},
@@ -16,8 +16,8 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use super::{actor_states::ActorTransition, port::GcsEvent, GcsError, GcsPort};
-use crate::event_queue::Due;
 use crate::format::FormatVersion;
+use crate::{event_queue::Due, sorted::SortedMap};
 
 /// The version of a detached actor's record, with its checkpoint, logged calls and answers. The root has the mark.
 const DETACHED_FORMAT: FormatVersion = FormatVersion(1);
@@ -146,7 +146,7 @@ impl GcsPort {
     }
 
     /// The root and the parts of a detached actor's record.
-    pub fn detached_record(&self, actor: ActorId) -> Result<(Option<Bytes>, BTreeMap<u64, Bytes>), GcsError> {
+    pub fn detached_record(&self, actor: ActorId) -> Result<(Option<Bytes>, SortedMap<u64, Bytes>), GcsError> {
         let root = expect_reply!(self.read(ActorRead::Root(actor))?, "read a record", Reply::Value(root) => root)?;
         let page = |reply| expect_reply!(reply, "read a record", Reply::Parts(page) => page);
         Ok((root, self.all_pages(|page| ActorRead::Parts(actor, page), page)?.into_iter().collect()))

@@ -10,6 +10,7 @@ use actinic_gcs::tables::{keys, EventRead, FunctionRead, KeyValueRead, ObjectRea
 use bytes::Bytes;
 
 use super::GcsError;
+use crate::sorted::OrderBy;
 
 /// The request that was split.
 #[derive(Debug)]
@@ -118,7 +119,7 @@ pub(super) fn merge_pages<T>(pages: Vec<Page<T>>, asked: &PageRequest, row: impl
     let horizon = pages.iter().filter_map(|page| page.next.clone()).min();
     let mut rows: Vec<(Bytes, T)> =
         pages.into_iter().flat_map(|page| page.items).map(|item| (row(&item), item)).collect();
-    rows.sort_by(|(one, _), (other, _)| one.cmp(other));
+    rows.order_by(|(one, _), (other, _)| one.cmp(other));
     let within = horizon.as_ref().map_or(rows.len(), |last| rows.partition_point(|(key, _)| key <= last));
     let mut len = within.min(asked.limit.max(1) as usize);
     while len > 0 && len < within && rows[len].0 == rows[len - 1].0 {

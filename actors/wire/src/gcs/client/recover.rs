@@ -25,6 +25,7 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use super::actor_states::DEAD_LEN_MAX;
+use crate::sorted::OrderBy;
 
 /// Why the folder of a control store cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -123,7 +124,7 @@ impl<S: Store> PreviousRun<S> {
             ActorWrite::Step { actor: actor.spec.id, incarnation: actor.incarnation, step }.into()
         };
         self.ask_all(actors.iter().filter(|actor| is_alive(actor)).map(died).collect())?;
-        actors.sort_by_key(|actor| (is_alive(actor), actor.since));
+        actors.order_by_key(|actor| (is_alive(actor), actor.since));
         let old = &actors[..actors.len().saturating_sub(DEAD_LEN_MAX)];
         self.ask_all(old.iter().map(|actor| ActorWrite::Delete(actor.spec.id).into()).collect())?;
         let mut with_history: Vec<ActorId> = old.iter().map(|actor| actor.spec.id).collect();
@@ -147,7 +148,7 @@ impl<S: Store> PreviousRun<S> {
         let exists = |group: &PlacementGroupInfo| group.state != PlacementGroupState::Removed;
         let remove = |group: &PlacementGroupInfo| GroupWrite::Remove(group.spec.id).into();
         self.ask_all(groups.iter().filter(|group| exists(group)).map(remove).collect())?;
-        groups.sort_by_key(|group| (exists(group), group.since));
+        groups.order_by_key(|group| (exists(group), group.since));
         let old = &groups[..groups.len().saturating_sub(DEAD_LEN_MAX)];
         self.ask_all(old.iter().map(|group| GroupWrite::Delete(group.spec.id).into()).collect())?;
         Ok(())

@@ -3,17 +3,20 @@
 // In tests an unwrap is an assertion.
 #![allow(clippy::unwrap_used)]
 
+#[path = "../../../../../tests/support/actor_spec.rs"]
+mod actor_spec;
 mod core;
 mod ledger;
 
 use actinic_gcs::{
     shard::{ClientId, Effect, RequestId, ShardCore, ShardLimits},
-    spec::{ActorSpec, Lifetime, Limit},
+    spec::{ActorSpec, Limit},
     store::MemoryStore,
     tables::{ActorRead, ActorWrite, Read, Reply, TableError, Write},
-    ActorId, FunctionId, JobId, Millis, ResourceSet, TaskId,
+    ActorId, JobId, Millis, TaskId,
 };
 
+pub(crate) use self::actor_spec::spec;
 use super::messages::{AnswerFrame, Frame};
 
 const CLIENT: ClientId = ClientId(7);
@@ -74,26 +77,5 @@ impl Tables {
     fn register(&mut self, spec: &ActorSpec) {
         let write = ActorWrite::Register { spec: Box::new(spec.clone()), if_exists: Default::default() };
         self.ask(write).unwrap();
-    }
-}
-
-pub(crate) fn spec(number: u64, name: Option<&str>) -> ActorSpec {
-    let creation_task = TaskId::driver(JobId(1)).child(number);
-    ActorSpec {
-        id: ActorId::of_creation(creation_task),
-        class: FunctionId(1),
-        class_name: "Counter".into(),
-        creation_task,
-        name: name.map(Into::into),
-        namespace: "default".into(),
-        lifetime: Lifetime::Job(JobId(1)),
-        max_restarts: Limit::Unlimited,
-        max_task_retries: Limit::NEVER,
-        max_concurrency: 1,
-        max_pending_calls: Limit::Unlimited,
-        overflow: Default::default(),
-        checkpoint_every: None,
-        resources: ResourceSet::new(),
-        owner: None,
     }
 }

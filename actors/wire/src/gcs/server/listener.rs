@@ -38,6 +38,7 @@ use crate::{
         stream::Stream,
         Membership, NetLimits, Refusal,
     },
+    spawn,
 };
 
 /// Pause after a failed `accept`.
@@ -237,7 +238,7 @@ impl Admission {
         let (shard, peer, route) = match destination {
             Destination::Shard(shard, peer, route) => (shard, peer, route),
             Destination::Admin => {
-                actix_rt::spawn(admin::serve(
+                spawn::local(admin::serve(
                     stream,
                     self.routes.read().clone(),
                     self.replica_addresses.clone(),

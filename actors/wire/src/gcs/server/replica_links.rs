@@ -29,6 +29,7 @@ use crate::{
         stream::Stream,
         Membership, NetError,
     },
+    spawn,
 };
 
 /// Limit of the unsent bytes for one replica.
@@ -92,7 +93,7 @@ impl TcpLinks {
             gone: self.gone.clone(),
             seed: self.me.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ to.0 ^ (self.shard as u64) << 32,
         };
-        PeerLink { address: address.to_owned(), outgoing, task: actix_rt::spawn(caller.keep_connected()) }
+        PeerLink { address: address.to_owned(), outgoing, task: spawn::local(caller.keep_connected()) }
     }
 }
 

@@ -24,7 +24,7 @@
 pub mod effect_queue;
 mod in_flight;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::{NodeId, TaskId};
 
@@ -32,6 +32,7 @@ use self::in_flight::{CallsInFlight, InFlight};
 use crate::{
     options::OverflowPolicy,
     protocol::{ActorStatus, ProcessId, WireActor},
+    sorted::{SortedMap, SortedSet},
 };
 
 /// What the core needs to know of a call.
@@ -139,11 +140,11 @@ pub struct ActorCallCore<T> {
     /// Calls that can be sent.
     waiting: VecDeque<T>,
     /// Callers with a call that lacks arguments: that call and all later ones.
-    stalled: BTreeMap<TaskId, VecDeque<T>>,
+    stalled: SortedMap<TaskId, VecDeque<T>>,
     stalled_calls: usize,
     under_way: CallsInFlight<T>,
     /// Those of them that their host will not start.
-    unstarted: BTreeSet<TaskId>,
+    unstarted: SortedSet<TaskId>,
     sent: u64,
     /// Calls up to this number were lost with the actor.
     lost: u64,
@@ -164,10 +165,10 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         Self {
             place: ActorStatus::Pending,
             waiting: VecDeque::new(),
-            stalled: BTreeMap::new(),
+            stalled: SortedMap::new(),
             stalled_calls: 0,
             under_way: CallsInFlight::default(),
-            unstarted: BTreeSet::new(),
+            unstarted: SortedSet::new(),
             sent: 0,
             lost: 0,
             flow: Flow::default(),

@@ -1,7 +1,6 @@
 //! The actors of other processes that this process calls, watches or owns.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
@@ -19,6 +18,7 @@ use crate::{
     panics,
     protocol::{ActorStatus, ProcessId},
     recent::{push_pruned, Recent},
+    sorted::{SortedMap, SortedSet},
 };
 
 pub struct ActorClient {
@@ -34,7 +34,7 @@ pub struct ActorClient {
 struct RemoteActors {
     known: FxHashMap<ActorId, Weak<RemoteActor>>,
     /// Those that this process has created in a placement group.
-    by_group: BTreeSet<(PlacementGroupId, ActorId)>,
+    by_group: SortedSet<(PlacementGroupId, ActorId)>,
     /// Callbacks for the deaths of actors, with the owner. They remain when the last handle of this process is dropped.
     watched: FxHashMap<ActorId, (ProcessId, Vec<OnDeath>)>,
     /// The latest actors that this process has ended: it has killed them, or dropped the last handle. They get no more calls.
@@ -330,7 +330,7 @@ impl ActorClient {
     }
 
     /// The actors that this process calls or watches, with their owners.
-    pub(in crate::core_worker) fn owners(&self) -> BTreeMap<ActorId, ProcessId> {
+    pub(in crate::core_worker) fn owners(&self) -> SortedMap<ActorId, ProcessId> {
         // Dropped without the lock: dropping the last handle takes it again.
         let known = self.all();
         let state = self.state.lock();
@@ -339,7 +339,7 @@ impl ActorClient {
     }
 
     /// All actors that this process calls or watches, each once.
-    pub(in crate::core_worker) fn ids(&self) -> BTreeSet<ActorId> {
+    pub(in crate::core_worker) fn ids(&self) -> SortedSet<ActorId> {
         let state = self.state.lock();
         state.known.keys().chain(state.watched.keys()).copied().collect()
     }

@@ -7,10 +7,10 @@
 //! - Each answer is returned once.
 //! - Each answer is saved with one checkpoint at most.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::TaskId;
 use rustc_hash::{FxHashMap, FxHashSet};
+
+use crate::sorted::{SortedMap, SortedSet};
 
 pub struct HeldAnswers<T> {
     /// Calls with results that are being encoded.
@@ -18,9 +18,9 @@ pub struct HeldAnswers<T> {
     /// The answers of calls that are about to end.
     new: FxHashMap<TaskId, T>,
     /// The answers that wait for a checkpoint, by its number.
-    covered: BTreeMap<u64, (TaskId, T)>,
+    covered: SortedMap<u64, (TaskId, T)>,
     /// Those of them that no checkpoint contains.
-    unsaved: BTreeSet<u64>,
+    unsaved: SortedSet<u64>,
     /// The latest checkpoint that the managing node has.
     saved: u64,
 }
@@ -30,7 +30,7 @@ impl<T> HeldAnswers<T> {
     #[allow(clippy::new_without_default)]
     pub fn new() -> Self {
         let (ending, new) = (FxHashSet::default(), FxHashMap::default());
-        Self { ending, new, covered: BTreeMap::new(), unsaved: BTreeSet::new(), saved: 0 }
+        Self { ending, new, covered: SortedMap::new(), unsaved: SortedSet::new(), saved: 0 }
     }
 
     /// A call has its results. [`HeldAnswers::on_answer`] or [`HeldAnswers::on_not_run`] follows.

@@ -12,14 +12,12 @@
 
 mod anchors;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use actinic_gcs::{ObjectId, TaskId};
 
 use self::anchors::{Anchors, Replay};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// `R` is a recipe, and `V` an existing object. The core drops neither of them, since that can run user code.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,11 +46,11 @@ pub type Find<'a, V> = &'a dyn Fn(ObjectId) -> Option<V>;
 pub struct NewRecipe<R> {
     pub recipe: R,
     /// The inputs that entered tasks have computed.
-    pub inputs: BTreeSet<ObjectId>,
+    pub inputs: SortedSet<ObjectId>,
     /// The size without the kept objects.
     pub bytes: u64,
     /// Other large inputs, which the recipe keeps, with their sizes. Each object counts once, however many recipes keep it.
-    pub kept: BTreeMap<ObjectId, u64>,
+    pub kept: SortedMap<ObjectId, u64>,
 }
 
 /// An object that recipes keep.
@@ -74,7 +72,7 @@ struct Recovery<V> {
     has_started: bool,
     found: Vec<(ObjectId, V)>,
     /// The inputs that are being recovered.
-    awaited: BTreeSet<ObjectId>,
+    awaited: SortedSet<ObjectId>,
 }
 
 struct Entry<R, V> {
@@ -83,8 +81,8 @@ struct Entry<R, V> {
     /// The number of existing results, and of entries with a result of this task among their inputs.
     uses: usize,
     recipe: Known<R>,
-    inputs: BTreeSet<ObjectId>,
-    kept: BTreeSet<ObjectId>,
+    inputs: SortedSet<ObjectId>,
+    kept: SortedSet<ObjectId>,
     bytes: u64,
     recovery: Option<Recovery<V>>,
     /// Tasks that need a result of this one to run again.
@@ -95,10 +93,10 @@ struct Entry<R, V> {
 }
 
 pub struct LineageCore<R, V> {
-    entries: BTreeMap<TaskId, Entry<R, V>>,
+    entries: SortedMap<TaskId, Entry<R, V>>,
     /// The tasks with a recipe, the oldest first.
-    by_age: BTreeMap<u64, TaskId>,
-    kept: BTreeMap<ObjectId, KeptObject>,
+    by_age: SortedMap<u64, TaskId>,
+    kept: SortedMap<ObjectId, KeptObject>,
     anchors: Anchors<V>,
     next: u64,
     bytes: u64,
@@ -109,9 +107,9 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
         Self {
-            entries: BTreeMap::new(),
-            by_age: BTreeMap::new(),
-            kept: BTreeMap::new(),
+            entries: SortedMap::new(),
+            by_age: SortedMap::new(),
+            kept: SortedMap::new(),
             anchors: Anchors::new(),
             next: 0,
             bytes: 0,
@@ -135,8 +133,8 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             number,
             uses: 0,
             recipe: Known::Soon,
-            inputs: BTreeSet::new(),
-            kept: BTreeSet::new(),
+            inputs: SortedSet::new(),
+            kept: SortedSet::new(),
             bytes: 0,
             recovery: None,
             dependents: Vec::new(),
@@ -276,7 +274,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     // --- decisions ---------------------------------------------------------------------------------------------------
 
     /// Counts the uses of these inputs by a new recipe.
-    fn link(&mut self, inputs: &BTreeSet<ObjectId>) {
+    fn link(&mut self, inputs: &SortedSet<ObjectId>) {
         for input in inputs {
             if let Some(entry) = self.entries.get_mut(&input.task) {
                 entry.uses += 1;
@@ -284,7 +282,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         }
     }
 
-    fn keep(&mut self, objects: &BTreeMap<ObjectId, u64>) {
+    fn keep(&mut self, objects: &SortedMap<ObjectId, u64>) {
         for (object, bytes) in objects {
             let kept = self.kept.entry(*object).or_insert(KeptObject { recipes: 0, bytes: *bytes });
             kept.recipes += 1;
@@ -294,7 +292,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         }
     }
 
-    fn keep_no_longer(&mut self, objects: &BTreeSet<ObjectId>) {
+    fn keep_no_longer(&mut self, objects: &SortedSet<ObjectId>) {
         for object in objects {
             let Some(kept) = self.kept.get_mut(object) else { continue };
             kept.recipes -= 1;
@@ -309,7 +307,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     fn gather(&mut self, mut tasks: Vec<TaskId>, find: Find<'_, V>, effects: &mut Effects<R, V>) {
         while let Some(task) = tasks.pop() {
             let Some(entry) = self.entries.get_mut(&task) else { continue };
-            let mut recovery = Recovery { has_started: false, found: Vec::new(), awaited: BTreeSet::new() };
+            let mut recovery = Recovery { has_started: false, found: Vec::new(), awaited: SortedSet::new() };
             let inputs = match &entry.recipe {
                 Known::Recipe(_) => entry.inputs.clone(),
                 Known::Soon => {
@@ -433,7 +431,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         assert_eq!(kept, self.kept.values().map(|kept| kept.recipes).sum::<usize>(), "kept objects are counted");
         assert!(bytes <= self.bytes_max, "recipes are bounded");
         let with_recipe = self.entries.iter().filter(|(_, entry)| matches!(entry.recipe, Known::Recipe(_)));
-        let by_age: BTreeMap<u64, TaskId> = with_recipe.map(|(task, entry)| (entry.number, *task)).collect();
+        let by_age: SortedMap<u64, TaskId> = with_recipe.map(|(task, entry)| (entry.number, *task)).collect();
         assert_eq!(by_age, self.by_age, "`by_age` lists the tasks with a recipe");
         for entry in self.entries.values() {
             assert!(entry.uses > 0, "an entry without uses is removed");

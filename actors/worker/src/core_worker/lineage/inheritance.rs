@@ -15,10 +15,7 @@
 //! - An entry exists as long as this process awaits, has or has lent the reference.
 //! - No value is dropped while the lock is held.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
@@ -29,6 +26,7 @@ use crate::{
     error::TaskError,
     protocol::{Bequest, Locator, ProcessId, Query, WireRef, WireValue, WorkerToWorker},
     runtime::{recursion, references::BorrowedRef, task::Object, WireForm},
+    sorted::{SortedMap, SortedSet},
 };
 
 #[derive(Default)]
@@ -43,7 +41,7 @@ struct Inherited {
 }
 
 #[derive(Default)]
-pub(super) struct Inheritance(Mutex<BTreeMap<ObjectId, Inherited>>);
+pub(super) struct Inheritance(Mutex<SortedMap<ObjectId, Inherited>>);
 
 impl Inheritance {
     /// Whether the object is inherited; with a `task`, from the result of that one.
@@ -101,8 +99,8 @@ impl Lineage {
     pub(in crate::core_worker) fn bequeath(self: &Arc<Self>, heir: ProcessId, returned_by: TaskId, result: &WireValue) {
         let inheritance = &self.inheritance;
         let mut reached: VecDeque<WireRef> = result.refs.iter().copied().collect();
-        let mut objects = BTreeSet::new();
-        let mut tasks = BTreeSet::new();
+        let mut objects = SortedSet::new();
+        let mut tasks = SortedSet::new();
         let mut bequests = Vec::new();
         while let Some(WireRef { id: object, owner, .. }) = reached.pop_front() {
             let own = self.values.references.object(object);
@@ -186,11 +184,11 @@ impl Lineage {
 
     /// Inherits the objects that a received value reaches. Waits for the values of those that are ready.
     pub fn inherit(&self, value: &WireForm) {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let mut reached = borrowed_in(value);
         while !reached.is_empty() {
             reached.iter().for_each(|wire| self.request_inheritance(*wire));
-            let owners: BTreeSet<ProcessId> = reached.iter().map(|wire| wire.owner).collect();
+            let owners: SortedSet<ProcessId> = reached.iter().map(|wire| wire.owner).collect();
             self.queries.query(&owners.into_iter().map(|owner| (owner, Query::Ready)).collect::<Vec<_>>());
             let values = reached.iter().filter_map(|wire| self.inheritance.value(wire.id)?.ok());
             reached = values.flat_map(|value| borrowed_in(&value)).filter(|wire| seen.insert(wire.id)).collect();

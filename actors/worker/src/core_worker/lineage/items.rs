@@ -2,7 +2,7 @@
 //!
 //! The worker skips the items before the first lost one, and the run ends after the last one.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use actinic_gcs::{resources::CPU, ObjectId, TaskId};
 use parking_lot::Mutex;
@@ -11,12 +11,13 @@ use super::Lineage;
 use crate::{
     protocol::StreamCredit,
     runtime::{task::SendCredit, WireForm},
+    sorted::SortedSet,
 };
 
 pub(super) struct LostItems(Mutex<Collection>);
 
 struct Collection {
-    missing: BTreeSet<u32>,
+    missing: SortedSet<u32>,
     found: Vec<(ObjectId, WireForm)>,
     send: Option<SendCredit>,
 }
@@ -45,7 +46,7 @@ impl LostItems {
                 "its stream holds the resources for another run; read the item again after the stream has ended",
             );
         }
-        let mut missing = BTreeSet::new();
+        let mut missing = SortedSet::new();
         lineage.with_lineage(|state, finder, _| {
             let items = state.results.keys().filter(|item| item.task == task);
             missing.extend(items.filter(|item| finder.find(&state.results, **item).is_none()).map(|item| item.index));

@@ -21,7 +21,7 @@
 //! - Each request is answered once.
 //! - No value is dropped and no callback runs while a lock is held.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
@@ -46,6 +46,7 @@ use crate::{
         task::{TaskHead, TaskKind},
         RemoteObject, WireForm,
     },
+    sorted::SortedMap,
 };
 
 /// A reference has an origin if it is nested in at most so many objects.
@@ -101,7 +102,7 @@ struct RefOrigin {
 pub(super) struct Orphans {
     origins: Mutex<FxHashMap<ObjectId, RefOrigin>>,
     /// Orphans that were requested from their lenders.
-    requested: Mutex<BTreeMap<(ProcessId, ObjectId), Vec<OnFetched>>>,
+    requested: Mutex<SortedMap<(ProcessId, ObjectId), Vec<OnFetched>>>,
     /// The lenders that have sent the latest large replacements and arguments of constructors. No reference of this process names them.
     senders: Mutex<Recent<ObjectId, ProcessId, 65_536>>,
 }

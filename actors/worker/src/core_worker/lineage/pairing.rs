@@ -4,9 +4,7 @@
 //!
 //! Invariant: a reference is paired only with one that has the same fingerprint.
 
-use std::collections::BTreeMap;
-
-use crate::protocol::Fingerprint;
+use crate::{protocol::Fingerprint, sorted::SortedMap};
 
 /// What is compared of the values of two runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,8 +17,8 @@ pub(super) struct ValueOutline {
 
 impl ValueOutline {
     /// The positions of the fingerprints. `None` for one that occurs several times.
-    fn positions(&self) -> BTreeMap<Fingerprint, Option<usize>> {
-        let mut positions = BTreeMap::new();
+    fn positions(&self) -> SortedMap<Fingerprint, Option<usize>> {
+        let mut positions = SortedMap::new();
         for (position, fingerprint) in self.refs.iter().enumerate() {
             if let Some(fingerprint) = *fingerprint {
                 positions.entry(fingerprint).and_modify(|known| *known = None).or_insert(Some(position));

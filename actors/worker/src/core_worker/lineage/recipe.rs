@@ -2,7 +2,6 @@
 
 use std::{
     cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicU32, Ordering},
         Arc, Weak,
@@ -24,6 +23,7 @@ use crate::{
         task::{Object, Task, TaskEncoder},
         RemoteObject, WireForm,
     },
+    sorted::{SortedMap, SortedSet},
 };
 
 /// The value of an argument.
@@ -141,7 +141,7 @@ impl Draft {
     /// Completes the recipe. `is_computed` tells which inputs it need not keep. The caller drops the objects that the recipe does not need.
     pub(super) fn complete(self, is_computed: impl Fn(ObjectId) -> bool) -> (NewRecipe<Arc<Recipe>>, Unused) {
         let Self { mut recipe, dependencies } = self;
-        let (mut inputs, mut kept, mut unused) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+        let (mut inputs, mut kept, mut unused) = (SortedSet::new(), SortedMap::new(), Vec::new());
         for value in &mut recipe.values {
             let Value::Kept(remote) = value else { continue };
             let object = remote.locator().object;

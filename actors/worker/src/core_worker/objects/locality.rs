@@ -1,8 +1,6 @@
 //! Finds the nodes that have the large arguments of a task, so that the schedulers can run the task there.
 
-use std::collections::BTreeSet;
-
-use crate::{protocol::workload::InputBytes, runtime::task::Task};
+use crate::{protocol::workload::InputBytes, runtime::task::Task, sorted::SortedSet};
 
 /// The size of the task's large arguments, and their locations as far as this process knows.
 #[must_use]
@@ -10,7 +8,7 @@ pub fn inputs_of(task: &dyn Task) -> InputBytes {
     if task.head().dependencies().is_none() {
         return InputBytes::default();
     }
-    let (mut seen, mut total, mut on) = (BTreeSet::new(), 0_u64, Vec::new());
+    let (mut seen, mut total, mut on) = (SortedSet::new(), 0_u64, Vec::new());
     task.each_dependency(&mut |object| {
         let Some(remote) = object.remote() else { return };
         if seen.insert(remote.locator().stored) {

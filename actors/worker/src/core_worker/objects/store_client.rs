@@ -41,6 +41,8 @@ use crate::{
         task::Task,
         RemoteObject,
     },
+    sorted::SortedMap,
+    spawn,
     store::{mapping_lock::MappingGuard, view_file, write_to_file, Mapping, Placement},
 };
 
@@ -98,13 +100,13 @@ impl Reserving {
 #[derive(Default)]
 struct State {
     next: u64,
-    reserving: BTreeMap<u64, Arc<Reserving>>,
-    pinning: BTreeMap<u64, PinAsked>,
+    reserving: SortedMap<u64, Arc<Reserving>>,
+    pinning: SortedMap<u64, PinAsked>,
     /// Tasks that wait for a check by the node: do their arguments fit into memory together?
-    checking: BTreeMap<u64, Weak<dyn Task>>,
+    checking: SortedMap<u64, Weak<dyn Task>>,
     mapping: Option<Arc<Mapping>>,
     /// Segments of other nodes, by the path of the mapping lock.
-    borrowed_mappings: BTreeMap<String, Arc<Mapping>>,
+    borrowed_mappings: SortedMap<String, Arc<Mapping>>,
     gone: bool,
 }
 
@@ -339,7 +341,7 @@ impl ObjectClient {
     /// object elsewhere.
     fn pin_again(self: &Arc<Self>, asked: PinAsked) {
         let client = self.clone();
-        actix_rt::spawn(async move {
+        spawn::local(async move {
             tokio::time::sleep(PIN_AGAIN).await;
             client.ask_to_pin(PinAsked { failures: asked.failures + 1, ..asked });
         });

@@ -9,11 +9,14 @@
 //! - The end of a process is handled after all messages that had arrived from it.
 //! - The statuses of an actor are handled in their order. So all that wait are held for the end of one process.
 
-use std::collections::{btree_map::Entry, BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::ActorId;
 
-use crate::protocol::{ActorStatus, ProcessId};
+use crate::{
+    protocol::{ActorStatus, ProcessId},
+    sorted::{Entry, SortedMap},
+};
 
 /// What to do about the end of a process.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,15 +41,15 @@ struct Ending<L> {
 /// `L` is a handle to a connection.
 #[derive(Debug)]
 pub(in crate::core_worker) struct ProcessEndsCore<L> {
-    open: BTreeMap<ProcessId, Vec<L>>,
-    ending: BTreeMap<ProcessId, Ending<L>>,
+    open: SortedMap<ProcessId, Vec<L>>,
+    ending: SortedMap<ProcessId, Ending<L>>,
     /// The actors with held statuses: the process that must end first, and their number. A lost node can have thousands.
-    held: BTreeMap<ActorId, (ProcessId, usize)>,
+    held: SortedMap<ActorId, (ProcessId, usize)>,
 }
 
 impl<L> Default for ProcessEndsCore<L> {
     fn default() -> Self {
-        Self { open: BTreeMap::new(), ending: BTreeMap::new(), held: BTreeMap::new() }
+        Self { open: SortedMap::new(), ending: SortedMap::new(), held: SortedMap::new() }
     }
 }
 
@@ -129,7 +132,7 @@ impl<L: Clone> ProcessEndsCore<L> {
 }
 
 /// A status of the actor is handled.
-fn release(held: &mut BTreeMap<ActorId, (ProcessId, usize)>, actor: ActorId) {
+fn release(held: &mut SortedMap<ActorId, (ProcessId, usize)>, actor: ActorId) {
     let Entry::Occupied(mut entry) = held.entry(actor) else { return };
     entry.get_mut().1 -= 1;
     if entry.get().1 == 0 {

@@ -7,12 +7,13 @@
 //!
 //! Invariant: an acceptance ends when the child's number changes. The child may have dropped the value with its references.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::ObjectId;
 
 use super::ReferenceCounter;
-use crate::protocol::ProcessId;
+use crate::{
+    protocol::ProcessId,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// An object, and a child with a reference to it.
 pub type Loan = (ObjectId, ProcessId);
@@ -20,9 +21,9 @@ pub type Loan = (ObjectId, ProcessId);
 #[derive(Default)]
 pub(super) struct Offers {
     /// Offers without a reply.
-    open: BTreeSet<Loan>,
+    open: SortedSet<Loan>,
     /// Whether the child has accepted.
-    replies: BTreeMap<Loan, bool>,
+    replies: SortedMap<Loan, bool>,
 }
 
 impl Offers {

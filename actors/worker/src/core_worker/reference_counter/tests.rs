@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use actinic_gcs::{JobId, NodeId, TaskId, WorkerId};
 
 use super::*;
+use crate::sorted::SortedMap;
 
 const OBJECT: u32 = 0;
 
@@ -29,7 +30,7 @@ struct World {
     held: Vec<u32>,
     alive: Vec<bool>,
     /// By sender and receiver. Messages between two processes keep their order; others do not.
-    wires: BTreeMap<(usize, usize), VecDeque<Message>>,
+    wires: SortedMap<(usize, usize), VecDeque<Message>>,
     pinned: bool,
     owner_holds: bool,
     /// How often a child of each process was lost.
@@ -45,7 +46,7 @@ impl World {
             cores,
             held: vec![0; count],
             alive: vec![true; count],
-            wires: BTreeMap::new(),
+            wires: SortedMap::new(),
             pinned: false,
             owner_holds: true,
             lost: vec![0; count],

@@ -15,11 +15,12 @@
 //!   would not wait for answers to what it had sent there.
 //! - A process has no connection while it is not known whether it is alive.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{Millis, NodeId};
 
-use crate::protocol::{ConnectionId, ProcessId};
+use crate::{
+    protocol::{ConnectionId, ProcessId},
+    sorted::SortedMap,
+};
 
 /// Time limit for the node's report that a process has ended, after the end of a connection to it, in milliseconds.
 pub const GONE_MS_MAX: u64 = 2_000;
@@ -41,22 +42,22 @@ pub enum ConnectionEnd<L> {
 /// `L` is a handle to a connection.
 #[derive(Debug)]
 pub struct RemoteConnectionsCore<L> {
-    connections: BTreeMap<ProcessId, Vec<(ConnectionId, L)>>,
+    connections: SortedMap<ProcessId, Vec<(ConnectionId, L)>>,
     /// Processes with ended connections that may have ended too, with the end of the waiting time.
-    doubtful: BTreeMap<ProcessId, Millis>,
-    closed_connections: BTreeMap<ProcessId, Vec<ConnectionId>>,
+    doubtful: SortedMap<ProcessId, Millis>,
+    closed_connections: SortedMap<ProcessId, Vec<ConnectionId>>,
     /// Nodes with a worker that did not answer, and when that was.
-    unreachable: BTreeMap<NodeId, Millis>,
+    unreachable: SortedMap<NodeId, Millis>,
     calls: u32,
 }
 
 impl<L> Default for RemoteConnectionsCore<L> {
     fn default() -> Self {
         Self {
-            connections: BTreeMap::new(),
-            doubtful: BTreeMap::new(),
-            closed_connections: BTreeMap::new(),
-            unreachable: BTreeMap::new(),
+            connections: SortedMap::new(),
+            doubtful: SortedMap::new(),
+            closed_connections: SortedMap::new(),
+            unreachable: SortedMap::new(),
             calls: 0,
         }
     }

@@ -55,7 +55,7 @@ pub mod ticks;
 mod timer_wheel;
 pub mod waiting;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::{Millis, NodeId, PlacementGroupId, TaskId};
 
@@ -69,7 +69,10 @@ use self::{
     spread::SpreadNodes,
     timer_wheel::{Timer, TimerWheel},
 };
-use crate::protocol::{workload::InputBytes, ClassId, ClassSpec, Demand, LeaseId, ProcessId};
+use crate::{
+    protocol::{workload::InputBytes, ClassId, ClassSpec, Demand, LeaseId, ProcessId},
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
 
 /// A worker is sent tasks that take this long together, in microseconds.
 pub const PIPELINE_US: u64 = 2_000;
@@ -177,9 +180,9 @@ struct SentTask<T> {
 
 #[derive(Default)]
 struct ClassIndex {
-    by_spec: BTreeMap<ClassSpec, ClassId>,
+    by_spec: SortedMap<ClassSpec, ClassId>,
     /// The classes in placement groups.
-    by_group: BTreeSet<(PlacementGroupId, ClassId)>,
+    by_group: SortedSet<(PlacementGroupId, ClassId)>,
     /// The number of the next class.
     next: u32,
 }
@@ -192,11 +195,11 @@ struct Cancels {
     count: usize,
     /// The count at the last pass over all classes, and at the last search of each queue.
     passed_at: usize,
-    searched_at: BTreeMap<ClassId, usize>,
+    searched_at: SortedMap<ClassId, usize>,
 }
 
 pub struct TaskSubmitterCore<T> {
-    classes: BTreeMap<ClassId, Class<T>>,
+    classes: SortedMap<ClassId, Class<T>>,
     index: ClassIndex,
     held: Leases<T>,
     home: Option<NodeId>,
@@ -212,16 +215,16 @@ pub struct TaskSubmitterCore<T> {
     /// Leases that have received a first task since the last tick.
     fresh: Vec<(Slot, u64)>,
     /// Classes with a resource shortage, by node, in the order of the notices.
-    short: BTreeMap<NodeId, VecDeque<ClassId>>,
+    short: SortedMap<NodeId, VecDeque<ClassId>>,
     /// Classes with tasks that may wait for nodes (`spread`).
-    held_back: BTreeSet<ClassId>,
+    held_back: SortedSet<ClassId>,
     alarms: TimerWheel,
 }
 
 impl<T> Default for TaskSubmitterCore<T> {
     fn default() -> Self {
         Self {
-            classes: BTreeMap::new(),
+            classes: SortedMap::new(),
             index: ClassIndex::default(),
             held: Leases::default(),
             home: None,
@@ -233,8 +236,8 @@ impl<T> Default for TaskSubmitterCore<T> {
             cancels: Cancels::default(),
             touched: Vec::new(),
             fresh: Vec::new(),
-            short: BTreeMap::new(),
-            held_back: BTreeSet::new(),
+            short: SortedMap::new(),
+            held_back: SortedSet::new(),
             alarms: TimerWheel::default(),
         }
     }
@@ -462,12 +465,12 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let on_it = self.held.iter().filter(|(_, held)| held.worker == process);
         let mut lost: Vec<(LeaseId, Slot)> = on_it.map(|(slot, held)| (held.lease, slot)).collect();
-        lost.sort_unstable();
+        lost.order();
         for (_, slot) in lost {
             let Some(held) = self.remove(slot, false) else { continue };
             let mut entries: Vec<_> = held.additional.tasks.into_values().collect();
             entries.extend(held.under_way.into_iter().map(|sent| sent.entry));
-            entries.sort_unstable_by_key(|entry| entry.number);
+            entries.order_by_key(|entry| entry.number);
             self.under_way -= entries.len();
             if let Some(of) = self.classes.get_mut(&held.class) {
                 entries.iter().for_each(|entry| of.leave(entry));

@@ -29,6 +29,7 @@ use crate::{
         task::{Task, TaskHead, TaskKind},
         WireForm,
     },
+    sorted::OrderBy,
 };
 
 impl TaskSubmitter {
@@ -59,7 +60,7 @@ impl TaskSubmitter {
     pub(in crate::core_worker) fn carry_out_all(self: &Arc<Self>, mut effects: Effects, reason: &str) {
         while !effects.is_empty() {
             // Sending a task runs user code, which may wait. The node must not wait for it.
-            effects.sort_by_key(|effect| {
+            effects.order_by_key(|effect| {
                 !matches!(effect, TaskSubmitterEffect::Demand(_) | TaskSubmitterEffect::Return(_))
             });
             for effect in std::mem::take(&mut effects) {

@@ -6,7 +6,9 @@
 //! New callers may take free places before the queue does: their threads are awake, and with a hand-over for each call, a fast actor
 //! would idle. After [`OVERTAKEN_MAX`] failed checks of the first caller, new callers enter the queue.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
+
+use crate::sorted::SortedMap;
 
 /// The time between two checks of the first caller.
 const FIRST_INTERVAL: Duration = Duration::from_micros(200);
@@ -23,7 +25,7 @@ pub struct Place(u64);
 
 /// Callers in the order of their arrival. `T` is what wakes a caller.
 pub struct CallerQueueCore<T> {
-    waiting: BTreeMap<Place, T>,
+    waiting: SortedMap<Place, T>,
     entered: u64,
     /// The number of failed checks of the first caller.
     checks: u32,
@@ -31,7 +33,7 @@ pub struct CallerQueueCore<T> {
 
 impl<T> Default for CallerQueueCore<T> {
     fn default() -> Self {
-        Self { waiting: BTreeMap::new(), entered: 0, checks: 0 }
+        Self { waiting: SortedMap::new(), entered: 0, checks: 0 }
     }
 }
 

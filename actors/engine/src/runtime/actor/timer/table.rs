@@ -3,7 +3,6 @@
 //! Invariant: no timer is dropped while the table is locked, since that drops its callback.
 
 use std::{
-    collections::BTreeMap,
     ops::RangeInclusive,
     sync::{atomic::Ordering, Arc},
 };
@@ -12,7 +11,7 @@ use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 
 use super::{names::TimerNames, Timer, TimerHandle};
-use crate::{panics, protocol::ProcessId, runtime::engine::Engine};
+use crate::{panics, protocol::ProcessId, runtime::engine::Engine, sorted::SortedMap};
 
 /// A local owner has the address of its cell or handle, since an actor can return to a process with the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +44,7 @@ fn end_here(timer: Arc<Timer>) {
 
 #[derive(Default)]
 pub struct TimerTable {
-    timers: Mutex<BTreeMap<TimerKey, Arc<Timer>>>,
+    timers: Mutex<SortedMap<TimerKey, Arc<Timer>>>,
     pub(super) names: Mutex<TimerNames>,
 }
 

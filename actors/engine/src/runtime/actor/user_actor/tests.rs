@@ -1,5 +1,6 @@
 //! Tests of the life of a class actor in a running engine.
 
+use std::sync::mpsc;
 use std::{
     sync::atomic::{AtomicU32, Ordering},
     thread,

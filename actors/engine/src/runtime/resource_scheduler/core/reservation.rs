@@ -3,12 +3,10 @@
 //! [`starvation`] decides when. Nothing is reserved for a demand that waits for earlier tasks, or for blocked ones: these may last for
 //! any time.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{Pool, Role, SchedulerCore};
-use crate::placement::starvation;
+use crate::{placement::starvation, sorted::SortedMap};
 
 /// The number of the oldest tasks and groups that are examined.
 const CANDIDATES_MAX: usize = 16;
@@ -18,11 +16,11 @@ const GRANTS_MAX: usize = 4_096;
 #[derive(Default)]
 pub(super) struct Reservations {
     /// Since when the oldest tasks and groups are observed, by ticket.
-    since: BTreeMap<u64, Millis>,
+    since: SortedMap<u64, Millis>,
     /// The ticket of the starving demand, and the resources that later tasks must leave free.
     current: Option<(u64, ResourceSet)>,
     /// The ticket of the starving task of each bundle. No later task starts that could use the bundle.
-    bundles: BTreeMap<(PlacementGroupId, u32), u64>,
+    bundles: SortedMap<(PlacementGroupId, u32), u64>,
 }
 
 impl Reservations {
@@ -61,7 +59,7 @@ impl<T> SchedulerCore<T> {
         let (candidates, free) = (self.oldest_demands(), self.free());
         let since = &self.reservations.since;
         let overtaken = self.overtaken_in_bundles();
-        let since: BTreeMap<u64, Millis> = candidates
+        let since: SortedMap<u64, Millis> = candidates
             .keys()
             .chain(overtaken.keys())
             .map(|ticket| (*ticket, since.get(ticket).copied().unwrap_or(now)))
@@ -76,7 +74,7 @@ impl<T> SchedulerCore<T> {
             (ticket, reserved)
         });
         // In reverse, so that the oldest task of a bundle remains.
-        let mut bundles = BTreeMap::new();
+        let mut bundles = SortedMap::new();
         bundles.extend(
             overtaken
                 .into_iter()
@@ -89,15 +87,15 @@ impl<T> SchedulerCore<T> {
     }
 
     /// The oldest tasks that wait for busy bundles, by ticket. Each has the bundle in which it would fit without smaller, later tasks.
-    fn overtaken_in_bundles(&self) -> BTreeMap<u64, Option<(PlacementGroupId, u32)>> {
-        let mut running: BTreeMap<_, Vec<(u64, ResourceSet)>> = BTreeMap::new();
+    fn overtaken_in_bundles(&self) -> SortedMap<u64, Option<(PlacementGroupId, u32)>> {
+        let mut running: SortedMap<_, Vec<(u64, ResourceSet)>> = SortedMap::new();
         for (number, granted) in self.grants.iter().rev().take(GRANTS_MAX).filter(|(_, granted)| granted.waiting == 0) {
             let Pool::Group(group, Some(bundle), _) = granted.pool else { continue };
             let mut held = granted.cpu_demand.clone();
             held.add(granted.rest.demand());
             running.entry((group, bundle)).or_default().push((*number, held));
         }
-        let mut overtaken = BTreeMap::new();
+        let mut overtaken = SortedMap::new();
         for ((group, bundle), running) in running {
             let pools = |bundle| [Role::Actor, Role::Task, Role::Child].map(|role| Pool::Group(group, bundle, role));
             for (ticket, demand) in
@@ -128,9 +126,9 @@ impl<T> SchedulerCore<T> {
     }
 
     /// The oldest groups and the oldest task of each class, by ticket.
-    fn oldest_demands(&self) -> BTreeMap<u64, ResourceSet> {
+    fn oldest_demands(&self) -> SortedMap<u64, ResourceSet> {
         let groups = self.placement.waiting_groups().take(CANDIDATES_MAX);
-        let mut oldest: BTreeMap<u64, ResourceSet> = groups.filter_map(|id| self.groups.get(&id).cloned()).collect();
+        let mut oldest: SortedMap<u64, ResourceSet> = groups.filter_map(|id| self.groups.get(&id).cloned()).collect();
         oldest.extend(self.oldest_in(Pool::Node).map(|(ticket, demand)| (ticket, demand.clone())));
         oldest
     }

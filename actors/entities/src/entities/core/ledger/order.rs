@@ -7,7 +7,7 @@
 //! - If the methods of two messages cannot overlap, the later message names the earlier one, directly or through others.
 //! - The first attempts of `n` messages name at most `3 n` messages.
 
-use std::collections::BTreeSet;
+use crate::sorted::SortedSet;
 
 /// The way in which an entity starts a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,9 +37,9 @@ pub struct Addressee {
 
 #[derive(Default)]
 pub(super) struct Order {
-    by_lane: BTreeSet<(Addressee, u64)>,
+    by_lane: SortedSet<(Addressee, u64)>,
     /// The messages to methods on `&self`, by their entity.
-    readers: BTreeSet<(u128, u64)>,
+    readers: SortedSet<(u128, u64)>,
 }
 
 impl Order {

@@ -8,15 +8,15 @@
 //!   meanwhile are ignored, and it stays in memory even if it is far.
 //! - No far reminder is due before `far_due`, except those that the running sweep has not reached.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-};
+use std::ops::Range;
 
 use bytes::Bytes;
 
 use super::UnixMs;
-use crate::entities::core::rows::{Change, REMINDER};
+use crate::{
+    entities::core::rows::{Change, REMINDER},
+    sorted::{SortedMap, SortedSet},
+};
 
 /// The time before the first far reminder at which a sweep begins.
 const LEAD_MS: u64 = 300_000;
@@ -59,19 +59,19 @@ struct Sweep {
 #[derive(Default)]
 pub struct Reminders {
     /// By the address of the entity and the name.
-    held: BTreeMap<Bytes, Reminder>,
-    due: BTreeSet<(UnixMs, Bytes)>,
+    held: SortedMap<Bytes, Reminder>,
+    due: SortedSet<(UnixMs, Bytes)>,
     /// `None` if no reminder is far.
     far_due: Option<UnixMs>,
     sweep: Option<Sweep>,
     /// Each with the last ticket before its change.
-    unsettled: BTreeMap<Bytes, u64>,
-    by_ticket: BTreeSet<(u64, Bytes)>,
+    unsettled: SortedMap<Bytes, u64>,
+    by_ticket: SortedSet<(u64, Bytes)>,
     /// The tickets of the last queued and of the last written change.
     queued: u64,
     stored: u64,
     /// The number of open reads for each ticket.
-    reads: BTreeMap<u64, usize>,
+    reads: SortedMap<u64, usize>,
 }
 
 impl Reminders {
@@ -215,7 +215,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+    type Rows = SortedMap<Vec<u8>, Vec<u8>>;
     /// A read with its first key, and with what it has found once it has reached the disk.
     type Page = (Read, Vec<u8>, Option<Vec<(Vec<u8>, Vec<u8>)>>);
 
@@ -223,7 +223,7 @@ mod tests {
     #[derive(Default)]
     struct World {
         core: Reminders,
-        model: BTreeMap<Bytes, Schedule>,
+        model: SortedMap<Bytes, Schedule>,
         disk: Rows,
         unwritten: Vec<Change>,
         ticket: u64,

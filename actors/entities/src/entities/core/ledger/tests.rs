@@ -1,8 +1,9 @@
 //! Tests of the ledger, alone and as several partitions with crashes and a network that loses, repeats and reorders.
 
 use super::*;
+use crate::sorted::{SortedMap, SortedSet};
 
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+type Rows = SortedMap<Vec<u8>, Vec<u8>>;
 
 /// A partition with a disk. Its state is the list of the messages that have taken effect.
 /// Changes, the end of the outbox, an effect, and the receipt to acknowledge.
@@ -57,7 +58,7 @@ struct World {
     nodes: Vec<Node>,
     network: Vec<Outgoing>,
     /// The messages that are in a stored outbox, or have been.
-    stored: BTreeSet<Bytes>,
+    stored: SortedSet<Bytes>,
     now: UnixMs,
 }
 

@@ -5,7 +5,7 @@
 //!
 //! Invariant: one save of an actor is under way at a time. Changes in the meantime are combined into the next one.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
 use actinic_gcs::tables::{limits::BATCH_LEN_MAX, RecordChange};
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use super::{saved::SavedState, Record};
 use crate::{
     net::frame::decode,
     protocol::{JobCode, LeaseId, LinkedActor, NewActor, ProcessId, SavedAnswers, WireArg},
+    sorted::SortedMap,
 };
 
 /// Size limit of a part, and of the parts in one write.
@@ -106,7 +107,7 @@ impl std::fmt::Debug for LoadedActor {
 impl LoadedActor {
     /// Decodes a record. `None` if it is damaged.
     #[must_use]
-    pub fn new(root: Root, parts: &BTreeMap<u64, Bytes>) -> Option<Self> {
+    pub fn new(root: Root, parts: &SortedMap<u64, Bytes>) -> Option<Self> {
         let joined = |range: &Range<u64>| -> Option<Bytes> {
             let pieces: Option<Vec<&[u8]>> = range.clone().map(|number| Some(&parts.get(&number)?[..])).collect();
             Some(pieces?.concat().into())

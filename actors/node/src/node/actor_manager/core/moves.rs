@@ -15,8 +15,6 @@
 //!
 //! Invariant: an actor leaves its host only if no call has reached it since its state was saved.
 
-use std::collections::BTreeSet;
-
 use actinic_gcs::{tables::ActorStep, ActorId, Millis};
 use bytes::Bytes;
 
@@ -24,6 +22,7 @@ use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect,
 use crate::{
     options::SchedulingStrategy,
     protocol::{ActorNotice, LeaseId, ProcessId, StateUpdate, ENTITY_NAMESPACE},
+    sorted::SortedSet,
 };
 
 /// The time limit of the first round, and the pause after it.
@@ -50,7 +49,7 @@ pub(super) struct Move {
 #[derive(PartialEq)]
 enum MoveStep {
     /// Waits for these callers.
-    Pausing(BTreeSet<ProcessId>),
+    Pausing(SortedSet<ProcessId>),
     /// Waits for the state.
     Saving,
     /// The callers continue.

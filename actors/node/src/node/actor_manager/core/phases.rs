@@ -6,18 +6,19 @@
 //!
 //! Invariant: phases change only through [`Phases::turn`], so the indices match the actors.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{ActorId, Millis, NodeId};
 
 use super::{HostingPhase, Record, PLACING_MAX};
-use crate::protocol::{ClassSpec, LeaseId};
+use crate::{
+    protocol::{ClassSpec, LeaseId},
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
 
 /// Actors with the same requirements that have no lease.
 #[derive(Debug, Default, PartialEq)]
 struct Queue {
     /// Actors that wait to be placed, by their position.
-    waiting: BTreeMap<u64, ActorId>,
+    waiting: SortedMap<u64, ActorId>,
     /// Number of actors that wait for a lease.
     placing: usize,
 }
@@ -25,16 +26,16 @@ struct Queue {
 pub(super) struct Phases {
     me: NodeId,
     /// By the requirements of the actors. There are no empty queues.
-    queues: BTreeMap<ClassSpec, Queue>,
+    queues: SortedMap<ClassSpec, Queue>,
     next_turn: u64,
-    back_offs: BTreeSet<(Millis, ActorId)>,
-    leases: BTreeMap<LeaseId, ActorId>,
+    back_offs: SortedSet<(Millis, ActorId)>,
+    leases: SortedMap<LeaseId, ActorId>,
     /// Connected nodes, including this one.
-    nodes: BTreeSet<NodeId>,
+    nodes: SortedSet<NodeId>,
     /// Number of actors on each node, connected or not.
-    counts: BTreeMap<NodeId, usize>,
+    counts: SortedMap<NodeId, usize>,
     /// Connected nodes, ordered by their number of actors; of equal ones, this node comes first.
-    order: BTreeSet<(usize, bool, NodeId)>,
+    order: SortedSet<(usize, bool, NodeId)>,
 }
 
 impl HostingPhase {
@@ -59,13 +60,13 @@ impl Phases {
     pub(super) fn new(me: NodeId) -> Self {
         let mut new = Self {
             me,
-            queues: BTreeMap::new(),
+            queues: SortedMap::new(),
             next_turn: 0,
-            back_offs: BTreeSet::new(),
-            leases: BTreeMap::new(),
-            nodes: BTreeSet::new(),
-            counts: BTreeMap::new(),
-            order: BTreeSet::new(),
+            back_offs: SortedSet::new(),
+            leases: SortedMap::new(),
+            nodes: SortedSet::new(),
+            counts: SortedMap::new(),
+            order: SortedSet::new(),
         };
         new.add_node(me);
         new
@@ -113,7 +114,7 @@ impl Phases {
         let free = |queue: &Queue| PLACING_MAX.saturating_sub(queue.placing);
         let next = self.queues.values().flat_map(|queue| queue.waiting.iter().take(free(queue)));
         let mut next: Vec<(u64, ActorId)> = next.map(|(turn, actor)| (*turn, *actor)).collect();
-        next.sort_unstable();
+        next.order();
         next.into_iter().map(|(_, actor)| actor).collect()
     }
 
@@ -180,8 +181,8 @@ impl Phases {
 
     /// Asserts that the indices match the phases of all actors.
     pub(super) fn sanity_check<'a>(&self, all: impl Iterator<Item = (ActorId, &'a Record)>) {
-        let (mut waiting, mut leases, mut counts) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        let mut queues: BTreeMap<ClassSpec, Queue> = BTreeMap::new();
+        let (mut waiting, mut leases, mut counts) = (SortedSet::new(), SortedMap::new(), SortedMap::new());
+        let mut queues: SortedMap<ClassSpec, Queue> = SortedMap::new();
         for (actor, record) in all {
             let requirements = || record.requirements.clone();
             match &record.phase {

@@ -4,12 +4,13 @@
 //!
 //! Invariant: each reserved lease becomes the lease of its actor, or is returned.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{ActorId, Millis};
 
 use super::{demand_of, ActorManagerCore, ActorManagerEffect, Grant, PLACING_MAX, RETELL_MS};
-use crate::protocol::{ClassId, Demand, JobCode, LeaseId, ProcessId};
+use crate::{
+    protocol::{ClassId, Demand, JobCode, LeaseId, ProcessId},
+    sorted::SortedMap,
+};
 
 /// A reservation ends if the drained node has not repeated its request for this time.
 const UNREQUESTED_MS_MAX: u64 = 2_000;
@@ -26,11 +27,11 @@ struct Target {
 
 #[derive(Default)]
 pub(super) struct Targets {
-    of_actor: BTreeMap<ActorId, Target>,
+    of_actor: SortedMap<ActorId, Target>,
     /// Those without a grant.
-    waiting: BTreeMap<ClassId, ActorId>,
+    waiting: SortedMap<ClassId, ActorId>,
     /// The actors that have left for their next hosts, with the time until which requests are postponed.
-    pub(super) arrivals: BTreeMap<ActorId, Millis>,
+    pub(super) arrivals: SortedMap<ActorId, Millis>,
 }
 
 impl Targets {

@@ -11,13 +11,14 @@
 //! - A failure stops an actor at most once, and a stop for a link or a supervisor is no new failure.
 //! - Each [`SupervisorCommand::Stop`] is followed by a notice of an exit, or has crossed one.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId};
 
 use super::{ActorManagerCore, ActorManagerEffect, HostingPhase, LifeEvent, Record};
 use crate::{
     protocol::{ActorNotice, ActorRequest, ExitReport, Failure, LeaseId, LinkedActor, SupervisorCommand},
+    sorted::SortedSet,
     supervision::Exit,
 };
 
@@ -34,7 +35,7 @@ pub(super) enum Postponed {
 
 #[derive(Default)]
 pub(super) struct Ties {
-    pub(super) links: BTreeSet<LinkedActor>,
+    pub(super) links: SortedSet<LinkedActor>,
     /// The latest failures that have reached the actor.
     failures: VecDeque<Failure>,
 

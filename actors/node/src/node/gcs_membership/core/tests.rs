@@ -3,6 +3,7 @@
 use actinic_gcs::replica::ReplicaWork;
 
 use super::*;
+use crate::sorted::SortedSet;
 
 fn node(number: u64) -> NodeId {
     NodeId(u128::from(number))
@@ -39,7 +40,7 @@ fn group(voters: &[u64], learners: &[(u64, u64)]) -> ReplicaStatus {
 }
 
 fn next(core: &mut GcsMembershipCore, wanted: usize, status: &ReplicaStatus, alive: &[u64]) -> Vec<MembershipStep> {
-    core.next(status, &Roster { wanted, nodes: &nodes(alive), in_folders: &BTreeSet::new(), is_ending: false })
+    core.next(status, &Roster { wanted, nodes: &nodes(alive), in_folders: &SortedSet::new(), is_ending: false })
 }
 
 /// The first steps towards three voters, if the nodes in `folders` have one.

@@ -6,13 +6,14 @@
 //!
 //! Invariant: leases that were placed since the node's last report count as used.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{resources::GPU, spec::NodeSpec, JobId, NodeId, Quantity, ResourceSet};
 
-use crate::protocol::{
-    workload::{InputBytes, Workload},
-    ClassSpec, NodeLoad,
+use crate::{
+    protocol::{
+        workload::{InputBytes, Workload},
+        ClassSpec, NodeLoad,
+    },
+    sorted::SortedMap,
 };
 
 /// In bytes per second; used until a node has measured its own.
@@ -155,13 +156,13 @@ impl NodeEstimate {
 pub struct Inputs {
     bytes: InputBytes,
     /// The shared memory ([`NodeSpec::shared_memory`]) of the nodes that store inputs.
-    memory: BTreeMap<NodeId, u64>,
+    memory: SortedMap<NodeId, u64>,
 }
 
 impl Inputs {
     /// The average inputs of one task.
     #[must_use]
-    pub fn new(work: &Workload, nodes: &BTreeMap<NodeId, NodeEstimate>) -> Self {
+    pub fn new(work: &Workload, nodes: &SortedMap<NodeId, NodeEstimate>) -> Self {
         let bytes = work.inputs.clone();
         let memory_of = |node: &NodeId| nodes.get(node).and_then(|known| known.spec.shared_memory);
         let memory = bytes.on.iter().filter_map(|(node, _)| Some((*node, memory_of(node)?))).collect();

@@ -4,11 +4,10 @@
 //! only free resources that way. *Reviews* handle all demands, and compare a few of them in turn with all nodes. Their interval grows
 //! with the number of nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{Millis, NodeId};
 
 use super::{cost::NodeEstimate, DemandKey, PendingDemand};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// Up to this number of nodes, each pass compares all demands with all nodes.
 const EXACT_NODES_MAX: usize = 64;
@@ -28,7 +27,7 @@ pub(super) enum Comparison {
 
 #[derive(Default)]
 pub(super) struct Effort {
-    arrived: BTreeSet<DemandKey>,
+    arrived: SortedSet<DemandKey>,
     reviewed_at: Option<Millis>,
     /// The last demand that was compared with all nodes.
     compared: Option<DemandKey>,
@@ -51,7 +50,7 @@ impl Effort {
         &mut self,
         now: Millis,
         nodes: usize,
-        demands: &BTreeMap<DemandKey, PendingDemand>,
+        demands: &SortedMap<DemandKey, PendingDemand>,
     ) -> Vec<(DemandKey, Comparison)> {
         let arrived = std::mem::take(&mut self.arrived);
         if nodes <= EXACT_NODES_MAX {
@@ -74,8 +73,8 @@ impl Effort {
     pub(super) fn sample(
         &mut self,
         demand: &PendingDemand,
-        nodes: &BTreeMap<NodeId, NodeEstimate>,
-    ) -> BTreeSet<NodeId> {
+        nodes: &SortedMap<NodeId, NodeEstimate>,
+    ) -> SortedSet<NodeId> {
         let (from, len) = (self.cursor.unwrap_or(NodeId(0)), SAMPLE_NODES + demand.missing() as usize);
         let mut next = nodes.range(from..).chain(nodes.range(..from)).map(|(node, _)| *node);
         let with_inputs = demand.last.work.inputs.on.iter().map(|(node, _)| *node);

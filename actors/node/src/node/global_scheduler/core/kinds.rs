@@ -3,12 +3,13 @@
 //!
 //! This holds until the end of the pass, because nodes are only promised further leases meanwhile.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{JobId, Millis, NodeId};
 
 use super::{cost::NodeEstimate, PendingDemand};
-use crate::protocol::{workload::InputBytes, ClassSpec};
+use crate::{
+    protocol::{workload::InputBytes, ClassSpec},
+    sorted::SortedMap,
+};
 
 /// Number of different demands that are remembered in a pass.
 const KINDS_MAX: usize = 16;
@@ -24,7 +25,7 @@ pub(super) enum Service {
 }
 
 impl Service {
-    fn of(spec: &ClassSpec, job: JobId, nodes: &BTreeMap<NodeId, NodeEstimate>) -> Self {
+    fn of(spec: &ClassSpec, job: JobId, nodes: &SortedMap<NodeId, NodeEstimate>) -> Self {
         let mut able = nodes.values().filter(|known| known.can_hold(spec)).peekable();
         if able.peek().is_none() {
             Self::Unschedulable
@@ -53,7 +54,7 @@ pub(super) struct Kinds {
 
 impl Kinds {
     /// Whether the cluster can serve a demand.
-    pub(super) fn service(&mut self, asked: &PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) -> Service {
+    pub(super) fn service(&mut self, asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> Service {
         let (spec, job) = (&asked.last.spec, asked.last.code.job);
         let known = self.services.iter().find(|(of, by, _)| *by == job && of == spec);
         if let Some((_, _, service)) = known {

@@ -3,10 +3,7 @@
 //! Costs per demand: one look at each node, plus the logarithm of the number of nodes for each lease. If an equal demand has found
 //! no node in the same pass, it costs one comparison.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
-};
+use std::{cmp::Reverse, collections::BinaryHeap};
 
 use actinic_gcs::{JobId, Millis, NodeId};
 
@@ -18,6 +15,7 @@ use super::{
 use crate::{
     options::SchedulingStrategy,
     protocol::{ClassSpec, JobShare, SpilledDemand},
+    sorted::{SortedMap, SortedSet},
 };
 
 /// Minimum advantage over the owner's node for a node without free resources, because estimates are rough.
@@ -33,9 +31,9 @@ type Rank = (bool, u64, u64, u64, NodeId);
 pub(super) fn grow(
     now: Millis,
     asked: &mut PendingDemand,
-    nodes: &mut BTreeMap<NodeId, NodeEstimate>,
+    nodes: &mut SortedMap<NodeId, NodeEstimate>,
     kinds: &mut Kinds,
-    sample: Option<&BTreeSet<NodeId>>,
+    sample: Option<&SortedSet<NodeId>>,
 ) {
     let missing = asked.missing();
     if missing == 0 || kinds.is_in_vain(asked) {
@@ -72,7 +70,7 @@ pub(super) fn grow(
 }
 
 /// Moves leases for tasks that queue on full nodes to nodes with free resources, such as one that has joined.
-pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut BTreeMap<NodeId, NodeEstimate>) {
+pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, spec, work, .. } = &asked.last;
     let is_spread = spec.strategy == SchedulingStrategy::Spread;
     if owner.is_manager() || !(is_spread || work.inputs.is_empty()) {
@@ -97,7 +95,7 @@ pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut BTreeMap<NodeId, Node
 }
 
 /// Moves leases away from nodes that grant none of them. Actors may keep such a node full for ever.
-pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut BTreeMap<NodeId, NodeEstimate>) {
+pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, class, spec, work, .. } = &asked.last;
     let is_unserved =
         |node: &NodeId| nodes.get(node).is_some_and(|known| known.load.unserved.contains(&(*owner, *class)));
@@ -126,12 +124,12 @@ fn queued_on(known: &NodeEstimate, spec: &ClassSpec, placed: u32) -> u32 {
 }
 
 /// The jobs that hold resources on any node.
-pub(super) fn jobs_with_resources(nodes: &BTreeMap<NodeId, NodeEstimate>) -> BTreeSet<JobId> {
+pub(super) fn jobs_with_resources(nodes: &SortedMap<NodeId, NodeEstimate>) -> SortedSet<JobId> {
     nodes.values().flat_map(|known| known.load.holders.iter().chain(&known.load.pinned)).map(|(job, ..)| *job).collect()
 }
 
 /// Places missing and queued leases on nodes where other jobs hold more than their share. These nodes then recall leases.
-pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let (spec, code) = (&asked.last.spec, &asked.last.code);
     if now.since(asked.since) < CLAIM_AFTER_MS {
         return;
@@ -182,7 +180,7 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<Nod
 
 /// The number of waiting actors of each job, by the node on which they are placed.
 #[derive(Default)]
-pub(super) struct WaitingActors(BTreeMap<(JobId, Option<NodeId>), u32>);
+pub(super) struct WaitingActors(SortedMap<(JobId, Option<NodeId>), u32>);
 
 impl WaitingActors {
     /// A job keeps so many waiting on each node that it shares with others.
@@ -205,7 +203,7 @@ impl WaitingActors {
     /// Moves an actor from a long queue to a node with other jobs. A node gives shares only to the jobs that wait on it.
     ///
     /// An actor in a short queue moves only to a node with a better [`Prospect`].
-    pub(super) fn spread(&mut self, now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+    pub(super) fn spread(&mut self, now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
         let count = |key: &_| self.0.get(key).copied().unwrap_or(0);
         let Some((job, from)) = Self::key(asked).filter(|_| now.since(asked.since) >= CLAIM_AFTER_MS) else { return };
         let (present, is_queue_long) = (from.and_then(|from| nodes.get(&from)), count(&(job, from)) > Self::ON_NODE);
@@ -275,7 +273,7 @@ fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> 
         return 0;
     }
     let rivals = holders().filter(|(other, share, _)| *other != job && share.priority == own.priority);
-    let rivals: BTreeMap<_, _> = rivals.map(|(other, share, _)| (other, f64::from(share.weight.get()))).collect();
+    let rivals: SortedMap<_, _> = rivals.map(|(other, share, _)| (other, f64::from(share.weight.get()))).collect();
     let weight = f64::from(own.weight.get());
     let part = weight / (weight + rivals.values().sum::<f64>());
     let leases = asked.last.spec.demand.iter().map(|(name, each)| {
@@ -286,7 +284,7 @@ fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> 
 }
 
 /// The nodes on which a demand is placed, and others that have room for it; no more than [`SPREAD_NODES_MAX`].
-pub(super) fn spread_nodes(asked: &PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) -> Vec<NodeId> {
+pub(super) fn spread_nodes(asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> Vec<NodeId> {
     let spec = &asked.last.spec;
     let has_room = |known: &NodeEstimate| {
         known.can_hold(spec) && known.is_fit(asked.last.code.job) && known.has_room(&spec.demand)
@@ -314,7 +312,12 @@ fn rank(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate) -> Rank {
 }
 
 /// Estimated time until the tasks would start on the owner's node; `None` if it can never serve them.
-fn home_us(now: Millis, asked: &PendingDemand, inputs: &Inputs, nodes: &BTreeMap<NodeId, NodeEstimate>) -> Option<u64> {
+fn home_us(
+    now: Millis,
+    asked: &PendingDemand,
+    inputs: &Inputs,
+    nodes: &SortedMap<NodeId, NodeEstimate>,
+) -> Option<u64> {
     let can = |known: &&NodeEstimate| known.can_hold(&asked.last.spec) && known.is_fit(asked.last.code.job);
     let known = nodes.get(&asked.last.owner.node).filter(can)?;
     // A demand that has waited is expected to wait as long again.

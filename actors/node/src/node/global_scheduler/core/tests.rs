@@ -1,5 +1,7 @@
 //! Tests of the placement of spilled demands on a few nodes.
 
+use std::collections::BTreeMap;
+
 use actinic_gcs::{resources::CPU, spec::LabelSelector, JobId, ResourceSet, WorkerId};
 
 use super::*;
@@ -18,7 +20,7 @@ fn node(id: u128, cpus: f64) -> NodeSpec {
         hostname: String::new(),
         head: id == 1,
         resources: ResourceSet::new().with(CPU, cpus),
-        labels: BTreeMap::new(),
+        labels: Default::default(),
         object_store_bytes: 0,
         shared_memory: None,
     }

@@ -4,8 +4,6 @@
 //! leaves an actor to the nodes with better bundles, until each has listed it as unserved in its load. A node that starts a worker
 //! cannot tell yet, and lists [`undecided`]. A node that lists neither for [`LOST_MS_MAX`] counts as full: it may run an older release.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{Millis, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{
@@ -14,17 +12,18 @@ use super::{
 use crate::{
     placement::{misfit, Lease, Misfit},
     protocol::{ClassId, ProcessId},
+    sorted::{SortedMap, SortedSet},
 };
 
 /// The actors without a bundle index that wait or start on this node.
 #[derive(Default)]
 pub(super) struct BundleChoices {
     /// The other nodes that have no room for an actor.
-    full: BTreeSet<(DemandKey, NodeId)>,
+    full: SortedSet<(DemandKey, NodeId)>,
     /// Actors with a new lease, and the time at which it got its worker. If another node was faster, the lease returns at once.
-    starting: BTreeMap<(PlacementGroupId, DemandKey), Option<Millis>>,
+    starting: SortedMap<(PlacementGroupId, DemandKey), Option<Millis>>,
     /// When other nodes have last listed [`undecided`].
-    undecided_at: BTreeMap<NodeId, Millis>,
+    undecided_at: SortedMap<NodeId, Millis>,
 }
 
 /// The entry among the unserved demands of a node while such actors start there. It names no demand.

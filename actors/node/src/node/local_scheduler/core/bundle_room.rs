@@ -2,12 +2,13 @@
 //!
 //! During each reservation of [`starvation`], leases of the bundle are recalled, and only the starving demand gets a new one there.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{Millis, PlacementGroupId, ResourceSet};
 
 use super::{bundles::group_of, LocalSchedulerCore, LocalSchedulerEffect};
-use crate::placement::starvation;
+use crate::{
+    placement::starvation,
+    sorted::{OrderBy, SortedMap},
+};
 
 impl LocalSchedulerCore {
     pub(super) fn make_room_in_bundles(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
@@ -23,7 +24,7 @@ impl LocalSchedulerCore {
         if due.is_empty() {
             return;
         }
-        due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
+        due.order_by_key(|(since, key, ..)| (*since, *key));
         let (mut leases, mut recalled) = (self.recallable_in_bundles(), Vec::new());
         for (since, key, begin, group, demand) in due {
             let needed = |(_, place)| Some((place, self.leases_to_end(place, leases.get(&place)?, demand, begin)?));
@@ -38,8 +39,8 @@ impl LocalSchedulerCore {
     }
 
     /// The leases of running tasks in each bundle.
-    fn recallable_in_bundles(&self) -> BTreeMap<PlacementGroupId, Vec<u64>> {
-        let mut leases: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    fn recallable_in_bundles(&self) -> SortedMap<PlacementGroupId, Vec<u64>> {
+        let mut leases: SortedMap<_, Vec<_>> = SortedMap::new();
         for (number, lease) in self.leases.iter().filter(|(_, lease)| !lease.key.owner.is_manager() && !lease.lends) {
             lease.bundle.into_iter().for_each(|place| leases.entry(place).or_default().push(*number));
         }

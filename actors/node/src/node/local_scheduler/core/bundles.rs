@@ -7,8 +7,6 @@
 //! - A released bundle frees its resources once nothing runs in it.
 //! - A demand for a placement group gets resources only from bundles of that group.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{
@@ -25,6 +23,7 @@ use crate::{
         SpilledDemand,
     },
     recent::Recent,
+    sorted::{OrderBy, SortedMap, SortedSet},
 };
 
 /// Prepared bundles are released if they are not committed within this time.
@@ -47,21 +46,21 @@ pub(super) struct Bundle {
 
 #[derive(Default)]
 pub(super) struct Groups {
-    bundles: BTreeMap<(PlacementGroupId, u32), Bundle>,
+    bundles: SortedMap<(PlacementGroupId, u32), Bundle>,
     /// Released bundles that keep their resources until their leases have ended. `since` is the time of the release.
     released: Vec<Bundle>,
     pub(super) choices: BundleChoices,
-    pub(super) sites: BTreeMap<PlacementGroupId, Site>,
+    pub(super) sites: SortedMap<PlacementGroupId, Site>,
     /// The latest removed groups.
     gone: Recent<PlacementGroupId, (), GONE_MAX>,
     /// Leases of removed groups, with the time at which their workers are ended.
-    pub(super) revoked: BTreeMap<u64, Option<Millis>>,
+    pub(super) revoked: SortedMap<u64, Option<Millis>>,
     /// The node that has last released a bundle, and the end of its [`HANDOVER_MS`].
     handover: Option<(NodeId, Millis)>,
     pub(super) room: Option<RoomRequest>,
-    pub(super) waiting: BTreeMap<JobId, WaitingGroup>,
+    pub(super) waiting: SortedMap<JobId, WaitingGroup>,
     /// The bundles that are kept for a starving demand until a time, by their id in the placement core.
-    pub(super) kept: BTreeMap<PlacementGroupId, (DemandKey, Millis)>,
+    pub(super) kept: SortedMap<PlacementGroupId, (DemandKey, Millis)>,
 }
 
 impl Groups {
@@ -74,7 +73,7 @@ impl Groups {
         let of_group = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
         let committed = of_group.filter(|(_, held)| held.committed);
         let mut places: Vec<_> = committed.map(|(_, held)| (misfit(&held.resources, demand), held.place)).collect();
-        places.sort_by_key(|(misfit, _)| *misfit);
+        places.order_by_key(|(misfit, _)| *misfit);
         places
     }
 
@@ -93,13 +92,13 @@ impl Groups {
     }
 
     /// The ids in the placement core of the bundles that are not released.
-    pub(super) fn reserved(&self) -> BTreeSet<PlacementGroupId> {
+    pub(super) fn reserved(&self) -> SortedSet<PlacementGroupId> {
         self.bundles.values().map(|bundle| bundle.place).collect()
     }
 
     /// The number of bundles of each group.
-    pub(super) fn bundle_counts(&self) -> BTreeMap<PlacementGroupId, usize> {
-        let mut counts = BTreeMap::new();
+    pub(super) fn bundle_counts(&self) -> SortedMap<PlacementGroupId, usize> {
+        let mut counts = SortedMap::new();
         self.bundles.keys().for_each(|(group, _)| *counts.entry(*group).or_default() += 1);
         counts
     }
@@ -291,7 +290,7 @@ impl LocalSchedulerCore {
             let revision = self.revision;
             let Some(wanted) = self.wanted.change(&key) else { continue };
             let before = wanted.spilled.set_shares(now, shares.clone());
-            let nodes: BTreeSet<NodeId> = before.into_keys().chain(shares.keys().copied()).collect();
+            let nodes: SortedSet<NodeId> = before.into_keys().chain(shares.keys().copied()).collect();
             let demands: Vec<(NodeId, SpilledDemand)> = nodes
                 .into_iter()
                 .map(|node| (node, wanted.share_of(key, shares.get(&node).copied(), revision)))
@@ -310,13 +309,13 @@ impl LocalSchedulerCore {
     ///
     /// # Errors
     /// No bundle can ever serve the demand.
-    fn shares(&self, key: DemandKey, wanted: &ClassDemand) -> Result<BTreeMap<NodeId, u32>, String> {
-        let Some((group, bundle)) = group_of(wanted).filter(|_| wanted.want > 0) else { return Ok(BTreeMap::new()) };
+    fn shares(&self, key: DemandKey, wanted: &ClassDemand) -> Result<SortedMap<NodeId, u32>, String> {
+        let Some((group, bundle)) = group_of(wanted).filter(|_| wanted.want > 0) else { return Ok(SortedMap::new()) };
         if self.groups.gone.contains(&group) {
             return Err(GROUP_REMOVED.to_owned());
         }
         // The location follows once the group is placed.
-        let Some(site) = self.groups.sites.get(&group) else { return Ok(BTreeMap::new()) };
+        let Some(site) = self.groups.sites.get(&group) else { return Ok(SortedMap::new()) };
         let wide = |demand: &ResourceSet| demand.covers(&wanted.spec.demand);
         let candidates: Vec<&(ResourceSet, Option<NodeId>)> = match bundle {
             None => site.bundles.iter().filter(|(demand, _)| wide(demand)).collect(),
@@ -335,7 +334,7 @@ impl LocalSchedulerCore {
         }
         let (settings, all) = (RunSettings::of(&wanted.spec.labels), site.bundles.iter().map(|(bundle, _)| bundle));
         settings.group_refusal(all, bundle, &wanted.spec.demand, key.owner.is_manager()).map_or(Ok(()), Err)?;
-        let mut capacities: BTreeMap<NodeId, u128> = BTreeMap::new();
+        let mut capacities: SortedMap<NodeId, u128> = SortedMap::new();
         for (bundle, node) in candidates {
             let Some(node) = node else { continue };
             let leases = wanted.spec.demand.iter().filter_map(|(name, asked)| bundle.of(name).0.checked_div(asked.0));

@@ -5,12 +5,13 @@
 //!
 //! Invariant: every demand that is not at rest is active.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{JobId, Millis};
 
 use super::{ClassDemand, DemandKey};
-use crate::protocol::{workload::Workload, ClassId, InheritedPriority, JobShare, ProcessId};
+use crate::{
+    protocol::{workload::Workload, ClassId, InheritedPriority, JobShare, ProcessId},
+    sorted::{SortedMap, SortedSet},
+};
 
 impl ClassDemand {
     /// Whether neither time nor messages from other nodes change it.
@@ -26,16 +27,16 @@ impl ClassDemand {
 
 #[derive(Default)]
 pub(super) struct Demands {
-    all: BTreeMap<DemandKey, ClassDemand>,
-    active: BTreeSet<DemandKey>,
+    all: SortedMap<DemandKey, ClassDemand>,
+    active: SortedSet<DemandKey>,
     /// Demands with a known task duration.
-    timed: BTreeSet<DemandKey>,
+    timed: SortedSet<DemandKey>,
     /// Placed demands with an inherited priority.
-    inheriting: BTreeMap<DemandKey, InheritedPriority>,
+    inheriting: SortedMap<DemandKey, InheritedPriority>,
     /// Number of demands of each owner.
-    classes: BTreeMap<ProcessId, usize>,
+    classes: SortedMap<ProcessId, usize>,
     /// The share of each job, and the number of its demands.
-    jobs: BTreeMap<JobId, (JobShare, usize)>,
+    jobs: SortedMap<JobId, (JobShare, usize)>,
 }
 
 impl Demands {
@@ -78,8 +79,8 @@ impl Demands {
     }
 
     /// The highest priority that each job has received with a demand. A demand at rest counts, since its task may wait for children.
-    pub(super) fn inherited_priorities(&self, now: Millis) -> BTreeMap<JobId, InheritedPriority> {
-        let mut highest = BTreeMap::new();
+    pub(super) fn inherited_priorities(&self, now: Millis) -> SortedMap<JobId, InheritedPriority> {
+        let mut highest = SortedMap::new();
         for (key, inherited) in &self.inheriting {
             if let Some(wanted) = self.all.get(key).filter(|wanted| wanted.until.is_some_and(|until| now < until)) {
                 let of_job = highest.entry(wanted.code.job).or_insert(*inherited);

@@ -9,12 +9,13 @@
 //! - The worker of an expired lease serves no other one until the owner has returned it. So the owner loses no task and no result.
 //! - An owner with an expired lease gets no new one.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::Millis;
 
 use super::{LocalSchedulerCore, LocalSchedulerEffect};
-use crate::protocol::{LeaseEnd, LeaseId, ProcessId};
+use crate::{
+    protocol::{LeaseEnd, LeaseId, ProcessId},
+    sorted::SortedMap,
+};
 
 /// The time between two probes of a lease.
 pub(super) const PROBE_MS: u64 = 500;
@@ -22,7 +23,7 @@ pub(super) const PROBE_MS: u64 = 500;
 #[derive(Default)]
 pub(super) struct Expiry {
     /// The workers of expired leases, by owner and lease.
-    workers: BTreeMap<(ProcessId, u64), ProcessId>,
+    workers: SortedMap<(ProcessId, u64), ProcessId>,
     next_probe: Millis,
 }
 

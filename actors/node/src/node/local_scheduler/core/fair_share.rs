@@ -20,11 +20,7 @@
 //! Without yielding, one recursion could keep its leases for hours. An inherited priority is not broadcast, since that
 //! would connect all nodes of a large cluster.
 
-use std::{
-    cell::LazyCell,
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{cell::LazyCell, cmp::Reverse};
 
 use actinic_gcs::{JobId, Millis, Quantity, ResourceSet};
 
@@ -32,7 +28,10 @@ use super::{
     bundles::group_of, past_use::Activity, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
     RECALL_AFTER_MS, RECALL_AGAIN_MS, STILL_MS,
 };
-use crate::protocol::{JobCode, JobShare};
+use crate::{
+    protocol::{JobCode, JobShare},
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
 
 /// The longest time for which the node keeps resources idle while it waits for a recalled lease.
 pub(super) const EXPECT_MS_MAX: u64 = 10_000;
@@ -110,10 +109,10 @@ struct Reservation {
 #[derive(Clone, Default)]
 pub(super) struct Shares {
     total: ResourceSet,
-    jobs: BTreeMap<JobId, Usage>,
+    jobs: SortedMap<JobId, Usage>,
     reserved: Option<Reservation>,
     /// The deferred demands, each with the end of its deferral.
-    deferred: BTreeMap<DemandKey, Millis>,
+    deferred: SortedMap<DemandKey, Millis>,
 }
 
 impl Shares {
@@ -212,7 +211,7 @@ impl Shares {
 pub(super) fn summed_by_job<'a>(
     held: impl Iterator<Item = (JobId, JobShare, &'a ResourceSet)>,
 ) -> Vec<(JobId, JobShare, ResourceSet)> {
-    let mut sums: BTreeMap<(JobId, JobShare), ResourceSet> = BTreeMap::new();
+    let mut sums: SortedMap<(JobId, JobShare), ResourceSet> = SortedMap::new();
     held.for_each(|(job, share, resources)| sums.entry((job, share)).or_default().add(resources));
     sums.into_iter().take(HOLDERS_MAX).map(|((job, share), sum)| (job, share, sum)).collect()
 }
@@ -289,15 +288,15 @@ impl LocalSchedulerCore {
         shares
     }
 
-    fn deferred_demands(&self, now: Millis) -> BTreeMap<DemandKey, Millis> {
-        let (mut waiting, mut with_children) = (BTreeSet::new(), BTreeSet::new());
+    fn deferred_demands(&self, now: Millis) -> SortedMap<DemandKey, Millis> {
+        let (mut waiting, mut with_children) = (SortedSet::new(), SortedSet::new());
         for (key, wanted) in self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && !key.owner.is_manager())
         {
             waiting.insert(wanted.code.job);
             with_children.extend(self.is_blocking(key, wanted).then_some(wanted.code.job));
         }
         // The number of blocked leases, and the end of the newest lease's turn.
-        let mut parents: BTreeMap<DemandKey, (u64, Millis)> = BTreeMap::new();
+        let mut parents: SortedMap<DemandKey, (u64, Millis)> = SortedMap::new();
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none() && !lease.key.owner.is_manager()) {
             let (blocked, latest) = parents.entry(lease.key).or_default();
             (*blocked, *latest) = (*blocked + u64::from(lease.lends), lease.turn_ends());
@@ -325,7 +324,7 @@ impl LocalSchedulerCore {
         for (job, inherited) in self.wanted.inherited_priorities(now) {
             shares.jobs.entry(job).and_modify(|usage| usage.priority_from_demands = Some(inherited.priority));
         }
-        let parents: BTreeSet<_> =
+        let parents: SortedSet<_> =
             self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0).map(|(key, _)| key.owner).collect();
         let holders = self.leases.iter().filter(|(_, lease)| {
             let has_waiting_children =
@@ -352,13 +351,13 @@ impl LocalSchedulerCore {
     }
 
     /// For each resource, the highest priority of a demand or group that lacks it.
-    fn highest_priorities(&self, now: Millis, total: &ResourceSet) -> BTreeMap<String, i32> {
+    fn highest_priorities(&self, now: Millis, total: &ResourceSet) -> SortedMap<String, i32> {
         let demands = self.wanted.active().filter(|(key, wanted)| {
             wanted.unmet() > 0 && group_of(wanted).is_none() && self.is_for_here(now, key, wanted)
         });
         let demands = demands.map(|(_, wanted)| (wanted.code.share, &wanted.spec.demand));
         let groups = self.groups.waiting.values().map(|group| (group.share, &group.resources));
-        let mut highest = BTreeMap::new();
+        let mut highest = SortedMap::new();
         for (share, demand) in demands.chain(groups).filter(|(_, demand)| total.covers(demand)) {
             for (name, _) in self.lacking(demand).iter() {
                 let priority = highest.entry(name.to_owned()).or_insert(i32::MIN);
@@ -387,7 +386,7 @@ impl LocalSchedulerCore {
                 (shares.rank(wanted.code.job, key.owner.is_manager()), wanted.held, wanted.ticket, *key)
             })
             .collect();
-        claimants.sort_unstable();
+        claimants.order();
         let plan = claimants.iter().take(CLAIMANTS_MAX).find_map(|(.., key)| self.plan(now, key, shares.clone()));
         let Some((reserved, recalled)) = plan else { return };
         shares.reserved = Some(reserved);
@@ -447,7 +446,7 @@ impl LocalSchedulerCore {
             (job != claimant.job).then_some((order, Victim { number, job, demand, gives_turn }))
         });
         let mut ordered: Vec<_> = ordered.collect();
-        ordered.sort_by_key(|(order, _)| *order);
+        ordered.order_by_key(|(order, _)| *order);
         ordered.into_iter().map(|(_, victim)| victim).collect()
     }
 }

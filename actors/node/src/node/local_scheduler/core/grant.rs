@@ -7,10 +7,7 @@
 //! - A lease on a spare CPU waits for a real one, like a lease after a loan. So it is recalled soon. So is one on the
 //!   CPUs of actors.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
-};
+use std::{cmp::Reverse, collections::BinaryHeap};
 
 use actinic_gcs::{resources::CPU, JobId, Millis, PlacementGroupId, Quantity, ResourceSet};
 
@@ -21,6 +18,7 @@ use super::{
 use crate::{
     options::{RunSettings, SchedulingStrategy},
     protocol::{LeaseFor, LeaseId, ProcessId},
+    sorted::{SortedMap, SortedSet},
 };
 
 /// A placement group, and optionally one of its bundles.
@@ -124,7 +122,7 @@ impl LocalSchedulerCore {
         let unmet =
             self.wanted.active().filter(|(key, wanted)| needs_more(wanted) && self.is_for_here(now, key, wanted));
         // The demands of each job, for tasks and for actors.
-        let mut queues: BTreeMap<(JobId, bool), BinaryHeap<Turn>> = BTreeMap::new();
+        let mut queues: SortedMap<(JobId, bool), BinaryHeap<Turn>> = SortedMap::new();
         for (key, wanted) in unmet.filter(|(key, _)| !shares.is_deferred(key)) {
             let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
             // The newest blocking demand is the deepest one.
@@ -133,7 +131,7 @@ impl LocalSchedulerCore {
         }
         // If a demand does not fit, an equal one does not fit either, unless resources are kept for it.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
-        let mut protected: BTreeMap<(JobId, bool), Vec<ResourceSet>> = BTreeMap::new();
+        let mut protected: SortedMap<(JobId, bool), Vec<ResourceSet>> = SortedMap::new();
         loop {
             let waiting = queues.iter_mut().filter(|(_, turns)| !turns.is_empty());
             let best = waiting.min_by_key(|((job, is_actor), turns)| {
@@ -233,7 +231,7 @@ impl LocalSchedulerCore {
         let group = group_of(wanted).filter(|_| RunSettings::of(&spec.labels).ancestors.is_some())?;
         let computes =
             |lease: &&GrantedLease| !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager();
-        let busy: BTreeSet<_> = self.leases.values().filter(computes).filter_map(|lease| lease.bundle).collect();
+        let busy: SortedSet<_> = self.leases.values().filter(computes).filter_map(|lease| lease.bundle).collect();
         let has_room = |place| {
             let (mut free, total) = (self.placement.free_in_group(place, None)?, self.placement.bundles(place).next()?);
             free.set(CPU, total.of(CPU));
@@ -392,7 +390,7 @@ impl LocalSchedulerCore {
         let is_due =
             |wanted: &ClassDemand| wanted.shortage_sent_at.is_none_or(|sent_at| now.0 >= sent_at.0 + SHORT_AGAIN_MS);
         let (mut over, mut short) = (Vec::new(), Vec::new());
-        let mut held: BTreeMap<ProcessId, BTreeSet<&str>> = BTreeMap::new();
+        let mut held: SortedMap<ProcessId, SortedSet<&str>> = SortedMap::new();
         for (key, wanted) in self.wanted.active().filter(|(key, _)| !key.owner.is_manager()) {
             if !waits(wanted) {
                 over.extend(wanted.shortage_sent_at.map(|_| *key));
@@ -431,7 +429,7 @@ impl LocalSchedulerCore {
     }
 
     /// The resources that an owner's leases on this node hold; considers at most [`HELD_LOOKS_MAX`] leases.
-    fn held_by(&self, owner: ProcessId) -> BTreeSet<&str> {
+    fn held_by(&self, owner: ProcessId) -> SortedSet<&str> {
         let numbers = self.of_process.range((owner, 0)..=(owner, u64::MAX)).map(|(_, number)| number);
         // `of_process` also lists leases of which the process is the worker.
         let own = numbers.filter_map(|number| self.leases.get(number)).filter(|granted| granted.key.owner == owner);

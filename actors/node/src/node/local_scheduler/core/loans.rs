@@ -3,15 +3,17 @@
 //! Lent CPUs go to the tasks of their lender first. A breadth-first recursion would hold a process for each blocked
 //! task.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{JobId, Millis, Quantity};
 
 use super::{
     expiry::Expiry, fair_share::EXPECT_MS_MAX, past_use::PastUse, patience::Patience, LENT_MAX, LENT_PAUSE_MS,
     LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, OWED_MS_MAX, RECALL_AGAIN_MS, STILL_MS,
 };
-use crate::{protocol::ProcessId, recent::Recent};
+use crate::{
+    protocol::ProcessId,
+    recent::Recent,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// The number of jobs for which the order of turns is kept.
 const JOBS_MAX: usize = 1_024;
@@ -19,15 +21,15 @@ const JOBS_MAX: usize = 1_024;
 /// Workers without a lease. The next leases of their job get them and need no further process.
 #[derive(Default)]
 pub(super) struct SpareWorkers {
-    workers: BTreeMap<JobId, BTreeSet<ProcessId>>,
+    workers: SortedMap<JobId, SortedSet<ProcessId>>,
     /// The number of leases that wait for a worker.
-    awaited: BTreeMap<JobId, usize>,
+    awaited: SortedMap<JobId, usize>,
 }
 
 impl SpareWorkers {
     /// Whether the next lease of the job gets one of them.
     fn has_one(&self, job: JobId) -> bool {
-        let spare = self.workers.get(&job).map_or(0, BTreeSet::len);
+        let spare = self.workers.get(&job).map_or(0, SortedSet::len);
         spare > self.awaited.get(&job).copied().unwrap_or(0)
     }
 
@@ -79,11 +81,11 @@ pub(super) struct CpuLoans {
     /// Their CPUs, except those of bundles.
     cpus: Quantity,
     /// Blocked leases that keep their CPUs, because [`LENT_MAX`] others already lend theirs.
-    keeping: BTreeSet<u64>,
+    keeping: SortedSet<u64>,
     /// The other resources of ended leases, by the retired worker that may still use them.
-    pub(super) of_retired: BTreeMap<ProcessId, crate::placement::Lease>,
+    pub(super) of_retired: SortedMap<ProcessId, crate::placement::Lease>,
     /// Leases that wait to get their CPUs back.
-    owed: BTreeMap<u64, Debt>,
+    owed: SortedMap<u64, Debt>,
     /// When the next lease may be granted on lent CPUs, if it needs another process.
     next_grant: Millis,
     /// The same for a blocking demand.
@@ -245,9 +247,9 @@ impl CpuLoans {
 #[derive(Default)]
 pub(super) struct Recalls {
     /// Leases that can be recalled.
-    candidates: BTreeSet<u64>,
+    candidates: SortedSet<u64>,
     /// Recalled leases that hold CPUs, with the time of the recall.
-    pending: BTreeMap<u64, Millis>,
+    pending: SortedMap<u64, Millis>,
     /// The latest lease of each job. Of jobs with equal claims, the one with the oldest has the next turn.
     pub(super) latest_leases: Recent<JobId, u64, JOBS_MAX>,
     /// Decides between tasks. It counts only the time in which a job runs some, so that its actors cannot starve them.
@@ -268,7 +270,7 @@ impl Recalls {
         self.candidates.insert(lease);
     }
 
-    pub(super) fn candidates(&self) -> &BTreeSet<u64> {
+    pub(super) fn candidates(&self) -> &SortedSet<u64> {
         &self.candidates
     }
 

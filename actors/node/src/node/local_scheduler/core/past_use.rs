@@ -5,9 +5,9 @@
 //!
 //! Present shares alone would starve short, wide work. Past use alone would recall leases all the time.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{JobId, Millis};
+
+use crate::sorted::SortedMap;
 
 /// A job that neither runs nor waits for this time counts as new.
 const IDLE_MS_MAX: u64 = 1_000;
@@ -52,7 +52,7 @@ impl Account {
 
 #[derive(Default)]
 pub(super) struct PastUse {
-    accounts: BTreeMap<JobId, Account>,
+    accounts: SortedMap<JobId, Account>,
     updated: Millis,
 }
 
@@ -60,7 +60,7 @@ impl PastUse {
     /// A pass begins.
     pub(super) fn advance(&mut self, now: Millis) {
         let elapsed = u128::from(now.since(std::mem::replace(&mut self.updated, now)));
-        let mut limits: BTreeMap<i32, (bool, u128)> = BTreeMap::new();
+        let mut limits: SortedMap<i32, (bool, u128)> = SortedMap::new();
         for account in self.accounts.values_mut().filter(|account| account.activity.is_active()) {
             (account.used, account.active_at) = (account.used_after(elapsed), now);
             if account.activity.share > 0 {

@@ -1,10 +1,9 @@
 //! The other nodes: their connections, resources and failed worker starts.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
 
 use super::LOST_MS_MAX;
+use crate::sorted::{SortedMap, SortedSet};
 
 /// Time for which another node is avoided after it reported failed starts for a job.
 const UNFIT_PEER_MS: u64 = 30_000;
@@ -12,18 +11,18 @@ const UNFIT_PEER_MS: u64 = 30_000;
 #[derive(Default)]
 pub(super) struct Peers {
     /// Connected nodes and their total resources.
-    connected: BTreeMap<NodeId, ResourceSet>,
+    connected: SortedMap<NodeId, ResourceSet>,
     /// Nodes on the same machine. Their objects are read through shared mappings.
-    neighbours: BTreeSet<NodeId>,
+    neighbours: SortedSet<NodeId>,
     /// Nodes that may connect soon, with the time of the disconnection. For a node that has never been connected, this is the time of
     /// the first demand for it: a node registers in the control store before it connects to the others.
-    lost: BTreeMap<NodeId, Millis>,
+    lost: SortedMap<NodeId, Millis>,
     /// Nodes that were declared dead.
-    dead: BTreeSet<NodeId>,
+    dead: SortedSet<NodeId>,
     /// Nodes that are drained, possibly including this one.
-    draining: BTreeSet<NodeId>,
+    draining: SortedSet<NodeId>,
     /// Jobs with workers that fail to start on other nodes, with the time of the notice.
-    start_failures: BTreeMap<(NodeId, JobId), Millis>,
+    start_failures: SortedMap<(NodeId, JobId), Millis>,
     /// Moving average in bytes per second at which inputs arrive; 0 if unknown.
     bandwidth: u64,
 }
@@ -42,7 +41,7 @@ impl Peers {
     }
 
     /// All nodes that were declared dead. They never connect again.
-    pub(super) fn on_declared_dead(&mut self, dead: BTreeSet<NodeId>) {
+    pub(super) fn on_declared_dead(&mut self, dead: SortedSet<NodeId>) {
         self.lost.retain(|node, _| !dead.contains(node));
         self.draining.retain(|node| !dead.contains(node));
         self.dead = dead;

@@ -13,7 +13,7 @@ use super::{
     bundles::group_of, fair_share::URGENT_EXPECT_MS_MAX, DemandKey, GrantedLease, LocalSchedulerCore,
     LocalSchedulerEffect, RECALL_AGAIN_MS,
 };
-use crate::placement::starvation;
+use crate::{placement::starvation, sorted::OrderBy};
 
 /// A request expires if it is not repeated within this time.
 pub(super) const REPEAT_MS_MAX: u64 = 200;
@@ -91,7 +91,7 @@ impl LocalSchedulerCore {
             let top = self.recallable_leases().map(|(_, lease, _)| self.priority_of(&lease.key)).max();
             due.retain(|(_, key, ..)| Some(self.priority_of(key)) >= top && !self.is_ahead(key));
         }
-        due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
+        due.order_by_key(|(since, key, ..)| (*since, *key));
         due.truncate(CANDIDATES_MAX);
         let (since, key, _, demand) = due
             .into_iter()

@@ -6,7 +6,7 @@
 //!
 //! Invariant: every demand that this node can serve is served here in the end, if no other node serves it.
 
-use std::{cell::LazyCell, collections::BTreeMap};
+use std::cell::LazyCell;
 
 use actinic_gcs::{Millis, NodeId};
 
@@ -19,6 +19,7 @@ use crate::{
     options::SchedulingStrategy,
     placement::starvation,
     protocol::{ClassSpec, InheritedPriority, SpilledDemand},
+    sorted::SortedMap,
 };
 
 /// A demand without a lease is reported as unserved after this time, and the time for a slow transfer of its inputs.
@@ -33,7 +34,7 @@ pub(super) struct SpillRecord {
     /// The number of leases requested from a global scheduler.
     leases: u32,
     /// The number of leases requested from each node of the placement group.
-    shares: BTreeMap<NodeId, u32>,
+    shares: SortedMap<NodeId, u32>,
     /// The time of the last request.
     at: Millis,
     /// The demand has changed since, and an update is due.
@@ -43,7 +44,7 @@ pub(super) struct SpillRecord {
 impl SpillRecord {
     /// Nothing was requested.
     pub(super) fn new(now: Millis) -> Self {
-        Self { leases: 0, shares: BTreeMap::new(), at: now, owed: false }
+        Self { leases: 0, shares: SortedMap::new(), at: now, owed: false }
     }
 
     /// Whether no other node is involved.
@@ -55,7 +56,7 @@ impl SpillRecord {
         self.leases
     }
 
-    pub(super) fn shares(&self) -> &BTreeMap<NodeId, u32> {
+    pub(super) fn shares(&self) -> &SortedMap<NodeId, u32> {
         &self.shares
     }
 
@@ -70,7 +71,7 @@ impl SpillRecord {
     }
 
     /// Sets the number of leases to request from each node, and returns the previous ones.
-    pub(super) fn set_shares(&mut self, now: Millis, shares: BTreeMap<NodeId, u32>) -> BTreeMap<NodeId, u32> {
+    pub(super) fn set_shares(&mut self, now: Millis, shares: SortedMap<NodeId, u32>) -> SortedMap<NodeId, u32> {
         self.at = now;
         std::mem::replace(&mut self.shares, shares)
     }

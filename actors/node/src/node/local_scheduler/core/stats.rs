@@ -1,7 +1,5 @@
 //! Read access to the state of the local scheduler: load reports, texts for users, and invariant checks.
 
-use std::collections::BTreeSet;
-
 use actinic_gcs::{resources::GPU, JobId, Millis, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
@@ -10,6 +8,7 @@ use crate::{
     node::worker_pool::core::Need,
     options::{RunSettings, SchedulingStrategy},
     protocol::{node::Contention, ClassSpec, LeaseFor},
+    sorted::SortedSet,
 };
 
 /// Number of jobs for which a load report includes the reason of failed starts. For further jobs it reports the failure only.
@@ -187,6 +186,6 @@ impl LocalSchedulerCore {
         let processes = self.leases.iter().flat_map(|(number, granted)| {
             [Some(granted.key.owner), granted.worker].into_iter().flatten().map(|process| (process, *number))
         });
-        assert_eq!(processes.collect::<BTreeSet<_>>(), self.of_process, "`of_process` lists all leases");
+        assert_eq!(processes.collect::<SortedSet<_>>(), self.of_process, "`of_process` lists all leases");
     }
 }

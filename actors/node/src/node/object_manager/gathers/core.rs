@@ -9,11 +9,12 @@
 //! **Invariants:** the admitted gathers that are not complete fit into the store together, or there is one; no pin is deferred
 //! for an admitted gather; each deferred pin is released once, or its process has ended.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::Millis;
 
-use crate::protocol::{ProcessId, StoredId};
+use crate::{
+    protocol::{ProcessId, StoredId},
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Time limit for the process of an admitted gather to request its pins: the task may have failed before.
 pub const REQUEST_MS_MAX: u64 = 2_000;
@@ -38,9 +39,9 @@ struct Gather {
     process: ProcessId,
     bytes: u64,
     /// Arguments that are not pinned.
-    missing: BTreeSet<StoredId>,
+    missing: SortedSet<StoredId>,
     /// Those of them for which a pin was requested.
-    requested: BTreeSet<StoredId>,
+    requested: SortedSet<StoredId>,
     admitted: Option<Millis>,
 }
 
@@ -49,10 +50,10 @@ struct Gather {
 pub struct GatherCore {
     capacity_bytes: u64,
     /// By their order of arrival.
-    gathers: BTreeMap<u64, Gather>,
+    gathers: SortedMap<u64, Gather>,
     /// The gathers that miss an object, by process.
-    by_object: BTreeSet<(ProcessId, StoredId, u64)>,
-    deferred: BTreeMap<(ProcessId, StoredId), Vec<PinRequest>>,
+    by_object: SortedSet<(ProcessId, StoredId, u64)>,
+    deferred: SortedMap<(ProcessId, StoredId), Vec<PinRequest>>,
     admitted_bytes: u64,
     /// Gathers from this number on are not admitted.
     first_waiting: u64,
@@ -63,7 +64,7 @@ impl GatherCore {
     /// For an object store of this capacity.
     #[must_use]
     pub fn new(capacity_bytes: u64) -> Self {
-        let (gathers, by_object, deferred) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let (gathers, by_object, deferred) = (SortedMap::new(), SortedSet::new(), SortedMap::new());
         Self { capacity_bytes, gathers, by_object, deferred, admitted_bytes: 0, first_waiting: 0, next: 0 }
     }
 
@@ -73,7 +74,7 @@ impl GatherCore {
         &mut self,
         now: Millis,
         process: ProcessId,
-        missing: BTreeSet<StoredId>,
+        missing: SortedSet<StoredId>,
         bytes: u64,
         released: &mut Vec<PinRequest>,
     ) {
@@ -83,7 +84,7 @@ impl GatherCore {
         let number = self.next;
         self.next += 1;
         self.by_object.extend(missing.iter().map(|stored| (process, *stored, number)));
-        let gather = Gather { process, bytes, missing, requested: BTreeSet::new(), admitted: None };
+        let gather = Gather { process, bytes, missing, requested: SortedSet::new(), admitted: None };
         self.gathers.insert(number, gather);
         self.admit(now, released);
     }
@@ -126,12 +127,12 @@ impl GatherCore {
     }
 
     /// The transfers of these objects have stalled. Other gathers do not wait for them.
-    pub fn on_stalled(&mut self, now: Millis, stalled: &BTreeSet<StoredId>, released: &mut Vec<PinRequest>) {
+    pub fn on_stalled(&mut self, now: Millis, stalled: &SortedSet<StoredId>, released: &mut Vec<PinRequest>) {
         if stalled.is_empty() {
             return;
         }
         let missing = self.by_object.iter().filter(|(_, stored, _)| stalled.contains(stored));
-        let missing: BTreeSet<(StoredId, ProcessId)> =
+        let missing: SortedSet<(StoredId, ProcessId)> =
             missing.map(|(process, stored, _)| (*stored, *process)).collect();
         for (stored, process) in missing {
             self.on_answered(now, process, stored, released);

@@ -24,13 +24,14 @@ mod indices;
 mod loans;
 mod stats;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{Millis, NodeId};
 
 pub use self::loans::{MappingSource, LOAN_IDLE_MS};
 use self::{indices::Indices, loans::MappedObject};
-use crate::protocol::{objects::SharedMapping, DeadProcesses, ProcessId, StoredId};
+use crate::{
+    protocol::{objects::SharedMapping, DeadProcesses, ProcessId, StoredId},
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Time for the receiver to claim an object that was passed by a dead process.
 pub const PASS_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
@@ -119,11 +120,11 @@ struct Entry {
     bytes: u64,
     /// Living processes that have, or had, to do with the object.
     processes: Vec<ProcessId>,
-    holds: BTreeMap<ProcessId, u32>,
+    holds: SortedMap<ProcessId, u32>,
     passed: Vec<Passed>,
     /// Claims that arrived before the matching pass.
-    early: BTreeMap<ProcessId, u32>,
-    pins: BTreeMap<Reader, u32>,
+    early: SortedMap<ProcessId, u32>,
+    pins: SortedMap<Reader, u32>,
     waiting: Vec<(Reader, u64)>,
     /// The owner has freed this copy.
     unneeded: bool,
@@ -143,10 +144,10 @@ impl Entry {
             owner,
             bytes,
             processes: Vec::new(),
-            holds: BTreeMap::new(),
+            holds: SortedMap::new(),
             passed: Vec::new(),
-            early: BTreeMap::new(),
-            pins: BTreeMap::new(),
+            early: SortedMap::new(),
+            pins: SortedMap::new(),
             waiting: Vec::new(),
             unneeded: false,
             is_kept: false,
@@ -161,20 +162,20 @@ pub struct LocalObjectsCore {
     me: NodeId,
     next: u64,
     uses: u64,
-    entries: BTreeMap<StoredId, Entry>,
+    entries: SortedMap<StoredId, Entry>,
     indices: Indices,
     /// Pins of objects in the memory of lost nodes.
-    orphans: BTreeMap<(StoredId, ProcessId), u32>,
+    orphans: SortedMap<(StoredId, ProcessId), u32>,
     gone: DeadProcesses,
     /// Those of them that still map memory.
-    mapping: BTreeSet<ProcessId>,
+    mapping: SortedSet<ProcessId>,
 }
 
 impl LocalObjectsCore {
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        let (entries, indices, orphans) = (BTreeMap::new(), Indices::default(), BTreeMap::new());
-        let (gone, mapping) = (DeadProcesses::default(), BTreeSet::new());
+        let (entries, indices, orphans) = (SortedMap::new(), Indices::default(), SortedMap::new());
+        let (gone, mapping) = (DeadProcesses::default(), SortedSet::new());
         Self { me, next: 1, uses: 0, entries, indices, orphans, gone, mapping }
     }
 
@@ -512,7 +513,7 @@ fn pinned(stored: StoredId, entry: &mut Entry, reader: Reader, request: u64, eff
 }
 
 /// Decrements a count and removes it at zero. Returns whether it existed.
-fn one_less<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
+fn one_less<K: Ord>(counts: &mut SortedMap<K, u32>, key: K) -> bool {
     match counts.get_mut(&key) {
         None => return false,
         Some(1) => drop(counts.remove(&key)),

@@ -21,13 +21,12 @@
 //! - A pull reports a failed source before it gets another one.
 //! - A shared mapping that is granted too late is returned.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{Millis, NodeId};
 
 use crate::{
     node::object_manager::local_objects::core::MappingSource,
     protocol::{ProcessId, StoredId},
+    sorted::{SortedMap, SortedSet},
 };
 
 /// Bytes per chunk, except the last one.
@@ -114,8 +113,8 @@ struct Pull {
     /// How often the store was full.
     found_full: u32,
     /// Offsets of chunks that are missing and not under way.
-    missing: BTreeSet<u64>,
-    under_way: BTreeMap<u64, NodeId>,
+    missing: SortedSet<u64>,
+    under_way: SortedMap<u64, NodeId>,
     /// Sources lost since a chunk arrived, and the last of them.
     failures: u32,
     failed: Option<NodeId>,
@@ -126,7 +125,7 @@ struct Pull {
 }
 
 /// The offsets of all chunks of an object.
-fn chunks_of(bytes: u64) -> BTreeSet<u64> {
+fn chunks_of(bytes: u64) -> SortedSet<u64> {
     (0..bytes.max(1)).step_by(CHUNK_BYTES as usize).collect()
 }
 
@@ -149,13 +148,13 @@ impl Pull {
 #[derive(Debug)]
 pub struct PullCore {
     limits: PullLimits,
-    pulls: BTreeMap<StoredId, Pull>,
+    pulls: SortedMap<StoredId, Pull>,
     /// Connected nodes on the same machine.
-    neighbours: BTreeSet<NodeId>,
+    neighbours: SortedSet<NodeId>,
     /// Pulls that wait for admission, by number.
-    queue: BTreeMap<u64, StoredId>,
+    queue: SortedMap<u64, StoredId>,
     /// Pulls with a source and a missing chunk, by number. They fetch their chunks in turn.
-    ready: BTreeMap<u64, StoredId>,
+    ready: SortedMap<u64, StoredId>,
     /// The pull that fetched the last chunk.
     last: u64,
     admitted_bytes: u64,
@@ -166,8 +165,8 @@ pub struct PullCore {
 impl PullCore {
     #[must_use]
     pub fn new(limits: PullLimits) -> Self {
-        let (pulls, neighbours) = (BTreeMap::new(), BTreeSet::new());
-        let (queue, ready) = (BTreeMap::new(), BTreeMap::new());
+        let (pulls, neighbours) = (SortedMap::new(), SortedSet::new());
+        let (queue, ready) = (SortedMap::new(), SortedMap::new());
         Self { limits, pulls, neighbours, queue, ready, last: 0, admitted_bytes: 0, chunks: 0, next: 1 }
     }
 
@@ -210,7 +209,7 @@ impl PullCore {
             has_room: false,
             found_full: 0,
             missing: chunks_of(bytes),
-            under_way: BTreeMap::new(),
+            under_way: SortedMap::new(),
             failures: 0,
             failed: None,
             borrowing: None,
@@ -515,7 +514,7 @@ impl PullCore {
     ) -> Result<u64, String> {
         let sum = |all: u64, bytes: u64| all.saturating_add(bytes);
         let total = inputs.iter().map(|(_, bytes)| *bytes).fold(0, sum);
-        let mut beside: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut beside: SortedMap<NodeId, u64> = SortedMap::new();
         for (stored, bytes) in inputs.iter().filter(|(stored, _)| self.neighbours.contains(&stored.node)) {
             let of_node = beside.entry(stored.node).or_insert(0);
             *of_node = of_node.saturating_add(*bytes);
@@ -554,7 +553,7 @@ impl PullCore {
         let bound = self.admitted_bytes <= self.limits.admitted_bytes_max || admitted.len() == 1;
         assert!(bound, "admitted pulls are bounded");
         assert!(self.chunks <= self.limits.chunks_max, "chunks under way are bounded");
-        let listed = |is_listed: fn(&Pull) -> bool| -> BTreeMap<u64, StoredId> {
+        let listed = |is_listed: fn(&Pull) -> bool| -> SortedMap<u64, StoredId> {
             let all = self.pulls.iter().filter(|(_, pull)| is_listed(pull));
             all.map(|(stored, pull)| (pull.number, *stored)).collect()
         };
@@ -580,7 +579,7 @@ impl PullCore {
 }
 
 /// Neighbours with copies that the pull would read through a shared mapping.
-fn near(neighbours: &BTreeSet<NodeId>, pull: &Pull) -> Vec<NodeId> {
+fn near(neighbours: &SortedSet<NodeId>, pull: &Pull) -> Vec<NodeId> {
     let wanted = !pull.far && !pull.is_begun();
     neighbours.iter().filter(|_| wanted).take(NEAR_MAX).copied().collect()
 }

@@ -1,5 +1,8 @@
 //! Tests of takeovers, orphaned leases and waiting requests, in virtual time.
 
+#[path = "../../../../../../tests/support/actor_spec.rs"]
+mod actor_spec;
+
 use actinic_gcs::{spec::ActorLocation, JobId, WorkerId};
 
 use super::*;
@@ -28,7 +31,7 @@ fn actor(manager: u128, host_node: u128) -> ListedActor {
 }
 
 fn row(manager: u128, death: Option<ActorDeath>) -> ActorInfo {
-    let mut spec = crate::gcs::client::tests::spec(1, None);
+    let mut spec = actor_spec::spec(1, None);
     spec.owner = Some(ActorLocation { node: NodeId(manager), worker: WorkerId(0) });
     let state = if death.is_some() { ActorState::Dead } else { ActorState::Alive };
     ActorInfo { spec, state, incarnation: 0, location: None, death, since: Millis(0) }

@@ -1,13 +1,12 @@
 //! Which worker a lease gets, and which workers start for the leases that wait.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{JobId, Millis, WorkerId};
 
 use super::{Worker, WorkerPhase, WorkerPoolCore, WorkerPoolEffect, STARTING_MAX};
 use crate::{
     options::Variables,
     protocol::{LeaseFor, LeaseId},
+    sorted::{SortedMap, SortedSet},
 };
 
 /// Idle workers of a job with variables of their own, for each CPU of the node. Each task may have other ones.
@@ -92,7 +91,7 @@ impl WorkerPoolCore {
             }
             LeaseFor::LightActor => {
                 let further = (hosts().count() < self.hosts_max).then(idle).flatten();
-                (further.or_else(|| Some(hosts().min()?.1))?, WorkerPhase::Sharing(BTreeSet::from([lease]), Millis(0)))
+                (further.or_else(|| Some(hosts().min()?.1))?, WorkerPhase::Sharing(SortedSet::from([lease]), Millis(0)))
             }
         };
         let worker = self.workers.get_mut(&id)?;
@@ -111,7 +110,7 @@ impl WorkerPoolCore {
         let none = Variables::new();
         let mut budget = self.budget_left();
         // The numbers of leases that need a whole worker, and of those that share one.
-        let mut waiting = BTreeMap::from([(&none, (0, 0))]);
+        let mut waiting = SortedMap::from([(&none, (0, 0))]);
         for (_, need) in &of.waiting {
             let (whole, shared) = waiting.entry(&need.variables).or_insert((0_usize, 0_usize));
             let is_light = need.purpose == LeaseFor::LightActor;

@@ -5,13 +5,13 @@
 //!
 //! Invariant: each end is reported once.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::WorkerId;
+
+use crate::sorted::SortedMap;
 
 /// The reasons of ends that are not reported yet.
 #[derive(Debug, Default)]
-pub struct Exits(BTreeMap<WorkerId, String>);
+pub struct Exits(SortedMap<WorkerId, String>);
 
 impl Exits {
     /// A worker process has ended. Returns the reason if its end can be reported now. If `is_connected`, messages may be unread.

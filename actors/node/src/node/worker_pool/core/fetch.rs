@@ -9,12 +9,13 @@
 //!   one connects, or when the executable arrives.
 //! - The executable of a detached actor is requested until it is here, since a driver can bring it to any node.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, UNFIT_LOOKS};
-use crate::protocol::{ExecutableHash, JobCode, SpreadMessage};
+use crate::{
+    protocol::{ExecutableHash, JobCode, SpreadMessage},
+    sorted::SortedMap,
+};
 
 /// A fetch in progress.
 pub(super) struct Fetch {
@@ -25,7 +26,7 @@ pub(super) struct Fetch {
     awaits_source: bool,
     starts: Starts,
     /// Nodes that do not have the executable, with their answers.
-    without: BTreeMap<NodeId, String>,
+    without: SortedMap<NodeId, String>,
 }
 
 impl Fetch {
@@ -118,7 +119,7 @@ impl WorkerPoolCore {
         let from = code.driver.node;
         let chooser = self.connected.get(&from).copied();
         let fetch =
-            Fetch { from, chooser, awaits_source: true, starts: vec![(worker, code)], without: BTreeMap::new() };
+            Fetch { from, chooser, awaits_source: true, starts: vec![(worker, code)], without: SortedMap::new() };
         if chooser.is_none() {
             return self.ask(exe, fetch, effects);
         }

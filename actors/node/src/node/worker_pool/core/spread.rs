@@ -8,12 +8,15 @@
 //! - A source is only a hint. If it fails, the fetching node turns to others.
 //! - An executable is listed only while a node fetches it, so no list names copies that were deleted long ago.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::NodeId;
 
 use super::WorkerPoolEffect;
-use crate::protocol::{ExecutableHash, SpreadMessage};
+use crate::{
+    protocol::{ExecutableHash, SpreadMessage},
+    sorted::SortedMap,
+};
 
 const FETCHES_PER_COPY: usize = 2;
 
@@ -23,11 +26,11 @@ struct Tree {
     free: VecDeque<NodeId>,
     waiting: VecDeque<NodeId>,
     /// The source of each node that fetches.
-    sources: BTreeMap<NodeId, NodeId>,
+    sources: SortedMap<NodeId, NodeId>,
 }
 
 #[derive(Default)]
-pub(super) struct Spread(BTreeMap<ExecutableHash, Tree>);
+pub(super) struct Spread(SortedMap<ExecutableHash, Tree>);
 
 impl Spread {
     pub(super) fn on_wanted(

@@ -3,7 +3,10 @@
 use actinic_gcs::NodeId;
 
 use super::*;
-use crate::protocol::{ExecutableHash, LeaseFor, ProcessId};
+use crate::{
+    protocol::{ExecutableHash, LeaseFor, ProcessId},
+    sorted::SortedSet,
+};
 
 /// How long a worker may be idle.
 const IDLE_MS: u64 = 10_000;
@@ -387,8 +390,8 @@ fn an_unavailable_executable_fails_all_waiting_leases() {
 #[test]
 fn a_job_ends_with_its_driver_s_node_but_not_with_a_lost_connection() {
     let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
-    let both = BTreeSet::from([NodeId(1), NodeId(2)]);
-    let one = BTreeSet::from([NodeId(1)]);
+    let both = SortedSet::from([NodeId(1), NodeId(2)]);
+    let one = SortedSet::from([NodeId(1)]);
     core.on_need(lease(1), LeaseFor::Tasks, &code_of(1, NodeId(2)), &mut effects);
     core.on_need(lease(2), LeaseFor::Tasks, &code_of(2, NodeId(1)), &mut effects);
     let detached = JobCode { driver: ProcessId::manager(NodeId(2)), ..code(3) };

@@ -4,19 +4,19 @@
 //! former leader or an earlier connection, are recognized and ignored. If they were accepted, the client would not notice the
 //! changes lost before them.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
 use actinic_gcs::{
     shard::{Filter, SubscriptionId},
     tables::Table,
 };
 
-use crate::gcs::client::messages::Frame;
+use crate::{gcs::client::messages::Frame, sorted::SortedMap};
 
 struct Watch {
     filter: Filter,
     /// By shard.
-    lines: BTreeMap<usize, WatchCursor>,
+    lines: SortedMap<usize, WatchCursor>,
 }
 
 /// A subscription at one shard.
@@ -28,9 +28,9 @@ struct WatchCursor {
 
 #[derive(Default)]
 pub(super) struct Watches {
-    all: BTreeMap<SubscriptionId, Watch>,
+    all: SortedMap<SubscriptionId, Watch>,
     /// The subscription and the shard of each number.
-    numbers: BTreeMap<SubscriptionId, (SubscriptionId, usize)>,
+    numbers: SortedMap<SubscriptionId, (SubscriptionId, usize)>,
     last_number: u64,
 }
 
@@ -42,7 +42,7 @@ impl Watches {
         filter: Filter,
         shards: Range<usize>,
     ) -> Vec<(usize, Frame)> {
-        let mut lines = BTreeMap::new();
+        let mut lines = SortedMap::new();
         let mut frames = Vec::new();
         for shard in shards {
             let number = self.number(subscription, shard);

@@ -10,8 +10,6 @@
 //!
 //! A search has at most one connection. Each round ends with a pause, and the pauses grow.
 
-use std::collections::BTreeSet;
-
 use actinic_gcs::{
     shard::{Request, RequestId},
     tables::{EventRead, PageRequest, Read},
@@ -19,7 +17,7 @@ use actinic_gcs::{
 };
 
 use super::{addresses::KnownAddresses, LinkEffect};
-use crate::gcs::client::messages::Frame;
+use crate::{gcs::client::messages::Frame, sorted::SortedSet};
 
 /// Time limit for a connection attempt with its handshake, in milliseconds.
 pub(crate) const CONNECT_MS_MAX: u64 = 500;
@@ -74,7 +72,7 @@ pub(super) struct Search {
     at: usize,
     attempt: u64,
     /// The addresses that this round has tried, and the number of tips followed.
-    tried: BTreeSet<usize>,
+    tried: SortedSet<usize>,
     tips: usize,
     rounds: u32,
     /// A silent leader that may still lead. It is not probed, and tips that name it are ignored.
@@ -89,7 +87,7 @@ impl Search {
 
     /// A search that continues after this address. Start it with [`Search::go_on`].
     pub(super) fn from(at: usize) -> Self {
-        let (state, tried) = (State::Waiting { until: Millis(0), then: at }, BTreeSet::new());
+        let (state, tried) = (State::Waiting { until: Millis(0), then: at }, SortedSet::new());
         Self { state, at, attempt: 0, tried, tips: 0, rounds: 0, beside: None }
     }
 

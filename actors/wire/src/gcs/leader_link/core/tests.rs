@@ -1,7 +1,5 @@
 //! Tests of the leader link in virtual time, with replicas that lead, follow, or have ended.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{
     shard::{Request, SubscriptionId},
     tables::{EventRead, Page, PageRequest, Read, Reply},
@@ -14,6 +12,7 @@ use super::{
     search::{PAUSE_MS_MAX, PAUSE_MS_MIN, PAUSE_MS_USUAL, PROBE_MS_MAX},
     *,
 };
+use crate::sorted::SortedMap;
 
 /// The behaviour of the replica at an address.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,8 +31,8 @@ enum Replica {
 struct World {
     core: LinkCore,
     now: Millis,
-    replicas: BTreeMap<&'static str, Replica>,
-    open: BTreeMap<u64, String>,
+    replicas: SortedMap<&'static str, Replica>,
+    open: SortedMap<u64, String>,
     calls: Vec<(Millis, String)>,
     pings: Vec<Millis>,
     sent: Vec<(String, Frame)>,
@@ -57,7 +56,7 @@ impl World {
             core: LinkCore::new(addresses, 7),
             now: Millis(0),
             replicas: replicas.iter().cloned().collect(),
-            open: BTreeMap::new(),
+            open: SortedMap::new(),
             calls: Vec::new(),
             pings: Vec::new(),
             sent: Vec::new(),

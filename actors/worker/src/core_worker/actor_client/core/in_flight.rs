@@ -8,6 +8,8 @@ use std::collections::VecDeque;
 use actinic_gcs::TaskId;
 use rustc_hash::FxHashMap;
 
+use crate::sorted::OrderBy;
+
 pub(super) struct InFlight<T> {
     pub(super) id: TaskId,
     /// The place in the order in which the calls were sent.
@@ -55,7 +57,7 @@ impl<T> CallsInFlight<T> {
     pub(super) fn take(&mut self) -> Vec<InFlight<T>> {
         let Self { in_order, overtaken } = std::mem::take(self);
         let mut all: Vec<InFlight<T>> = overtaken.into_values().chain(in_order).collect();
-        all.sort_unstable_by_key(|sent| sent.number);
+        all.order_by_key(|sent| sent.number);
         all
     }
 

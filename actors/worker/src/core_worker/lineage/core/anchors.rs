@@ -8,11 +8,10 @@
 //! - A chain has at most two anchors: the latest, which may still be in transit, and the one before.
 //! - Anchors take at most the part [`LIMIT_DIVISOR`] of the lineage's limit. This also bounds the traffic to the owner's node.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::{ObjectId, TaskId};
 
 use super::{Effects, LineageCore, LineageEffect};
+use crate::sorted::SortedMap;
 
 /// A chain gets an anchor once it has this duration, and this number of tasks. The few steps of a pipeline get none.
 const REPLAY_US_MAX: u64 = 500_000;
@@ -35,13 +34,13 @@ struct Anchor<V> {
 }
 
 pub(super) struct Anchors<V> {
-    all: BTreeMap<TaskId, Anchor<V>>,
+    all: SortedMap<TaskId, Anchor<V>>,
     bytes: u64,
 }
 
 impl<V> Anchors<V> {
     pub(super) fn new() -> Self {
-        Self { all: BTreeMap::new(), bytes: 0 }
+        Self { all: SortedMap::new(), bytes: 0 }
     }
 
     pub(super) fn remove<R>(&mut self, task: TaskId, effects: &mut Effects<R, V>) {

@@ -1,14 +1,15 @@
 //! Histories of results that are entered, freed, lost and recovered.
 
-use std::collections::BTreeMap;
-
 use proptest::{
     prelude::{any, prop_assert, prop_assert_eq, prop_oneof, proptest, ProptestConfig},
     strategy::Strategy,
 };
 
 use super::*;
-use crate::random_cases::random_cases;
+use crate::{
+    random_cases::random_cases,
+    sorted::{SortedMap, SortedSet},
+};
 
 type Core = LineageCore<&'static str, u32>;
 
@@ -31,7 +32,7 @@ fn enter(core: &mut Core, number: u128, inputs: &[u128]) -> Effects<&'static str
     let inputs = inputs.iter().map(|input| result(*input)).collect();
     core.on_recipe(
         task(number),
-        Ok(NewRecipe { recipe: "f", inputs, bytes: 10, kept: BTreeMap::new() }),
+        Ok(NewRecipe { recipe: "f", inputs, bytes: 10, kept: SortedMap::new() }),
         &nothing,
         &mut effects,
     );
@@ -114,7 +115,7 @@ fn a_recovery_waits_for_the_recipe() {
     let mut effects = Effects::new();
     assert!(core.on_lost(task(1), &nothing, &mut effects));
     assert!(effects.is_empty());
-    let recipe = NewRecipe { recipe: "f", inputs: BTreeSet::new(), bytes: 10, kept: BTreeMap::new() };
+    let recipe = NewRecipe { recipe: "f", inputs: SortedSet::new(), bytes: 10, kept: SortedMap::new() };
     core.on_recipe(task(1), Ok(recipe), &nothing, &mut effects);
     assert_eq!(runs(&effects), [1]);
 }
@@ -156,16 +157,16 @@ fn a_long_chain_is_recovered_and_freed() {
     core.on_stored(task(0));
     core.on_recipe(
         task(0),
-        Ok(NewRecipe { recipe: "f", inputs: BTreeSet::new(), bytes: 1, kept: BTreeMap::new() }),
+        Ok(NewRecipe { recipe: "f", inputs: SortedSet::new(), bytes: 1, kept: SortedMap::new() }),
         &nothing,
         &mut effects,
     );
     for number in 1..LENGTH {
         core.on_stored(task(number));
-        let inputs = BTreeSet::from([result(number - 1)]);
+        let inputs = SortedSet::from([result(number - 1)]);
         core.on_recipe(
             task(number),
-            Ok(NewRecipe { recipe: "f", inputs, bytes: 1, kept: BTreeMap::new() }),
+            Ok(NewRecipe { recipe: "f", inputs, bytes: 1, kept: SortedMap::new() }),
             &nothing,
             &mut effects,
         );
@@ -185,8 +186,8 @@ fn a_kept_object_counts_once() {
     let mut effects = Effects::new();
     for number in 1..=3 {
         core.on_stored(task(number));
-        let kept = BTreeMap::from([(ObjectId::of_put(task(9), 1), 60)]);
-        let new = NewRecipe { recipe: "f", inputs: BTreeSet::new(), bytes: 10, kept };
+        let kept = SortedMap::from([(ObjectId::of_put(task(9), 1), 60)]);
+        let new = NewRecipe { recipe: "f", inputs: SortedSet::new(), bytes: 10, kept };
         core.on_recipe(task(number), Ok(new), &nothing, &mut effects);
         core.sanity_check();
     }
@@ -224,7 +225,7 @@ proptest! {
     fn random_losses_leave_nothing(steps in proptest::collection::vec(step(), 1..100)) {
         let mut core = Core::new(200);
         // The results that are not freed, and whether a copy exists.
-        let mut results: BTreeMap<u128, bool> = BTreeMap::new();
+        let mut results: SortedMap<u128, bool> = SortedMap::new();
         let (mut entered, mut running) = (0_u128, Vec::<u128>::new());
         for step in steps {
             let mut effects = Effects::new();
@@ -236,7 +237,7 @@ proptest! {
                     let inputs = inputs.into_iter().filter_map(chosen).map(result).collect();
                     entered += 1;
                     core.on_stored(task(entered));
-                    let kept = BTreeMap::from([(ObjectId::of_put(task(0), (entered % 4) as u32), 30)]);
+                    let kept = SortedMap::from([(ObjectId::of_put(task(0), (entered % 4) as u32), 30)]);
                     let new = NewRecipe { recipe: "f", inputs, bytes: 1 + (entered as u64 * 7) % 20, kept };
                     core.on_recipe(task(entered), Ok(new), &find, &mut effects);
                     results.insert(entered, true);

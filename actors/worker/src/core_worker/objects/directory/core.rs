@@ -13,11 +13,12 @@
 //! - A node waits only if no source is free, or if a near node is fetching the object.
 //! - A node with a source that is not near counts as fetching until it reports that it has the copy, failed, or needs none.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::NodeId;
 
-use crate::protocol::StoredId;
+use crate::{
+    protocol::StoredId,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Fetches from one copy at a time.
 pub const PULLERS_MAX: usize = 2;
@@ -46,16 +47,16 @@ struct Waiting {
 struct Object {
     /// References of this process to the object.
     count: u32,
-    places: BTreeSet<NodeId>,
+    places: SortedSet<NodeId>,
     /// The source of each node that fetches.
-    fetching: BTreeMap<NodeId, NodeId>,
+    fetching: SortedMap<NodeId, NodeId>,
     /// The number of nodes that fetch from each source.
-    pullers: BTreeMap<NodeId, usize>,
+    pullers: SortedMap<NodeId, usize>,
     /// The number of fetches from each source so far.
-    served: BTreeMap<NodeId, usize>,
+    served: SortedMap<NodeId, usize>,
     waiting: Vec<Waiting>,
     /// The sources that have failed, by node.
-    failed: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    failed: SortedMap<NodeId, SortedSet<NodeId>>,
 }
 
 impl Object {
@@ -87,7 +88,7 @@ impl Object {
 
 #[derive(Debug, Default)]
 pub struct DirectoryCore {
-    objects: BTreeMap<StoredId, Object>,
+    objects: SortedMap<StoredId, Object>,
 }
 
 impl DirectoryCore {
@@ -111,7 +112,7 @@ impl DirectoryCore {
         }
         let Some(object) = self.objects.remove(&stored) else { return };
         let waiting = object.waiting.into_iter().map(|waiting| waiting.to);
-        let elsewhere: BTreeSet<NodeId> =
+        let elsewhere: SortedSet<NodeId> =
             object.places.into_iter().chain(object.fetching.into_keys()).chain(waiting).collect();
         let copies = elsewhere.into_iter().filter(|node| *node != stored.node);
         effects.extend(copies.map(|at| DirectoryEffect::Free { stored, at }));

@@ -6,11 +6,14 @@
 //!
 //! Invariant: a class waits here for a bounded time, even if no admitted class ever gets a lease.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::{Millis, Quantity, ResourceSet};
 
-use crate::protocol::{ClassId, ClassSpec};
+use crate::{
+    protocol::{ClassId, ClassSpec},
+    sorted::{SortedMap, SortedSet},
+};
 
 pub(super) const ADMITTED_MAX: usize = 32;
 /// If no admitted class is served within this time, they no longer count. The next ones may have smaller demands.
@@ -18,7 +21,7 @@ pub(super) const STALLED_MS: u64 = 100;
 
 #[derive(Default)]
 struct SimilarClasses {
-    admitted: BTreeSet<ClassId>,
+    admitted: SortedSet<ClassId>,
     /// Admitted classes that no longer count. The node serves them first, so that is progress, too. Otherwise a slow node would get
     /// more demands than it serves, and become slower still.
     stalled: Vec<ClassId>,
@@ -30,8 +33,8 @@ struct SimilarClasses {
 #[derive(Default)]
 pub(super) struct Admission {
     /// By their specification without quantities.
-    similar: BTreeMap<ClassSpec, SimilarClasses>,
-    waiting: BTreeSet<ClassId>,
+    similar: SortedMap<ClassSpec, SimilarClasses>,
+    waiting: SortedSet<ClassId>,
 }
 
 impl Admission {

@@ -3,7 +3,10 @@
 use actinic_gcs::{resources::CPU, Millis, Quantity};
 
 use super::{admission::Admission, Class, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect, CLASSES_MAX, WANT_MAX};
-use crate::protocol::{workload::Workload, ClassId, ClassSpec, Demand, LeaseId};
+use crate::{
+    protocol::{workload::Workload, ClassId, ClassSpec, Demand, LeaseId},
+    sorted::OrderBy,
+};
 
 /// Interval between repetitions of an unmet demand.
 const REPEAT_MS: u64 = 1_000;
@@ -51,7 +54,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Sends the demands of all changed classes to the node. Call it once after a batch of events.
     pub fn settle(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let mut touched = std::mem::take(&mut self.touched);
-        touched.sort_unstable();
+        touched.order();
         for id in touched.drain(..) {
             let Some(class) = self.classes.get_mut(&id) else { continue };
             class.is_touched = false;

@@ -6,9 +6,10 @@
 //! - A task leaves under the key under which it entered.
 //! - The sums over all functions are kept up to date, so no operation iterates over the functions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::{overlap::Overlap, PIPELINE_US, SPREAD_US};
+use crate::sorted::SortedMap;
 
 /// Functions of one class with an average of their own.
 pub const FUNCTIONS_MAX: usize = 256;
@@ -84,7 +85,7 @@ impl Sums {
 pub struct DurationEstimator {
     /// The first entry is the shared average.
     functions: Vec<Function>,
-    by_name: BTreeMap<u64, FunctionKey>,
+    by_name: SortedMap<u64, FunctionKey>,
     /// Functions that have had no unfinished tasks at some time, the oldest first; each at most once.
     idle: VecDeque<FunctionKey>,
     /// The latest function; the next task is usually of the same one.
@@ -98,7 +99,7 @@ impl Default for DurationEstimator {
         let functions = vec![Function::default()];
         Self {
             functions,
-            by_name: BTreeMap::new(),
+            by_name: SortedMap::new(),
             idle: VecDeque::new(),
             last: None,
             sums: Sums::default(),

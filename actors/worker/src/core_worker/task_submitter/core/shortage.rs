@@ -9,7 +9,10 @@
 use actinic_gcs::{NodeId, Quantity, ResourceSet};
 
 use super::{QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::protocol::{ClassId, ClassSpec, LeaseId};
+use crate::{
+    protocol::{ClassId, ClassSpec, LeaseId},
+    sorted::OrderBy,
+};
 
 /// Limit of the classes that are checked for each idle lease.
 const LOOKS_MAX: usize = 16;
@@ -34,7 +37,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
         let idle = self.held.iter().filter(|(_, held)| held.lease.node == node && held.is_empty());
         let mut idle: Vec<_> = idle.map(|(slot, held)| (held.idle_since, held.granted, slot)).collect();
-        idle.sort_unstable();
+        idle.order();
         for (_, _, slot) in idle {
             if !self.short.contains_key(&node) {
                 break;

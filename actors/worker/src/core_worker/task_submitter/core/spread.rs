@@ -6,12 +6,13 @@
 //! **Invariants:** a node is either awaited or has a lease, not both; `order` contains each node once at most, and only nodes
 //! with a usable lease; a class waits for awaited nodes no longer than [`SPREAD_WAIT_MS`].
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{Millis, NodeId};
 
 use super::{leases::Slot, ready::Rank, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::protocol::ClassId;
+use crate::{
+    protocol::ClassId,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Tasks wait this long for a worker of an awaited node, unless the node reports earlier that it has no room.
 pub const SPREAD_WAIT_MS: u64 = 10_000;
@@ -23,20 +24,20 @@ struct NodeShare {
     sent: u64,
     leases: u32,
     /// Usable leases, the least loaded first.
-    usable: BTreeSet<(Rank, Slot)>,
+    usable: SortedSet<(Rank, Slot)>,
 }
 
 /// The nodes of one class.
 #[derive(Default)]
 pub(super) struct SpreadNodes {
-    shares: BTreeMap<NodeId, NodeShare>,
+    shares: SortedMap<NodeId, NodeShare>,
     /// Nodes with usable leases that may have room, by the number of tasks sent there.
-    order: BTreeSet<(u64, NodeId)>,
-    awaited: BTreeSet<NodeId>,
+    order: SortedSet<(u64, NodeId)>,
+    awaited: SortedSet<NodeId>,
     /// What each awaited node counts as sent.
     awaited_sent: u64,
     /// Nodes without room since the queue was empty last.
-    full: BTreeSet<NodeId>,
+    full: SortedSet<NodeId>,
     /// The count of the node that was chosen last, before it was sent the task.
     level: u64,
     /// Nodes with a lower count are raised to this one: a node that was slow for long is not sent all later tasks.
@@ -204,7 +205,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
             if now.0 >= spread.since.get_or_insert(now).0 + SPREAD_WAIT_MS {
                 (spread.is_known, spread.since) = (true, None);
-                spread.full.append(&mut spread.awaited);
+                spread.full.extend(std::mem::take(&mut spread.awaited));
                 self.pump(class, effects);
             }
         }

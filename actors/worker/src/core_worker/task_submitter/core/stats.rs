@@ -3,7 +3,10 @@
 use actinic_gcs::{NodeId, TaskId};
 
 use super::{leases::HeldLease, waiting::ADDITIONAL_MAX, QueuedTask, TaskSubmitterCore, DEPTH_MAX};
-use crate::protocol::{ClassSpec, LeaseId, ProcessId};
+use crate::{
+    protocol::{ClassSpec, LeaseId, ProcessId},
+    sorted::OrderBy,
+};
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// The worker that has the task.
@@ -47,7 +50,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     pub fn leases_on(&self, worker: ProcessId) -> Vec<LeaseId> {
         let mut leases: Vec<LeaseId> =
             self.held.iter().filter(|(_, held)| held.worker == worker).map(|(_, held)| held.lease).collect();
-        leases.sort_unstable();
+        leases.order();
         leases
     }
 

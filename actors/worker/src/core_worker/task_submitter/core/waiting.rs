@@ -10,13 +10,11 @@
 //!   granted a lease on CPUs that other leases lend.
 //! - Only tasks that demand nothing but CPUs and can run again share a worker.
 
-use std::collections::BTreeSet;
-
 use actinic_gcs::{resources::CPU, Millis, TaskId};
 use rustc_hash::FxHashMap;
 
 use super::{Class, Entry, HeldLease, LeaseId, QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::protocol::ClassId;
+use crate::{protocol::ClassId, sorted::SortedSet};
 
 /// Limit of the additional tasks at a worker.
 pub const ADDITIONAL_MAX: usize = 4_096;
@@ -49,7 +47,7 @@ impl<T> AdditionalTasks<T> {
 pub(super) struct SharedWorkers {
     /// The end of the time in which workers are shared.
     until: Millis,
-    with_room: BTreeSet<Slot>,
+    with_room: SortedSet<Slot>,
     /// Whether the first queued task has to run alone, and only additional tasks keep it from a worker. They may wait for long.
     pub(super) delays_first: bool,
 }

@@ -6,7 +6,7 @@ use actinic_gcs::spec::{ActorInfo, ActorState};
 use proptest::prelude::*;
 
 use super::*;
-use crate::net::frame::decode;
+use crate::{net::frame::decode, sorted::SortedMap};
 
 const ACTOR: ActorId = ActorId(1);
 
@@ -14,7 +14,7 @@ const ACTOR: ActorId = ActorId(1);
 #[derive(Default)]
 struct Stored {
     root: Option<Bytes>,
-    parts: BTreeMap<u64, Bytes>,
+    parts: SortedMap<u64, Bytes>,
     pending: VecDeque<RecordChange>,
 }
 

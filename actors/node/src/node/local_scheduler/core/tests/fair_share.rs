@@ -3,7 +3,10 @@
 use std::num::NonZeroU32;
 
 use super::*;
-use crate::protocol::{InheritedPriority, JobShare};
+use crate::{
+    protocol::{InheritedPriority, JobShare},
+    sorted::SortedSet,
+};
 
 /// Owners with endless tasks of 20 ms, on one node.
 struct Busy {
@@ -305,7 +308,7 @@ fn short_actors_leave_whole_gpus_to_a_higher_priority() {
         submit(process(1, 1), 1, of_task);
         // They end on the two GPUs in turn.
         actors.sort_by_key(|number| number % 2);
-        let mut owners = BTreeSet::new();
+        let mut owners = SortedSet::new();
         for number in actors {
             let worker = process(1, 50 + number as u32);
             kit.core.on_worker(lease(number), worker, &mut Vec::new());

@@ -1,7 +1,7 @@
 //! Random trees of nested tasks on one node in virtual time: the core of the local scheduler with a task submitter for each
 //! process.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::{resources::MEMORY, TaskId};
 
@@ -9,6 +9,7 @@ use super::*;
 use crate::{
     core_worker::task_submitter::core::{QueuedTask, TaskSubmitterCore, TaskSubmitterEffect},
     random_cases::random_cases,
+    sorted::SortedMap,
 };
 
 /// Generations below the root of a tree.
@@ -64,10 +65,10 @@ struct World {
     /// Tasks that workers return to their owners.
     given_back: Vec<(ProcessId, LeaseId, Vec<TaskId>)>,
     specs: Vec<ClassSpec>,
-    owners: BTreeMap<ProcessId, TaskSubmitterCore<Job>>,
-    workers: BTreeMap<ProcessId, Worker>,
-    runs: BTreeMap<u64, Run>,
-    depths: BTreeMap<u64, u32>,
+    owners: SortedMap<ProcessId, TaskSubmitterCore<Job>>,
+    workers: SortedMap<ProcessId, Worker>,
+    runs: SortedMap<u64, Run>,
+    depths: SortedMap<u64, u32>,
     next_task: u64,
     done: u64,
 }
@@ -86,10 +87,10 @@ impl World {
             effects: Vec::new(),
             given_back: Vec::new(),
             specs: demands.into_iter().map(spec).collect(),
-            owners: BTreeMap::new(),
-            workers: BTreeMap::new(),
-            runs: BTreeMap::new(),
-            depths: BTreeMap::new(),
+            owners: SortedMap::new(),
+            workers: SortedMap::new(),
+            runs: SortedMap::new(),
+            depths: SortedMap::new(),
             next_task: 0,
             done: 0,
         }

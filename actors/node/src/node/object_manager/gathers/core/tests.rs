@@ -3,6 +3,7 @@
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::*;
+use crate::sorted::SortedMap;
 
 fn process(worker: u32) -> ProcessId {
     ProcessId { node: NodeId(1), worker: WorkerId(worker) }
@@ -44,7 +45,7 @@ impl Store {
 #[test]
 fn gathers_that_fit_only_one_after_the_other_all_complete() {
     let mut store = Store::new();
-    let (mut pinned, mut running) = (BTreeMap::<ProcessId, u64>::new(), 0);
+    let (mut pinned, mut running) = (SortedMap::<ProcessId, u64>::new(), 0);
     (1..=5).for_each(|worker| store.gather(worker, 3));
     let requests = (0..3).flat_map(|number| (1..=5).map(move |worker| pin(worker, number)));
     let mut granted: Vec<PinRequest> = requests.filter(|pin| store.core.on_pin(*pin)).collect();

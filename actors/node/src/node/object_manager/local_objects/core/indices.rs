@@ -1,22 +1,23 @@
 //! Indices over the objects of a node. They avoid passes over all objects, of which a node can have hundreds of thousands.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{Millis, NodeId};
 
 use super::{Entry, LocalObjectPhase, StoredId};
-use crate::protocol::ProcessId;
+use crate::{
+    protocol::ProcessId,
+    sorted::{SortedMap, SortedSet},
+};
 
 #[derive(Debug, Default)]
 pub(super) struct Indices {
     /// The objects that the end of a process may concern: [`Entry::processes`], by process.
-    by_process: BTreeSet<(ProcessId, StoredId)>,
+    by_process: SortedSet<(ProcessId, StoredId)>,
     /// Copies without readers that are not kept, by their last use.
-    idle: BTreeMap<u64, StoredId>,
+    idle: SortedMap<u64, StoredId>,
     /// Shared mappings that have no readers, or had none at some time since the last tick.
-    unread: BTreeSet<StoredId>,
+    unread: SortedSet<StoredId>,
     /// Objects with passes that expire at this time, if they are not claimed.
-    expiring: BTreeSet<(Millis, StoredId)>,
+    expiring: SortedSet<(Millis, StoredId)>,
 }
 
 impl Indices {
@@ -105,8 +106,8 @@ impl Indices {
     }
 
     /// Asserts that the indices match the objects. `is_primary` tells whether an object belongs to this node.
-    pub(super) fn sanity_check(&self, entries: &BTreeMap<StoredId, Entry>, is_primary: impl Fn(StoredId) -> bool) {
-        let by_process: BTreeSet<(ProcessId, StoredId)> = entries
+    pub(super) fn sanity_check(&self, entries: &SortedMap<StoredId, Entry>, is_primary: impl Fn(StoredId) -> bool) {
+        let by_process: SortedSet<(ProcessId, StoredId)> = entries
             .iter()
             .flat_map(|(stored, entry)| entry.processes.iter().map(|process| (*process, *stored)))
             .collect();
@@ -114,7 +115,7 @@ impl Indices {
         let is_idle = |entry: &Entry| entry.phase == LocalObjectPhase::Sealed && entry.pins.is_empty();
         let without_readers = || entries.iter().filter(|(stored, entry)| !is_primary(**stored) && is_idle(entry));
         let idle = without_readers().filter(|(_, entry)| entry.borrowed.is_none() && !entry.is_kept);
-        let idle: BTreeMap<u64, StoredId> = idle.map(|(stored, entry)| (entry.last_used, *stored)).collect();
+        let idle: SortedMap<u64, StoredId> = idle.map(|(stored, entry)| (entry.last_used, *stored)).collect();
         assert_eq!(self.idle, idle, "`idle` lists the copies that a shortage of memory frees");
         let mut mapped = without_readers().filter(|(_, entry)| entry.borrowed.is_some());
         assert!(mapped.all(|(stored, _)| self.unread.contains(stored)), "`unread` lists all mappings without readers");

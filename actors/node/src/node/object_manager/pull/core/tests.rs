@@ -3,7 +3,10 @@
 use actinic_gcs::{Millis, WorkerId};
 
 use super::*;
-use crate::core_worker::objects::directory::core::{DirectoryCore, DirectoryEffect};
+use crate::{
+    core_worker::objects::directory::core::{DirectoryCore, DirectoryEffect},
+    sorted::SortedMap,
+};
 
 const STORED: StoredId = StoredId { node: NodeId(1), serial: 1 };
 const OWNER: ProcessId = ProcessId { node: NodeId(1), worker: WorkerId(1) };
@@ -379,7 +382,7 @@ struct World {
     alive: Vec<bool>,
     complete: Vec<bool>,
     borrowed: Vec<bool>,
-    events: BTreeMap<(Millis, u64), Event>,
+    events: SortedMap<(Millis, u64), Event>,
     count: u64,
     sent: Vec<u64>,
     lost_percent: u64,
@@ -406,7 +409,7 @@ impl World {
             alive: vec![true; nodes],
             complete,
             borrowed: vec![false; nodes],
-            events: BTreeMap::new(),
+            events: SortedMap::new(),
             count: 0,
             sent: vec![0; nodes],
             lost_percent,

@@ -1,7 +1,7 @@
 //! Tasks with `SchedulingStrategy::Spread`, in a cluster of a few nodes.
 
 use super::{spread::SPREAD_WAIT_MS, *};
-use crate::options::SchedulingStrategy;
+use crate::{options::SchedulingStrategy, sorted::SortedMap};
 
 /// An owner on node 1 with one lease on each node. The lease has the number of its node.
 struct World {
@@ -11,7 +11,7 @@ struct World {
     want: u32,
     submitted: u64,
     /// How many tasks each node has run.
-    ran: BTreeMap<u128, u64>,
+    ran: SortedMap<u128, u64>,
     now: u64,
 }
 
@@ -29,7 +29,7 @@ impl World {
             retriable: true,
             ..ClassSpec::default()
         });
-        Self { core, class, effects: Vec::new(), want: 0, submitted: 0, ran: BTreeMap::new(), now: 0 }
+        Self { core, class, effects: Vec::new(), want: 0, submitted: 0, ran: SortedMap::new(), now: 0 }
     }
 
     fn submit(&mut self, tasks: u64) {

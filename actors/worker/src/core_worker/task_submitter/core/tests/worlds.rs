@@ -1,14 +1,14 @@
 //! Random simulations: workers run tasks at random speeds, arrive, stall, are recalled and are lost, and messages are delayed. Each
 //! task must run exactly once or be lost with its worker, and all must end.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    rc::Rc,
-};
+use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 
 use super::*;
-use crate::{options::SchedulingStrategy, random_cases::random_cases};
+use crate::{
+    options::SchedulingStrategy,
+    random_cases::random_cases,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Which side has the right to run a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,13 +71,13 @@ struct World {
     core: TaskSubmitterCore<TaskMessage>,
     class: ClassId,
     rights: Rc<RefCell<Vec<Right>>>,
-    workers: BTreeMap<u64, Worker>,
+    workers: SortedMap<u64, Worker>,
     want: u32,
     now: u64,
     next_worker: u64,
-    ran: BTreeMap<u64, u32>,
-    lost: BTreeSet<u64>,
-    done: BTreeSet<u64>,
+    ran: SortedMap<u64, u32>,
+    lost: SortedSet<u64>,
+    done: SortedSet<u64>,
     taken_back: usize,
     additional: usize,
     state: u64,
@@ -92,13 +92,13 @@ impl World {
             core,
             class,
             rights: Rc::default(),
-            workers: BTreeMap::new(),
+            workers: SortedMap::new(),
             want: 0,
             now: 0,
             next_worker: 0,
-            ran: BTreeMap::new(),
-            lost: BTreeSet::new(),
-            done: BTreeSet::new(),
+            ran: SortedMap::new(),
+            lost: SortedSet::new(),
+            done: SortedSet::new(),
             taken_back: 0,
             additional: 0,
             state: seed * 2 + 1,

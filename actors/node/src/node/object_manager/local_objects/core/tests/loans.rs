@@ -3,7 +3,10 @@
 use std::collections::VecDeque;
 
 use super::*;
-use crate::node::object_manager::pull::core::{PullCore, PullEffect, PullLimits};
+use crate::{
+    node::object_manager::pull::core::{PullCore, PullEffect, PullLimits},
+    sorted::SortedMap,
+};
 
 const OWNER: ProcessId = ProcessId { node: OTHER, worker: WorkerId(9) };
 
@@ -115,7 +118,7 @@ struct World {
     to_borrower: VecDeque<NodeMessage>,
     connected: bool,
     /// The current mapping of each object.
-    places: BTreeMap<StoredId, u64>,
+    places: SortedMap<StoredId, u64>,
     /// Reads in progress with their mapping; `None` if the other node was lost in the meantime.
     read: Vec<(StoredId, ProcessId, Option<u64>)>,
     held: Vec<StoredId>,
@@ -134,7 +137,7 @@ impl World {
             to_lender: VecDeque::new(),
             to_borrower: VecDeque::new(),
             connected: true,
-            places: BTreeMap::new(),
+            places: SortedMap::new(),
             read: Vec::new(),
             held: Vec::new(),
             granted: 0,

@@ -1,0 +1,37 @@
+//! Starts futures and blocking work in boxes. Tokio would compile its tasks again for each type of future or closure.
+
+use std::{
+    any::Any,
+    future::Future,
+    marker::PhantomData,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use actix_rt::task::{JoinError, JoinHandle};
+
+/// As [`actix_rt::spawn`].
+pub fn local<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
+    actix_rt::spawn(future)
+}
+
+/// As [`actix_rt::task::spawn_blocking`]: the work starts at once, and goes on if the future is dropped.
+pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    Blocking(start(Box::new(move || Box::new(work()))), PhantomData)
+}
+
+fn start(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
+    actix_rt::task::spawn_blocking(work)
+}
+
+/// The result of [`blocking`].
+pub struct Blocking<T>(JoinHandle<Box<dyn Any + Send>>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx).map_ok(|value| *value.downcast().expect("invariant: the work returns this type"))
+    }
+}
