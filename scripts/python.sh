@@ -19,6 +19,7 @@ exec 9>"$folder.lock"
 if command -v flock >/dev/null; then flock 9; fi
 
 if [[ ! -e $folder/complete || ! -x $folder/bin/python ]]; then
+    echo "installing NumPy, Gymnasium, MuJoCo, Atari, DuckDB and OpenAI's client into $folder" >&2
     if ! { python3 -m venv --clear "$folder" && "$folder/bin/pip" install "${packages[@]}"; } >"$folder.log" 2>&1; then
         echo "the Python packages could not be installed: see $folder.log" >&2
         exit 1

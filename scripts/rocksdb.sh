@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Provides RocksDB for the tests in the folder $1, and prints the value for ROCKSDB_LIB_DIR. If it fails, the crate builds RocksDB.
 #
-# With micromamba, it installs conda-forge's build of the version in the crate librocksdb-sys. That is optimised, which saves a third of
+# It installs conda-forge's build of the version in the crate librocksdb-sys. That is optimised, which saves a third of
 # the CPU time of a test with a cluster.
 #
-# Otherwise it compiles the crate's source. The crate compiles its 343 files one by one, and parses the same headers for each. This
+# If that fails, it compiles the crate's source. The crate compiles its 343 files one by one, and parses the same headers for each. This
 # script joins them into a few files, like RocksDB's `make unity.a`, and does not optimise: that takes about three minutes on two cores.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -17,6 +17,8 @@ library=$1/$(basename "$source")-$(cksum <scripts/rocksdb.sh | cut -d ' ' -f 1)
 # The library gets absolute paths, so that executables find it without any variable, also with set-user-ID.
 install() {
     local shared=$library/conda/lib/librocksdb-for-tests.so
+    PATH=$PATH:$(scripts/tools.sh micromamba)
+    echo "installing RocksDB into $library"
     command -v micromamba >/dev/null &&
         micromamba create --quiet --yes --prefix "$library/conda" --override-channels --channel conda-forge \
             "rocksdb=${source##*+}=*default" patchelf &&

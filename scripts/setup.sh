@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What RocksDB's bindings need and a fresh machine lacks: libclang. Installed where the package manager is known, else
-# asked for by name, before anything compiles. The demo does not need it.
+# Installs what cannot lie in a cache folder, and says so first; scripts/tools.sh has the other programs. None of it is a service.
+# Without an argument, that is libclang, which RocksDB's bindings need. It is the only part for which this script uses sudo.
 set -euo pipefail
 
 has_libclang() {
@@ -37,53 +37,30 @@ install() {
     fi
 }
 
-# `setup.sh nextest`: the runner of the tests. Optimising it would take minutes, and gain nothing.
-if [[ ${1:-} == nextest ]]; then
-    "${CARGO:-cargo}" nextest show-config version >/dev/null 2>&1 || "${CARGO:-cargo}" install --locked --debug --force cargo-nextest
-    exit 0
-fi
+# Installs Debian's packages if this is root, as in a container. Otherwise their tests are skipped by name.
+optional() {
+    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@")
+    if [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null; then
+        echo "installing the system packages $*"
+        { "${apt[@]}" || { apt-get update && "${apt[@]}"; }; } >/dev/null 2>&1 && return
+    fi
+    echo "some tests will be skipped; to run them, install these packages: $*"
+}
 
-# `setup.sh redis`: the peer of the control store's rows, which stand without it where it cannot be had.
-if [[ ${1:-} == redis ]]; then
-    command -v redis-server >/dev/null && exit 0
-    command -v apt-get >/dev/null && as_root apt-get install -y --no-install-recommends redis-server >/dev/null 2>&1 ||
-        echo "redis-server is not installed: the control store is measured without it"
-    exit 0
-fi
-
-# `setup.sh valgrind`: counts instructions.
-if [[ ${1:-} == valgrind ]]; then
-    command -v valgrind >/dev/null || as_root apt-get install -y --no-install-recommends valgrind
-    exit
-fi
-
-# `setup.sh network`: what tests make networks with; they pass themselves over by name where it cannot be had.
-if [[ ${1:-} == network ]]; then
-    command -v ip >/dev/null && command -v nft >/dev/null && command -v tc >/dev/null && exit 0
-    command -v apt-get >/dev/null && as_root apt-get install -y --no-install-recommends iproute2 nftables >/dev/null 2>&1 ||
-        echo "ip, nft or tc is not installed (Debian: iproute2, nftables): tests across hosts are passed over"
-    exit 0
-fi
-
-# `setup.sh browser`: for the tests of the dashboard, which are skipped by name where it cannot be had.
-if [[ ${1:-} == browser ]]; then
-    command -v chromedriver >/dev/null && exit 0
-    browser() { as_root apt-get install -y --no-install-recommends chromium chromium-driver >/dev/null 2>&1; }
-    command -v apt-get >/dev/null && { browser || { as_root apt-get update >/dev/null 2>&1 && browser; }; } ||
-        echo "chromedriver is not installed (Debian: chromium-driver): tests in a browser are skipped"
-    exit 0
-fi
-
-# `setup.sh services`: PostgreSQL and PgBouncer for the tests of that store, wrk for the benchmark of web handlers, and strace for the test that kills
-# an upgrade. Each is skipped by name without.
-if [[ ${1:-} == services ]]; then
-    compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null && command -v wrk >/dev/null && command -v strace >/dev/null &&
-        [[ -x /usr/sbin/pgbouncer ]] && exit 0
-    services() { as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends postgresql pgbouncer wrk strace >/dev/null 2>&1; }
-    command -v apt-get >/dev/null && { services || { as_root apt-get update >/dev/null 2>&1 && services; }; } ||
-        echo "PostgreSQL, PgBouncer, wrk or strace is not installed (Debian: postgresql, pgbouncer, wrk, strace): their tests and benchmarks are skipped"
-    exit 0
-fi
+case ${1:-} in
+nextest)
+    "${CARGO:-cargo}" nextest show-config version >/dev/null 2>&1 && exit
+    echo "installing cargo-nextest, which runs the tests"
+    # Optimising it would take minutes, and gain nothing.
+    exec "${CARGO:-cargo}" install --locked --debug --force cargo-nextest
+    ;;
+network) type ip nft tc >/dev/null 2>&1 || optional iproute2 nftables ;;
+browser) command -v chromedriver >/dev/null || optional chromium chromium-driver ;;
+redis) "$(dirname "$0")/tools.sh" redis-server >/dev/null ;;
+valgrind) "$(dirname "$0")/tools.sh" valgrind >/dev/null ;;
+services) "$(dirname "$0")/tools.sh" initdb wrk >/dev/null ;;
+esac
+(($# == 0)) || exit 0
 
 has_libclang && exit 0
 echo "installing libclang, which the bindings of RocksDB are made with"

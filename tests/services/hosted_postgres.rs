@@ -109,7 +109,7 @@ fn each_sslmode_checks_what_it_names() {
 #[test]
 fn the_sessions_of_a_pooler_stay_unchanged() {
     const TEST: &str = "the_sessions_of_a_pooler_stay_unchanged";
-    if !std::path::Path::new("/usr/sbin/pgbouncer").exists() {
+    if std::process::Command::new("pgbouncer").arg("--version").output().is_err() {
         return crate::skips::passed_over(TEST, "PgBouncer is not installed");
     }
     let Some(server) = Server::start(TEST) else { return };
@@ -122,11 +122,8 @@ fn the_sessions_of_a_pooler_stay_unchanged() {
             "[databases]\npostgres = host={folder} user=actinic\n[pgbouncer]\nunix_socket_dir = {folder}\n{pool}\n"
         ),
     );
-    let mut pooler = server
-        .shell("/usr/sbin/pgbouncer pool.ini & cat > /dev/null; kill $!; wait")
-        .stdin(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut pooler =
+        server.shell("pgbouncer pool.ini & cat > /dev/null; kill $!; wait").stdin(Stdio::piped()).spawn().unwrap();
     wait_until("the pooler listens", || server.folder.path().join(".s.PGSQL.6432").exists());
     serves_embedded_runtimes_and_clusters(&format!("{}&port=6432", server.url()));
     let traces = "SELECT current_setting('statement_timeout'), current_setting('enable_seqscan'),
