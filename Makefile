@@ -3,6 +3,7 @@
 
 CARGO ?= cargo
 ONLY ?=
+export PATH := $(PATH):$(shell scripts/tools.sh)
 
 .PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 
@@ -41,8 +42,8 @@ setup:
 	@scripts/setup.sh
 
 # What needs RocksDB, an optimised build or minutes is left to `make test`.
-check: ## The fast loop: clippy on the libraries, and the tests of all cores, without RocksDB.
-	@CARGO="$(CARGO)" scripts/check.sh
+check: ## The fast loop: clippy on the libraries, and the tests of all cores, without RocksDB; P=node for one crate, ONLY=name for some of its tests.
+	@CARGO="$(CARGO)" scripts/check.sh $(if $(P),$(P) $(ONLY))
 
 gate: setup ## Format, clippy, ruff, mypy, rustdoc, and the library without its default features.
 	@CARGO="$(CARGO)" scripts/gate.sh
@@ -51,7 +52,6 @@ test: setup ## Every test and example; GATE=yes runs the gate beside them, BENCH
 	@CARGO="$(CARGO)" scripts/setup.sh nextest
 	@scripts/setup.sh network
 	@scripts/setup.sh browser
-	@scripts/setup.sh services
 	@CARGO="$(CARGO)" scripts/test.sh
 
 bench: setup ## The bench table, then the figures of recovery; ONLY=pattern picks rows, ALLOCATOR=system leaves mimalloc out.
@@ -158,7 +158,7 @@ model: ## Random programs against the public API, checked by a sequential model;
 	$(CARGO) run --release -p actinic-model -- --machine losses --seconds $(or $(FOR),600) --seed $(or $(SEED),$(shell date +%s))
 
 interleavings: ## The concurrent data structures in all orders of their operations; PREEMPTIONS=n for a deeper search.
-	LOOM_MAX_PREEMPTIONS=$(or $(PREEMPTIONS),3) $(CARGO) test --release -p actinic-actors --lib -- --nocapture interleavings
+	LOOM_MAX_PREEMPTIONS=$(or $(PREEMPTIONS),3) $(CARGO) test --release -p actinic-actors-engine --lib -- --nocapture interleavings
 
 sim: setup ## The replicated control store under 10,000 seeds of faults; SEEDS=n for others, SEED=x replays one.
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test --release -p actinic-gcs --features suite \

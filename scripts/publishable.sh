@@ -61,7 +61,7 @@ example_from_git() (
 example_from_packages() (
     folder=$(mktemp -d)
     trap 'rm -rf "$folder"' EXIT
-    crates=(actinic actinic-actors actinic-gcs actinic-macros)
+    crates=(actinic actinic-actors{,-base,-engine,-entities,-node,-wire,-worker} actinic-gcs actinic-macros)
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
     create_example "$folder/example" "version = \"=$version\""
     "$cargo" package --no-verify --target-dir "$folder" "${crates[@]/#/--package=}"

@@ -38,6 +38,7 @@ step() {
 skip() {
     echo
     echo "== $1: skipped, $2"
+    echo "skipped: $1: $2" >>"$results/skipped"
     ignored=$((ignored + 1))
 }
 
@@ -63,7 +64,7 @@ tests() {
 # What the caller's shell says to programs of a cluster does not concern the tests.
 unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACTINIC_DASHBOARD ACTINIC_STORAGE POSTGRES_URL
 
-PATH=$PATH:$(scripts/tools.sh)
+PATH=$PATH:$(scripts/tools.sh initdb pgbouncer minio wrk strace promtool helm kubernetes-validate dockerfile-utils)
 
 # With Gymnasium, MuJoCo and Atari. Where they cannot be installed, their tests are skipped by name.
 ACTINIC_PYTHON=$(scripts/python.sh) || true
@@ -100,7 +101,7 @@ show_checks() {
 # The times of its steps are in cargo-timings/ of the target folder.
 "$cargo" build "${suite[@]}" --bins --examples --tests --timings
 tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
-tests "doctests" bounded 900 "$cargo" test "${suite[@]}" --doc --no-fail-fast
+tests "doctests" bounded 900 env RUSTDOC="$PWD/scripts/rustdoc-2024.sh" "$cargo" test "${suite[@]}" --doc --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -153,8 +154,9 @@ fi
 
 step "task graphs with checked results" bounded 300 "$target/suite/actinic-bench-graphs" --lengths 1000
 step "actor programs and maps with checked results" bounded 300 "$target/suite/actinic-bench-programs" --quick
-compile_cost() { "$cargo" build "${suite[@]}" --bins --examples --tests --message-format json | benches/compile_cost.py lines; }
-step "the code that each method compiles" compile_cost
+with_libraries() { "$cargo" build "${suite[@]}" --bins --examples --tests --message-format json | "$@"; }
+step "the code that each method compiles" with_libraries benches/compile_cost.py lines
+step "programs that must not compile" with_libraries tests/compile_fail/check.py
 step "tests of the page of benchmarks" python3 benches/test_page.py
 if [[ ${BENCHES:-} == yes ]]; then
     step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"
@@ -172,6 +174,10 @@ step "the scripts beside Ray" bounded 60 benches/peers/check.sh
 # The output of failed tests once more, since it is thousands of lines above.
 echo
 tail -n 200 "$results/failures"
+if [[ -e $results/skipped ]]; then
+    cat "$results/skipped"
+    echo "to run skipped tests, see 'What the tests install' in CONTRIBUTING.md"
+fi
 for name in ${failures[@]+"${failures[@]}"}; do echo "failed: $name"; done
 echo "the tests have ended, after $SECONDS s"
 echo "$passed passed, $failed failed, $ignored skipped"

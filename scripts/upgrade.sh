@@ -45,13 +45,13 @@ from_release() (
 
 # Adds a field at the end of a struct.
 add_field() {
-    local file=$work/source/actors/src/$1
+    local file=$work/source/actors/$1
     sed -i "/^pub struct $2 {/,/^}/ s/^}/    #[serde(default)]\n    pub added: Vec<(String, u64)>,\n}/" "$file"
     grep -q "pub added" "$file"
 }
 # Gives it a value in a literal.
 set_field() {
-    local file=$work/source/actors/src/$1
+    local file=$work/source/actors/$1
     sed -i "s/$2/& added: vec![(\"next\".to_owned(), 1)],/" "$file"
     grep -q '"next"' "$file"
 }
@@ -61,15 +61,15 @@ to_next() {
     local frame=$work/source/actors/wire/src/net/frame.rs
     sed -i 's/^\(pub const PROTOCOL_VERSION: u16 = [0-9]*\);/\1 + 1;/' "$frame"
     grep -q '^pub const PROTOCOL_VERSION.* + 1;' "$frame"
-    add_field net/frame.rs Handshake
-    set_field net/frame.rs '^        Handshake {'
-    add_field protocol/node.rs NodeLoad
-    set_field node/local_scheduler/core/stats.rs '^        NodeLoad {'
+    add_field wire/src/net/frame.rs Handshake
+    set_field wire/src/net/frame.rs '^        Handshake {'
+    add_field wire/src/protocol/node.rs NodeLoad
+    set_field node/src/node/local_scheduler/core/stats.rs '^        NodeLoad {'
     # Fields are known by their position, so only the last one can be left out.
     sed -i 's/, skip_serializing_if = "Option::is_none"//' "$work/source/actors/wire/src/protocol/hello.rs"
-    add_field protocol/hello.rs HelloReply
-    set_field node/local_listener.rs '^    HelloReply {'
-    add_field protocol/node.rs ClusterStatus
+    add_field wire/src/protocol/hello.rs HelloReply
+    set_field node/src/node/local_listener.rs '^    HelloReply {'
+    add_field wire/src/protocol/node.rs ClusterStatus
     build
     NEXT_ACTINIC=$work/demo/actinic scripts/test.sh --test state -E 'test(/next_release|runbook/)'
 }

@@ -55,8 +55,13 @@ impl File {
     /// Whether the file belongs to a core: `core.rs` and the files below it, and modules that are cores as a whole.
     fn is_core(&self) -> bool {
         let path = &self.path;
-        let whole =
-            ["actors/base/src/placement", "actors/base/src/supervision", "gcs/src/shard", "gcs/src/tables", "gcs/src/spec"];
+        let whole = [
+            "actors/base/src/placement",
+            "actors/base/src/supervision",
+            "gcs/src/shard",
+            "gcs/src/tables",
+            "gcs/src/spec",
+        ];
         let core = path.ends_with("/core.rs")
             || path.contains("/core/")
             || path.ends_with("/mailbox.rs")
