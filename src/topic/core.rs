@@ -2,9 +2,7 @@
 //!
 //! A publication costs the same for any number of subscribers, since they share the messages.
 
-use std::collections::VecDeque;
-
-use actinic_actors::sorted::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The time after which a silent subscriber is removed.
 pub(super) const SILENCE_MS_MAX: u64 = 30_000;
@@ -64,18 +62,18 @@ impl<V: Clone> Ring<V> {
 pub(super) struct RingCore<V> {
     ring: Ring<V>,
     /// The offset of each subscriber's next message, and the time of its last request.
-    subscribers: SortedMap<u128, (u64, u64)>,
-    by_offset: SortedSet<(u64, u128)>,
-    by_time: SortedSet<(u64, u128)>,
+    subscribers: BTreeMap<u128, (u64, u64)>,
+    by_offset: BTreeSet<(u64, u128)>,
+    by_time: BTreeSet<(u64, u128)>,
 }
 
 impl<V> Default for RingCore<V> {
     fn default() -> Self {
         Self {
             ring: Ring::default(),
-            subscribers: SortedMap::new(),
-            by_offset: SortedSet::new(),
-            by_time: SortedSet::new(),
+            subscribers: BTreeMap::new(),
+            by_offset: BTreeSet::new(),
+            by_time: BTreeSet::new(),
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The entities behind topics. A subscriber asks for its next batch, and the topic defers the answer until it has a message.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
-use actinic_actors::sorted::SortedMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -35,14 +37,14 @@ impl Batch {
 #[remote(entity, entity_name = "actinic.Topic", idle_timeout = Duration::from_millis(2 * SILENCE_MS_MAX))]
 pub(super) struct LiveTopic {
     core: RingCore<Input>,
-    waiting: SortedMap<u128, Reply<Batch>>,
+    waiting: BTreeMap<u128, Reply<Batch>>,
     began: Instant,
 }
 
 #[remote]
 impl LiveTopic {
     fn new(_name: String) -> Self {
-        Self { core: RingCore::default(), waiting: SortedMap::new(), began: pace::instant() }
+        Self { core: RingCore::default(), waiting: BTreeMap::new(), began: pace::instant() }
     }
 
     /// Removes the silent subscribers, and returns the time.
@@ -109,7 +111,7 @@ pub(super) struct StoredTopic {
     first: u64,
     end: u64,
     /// The offset of the first message that each named subscriber has not acknowledged.
-    subscribers: SortedMap<String, u64>,
+    subscribers: BTreeMap<String, u64>,
     #[serde(skip)]
     tail: Ring<Input>,
     #[serde(skip)]

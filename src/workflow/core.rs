@@ -4,9 +4,11 @@
 //! - A step is found by its name and the number of earlier steps with that name.
 //! - The outcome of a step does not change once a later step was attempted.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use actinic_actors::sorted::{SortedMap, SortedSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -33,14 +35,14 @@ pub(super) enum Next {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct History {
-    steps: SortedMap<String, Step>,
+    steps: BTreeMap<String, Step>,
     /// The signals that no wait has taken, in the order of their arrival.
     signals: Vec<(String, Bytes)>,
     /// The step of the latest attempt, if that has failed.
     failed: Option<String>,
     /// The steps that a changed function has put before stored ones.
     #[serde(default)]
-    added: SortedSet<String>,
+    added: BTreeSet<String>,
 }
 
 fn after(now: UnixMs, delay: Duration) -> UnixMs {
@@ -75,15 +77,15 @@ impl History {
     }
 
     /// If `step` is new: the steps with effects that are stored, and that a pass has not met before it.
-    pub(super) fn skipped(&self, step: &str, passed: &SortedSet<String>) -> SortedSet<String> {
+    pub(super) fn skipped(&self, step: &str, passed: &BTreeSet<String>) -> BTreeSet<String> {
         if self.has(step) || self.is_added(step) {
-            return SortedSet::new();
+            return BTreeSet::new();
         }
         self.steps.keys().filter(|stored| stored.starts_with("run ") && !passed.contains(*stored)).cloned().collect()
     }
 
     /// The names of the signals that no wait has taken.
-    pub(super) fn signal_names(&self) -> SortedSet<&str> {
+    pub(super) fn signal_names(&self) -> BTreeSet<&str> {
         self.signals.iter().map(|(name, _)| &name[..]).collect()
     }
 

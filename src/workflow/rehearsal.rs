@@ -8,14 +8,14 @@
 //! - A stored step counts as present only if a rehearsal has reached it. So a doubt stops the run, and never repeats an effect.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     future::{poll_fn, Future},
     sync::Arc,
     task::Poll,
     time::Duration,
 };
 
-use actinic_actors::{panics, sorted::SortedSet};
+use actinic_actors::panics;
 use parking_lot::Mutex;
 
 use super::{core::History, entity::Started, made_up::Choices, steps::Pass};
@@ -28,13 +28,13 @@ const TIME_LIMIT: Duration = Duration::from_secs(60);
 pub(super) struct Rehearsal {
     pub(super) choices: Choices,
     /// The stored steps that no rehearsal has reached.
-    pub(super) missing: SortedSet<String>,
+    pub(super) missing: BTreeSet<String>,
 }
 
 /// One of the `skipped` steps that the function does not have. `start` calls the function.
 pub(super) async fn missing_step(
     history: &History,
-    mut skipped: SortedSet<String>,
+    mut skipped: BTreeSet<String>,
     start: impl Fn(Arc<Mutex<Pass>>) -> Started,
 ) -> Option<String> {
     let deadline = tokio::time::Instant::now() + TIME_LIMIT;

@@ -1,8 +1,13 @@
 //! `Steps`: one pass of a workflow's function over its history. It ends at the first step that has no stored outcome.
 
-use std::{fmt::Display, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    future::Future,
+    sync::Arc,
+    time::Duration,
+};
 
-use actinic_actors::sorted::{SortedMap, SortedSet};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -46,7 +51,7 @@ pub(super) struct Pass {
     pub(super) history: History,
     pub(super) pause: Option<Pause>,
     /// The new step at which it has paused, and the stored ones that it has not met before.
-    pub(super) doubt: Option<(String, SortedSet<String>)>,
+    pub(super) doubt: Option<(String, BTreeSet<String>)>,
     pub(super) rehearsal: Option<Rehearsal>,
 }
 
@@ -62,9 +67,9 @@ pub struct Steps {
     /// Differs between all runs.
     seed: String,
     /// How often each name was used in this pass.
-    uses: SortedMap<String, usize>,
+    uses: BTreeMap<String, usize>,
     /// The keys of the steps of this pass.
-    passed: SortedSet<String>,
+    passed: BTreeSet<String>,
     policy: CallPolicy,
     time_limit: Duration,
 }
@@ -74,8 +79,8 @@ impl Steps {
         Self {
             pass,
             seed,
-            uses: SortedMap::new(),
-            passed: SortedSet::new(),
+            uses: BTreeMap::new(),
+            passed: BTreeSet::new(),
             policy: CallPolicy::default(),
             time_limit: Duration::from_secs(60),
         }

@@ -127,6 +127,7 @@ pub struct RestartOptions {
 }
 
 impl RestartOptions {
+    #[doc(hidden)]
     pub fn spec(&self, role: Role) -> ActorSpec {
         let limit = RestartLimit { max_restarts: self.max, window: self.window };
         ActorSpec { policy: self.policy, limit, backoff: self.backoff, trap_exits: false, role }

@@ -34,6 +34,12 @@ impl spin::RelaxStrategy for Backoff {
 /// A value that is written once, with one atomic operation.
 pub struct OnceLock<T>(spin::once::Once<T, Backoff>);
 
+impl<T> Default for OnceLock<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<T> OnceLock<T> {
     pub fn new() -> Self {
         Self(spin::once::Once::new())

@@ -1,7 +1,7 @@
 //! The runtime of one process: tasks, run queue, threads and local actors. It works without a cluster.
 //!
-//! A driver without a cluster runs all its tasks here. In a cluster, each driver and worker has such a runtime, and the [core
-//! worker](crate::core_worker) connects them through [`cluster_port`].
+//! A driver without a cluster runs all its tasks here. In a cluster, each driver and worker has such a runtime, and the core
+//! worker connects them through [`cluster_port`].
 //!
 //! # The life of a task
 //!

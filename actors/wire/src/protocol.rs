@@ -59,7 +59,7 @@ use self::{
 };
 use crate::{error::TaskError, net::connection::OUTGOING_BYTES_MAX, options::SchedulingStrategy, recent::Recent};
 
-/// The worker number of a node's [`ActorManager`](crate::node::actor_manager::ActorManager).
+/// The worker number of a node's `ActorManager`.
 pub const MANAGER: WorkerId = WorkerId(0);
 /// Number of ended processes that are remembered. Messages arrive seconds late at most.
 const DEAD_PROCESSES_MAX: usize = 4_096;

@@ -24,6 +24,7 @@ impl TaskError {
         self.0.is_unread.store(!is_exempt, Ordering::Relaxed);
     }
 
+    #[doc(hidden)]
     pub fn mark_read(&self) {
         self.0.is_unread.store(false, Ordering::Relaxed);
     }

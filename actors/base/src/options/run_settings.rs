@@ -87,6 +87,7 @@ impl RunSettings {
     }
 
     /// Why a captured child can never start in these bundles: see [`Ancestors`].
+    #[doc(hidden)]
     pub fn group_refusal<'a>(
         &self,
         bundles: impl Iterator<Item = &'a ResourceSet> + Clone,

@@ -12,6 +12,12 @@ pub(crate) const SUM_BYTES: usize = 8;
 /// The checksum of all added bytes.
 pub struct Checksum(Digest);
 
+impl Default for Checksum {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Checksum {
     pub fn new() -> Self {
         Self(Digest::new())

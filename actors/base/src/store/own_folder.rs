@@ -37,7 +37,7 @@ impl OwnFolder {
     }
 
     /// Removes the folder with its content. Further calls have no effect.
-    pub(crate) fn remove(&self) {
+    pub fn remove(&self) {
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(path = %self.path.display(), %error, "a folder could not be removed");
@@ -54,7 +54,7 @@ impl Drop for OwnFolder {
 }
 
 /// Removes the folders of dead owners in `base`. Returns their number.
-pub(crate) fn reclaim_folders(base: &Path) -> usize {
+pub fn reclaim_folders(base: &Path) -> usize {
     owner_lock::reclaim(base, |name| {
         let path = base.join(name);
         let metadata = fs::symlink_metadata(&path)?;

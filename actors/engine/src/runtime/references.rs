@@ -1,7 +1,7 @@
 //! References to objects that cross the border of a process.
 //!
 //! An encoded value carries its references beside the bytes: [`OwnedRef`] on the side of the owner, [`BorrowedRef`] on the side of
-//! a borrower. The [`reference_counter`](crate::core_worker::reference_counter) decides how long their objects live. A
+//! a borrower. The core worker's reference counter decides how long their objects live. A
 //! [`BorrowedRef`] keeps its object alive.
 
 use std::{

@@ -31,7 +31,7 @@ mod merge;
 pub mod messages;
 mod port;
 #[cfg(any(test, feature = "rocksdb"))]
-#[cfg_attr(not(feature = "rocksdb"), allow(dead_code))]
+#[cfg_attr(not(feature = "rocksdb"), allow(dead_code, unreachable_pub))]
 mod recover;
 mod retention;
 #[cfg(test)]
@@ -48,7 +48,7 @@ use actinic_gcs::{
 
 pub use self::directory::hostname;
 #[cfg(feature = "rocksdb")]
-pub(crate) use self::recover::close_previous_run;
+pub use self::recover::close_previous_run;
 #[cfg(any(test, feature = "rocksdb"))]
 pub use self::recover::FolderError;
 pub use self::{

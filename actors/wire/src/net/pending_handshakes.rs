@@ -56,6 +56,12 @@ pub struct PendingHandshakes<C> {
     number: u64,
 }
 
+impl<C: Origin> Default for PendingHandshakes<C> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<C: Origin> PendingHandshakes<C> {
     pub fn new() -> Self {
         Self { callers: Rc::default(), number: 0 }

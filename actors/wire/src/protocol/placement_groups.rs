@@ -1,6 +1,6 @@
 //! Messages that place a group's bundles on several nodes by two-phase commit.
 //!
-//! The global scheduler of the node on which the group was created decides ([`placement_groups`](crate::node::placement_groups)).
+//! The global scheduler of the node on which the group was created decides (`placement_groups`).
 //! The local scheduler of each node reserves the resources.
 //!
 //! ```text

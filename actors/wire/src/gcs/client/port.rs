@@ -266,7 +266,7 @@ impl GcsPort {
     }
 
     #[cfg(feature = "rocksdb")]
-    pub(crate) fn is_client_thread(&self) -> bool {
+    pub fn is_client_thread(&self) -> bool {
         self.client_thread.get() == Some(&thread::current().id())
     }
 

@@ -159,7 +159,7 @@ impl<S: Store> PreviousRun<S> {
 ///
 /// # Errors
 /// [`FolderError`].
-pub(crate) fn close_previous_run<S: Store>(store: S, client: ClientId) -> Result<JobId, FolderError> {
+pub fn close_previous_run<S: Store>(store: S, client: ClientId) -> Result<JobId, FolderError> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
     let mut previous_run = PreviousRun { store: SingleReplica::open(store, client, ShardLimits::default())?, now };

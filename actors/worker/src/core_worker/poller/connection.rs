@@ -419,7 +419,7 @@ impl Incoming {
     }
 }
 
-/// Passes the frames of data that arrives in pieces to `keep`, as a connection reads them; for [`crate::fuzzing`].
+/// Passes the frames of data that arrives in pieces to `keep`, as a connection reads them; for `fuzzing`.
 pub fn read_pieces<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
     mut keep: impl FnMut(&[u8]),
