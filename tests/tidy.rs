@@ -190,6 +190,13 @@ fn unsafe_code_stays_in_the_allowed_files() {
 }
 
 #[test]
+fn the_engine_logs_under_its_exported_paths() {
+    let macros = ["error", "warn", "info", "debug", "trace"].map(|level| format!("tracing::{level}!"));
+    let found = faults(|file| file.path.starts_with("actors/"), |line| macros.iter().any(|name| line.contains(name)));
+    report("use `crate::log!`, so that the log filters of programs keep working", &found);
+}
+
+#[test]
 fn no_unwrap_outside_of_tests() {
     let found = faults(|file| !file.is_test(), |line| line.contains(concat!(".unw", "rap()")));
     report("return errors; explain infallible calls in `expect(\"invariant: …\")`", &found);

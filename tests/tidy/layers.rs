@@ -18,7 +18,19 @@ const ENGINE: [&[&str]; 13] = [
     &["error"],
     &["data"],
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent", "type_names"],
-    &["before_main", "format", "gpus", "reply", "sorted", "spawn", "sync", "text", "thread_safe", "ticks"],
+    &[
+        "before_main",
+        "format",
+        "gpus",
+        "log_target",
+        "reply",
+        "sorted",
+        "spawn",
+        "sync",
+        "text",
+        "thread_safe",
+        "ticks",
+    ],
 ];
 
 /// The same for `src`.

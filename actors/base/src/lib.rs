@@ -12,6 +12,7 @@ pub mod format;
 pub mod gpus;
 pub mod label_page;
 pub mod log_rate;
+pub mod log_target;
 pub mod options;
 pub mod panics;
 pub mod placement;

@@ -106,7 +106,7 @@ pub fn contain(what: &'static str, f: impl FnOnce()) {
 
 #[cold]
 fn log(what: &str, Panic { message, location }: Panic) {
-    tracing::error!(%message, %location, "{what} panicked; the runtime continues");
+    crate::log!(error, %message, %location, "{what} panicked; the runtime continues");
 }
 
 /// Drops a value of a user's type. A panic in its `Drop` is logged.

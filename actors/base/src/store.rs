@@ -244,7 +244,7 @@ impl ObjectStore {
                 true
             }
             Err(error) => {
-                tracing::debug!(%error, "no memory to touch in advance");
+                crate::log!(debug, %error, "no memory to touch in advance");
                 false
             }
         }
@@ -280,7 +280,7 @@ impl ObjectStore {
         let now = Instant::now();
         *self.spill_failed.lock() = Some(now);
         if self.spill_pace.on_event(now).is_some() {
-            tracing::warn!(%error, "objects over the high-water mark could not be spilled; they stay in memory");
+            crate::log!(warn, %error, "objects over the high-water mark could not be spilled; they stay in memory");
         }
     }
 

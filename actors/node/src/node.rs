@@ -448,23 +448,23 @@ async fn serve(
     let reported = ready(&shared.card);
     let mut has_time = true;
     tokio::select! {
-        () = std::future::ready(()), if reported.is_err() => tracing::info!("the node ends: its start was interrupted"),
+        () = std::future::ready(()), if reported.is_err() => crate::log!(info, "the node ends: its start was interrupted"),
         () = shared.lifecycle.stopped() => {
             if shared.lifecycle.fenced().is_none() {
-                tracing::info!("the node ends as requested");
+                crate::log!(info, "the node ends as requested");
             }
         }
         _ = asked.recv() => {
-            tracing::info!("the node ends: received SIGTERM");
+            crate::log!(info, "the node ends: received SIGTERM");
             tokio::select! {
                 () = drainer::drain_for_grace(&shared) => {}
                 _ = asked.recv() => {}
                 _ = interrupted.recv() => {}
             }
         }
-        _ = interrupted.recv() => tracing::info!("the node ends: received SIGINT"),
+        _ = interrupted.recv() => crate::log!(info, "the node ends: received SIGINT"),
         () = input_closed(input) => {
-            tracing::info!("the node ends: its standard input was closed");
+            crate::log!(info, "the node ends: its standard input was closed");
             has_time = false;
         }
     }

@@ -495,11 +495,11 @@ impl CoreWorker {
         // After `kill -9` of a node, the processes that outlive it free its shared memory.
         crate::store::reclaim();
         if !self.link.is_driver {
-            tracing::info!(reason, "the node has ended; this worker exits");
+            crate::log!(info, reason, "the node has ended; this worker exits");
             worker_process::end_own_group();
             std::process::exit(0);
         }
-        tracing::error!(reason, "the node has ended");
+        crate::log!(error, reason, "the node has ended");
         self.link.loss.send_replace(Some(reason.to_owned()));
         self.fail_waits();
         if let Some(node) = self.link.engine() {

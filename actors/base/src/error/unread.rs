@@ -42,8 +42,8 @@ impl Drop for Failure {
     fn drop(&mut self) {
         let Some(omitted) = self.is_unread.get_mut().then(|| LINES.on_event(Instant::now())).flatten() else { return };
         let error = shortened(&self.kind.to_string(), REASON_BYTES_MAX);
-        if tracing::enabled!(tracing::Level::ERROR) {
-            return tracing::error!(error, omitted, "unread error");
+        if tracing::enabled!(target: crate::log_target!(), tracing::Level::ERROR) {
+            return crate::log!(error, error, omitted, "unread error");
         }
         let more = if omitted > 0 { format!(" ({omitted} earlier ones are not shown)") } else { String::new() };
         let _ = writeln!(std::io::stderr(), "actinic: unread error{more}: {error}");

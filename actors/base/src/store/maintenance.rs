@@ -64,7 +64,7 @@ fn start_thread(store: StoreSource) -> Option<mpsc::Sender<Recipient<StepDone>>>
         }
     });
     if let Err(error) = started {
-        tracing::warn!(%error, "cannot start the thread for the object store's background work; the store works without it, but slower");
+        crate::log!(warn, %error, "cannot start the thread for the object store's background work; the store works without it, but slower");
         return None;
     }
     Some(steps)

@@ -40,7 +40,7 @@ impl OwnFolder {
     pub fn remove(&self) {
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %self.path.display(), %error, "a folder could not be removed");
+                crate::log!(warn, path = %self.path.display(), %error, "a folder could not be removed");
             }
             _ => self.lease.release(),
         }

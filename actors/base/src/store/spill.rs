@@ -117,7 +117,7 @@ impl SpillFolder {
         let path = self.path_of(file);
         // A closed store has removed its folder.
         if let Some(error) = fs::remove_file(&path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            tracing::warn!(path = %path.display(), %error, "a spilled object could not be deleted");
+            crate::log!(warn, path = %path.display(), %error, "a spilled object could not be deleted");
         }
     }
 

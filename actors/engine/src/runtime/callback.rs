@@ -44,7 +44,7 @@ impl Turn for Callback {
     fn run(self: Arc<Self>, node: &Arc<Engine>) {
         let body = self.body.lock().take();
         if let Some(Err(panic)) = body.map(|body| panics::catch(|| body(node))) {
-            tracing::error!(callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
+            crate::log!(error, callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
         }
     }
 }

@@ -330,7 +330,7 @@ impl Observer {
         self.flush();
         let Ok(rows) = GcsRows::read(&engine.gcs, true) else { return };
         if let Some(Err(error)) = self.flushed.lock().archive.as_ref().map(|archive| archive.save(&rows)) {
-            tracing::warn!(%error, "cannot write the history");
+            crate::log!(warn, %error, "cannot write the history");
         }
     }
 
@@ -409,7 +409,7 @@ impl Flushed {
             return cluster.send_batch(&batch);
         }
         if let Some(Err(error)) = self.archive.as_mut().map(|archive| archive.append(&batch, &self.history)) {
-            tracing::warn!(%error, "cannot write the history; it is kept in memory from now on");
+            crate::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
             self.archive = None;
         }
         self.history.add(batch);

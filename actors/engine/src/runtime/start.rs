@@ -362,7 +362,7 @@ fn run_system(node: &Arc<Engine>, setup: Control, ready: &ReplySender<Started>) 
         let _ = ready.send(Started { system: System::current(), user_actors, control });
     });
     if let Err(error) = system.run() {
-        tracing::error!(%error, "the Actix system ended with an error");
+        crate::log!(error, %error, "the Actix system ended with an error");
     }
 }
 

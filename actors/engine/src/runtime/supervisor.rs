@@ -327,7 +327,7 @@ impl NodeSupervisor {
                 Err(SupervisionError::DeadActor(dead)) => {
                     self.core.link_to_dead(if dead == one { other } else { one }, dead, effects);
                 }
-                Err(error) => tracing::warn!(%error, "actors cannot be linked"),
+                Err(error) => crate::log!(warn, %error, "actors cannot be linked"),
             },
             SupervisorEvent::Link(one, other, false) => {
                 self.core.unlink(one, other);
@@ -358,7 +358,7 @@ impl NodeSupervisor {
             let _ = self.core.remove(actor);
         }
         if let Err(error) = self.core.add_child(actor, supervisor, spec) {
-            tracing::error!(%error, "an actor cannot be supervised with these options and ends");
+            crate::log!(error, %error, "an actor cannot be supervised with these options and ends");
             // It ends below the root, so that watchers get the cause.
             let _ = self.core.add_child(actor, None, Arc::default());
             self.on_event(SupervisorEvent::CannotStart(actor, error.to_string()));
@@ -370,7 +370,7 @@ impl NodeSupervisor {
         match self.core.add_child(proxy, supervisor, spec) {
             Ok(()) => drop(self.proxies.insert(proxy)),
             Err(error) => {
-                tracing::error!(%error, "an actor cannot be supervised with these options and ends");
+                crate::log!(error, %error, "an actor cannot be supervised with these options and ends");
                 let reason = error.to_string();
                 self.command(proxy, SupervisorCommand::End { exit: Exit::Failed(reason.clone()), reason });
             }
@@ -379,7 +379,7 @@ impl NodeSupervisor {
 
     fn stop(&mut self, supervisor: SupervisorId) -> Vec<ActorId> {
         if let Err(error) = self.core.stop_supervisor(supervisor, &mut self.effects) {
-            tracing::warn!(%error, "a supervisor cannot be stopped");
+            crate::log!(warn, %error, "a supervisor cannot be stopped");
         }
         let stopped = |effect: &Effect| match *effect {
             Effect::Stop { actor } if self.proxies.contains(&actor) => Some(proxy_of(actor)),
@@ -504,11 +504,11 @@ impl NodeSupervisor {
                 });
             }
             Effect::Escalated { supervisor, parent } => {
-                tracing::warn!(%supervisor, %parent, "a supervisor has exceeded its restart limit and fails its parent");
+                crate::log!(warn, %supervisor, %parent, "a supervisor has exceeded its restart limit and fails its parent");
                 self.tell_of_failure(supervisor, SupervisorFailure::Escalated);
             }
             Effect::SupervisorFailed { supervisor } => {
-                tracing::error!(%supervisor, "a supervisor has exceeded its restart limit and ends with all its actors");
+                crate::log!(error, %supervisor, "a supervisor has exceeded its restart limit and ends with all its actors");
                 self.tell_of_failure(supervisor, SupervisorFailure::Ended);
             }
             Effect::SupervisorGone { supervisor } => {

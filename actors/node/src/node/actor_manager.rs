@@ -105,7 +105,7 @@ impl ActorManager {
             NodeToWorker::Infeasible { class, reason } => self.core.on_infeasible(class, &reason, effects),
             NodeToWorker::Unschedulable { class, reason } => self.core.on_unschedulable(class, reason, effects),
             NodeToWorker::Output(output) => {
-                tracing::info!(worker = %output.worker, name = output.name, text = output.text, "output of a detached actor's worker");
+                crate::log!(info, worker = %output.worker, name = output.name, text = output.text, "output of a detached actor's worker");
             }
             NodeToWorker::Recall(lease) => self.core.on_recalled(lease, effects),
             NodeToWorker::Vacate(lease) => self.core.on_vacate(self.shared.now(), lease, effects),

@@ -128,7 +128,7 @@ pub(super) fn advertised(settings: &NodeSettings, bound: SocketAddr) -> Result<S
     let own = joined.chain(ELSEWHERE).filter(is_heard).find_map(own_address_towards).filter(|ip| !is_loopback(*ip));
     let address = own.map(|ip| SocketAddr::new(ip, bound.port()).to_string());
     let address = address.ok_or(NodeError::Unspecified { listen: settings.listen })?;
-    tracing::info!(%bound, address, "advertising this address; `--advertise` sets another one");
+    crate::log!(info, %bound, address, "advertising this address; `--advertise` sets another one");
     Ok(address)
 }
 

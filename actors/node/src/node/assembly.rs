@@ -116,7 +116,7 @@ impl Assembly {
                 return Err(obstacle);
             }
             if why != reported && may_pass(&obstacle) {
-                tracing::info!("waiting up to {} s for the cluster (--join-wait): {why}", self.wait.as_secs());
+                crate::log!(info, "waiting up to {} s for the cluster (--join-wait): {why}", self.wait.as_secs());
             }
             reported = why;
             std::thread::sleep(AGAIN);

@@ -203,10 +203,10 @@ impl NodeShared {
             shards.for_each(|(shard, addresses)| server.set_known(shard, addresses));
         }
         if let Some(Err(error)) = self.replicas.kept().map(|kept| kept.save_replicas(self.gcs_addresses().concat())) {
-            tracing::warn!(%error, "cannot save the addresses of the replicas; a restart may need `--join`");
+            crate::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
         }
         if let Err(error) = self.folder.publish(|| self.card_now()) {
-            tracing::warn!(%error, "cannot update the node descriptor in the run directory");
+            crate::log!(warn, %error, "cannot update the node descriptor in the run directory");
         }
     }
 

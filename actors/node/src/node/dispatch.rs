@@ -140,7 +140,7 @@ impl FrameHandler for WorkerHandler {
     }
 
     fn closed(&mut self, reason: &str) {
-        tracing::debug!(process = %self.process, reason, "the connection to a process has closed");
+        crate::log!(debug, process = %self.process, reason, "the connection to a process has closed");
         // After all messages of the process.
         self.shared.objects(ObjectEvent::ProcessDied(self.process));
         if self.process != self.code.driver {
@@ -242,9 +242,9 @@ impl FrameHandler for RemoteNodeHandler {
         let node = self.spec.id;
         let reason = self.shared.sessions.on_ended(node).unwrap_or_else(|| reason.to_owned());
         if reason == sessions::LEFT {
-            tracing::info!(%node, reason, "the session with a node has ended");
+            crate::log!(info, %node, reason, "the session with a node has ended");
         } else {
-            tracing::warn!(%node, reason, "the session with a node has ended");
+            crate::log!(warn, %node, reason, "the session with a node has ended");
         }
         self.shared.router.remove_node(node);
         self.shared.cluster.on_closed(node);

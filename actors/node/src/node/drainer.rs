@@ -56,13 +56,13 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     if grace.is_zero() {
         return;
     }
-    tracing::info!("draining for up to {} s (--grace); another signal ends the node at once", grace.as_secs());
+    crate::log!(info, "draining for up to {} s (--grace); another signal ends the node at once", grace.as_secs());
     shared.lifecycle.is_terminating.store(true, Ordering::Release);
     shared.to_drainer(shared.spec.id, DrainMessage::Request(true));
     if tokio::time::timeout(grace, shared.lifecycle.stopped()).await.is_err() {
         let own = shared.addresses.status().await.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
         let left = own.and_then(|node| node.load.draining).unwrap_or_default().join("; ");
-        tracing::warn!(left, "the grace time is over before the drain is complete");
+        crate::log!(warn, left, "the grace time is over before the drain is complete");
     }
 }
 
@@ -123,7 +123,7 @@ impl Drainer {
                     shared.global(GlobalSchedulerEvent::Draining(node, is_draining));
                     shared.actors(ActorManagerEvent::Draining(node, is_draining));
                     if node == shared.spec.id {
-                        tracing::info!(is_draining, "the drain of this node begins or is cancelled");
+                        crate::log!(info, is_draining, "the drain of this node begins or is cancelled");
                         shared.pool(WorkerPoolEvent::Draining(is_draining));
                         shared.submissions.wake();
                     }
@@ -139,7 +139,7 @@ impl Drainer {
                 DrainEffect::Confirm(node) => shared.lifecycle.drains.lock().on_completed(node),
                 DrainEffect::End => {
                     shared.lifecycle.drains.lock().on_completed(shared.spec.id);
-                    tracing::info!("the node is drained");
+                    crate::log!(info, "the node is drained");
                     shared.lifecycle.stop();
                 }
             }

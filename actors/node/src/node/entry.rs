@@ -134,7 +134,7 @@ fn choose_way(
     }
     let Some(nodes) = &settings.join else { return Ok(()) };
     if options.may_found && nodes.split(',').map(str::trim).all(is_vacant) {
-        tracing::info!(nodes, "founding a new cluster, since no node runs at these addresses");
+        crate::log!(info, nodes, "founding a new cluster, since no node runs at these addresses");
         settings.join = None;
     } else if let Some(kept) = kept.filter(|kept| kept.is_restored()) {
         return Err(kept.unusable(
@@ -179,7 +179,7 @@ fn local_address(bound: SocketAddr) -> SocketAddr {
 
 /// Connects a restarted node to the control store, which needs the return of other nodes, too.
 fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NodeError> {
-    tracing::info!(replicas = shards.concat().join(","), "restarting; waiting for a majority of the control store");
+    crate::log!(info, replicas = shards.concat().join(","), "restarting; waiting for a majority of the control store");
     find_leader(membership, shards, within).map_err(|error| match error {
         error if is_of_another_process(&error) || matches!(error, NetError::NoLeader { .. }) => {
             NodeError::NoMajority { source: error }

@@ -54,7 +54,7 @@ impl ExecutableCache {
             .and_then(|()| fs::hard_link(copy, self.folder.join(exe.to_string())));
         match linked {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                tracing::warn!(%error, "cannot use {VARIABLE}; it must be on the file system of the node's folders");
+                crate::log!(warn, %error, "cannot use {VARIABLE}; it must be on the file system of the node's folders");
             }
             _ => drop(symlink(exe.to_string(), self.entry_of(original))),
         }

@@ -174,7 +174,7 @@ impl ExecutableStore {
         while unused.len() > UNUSED_MAX {
             let Some(oldest) = unused.pop_front() else { return };
             if let Err(error) = fs::remove_file(self.path(oldest)).and(restart::remove(&self.folder_of(oldest))) {
-                tracing::debug!(%error, exe = %oldest, "cannot delete an unused executable");
+                crate::log!(debug, %error, exe = %oldest, "cannot delete an unused executable");
             }
         }
     }

@@ -220,9 +220,9 @@ impl LocalReplicas {
             return;
         }
         match server.open(self.home.shard_spec(shard)) {
-            Ok(()) => tracing::info!(shard, "started a replica of the control store"),
+            Ok(()) => crate::log!(info, shard, "started a replica of the control store"),
             Err(error) if self.failures.on_event(Instant::now()).is_some() => {
-                tracing::error!(shard, error = sentence(&error), "cannot start a replica of the control store");
+                crate::log!(error, shard, error = sentence(&error), "cannot start a replica of the control store");
             }
             Err(_) => {}
         }
@@ -251,7 +251,7 @@ pub(super) async fn hand_over(shared: &NodeShared) {
     let began = Instant::now();
     while !shared.sessions.connected().is_empty() && is_only_voter() {
         if began.elapsed() > HAND_OVER_MAX {
-            return tracing::error!("the control store ends with this node: no other node has copied it in time");
+            return crate::log!(error, "the control store ends with this node: no other node has copied it in time");
         }
         actix_rt::time::sleep(LOOK / 10).await;
     }
@@ -297,7 +297,8 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     let Some(status) = status.filter(|status| status.leads) else { return group.core.on_lost() };
     group.learning_since = status.learners.first().map(|_| group.learning_since.unwrap_or_else(Instant::now));
     if group.learning_since.take_if(|since| since.elapsed() > SLOW_LEARNER).is_some() {
-        tracing::warn!(
+        crate::log!(
+            warn,
             shard,
             term = status.term,
             "a new replica of the control store has not caught up; if the term keeps rising, raise `--election-timeout`"
@@ -320,9 +321,9 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
             }
             MembershipStep::Hold(node) => shared.router.to_node(node, &NodeToNode::HostReplica { shard }),
             MembershipStep::Change(change) => {
-                tracing::info!(shard, ?change, "changing the members of a shard's group");
+                crate::log!(info, shard, ?change, "changing the members of a shard's group");
                 if let Err(error) = server.change_members(shard, change) {
-                    tracing::warn!(shard, error, "cannot change the members of a shard's group");
+                    crate::log!(warn, shard, error, "cannot change the members of a shard's group");
                 }
             }
         }
@@ -369,7 +370,7 @@ fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) {
         Ok(row.write(&shared.gcs)?)
     });
     if let Err(error) = done {
-        tracing::warn!(%error, "cannot write the voters to the control store");
+        crate::log!(warn, %error, "cannot write the voters to the control store");
     }
 }
 

@@ -52,7 +52,8 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                     let hello = greet(stream, shared.clone());
                     if pending_handshakes.admit((), hello).is_some() {
                         if let Some(others) = pace.on_event(Instant::now()) {
-                            tracing::warn!(
+                            crate::log!(
+                                warn,
                                 others,
                                 "closed a connection that sent no first message, to accept another one"
                             );
@@ -61,7 +62,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                 }
                 Err(error) => {
                     if pace.on_event(Instant::now()).is_some() {
-                        tracing::error!(%error, "cannot accept connections on the node's socket");
+                        crate::log!(error, %error, "cannot accept connections on the node's socket");
                     }
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                 }
@@ -131,7 +132,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
             Connection::start_on(unix_halves(stream), sender, handler);
         }
         Err(why) => {
-            tracing::warn!(why, "refused the connection of a process");
+            crate::log!(warn, why, "refused the connection of a process");
             reply(stream, NodeToWorker::Refused(why));
         }
     }

@@ -212,7 +212,7 @@ impl LocalScheduler {
             return;
         };
         if let Err(error) = cgroups.limit(worker.worker, demand) {
-            tracing::warn!(%error, %worker, "cannot set the limits of a worker's cgroup");
+            crate::log!(warn, %error, %worker, "cannot set the limits of a worker's cgroup");
         }
     }
 

@@ -162,7 +162,7 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     let (wake, woken) = mpsc::channel();
     let (mut node_list, news) = (NodeList::default(), ClusterUpdate::of(&shared, &wake));
     if let Err(error) = learn(&shared, &mut node_list, &news) {
-        tracing::warn!(%error, "cannot list the nodes of the cluster");
+        crate::log!(warn, %error, "cannot list the nodes of the cluster");
     }
     let mut unconnected = Unconnected::default();
     look(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
@@ -214,7 +214,7 @@ impl ClusterUpdate {
                 }
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "invalid change in the table of nodes"),
+            Err(error) => crate::log!(warn, %error, "invalid change in the table of nodes"),
         });
         let received = news.clone();
         shared.gcs.subscribe(GcsMembers::changes(), move |_| received.row.store(true, Ordering::Release));
@@ -278,7 +278,7 @@ fn keep(
                 Err(GcsError::Refused(TableError::NodeDead(_))) => {
                     return shared.lifecycle.fence(Fenced::DeclaredDead);
                 }
-                Err(error) => tracing::warn!(%error, "cannot renew the node's lease in the control store"),
+                Err(error) => crate::log!(warn, %error, "cannot renew the node's lease in the control store"),
                 Ok(_) => {
                     renewed_at = renewed;
                     shared.lifecycle.on_renewed(sent);
@@ -297,7 +297,7 @@ fn keep(
                     shared.pool(WorkerPoolEvent::Alive(cluster_view.nodes.iter().map(|info| info.spec.id).collect()));
                 }
             }
-            Err(error) => tracing::warn!(%error, "cannot list the nodes of the cluster"),
+            Err(error) => crate::log!(warn, %error, "cannot list the nodes of the cluster"),
         }
     }
 }
@@ -344,7 +344,7 @@ fn declare_ended(shared: &NodeShared, silent: Vec<&NodeInfo>, checked: &mut Opti
         let node = info.spec.id;
         *checked = Some(node);
         if fence::has_ended_now(&info.spec.address) {
-            tracing::warn!(%node, "declaring a node dead: its process has ended");
+            crate::log!(warn, %node, "declaring a node dead: its process has ended");
             let lost = NodeWrite::MarkDead { node, cause: NodeDeath::ConnectionLost, lease_until: None };
             let _ = shared.gcs.write(lost);
         }

@@ -38,7 +38,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
             .map(|(worker, pid)| Candidate { worker, bytes: resident(pid), serves: serving.remove(&worker) })
             .collect();
         if let Some((worker, reason)) = core.on_memory_shortage(shared.now(), memory, candidates) {
-            tracing::warn!(worker = worker.0, reason, "killing a worker to free memory");
+            crate::log!(warn, worker = worker.0, reason, "killing a worker to free memory");
             shared.pool(WorkerPoolEvent::Kill(worker, reason));
         }
     }

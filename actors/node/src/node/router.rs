@@ -208,8 +208,8 @@ impl Router {
             NodeToWorker::Relay { from, body, is_refusable: true } => {
                 self.to_process(from, NodeToWorker::NotRelayed { to, body });
             }
-            NodeToWorker::Output(_) => tracing::debug!(%to, %error, "dropped output of a worker"),
-            _ => tracing::warn!(%to, %error, "cannot send a message"),
+            NodeToWorker::Output(_) => crate::log!(debug, %to, %error, "dropped output of a worker"),
+            _ => crate::log!(warn, %to, %error, "cannot send a message"),
         }
     }
 
@@ -224,7 +224,7 @@ impl Router {
                 let from = Err("its owner has ended".to_owned());
                 self.to_node(*reader, &NodeToNode::Object(ObjectMessage::Source { stored: *stored, from }));
             }
-            _ => tracing::debug!(%to, "dropped a message for a process that has ended"),
+            _ => crate::log!(debug, %to, "dropped a message for a process that has ended"),
         }
     }
 
@@ -232,8 +232,8 @@ impl Router {
     pub fn to_node(&self, to: NodeId, frame: &NodeToNode) {
         match self.sender_to(to, frame.is_broadcast()).map(|sender| sender.send(frame)) {
             Some(Ok(())) => {}
-            Some(Err(error)) => tracing::warn!(%to, %error, "cannot send a message"),
-            None => tracing::debug!(%to, "dropped a message for a node that is not connected"),
+            Some(Err(error)) => crate::log!(warn, %to, %error, "cannot send a message"),
+            None => crate::log!(debug, %to, "dropped a message for a node that is not connected"),
         }
     }
 

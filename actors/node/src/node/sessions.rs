@@ -158,7 +158,7 @@ pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
     let number = table.lock().core.number(node);
     match connect(&shared, &other, number).await {
         Ok(stream) => on_connection(&shared, other, number, stream),
-        Err(error) => tracing::debug!(%error, "cannot connect to a node"),
+        Err(error) => crate::log!(debug, %error, "cannot connect to a node"),
     }
     table.lock().connecting.remove(&node);
 }
@@ -370,7 +370,7 @@ impl NodeSession {
                 if shared.spec.id < other.id || (began.elapsed() > BOTH_CONNECT_AFTER && may_sleep(shared, other)) {
                     match connect(shared, other, *number).await {
                         Ok(stream) => return SessionStep::Use(stream),
-                        Err(error) => tracing::debug!(%error, "cannot resume the session with a node"),
+                        Err(error) => crate::log!(debug, %error, "cannot resume the session with a node"),
                     }
                 }
             }
@@ -399,7 +399,7 @@ impl NodeSession {
             () = expiry => SessionStep::End(format!("it was unreachable for {limit:?}: {reason}")),
         };
         if matches!(step, SessionStep::Use(_)) {
-            tracing::info!(node = %other.id, reason, "resumed the session with a node");
+            crate::log!(info, node = %other.id, reason, "resumed the session with a node");
         }
         step
     }

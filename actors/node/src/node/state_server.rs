@@ -285,7 +285,7 @@ impl ServerState {
     fn add(&self, batch: Batch) {
         let (mut history, mut archive) = (self.history.borrow_mut(), self.archive.borrow_mut());
         if let Some(Err(error)) = archive.as_mut().map(|archive| archive.append(&batch, &history)) {
-            tracing::warn!(%error, "cannot write the history; it is kept in memory from now on");
+            crate::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
             *archive = None;
         }
         history.add(batch);
@@ -337,7 +337,7 @@ impl ServerState {
             job.state = JobState::Finished { at, outcome: JobOutcome::DriverLost };
         }
         if let Some(Err(error)) = self.archive.borrow().as_ref().map(|archive| archive.save(&rows)) {
-            tracing::warn!(%error, "cannot write the history");
+            crate::log!(warn, %error, "cannot write the history");
         }
     }
 

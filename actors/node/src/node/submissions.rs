@@ -272,7 +272,7 @@ impl Handler<RunnerEvent> for SubmissionRunner {
         }
         shared.submissions.missed.store(shared.gcs.missed(), SeqCst);
         if let Err(error) = self.pass() {
-            tracing::warn!(%error, "cannot read or change the submissions");
+            crate::log!(warn, %error, "cannot read or change the submissions");
             shared.submissions.missed.store(u64::MAX, SeqCst);
         }
     }

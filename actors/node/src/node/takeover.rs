@@ -156,7 +156,7 @@ fn run_pass(shared: &NodeShared, pass: &Pass) -> PassAnswers {
     let mut answers = PassAnswers::default();
     match request_all(shared, pass, &mut answers) {
         Ok(()) | Err(GcsError::Closed) => {}
-        Err(error) => tracing::warn!(%error, "cannot check the detached actors; trying again"),
+        Err(error) => crate::log!(warn, %error, "cannot check the detached actors; trying again"),
     }
     answers
 }
@@ -197,7 +197,7 @@ fn take_over(shared: &NodeShared, actor: ActorId, from: NodeId) -> Result<(), Gc
     let Some(info) = shared.gcs.actor(actor)?.filter(|info| info.state != ActorState::Dead) else { return Ok(()) };
     match root.and_then(|root| LoadedActor::new(decode(&root).ok()?, &parts)) {
         Some(loaded) => {
-            tracing::info!(%actor, class = &*info.spec.class_name, %from, "took over a detached actor");
+            crate::log!(info, %actor, class = &*info.spec.class_name, %from, "took over a detached actor");
             shared.actors(ActorManagerEvent::TakenOver(Box::new((info, loaded))));
         }
         None => bury_damaged(shared, &info),
@@ -207,7 +207,7 @@ fn take_over(shared: &NodeShared, actor: ActorId, from: NodeId) -> Result<(), Gc
 
 fn bury_damaged(shared: &NodeShared, info: &ActorInfo) {
     let message = "its record in the control store cannot be decoded; create the actor again".to_owned();
-    tracing::error!(actor = %info.spec.id, "a detached actor ends: {message}");
+    crate::log!(error, actor = %info.spec.id, "a detached actor ends: {message}");
     let step = ActorStep::Dead(ActorDeath::CreationFailed { message });
     shared.gcs.record(ActorWrite::Step { actor: info.spec.id, incarnation: info.incarnation, step });
 }

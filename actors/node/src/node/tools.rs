@@ -125,9 +125,9 @@ fn in_thread<S: Read + Write>(shared: Arc<NodeShared>, open: impl FnOnce() -> io
         let reply = answer(&shared, request, &mut stream)?;
         send(&mut stream, &reply)
     };
-    let logged = move || serve().inspect_err(|error| tracing::debug!(%error, "the connection to a tool has failed"));
+    let logged = move || serve().inspect_err(|error| crate::log!(debug, %error, "the connection to a tool has failed"));
     if let Err(error) = std::thread::Builder::new().name("actinic-tool".to_owned()).spawn(logged) {
-        tracing::warn!(%error, "cannot answer a tool");
+        crate::log!(warn, %error, "cannot answer a tool");
     }
 }
 

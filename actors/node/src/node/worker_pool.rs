@@ -166,7 +166,7 @@ impl WorkerPool {
                 }
                 WorkerPoolEffect::DropPieces(exe) => drop(self.arriving.remove(&exe)),
                 WorkerPoolEffect::CannotRunJob(job, why) => {
-                    tracing::warn!(%job, why, "workers of a job fail to start; other nodes run its tasks for a while");
+                    crate::log!(warn, %job, why, "workers of a job fail to start; other nodes run its tasks for a while");
                     self.shared.local(LocalSchedulerEvent::CannotRunJob(job, Some(why)));
                 }
                 WorkerPoolEffect::Fit(job) => self.shared.local(LocalSchedulerEvent::CannotRunJob(job, None)),
@@ -219,7 +219,7 @@ impl WorkerPool {
                 if let Some(Err(error)) =
                     self.shared.processes.cgroups.as_ref().map(|cgroups| cgroups.adopt(worker, pid))
                 {
-                    tracing::warn!(%error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
+                    crate::log!(warn, %error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
                 }
                 self.pipes.insert(worker, Pipes { driver, pipes });
                 let (node, job) = (self.shared.clone(), code.job);

@@ -157,7 +157,7 @@ impl ShardLink {
     }
 
     fn notify(&self, what: LeaderUpdate) {
-        tracing::debug!(shard = self.setup.shard, ?what, "search for the leader of a shard");
+        crate::log!(debug, shard = self.setup.shard, ?what, "search for the leader of a shard");
         if let Some(news) = &self.setup.news {
             // The channel is closed once the client is connected.
             let _ = news.send(LinkUpdate { shard: self.setup.shard, what });
@@ -197,7 +197,7 @@ impl ShardLink {
             }
         };
         let connection = connection.into_actor(self).map(move |error, this, ctx| {
-            tracing::debug!(shard = this.setup.shard, %error, "a connection to a shard has ended; the search continues");
+            crate::log!(debug, shard = this.setup.shard, %error, "a connection to a shard has ended; the search continues");
             this.failure = Some(error);
             this.lines.remove(&attempt);
             let now = this.now();

@@ -220,7 +220,7 @@ impl GcsServer {
             leaders.into_iter().all(|handed_over| handed_over)
         });
         if handed_over != Some(true) {
-            tracing::warn!("the control store ends while it leads: the transfer of the leadership took too long");
+            crate::log!(warn, "the control store ends while it leads: the transfer of the leadership took too long");
         }
     }
 
@@ -242,7 +242,7 @@ impl Drop for GcsServer {
     fn drop(&mut self) {
         self.system.stop();
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread of a control store server panicked");
+            crate::log!(error, "the thread of a control store server panicked");
         }
     }
 }

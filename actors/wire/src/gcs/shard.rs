@@ -182,14 +182,15 @@ impl GcsShard {
     /// The disk has failed. Another replica takes over at once, if there is one. This one is opened again later.
     fn step_aside(&mut self, failure: &ReplicaFailed, ctx: &mut Context<Self>) {
         if matches!(failure, ReplicaFailed::Contradicted(_)) {
-            tracing::error!(shard = self.setup.index, error = %failure, "a replica of the control store ends");
+            crate::log!(error, shard = self.setup.index, error = %failure, "a replica of the control store ends");
             self.core = None;
             return ctx.stop();
         }
         let failure = error::describe(failure);
         // Repeated attempts may fail in the same way for a long time.
         if self.failure.as_ref() != Some(&failure) {
-            tracing::error!(
+            crate::log!(
+                error,
                 shard = self.setup.index,
                 error = failure,
                 "a replica of the control store has failed; it will be opened again"
@@ -279,7 +280,7 @@ impl GcsShard {
         }
         for done in report.done {
             if self.failure.is_some() && matches!(done, DiskDone::Persisted(_)) {
-                tracing::info!(shard = self.setup.index, "a replica of the control store works again");
+                crate::log!(info, shard = self.setup.index, "a replica of the control store works again");
                 self.failure = None;
             }
             let Some(core) = &mut self.core else { return false };
@@ -333,7 +334,7 @@ impl GcsShard {
                 out.entry(client).or_default().push(frame);
             }
             ReplicaEffect::Leader { leader, led, leads } => {
-                tracing::debug!(shard = self.setup.index, ?leader, leads, "the control store's leader has changed");
+                crate::log!(debug, shard = self.setup.index, ?leader, leads, "the control store's leader has changed");
                 if led {
                     self.admin.drain(..).for_each(|answer| drop(answer.send(Err(AdminError::Unknown))));
                     let frame = self.not_leader();
@@ -351,11 +352,11 @@ impl GcsShard {
             }
             ReplicaEffect::Timer { number, after_ms } => self.set_timer(number, Duration::from_millis(after_ms), ctx),
             ReplicaEffect::Removed => {
-                tracing::info!(shard = self.setup.index, "this replica was removed from its group");
+                crate::log!(info, shard = self.setup.index, "this replica was removed from its group");
                 self.send_all(&AnswerFrame::NotLeader { leader: None });
                 ctx.stop();
             }
-            other => tracing::error!(effect = ?other, "unknown effect of a replica"),
+            other => crate::log!(error, effect = ?other, "unknown effect of a replica"),
         }
     }
 
@@ -398,7 +399,7 @@ pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(Cli
         Effect::Notify { client, subscription, change, .. } => (client, AnswerFrame::Change { subscription, change }),
         Effect::LeaseExpired { node, lease_until } => (*judge?, AnswerFrame::LeaseExpired { node, lease_until }),
         other => {
-            tracing::error!(effect = ?other, "unknown effect of a shard");
+            crate::log!(error, effect = ?other, "unknown effect of a shard");
             return None;
         }
     })

@@ -48,7 +48,7 @@ impl RejectionLog {
         last.push_back(RejectedCaller { caller, why: why.to_owned() });
         drop(last);
         if let Some(others) = self.pace.on_event(Instant::now()) {
-            tracing::warn!(%caller, why, others_before = others, "connection refused");
+            crate::log!(warn, %caller, why, others_before = others, "connection refused");
         }
     }
 

@@ -441,7 +441,7 @@ impl RemoteActor {
         };
         let Some(node) = client.link.engine() else { return };
         if let Err(error) = blocking::briefly_blocked(&node, || client.free_name(&node.gcs, self.id())) {
-            tracing::info!(actor = self.wire.label, %error, "the name of a killed actor is not free yet");
+            crate::log!(info, actor = self.wire.label, %error, "the name of a killed actor is not free yet");
         }
     }
 

@@ -506,7 +506,7 @@ impl ActorClient {
     }
 
     pub(super) fn on_actor_unschedulable(&self, actor: actinic_gcs::ActorId, reason: String) {
-        tracing::warn!("{reason}");
+        crate::log!(warn, "{reason}");
         self.link.log_output.say(format!("(actinic) {reason}\n"));
         if let Some(actor) = self.find(actor) {
             actor.on_unschedulable(reason);

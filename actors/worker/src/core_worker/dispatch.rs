@@ -55,7 +55,7 @@ impl CoreWorker {
         match UnixListener::bind(&self.link.hello.listen) {
             Ok(listener) => drop(spawn::local(listen(self.clone(), listener))),
             // Other processes then send through the node.
-            Err(error) => tracing::warn!(%error, "cannot open the socket for other processes"),
+            Err(error) => crate::log!(warn, %error, "cannot open the socket for other processes"),
         }
         self.peers.open_listener();
         node.observer.start_timer();
@@ -66,7 +66,7 @@ impl CoreWorker {
     pub(super) fn on_message(self: &Arc<Self>, from: ProcessId, frame: WorkerToWorker) {
         if let Err(panic) = panics::catch(|| self.dispatch(from, frame)) {
             let (at, message) = (panic.location, panic.message);
-            tracing::error!(%at, message, "a value that came with a task or result panicked in its destructor");
+            crate::log!(error, %at, message, "a value that came with a task or result panicked in its destructor");
         }
     }
 
@@ -111,7 +111,7 @@ impl CoreWorker {
             WorkerToWorker::Fetch(object) => self.values.asked(from, object),
             WorkerToWorker::Borrow(object) => {
                 if !self.values.references.on_borrow(object, from) {
-                    tracing::warn!(%object, %from, "a borrower asks for an object that is already freed");
+                    crate::log!(warn, %object, %from, "a borrower asks for an object that is already freed");
                 }
             }
             WorkerToWorker::Release { object, count: 0 } => self.lineage.on_offered(from, object),
@@ -210,7 +210,7 @@ impl CoreWorker {
     /// follow the options of their actor, and requested values are requested again. References stay counted on both sides: a lost
     /// message frees nothing early, and the count ends with its process.
     pub(super) fn connection_lost(&self, process: ProcessId, reason: &str) {
-        tracing::info!(%process, reason, "lost the connection to a process of another node");
+        crate::log!(info, %process, reason, "lost the connection to a process of another node");
         let reason = format!("the connection to it was lost: {reason}");
         self.peers.reconnect(process, |closed_connections| {
             let _ = self.link.relay(process, closed_connections);
@@ -319,7 +319,7 @@ impl FrameHandler for NodeHandler {
                 }
                 NodeToWorker::Group(group, news) => core.groups.on_group(group, news),
                 NodeToWorker::Unschedulable { class, reason } => {
-                    tracing::warn!("{reason}");
+                    crate::log!(warn, "{reason}");
                     core.link.log_output.say(format!("(actinic) {reason}\n"));
                     core.submitter.on_unschedulable(class, reason);
                 }
@@ -375,7 +375,7 @@ async fn listen(core: Arc<CoreWorker>, listener: UnixListener) {
             continue;
         };
         if pending_handshakes.admit((), greet(core.clone(), stream)).is_some() {
-            tracing::warn!("too many unauthenticated connections: closed the oldest one");
+            crate::log!(warn, "too many unauthenticated connections: closed the oldest one");
         }
     }
 }
@@ -383,13 +383,13 @@ async fn listen(core: Arc<CoreWorker>, listener: UnixListener) {
 async fn greet(core: Arc<CoreWorker>, mut stream: UnixStream) {
     let from = match read_hello::<Hello>(&mut stream).await.map(|hello| hello.caller) {
         Ok(Caller::Process(from)) => from,
-        Ok(_) => return tracing::warn!("connection refused: the caller is not a process of this node"),
-        Err(why) => return tracing::warn!(why, "connection refused: invalid handshake"),
+        Ok(_) => return crate::log!(warn, "connection refused: the caller is not a process of this node"),
+        Err(why) => return crate::log!(warn, why, "connection refused: invalid handshake"),
     };
     let peer = ring_channel::accept(stream).await.and_then(|channel| core.peers.add(from, channel));
     match peer {
         Ok(peer) => core.peers.on_connected(from, &peer),
-        Err(error) => tracing::error!(%error, "cannot register an accepted connection"),
+        Err(error) => crate::log!(error, %error, "cannot register an accepted connection"),
     }
 }
 

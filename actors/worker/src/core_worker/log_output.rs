@@ -134,7 +134,7 @@ impl LogPrinter {
             let queue = self.queue.clone();
             let started = std::thread::Builder::new().name("actinic-print".to_owned()).spawn(move || queue.print_all());
             if let Err(error) = started {
-                tracing::error!(%error, "cannot start the thread that prints the output of workers");
+                crate::log!(error, %error, "cannot start the thread that prints the output of workers");
                 state.runs = false;
             }
         }

@@ -102,7 +102,7 @@ impl NodeLink {
 
     pub(super) fn send(&self, frame: &WorkerToNode) {
         if let Err(error) = self.sender.send_now(frame) {
-            tracing::warn!(%error, "cannot send to the node");
+            crate::log!(warn, %error, "cannot send to the node");
         }
     }
 

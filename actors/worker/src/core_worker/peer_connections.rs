@@ -96,7 +96,7 @@ impl ConnectionHandler for PeerHandler {
     }
 
     fn on_closed(&self, reason: &str) {
-        tracing::debug!(process = %self.from, reason, "a process has closed its connection");
+        crate::log!(debug, process = %self.from, reason, "a process has closed its connection");
         if let Some(port) = self.port.upgrade() {
             panics::contain("the end of a connection", || port.on_closed(self.from, &self.peer, reason));
         }
@@ -198,7 +198,7 @@ impl PeerConnections {
         match socket.map(|socket| self.call(to, socket)) {
             Some(Ok(peer)) => drop(routes.insert(to, Route::Direct(peer))),
             Some(Err(error)) => {
-                tracing::debug!(%to, %error, "cannot connect to a process's socket on this machine");
+                crate::log!(debug, %to, %error, "cannot connect to a process's socket on this machine");
                 return false;
             }
             None => return false,

@@ -98,11 +98,11 @@ impl PlacementGroups {
                 Ok(())
             }
             PlacementGroupUpdate::Lost(lost) => {
-                tracing::warn!(%group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
+                crate::log!(warn, %group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
                 return node.gcs.group_lost_node(group, lost);
             }
             PlacementGroupUpdate::Unplaceable(why) => {
-                tracing::warn!("{why}");
+                crate::log!(warn, "{why}");
                 return self.link.log_output.say(format!("(actinic) {why}\n"));
             }
             PlacementGroupUpdate::Refused(why) => {

@@ -342,7 +342,7 @@ impl Poller {
         let mut ready = ReadyConnections::new();
         if let Err(error) = polling.wait(timeout.min(ROUND_MAX), &mut ready) {
             if error.kind() != io::ErrorKind::Interrupted {
-                tracing::error!(%error, "cannot poll the connections to other processes");
+                crate::log!(error, %error, "cannot poll the connections to other processes");
                 std::thread::sleep(Duration::from_millis(1));
             }
             return ready;
@@ -416,7 +416,7 @@ impl Poller {
     /// Wakes the leader.
     pub fn wake(&self) {
         if let Err(error) = self.waker.wake() {
-            tracing::error!(%error, "cannot wake the polling thread");
+            crate::log!(error, %error, "cannot wake the polling thread");
         }
     }
 }

@@ -108,7 +108,7 @@ impl RemoteListener {
             Ok(Self { address: Some(address), socket: Mutex::new(Some(listener)) })
         };
         opened().unwrap_or_else(|error| {
-            tracing::warn!(host, %error, "cannot listen for processes of other nodes");
+            crate::log!(warn, host, %error, "cannot listen for processes of other nodes");
             Self::default()
         })
     }
@@ -133,7 +133,7 @@ impl PeerConnections {
         });
         let (listener, membership) = match opened {
             Ok(opened) => opened,
-            Err(error) => return tracing::warn!(%error, "cannot listen for processes of other nodes"),
+            Err(error) => return crate::log!(warn, %error, "cannot listen for processes of other nodes"),
         };
         let peers = self.clone();
         spawn::local(async move {
@@ -151,7 +151,7 @@ impl PeerConnections {
                     match timeout(HANDSHAKE_MAX, hello).await {
                         Ok(Ok(None)) => {}
                         Ok(Ok(Some(refusal))) => notes.note(caller, &refusal.to_string()),
-                        Ok(Err(error)) => tracing::debug!(%caller, %error, "connection closed during the handshake"),
+                        Ok(Err(error)) => crate::log!(debug, %caller, %error, "connection closed during the handshake"),
                         Err(_) => notes.note(caller, "the handshake took too long"),
                     }
                 });
@@ -223,7 +223,7 @@ impl PeerConnections {
             Ok::<_, String>(peer)
         };
         let peer = called.await.inspect_err(|error| {
-            tracing::info!(%to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
+            crate::log!(info, %to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
         });
         let Some(waiting) = self.on_attempt_ended(to, peer.ok()) else { return };
         if let Some(port) = self.port.upgrade() {
@@ -296,7 +296,7 @@ fn purpose(to: ProcessId, name: ConnectionId, closed_connections: &[ConnectionId
 fn use_socket(peer: &Arc<PeerConnection>, stream: Stream) {
     let socket = stream.into_parts().and_then(|(socket, tls, place)| TcpChannel::new(socket, tls, place));
     if let Err(error) = socket.and_then(|socket| peer.on_connected(socket)) {
-        tracing::warn!(%error, "cannot poll a connection; the nodes relay its messages");
+        crate::log!(warn, %error, "cannot poll a connection; the nodes relay its messages");
     }
 }
 
@@ -316,7 +316,7 @@ async fn reconnect(peer: Arc<PeerConnection>, address: String, membership: Membe
                 pause = RECONNECT_PAUSE_MIN;
             }
             Err(error) => {
-                tracing::debug!(%error, "cannot connect to a process again; the nodes relay the messages");
+                crate::log!(debug, %error, "cannot connect to a process again; the nodes relay the messages");
                 pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
             }
         }

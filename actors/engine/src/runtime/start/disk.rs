@@ -52,14 +52,14 @@ impl OnDisk {
             return;
         }
         if let Err(error) = node.gcs.flush() {
-            tracing::warn!(%error, "the last records of this runtime may be missing from its control store");
+            crate::log!(warn, %error, "the last records of this runtime may be missing from its control store");
         }
     }
 
     /// Waits until the store is closed, after the system was stopped. On the thread of the client itself this is not possible.
     pub(super) fn end(self, node: &Engine) {
         if !node.gcs.is_client_thread() && self.control.join().is_err() {
-            tracing::error!("the control store's thread panicked");
+            crate::log!(error, "the control store's thread panicked");
         }
         if let Folder::Temporary(folder) = self.folder {
             folder.remove();

@@ -438,13 +438,14 @@ fn tick(
             ThreadPoolEffect::Spawn => {
                 if let Err(error) = spawn_worker(node) {
                     if let Some(omitted) = refused.on_event(Instant::now()) {
-                        tracing::error!(%error, omitted, "cannot start a worker thread; the existing ones continue");
+                        crate::log!(error, %error, omitted, "cannot start a worker thread; the existing ones continue");
                     }
                 }
             }
             ThreadPoolEffect::Rest => node.threads.must_rest.store(true, Ordering::Relaxed),
             ThreadPoolEffect::AtLimit => {
-                tracing::error!(
+                crate::log!(
+                    error,
                     threads = view.threads,
                     "all worker threads are blocked, and their maximum number is reached"
                 );

@@ -106,7 +106,7 @@ fn write_next(shared: &NodeShared, batch: Vec<Save>) -> (Vec<Save>, bool) {
                 continue;
             }
             Err(error) => {
-                tracing::warn!(%actor, %error, "cannot save a detached actor; its answers wait");
+                crate::log!(warn, %actor, %error, "cannot save a detached actor; its answers wait");
                 has_failed = true;
             }
         }

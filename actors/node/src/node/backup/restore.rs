@@ -89,7 +89,7 @@ pub(in crate::node) fn unpack(folder: &Path, store: &ShardStore) -> Result<(), B
         }
         _ => Ok(()),
     })?;
-    tracing::info!(cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
+    crate::log!(info, cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
     store.install(Batch::new()).map_err(failed)?;
     Ok(File::open(folder.join(EXECUTABLES))?.sync_all()?)
 }

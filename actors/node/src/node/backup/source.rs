@@ -34,7 +34,7 @@ pub(in crate::node) fn serve(shared: Arc<NodeShared>, stream: Stream) {
         send(&shared, &mut writer).or_else(|error| writer.part(&BackupPart::Failed(error.to_string())))
     };
     if let Err(error) = thread::Builder::new().name("actinic-backup".to_owned()).spawn(answer) {
-        tracing::warn!(%error, "cannot start the thread of a backup");
+        crate::log!(warn, %error, "cannot start the thread of a backup");
     }
 }
 
@@ -55,7 +55,7 @@ fn send(shared: &NodeShared, writer: &mut BackupWriter<BlockingStream>) -> io::R
     }
     exes.into_iter().try_for_each(|exe| writer.executable(exe, &shared.exes.path(exe)))?;
     writer.finish()?;
-    tracing::info!("sent a backup of the control store");
+    crate::log!(info, "sent a backup of the control store");
     Ok(())
 }
 

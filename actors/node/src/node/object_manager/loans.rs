@@ -102,11 +102,13 @@ impl ObjectManager {
         let proven = place.as_ref().map_or(Ok(()), |place| self.prove(place));
         match (&place, &proven) {
             (_, Err(why)) => {
-                tracing::warn!(node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
+                crate::log!(warn, node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
                 self.give_back(stored, from);
                 self.doubt(from.node);
             }
-            (Err(why), _) => tracing::debug!(node = %from.node, serial = stored.serial, why, "shared mapping refused"),
+            (Err(why), _) => {
+                crate::log!(debug, node = %from.node, serial = stored.serial, why, "shared mapping refused")
+            }
             _ => drop(self.loans.failures.remove(&from.node)),
         }
         let place = place.ok().filter(|_| proven.is_ok());

@@ -27,7 +27,7 @@ impl ProcessLocks {
         match MappingLock::beside(&socket()) {
             Ok(lock) => drop(self.locks.insert(process, lock)),
             Err(error) => {
-                tracing::error!(%process, %error, "cannot create the lock file of a process for shared memory")
+                crate::log!(error, %process, %error, "cannot create the lock file of a process for shared memory")
             }
         }
     }

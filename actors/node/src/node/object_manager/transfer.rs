@@ -115,7 +115,7 @@ impl TransferConnections {
         let Some(thread) = self.threads.get(turn) else { return };
         thread.spawn_fn(move || match stream.arrive() {
             Ok(stream) => drop(spawn::local(serve(stream, served))),
-            Err(error) => tracing::error!(%error, "cannot move a connection to its thread"),
+            Err(error) => crate::log!(error, %error, "cannot move a connection to its thread"),
         });
     }
 
@@ -206,7 +206,7 @@ impl TransferStream {
             match &came {
                 Ok(()) => drop(served.fetched_bytes.fetch_add(job.chunk.bytes, Ordering::Relaxed)),
                 Err(error) => {
-                    tracing::info!(source = self.address, %error, "cannot fetch a chunk of an object");
+                    crate::log!(info, source = self.address, %error, "cannot fetch a chunk of an object");
                     // The source may be busy or may have ended, and the number of attempts is limited.
                     if is_open.has_changed().is_ok() {
                         tokio::time::sleep(PAUSE).await;
@@ -311,7 +311,7 @@ pub async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, served: Arc<
             Ok(Err(_)) | Err(_) => return,
         }
         if let Err(error) = answer(&mut stream, &ask, &served).await {
-            tracing::debug!(%error, "a node that fetches objects closed its connection");
+            crate::log!(debug, %error, "a node that fetches objects closed its connection");
             return;
         }
     }
@@ -353,7 +353,7 @@ async fn view_of(sealed: Arc<SealedObject>, range: Range<usize>) -> Option<Share
         return Some(view);
     }
     let viewed = spawn::blocking(move || sealed.view_in_place().inspect(|view| view.load(range))).await.ok()?;
-    viewed.inspect_err(|error| tracing::warn!(%error, "cannot read an object that another node requested")).ok()
+    viewed.inspect_err(|error| crate::log!(warn, %error, "cannot read an object that another node requested")).ok()
 }
 
 async fn in_time<T>(what: impl std::future::Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -65,7 +65,7 @@ fn until_answered<T>(shared: &NodeShared, mut request: impl FnMut() -> io::Resul
     loop {
         match request() {
             Err(error) if !shared.submissions.is_closed() => {
-                tracing::warn!(%error, "cannot store the record or the output of a submission yet");
+                crate::log!(warn, %error, "cannot store the record or the output of a submission yet");
                 thread::sleep(OUTPUT_GRACE);
             }
             outcome => return outcome,

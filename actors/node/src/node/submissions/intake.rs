@@ -89,7 +89,7 @@ pub(in crate::node) fn submit(
     let began = Instant::now();
     while record.spec.home.is_none() && !record.has_ended() && record.holders.len() < 2 && has_other_voter() {
         if began.elapsed() > COPY_WAIT_MAX {
-            tracing::warn!(id = record.id, "no other node has copied the upload of a submission yet");
+            crate::log!(warn, id = record.id, "no other node has copied the upload of a submission yet");
             break;
         }
         std::thread::sleep(COPY_POLL);

@@ -58,7 +58,7 @@ impl Writer {
     pub(super) async fn pass_on(self: Arc<Self>, pipe: OwnedFd, stderr: bool) {
         let pipe = match Receiver::from_owned_fd(pipe) {
             Ok(pipe) => pipe,
-            Err(error) => return tracing::warn!(%error, worker = %self.worker, "cannot read the output of a worker"),
+            Err(error) => return crate::log!(warn, %error, worker = %self.worker, "cannot read the output of a worker"),
         };
         let mut lines = LineBuffer::default();
         let mut part = vec![0; OUTPUT_BYTES_MAX];

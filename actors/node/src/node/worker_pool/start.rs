@@ -67,7 +67,7 @@ pub(super) fn start(
     variables: &Variables,
 ) -> io::Result<(Child, Option<LogLabel>)> {
     let log_label = LogLabel::make(&shared.folder.socket(), worker).inspect_err(
-        |error| tracing::warn!(%error, "output of a worker cannot be labelled with the names of its tasks"),
+        |error| crate::log!(warn, %error, "output of a worker cannot be labelled with the names of its tasks"),
     );
     let role = Role::Worker { socket: shared.folder.socket().to_string_lossy().into_owned(), worker };
     let setting = |wanted: &str| code.env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
@@ -78,7 +78,8 @@ pub(super) fn start(
     let cwd = in_package(&code.cwd).unwrap_or_else(|| code.cwd.clone().into());
     match Some(&cwd).filter(|cwd| cwd.is_dir()).or(folder.as_ref()) {
         Some(cwd) => drop(command.current_dir(cwd)),
-        None => tracing::warn!(
+        None => crate::log!(
+            warn,
             cwd = code.cwd,
             "the driver's working directory does not exist on this node; workers use that of the node"
         ),
@@ -176,7 +177,7 @@ fn dispensable(child: io::Result<Child>, exe: &Path) -> io::Result<Child> {
     if let Some(pid) = child.id() {
         // The maximum, as in Ray (proc(5), `/proc/PID/oom_score_adj`).
         if let Err(error) = std::fs::write(format!("/proc/{pid}/oom_score_adj"), "1000") {
-            tracing::debug!(%error, pid, "cannot set oom_score_adj of a worker");
+            crate::log!(debug, %error, pid, "cannot set oom_score_adj of a worker");
         }
     }
     Ok(child)

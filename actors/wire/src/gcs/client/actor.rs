@@ -206,7 +206,11 @@ impl GcsClient {
                 }
                 ClientEffect::Missed { subscription } => {
                     self.node.port().note_missed();
-                    tracing::warn!(?subscription, "a subscription has missed changes while its shard was unavailable");
+                    crate::log!(
+                        warn,
+                        ?subscription,
+                        "a subscription has missed changes while its shard was unavailable"
+                    );
                 }
             }
         }
@@ -224,7 +228,7 @@ impl GcsClient {
                 answer.send(outcome);
             }
             (Waiter::Heartbeat, Err(GcsError::Refused(TableError::NodeDead(node)))) => {
-                tracing::error!(%node, "this node was declared dead: it must end, since its writes are refused");
+                crate::log!(error, %node, "this node was declared dead: it must end, since its writes are refused");
             }
             (Waiter::Drop(actor), Ok(Reply::CallLogHead(head))) if head.first < head.next => {
                 self.record(HistoryWrite::Drop(actor).into());
@@ -244,7 +248,7 @@ impl GcsClient {
             (Waiter::None, Err(GcsError::Refused(TableError::LeaseRenewed { .. }))) => {}
             (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Err(error)) => {
                 if let Some(others) = self.pace.on_event(Instant::now()) {
-                    tracing::warn!(%error, others, "cannot write a record to the control store");
+                    crate::log!(warn, %error, others, "cannot write a record to the control store");
                 }
             }
             (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Ok(_)) => {}

@@ -113,7 +113,7 @@ impl PendingActorStates {
     /// An actor has changed. Ignored if it is unknown or dead. Adds writes to `out` only for actors that are deleted now.
     pub(super) fn on(&mut self, actor: ActorId, happening: ActorTransition, out: &mut Vec<Write>) {
         let Some(entry) = self.entries.get_mut(&actor).filter(|entry| entry.state != ActorState::Dead) else {
-            tracing::trace!(?actor, ?happening, "ignored a change of an unknown or dead actor");
+            crate::log!(trace, ?actor, ?happening, "ignored a change of an unknown or dead actor");
             return;
         };
         let to = match &happening {
@@ -137,7 +137,7 @@ impl PendingActorStates {
             ActorTransition::Restarting => {
                 let restarts = &mut entry.details.get_or_insert_default().incarnation;
                 if *restarts >= entry.restarts_max {
-                    return tracing::warn!(?actor, restarts, "a restart beyond `max_restarts` is not recorded");
+                    return crate::log!(warn, ?actor, restarts, "a restart beyond `max_restarts` is not recorded");
                 }
                 *restarts += 1;
             }

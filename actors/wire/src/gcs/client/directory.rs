@@ -100,7 +100,7 @@ impl GcsPort {
     pub fn checkpoint(&self, actor: ActorId, calls: u64, state: &[u8]) {
         if state.len() > limits::CHECKPOINT_BYTES_MAX {
             let (bytes, max) = (state.len(), limits::CHECKPOINT_BYTES_MAX);
-            tracing::warn!(%actor, calls, bytes, max, "a checkpoint is too large for the control store and was skipped");
+            crate::log!(warn, %actor, calls, bytes, max, "a checkpoint is too large for the control store and was skipped");
             return;
         }
         let state = Bytes::copy_from_slice(state);
@@ -139,7 +139,7 @@ impl GcsPort {
         let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
         let mut actors = self.all_pages(ActorRead::Detached, page)?;
         actors.retain(|DetachedActor { info, root }| {
-            let report = |error| tracing::error!(actor = %info.spec.id, "cannot continue a detached actor: {error}");
+            let report = |error| crate::log!(error, actor = %info.spec.id, "cannot continue a detached actor: {error}");
             DETACHED_FORMAT.split(root).map_err(report).is_ok()
         });
         Ok(actors)

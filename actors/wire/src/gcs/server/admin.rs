@@ -170,7 +170,7 @@ pub(crate) async fn serve(
     tokio::select! {
         () = answering => {}
         error = outgoing.write_to(&mut writer, None, limits.stall_max) => {
-            tracing::debug!(%error, "an administration connection failed");
+            crate::log!(debug, %error, "an administration connection failed");
         }
     }
 }

@@ -125,7 +125,7 @@ impl ServerConnection {
     }
 
     fn cut_off(&self, why: &str, ctx: &mut Context<Self>) {
-        tracing::warn!(peer = ?self.setup.peer, shard = self.setup.shard, why, "connection closed by the server");
+        crate::log!(warn, peer = ?self.setup.peer, shard = self.setup.shard, why, "connection closed by the server");
         ctx.stop();
     }
 }
@@ -239,7 +239,7 @@ impl Actor for ServerConnection {
             Ok(()) | Err(Ended::Closed) => ctx.stop(),
             Err(Ended::ShardGone) => this.cut_off("its shard has ended", ctx),
             Err(Ended::Failed(ReadError::Io(error))) => {
-                tracing::debug!(peer = ?this.setup.peer, %error, "a connection failed");
+                crate::log!(debug, peer = ?this.setup.peer, %error, "a connection failed");
                 ctx.stop();
             }
             Err(Ended::Failed(error)) => this.cut_off(&error.to_string(), ctx),

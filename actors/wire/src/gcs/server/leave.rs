@@ -82,7 +82,7 @@ impl GcsServer {
             let _ = done.send(leaving.iter().all(|leaving| leaving.leave(&membership, until)));
         });
         if thread.is_err() || all_done.recv_timeout(HAND_OVER_MAX) != Ok(true) {
-            tracing::warn!("the control store ends before its group has removed this replica");
+            crate::log!(warn, "the control store ends before its group has removed this replica");
         }
     }
 }

@@ -127,7 +127,7 @@ async fn accept_all(socket: TcpListener, admission: Rc<Admission>) {
             }
             Err(error) => {
                 if pace.on_event(Instant::now()).is_some() {
-                    tracing::error!(%error, "the control store cannot accept a connection");
+                    crate::log!(error, %error, "the control store cannot accept a connection");
                 }
                 sleep(ACCEPT_AGAIN).await;
             }
@@ -155,7 +155,7 @@ impl Admission {
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 return self.note(address, &format!("TLS with it failed: {error}"));
             }
-            Ok(Err(error)) => return tracing::debug!(%address, %error, "connection closed during the handshake"),
+            Ok(Err(error)) => return crate::log!(debug, %address, %error, "connection closed during the handshake"),
             Ok(Ok(received)) => received,
         };
         let refusal = match received {
@@ -171,7 +171,9 @@ impl Admission {
                     caller.stream.take_place(place);
                     match timeout(self.limits.handshake_max, self.let_in(caller, destination)).await {
                         Ok(Ok(())) => {}
-                        Ok(Err(error)) => tracing::debug!(%address, %error, "connection closed during the handshake"),
+                        Ok(Err(error)) => {
+                            crate::log!(debug, %address, %error, "connection closed during the handshake")
+                        }
                         Err(_) => self.note(address, "it did not read the reply to its handshake in time"),
                     }
                     return;
@@ -262,7 +264,7 @@ impl Admission {
                 let setup = ConnectionSetup { shard, peer, to: route.shard, limits, newest };
                 ServerConnection::new(setup, stream).start();
             }
-            Err(error) => tracing::error!(%error, "cannot pass a connection to its shard"),
+            Err(error) => crate::log!(error, %error, "cannot pass a connection to its shard"),
         });
         Ok(())
     }

@@ -109,8 +109,8 @@ impl PeerLinks for TcpLinks {
         let Some(line) = self.lines.get(&to) else { return };
         match line.outgoing.push_bytes(&message.encode()) {
             Ok(()) => {}
-            Err(WriteError::Full) => tracing::trace!(%to, "dropped a message to a replica that does not read"),
-            Err(error) => tracing::error!(%to, ?error, "cannot send a message to a replica"),
+            Err(WriteError::Full) => crate::log!(trace, %to, "dropped a message to a replica that does not read"),
+            Err(error) => crate::log!(error, %to, ?error, "cannot send a message to a replica"),
         }
     }
 
@@ -181,7 +181,7 @@ impl PeerConnector {
             error = ended => error,
             error = self.outgoing.write_to(&mut writer, Some(IDLE), STALL) => error,
         };
-        tracing::info!(to = %self.to, address = self.address, %error, "the connection to a replica has ended");
+        crate::log!(info, to = %self.to, address = self.address, %error, "the connection to a replica has ended");
     }
 
     /// Logs an error, unless it is the same as the previous one.
@@ -193,15 +193,15 @@ impl PeerConnector {
         match error {
             // The node of a new member starts its replica at the same time.
             NetError::Refused { refusal: crate::net::frame::Refusal::Shard(_), .. } => {
-                tracing::debug!(%error, "a replica of the control store has not started yet");
+                crate::log!(debug, %error, "a replica of the control store has not started yet");
             }
             NetError::Refused { .. }
             | NetError::Garbled { .. }
             | NetError::Tls { .. }
             | NetError::Unencrypted { .. } => {
-                tracing::error!(%error, "cannot connect to a replica of the control store");
+                crate::log!(error, %error, "cannot connect to a replica of the control store");
             }
-            _ => tracing::debug!(%error, "cannot reach a replica of the control store"),
+            _ => crate::log!(debug, %error, "cannot reach a replica of the control store"),
         }
         *said = text;
     }

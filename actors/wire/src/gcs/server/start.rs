@@ -112,13 +112,13 @@ pub(super) fn serve(
     let runs = beginning.is_ok();
     if started.send(beginning).is_ok() && runs {
         if let Err(error) = runner.run() {
-            tracing::error!(%error, "the thread of the control store server failed");
+            crate::log!(error, %error, "the thread of the control store server failed");
         }
     }
     for arbiter in std::mem::take(&mut *common.arbiters.lock()) {
         arbiter.stop();
         if arbiter.join().is_err() {
-            tracing::error!("the thread of a shard panicked");
+            crate::log!(error, "the thread of a shard panicked");
         }
     }
 }

@@ -131,7 +131,7 @@ impl Drop for Disk {
             drop(jobs.take());
             // The folder can be opened again once the thread has ended.
             if thread.take().is_some_and(|thread| thread.join().is_err()) {
-                tracing::error!("the disk thread of a replica panicked");
+                crate::log!(error, "the disk thread of a replica panicked");
             }
         }
     }

@@ -19,7 +19,7 @@ impl RemoteActor {
         let Some(engine) = self.engine() else { return TimerHandle::ended() };
         let WeakRemoteActor { wire: WireActor { id, .. }, owner, client, .. } = self.downgrade();
         let crash = move |reason: String| {
-            tracing::warn!(actor = %id, "{reason}");
+            crate::log!(warn, actor = %id, "{reason}");
             if let Some(client) = client.upgrade() {
                 client.link.to_manager_of(id, owner, ActorRequest::Restart(id, reason));
             }

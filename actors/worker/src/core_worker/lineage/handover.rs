@@ -112,7 +112,7 @@ impl Lineage {
                 let object = reference.wire().id;
                 let taken = self.take_over(object, value);
                 if let Err(error) = &taken {
-                    tracing::warn!(%object, %from, %error, "cannot take over an object from a drained node, which waits for it");
+                    crate::log!(warn, %object, %from, %error, "cannot take over an object from a drained node, which waits for it");
                 }
                 self.answer_offer(from, object, taken.is_ok());
                 drop(reference);

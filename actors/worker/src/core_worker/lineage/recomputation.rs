@@ -56,7 +56,7 @@ impl Recomputation {
         let head = TaskHead::new(id, recipe.parent(), recipe.name, kind, None, recipe.options.clone());
         head.keep_args();
         inputs.extend(recipe.unkept());
-        tracing::info!(task = head.name(), "the results of a task were lost; it runs again");
+        crate::log!(info, task = head.name(), "the results of a task were lost; it runs again");
         let again = Self {
             head,
             lineage: Arc::downgrade(lineage),

@@ -442,13 +442,13 @@ impl ObjectClient {
 
     fn ask(&self, ask: ObjectRequest) {
         if let Err(error) = self.sender.send_now(&WorkerToNode::Object(ask)) {
-            tracing::warn!(%error, "cannot send to the node");
+            crate::log!(warn, %error, "cannot send to the node");
         }
     }
 
     fn ask_soon(&self, ask: ObjectRequest) {
         if let Err(error) = self.sender.send(&WorkerToNode::Object(ask)) {
-            tracing::warn!(%error, "cannot send to the node");
+            crate::log!(warn, %error, "cannot send to the node");
         }
     }
 }

@@ -162,7 +162,7 @@ impl PeerSession {
                 direct.has_received = true;
                 direct.incoming.extend_from_slice(&buffer[..count]);
                 if let Err(error) = state.core.on_received(&mut direct.incoming) {
-                    tracing::warn!(%error, "closing the session with a process");
+                    crate::log!(warn, %error, "closing the session with a process");
                     self.end(state);
                 }
             }

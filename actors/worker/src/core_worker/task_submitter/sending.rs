@@ -192,7 +192,7 @@ impl TaskSubmitter {
         match (next, self.link.engine()) {
             _ if head.is_cancelled() => task.fail(head.cancelled_error()),
             (AfterLoss::RunAlone | AfterLoss::RunAgain, Some(node)) => {
-                tracing::info!(task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
+                crate::log!(info, task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
                 let (name, reason) = (head.name().to_owned(), reason.to_owned());
                 let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();
                 node.observer.on_end_elsewhere(head, Ending::Retried(&error));

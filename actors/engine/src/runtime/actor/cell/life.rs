@@ -197,7 +197,7 @@ impl ActorCell {
         let Some(failure) = self.constructor_failure().filter(|_| !self.is_built_once()) else { return };
         let omitted = LINES.on_event(Instant::now());
         if let Some(omitted) = omitted {
-            tracing::warn!(actor = %self.label(), failure, omitted, "an actor cannot start");
+            crate::log!(warn, actor = %self.label(), failure, omitted, "an actor cannot start");
         }
         if let Some(cluster) = self.node.managing_worker(self.id()) {
             if omitted.is_some() {
@@ -252,7 +252,7 @@ impl ActorCell {
                 let ran = panics::catch(|| stopping(&mut *state));
                 self.node.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
                 if let Err(Panic { message, location }) = ran {
-                    tracing::error!(actor = %self.label(), message, location, "the hook `stopping` panicked");
+                    crate::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
                     // No caller gets this error, and the events of a worker have no subscriber.
                     if !tracing::dispatcher::has_been_set() {
                         eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label());

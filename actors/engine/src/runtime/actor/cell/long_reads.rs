@@ -71,7 +71,7 @@ impl ActorCell {
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
         let Some(omitted) = LINES.on_event(Instant::now()) else { return };
         let text = format!("a call of {} has waited for over {CHECK_EVERY:?}: {blocked}", self.label());
-        tracing::warn!(omitted, "{text}");
+        crate::log!(warn, omitted, "{text}");
         // The events of a worker have no subscriber, but its error output appears at the driver.
         if !tracing::dispatcher::has_been_set() {
             eprintln!("actinic: {text}");

@@ -21,7 +21,7 @@ use crate::{
 
 impl ActorCell {
     fn no_checkpoint(&self, error: &str) -> String {
-        tracing::error!(actor = %self.label(), error, "a checkpoint could not be saved");
+        crate::log!(error, actor = %self.label(), error, "a checkpoint could not be saved");
         // A restart would now fail or lose calls, so a program without a subscriber must see it, too.
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
         if LINES.on_event(Instant::now()).is_some() {
