@@ -1,11 +1,12 @@
 //! The record of a detached actor, with its checkpoint, its logged calls and its answers.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{fs, path::Path};
 
 use actinic::{cluster::Cluster, Runtime};
 use actinic_actors::{
     node::actor_manager::core::{LoadedActor, Root},
     protocol::{NewActor, SavedAnswer, WireArg},
+    sorted::SortedMap,
 };
 use actinic_gcs::store::{Batch, Column, RocksStore, Store};
 use bytes::Bytes;
@@ -37,7 +38,7 @@ fn after(folder: &Path, program: impl FnOnce(&Runtime)) -> RocksStore {
 fn record(store: &RocksStore) -> Vec<Bytes> {
     let mut rows = rows(store, Column::DetachedActors).into_iter();
     let root: Root = unchanged(&rows.next().unwrap().1);
-    let parts: BTreeMap<_, _> =
+    let parts: SortedMap<_, _> =
         rows.map(|(key, part)| (u64::from_be_bytes(*key.last_chunk().unwrap()), part)).collect();
     assert!(LoadedActor::new(root, &parts).is_some());
     let (new, args): (NewActor, Vec<WireArg>) = unchanged(&parts[&0]);

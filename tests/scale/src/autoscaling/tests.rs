@@ -1,6 +1,8 @@
 //! Single decisions of the autoscaler's core.
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeMap;
+
 use actinic_actors::state::demand::{NodeDemand, WaitingGroup};
 use actinic_gcs::spec::{NodeSpec, SchedulingStrategy};
 
