@@ -1,6 +1,6 @@
 //! Entities: actors that are addressed by class and key, start when they are called, and can be durable.
 //!
-//! ```
+//! ```standalone_crate
 //! use actinic::prelude::*;
 //! use serde::{Deserialize, Serialize};
 //!
@@ -339,7 +339,7 @@ pub fn delete_state() -> bool {
 /// `Ok(true)`, the call takes effect without a result. Unless the method returns nothing, its caller gets an error that says so.
 /// `upcast` runs at each load until the state is stored again, so it must have no effects.
 ///
-/// ```
+/// ```standalone_crate
 /// use actinic::{entity::Stored, prelude::*};
 /// use serde::{Deserialize, Serialize};
 ///

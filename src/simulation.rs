@@ -3,7 +3,7 @@
 //! The entities, workflows, topics and handlers of the program run on the code of production. Only clock, storage and links are
 //! replaced. A seed decides the order of all work and each fault, so a failing run repeats exactly. `docs/guide/simulation.md` is the guide.
 //!
-//! ```no_run
+//! ```no_run,standalone_crate
 //! use actinic::{prelude::*, simulation::Simulation};
 //!
 //! #[remote(durable)]

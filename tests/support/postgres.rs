@@ -26,7 +26,7 @@ impl Server {
             .flatten()
             .map(|entry| entry.path().join("bin"));
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let Some(programs) = std::env::split_paths(&path).chain(versions).find(|folder| folder.join("initdb").exists())
+        let Some(programs) = versions.chain(std::env::split_paths(&path)).find(|folder| folder.join("initdb").exists())
         else {
             crate::skips::passed_over(test, "PostgreSQL is not installed");
             return None;

@@ -23,7 +23,7 @@ inventory::collect!(Start);
 type Constructor = extern "C" fn(c_int, *const *const c_char, *const *const c_char);
 
 #[cfg(target_os = "linux")]
-extern "C" {
+unsafe extern "C" {
     // Defined by the linker: the bounds of the table of constructors.
     static __init_array_start: [usize; 0];
     static __init_array_end: [usize; 0];

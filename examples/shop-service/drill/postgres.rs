@@ -25,7 +25,7 @@ impl Postgres {
     pub(crate) fn start() -> io::Result<Self> {
         let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let mut folders = std::env::split_paths(&path).chain(debian.map(|version| version.path().join("bin")));
+        let mut folders = debian.map(|version| version.path().join("bin")).chain(std::env::split_paths(&path));
         let missing = || io::Error::new(io::ErrorKind::NotFound, "PostgreSQL is not installed: `initdb` is missing");
         let programs = folders.find(|folder| folder.join("initdb").exists()).ok_or_else(missing)?;
         let folder = tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?;

@@ -124,7 +124,7 @@ impl<K, V> SortedMap<K, V> {
             self.len -= before - block.len();
         }
         for block in (0..self.blocks.len()).rev() {
-            self.merge_if_small(block);
+            self.compact(block);
         }
     }
 
@@ -169,13 +169,17 @@ impl<K, V> SortedMap<K, V> {
     pub(super) fn remove_at(&mut self, at: Position) -> (K, V) {
         let entry = self.blocks.as_mut_slice()[at.block].remove(at.index);
         self.len -= 1;
-        self.merge_if_small(at.block);
+        self.compact(at.block);
         entry
     }
 
-    /// Joins a block with a neighbour if it has less than an eighth of the full size. So a map that shrinks frees its memory.
+    /// Frees the spare memory of a block that has lost entries. Below an eighth of the full size, it joins a neighbour.
     #[inline(never)]
-    fn merge_if_small(&mut self, block: usize) {
+    fn compact(&mut self, block: usize) {
+        let entries = &mut self.blocks.as_mut_slice()[block];
+        if entries.capacity() > 4 * entries.len().max(BLOCK_LEN_MIN) {
+            entries.shrink_to_fit();
+        }
         let blocks = self.blocks.as_slice();
         if blocks.len() == 1 || is_oversized(8 * blocks[block].len(), size_of::<(K, V)>(), blocks.len()) {
             return;
