@@ -13,13 +13,15 @@ import tempfile
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 sys.dont_write_bytecode = True
-sys.path.append(str(HERE.parents[1] / "benches"))
+sys.path.append(str(ROOT / "benches"))
 from compile_cost import Compiler  # noqa: E402
 
 
 def normalised(errors):
-    """Leaves out what changes with unrelated edits: the lines of other files, the width of the margin, and the closing summary."""
+    """Leaves out what changes with unrelated edits: long lists of types, lines of other files, the margin, and the summary."""
+    errors = re.sub(r"(other types implement trait .*\n(?: {10,}\S.*\n){8})(?: {10,}\S.*\n)+", r"\1", errors)
     lines = []
     is_foreign = False
     for line in errors.splitlines():
@@ -31,7 +33,7 @@ def normalised(errors):
                 line = f"{place[1]} {Path(place[2].split(':')[0]).name}"
         elif is_foreign and re.match(r" *(\d* *\||\.\.\.)", line):
             continue
-        lines.append(re.sub(r"and \d+ others", "and $N others", line))
+        lines.append(line)
     margin = re.compile(r"^ *(?:(\d*) *(?=\|)|(?=-->|:::|= ))")
     return [margin.sub(lambda found: f"{found[1] or '':>3} ", line) for line in "\n".join(lines).strip().splitlines()]
 
@@ -44,9 +46,9 @@ def main():
         flags = Compiler(Path(folder), sys.stdin.readlines()).flags
         flags += ["--edition=2021", "--emit=metadata", "--verbose", "-Adead_code", "--diagnostic-width=140", "--out-dir", folder]
         for program in programs:
-            rustc = subprocess.run(["rustc", f"ui/{program.name}", *flags], cwd=HERE, capture_output=True, text=True, check=False)
+            rustc = subprocess.run(["rustc", program, *flags], cwd=ROOT, capture_output=True, text=True, check=False)
             assert rustc.returncode != 0, f"{program.name} compiles"
-            found = normalised(rustc.stderr)
+            found = normalised(rustc.stderr.replace(f"{HERE}/", ""))
             stored = program.with_suffix(".stderr")
             if "--overwrite" in sys.argv:
                 stored.write_text("\n".join(found) + "\n")
