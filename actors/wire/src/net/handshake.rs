@@ -243,7 +243,7 @@ impl Caller {
         self.linger().await
     }
 
-    /// Closes the connection once the caller has done so, or after [`LINGER`]. With unread input, the system could discard the reason
+    /// Closes the connection once the caller has done so, or after `LINGER`. With unread input, the system could discard the reason
     /// that was sent.
     pub async fn linger(mut self) -> io::Result<()> {
         self.stream.shutdown().await?;

@@ -1,7 +1,7 @@
 //! Connections with an incomplete handshake.
 //!
 //! Invariants:
-//! - There are at most [`CALLERS_MAX`] of them, with one task and one socket each.
+//! - There are at most `CALLERS_MAX` of them, with one task and one socket each.
 //! - When the limit is reached, a new connection replaces the oldest one of the origin that has the most. So an origin that opens
 //!   many silent connections loses its own. Others have time for a handshake over a slow network.
 
