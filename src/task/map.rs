@@ -6,7 +6,7 @@ pub(crate) mod chunk;
 mod core;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     iter::Fuse,
     sync::Arc,
     time::{Duration, Instant},
@@ -16,7 +16,6 @@ use std::{
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     options::{RunSettings, TaskOptions},
-    sorted::SortedMap,
 };
 use actinic_gcs::{resources::CPU, FunctionId};
 use rustix::time::{clock_gettime, ClockId};
@@ -127,10 +126,10 @@ pub struct Map<I: Iterator, O> {
     inputs: Fuse<I>,
     read: usize,
     /// Inputs that chunks have not begun, by the position of the first.
-    returned: SortedMap<usize, VecDeque<I::Item>>,
+    returned: BTreeMap<usize, VecDeque<I::Item>>,
     running: Running,
     chunk_len: usize,
-    ended: SortedMap<usize, Vec<Result<O, TaskError>>>,
+    ended: BTreeMap<usize, Vec<Result<O, TaskError>>>,
     /// The position of the next chunk to hand out. `None` for any order.
     due: Option<usize>,
     current: vec::IntoIter<Result<O, TaskError>>,
@@ -144,7 +143,7 @@ impl<I: Iterator, O> Map<I, O> {
         Self {
             inputs: inputs.fuse(),
             read: 0,
-            returned: SortedMap::new(),
+            returned: BTreeMap::new(),
             running: Running {
                 function: (function.id)(),
                 shared: None,
@@ -153,7 +152,7 @@ impl<I: Iterator, O> Map<I, O> {
                 slots: None,
             },
             chunk_len: 1,
-            ended: SortedMap::new(),
+            ended: BTreeMap::new(),
             due: is_ordered.then_some(0),
             current: Vec::new().into_iter(),
         }

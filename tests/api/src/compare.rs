@@ -79,12 +79,28 @@ fn canonical(listing: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// Shortens `actinic_actors::net::error::NetError` to `actinic_actors::net::NetError`, except where a fact declares that path.
+/// Rustdoc names a type of its own crate by an exported path, and a type of another crate by the place of its definition.
+fn with_short_types(fact: &str) -> String {
+    if ["pub struct ", "pub enum ", "pub trait "].iter().any(|kind| fact.contains(kind)) {
+        return fact.to_owned();
+    }
+    let shortened = |word: &str| match word.find(char::is_uppercase).map(|at| word.split_at(at)) {
+        Some((module, name)) if module.starts_with("actinic_actors::") => {
+            module.split_inclusive("::").take(2).chain([name]).collect()
+        }
+        _ => word.to_owned(),
+    };
+    fact.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').map(shortened).collect()
+}
+
 pub(crate) fn faults(released: &str, current: &str) -> Vec<String> {
     let released = &canonical(released);
     let current = &canonical(current);
-    let current: BTreeSet<&str> = facts(current).map(|(_, fact)| fact).collect();
-    let lost: BTreeSet<(&str, &str)> =
-        facts(released).filter(|(item, fact)| !current.contains(fact) && !is_of_machinery(item, fact)).collect();
+    let current: BTreeSet<String> = facts(current).map(|(_, fact)| with_short_types(fact)).collect();
+    let lost: BTreeSet<(&str, &str)> = facts(released)
+        .filter(|(item, fact)| !current.contains(&with_short_types(fact)) && !is_of_machinery(item, fact))
+        .collect();
     let reachable = reachable(released);
     let breaks = lost.into_iter().filter(|(item, _)| reachable.contains(item));
     breaks.map(|(item, fact)| format!("{item} breaks programs; restore: {fact}")).collect()
