@@ -28,7 +28,7 @@ shares "by component" '
     else if ($3 ~ /mi_|malloc|_int_free|cfree/) key = "allocator"
     else if ($3 ~ /__mem(move|cpy|set|cmp)/) key = "memmove and the like"
     else if ($3 ~ /clock_gettime|Timespec/) key = "clock"
-    else if (match($3, /actinic_actors::[a-z_]+(::[a-z_]+)?|actinic[a-z_]*::[a-z_]+/)) key = substr($3, RSTART, RLENGTH)
+    else if (match($3, /actinic_actors[a-z_]*::[a-z_]+(::[a-z_]+)?|actinic[a-z_]*::[a-z_]+/)) key = substr($3, RSTART, RLENGTH)
     else if (match($3, /rocksdb|raft|actix|tokio|crossbeam|rustls|ring_core|rmp|serde|bytes/)) key = substr($3, RSTART, RLENGTH)
     else key = "standard library and others"' 16
 shares "by function" 'key = substr($3, 5)' "${3:-20}"
