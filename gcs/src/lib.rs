@@ -41,6 +41,7 @@ pub mod record;
 pub mod replica;
 pub mod resources;
 pub mod shard;
+pub mod sorted;
 pub mod spec;
 pub mod store;
 pub mod tables;

@@ -20,7 +20,6 @@ pub mod placement;
 pub mod random_cases;
 pub mod recent;
 pub mod reply;
-pub mod sorted;
 pub mod spawn;
 pub mod store;
 pub mod supervision;
@@ -31,3 +30,4 @@ pub mod ticks;
 pub mod type_names;
 
 pub use self::sync::{Backoff, BriefMutex};
+pub use actinic_gcs::sorted;
