@@ -20,7 +20,8 @@ const LINES_SOFT: usize = 600;
 const LINES_MAX: usize = 800;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 8] = [
+const UNSAFE_ALLOWED: [&str; 9] = [
+    "actors/base/src/linked_on_use.rs",
     "actors/base/src/thread_safe.rs",
     "actors/base/src/store/copy.rs",
     "actors/worker/src/core_worker/poller/ring.rs",

@@ -44,12 +44,10 @@
 //! - Demands are absolute values (the total number of leases), so late and repeated messages do no harm.
 //! - The leases, demands and workers of a process end with it.
 
-#[doc(hidden)]
-pub mod fuzzing;
-
 pub use actinic_actors_base::{
-    before_main, data, debug_as_sentence, environment, error, event_queue, format, gpus, log_rate, options, panics,
-    placement, recent, sorted, store, supervision, thread_safe, type_names, Backoff, BriefMutex,
+    before_main, data, debug_as_sentence, environment, error, event_queue, format, gpus, label_page, linked_on_use,
+    log_rate, options, panics, placement, recent, sorted, store, supervision, thread_safe, type_names, Backoff,
+    BriefMutex,
 };
 pub use actinic_actors_engine::runtime;
 pub use actinic_actors_entities::entities;

@@ -31,6 +31,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+#[cfg(any(test, feature = "suite"))]
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod ids;

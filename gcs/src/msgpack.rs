@@ -1,12 +1,16 @@
-//! A MessagePack reader for records and messages, in the compact form that `rmp_serde::encode::write` writes.
+//! Reads and writes records and messages, in the compact MessagePack form of `rmp_serde`.
 //!
-//! The reader of `rmp_serde` accepts any marker for any type, and compiles its whole match for every type and field: a third of the
-//! code of this project. Records and messages do not need that. In this reader the type decides which markers are valid. Values of
-//! users are still read by `rmp_serde`.
+//! The reader of `rmp_serde` accepts any marker for any type, and compiles its whole match for every type and field. Its writer
+//! compiles each type several times. Here the type decides which markers are valid, and a field of each type has one function to
+//! read it and one to write it. These are never inlined, so the crates above share them.
 //!
-//! Invariants:
+//! Invariants of the reader:
 //! - It reads every record that `rmp_serde` wrote without field names.
 //! - No input causes a panic, a recursion deeper than [`DEPTH_MAX`], or an allocation larger than the input.
+
+mod writer;
+
+use std::{fmt, marker::PhantomData};
 
 use rmp::{decode, Marker};
 use rmp_serde::decode::Error;
@@ -14,6 +18,37 @@ use serde::{
     de::{self, DeserializeSeed, Visitor},
     Deserialize,
 };
+
+pub use self::writer::{to_vec, write};
+
+/// An error of one word, so that the code for each field stays small.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Boxed<E>(Box<E>);
+
+type Failure = Boxed<Error>;
+
+impl<E: Into<Error>> From<E> for Failure {
+    #[cold]
+    #[inline(never)]
+    fn from(error: E) -> Self {
+        Self(Box::new(error.into()))
+    }
+}
+
+impl de::Error for Failure {
+    #[cold]
+    #[inline(never)]
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        Error::custom(message).into()
+    }
+}
+
+impl<E: serde::ser::Error> serde::ser::Error for Boxed<E> {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        Self(Box::new(E::custom(message)))
+    }
+}
 
 /// The maximum depth of nested arrays, maps and enums.
 const DEPTH_MAX: u16 = 256;
@@ -51,7 +86,7 @@ pub fn take<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<(T, &'de [u8])
 }
 
 fn read<'de, T: Deserialize<'de>>(mut reader: Reader<'de>) -> Result<(T, &'de [u8]), Error> {
-    let value = T::deserialize(&mut reader)?;
+    let value = reader.value(PhantomData).map_err(|error| *error.0)?;
     Ok((value, reader.bytes))
 }
 
@@ -68,11 +103,19 @@ enum Integer {
 }
 
 impl<'de> Reader<'de> {
-    fn peek(&self) -> Result<Marker, Error> {
-        self.bytes.first().map(|byte| Marker::from_u8(*byte)).ok_or_else(|| Error::InvalidMarkerRead(end_of_input()))
+    #[inline(never)]
+    fn value<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Failure> {
+        seed.deserialize(self)
     }
 
-    fn take_bytes(&mut self, length: u32) -> Result<&'de [u8], Error> {
+    fn peek(&self) -> Result<Marker, Failure> {
+        self.bytes
+            .first()
+            .map(|byte| Marker::from_u8(*byte))
+            .ok_or_else(|| Error::InvalidMarkerRead(end_of_input()).into())
+    }
+
+    fn take_bytes(&mut self, length: u32) -> Result<&'de [u8], Failure> {
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         let (taken, rest) =
             self.bytes.split_at_checked(length).ok_or_else(|| Error::InvalidDataRead(end_of_input()))?;
@@ -80,22 +123,22 @@ impl<'de> Reader<'de> {
         Ok(taken)
     }
 
-    fn text(&mut self) -> Result<&'de str, Error> {
+    fn text(&mut self) -> Result<&'de str, Failure> {
         let length = decode::read_str_len(&mut self.bytes)?;
         Ok(std::str::from_utf8(self.take_bytes(length)?)?)
     }
 
-    fn binary(&mut self) -> Result<&'de [u8], Error> {
+    fn binary(&mut self) -> Result<&'de [u8], Failure> {
         let length = decode::read_bin_len(&mut self.bytes)?;
         self.take_bytes(length)
     }
 
     /// Reads an integer of 128 bits. MessagePack has no marker for it: it is written as big-endian bytes.
-    fn wide(&mut self) -> Result<[u8; 16], Error> {
-        self.binary()?.try_into().map_err(|_| Error::LengthMismatch(16))
+    fn wide(&mut self) -> Result<[u8; 16], Failure> {
+        self.binary()?.try_into().map_err(|_| Error::LengthMismatch(16).into())
     }
 
-    fn integer(&mut self) -> Result<Integer, Error> {
+    fn integer(&mut self) -> Result<Integer, Failure> {
         Ok(match self.peek()? {
             Marker::FixNeg(_) | Marker::I8 | Marker::I16 | Marker::I32 | Marker::I64 => {
                 Integer::Signed(decode::read_int(&mut self.bytes)?)
@@ -104,20 +147,38 @@ impl<'de> Reader<'de> {
         })
     }
 
-    fn float(&mut self) -> Result<f64, Error> {
+    fn float(&mut self) -> Result<f64, Failure> {
         Ok(match self.peek()? {
             Marker::F32 => decode::read_f32(&mut self.bytes)?.into(),
             _ => decode::read_f64(&mut self.bytes)?,
         })
     }
 
-    fn enter(&mut self) -> Result<(), Error> {
+    fn enter(&mut self) -> Result<(), Failure> {
         self.depth = self.depth.checked_sub(1).ok_or(Error::DepthLimitExceeded)?;
         Ok(())
     }
 
+    fn enter_array(&mut self) -> Result<u32, Failure> {
+        let length = decode::read_array_len(&mut self.bytes)?;
+        self.enter().map(|()| length)
+    }
+
+    /// Returns whether the variant has content.
+    fn enter_variant(&mut self) -> Result<bool, Failure> {
+        let has_content = matches!(self.peek()?, Marker::FixMap(_) | Marker::Map16 | Marker::Map32);
+        if has_content {
+            let length = decode::read_map_len(&mut self.bytes)?;
+            if length != 1 {
+                return Err(Error::LengthMismatch(length).into());
+            }
+        }
+        self.enter()?;
+        Ok(has_content)
+    }
+
     /// Skips one value of any kind, without recursion.
-    fn skip(&mut self) -> Result<(), Error> {
+    fn skip(&mut self) -> Result<(), Failure> {
         let mut left = 1_u64;
         while left > 0 {
             left -= 1;
@@ -141,9 +202,8 @@ impl<'de> Reader<'de> {
         Ok(())
     }
 
-    fn elements<V: Visitor<'de>>(&mut self, visitor: V, is_struct: bool) -> Result<V::Value, Error> {
-        let length = decode::read_array_len(&mut self.bytes)?;
-        self.enter()?;
+    fn elements<V: Visitor<'de>>(&mut self, visitor: V, is_struct: bool) -> Result<V::Value, Failure> {
+        let length = self.enter_array()?;
         let mut items = Items { reader: self, left: length };
         let value = visitor.visit_seq(&mut items)?;
         let left = items.left;
@@ -151,14 +211,14 @@ impl<'de> Reader<'de> {
         Ok(value)
     }
 
-    fn leave(&mut self, length: u32, left: u32, is_struct: bool) -> Result<(), Error> {
+    fn leave(&mut self, length: u32, left: u32, is_struct: bool) -> Result<(), Failure> {
         self.depth += 1;
         if left == 0 {
             Ok(())
         } else if is_struct && self.skips_new_fields {
             (0..left).try_for_each(|_| self.skip())
         } else {
-            Err(Error::LengthMismatch(length - left))
+            Err(Error::LengthMismatch(length - left).into())
         }
     }
 }
@@ -170,7 +230,7 @@ fn end_of_input() -> std::io::Error {
 /// Generates the methods for types that one function reads.
 macro_rules! read_as {
     ($($method:ident: $visit:ident($read:ident);)+) => {
-        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
             visitor.$visit(self.$read()?)
         })+
     };
@@ -178,7 +238,7 @@ macro_rules! read_as {
 
 macro_rules! read_integers {
     ($($method:ident)+) => {
-        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
             match self.integer()? {
                 Integer::Unsigned(value) => visitor.visit_u64(value),
                 Integer::Signed(value) => visitor.visit_i64(value),
@@ -188,15 +248,15 @@ macro_rules! read_integers {
 }
 
 impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
-    type Error = Error;
+    type Error = Failure;
 
     fn is_human_readable(&self) -> bool {
         false
     }
 
     /// Only untagged enums and similar types call this method. Records and messages contain none.
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-        Err(Error::Syntax("records and messages have no values of unknown type".to_owned()))
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Failure> {
+        Err(Error::Syntax("records and messages have no values of unknown type".to_owned()).into())
     }
 
     read_integers! {
@@ -215,19 +275,19 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         deserialize_byte_buf: visit_borrowed_bytes(binary);
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         visitor.visit_bool(decode::read_bool(&mut self.bytes)?)
     }
 
-    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         visitor.visit_u128(u128::from_be_bytes(self.wide()?))
     }
 
-    fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         visitor.visit_i128(i128::from_be_bytes(self.wide()?))
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         if self.peek()? == Marker::Null {
             self.bytes = &self.bytes[1..];
             visitor.visit_none()
@@ -236,39 +296,39 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         decode::read_nil(&mut self.bytes)?;
         visitor.visit_unit()
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Failure> {
         match decode::read_array_len(&mut self.bytes)? {
             0 => visitor.visit_unit(),
-            length => Err(Error::LengthMismatch(length)),
+            length => Err(Error::LengthMismatch(length).into()),
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Failure> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         self.elements(visitor, false)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Failure> {
         self.elements(visitor, false)
     }
 
-    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &str, _: usize, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &str, _: usize, visitor: V) -> Result<V::Value, Failure> {
         self.elements(visitor, false)
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Failure> {
         self.elements(visitor, true)
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         let length = decode::read_map_len(&mut self.bytes)?;
         self.enter()?;
         let mut items = Items { reader: self, left: length };
@@ -279,21 +339,14 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     /// A variant without content is encoded as its name, any other as a map with one entry from its name to the content.
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
-        let has_content = matches!(self.peek()?, Marker::FixMap(_) | Marker::Map16 | Marker::Map32);
-        if has_content {
-            let length = decode::read_map_len(&mut self.bytes)?;
-            if length != 1 {
-                return Err(Error::LengthMismatch(length));
-            }
-        }
-        self.enter()?;
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Failure> {
+        let has_content = self.enter_variant()?;
         let value = visitor.visit_enum(Variant { reader: self, has_content })?;
         self.depth += 1;
         Ok(value)
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
         self.skip()?;
         visitor.visit_unit()
     }
@@ -313,14 +366,14 @@ impl Items<'_, '_> {
 }
 
 impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
-    type Error = Error;
+    type Error = Failure;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Failure> {
         if self.left == 0 {
             return Ok(None);
         }
         self.left -= 1;
-        seed.deserialize(&mut *self.reader).map(Some)
+        self.reader.value(seed).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -329,14 +382,14 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
 }
 
 impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
-    type Error = Error;
+    type Error = Failure;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Failure> {
         de::SeqAccess::next_element_seed(self, seed)
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        seed.deserialize(&mut *self.reader)
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Failure> {
+        self.reader.value(seed)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -350,43 +403,43 @@ struct Variant<'a, 'de> {
 }
 
 impl<'a, 'de> Variant<'a, 'de> {
-    fn content(self) -> Result<&'a mut Reader<'de>, Error> {
+    fn content(self) -> Result<&'a mut Reader<'de>, Failure> {
         if self.has_content {
             Ok(self.reader)
         } else {
-            Err(Error::Syntax("a variant lacks its content".to_owned()))
+            Err(Error::Syntax("a variant lacks its content".to_owned()).into())
         }
     }
 }
 
 impl<'a, 'de> de::EnumAccess<'de> for Variant<'a, 'de> {
-    type Error = Error;
+    type Error = Failure;
     type Variant = Self;
 
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
-        Ok((seed.deserialize(&mut *self.reader)?, self))
+    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Failure> {
+        Ok((self.reader.value(seed)?, self))
     }
 }
 
 impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
-    type Error = Error;
+    type Error = Failure;
 
-    fn unit_variant(self) -> Result<(), Error> {
+    fn unit_variant(self) -> Result<(), Failure> {
         if self.has_content {
             decode::read_nil(&mut self.reader.bytes)?;
         }
         Ok(())
     }
 
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        seed.deserialize(self.content()?)
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Failure> {
+        self.content()?.value(seed)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Failure> {
         self.content()?.elements(visitor, false)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
+    fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, Failure> {
         self.content()?.elements(visitor, true)
     }
 }
@@ -433,6 +486,7 @@ mod tests {
         #[test]
         fn reads_what_rmp_serde_writes(tree in tree()) {
             let bytes = rmp_serde::to_vec(&tree).unwrap();
+            prop_assert_eq!(&to_vec(&tree).unwrap(), &bytes);
             prop_assert_eq!(&from_slice::<Tree>(&bytes).unwrap(), &tree);
             prop_assert!(from_slice::<de::IgnoredAny>(&bytes).is_ok());
             prop_assert!(from_slice::<Tree>(&bytes[..bytes.len() - 1]).is_err());
@@ -467,5 +521,27 @@ mod tests {
         struct Deep(#[expect(dead_code, reason = "its depth is all that counts")] Vec<Deep>);
         let bytes = vec![0x91; 1 << 20];
         assert!(matches!(from_slice::<Deep>(&bytes), Err(Error::DepthLimitExceeded)));
+    }
+
+    #[test]
+    fn rare_shapes_have_the_bytes_of_rmp_serde() {
+        struct Uncounted(u32);
+        impl Serialize for Uncounted {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_seq((0..self.0).filter(|number| number % 2 == 0))
+            }
+        }
+        #[derive(Serialize)]
+        struct Unit;
+        #[derive(Serialize)]
+        struct Flat {
+            first: Uncounted,
+            #[serde(flatten)]
+            rest: BTreeMap<&'static str, Unit>,
+        }
+        let flat = Flat { first: Uncounted(99), rest: [("a", Unit)].into() };
+        let value =
+            (flat, Uncounted(0), 'é', i128::MIN, u128::MAX, -40_i16, 0.5_f32, (), std::net::Ipv4Addr::LOCALHOST);
+        assert_eq!(to_vec(&value).unwrap(), rmp_serde::to_vec(&value).unwrap());
     }
 }

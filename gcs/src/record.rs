@@ -64,7 +64,7 @@ pub fn encode<R: Record>(value: &R) -> Result<Bytes, RecordError> {
 /// As [`encode`], appended to `bytes`.
 pub(crate) fn encode_into<R: Record>(value: &R, bytes: &mut Vec<u8>) -> Result<(), RecordError> {
     bytes.push(R::VERSION);
-    rmp_serde::encode::write(bytes, value).map_err(|source| RecordError::Unencodable { record: R::NAME, source })
+    msgpack::write(bytes, value).map_err(|source| RecordError::Unencodable { record: R::NAME, source })
 }
 
 /// Decodes a record that [`encode`] wrote, in this schema version or an older one.

@@ -75,6 +75,7 @@ use thiserror::Error;
 
 #[cfg(any(test, feature = "suite"))]
 pub use self::fault::Fault;
+pub(crate) use self::message::parse;
 pub use self::{
     core::{can_spare, MembershipError, ReplicaCore, ReplicaStatus, ReplicaWork},
     disk::{DiskCore, Recovered},
@@ -82,11 +83,11 @@ pub use self::{
     salvage::{salvage, Salvaged},
     single::SingleReplica,
 };
+#[cfg(any(test, feature = "suite"))]
 pub(crate) use self::{
     core::{pack_addresses, unpack_addresses},
     disk::{PositionRow, Truncated},
     entry::{parse_row, row, Proposal, ProposalRef},
-    message::parse,
 };
 use crate::{
     shard::{ClientId, Effect, Filter, RequestError, RequestId, ShardFailed, SubscriptionId},

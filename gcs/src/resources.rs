@@ -6,9 +6,11 @@
 //! Invariants: no quantity is negative; a quantity of zero is removed, so equal sets compare equal. An invalid number (negative,
 //! infinite, NaN) is stored as a marker above all quantities, so no node can satisfy it. [`ResourceSet::check`] reports it.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt};
+use std::{borrow::Cow, fmt};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::sorted::SortedMap;
 
 /// A quantity of one resource, in ten-thousandths of a unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -104,7 +106,7 @@ impl Serialize for ResourceSet {
 
 impl<'de> Deserialize<'de> for ResourceSet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let sorted = BTreeMap::<String, Quantity>::deserialize(deserializer)?;
+        let sorted = SortedMap::<String, Quantity>::deserialize(deserializer)?;
         Ok(Self(sorted.into_iter().map(|(name, quantity)| (name.into(), quantity)).collect()))
     }
 }

@@ -21,6 +21,7 @@ pub use self::{
     effect::{Effect, Order, RequestError},
     subscriptions::{Filter, Scope},
 };
+#[cfg(any(test, feature = "suite"))]
 pub(crate) use self::{
     changes::ChangedRow,
     core::Counters,

@@ -46,6 +46,7 @@ pub use reply::{Page, PageRequest, Reply};
 pub use tasks::{TaskRead, TaskWrite};
 pub use txn::Txn;
 pub use update::{Table, Update};
+#[cfg(any(test, feature = "suite"))]
 pub(crate) use {actors::Holder, events::EventBounds, jobs::LastJob};
 
 /// The result of an operation.

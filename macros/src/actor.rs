@@ -62,6 +62,8 @@ struct Class {
     owner: TokenStream,
     /// The name with its type arguments.
     shown: String,
+    /// For a built-in class that is linked only on use: the name of its section.
+    section: Option<TokenStream>,
 }
 
 impl Class {
@@ -84,7 +86,7 @@ impl Class {
 
 pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenStream> {
     arguments.without_num_returns()?;
-    if arguments.calls(arguments::OF_BLOCKS).is_err() {
+    if arguments.find("built_in").is_none() && arguments.calls(arguments::OF_BLOCKS).is_err() {
         let message = "options of a class go on its type: `#[remote(max_restarts = 3)] struct ..`";
         return Err(Error::new_spanned(&item.self_ty, message));
     }
@@ -99,6 +101,10 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
     if let Some((hook, _)) = block.hooks.first().filter(|_| block.constructors.is_empty()) {
         return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
     }
+    let section = arguments.find("built_in").map(|_| {
+        let section = format!("actinic_{name}");
+        quote!(#section)
+    });
     let of = &item.self_ty;
     let owner = item.trait_.as_ref().map_or_else(|| quote!(<#of>), |(_, path, _)| quote!(<#of as #path>));
     let instances = instances(arguments, &item)?.into_iter().map(|(aliases, shown)| {
@@ -108,10 +114,11 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
             of: (**of).clone(),
             arguments: type_arguments.clone(),
             owner: owner.clone(),
+            section: section.clone(),
         };
         let creations = block.constructors.iter().map(|constructor| creation(&class, constructor, &block.hooks));
         let conversions = (!block.constructors.is_empty()).then(|| conversions(&class));
-        let methods = methods(&class, &block.methods);
+        let methods = methods(&class, &block);
         quote! {
             #[allow(private_interfaces, dead_code, unreachable_pub, clippy::too_many_arguments)]
             const _: () = {
@@ -333,6 +340,7 @@ fn hooks(class: &Type, hooks: &[(Ident, Vec<Attribute>)]) -> TokenStream {
 }
 
 fn creation(of: &Class, constructor: &Constructor, hook_names: &[(Ident, Vec<Attribute>)]) -> TokenStream {
+    let require = of.section.as_ref().map(|_| quote!(__Linked::require();));
     let (class, handle, shown) = (&of.of, of.handle(), &of.shown);
     let options = of.generated(&class::options_name(&of.name));
     let hooks = hooks(class, hook_names);
@@ -360,6 +368,7 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[(Ident, Vec<Att
                     ::actinic::__private::Hooks { has_skipped_fields: <#handle>::__HAS_SKIPPED_FIELDS, ..#hooks };
 
                 fn methods() -> &'static ::actinic::__private::ClassMethods {
+                    #require
                     static __METHODS: ::std::sync::OnceLock<::actinic::__private::ClassMethods> =
                         ::std::sync::OnceLock::new();
                     __METHODS.get_or_init(|| ::actinic::__private::ClassMethods::of(::std::any::TypeId::of::<Self>()))
@@ -453,27 +462,18 @@ fn conversions(of: &Class) -> TokenStream {
                     ::actinic::__private::Deserialize::deserialize(__deserializer).map(Self)
                 }
             }
-
-            ::actinic::__private::inventory::submit! {
-                ::actinic::__private::RegisteredClass {
-                    id: ::actinic::__private::class_id::<#class>,
-                    import: ::actinic::__private::import_actor::<#class>,
-                }
-            }
         };
     }
 }
 
 /// The methods of the handle and of the sender, and their registration.
-fn methods(of: &Class, methods: &[RemoteMethod]) -> TokenStream {
-    let (class, handle, sender) = (&of.of, of.handle(), of.generated(&class::sender_name(&of.name)));
+fn methods(of: &Class, block: &Block) -> TokenStream {
+    let methods = &block.methods;
+    let (handle, sender) = (of.handle(), of.generated(&class::sender_name(&of.name)));
     let calls = methods.iter().map(|method| call(of, method));
     let sends = methods.iter().map(|method| send(of, method));
     let markers = methods.iter().map(|method| marker(of, method));
-    let entries = methods.iter().map(|method| {
-        let (conditions, entry) = (&method.conditions, entry_name(of, method));
-        quote!(#(#conditions)* #entry.registered)
-    });
+    let registration = registration(of, block);
     let errors = methods.iter().map(|method| {
         let (conditions, error) = (&method.conditions, method.returned.registered_error(&method.output));
         if error.is_empty() {
@@ -495,13 +495,34 @@ fn methods(of: &Class, methods: &[RemoteMethod]) -> TokenStream {
 
         #(#errors)*
 
-        ::actinic::__private::inventory::submit! {
-            ::actinic::__private::RegisteredMethods {
-                class: ::std::any::TypeId::of::<#class>,
-                methods: &[#(#entries),*],
-            }
-        }
+        #registration
     }
+}
+
+/// Lets other processes of this executable find the methods, and the class if the block has its constructor.
+fn registration(of: &Class, block: &Block) -> TokenStream {
+    let state = &of.of;
+    let entries = block.methods.iter().map(|method| {
+        let (conditions, entry) = (&method.conditions, entry_name(of, method));
+        quote!(#(#conditions)* #entry.registered)
+    });
+    let class = quote! {
+        ::actinic::__private::RegisteredClass {
+            id: ::actinic::__private::class_id::<#state>,
+            import: ::actinic::__private::import_actor::<#state>,
+        }
+    };
+    let methods = quote! {
+        ::actinic::__private::RegisteredMethods { class: ::std::any::TypeId::of::<#state>, methods: &[#(#entries),*] }
+    };
+    if let Some(section) = &of.section {
+        return quote! {
+            ::actinic_actors::linked_on_use!(__Linked in #section: crate::actor::remote::BuiltIn = (#class, #methods));
+            ::inventory::submit!(crate::actor::remote::IfLinked(__Linked::get));
+        };
+    }
+    let entries = (!block.constructors.is_empty()).then_some(class).into_iter().chain([methods]);
+    quote!(#(::actinic::__private::inventory::submit! { #entries })*)
 }
 
 fn marker_name(class: &Class, method: &RemoteMethod) -> Ident {

@@ -85,7 +85,7 @@ impl ClassMethods {
     /// Collects the methods of a class.
     #[must_use]
     pub fn of(class: TypeId) -> Self {
-        let blocks = inventory::iter::<RegisteredMethods>.into_iter().filter(|block| (block.class)() == class);
+        let blocks = all_methods().filter(|block| (block.class)() == class);
         let all: Vec<&MethodEntry> = blocks.flat_map(|block| block.methods).map(|method| method.entry).collect();
         Self {
             has_async_readers: all.iter().any(|method| method.info.is_async && !method.info.exclusive),
@@ -107,6 +107,20 @@ pub struct RegisteredMethod {
 inventory::collect!(RegisteredClass);
 inventory::collect!(RegisteredMethods);
 
+/// A class of this crate with `#[remote(built_in = true)]`. An executable has it only if it can create or call such an actor.
+pub(crate) type BuiltIn = (RegisteredClass, RegisteredMethods);
+pub(crate) struct IfLinked(pub(crate) fn() -> Option<&'static BuiltIn>);
+
+inventory::collect!(IfLinked);
+
+fn built_in() -> impl Iterator<Item = &'static BuiltIn> {
+    inventory::iter::<IfLinked>.into_iter().filter_map(|class| class.0())
+}
+
+pub(super) fn all_methods() -> impl Iterator<Item = &'static RegisteredMethods> {
+    inventory::iter::<RegisteredMethods>.into_iter().chain(built_in().map(|(_, methods)| methods))
+}
+
 /// The id of a class, by which a worker finds it.
 #[must_use]
 pub fn class_id<A: ActorClass>() -> FunctionId {
@@ -116,10 +130,10 @@ pub fn class_id<A: ActorClass>() -> FunctionId {
 /// All classes of this executable.
 pub(crate) fn classes() -> Classes {
     let mut classes = Classes::default();
-    for class in inventory::iter::<RegisteredClass> {
+    for class in inventory::iter::<RegisteredClass>.into_iter().chain(built_in().map(|(class, _)| class)) {
         classes.actors.insert((class.id)(), class.import);
     }
-    let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
+    let methods = all_methods().flat_map(|block| block.methods);
     classes.methods.extend(methods.map(|method| ((method.id)(), method.import)));
     classes.methods.insert(Stop::id(), stop::import);
     classes.direct = Some((direct::function(), direct::import));

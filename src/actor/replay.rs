@@ -10,13 +10,13 @@ use actinic_actors::{
 };
 use actinic_gcs::FunctionId;
 
-use super::{method::MethodEntry, remote::RegisteredMethods};
+use super::{method::MethodEntry, remote::all_methods};
 use crate::task::task_cell::args::{dropped, Params};
 
 /// Runs the method with this id, and discards its result. An `Err` of the method is a result like any other.
 pub(super) fn replay(state: Arc<dyn AnyState>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
     static METHODS: LazyLock<SortedMap<FunctionId, &MethodEntry>> = LazyLock::new(|| {
-        let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
+        let methods = all_methods().flat_map(|block| block.methods);
         methods.map(|method| ((method.id)(), method.entry)).collect()
     });
     let method = METHODS.get(&method).ok_or("this executable has no such method")?;

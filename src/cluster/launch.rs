@@ -6,7 +6,7 @@ use actinic_actors::node::{self, worker_pool::ROLE, NodeOptions};
 use rustix::process::{wait, WaitOptions};
 use serde::{Deserialize, Serialize};
 
-use super::{local::NodeDashboard, NodeCard, NodeError, NodeSettings};
+use super::{local::NodeDashboard, role::NodeRole, NodeCard, NodeError, NodeSettings};
 
 /// The fields of `Role::Node`, and further ones.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,6 +31,7 @@ pub(super) enum ProcessRole {
 impl NodeLaunch {
     /// The command that runs this executable as the node.
     pub(super) fn command(&self) -> io::Result<Command> {
+        NodeRole::require();
         let name = match &self.settings.join {
             Some(join) => format!("actinic-node --join {join}"),
             None => "actinic-node --head".to_owned(),

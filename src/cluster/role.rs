@@ -45,7 +45,13 @@ pub fn play_role() {
     let Some(role) = take_role() else { return };
     match serde_json::from_str(&role) {
         Ok(ProcessRole::Worker { socket, worker }) => exit(work(socket, worker)),
-        Ok(ProcessRole::Node(launch)) => exit(run_node(*launch)),
+        Ok(ProcessRole::Node(launch)) => match NodeRole::get() {
+            Some(run_node) => exit(run_node(*launch)),
+            None => {
+                eprintln!("actinic: this program cannot run as a node, since it has no code that starts one");
+                exit(FAILED);
+            }
+        },
         Err(error) => {
             eprintln!(
                 "actinic: invalid value of {ROLE} ({error}); it is set by nodes for the processes that they start"
@@ -120,6 +126,11 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     end_own_group();
     std::mem::forget(runtime);
     0
+}
+
+actinic_actors::linked_on_use! {
+    /// Only a program that starts nodes can become one.
+    pub(super) NodeRole in "actinic_node": fn(NodeLaunch) -> i32 = run_node
 }
 
 /// Runs a node until it is stopped. Its first line of output reports the result of the start.

@@ -7,7 +7,6 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
     convert::Infallible,
     io,
     sync::{mpsc, Arc},
@@ -15,7 +14,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::state::{now_us, Want};
+use actinic_actors::sorted::OrderBy;
+use actinic_actors::{
+    sorted::SortedMap,
+    state::{now_us, Want},
+};
 use actinic_gcs::resources::CPU;
 use bytes::Bytes;
 use futures::{future::ready, stream, Stream, StreamExt};
@@ -159,7 +162,7 @@ fn figures(all: &StateSnapshot) -> Figures {
     let of_nodes = |figure: fn(&NodeRow) -> u64| living_nodes(all).map(figure).sum::<u64>();
     let millicpus = of_nodes(|node| (node.resources.of(CPU).units() * 1e3) as u64);
     // Nodes with the same host name and limits measure the same machine.
-    let machines: BTreeMap<_, _> =
+    let machines: SortedMap<_, _> =
         machines.iter().map(|row| ((&row.hostname, row.millicpus, row.memory_bytes), row)).collect();
     let of_machines = |figure: fn(&MachineRow) -> Option<u64>| machines.values().filter_map(|row| figure(row)).sum();
     [
@@ -199,7 +202,7 @@ fn failures(all: &StateSnapshot, submissions: &[Value]) -> Vec<Value> {
     let mut rows: Vec<Value> = submissions.iter().filter(|row| has_failed(row)).cloned().chain(jobs).collect();
     let since = now_us().saturating_sub(FAILURES_FOR_US);
     rows.retain(|row| end(row) >= since);
-    rows.sort_by_key(|row| (!has_failed(row), Reverse(end(row))));
+    rows.order_by_key(|row| (!has_failed(row), Reverse(end(row))));
     rows
 }
 
@@ -218,10 +221,10 @@ fn notices(all: &StateSnapshot) -> Vec<String> {
 }
 
 fn overview(state: &State, all: &StateSnapshot, sample: Figures) -> Value {
-    let mut actors = BTreeMap::<String, u64>::new();
+    let mut actors = SortedMap::<String, u64>::new();
     all.actors.iter().for_each(|actor| *actors.entry(actor.state.to_string()).or_default() += 1);
     let mut jobs: Vec<_> = all.jobs.iter().collect();
-    jobs.sort_by_key(|job| (job.state != "RUNNING", Reverse(job.id)));
+    jobs.order_by_key(|job| (job.state != "RUNNING", Reverse(job.id)));
     let submissions: Vec<Value> = state.submissions_beside(all).iter().flatten().map(Row::to_json).collect();
     let failures = failures(all, &submissions);
     json!({

@@ -243,7 +243,7 @@ pub struct ActixActor {
     has_follow_up: bool,
 }
 
-#[remote]
+#[remote(built_in = true)]
 impl ActixActor {
     fn new(source: Source) -> crate::Result<Self> {
         let node = context::with_thread(|thread| thread.node.clone())?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use actinic_actors::{
     node::machine,
+    sorted::SortedMap,
     state::{
         metrics::{MetricType, Sample, Series},
         now_us, Want,
@@ -75,7 +76,7 @@ fn metric_row((series, sample): (Series, Sample)) -> MetricRow {
 impl StateSnapshot {
     /// A row for each node that has answered.
     pub(crate) fn machines(&self) -> Vec<MachineRow> {
-        let mut values = BTreeMap::new();
+        let mut values = SortedMap::new();
         for (series, sample) in &self.metrics {
             if let (Some(name), Some(node)) = (series.name.strip_prefix("actinic_machine_"), series.labels.get("node"))
             {

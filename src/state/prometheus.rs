@@ -1,17 +1,18 @@
 //! Metrics in the text format of Prometheus, version 0.0.4. `docs/reference/metrics.md` lists them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use actinic_actors::state::{
-    metrics::{MetricType, Sample, Series},
-    now_us, Want,
+use actinic_actors::{
+    sorted::{SortedMap, SortedSet},
+    state::{
+        metrics::{MetricType, Sample, Series},
+        now_us, Want,
+    },
 };
 use prometheus::{proto, TextEncoder};
 
 use super::{ActorState, Result, State, StateSnapshot};
 
 #[derive(Default)]
-struct Exposition(BTreeMap<Series, Sample>);
+struct Exposition(SortedMap<Series, Sample>);
 
 impl Exposition {
     /// Values of the same series are added. A name that ends in `_total` is a counter.
@@ -113,8 +114,8 @@ impl Exposition {
     }
 
     fn text(&self) -> String {
-        let mut families = BTreeMap::new();
-        let histograms: BTreeSet<&str> = self
+        let mut families = SortedMap::new();
+        let histograms: SortedSet<&str> = self
             .0
             .iter()
             .filter(|(_, sample)| sample.of == MetricType::Histogram)

@@ -1,9 +1,8 @@
 //! Joins the rows of the control store with what nodes and processes have reported.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_actors::{
     sorted::OrderBy,
+    sorted::{SortedMap, SortedSet},
     state::{
         metrics::{Sample, Series},
         report::{ActorUsage, NodeUsage},
@@ -63,7 +62,7 @@ fn job_of(lifetime: Lifetime) -> Option<JobId> {
 
 impl StateSnapshot {
     pub(super) fn new(mut report: Report, is_history: bool, at_us: u64) -> Self {
-        let ended: BTreeSet<_> =
+        let ended: SortedSet<_> =
             report.gcs.jobs.iter().filter(|job| job.state != JobState::Running).map(|job| job.spec.id).collect();
         // The row of a job changes before those of its actors.
         for actor in report
@@ -75,7 +74,7 @@ impl StateSnapshot {
             actor.state = ActorState::Dead;
             actor.death.get_or_insert(ActorDeath::JobFinished);
         }
-        let mut functions = BTreeMap::new();
+        let mut functions = SortedMap::new();
         for row in &report.functions {
             functions
                 .entry((row.job, row.name.as_str()))
@@ -83,12 +82,12 @@ impl StateSnapshot {
                 .add(row);
         }
         let functions: Vec<FunctionRow> = functions.into_values().collect();
-        let mut of_jobs = BTreeMap::new();
+        let mut of_jobs = SortedMap::new();
         functions
             .iter()
             .for_each(|row| of_jobs.entry(row.job).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row));
-        let usage: BTreeMap<_, _> = report.actors.iter().map(|usage| (usage.actor, usage)).collect();
-        let mut supervised: BTreeMap<_, _> = std::mem::take(&mut report.supervised).into_iter().collect();
+        let usage: SortedMap<_, _> = report.actors.iter().map(|usage| (usage.actor, usage)).collect();
+        let mut supervised: SortedMap<_, _> = std::mem::take(&mut report.supervised).into_iter().collect();
         let actor = |info: &ActorInfo| {
             actor_row(info, usage.get(&info.spec.id).copied(), supervised.remove(&info.spec.id).unwrap_or_default())
         };
@@ -307,7 +306,7 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
 
 /// The events that nodes have recorded. Each replica records an election, of which the earliest record stays.
 fn recorded_events(report: &Report) -> Vec<EventRow> {
-    let (mut events, mut elections) = (report.events.clone(), BTreeSet::new());
+    let (mut events, mut elections) = (report.events.clone(), SortedSet::new());
     events.order_by_key(|event| event.occurred_at_us);
     events.retain(|event| {
         event.label != "LEADER_ELECTED" || elections.insert((event.subject.clone(), event.message.clone()))
@@ -315,7 +314,7 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
     let mut restarts = events.iter_mut().filter(|event| event.label == "ACTOR_RESTARTED").peekable();
     if restarts.peek().is_some() {
         let restarted = report.gcs.actors.iter().filter(|actor| actor.incarnation > 0);
-        let classes: BTreeMap<_, _> =
+        let classes: SortedMap<_, _> =
             restarted.map(|actor| (actor.spec.id.to_string(), &*actor.spec.class_name)).collect();
         for event in restarts {
             event.message = format!("{}: {}", classes.get(&event.subject).unwrap_or(&"an actor"), event.message);
@@ -328,7 +327,7 @@ fn recorded_events(report: &Report) -> Vec<EventRow> {
 fn events_of(report: &Report) -> Vec<EventRow> {
     let mut events = recorded_events(report);
     let restarts = report.events.iter().filter(|event| event.label == "ACTOR_RESTARTED");
-    let restarts: BTreeSet<_> =
+    let restarts: SortedSet<_> =
         restarts.filter_map(|event| Some((event.subject.as_str(), event.message.split_once(':')?.0))).collect();
     let mut add = |at: Millis, severity: &str, label: &str, subject: String, message: String| {
         events.push(EventRow {

@@ -1,7 +1,6 @@
 //! Task events in the Trace Event Format of Chrome, which Perfetto opens.
 
-use std::collections::BTreeMap;
-
+use actinic_actors::sorted::{SortedMap, SortedSet};
 use serde_json::{json, Value};
 
 use super::{Result, Row, State, StateQuery, TaskRow, LIMIT_MAX};
@@ -25,12 +24,11 @@ impl State {
             query = query.after(next);
         }
         // For each process: its number, and the rows by the time from which they are free.
-        let mut processes = BTreeMap::new();
+        let mut processes = SortedMap::new();
         let mut events: Vec<String> = Vec::new();
         for task in tasks.iter().rev() {
             let count = processes.len();
-            let (pid, rows) =
-                processes.entry(task.worker).or_insert_with(|| (count + 1, std::collections::BTreeSet::new()));
+            let (pid, rows) = processes.entry(task.worker).or_insert_with(|| (count + 1, SortedSet::new()));
             let (start, duration) = (task.started_at_us.unwrap_or(0), task.duration_us.unwrap_or(0));
             let free = rows.first().copied().filter(|(from, _)| *from <= start).and_then(|first| rows.take(&first));
             let tid = free.map_or(rows.len() + 1, |(_, row)| row);

@@ -2,7 +2,9 @@
 //!
 //! A publication costs the same for any number of subscribers, since they share the messages.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
+
+use actinic_actors::sorted::{SortedMap, SortedSet};
 
 /// The time after which a silent subscriber is removed.
 pub(super) const SILENCE_MS_MAX: u64 = 30_000;
@@ -62,18 +64,18 @@ impl<V: Clone> Ring<V> {
 pub(super) struct RingCore<V> {
     ring: Ring<V>,
     /// The offset of each subscriber's next message, and the time of its last request.
-    subscribers: BTreeMap<u128, (u64, u64)>,
-    by_offset: BTreeSet<(u64, u128)>,
-    by_time: BTreeSet<(u64, u128)>,
+    subscribers: SortedMap<u128, (u64, u64)>,
+    by_offset: SortedSet<(u64, u128)>,
+    by_time: SortedSet<(u64, u128)>,
 }
 
 impl<V> Default for RingCore<V> {
     fn default() -> Self {
         Self {
             ring: Ring::default(),
-            subscribers: BTreeMap::new(),
-            by_offset: BTreeSet::new(),
-            by_time: BTreeSet::new(),
+            subscribers: SortedMap::new(),
+            by_offset: SortedSet::new(),
+            by_time: SortedSet::new(),
         }
     }
 }

@@ -218,7 +218,7 @@ impl QueueActor {
     }
 }
 
-#[remote]
+#[remote(built_in = true)]
 impl QueueActor {
     fn new(bound: usize) -> Self {
         Self { state: Mutex::new(QueueState { bound, ..QueueState::default() }), arrivals: Default::default() }

@@ -11,6 +11,7 @@ pub mod event_queue;
 pub mod format;
 pub mod gpus;
 pub mod label_page;
+pub mod linked_on_use;
 pub mod log_rate;
 pub mod log_target;
 pub mod options;

@@ -9,7 +9,6 @@ use actinic_actors::{
         codec::{self, AnyRef, Parts},
         Bytes as DataBytes, Tensor,
     },
-    fuzzing::GcsMembers,
     gcs::{
         client::messages::{AnswerFrame, Frame},
         server::{AdminReply, AdminRequest},
@@ -18,6 +17,7 @@ use actinic_actors::{
         frame::{decode, take_frame, version_of, Handshake, HandshakeReply, HELLO_BYTES_MAX, PREAMBLE_BYTES},
         tls::{Identity, JoinToken},
     },
+    node::gcs_membership::GcsMembers,
     node::worker_pool::Role,
     protocol::{run_dir::NodeCard, Hello, Locator, NodeToNode, NodeToWorker, WorkerToNode, WorkerToWorker},
 };
@@ -34,6 +34,8 @@ use self::variants::Maker;
 
 #[path = "stores.rs"]
 pub(crate) mod stores;
+#[path = "streams.rs"]
+mod streams;
 #[path = "variants.rs"]
 pub(crate) mod variants;
 
@@ -148,7 +150,7 @@ pub(crate) fn targets() -> Vec<Target> {
     ];
     actinic_gcs::fuzzing::records(&mut Kept(&mut all));
     all.extend(actinic_gcs::fuzzing::decoders().into_iter().map(Target::from));
-    all.extend(actinic_actors::fuzzing::decoders().into_iter().map(Target::from));
+    all.extend(streams::decoders().into_iter().map(Target::from));
     all
 }
 
@@ -186,7 +188,7 @@ impl<'de> Deserialize<'de> for Reference {
 
 fn round_frame<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
     let Ok(value) = decode::<T>(bytes) else { return };
-    let written = rmp_serde::to_vec(&value).expect("a decoded value can be encoded");
+    let written = actinic_gcs::msgpack::to_vec(&value).expect("a decoded value can be encoded");
     let again = decode::<T>(&written).expect("an encoded value can be decoded");
     assert_eq!(rmp_serde::to_vec(&again).expect("it was encoded before"), written, "it was encoded before");
 }

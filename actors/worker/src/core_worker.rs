@@ -294,7 +294,7 @@ impl ClusterPort for CoreWorker {
 
     fn send_batch(&self, batch: &Batch) {
         // A node that does not read gets none.
-        if let (Ok(bytes), false) = (rmp_serde::to_vec(batch), self.link.is_gone()) {
+        if let (Ok(bytes), false) = (actinic_gcs::msgpack::to_vec(batch), self.link.is_gone()) {
             let _ = self
                 .link
                 .sender()

@@ -18,8 +18,6 @@
 
 mod rows;
 
-use std::collections::BTreeMap;
-
 use raft::eraftpb::{Entry, HardState};
 
 use self::rows::{
@@ -34,6 +32,7 @@ use super::{
 use crate::{
     record,
     shard::{ClientId, Effect, RequestId, ShardCore, ShardLimits},
+    sorted::SortedMap,
     store::{Batch, Column, Store, View},
     tables::{keys, KeyValueRead, Read, Reply, Write},
 };
@@ -57,7 +56,7 @@ pub struct DiskCore<S> {
     position: Position,
     first: u64,
     last: u64,
-    views: BTreeMap<u64, (Box<dyn View>, Position)>,
+    views: SortedMap<u64, (Box<dyn View>, Position)>,
     /// The end of the log's prefix to drop once the tables are persisted, which has started.
     dropping: Option<Truncated>,
     /// Log rows since the last flush, and the jobs that wait for it.
@@ -85,7 +84,7 @@ impl<S: Store> DiskCore<S> {
             position: recovered.position.clone(),
             first,
             last: recovered.truncated.0 + recovered.entries.len() as u64,
-            views: BTreeMap::new(),
+            views: SortedMap::new(),
             dropping: None,
             batch: Batch::new(),
             tickets: Vec::new(),

@@ -127,7 +127,7 @@ pub(crate) fn parse<M: protobuf::Message>(bytes: &[u8]) -> Result<M, ProtobufErr
 
 fn packed(kind: u8, body: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![kind];
-    rmp_serde::encode::write(&mut bytes, body).expect("invariant: plain data has an encoding");
+    crate::msgpack::write(&mut bytes, body).expect("invariant: plain data has an encoding");
     bytes
 }
 

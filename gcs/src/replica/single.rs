@@ -2,11 +2,10 @@
 //!
 //! There is no thread and no timer. A reply is as durable as the store.
 
-use std::collections::BTreeMap;
-
 use super::{Bootstrap, DiskCore, ReplicaConfig, ReplicaCore, ReplicaEffect, ReplicaFailed, ReplicaId};
 use crate::{
     shard::{ClientId, Effect, Request, RequestError, RequestId, ShardLimits},
+    sorted::SortedMap,
     store::Store,
     tables::Reply,
     Millis,
@@ -15,7 +14,7 @@ use crate::{
 /// The number of requests that are sent together: what a shard remembers of a client.
 const TOGETHER_MAX: usize = 1_024;
 
-type Replies = BTreeMap<RequestId, Result<Reply, RequestError>>;
+type Replies = SortedMap<RequestId, Result<Reply, RequestError>>;
 
 pub struct SingleReplica<S> {
     core: ReplicaCore,

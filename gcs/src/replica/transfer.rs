@@ -5,13 +5,14 @@
 //! - A chunk is staged once, in order.
 //! - A transfer of an older term never replaces one of a newer term.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use raft::eraftpb::Message;
 
 use super::{message::UNKNOWN_TRANSFER, DiskJob, PeerMessage, ReplicaEffect, ReplicaId};
-use crate::store::{Column, Cursor};
+use crate::{
+    sorted::SortedMap,
+    store::{Column, Cursor},
+};
 
 /// Ticks without an answer after which a chunk is sent again. The gap doubles each time, up to [`GAP_TICKS_MAX`].
 const AGAIN_TICKS: usize = 10;
@@ -77,10 +78,10 @@ pub(super) enum Ended {
 /// All transfers of a replica.
 #[derive(Default)]
 pub(super) struct Transfers {
-    outgoing: BTreeMap<ReplicaId, Outgoing>,
+    outgoing: SortedMap<ReplicaId, Outgoing>,
     incoming: Option<Incoming>,
     /// Receivers that install a snapshot: its log index, and the ticks since it has arrived.
-    installing: BTreeMap<ReplicaId, (u64, usize)>,
+    installing: SortedMap<ReplicaId, (u64, usize)>,
     /// The view for new transfers.
     view: Option<Held>,
     /// Transfers that could not start, until they are reported.

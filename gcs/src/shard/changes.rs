@@ -8,7 +8,7 @@
 //! - Numbers are consecutive from 1, and equal on every replica, so a subscriber can resume at another one.
 //! - The configured number of changes is kept, and at most one history row beyond it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{core::ShardFailed, Filter};
 use crate::{
     record::{self, RecordError},
+    sorted::SortedMap,
     store::{Batch, Column, Store},
     tables::{keys, limits::COUNT_MAX, Table, Update},
 };
@@ -144,7 +145,7 @@ impl ChangeLog {
 
     /// The rows of `filter` that changed after `sequence`: each once, with its current value, in the order of the last changes.
     pub(super) fn since(&self, store: &impl Store, sequence: u64, filter: &Filter) -> Result<Vec<Change>, ShardFailed> {
-        let mut last: BTreeMap<Bytes, u64> = BTreeMap::new();
+        let mut last: SortedMap<Bytes, u64> = SortedMap::new();
         rows_from(store, sequence.saturating_add(1), |first, changes| {
             for (number, Changed { table, key }) in (first..).zip(changes) {
                 if number > sequence && filter.matches(table, &key) {

@@ -11,8 +11,6 @@
 //! - A write, its changes and its outcome become visible together.
 //! - After a failure the core refuses everything. It must be opened again.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -25,6 +23,7 @@ use super::{
 };
 use crate::{
     record::{self, RecordError},
+    sorted::SortedSet,
     store::{Batch, Column, Store, StoreError},
     tables::{self, limits::COUNT_MAX, ApplyError, Lease, NodeWrite, Read, Reply, Txn, Write},
     Millis, NodeId,
@@ -373,7 +372,7 @@ pub(crate) type WriteGroup = (Millis, Vec<(ClientId, RequestId, Write)>);
 struct Applying {
     applied: u64,
     /// Changes with subscribers, and these subscribers.
-    changes: Vec<(Change, BTreeSet<(ClientId, SubscriptionId)>)>,
+    changes: Vec<(Change, SortedSet<(ClientId, SubscriptionId)>)>,
     /// Replies, which are emitted once the rows are written.
     replies: Vec<Effect>,
 }

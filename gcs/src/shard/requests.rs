@@ -8,14 +8,13 @@
 //! - The clients that wrote last are remembered.
 //! - All of this follows from the rows, so every replica remembers the same requests, also after a restart.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{core::ShardFailed, ClientId, RequestId, ShardLimits};
 use crate::{
     record,
+    sorted::SortedMap,
     store::{Batch, Column, Store},
     tables::{Reply, TableError},
 };
@@ -49,9 +48,9 @@ pub(super) enum Admission {
 #[derive(Default, PartialEq, Eq, Debug)]
 struct Session {
     /// The row that contains each number.
-    numbers: BTreeMap<u64, u64>,
+    numbers: SortedMap<u64, u64>,
     /// How many numbers of each row are remembered.
-    rows: BTreeMap<u64, usize>,
+    rows: SortedMap<u64, usize>,
     last_applied: u64,
 }
 
@@ -71,12 +70,12 @@ impl Session {
 
 /// The index of remembered requests.
 pub(super) struct Requests {
-    sessions: BTreeMap<ClientId, Session>,
-    by_last_applied: BTreeMap<u64, ClientId>,
+    sessions: SortedMap<ClientId, Session>,
+    by_last_applied: SortedMap<u64, ClientId>,
     clients_max: usize,
     per_client_max: usize,
     /// Outcomes that are not in a batch yet.
-    pending: BTreeMap<ClientId, RememberedRow>,
+    pending: SortedMap<ClientId, RememberedRow>,
     /// Outcomes in a batch that is not in the store yet.
     unwritten: Vec<(ClientId, RememberedRow)>,
 }
@@ -95,11 +94,11 @@ impl Requests {
     pub(super) fn open(store: &impl Store, limits: &ShardLimits) -> Result<Self, ShardFailed> {
         const PAGE: usize = 1_024;
         let mut this = Self {
-            sessions: BTreeMap::new(),
-            by_last_applied: BTreeMap::new(),
+            sessions: SortedMap::new(),
+            by_last_applied: SortedMap::new(),
             clients_max: limits.clients_max.max(1),
             per_client_max: limits.requests_per_client_max.max(1),
-            pending: BTreeMap::new(),
+            pending: SortedMap::new(),
             unwritten: Vec::new(),
         };
         let mut from = Bytes::new();

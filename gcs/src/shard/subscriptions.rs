@@ -2,13 +2,12 @@
 //!
 //! Subscriptions are kept in memory only. Invariants: each is in exactly one index; the number for each client is limited.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{ClientId, SubscriptionId};
 use crate::{
+    sorted::{SortedMap, SortedSet},
     tables::{keys, Table},
     ActorId, NodeId, ObjectId, PlacementGroupId, TaskId,
 };
@@ -88,15 +87,15 @@ impl Filter {
 }
 
 pub(super) type Subscriber = (ClientId, SubscriptionId);
-type Index = BTreeMap<(Table, Bytes), BTreeSet<Subscriber>>;
+type Index = SortedMap<(Table, Bytes), SortedSet<Subscriber>>;
 
 #[derive(Default)]
 pub(super) struct Subscriptions {
-    all: BTreeMap<Subscriber, Filter>,
+    all: SortedMap<Subscriber, Filter>,
     by_key: Index,
     by_prefix: Index,
     /// The number of distinct prefixes of each length.
-    prefix_lens: BTreeMap<(Table, usize), usize>,
+    prefix_lens: SortedMap<(Table, usize), usize>,
 }
 
 impl Subscriptions {
@@ -162,7 +161,7 @@ impl Subscriptions {
     }
 
     /// The subscribers to a change, each subscription once, in order.
-    pub(super) fn of(&self, table: Table, key: &Bytes) -> BTreeSet<Subscriber> {
+    pub(super) fn of(&self, table: Table, key: &Bytes) -> SortedSet<Subscriber> {
         let mut found = self.by_key.get(&(table, key.clone())).cloned().unwrap_or_default();
         for (_, len) in self.prefix_lens.range((table, 0)..=(table, key.len())).map(|(at, _)| *at) {
             if let Some(subscribers) = self.by_prefix.get(&(table, key.slice(..len))) {
@@ -174,7 +173,7 @@ impl Subscriptions {
 
     /// Checks that each subscription is in one index.
     pub(super) fn sanity_check(&self) {
-        let indexed = self.by_key.values().chain(self.by_prefix.values()).map(BTreeSet::len).sum::<usize>();
+        let indexed = self.by_key.values().chain(self.by_prefix.values()).map(SortedSet::len).sum::<usize>();
         assert_eq!(indexed, self.all.len(), "each subscription is in one index");
         let prefixes = self.prefix_lens.values().sum::<usize>();
         assert_eq!(prefixes, self.by_prefix.len(), "each prefix is counted once");
@@ -210,7 +209,7 @@ mod tests {
             key in prop::collection::vec(0..2_u8, 0..4),
         ) {
             let (mut subscriptions, key) = (Subscriptions::default(), Bytes::from(key));
-            let mut expected = BTreeSet::new();
+            let mut expected = SortedSet::new();
             for (at, (scope, stays)) in scopes.into_iter().enumerate() {
                 let filter = Filter { table: Table::KeyValue, scope };
                 let subscriber = (ClientId((at % 3) as u128), SubscriptionId(at as u64));

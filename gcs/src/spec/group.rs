@@ -2,12 +2,12 @@
 //!
 //! Invariant: a group in the state `Created` has a node for every bundle, and these nodes fit its strategy.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use super::Lifetime;
-use crate::{Millis, NodeId, PlacementGroupId, ResourceSet};
+use crate::{sorted::SortedSet, Millis, NodeId, PlacementGroupId, ResourceSet};
 
 /// The specification of a placement group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ impl PlacementStrategy {
     /// Whether this strategy allows `nodes`, one for each bundle.
     #[must_use]
     pub fn admits(self, nodes: &[NodeId]) -> bool {
-        let distinct = nodes.iter().collect::<BTreeSet<_>>().len();
+        let distinct = nodes.iter().collect::<SortedSet<_>>().len();
         match self {
             Self::Pack | Self::Spread => true,
             Self::StrictPack => distinct <= 1,

@@ -3,10 +3,8 @@
 //! Invariants: each id is in exactly one part; a read that exceeds a limit is not split, so that it is refused for any number of
 //! shards.
 
-use std::collections::BTreeMap;
-
 use super::{keys, limits, ObjectRead, Read, TaskRead};
-use crate::{shard::shard_of, TaskId};
+use crate::{shard::shard_of, sorted::SortedMap, TaskId};
 
 /// The part of a read that one shard answers.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +39,7 @@ fn parts<T: Copy>(
     if ids.len() < 2 || ids.len() > limits::BATCH_LEN_MAX {
         return Vec::new();
     }
-    let mut by_shard: BTreeMap<usize, (Vec<T>, Vec<usize>)> = BTreeMap::new();
+    let mut by_shard: SortedMap<usize, (Vec<T>, Vec<usize>)> = SortedMap::new();
     for (place, id) in ids.iter().enumerate() {
         let (ids, places) = by_shard.entry(shard_of(keys::hash_task(task(id)), shards)).or_default();
         ids.push(*id);

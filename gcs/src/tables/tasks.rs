@@ -1,11 +1,11 @@
 //! Task specifications: the lineage. A specification never changes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{keys, limits, Applied, Bound, Reply, Route, Txn, DIRECTORY};
-use crate::{shard::shard_of, spec::TaskSpec, store::Column, TaskId};
+use crate::{shard::shard_of, sorted::SortedMap, spec::TaskSpec, store::Column, TaskId};
 
 /// A write of the lineage. A batch is atomic within a shard; [`super::Write::split`] creates one batch for each shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ fn group<T>(
     shard: impl Fn(&T) -> usize,
     batch: impl Fn(Vec<T>) -> TaskWrite,
 ) -> Vec<(usize, TaskWrite)> {
-    let mut parts: BTreeMap<usize, Vec<T>> = BTreeMap::new();
+    let mut parts: SortedMap<usize, Vec<T>> = SortedMap::new();
     for item in items {
         parts.entry(shard(&item)).or_default().push(item);
     }

@@ -3,13 +3,12 @@
 //! Reads within a transaction see its changes. So several writes can share one batch, with the same result as if they were applied
 //! one by one. The caller applies the batch.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::{limits, ApplyError, Bound, PageRequest, Table};
 use crate::{
     record::{self, Record},
+    sorted::SortedMap,
     store::{Batch, Column, Row, Store, StoreError},
 };
 
@@ -21,7 +20,7 @@ pub(super) type Keys = (Vec<Bytes>, Option<Bytes>);
 /// Pending changes over a store.
 pub struct Txn<'a> {
     store: &'a dyn Store,
-    pending: BTreeMap<(Column, Bytes), Option<Bytes>>,
+    pending: SortedMap<(Column, Bytes), Option<Bytes>>,
     changed: Vec<(Table, Bytes)>,
     /// The old values of the pending changes that the current write replaced, and the number of changed watched rows before it.
     undo: Vec<Undo>,
@@ -33,7 +32,7 @@ type Undo = ((Column, Bytes), Option<Option<Bytes>>);
 impl<'a> Txn<'a> {
     #[must_use]
     pub fn new(store: &'a dyn Store) -> Self {
-        Self { store, pending: BTreeMap::new(), changed: Vec::new(), undo: Vec::new(), changed_before: 0 }
+        Self { store, pending: SortedMap::new(), changed: Vec::new(), undo: Vec::new(), changed_before: 0 }
     }
 
     /// Starts the next write. Earlier ones remain, even if this one is refused.
@@ -107,7 +106,7 @@ impl<'a> Txn<'a> {
         if pending.is_empty() {
             return Ok(rows);
         }
-        let mut merged: BTreeMap<Bytes, Bytes> = rows.into_iter().collect();
+        let mut merged: SortedMap<Bytes, Bytes> = rows.into_iter().collect();
         for (key, value) in pending {
             match value {
                 Some(value) => merged.insert(key, value),

@@ -4,7 +4,6 @@
 
 use std::{
     any::{type_name, Any},
-    collections::BTreeMap,
     sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
@@ -13,6 +12,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     panics::{self, Panic},
     runtime::context,
+    sorted::SortedMap,
 };
 use actinic_gcs::FunctionId;
 use actinic_macros::remote;
@@ -104,7 +104,7 @@ impl<F> NoRunner for RunnerOf<F> {}
 
 #[remote]
 pub(super) fn chunk(function: FunctionId, shared: Option<Packed>, inputs: Packed) -> Result<ChunkResult, UserError> {
-    static RUNNERS: LazyLock<BTreeMap<FunctionId, ChunkRunner>> = LazyLock::new(|| {
+    static RUNNERS: LazyLock<SortedMap<FunctionId, ChunkRunner>> = LazyLock::new(|| {
         inventory::iter::<RegisteredMap>
             .into_iter()
             .filter_map(|RegisteredMap(id, runner)| Some((id(), (*runner)?)))

@@ -11,8 +11,6 @@ mod instance;
 mod kind;
 mod packing;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use actinic_gcs::{Millis, NodeId};
 
 use self::{
@@ -21,7 +19,11 @@ use self::{
     packing::{Packing, Room, RoomSource},
 };
 use super::{AutoscalerEffect, AutoscalerSettings, ClusterDemand, Instance};
-use crate::{sorted::OrderBy, state::demand::NodeDemand};
+use crate::{
+    sorted::OrderBy,
+    sorted::{SortedMap, SortedSet},
+    state::demand::NodeDemand,
+};
 
 /// Impossible demand is reported again if it returns after this time.
 const REPORT_MS: u64 = 600_000;
@@ -30,8 +32,8 @@ const REPORTS_MAX: usize = 100;
 /// The shell calls [`on_found`](Self::on_found) for what its provider already has. Then it reports each answer of the cluster, or
 /// the lack of one, a few times a second. It MUST request an answer only after it has passed on the previous one.
 pub struct AutoscalerCore {
-    kinds: BTreeMap<String, KindState>,
-    instances: BTreeMap<String, InstanceState>,
+    kinds: SortedMap<String, KindState>,
+    instances: SortedMap<String, InstanceState>,
     idle_ms: u64,
     start_ms: u64,
     run: String,
@@ -40,7 +42,7 @@ pub struct AutoscalerCore {
     knows_all_nodes: bool,
     has_warned_of_votes: bool,
     /// Demand that was reported as impossible, and when it has last waited.
-    reported: BTreeMap<String, Millis>,
+    reported: SortedMap<String, Millis>,
 }
 
 impl AutoscalerCore {
@@ -49,14 +51,14 @@ impl AutoscalerCore {
         let AutoscalerSettings { kinds, idle_ms, start_ms, run } = settings;
         Self {
             kinds: kinds.into_iter().map(|(name, kind)| (name.clone(), KindState::new(&name, kind))).collect(),
-            instances: BTreeMap::new(),
+            instances: SortedMap::new(),
             idle_ms,
             start_ms,
             run,
             launches: 0,
             knows_all_nodes: false,
             has_warned_of_votes: false,
-            reported: BTreeMap::new(),
+            reported: SortedMap::new(),
         }
     }
 
@@ -113,7 +115,7 @@ impl AutoscalerCore {
     }
 
     fn follow_nodes(&mut self, now: Millis, cluster: &ClusterDemand, effects: &mut Vec<AutoscalerEffect>) {
-        let mut present: BTreeMap<String, &NodeDemand> = BTreeMap::new();
+        let mut present: SortedMap<String, &NodeDemand> = SortedMap::new();
         for node in &cluster.nodes {
             let Some(instance) = Instance::of_labels(&node.spec.labels) else { continue };
             // Of several nodes with the labels of one instance, the core follows one at a time.
@@ -174,9 +176,9 @@ impl AutoscalerCore {
 
     /// The rooms of the cluster, before any waiting demand is packed.
     fn packing<'a>(&'a self, now: Millis, cluster: &'a ClusterDemand) -> Packing<'a> {
-        let owners: BTreeMap<NodeId, &InstanceState> =
+        let owners: SortedMap<NodeId, &InstanceState> =
             self.instances.values().filter_map(|state| Some((state.joined()?.id, state))).collect();
-        let mut headroom: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut headroom: SortedMap<&str, usize> = SortedMap::new();
         for (name, kind) in &self.kinds {
             headroom.insert(name, kind.declared.max.saturating_sub(self.active(name)));
         }
@@ -208,12 +210,12 @@ impl AutoscalerCore {
         now: Millis,
         cluster: &ClusterDemand,
         effects: &mut Vec<AutoscalerEffect>,
-    ) -> BTreeSet<NodeId> {
+    ) -> SortedSet<NodeId> {
         const WHY: &str = "work waits for it";
         let mut packing = self.packing(now, cluster);
         let impossible = packing.pack(&cluster.nodes);
-        let mut new: BTreeMap<String, usize> = self.kinds.keys().map(|name| (name.clone(), 0)).collect();
-        let mut needed = BTreeSet::new();
+        let mut new: SortedMap<String, usize> = self.kinds.keys().map(|name| (name.clone(), 0)).collect();
+        let mut needed = SortedSet::new();
         for room in packing.rooms.iter().filter(|room| room.is_needed) {
             match room.source {
                 RoomSource::Node(node) => _ = needed.insert(node),
@@ -259,10 +261,10 @@ impl AutoscalerCore {
         &mut self,
         now: Millis,
         cluster: &ClusterDemand,
-        needed: &BTreeSet<NodeId>,
+        needed: &SortedSet<NodeId>,
         effects: &mut Vec<AutoscalerEffect>,
     ) {
-        let owners: BTreeMap<NodeId, String> =
+        let owners: SortedMap<NodeId, String> =
             self.instances.iter().filter_map(|(name, state)| Some((state.joined()?.id, name.clone()))).collect();
         let votes = |node: &NodeDemand| cluster.voters.contains_key(&node.spec.address);
         let has_own_voter = cluster.nodes.iter().any(|node| votes(node) && owners.contains_key(&node.spec.id));
@@ -290,7 +292,7 @@ impl AutoscalerCore {
     }
 
     /// Why a node without work should end now.
-    fn reason_to_drain(&self, now: Millis, state: &InstanceState, needed: &BTreeSet<NodeId>) -> Option<&'static str> {
+    fn reason_to_drain(&self, now: Millis, state: &InstanceState, needed: &SortedSet<NodeId>) -> Option<&'static str> {
         let node = state.joined().filter(|node| node.drain == DrainState::Off && now >= node.kept_until)?;
         let kind = &self.kinds[&state.id.kind].declared;
         let serving = || self.count(&state.id.kind, InstanceState::is_serving);

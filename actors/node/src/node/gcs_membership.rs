@@ -102,7 +102,7 @@ impl GcsMembers {
     }
 
     pub(super) fn write(&self, gcs: &RemoteGcs) -> Result<(), GcsError> {
-        let Ok(value) = rmp_serde::to_vec(self) else { return Ok(()) };
+        let Ok(value) = actinic_gcs::msgpack::to_vec(self) else { return Ok(()) };
         let (namespace, key) = (NAMESPACE.into(), Bytes::from_static(KEY));
         gcs.write(KeyValueWrite::Put { namespace, key, value: value.into(), overwrite: true }).map(drop)
     }

@@ -146,7 +146,7 @@ fn reply(stream: UnixStream, frame: NodeToWorker) {
     spawn::local(async move {
         use tokio::io::AsyncWriteExt;
         let mut stream = stream;
-        let Ok(body) = rmp_serde::to_vec(&frame) else { return };
+        let Ok(body) = actinic_gcs::msgpack::to_vec(&frame) else { return };
         let mut bytes = u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes().to_vec();
         bytes.extend(body);
         let sent = async {

@@ -273,7 +273,7 @@ impl Handler<HandOver> for StateServer {
         let state = self.0.clone();
         let histories = [&state.inherited, &state.history].map(|history| history.replace(History::new(NODE_TASKS_MAX)));
         for batch in histories.into_iter().flat_map(History::into_batches) {
-            let batch = StateMessage::Batch(rmp_serde::to_vec(&batch).unwrap_or_default().into());
+            let batch = StateMessage::Batch(msgpack::to_vec(&batch).unwrap_or_default().into());
             state.shared.router.to_node(heir, &NodeToNode::State(batch));
         }
         // The answer to any request shows that the batches have arrived.

@@ -69,7 +69,7 @@ fn write_frame(to: &mut dyn Write, body: &[u8]) -> io::Result<()> {
 }
 
 fn send(to: &mut dyn Write, message: &impl Serialize) -> io::Result<()> {
-    write_frame(to, &rmp_serde::to_vec(message).map_err(io::Error::other)?)?;
+    write_frame(to, &actinic_gcs::msgpack::to_vec(message).map_err(io::Error::other)?)?;
     to.flush()
 }
 

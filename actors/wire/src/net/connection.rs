@@ -201,7 +201,7 @@ pub fn unix_halves(stream: UnixStream) -> (Reading, Writing) {
 pub fn connect_unix(socket: &Path, hello: &impl Serialize) -> io::Result<std::os::unix::net::UnixStream> {
     use io::Write;
     let mut stream = std::os::unix::net::UnixStream::connect(socket)?;
-    let body = rmp_serde::to_vec(hello).map_err(io::Error::other)?;
+    let body = actinic_gcs::msgpack::to_vec(hello).map_err(io::Error::other)?;
     let mut bytes = u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes().to_vec();
     bytes.extend(body);
     stream.write_all(&bytes)?;

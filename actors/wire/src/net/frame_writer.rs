@@ -211,7 +211,8 @@ impl FrameWriter {
 
 /// Appends a body as MessagePack.
 fn encode_body(bytes: &mut BytesMut, body: &impl Serialize) -> Result<(), WriteError> {
-    rmp_serde::encode::write(&mut bytes.writer(), body).map_err(|_| WriteError::Unencodable)
+    bytes.put_slice(&actinic_gcs::msgpack::to_vec(body).map_err(|_| WriteError::Unencodable)?);
+    Ok(())
 }
 
 /// Appends a frame, or nothing on an error.

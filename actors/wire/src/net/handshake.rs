@@ -79,7 +79,8 @@ async fn greet(address: &str, membership: &Membership, purpose: Purpose) -> Resu
     };
     let channel = stream.channel(Side::Caller).map_err(failed)?;
     let challenge = Challenge { caller, listener, channel };
-    let hello = rmp_serde::to_vec(&membership.hello(purpose)).map_err(|error| failed(io::Error::other(error)))?;
+    let hello =
+        actinic_gcs::msgpack::to_vec(&membership.hello(purpose)).map_err(|error| failed(io::Error::other(error)))?;
     let sealed = challenge.seal(Side::Caller, membership.token.as_ref(), &hello);
     send(&mut stream, &framed(&sealed).map_err(failed)?).await.map_err(failed)?;
     let answer = read_frame(&mut stream).await.map_err(failed)?.map_err(garbled)?;
@@ -222,7 +223,7 @@ impl Caller {
     }
 
     async fn answer(&mut self, verdict: &HandshakeReply) -> io::Result<()> {
-        let body = || rmp_serde::to_vec(verdict).map_err(io::Error::other);
+        let body = || actinic_gcs::msgpack::to_vec(verdict).map_err(io::Error::other);
         let words = match &self.answers {
             Answers::First => first_words(self.version, verdict)?,
             Answers::Unproven => framed(&proof::unsealed(&body()?))?,
@@ -270,7 +271,7 @@ pub(crate) fn first_words(version: u16, body: &impl Serialize) -> io::Result<Vec
 
 /// One frame of the handshake.
 pub(crate) fn short_frame(body: &impl Serialize) -> io::Result<Vec<u8>> {
-    framed(&rmp_serde::to_vec(body).map_err(io::Error::other)?)
+    framed(&actinic_gcs::msgpack::to_vec(body).map_err(io::Error::other)?)
 }
 
 fn framed(body: &[u8]) -> io::Result<Vec<u8>> {

@@ -57,7 +57,7 @@ impl CheckpointHeader {
     #[must_use]
     pub fn encode(&self, meta: &[u8], buffers: &[Bytes]) -> Bytes {
         let sizes: Vec<usize> = buffers.iter().map(Bytes::len).collect();
-        let header = rmp_serde::to_vec(&(self, &sizes)).expect("invariant: plain records can be encoded");
+        let header = actinic_gcs::msgpack::to_vec(&(self, &sizes)).expect("invariant: plain records can be encoded");
         let len = u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes();
         let pieces = [&len[..], &header].into_iter().chain(buffers.iter().map(|buffer| &buffer[..])).chain([meta]);
         pieces.collect::<Vec<&[u8]>>().concat().into()

@@ -42,7 +42,7 @@ pub fn encode(message: &WorkerToWorker, out: &mut Vec<u8>) -> Result<(), rmp_ser
         return Ok(());
     }
     out.truncate(start);
-    rmp_serde::encode::write(out, message)
+    actinic_gcs::msgpack::write(out, message)
 }
 
 /// Decodes a message in either form.

@@ -59,7 +59,7 @@ impl RunTask {
     /// Call it after [`RunTask::add_trace_context`].
     pub fn add_surroundings(&mut self, surroundings: Surroundings) {
         if surroundings != Surroundings::default() {
-            let encoded = rmp_serde::to_vec(&Carried { surroundings, ..self.carried() });
+            let encoded = actinic_gcs::msgpack::to_vec(&Carried { surroundings, ..self.carried() });
             self.payload = encoded.expect("invariant: texts and ids can be encoded").into();
         }
     }
@@ -78,7 +78,7 @@ impl RunTask {
         let Some(context) = context else { return };
         self.trace = Some(Box::new(context.parent));
         if !context.is_bare() {
-            let encoded = rmp_serde::to_vec(&(&context.state, &context.baggage));
+            let encoded = actinic_gcs::msgpack::to_vec(&(&context.state, &context.baggage));
             self.payload = encoded.expect("invariant: texts can be encoded").into();
         }
     }

@@ -2,12 +2,13 @@
 //!
 //! All numbers are estimates, replaced with each new demand. A demand lists at most [`INPUT_NODES_MAX`] nodes.
 
-use std::collections::{btree_map::Entry, BTreeMap};
-
 use actinic_gcs::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::sorted::OrderBy;
+use crate::{
+    sorted::OrderBy,
+    sorted::{Entry, SortedMap},
+};
 
 /// Only the nodes with the most input bytes are listed.
 pub const INPUT_NODES_MAX: usize = 8;
@@ -28,7 +29,7 @@ impl InputBytes {
     /// Keeps the [`INPUT_NODES_MAX`] nodes with the most bytes.
     #[must_use]
     pub fn new(total: u64, on: impl IntoIterator<Item = (NodeId, u64)>) -> Self {
-        let mut by_node: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut by_node: SortedMap<NodeId, u64> = SortedMap::new();
         on.into_iter().for_each(|(node, bytes)| *by_node.entry(node).or_insert(0) += bytes);
         let mut on: Vec<(NodeId, u64)> = by_node.into_iter().filter(|(_, bytes)| *bytes > 0).collect();
         on.order_by_key(|(node, bytes)| (u64::MAX - *bytes, *node));
@@ -68,7 +69,7 @@ impl InputBytes {
 #[derive(Clone, Debug, Default)]
 pub struct InputSum {
     total: u64,
-    on: BTreeMap<NodeId, u64>,
+    on: SortedMap<NodeId, u64>,
 }
 
 impl InputSum {

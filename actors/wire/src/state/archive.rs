@@ -67,7 +67,7 @@ impl BatchFile {
     }
 
     fn write(&mut self, batch: &Batch) -> io::Result<()> {
-        let body = rmp_serde::to_vec(batch).map_err(io::Error::other)?;
+        let body = msgpack::to_vec(batch).map_err(io::Error::other)?;
         let frame = [&(body.len() as u32).to_le_bytes()[..], &body].concat();
         self.file.write_all(&frame).inspect_err(|_| _ = self.file.set_len(self.bytes))?;
         self.bytes += frame.len() as u64;
@@ -116,7 +116,7 @@ impl ArchiveWriter {
     pub fn save(&self, rows: &GcsRows) -> io::Result<()> {
         let draft = self.tasks.path.with_extension("draft");
         let _ = fs::remove_file(&draft);
-        files::create_private(&draft)?.write_all(&rmp_serde::to_vec(rows).map_err(io::Error::other)?)?;
+        files::create_private(&draft)?.write_all(&msgpack::to_vec(rows).map_err(io::Error::other)?)?;
         fs::rename(draft, self.tasks.path.with_extension("tables"))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: each part has a bound. The oldest records make room for new ones.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use actinic_gcs::{JobId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use super::{
     report::{Report, Want},
     rows::{EventRow, FunctionRow, LogRow, TaskRow},
 };
+use crate::sorted::SortedMap;
 
 /// The number of task events that a node keeps (as Ray's control store does).
 pub const NODE_TASKS_MAX: usize = 100_000;
@@ -40,8 +41,8 @@ pub struct History {
     logs: VecDeque<LogRow>,
     log_bytes: usize,
     events: VecDeque<EventRow>,
-    functions: BTreeMap<(JobId, String), FunctionRow>,
-    metrics: BTreeMap<Series, Sample>,
+    functions: SortedMap<(JobId, String), FunctionRow>,
+    metrics: SortedMap<Series, Sample>,
     dropped_tasks: u64,
     dropped_logs: u64,
 }
@@ -124,7 +125,7 @@ impl History {
     /// The counters of `node`. They have its label, since a sum over nodes would fall when one is lost.
     #[must_use]
     pub fn counters(&self, node: NodeId) -> Vec<(Series, Sample)> {
-        let mut functions = BTreeMap::new();
+        let mut functions = SortedMap::new();
         for row in self.functions.values() {
             functions.entry(row.name.as_str()).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row);
         }

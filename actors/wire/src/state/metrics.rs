@@ -7,6 +7,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::sorted::SortedMap;
+
 /// The maximum number of series in a process, and in the history of a node.
 pub const SERIES_MAX: usize = 10_000;
 
@@ -59,7 +61,7 @@ impl Sample {
     }
 }
 
-static TABLE: Mutex<BTreeMap<Series, Arc<Mutex<Sample>>>> = Mutex::new(BTreeMap::new());
+static TABLE: Mutex<SortedMap<Series, Arc<Mutex<Sample>>>> = Mutex::new(SortedMap::new());
 
 /// The value of a series in this process. It is not reported if the table is full, or the series has another type.
 #[must_use]

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::rows::{Column, ColumnType, Row};
+use crate::sorted::OrderBy;
 
 /// The maximum number of rows in a page.
 pub const LIMIT_MAX: usize = 10_000;
@@ -356,7 +357,7 @@ impl<R: Row> Selection<R> {
 
     fn trim(&mut self) {
         let plan = &self.plan;
-        self.best.sort_by(|(one, _), (other, _)| plan.order_of_values(&one.0, &other.0).then(one.1.cmp(&other.1)));
+        self.best.order_by(|(one, _), (other, _)| plan.order_of_values(&one.0, &other.0).then(one.1.cmp(&other.1)));
         if self.best.len() > plan.limit {
             self.best.truncate(plan.limit);
             self.last = self.best.last().map(|(position, _)| position.clone());

@@ -20,6 +20,7 @@ use crate::{
     gcs::client::{GcsError, GcsPort},
     net::frame::FRAME_BYTES_MAX,
     protocol::{objects::ObjectFigures, GcsStatus, ProcessId},
+    sorted::SortedMap,
 };
 
 /// A request to all nodes and processes.
@@ -52,7 +53,7 @@ impl Want {
 
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        rmp_serde::to_vec(self).unwrap_or_default().into()
+        msgpack::to_vec(self).unwrap_or_default().into()
     }
 
     #[must_use]
@@ -135,7 +136,7 @@ pub struct Report {
 
 /// An attempt can advance between two reports. Removes the rows for which `other` has a later state.
 fn drop_outdated(page: &mut RowPage<TaskRow>, other: &RowPage<TaskRow>) {
-    let later: BTreeMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
+    let later: SortedMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
     let before = page.rows.len();
     page.rows.retain(|row| later.get(&(row.id, row.attempt)).is_none_or(|state| *state <= row.state as u8));
     page.total = page.total.saturating_sub((before - page.rows.len()) as u64);
@@ -175,7 +176,7 @@ impl Report {
     /// A report that does not fit into a frame is replaced by a warning.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        match rmp_serde::to_vec(self) {
+        match msgpack::to_vec(self) {
             Ok(bytes) if bytes.len() < FRAME_BYTES_MAX - 1_024 => bytes.into(),
             _ => Self::warning("an answer exceeds 32 MiB and is left out; use a lower limit".to_owned()).encode(),
         }

@@ -59,7 +59,7 @@ fn lost_answer(call: TaskId, method: &str, reason: &str) -> Option<SavedAnswer> 
     let actor = method.split('.').next().unwrap_or_default().to_owned();
     let error = TaskErrorKind::ActorUnavailable { actor, method: method.to_owned(), reason: reason.to_owned() };
     let outcomes: Vec<WireOutcome> = vec![Err(error.into())];
-    Some(SavedAnswer { call, outcomes: rmp_serde::to_vec(&outcomes).ok()?.into() })
+    Some(SavedAnswer { call, outcomes: actinic_gcs::msgpack::to_vec(&outcomes).ok()?.into() })
 }
 
 impl Answer {
@@ -81,8 +81,9 @@ impl Answer {
         if values().any(has_refs) || values().map(WireValue::size_bytes).sum::<usize>() > SAVED_BYTES_MAX {
             return None;
         }
-        let outcomes =
-            rmp_serde::to_vec(&self.outcomes).ok().filter(|outcomes| outcomes.len() <= 2 * SAVED_BYTES_MAX)?;
+        let outcomes = actinic_gcs::msgpack::to_vec(&self.outcomes)
+            .ok()
+            .filter(|outcomes| outcomes.len() <= 2 * SAVED_BYTES_MAX)?;
         Some(SavedAnswer { call: self.call, outcomes: Bytes::from(outcomes) })
     }
 }

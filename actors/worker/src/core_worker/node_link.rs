@@ -108,7 +108,7 @@ impl NodeLink {
 
     /// Sends to another process through the nodes. A node without room returns the message.
     pub(super) fn relay(&self, to: ProcessId, frame: &WorkerToWorker) -> Result<(), SendError> {
-        let body = rmp_serde::to_vec(frame).map_err(|_| SendError::Unencodable)?;
+        let body = actinic_gcs::msgpack::to_vec(frame).map_err(|_| SendError::Unencodable)?;
         if body.len() > FRAME_BYTES_MAX {
             return Err(SendError::TooLong { bytes: body.len() });
         }

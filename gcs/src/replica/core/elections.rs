@@ -18,15 +18,16 @@
 //! - A replica without a vote never stands.
 //! - At most one request for each voter is kept.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use raft::{
     eraftpb::{Message, MessageType},
     StateRole,
 };
 
 use super::{read_lease::Promise, ReplicaCore};
-use crate::replica::{seed::Seeded, ReplicaConfig, ReplicaId};
+use crate::{
+    replica::{seed::Seeded, ReplicaConfig, ReplicaId},
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Ticks between the candidacies of two replicas of neighbouring rank.
 const RANK_TICKS: usize = 2;
@@ -42,9 +43,9 @@ pub(super) struct Elections {
     /// Ticks until this replica stands. Replicas of lower ids stand before it.
     stands_in: Option<usize>,
     /// Replicas that cannot win: the last leader, and those with a log that lags behind this one's.
-    out: BTreeSet<u64>,
+    out: SortedSet<u64>,
     /// Requests of candidates that arrived during the leader's lease: the newest of each, and the ticks that it is still kept.
-    early: BTreeMap<u64, (usize, Message)>,
+    early: SortedMap<u64, (usize, Message)>,
     pub(super) promise: Promise,
 }
 
@@ -58,8 +59,8 @@ impl Elections {
             timeout: config.election_ticks,
             drawn_for: (u64::MAX, StateRole::Follower),
             stands_in: None,
-            out: BTreeSet::new(),
-            early: BTreeMap::new(),
+            out: SortedSet::new(),
+            early: SortedMap::new(),
         }
     }
 }
@@ -75,7 +76,7 @@ impl ReplicaCore {
         }
         // Raft would withhold this replica's vote during the leader's lease.
         raft.leader_id = raft::INVALID_ID;
-        self.elections.out = BTreeSet::from([peer.0]);
+        self.elections.out = SortedSet::from([peer.0]);
         self.elections.stands_in = None;
         self.stand_in_turn();
         for (_, (_, message)) in std::mem::take(&mut self.elections.early) {

@@ -1,10 +1,8 @@
 //! Which replica leads, as the shell was told. At a leader: which other replicas answer, and when to check the leases of nodes.
 
-use std::collections::BTreeMap;
-
 use raft::ProgressTracker;
 
-use crate::{replica::ReplicaId, Millis};
+use crate::{replica::ReplicaId, sorted::SortedMap, Millis};
 
 /// The interval of the checks for expired node leases.
 const LEASES_EVERY_MS: u64 = 500;
@@ -21,7 +19,7 @@ pub(super) struct Leadership {
     leads: bool,
     leases_checked: Millis,
     /// By replica: the ticks since its last answer.
-    unanswered: BTreeMap<u64, usize>,
+    unanswered: SortedMap<u64, usize>,
 }
 
 impl Leadership {

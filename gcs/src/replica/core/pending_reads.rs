@@ -8,12 +8,13 @@
 //!
 //! Invariants: reads of one round move on together; no read is lost; a replica that loses the leadership returns all of them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::{read_lease::ReadLease, value_cache::ValueCache};
 use crate::{
     replica::DiskJob,
     shard::{ClientId, Filter, RequestId, SubscriptionId},
+    sorted::SortedMap,
     tables::Read,
 };
 
@@ -52,7 +53,7 @@ struct Written {
     /// Entries that were not passed to the disk yet: the number of the last write in each, and its index.
     entries: VecDeque<(u64, u64)>,
     /// The last write of each client that may not have been passed to the disk yet.
-    last_of: BTreeMap<ClientId, u64>,
+    last_of: SortedMap<ClientId, u64>,
 }
 
 /// All waiting reads of a replica, and the means to answer them sooner.
@@ -66,7 +67,7 @@ pub(super) struct Reads {
     /// Reads of the next round, each with the number of its client's last write before it.
     waiting: Vec<(u64, PendingRead)>,
     /// By round: the highest log index that its reads need, and the reads.
-    confirming: BTreeMap<u64, (u64, Vec<PendingRead>)>,
+    confirming: SortedMap<u64, (u64, Vec<PendingRead>)>,
     confirmed: VecDeque<(u64, Vec<PendingRead>)>,
     rounds: u64,
     len: usize,

@@ -13,13 +13,12 @@
 //! - A replica opens with a promise, since it may have given one before a crash.
 //! - The leader's clock is at most 20 % slower than the followers' timers. It continues while the process is paused.
 
-use std::collections::BTreeMap;
-
 use raft::eraftpb::{Message, MessageType};
 
 use super::ReplicaCore;
 use crate::{
     replica::{PeerMessage, ReplicaEffect, ReplicaId},
+    sorted::SortedMap,
     Millis,
 };
 
@@ -79,7 +78,7 @@ pub(super) struct Promise {
     /// The longest lease so far, so that a promise never ends before an earlier one.
     lease_ms: u16,
     /// The latest vote or request for each replica.
-    held: BTreeMap<u64, Message>,
+    held: SortedMap<u64, Message>,
 }
 
 impl Promise {

@@ -38,7 +38,7 @@ pub(super) fn snapshot_of(position: &Position) -> Snapshot {
 }
 
 pub(crate) fn pack_addresses(addresses: &Addresses) -> Vec<u8> {
-    rmp_serde::to_vec(addresses).expect("invariant: numbers and text have an encoding")
+    crate::msgpack::to_vec(addresses).expect("invariant: numbers and text have an encoding")
 }
 
 pub(crate) fn unpack_addresses(bytes: &[u8]) -> Result<Addresses, ReplicaFailed> {

@@ -2,8 +2,6 @@
 //!
 //! A log without its acknowledged entries is an error. Tables that lag behind the log are not: the entries are applied again.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState};
@@ -13,6 +11,7 @@ use super::Recovered;
 use crate::{
     record,
     replica::{entry, message::parse, Addresses, Bootstrap, Position, ReplicaFailed},
+    sorted::SortedSet,
     store::{Batch, Column, Store},
     tables::limits::COUNT_MAX,
 };
@@ -124,7 +123,7 @@ pub(super) fn recover<S: Store>(store: &S) -> Result<Recovered, ReplicaFailed> {
 /// Whether these members are possible in a group that changes by one replica at a time. Raft panics otherwise.
 fn may_be(members: &ConfState) -> bool {
     let (voters, learners) = (&members.voters, &members.learners);
-    let ids: BTreeSet<u64> = voters.iter().chain(learners).copied().collect();
+    let ids: SortedSet<u64> = voters.iter().chain(learners).copied().collect();
     let in_between = members.auto_leave || !members.voters_outgoing.is_empty() || !members.learners_next.is_empty();
     !in_between && !ids.contains(&0) && ids.len() == voters.len() + learners.len()
 }

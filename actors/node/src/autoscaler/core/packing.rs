@@ -18,6 +18,7 @@ use crate::{
     placement::{plan_bundles, NodeResources, PlacementStrategy},
     protocol::ClassSpec,
     sorted::OrderBy,
+    sorted::SortedMap,
     state::demand::{NodeDemand, WaitingGroup},
 };
 
@@ -86,15 +87,15 @@ impl<'a> Room<'a> {
 
 pub(super) struct Packing<'a> {
     pub(super) now: Millis,
-    pub(super) kinds: &'a BTreeMap<String, KindState>,
+    pub(super) kinds: &'a SortedMap<String, KindState>,
     /// In the order in which they are filled.
     pub(super) rooms: Vec<Room<'a>>,
     /// The nodes with a drain that can be cancelled. A needed one moves to `rooms`.
     pub(super) drained: Vec<Room<'a>>,
     /// By kind: how many nodes may be launched now.
-    pub(super) launchable: BTreeMap<&'a str, usize>,
+    pub(super) launchable: SortedMap<&'a str, usize>,
     /// By kind: how many nodes its maximum allows besides those in `rooms` and `drained`.
-    pub(super) headroom: BTreeMap<&'a str, usize>,
+    pub(super) headroom: SortedMap<&'a str, usize>,
 }
 
 /// The sort key of demands and nodes.
@@ -115,7 +116,7 @@ impl<'a> Packing<'a> {
                 impossible.push(format!("a {} group with {count} bundles of up to {largest}", group.strategy));
             }
         }
-        let mut counts: BTreeMap<ClassSpec, u64> = BTreeMap::new();
+        let mut counts: SortedMap<ClassSpec, u64> = SortedMap::new();
         for (class, count) in nodes.iter().flat_map(|node| &node.waiting).filter(|(_, count)| *count > 0) {
             *counts.entry(ClassSpec { near: None, retriable: false, ..class.clone() }).or_default() +=
                 u64::from(*count);
@@ -218,7 +219,7 @@ impl<'a> Packing<'a> {
     fn offers(
         &self,
         group: &WaitingGroup,
-        left: &BTreeMap<&'a str, usize>,
+        left: &SortedMap<&'a str, usize>,
         is_allowed: impl Fn(&KindState) -> bool,
     ) -> Vec<Vec<Room<'a>>> {
         let mut kinds: Vec<_> = self.kinds.iter().filter(|(_, kind)| is_allowed(kind)).collect();

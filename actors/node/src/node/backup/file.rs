@@ -73,7 +73,7 @@ impl<W: Write> BackupWriter<W> {
     }
 
     pub(super) fn part(&mut self, part: &BackupPart) -> io::Result<()> {
-        self.frame(&rmp_serde::to_vec(part).map_err(io::Error::other)?)
+        self.frame(&msgpack::to_vec(part).map_err(io::Error::other)?)
     }
 
     pub(super) fn rows(&mut self, view: &dyn View) -> io::Result<()> {

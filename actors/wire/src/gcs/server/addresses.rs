@@ -4,10 +4,10 @@
 //! process without a replica provides the addresses that it has. The information of a local replica has priority. All lists have
 //! limits.
 
-use std::collections::BTreeMap;
-
 use actinic_gcs::replica::{Addresses, ReplicaId};
 use parking_lot::Mutex;
+
+use crate::sorted::SortedMap;
 
 /// Limit of the recorded callers.
 const CALLERS_MAX: usize = 1_024;
@@ -19,9 +19,9 @@ pub(crate) struct ReplicaAddresses(Mutex<Lists>);
 
 #[derive(Default)]
 struct Lists {
-    members: BTreeMap<usize, Addresses>,
-    received: BTreeMap<usize, Vec<String>>,
-    callers: BTreeMap<(usize, ReplicaId), String>,
+    members: SortedMap<usize, Addresses>,
+    received: SortedMap<usize, Vec<String>>,
+    callers: SortedMap<(usize, ReplicaId), String>,
 }
 
 impl ReplicaAddresses {

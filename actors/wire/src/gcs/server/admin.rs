@@ -3,7 +3,7 @@
 //! A connection handles one request at a time, each with one answer. A change of members is answered once the group has committed
 //! it.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use actinic_gcs::replica::{MembershipChange, ReplicaId, ReplicaStatus, ReplicaWork};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ use crate::{
         stream::Stream,
         Membership, NetError, NetLimits,
     },
+    sorted::SortedMap,
 };
 
 /// Time limit for an answer, long enough for a change of members.
@@ -150,7 +151,7 @@ async fn administer(address: &str, membership: &Membership, ask: &AdminRequest) 
 /// Answers the requests of one connection until it ends.
 pub(crate) async fn serve(
     stream: Stream,
-    routes: BTreeMap<usize, ShardRoute>,
+    routes: SortedMap<usize, ShardRoute>,
     roster: Arc<ReplicaAddresses>,
     limits: NetLimits,
 ) {
@@ -175,7 +176,7 @@ pub(crate) async fn serve(
     }
 }
 
-async fn answer(ask: AdminRequest, routes: &BTreeMap<usize, ShardRoute>, roster: &ReplicaAddresses) -> AdminReply {
+async fn answer(ask: AdminRequest, routes: &SortedMap<usize, ShardRoute>, roster: &ReplicaAddresses) -> AdminReply {
     let absent = |shard| AdminReply::Refused(format!("there is no replica of shard {shard} here"));
     match ask {
         AdminRequest::Status => {

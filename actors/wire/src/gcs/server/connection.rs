@@ -10,7 +10,6 @@
 //!   older connection of a client are ignored, since their answers would go there.
 
 use std::{
-    collections::BTreeMap,
     rc::Rc,
     sync::{
         atomic::{AtomicU64, Ordering},
@@ -41,6 +40,7 @@ use crate::{
         stream::{Reading, Stream},
         NetLimits,
     },
+    sorted::SortedMap,
 };
 
 /// Unsent bytes above which nothing more is read.
@@ -59,7 +59,7 @@ pub(crate) enum PeerKind {
 /// The newest connection of each client and replica, by shard.
 #[derive(Default)]
 pub(crate) struct NewestConnections {
-    numbers: Mutex<BTreeMap<(usize, PeerKind), u64>>,
+    numbers: Mutex<SortedMap<(usize, PeerKind), u64>>,
     last: AtomicU64,
 }
 

@@ -4,7 +4,6 @@
 //! caller with its reason, and logged unless it is routine.
 
 use std::{
-    collections::BTreeMap,
     io,
     net::SocketAddr,
     rc::Rc,
@@ -38,6 +37,7 @@ use crate::{
         stream::Stream,
         Membership, NetLimits, Refusal,
     },
+    sorted::SortedMap,
     spawn,
 };
 
@@ -55,7 +55,7 @@ pub(crate) struct ShardRoute {
 }
 
 /// The replicas of a process, by shard.
-pub(crate) type Routes = Arc<RwLock<BTreeMap<usize, ShardRoute>>>;
+pub(crate) type Routes = Arc<RwLock<SortedMap<usize, ShardRoute>>>;
 
 /// A connection of another node.
 pub enum InboundConnection {

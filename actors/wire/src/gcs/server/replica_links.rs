@@ -9,7 +9,7 @@
 //! - The end of an established connection is reported at once.
 //! - Pauses limit the rate of connection attempts.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::replica::{Addresses, PeerMessage, ReplicaId};
 use actix::Recipient;
@@ -29,6 +29,7 @@ use crate::{
         stream::Stream,
         Membership, NetError,
     },
+    sorted::SortedMap,
     spawn,
 };
 
@@ -53,7 +54,7 @@ pub(crate) struct TcpLinks {
     /// The address of this replica, once its group has it.
     address: Option<String>,
     replica_addresses: Arc<ReplicaAddresses>,
-    lines: BTreeMap<ReplicaId, PeerLink>,
+    lines: SortedMap<ReplicaId, PeerLink>,
 }
 
 /// A connection, or the attempts to open one.
@@ -79,7 +80,7 @@ impl TcpLinks {
         gone: Recipient<PeerGone>,
         replica_addresses: Arc<ReplicaAddresses>,
     ) -> Self {
-        Self { shard, me, membership, gone, address: None, replica_addresses, lines: BTreeMap::new() }
+        Self { shard, me, membership, gone, address: None, replica_addresses, lines: SortedMap::new() }
     }
 
     fn line(&self, to: ReplicaId, address: &str) -> PeerLink {

@@ -4,7 +4,6 @@
 //! ended, so have those of its shards.
 
 use std::{
-    collections::BTreeMap,
     io,
     net::TcpListener,
     sync::{mpsc, Arc},
@@ -33,6 +32,7 @@ use crate::{
         GcsShard, ShardSetup, ShardStore,
     },
     net::{frame::Membership, rejection_log::RejectionLog, ServerError},
+    sorted::SortedMap,
 };
 
 /// Time limit for opening a replica.
@@ -53,7 +53,7 @@ impl Common {
         Self { membership, routes: Routes::default(), replica_addresses: Arc::default(), arbiters: Arc::default() }
     }
 
-    pub(super) fn shards(&self) -> BTreeMap<usize, Addr<GcsShard>> {
+    pub(super) fn shards(&self) -> SortedMap<usize, Addr<GcsShard>> {
         self.routes.read().iter().map(|(index, route)| (*index, route.shard.clone())).collect()
     }
 

@@ -97,7 +97,7 @@ impl TaskEncoder for LogEncoder {
 pub(super) fn encode(call: &dyn Task) -> Option<Bytes> {
     let run = call.export(&LogEncoder)?.ok()?;
     let bytes: usize = run.args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
-    (bytes <= CALL_BYTES_MAX).then(|| rmp_serde::to_vec(&(run.function, run.args)).ok())?.map(Bytes::from)
+    (bytes <= CALL_BYTES_MAX).then(|| actinic_gcs::msgpack::to_vec(&(run.function, run.args)).ok())?.map(Bytes::from)
 }
 
 /// The method and the arguments of a logged call.

@@ -176,7 +176,7 @@ impl Journal {
 }
 
 fn encoded(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec(value).expect("invariant: the value was decoded from a message").into()
+    actinic_gcs::msgpack::to_vec(value).expect("invariant: the value was decoded from a message").into()
 }
 
 /// The writes of the next save, if one is due and none is under way.

@@ -1,5 +1,4 @@
-//! Decoders of this crate, for tests with arbitrary input: `tests/decoders.rs` and the fuzz targets in `tests/fuzz/`. Not part of the
-//! API.
+//! The decoders that read streams and files, for tests with arbitrary input.
 
 use std::{
     cell::OnceCell,
@@ -9,19 +8,17 @@ use std::{
     task::{Context, Poll},
 };
 
-use actinic_actors_base::label_page::name_in;
-pub use actinic_gcs::fuzzing::Decoder;
-use actinic_gcs::{NodeId, WorkerId};
+use actinic_gcs::{fuzzing::Decoder, NodeId, WorkerId};
 use bytes::BytesMut;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Runtime,
 };
 
-pub use crate::node::gcs_membership::GcsMembers;
-use crate::{
+use actinic_actors::{
     core_worker::poller::connection::read_pieces,
     gcs::client::compact,
+    label_page::name_in,
     net::{
         connection::{read_frame, read_hello},
         frame::{take_frame, FrameError, FRAME_BYTES_MAX, PROTOCOL_VERSION},
@@ -42,7 +39,7 @@ use crate::{
 };
 
 #[must_use]
-pub fn decoders() -> Vec<Decoder> {
+pub(super) fn decoders() -> Vec<Decoder> {
     vec![
         Decoder { name: "object_ask", decode: object_ask, round: round_object_ask, samples: object_asks },
         Decoder {
@@ -218,7 +215,7 @@ fn frames() -> Vec<Vec<u8>> {
 /// The non-empty frames, and whether the rest is the beginning of a valid frame.
 type ReadFrames = (Vec<Vec<u8>>, Result<(), FrameError>);
 
-/// Reads frames like a peer connection ([`crate::core_worker::poller`]), from input in these pieces.
+/// Reads frames like a peer connection ([`actinic_actors::core_worker::poller`]), from input in these pieces.
 fn line(pieces: &[&[u8]]) -> ReadFrames {
     let mut kept = Vec::new();
     let received = read_pieces(pieces.iter().copied(), |frame| kept.push(frame.to_vec()));
@@ -244,7 +241,7 @@ fn inbox(pieces: &[&[u8]]) -> ReadFrames {
                 kept.extend(frames.iter().filter(|frame| !frame.is_empty()).map(|frame| frame.to_vec()))
             }
             Ok(None) => return (kept, Ok(())),
-            Err(crate::net::frame_reader::ReadError::Frame(error)) => return (kept, Err(error)),
+            Err(actinic_actors::net::frame_reader::ReadError::Frame(error)) => return (kept, Err(error)),
             Err(error) => panic!("bytes at hand cannot be read: {error}"),
         }
     }
