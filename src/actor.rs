@@ -6,6 +6,8 @@
 pub(crate) mod call;
 pub(crate) mod class;
 mod create;
+pub(crate) mod entity_method;
+pub(crate) mod entity_port;
 mod lookup;
 pub(crate) mod method;
 mod place;
@@ -13,6 +15,7 @@ mod placement;
 pub(crate) mod remote;
 pub(crate) mod replay;
 pub(crate) mod stop;
+pub(crate) mod stored;
 pub(crate) mod supervisor;
 
 pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creation};
@@ -55,8 +58,8 @@ use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
 use self::place::Referent;
 use crate::{
+    actor::entity_port::{entities, SharedEntity},
     data::Data,
-    entity::address::EntityRef,
     error::{Error, Result},
     object_ref::{ObjectCell, ObjectRef},
     runtime::services::Services,
@@ -209,7 +212,7 @@ pub struct WeakHandle<A: Send + Sync + 'static>(WeakPlace, PhantomData<fn() -> A
 enum WeakPlace {
     Here(Weak<ActorCell>),
     There(WeakRemoteActor),
-    Entity(Arc<EntityRef>),
+    Entity(SharedEntity),
     /// The actor could not be created.
     Nowhere,
 }
@@ -258,7 +261,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let cell =
             task.local_actor().or_else(|| context::with_thread(|thread| thread.node.actors.get(actor)).ok()?)?;
         let cell = Some(cell.into_cell()).filter(|cell| cell.class() == class)?;
-        if let Some(entity) = EntityRef::of_cell(&*cell) {
+        if let Some(entity) = (entities().of_cell)(&*cell) {
             return Some(Self::of_entity(entity));
         }
         // A killed actor counts no further handles, but its code that still runs expects one.
@@ -380,7 +383,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         };
         // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
         let stop = Arc::new(stop::StopOnDrop(self.clone().cast()));
-        let _ = self.engine().map(|node| Services::of(&node).forwarders.flush(self.id().ok(), stop));
+        let _ = self
+            .engine()
+            .map(|node| Services::of(&node).messages.get().map(|messages| messages.flush(self.id().ok(), stop)));
         exit
     }
 
@@ -553,7 +558,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             match self.place() {
                 Ok(Place::Here(cell)) => WeakPlace::Here(Arc::downgrade(cell)),
                 Ok(Place::There(remote)) => WeakPlace::There(remote.downgrade()),
-                Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers().into()),
+                Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers()),
                 Err(_) => WeakPlace::Nowhere,
             },
             PhantomData,
@@ -702,11 +707,11 @@ enum EncodedHandle {
 impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let inside: codec::AnyRef = match self.place() {
-            Ok(Place::There(remote)) => remote.clone(),
+            Ok(Place::There(remote)) => remote.clone().into_ref(),
             Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.encoded()).serialize(serializer),
             Ok(Place::Here(cell)) => {
                 match CoreWorker::of(cell.node()).and_then(|core| core.host.share_hosted(cell.id())) {
-                    Some(Ok(remote)) => remote,
+                    Some(Ok(remote)) => remote.into_ref(),
                     Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),
                     None => Arc::new(self.clone()),
                 }
@@ -725,16 +730,17 @@ impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
             EncodedHandle::Ok(codec::RefIndex(index)) => index,
             EncodedHandle::Err(error) => return Ok(Self::nowhere(error)),
             EncodedHandle::Entity(key) => {
-                return Ok(EntityRef::decoded::<A>(&key).map_or_else(Self::nowhere, Self::of_entity))
+                let entity = (entities().decoded)(std::any::TypeId::of::<A>(), type_name::<A>(), &key);
+                return Ok(entity.map_or_else(Self::nowhere, Self::of_entity));
             }
         };
         let handle = codec::decode_ref(index)
             .ok_or_else(|| de::Error::custom("an actor's handle can only be decoded as part of an object"))?;
         let other = || de::Error::custom("the handle belongs to another class");
-        match handle.downcast::<RemoteActor>() {
-            Ok(remote) if remote.wire().type_name == type_name::<A>() => Ok(Self::there(remote)),
-            Ok(_) => Err(other()),
-            Err(handle) => handle.downcast::<Self>().map(|handle| Self::clone(&handle)).map_err(|_| other()),
+        match RemoteActor::of_ref(&handle) {
+            Some(remote) if remote.wire().type_name == type_name::<A>() => Ok(Self::there(remote)),
+            Some(_) => Err(other()),
+            None => handle.downcast::<Self>().map(|handle| Self::clone(&handle)).map_err(|_| other()),
         }
     }
 }

@@ -20,17 +20,22 @@ use actinic_gcs::{
 };
 
 use crate::{
-    cluster,
     entity::{
         directory::{release_of_environment, RELEASE_VARIABLE},
         replica::ReplicaSettings,
+        system::EntitySystem,
     },
     error::{Error, Result},
     options::Units,
-    runtime::services::Services,
     runtime::Runtime,
     storage::StorageUrl,
 };
+
+/// The environment variable of workers with [`RuntimeBuilder::max_lineage_bytes`].
+pub(crate) const LINEAGE_VARIABLE: &str = "ACTINIC_MAX_LINEAGE_BYTES";
+
+/// The environment variable of workers with [`RuntimeBuilder::task_events`].
+pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
 
 /// The settings of a new runtime, with Ray's names.
 #[derive(Clone, Debug)]
@@ -162,6 +167,38 @@ impl Default for RuntimeBuilder {
 
 /// The interval of the monitor's ticks in a process of a cluster.
 const CLUSTER_TICK_INTERVAL: std::time::Duration = std::time::Duration::from_micros(400);
+
+impl Runtime {
+    /// Starts a runtime. If the environment variable `ACTINIC_ADDRESS` names a cluster, it connects to that. Otherwise it runs
+    /// embedded in this process, with the CPUs of this machine.
+    ///
+    /// In a worker that a cluster has started, this function does not return.
+    ///
+    /// # Errors
+    /// If threads cannot be started. For a cluster, also if no node of this user runs on this machine, or the node refuses this
+    /// process.
+    ///
+    /// # Examples
+    /// ```
+    /// use actinic::prelude::*;
+    ///
+    /// #[remote]
+    /// fn add(a: i64, b: i64) -> i64 { a + b }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let three = add.remote(1, 2);
+    /// assert_eq!(rt.get(&add.remote(&three, 4))?, 7);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    pub fn init() -> Result<Self> {
+        Self::builder().init()
+    }
+
+    /// The settings of a new runtime.
+    pub fn builder() -> RuntimeBuilder {
+        RuntimeBuilder::default()
+    }
+}
 
 impl RuntimeBuilder {
     /// The number of CPUs. The default is that of the machine. CPUs are logical: a task can use more than it requests.
@@ -404,7 +441,7 @@ impl RuntimeBuilder {
     /// # Errors
     /// If a setting is invalid, threads cannot be started, or the cluster cannot be reached.
     pub fn init(self) -> Result<Runtime> {
-        cluster::play_role();
+        actinic_actors::before_main::play_role();
         self.share()?;
         let address = self.cluster.address.clone().or_else(|| {
             let address = actinic_actors::environment::variable("ACTINIC_ADDRESS")?;
@@ -432,7 +469,7 @@ impl RuntimeBuilder {
             Some(address) => self.connect(&address)?,
             None => self.embed()?,
         };
-        Services::of(&runtime.node).entities.start(&runtime.node, storage, has_hosts, replica.as_ref())?;
+        EntitySystem::of(&runtime.node).start(&runtime.node, storage, has_hosts, replica.as_ref())?;
         #[cfg(feature = "dashboard")]
         dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
         Ok(runtime)
@@ -462,15 +499,13 @@ impl RuntimeBuilder {
         let mut env = Vec::new();
         #[cfg(feature = "opentelemetry")]
         env.extend(crate::telemetry::variables());
-        env.extend(
-            self.observation.task_events.map(|events| (cluster::EVENTS_VARIABLE.to_owned(), events.to_string())),
-        );
+        env.extend(self.observation.task_events.map(|events| (EVENTS_VARIABLE.to_owned(), events.to_string())));
         env.extend(self.service.release().map(|release| (RELEASE_VARIABLE.to_owned(), release)));
         env.extend(self.cluster.env.clone());
         if self.cluster.max_lineage_bytes != LINEAGE_BYTES_MAX {
-            env.push((cluster::LINEAGE_VARIABLE.to_owned(), self.cluster.max_lineage_bytes.to_string()));
+            env.push((LINEAGE_VARIABLE.to_owned(), self.cluster.max_lineage_bytes.to_string()));
         }
-        let functions = cluster::functions();
+        let functions = crate::task::function::functions();
         let info = DriverInfo {
             namespace: self.namespace.clone().unwrap_or_default(),
             env,

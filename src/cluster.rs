@@ -36,7 +36,6 @@ pub use actinic_actors::{
 };
 pub use actinic_gcs::Quantity;
 
-pub(crate) use self::role::{functions, EVENTS_VARIABLE, LINEAGE_VARIABLE};
 pub use self::{
     drain::{drain_node, DrainError},
     local::{run_node, spawn_node, Cluster, ClusterBuilder, ClusterError, LocalNode, MEMORY_THRESHOLD},

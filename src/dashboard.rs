@@ -28,14 +28,14 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::environment::variable;
+use actinic_actors::{environment::variable, protocol::run_dir::Found};
 use actix_web::{dev::ServerHandle, http::KeepAlive, web, App, HttpServer};
 use rustix::process::{getrlimit, Resource};
 use serde::{Deserialize, Serialize};
 
 pub use self::access::Permission;
 use self::{access::Keys, routes::Site};
-use crate::{cluster::Found, state::State};
+use crate::{error::Error, runtime::Runtime, state::State};
 
 /// The address of `actinic start --dashboard`, with the port of Ray's dashboard.
 pub const DEFAULT_ADDRESS: &str = "127.0.0.1:8265";
@@ -179,5 +179,23 @@ impl Drop for Dashboard {
         // The call sends the command. Its future only waits for the end.
         drop(self.server.stop(false));
         let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Runtime {
+    pub(crate) fn start_dashboard(&self, address: &str) -> Result<(), Error> {
+        let dashboard = Dashboard::start(self.state(), address).map_err(|error| {
+            let hint = format!("cannot listen there ({error}); use IP:PORT, with port 0 for any free one");
+            Error::Setting { name: "dashboard", value: address.to_owned(), hint }
+        })?;
+        eprintln!("actinic: dashboard at {}", dashboard.login_link(Permission::Full));
+        let _ = self.server().map(|server| server.set(Box::new(dashboard)));
+        Ok(())
+    }
+
+    /// The server that [`RuntimeBuilder::dashboard`](crate::RuntimeBuilder::dashboard) has started. `None` also for a value from [`Runtime::current`].
+    #[must_use]
+    pub fn dashboard(&self) -> Option<&Dashboard> {
+        self.server()?.get()?.downcast_ref()
     }
 }

@@ -77,7 +77,6 @@ pub(crate) mod identity;
 mod journal;
 mod keeper;
 mod member;
-pub(crate) mod method;
 mod mover;
 mod own_timer;
 pub(crate) mod pace;
@@ -95,7 +94,11 @@ mod trial;
 mod upcast;
 mod wire;
 
-use std::time::{Duration, SystemTime};
+use std::{
+    any::Any,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 pub(crate) use actinic_actors::entities::core::policy;
 use actinic_actors::{
@@ -130,12 +133,15 @@ pub use self::{
         StoredMessage, StoredReminder,
     },
 };
+#[doc(hidden)]
+pub use crate::actor::entity_port::Sender;
 use crate::{
-    actor::method::MethodEntry,
-    actor::{ActorHandle, Handle, Place},
+    actor::{method::MethodEntry, ActorHandle, Handle, Place},
     object_ref::{ObjectCell, ObjectRef},
-    task::arg::Arg,
-    task::task_cell::args::{dropped, AnyArgs},
+    task::{
+        arg::Arg,
+        task_cell::args::{dropped, AnyArgs},
+    },
 };
 
 /// The maximum size of a reminder's name.
@@ -174,38 +180,40 @@ pub trait Entity: Handle<Actor: EntityClass> {
     #[must_use]
     fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
         let entity = entity_ref(self).and_then(|entity| entity.with_idempotency_key(key.as_ref()));
-        Self::from_raw(entity.map_or_else(ActorHandle::nowhere, ActorHandle::of_entity))
+        Self::from_raw(entity.map_or_else(ActorHandle::nowhere, |entity| ActorHandle::of_entity(Arc::new(entity))))
     }
 
     /// A sender for a message that is delivered as soon as it is stored.
     fn tell(&self) -> <Self::Actor as EntityClass>::Sender {
-        Self::Actor::sender(Sender::of(self, None))
+        Self::Actor::sender(Dispatch::of(self, None).into_sender())
     }
 
     /// A sender for a message that is delivered after `delay`, also after restarts. It activates the entity. An earlier reminder of the entity
     /// with this name is replaced, including a due tick that has not started. A name has at most 255 bytes.
     fn remind(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
-        Self::Actor::sender(Sender::of(self, Some((name.to_owned(), due_after(delay), 0))))
+        Self::Actor::sender(Dispatch::of(self, Some((name.to_owned(), due_after(delay), 0))).into_sender())
     }
 
     /// As [`Entity::remind`], unless the entity has a reminder with this name that has not fired.
     fn remind_if_absent(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
-        Self::Actor::sender(Sender {
-            if_absent: true,
-            ..Sender::of(self, Some((name.to_owned(), due_after(delay), 0)))
-        })
+        Self::Actor::sender(
+            Dispatch { if_absent: true, ..Dispatch::of(self, Some((name.to_owned(), due_after(delay), 0))) }
+                .into_sender(),
+        )
     }
 
     /// As [`Entity::remind`], at a time of the system's clock.
     fn remind_at(&self, name: &str, time: SystemTime) -> <Self::Actor as EntityClass>::Sender {
-        Self::Actor::sender(Sender::of(self, Some((name.to_owned(), unix_ms(time).saturating_add(1), 0))))
+        Self::Actor::sender(
+            Dispatch::of(self, Some((name.to_owned(), unix_ms(time).saturating_add(1), 0))).into_sender(),
+        )
     }
 
     /// As [`Entity::remind`], after each `period` until it is cancelled. Ticks that were missed while no runtime ran become one.
     /// In a constructor or `started`, it keeps the due time of a reminder with the same name and period.
     fn remind_every(&self, name: &str, period: Duration) -> <Self::Actor as EntityClass>::Sender {
         let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX).max(1);
-        Self::Actor::sender(Sender::of(self, Some((name.to_owned(), due_after(period), period_ms))))
+        Self::Actor::sender(Dispatch::of(self, Some((name.to_owned(), due_after(period), period_ms))).into_sender())
     }
 
     /// Cancels the reminder with this name, if there is one. A tick that is due, but has not started, does not run.
@@ -223,7 +231,9 @@ fn address_of(handle: &impl Handle) -> Result<Address, TaskError> {
 
 fn entity_ref(handle: &impl Handle) -> Result<&EntityRef, TaskError> {
     match handle.raw().place()? {
-        Place::Entity(entity) => Ok(entity),
+        Place::Entity(entity) => {
+            Ok((entity as &dyn Any).downcast_ref().expect("invariant: there is no other `AnyEntity`"))
+        }
         _ => Err(TaskErrorKind::codec("a handle", "it refers to no entity".to_owned())),
     }
 }
@@ -241,8 +251,7 @@ fn checked(name: &str) -> Result<String, TaskError> {
 }
 
 /// The receiver and the time of a message.
-#[doc(hidden)]
-pub struct Sender {
+struct Dispatch {
     to: Result<Address, TaskError>,
     /// The name, the due time and the period.
     reminder: Option<(String, u64, u64)>,
@@ -250,13 +259,17 @@ pub struct Sender {
     key: Option<u128>,
 }
 
-impl Sender {
+impl Dispatch {
     fn of(handle: &impl Handle, reminder: Option<(String, u64, u64)>) -> Self {
         let key = entity_ref(handle).ok().and_then(|entity| entity.idempotency_key.as_deref().copied());
         Self { to: address_of(handle), reminder, if_absent: false, key }
     }
 
-    pub(crate) fn send(self, method: &MethodEntry, args: &dyn AnyArgs) -> ObjectRef<()> {
+    fn into_sender(self) -> Sender {
+        Sender(Box::new(|method, args| self.send(method, args)))
+    }
+
+    fn send(self, method: &MethodEntry, args: &dyn AnyArgs) -> ObjectRef<()> {
         let message = self.to.and_then(|to| {
             // The trace of a periodic reminder would never end.
             let is_once = matches!(self.reminder, None | Some((_, _, 0)));
@@ -412,5 +425,5 @@ impl<'a> Stored<'a> {
 pub fn entity_of<A: EntityClass>(key: Arg<A::Key>) -> A::Handle {
     let address = key.resolve().and_then(|key| Address::of_key(A::entity_type(), &key));
     let entity = address.map(|address| EntityRef::new(A::entity_type(), address));
-    A::Handle::from_raw(entity.map_or_else(ActorHandle::nowhere, ActorHandle::of_entity))
+    A::Handle::from_raw(entity.map_or_else(ActorHandle::nowhere, |entity| ActorHandle::of_entity(Arc::new(entity))))
 }

@@ -1,5 +1,7 @@
 //! Errors of the runtime. The error of a task is a [`TaskError`].
 
+pub(crate) mod families;
+
 pub use actinic_actors::error::{TaskError, TaskErrorKind};
 
 /// An error of the runtime.
@@ -17,16 +19,16 @@ pub enum Error {
     Cluster(#[from] actinic_actors::core_worker::ConnectError),
     /// A cluster of local processes cannot be started.
     #[error(transparent)]
-    LocalCluster(#[from] crate::cluster::ClusterError),
+    LocalCluster(#[from] families::ClusterError),
     /// A message to an actor has no answer.
     #[error(transparent)]
-    Ask(#[from] crate::message::AskError),
+    Ask(#[from] families::AskError),
     /// An operation on a [`Queue`](crate::util::Queue) failed.
     #[error(transparent)]
-    Queue(#[from] crate::util::QueueError),
+    Queue(#[from] families::QueueError),
     /// A collective operation failed.
     #[error(transparent)]
-    Collective(#[from] crate::collective::CollectiveError),
+    Collective(#[from] families::CollectiveError),
     /// A setting is invalid.
     #[error("the setting {name} is {value}: {hint}")]
     Setting {
@@ -77,17 +79,17 @@ pub enum Error {
     Gcs(#[from] actinic_actors::gcs::client::GcsError),
     /// The storage of durable entities cannot be used.
     #[error(transparent)]
-    Storage(#[from] crate::storage::StorageError),
+    Storage(#[from] families::StorageError),
     /// The input of [`Store::import`](crate::entity::Store::import) is invalid.
     #[error(transparent)]
-    Import(#[from] crate::entity::ImportError),
+    Import(#[from] families::ImportError),
     /// A subscription to a topic has no next message.
     #[cfg(feature = "topics")]
     #[error(transparent)]
-    Topic(#[from] crate::topic::TopicError),
+    Topic(#[from] families::TopicError),
     /// A request of the state API failed.
     #[error(transparent)]
-    State(#[from] crate::state::StateError),
+    State(#[from] families::StateError),
     /// An I/O operation failed.
     #[error("an I/O operation failed: {0}")]
     Io(#[from] std::io::Error),

@@ -33,6 +33,7 @@ mod pauses;
 pub(crate) mod proxy;
 pub(crate) mod reference;
 mod spawn;
+pub(crate) mod system;
 
 use std::{
     any::Any,
@@ -60,7 +61,8 @@ pub use self::{
     reference::ActorRef,
     spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, SpawnOptions},
 };
-use crate::error::TaskError;
+
+pub use crate::error::families::AskError;
 use crate::task::trace::within;
 
 /// A message that can be encoded. Implemented for every type with the required traits.
@@ -70,76 +72,6 @@ pub trait RemoteMessage:
 }
 
 impl<M: Message<Result: Send> + serde::Serialize + serde::de::DeserializeOwned + Send + 'static> RemoteMessage for M {}
-
-/// Why a message has no answer.
-#[derive(Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum AskError {
-    /// The handler or its future panicked. The actor restarts. The message may have had effects.
-    #[error("`{actor}` panicked at {location} while it handled `{message}`: {text}")]
-    Panicked {
-        /// The type of the actor.
-        actor: &'static str,
-        /// The type of the message.
-        message: &'static str,
-        /// The message of the panic.
-        text: String,
-        /// File, line and column of the panic.
-        location: String,
-    },
-    /// The handler started but did not answer: the actor crashed or ended before, or dropped the answer.
-    #[error("`{actor}` gave no answer to `{message}`, which may have run in part: {reason}")]
-    Lost {
-        /// The type of the actor.
-        actor: &'static str,
-        /// The type of the message.
-        message: &'static str,
-        /// The reason, as far as it is known.
-        reason: String,
-    },
-    /// The actor has ended. The message did not run.
-    #[error("`{actor}` has ended; `{message}` did not run")]
-    Gone {
-        /// The type of the actor.
-        actor: &'static str,
-        /// The type of the message.
-        message: &'static str,
-    },
-    /// The mailbox is full. The message did not run, and can safely be sent again.
-    #[error("the mailbox of `{actor}` is full; `{message}` did not run and is safe to send again")]
-    Full {
-        /// The type of the actor.
-        actor: &'static str,
-        /// The type of the message.
-        message: &'static str,
-    },
-    /// The message or its result cannot be encoded for an actor from a value, or the runtime has refused it.
-    #[error(transparent)]
-    Task(TaskError),
-    /// The factory, `restarting` or `started` has panicked. The message did not run. The actor restarts by its policy.
-    #[error("`{message}` did not run: {reason}")]
-    NotStarted {
-        /// The type of the actor.
-        actor: &'static str,
-        /// The type of the message.
-        message: &'static str,
-        /// The place and the message of the panic.
-        reason: String,
-    },
-}
-
-actinic_actors::debug_as_sentence!(AskError);
-
-impl AskError {
-    /// Whether the message certainly had no effect, so it can safely be sent again.
-    #[must_use]
-    pub fn is_safe_to_retry(&self) -> bool {
-        match self {
-            Self::Task(error) => error.is_safe_to_retry(),
-            _ => matches!(self, Self::Gone { .. } | Self::Full { .. } | Self::NotStarted { .. }),
-        }
-    }
-}
 
 /// The envelope of a message to an actor of type `A`.
 pub struct Guarded<A, M> {

@@ -32,7 +32,6 @@ use parking_lot::RwLock;
 
 pub use self::refs::{Cancel, Get};
 use crate::{
-    builder::RuntimeBuilder,
     data::Data,
     error::{Result, TaskError},
     object_ref::as_completed::AsCompleted,
@@ -57,11 +56,15 @@ pub struct EnterGuard<'a> {
     _runtime: PhantomData<&'a Runtime>,
 }
 
+/// Holds the dashboard, which ends with its runtime.
+#[cfg(feature = "dashboard")]
+type ServerSlot = std::sync::OnceLock<Box<dyn std::any::Any + Send + Sync>>;
+
 /// Ends the runtime when its last clone is dropped. Running tasks may still use its threads meanwhile.
 struct Owner {
     running: Arc<RunningEngine>,
     #[cfg(feature = "dashboard")]
-    dashboard: std::sync::OnceLock<crate::dashboard::Dashboard>,
+    server: ServerSlot,
 }
 
 impl Drop for Owner {
@@ -90,39 +93,15 @@ pub struct FreeResources {
 pub type Waited<T> = (Vec<ObjectRef<T>>, Vec<ObjectRef<T>>);
 
 impl Runtime {
-    /// Starts a runtime. If the environment variable `ACTINIC_ADDRESS` names a cluster, it connects to that. Otherwise it runs
-    /// embedded in this process, with the CPUs of this machine.
-    ///
-    /// In a worker that a cluster has started, this function does not return.
-    ///
-    /// # Errors
-    /// If threads cannot be started. For a cluster, also if no node of this user runs on this machine, or the node refuses this
-    /// process.
-    ///
-    /// # Examples
-    /// ```
-    /// use actinic::prelude::*;
-    ///
-    /// #[remote]
-    /// fn add(a: i64, b: i64) -> i64 { a + b }
-    ///
-    /// let rt = Runtime::init()?;
-    /// let three = add.remote(1, 2);
-    /// assert_eq!(rt.get(&add.remote(&three, 4))?, 7);
-    /// # Ok::<(), actinic::Error>(())
-    /// ```
-    pub fn init() -> Result<Self> {
-        Self::builder().init()
-    }
-
-    /// The settings of a new runtime.
-    pub fn builder() -> RuntimeBuilder {
-        RuntimeBuilder::default()
-    }
-
     /// Converts this clone into one that does not keep the runtime running.
     pub(crate) fn disown(&mut self) {
         self._owner = None;
+    }
+
+    /// `None` for a value from [`Runtime::current`].
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn server(&self) -> Option<&ServerSlot> {
+        Some(&self._owner.as_ref()?.server)
     }
 
     pub(crate) fn own(running: Arc<RunningEngine>) -> Self {
@@ -133,31 +112,9 @@ impl Runtime {
         let owner = Owner {
             running,
             #[cfg(feature = "dashboard")]
-            dashboard: std::sync::OnceLock::new(),
+            server: ServerSlot::new(),
         };
         Self { node, _owner: Some(Arc::new(owner)) }
-    }
-
-    #[cfg(feature = "dashboard")]
-    pub(crate) fn start_dashboard(&self, address: &str) -> Result<()> {
-        use crate::{
-            dashboard::{Dashboard, Permission},
-            error::Error,
-        };
-        let dashboard = Dashboard::start(self.state(), address).map_err(|error| {
-            let hint = format!("cannot listen there ({error}); use IP:PORT, with port 0 for any free one");
-            Error::Setting { name: "dashboard", value: address.to_owned(), hint }
-        })?;
-        eprintln!("actinic: dashboard at {}", dashboard.login_link(Permission::Full));
-        let _ = self._owner.as_ref().map(|owner| owner.dashboard.set(dashboard));
-        Ok(())
-    }
-
-    /// The server that [`RuntimeBuilder::dashboard`] has started. `None` also for a value from [`Runtime::current`].
-    #[cfg(feature = "dashboard")]
-    #[must_use]
-    pub fn dashboard(&self) -> Option<&crate::dashboard::Dashboard> {
-        self._owner.as_ref()?.dashboard.get()
     }
 
     /// The runtime of this thread: the one of the current task, the one that the thread has started or [entered](Self::enter), or

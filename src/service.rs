@@ -25,9 +25,8 @@ use actinic_actors::{
 use serde::Serialize;
 
 use crate::{
-    entity::{directory, replica::roster::StoredRoster},
+    entity::{directory, replica::roster::StoredRoster, system::EntitySystem},
     error::{Error, Result},
-    runtime::services::Services,
     storage::{Role, StorageUrl},
     Runtime,
 };
@@ -108,7 +107,7 @@ impl Service {
     pub fn of(rt: &Runtime) -> Self {
         Self(match rt.node.config.cluster {
             Some(_) => Source::Cluster(rt.node.clone()),
-            None => Source::Storage(Services::of(&rt.node).entities.url(&rt.node), rt.node.config.kv_namespace.clone()),
+            None => Source::Storage(EntitySystem::of(&rt.node).url(&rt.node), rt.node.config.kv_namespace.clone()),
         })
     }
 

@@ -31,13 +31,12 @@ mod timeline;
 
 use std::{
     collections::BTreeMap,
-    io,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Weak},
 };
 
 use actinic_actors::{
-    core_worker::{connect::ask_state, node_of, ConnectError, CoreWorker},
+    core_worker::{connect::ask_state, node_of, CoreWorker},
     node::tools::{client::RemoteNodes, ToolReply, ToolRequest},
     protocol::run_dir::{find, Found},
     runtime::{context, engine::Engine},
@@ -66,41 +65,8 @@ pub use self::{
     stored::{MessageRow, ReminderRow},
     submissions::{NewSubmission, SubmissionLog, SubmissionRow},
 };
+pub use crate::error::families::StateError;
 use crate::runtime::Runtime;
-
-/// Why a request of the state API has failed.
-#[derive(thiserror::Error)]
-#[non_exhaustive]
-pub enum StateError {
-    /// The query is invalid.
-    #[error(transparent)]
-    Query(#[from] QueryError),
-    /// No node of the cluster answers.
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    /// The runtime was shut down, or no node of the cluster runs on this machine any more.
-    #[error("{0} has ended; if it has written a history, `actinic dashboard --history` shows that")]
-    Ended(String),
-    /// The files of a history cannot be read.
-    #[error("cannot read the history in {}: {source}", path.display())]
-    History {
-        /// The folder.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
-    /// Nothing has this id, or its subject has ended.
-    #[error("{0}")]
-    NotFound(String),
-    /// The id is too short, or the command is not possible.
-    #[error("{0}")]
-    Refused(String),
-    /// No node of the cluster has accepted a connection and answered, for this reason.
-    #[error("{0}")]
-    Unreachable(String),
-}
-
-actinic_actors::debug_as_sentence!(StateError);
 
 type Result<T> = std::result::Result<T, StateError>;
 

@@ -20,6 +20,7 @@ mod postgres;
 
 use std::{fmt, ops::Range, sync::Arc};
 
+pub use crate::error::families::StorageError;
 use actinic_actors::runtime::engine::Engine;
 use serde::{Deserialize, Serialize};
 
@@ -83,23 +84,6 @@ pub struct Page {
     pub rows: Vec<Row>,
     /// Whether the range may have further rows.
     pub has_more: bool,
-}
-
-/// Why a store cannot be used.
-#[derive(Clone, thiserror::Error)]
-#[error("the storage {store}: {message}")]
-pub struct StorageError {
-    store: String,
-    message: String,
-}
-
-actinic_actors::debug_as_sentence!(StorageError);
-
-impl StorageError {
-    /// `store` names the store without secrets. `message` says what has failed, and what to do.
-    pub fn new(store: impl fmt::Display, message: impl fmt::Display) -> Self {
-        Self { store: store.to_string(), message: message.to_string() }
-    }
 }
 
 /// Which store to open.

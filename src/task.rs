@@ -3,11 +3,15 @@
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod arg;
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
+#[cfg(feature = "chaos")]
+mod faults;
 pub mod function;
 pub(crate) mod map;
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod output;
 pub(crate) mod reply;
+#[cfg(feature = "opentelemetry")]
+pub(crate) mod spans;
 #[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod task_cell;
 pub(crate) mod trace;

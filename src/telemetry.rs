@@ -32,19 +32,16 @@ use std::{
 use actinic_actors::{
     environment::variable,
     protocol::{TraceContext, TraceParent},
-    runtime::task::TaskHead,
 };
-use futures::future::BoxFuture;
+
 pub use opentelemetry;
 use opentelemetry::{
     baggage::{BaggageExt, KeyValueMetadata},
     global,
-    trace::{FutureExt, SpanContext, SpanKind, Status, TraceContextExt, TraceFlags, Tracer},
-    Context, KeyValue,
+    trace::{SpanContext, TraceContextExt, TraceFlags},
+    Context,
 };
 use opentelemetry_sdk::trace::SdkTracerProvider;
-
-use crate::task::task_cell::{Body, Given};
 
 /// Whether [`export_from_env`] has installed an exporter.
 pub(crate) static IS_EXPORTING: AtomicBool = AtomicBool::new(false);
@@ -96,7 +93,7 @@ pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
 /// Whether this thread still has its context. `opentelemetry` panics without it, and the destructor of a thread-local value may
 /// make calls.
 #[inline]
-fn has_context() -> bool {
+pub(crate) fn has_context() -> bool {
     // Created after the context, and so destroyed before it.
     thread_local!(static MARK: Box<u8> = Context::map_current(|_| Box::new(0)));
     MARK.try_with(|_| ()).is_ok()
@@ -121,7 +118,7 @@ pub(crate) fn current() -> Option<Box<TraceContext>> {
 }
 
 /// The inverse of [`current`].
-fn restored(trace: &TraceContext) -> Context {
+pub(crate) fn restored(trace: &TraceContext) -> Context {
     let TraceParent { trace: id, span, flags } = trace.parent;
     let state = trace.state.parse().unwrap_or_default();
     let span = SpanContext::new(id.into(), span.into(), TraceFlags::new(flags), true, state);
@@ -139,79 +136,4 @@ pub(crate) fn within<R>(trace: Option<&TraceContext>, run: impl FnOnce() -> R) -
     let differs = has_context() && (trace.is_some() || Context::map_current(Context::has_active_span));
     let _attached = differs.then(|| trace.map_or_else(Context::new, restored).attach());
     run()
-}
-
-/// The context with the span of one attempt. The span ends with the last clone.
-fn context_of(head: &TaskHead, parent: &TraceContext) -> Context {
-    let parent = restored(parent);
-    let tracer = global::tracer("actinic");
-    let attributes = [
-        KeyValue::new("actinic.task.id", head.id.to_string()),
-        KeyValue::new("actinic.task.attempt", i64::from(head.attempts())),
-        KeyValue::new("process.pid", i64::from(std::process::id())),
-    ];
-    let span = tracer.span_builder(head.name().to_owned()).with_kind(SpanKind::Consumer).with_attributes(attributes);
-    parent.with_span(span.start_with_context(&tracer, &parent))
-}
-
-/// Marks the span as failed unless [`SpanOutcome::set`] is called: user code has panicked or was cancelled.
-struct SpanOutcome(Option<Context>);
-
-impl SpanOutcome {
-    fn set<V>(mut self, given: Given<V>) -> Given<V> {
-        if let (Some(context), Err(error)) = (self.0.take(), &given) {
-            context.span().set_status(Status::error(error.to_string()));
-        }
-        given
-    }
-}
-
-impl Drop for SpanOutcome {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|context| context.span().set_status(Status::error("it has panicked or was cancelled")));
-    }
-}
-
-/// Runs user code in the span of its task. `body` is called once.
-pub(crate) fn around_body<V: 'static>(
-    head: &TaskHead,
-    parent: Option<&TraceContext>,
-    body: impl FnOnce() -> Body<V>,
-) -> Body<V> {
-    let Some(context) = context_of_body(head, parent) else { return body() };
-    in_context(context, Box::new(body))
-}
-
-/// `None` if the context of this thread can stay.
-#[inline]
-fn context_of_body(head: &TaskHead, parent: Option<&TraceContext>) -> Option<Context> {
-    match parent {
-        _ if !has_context() => None,
-        Some(parent) => Some(context_of(head, parent)),
-        // A thread that waits inside a span can run a task that does not belong to it.
-        None => Context::map_current(Context::has_active_span).then(Context::new),
-    }
-}
-
-fn in_context<V: 'static>(context: Context, body: Box<dyn FnOnce() -> Body<V> + '_>) -> Body<V> {
-    let (outcome, _attached) = (SpanOutcome(Some(context.clone())), context.clone().attach());
-    match body() {
-        Body::Now(given) => Body::Now(outcome.set(given)),
-        Body::Later(future) => Body::Later(Box::pin(async move { outcome.set(future.await) }.with_context(context))),
-        deferred @ Body::Deferred(_) => {
-            let _ = outcome.set(Ok(()));
-            deferred
-        }
-    }
-}
-
-/// As [`around_body`], for an `async` method.
-pub(crate) fn around_future<V: 'static>(
-    head: &TaskHead,
-    parent: Option<&TraceContext>,
-    future: BoxFuture<'static, Given<V>>,
-) -> BoxFuture<'static, Given<V>> {
-    let Some(context) = parent.map(|parent| context_of(head, parent)) else { return future };
-    let outcome = SpanOutcome(Some(context.clone()));
-    Box::pin(async move { outcome.set(future.await) }.with_context(context))
 }

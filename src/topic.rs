@@ -42,6 +42,7 @@ use self::{
     core::SILENCE_MS_MAX,
     entities::{Batch, LiveTopic, LiveTopicHandle, StoredTopic, StoredTopicHandle},
 };
+pub use crate::error::families::TopicError;
 use crate::{
     entity::{self, Activation, Input},
     object_ref::opaque::Opaque,
@@ -53,29 +54,6 @@ use crate::{
 /// How often a subscription asks again in a row if its topic is unavailable, as during a move.
 const REPEATS_MAX: u32 = 8;
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-
-/// Why a subscription has no next message.
-#[derive(Clone, PartialEq, thiserror::Error)]
-#[non_exhaustive]
-pub enum TopicError {
-    /// The subscriber was too slow, and has lost this many messages. It continues with the oldest one that is left.
-    #[error("the subscriber has lost {0} messages; read faster, or raise the capacity of the topic")]
-    Lagged(u64),
-    /// The topic has moved or lost its host, or has removed the subscriber as dead. The subscription continues with the next message.
-    #[error("the topic has started again, and messages may be lost; a DurableTopic loses none")]
-    Restarted,
-    /// No message has arrived within the timeout. The subscription continues.
-    #[error("no message has arrived within the timeout")]
-    TimedOut,
-    /// The runtime is drained or has ended. As a `Stream`, the subscription ends instead.
-    #[error("the runtime is drained or has ended")]
-    Closed,
-    /// The topic cannot be reached, or one message cannot be decoded. The subscription continues.
-    #[error(transparent)]
-    Failed(#[from] TaskError),
-}
-
-actinic_actors::debug_as_sentence!(TopicError);
 
 /// A topic in memory. Values with the same name refer to the same topic; they can be cloned and passed to tasks and actors.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -69,7 +69,7 @@ pub use self::{
     streams::{events, topic_events, values, websocket},
 };
 use crate::{
-    runtime::cancel_on_drop::CancelOnDrop, runtime::services::Services, AskError, Data, ObjectRef, Runtime, TaskError,
+    entity::system::EntitySystem, runtime::cancel_on_drop::CancelOnDrop, AskError, Data, ObjectRef, Runtime, TaskError,
     TaskErrorKind,
 };
 
@@ -212,7 +212,7 @@ impl<T: Data> Future for JsonFuture<T> {
 /// # Errors
 /// If the runtime is not ready.
 pub async fn ready(rt: Runtime) -> Result<&'static str> {
-    match rt.is_draining() || rt.has_ended() || !Services::of(&rt.node).entities.is_storage_ready(&rt.node).await {
+    match rt.is_draining() || rt.has_ended() || !EntitySystem::of(&rt.node).is_storage_ready(&rt.node).await {
         true => Err(actinic_actors::runtime::services::refused_by_drain().into()),
         false => Ok("ready\n"),
     }

@@ -9,6 +9,7 @@
 //! | `Parked` | is an entity that moves to this host | with the request that waits in its place |
 
 pub(crate) mod cell;
+pub(crate) mod entity_routes;
 pub(crate) mod submit;
 
 use std::sync::{
@@ -34,10 +35,12 @@ use actinic_actors::{
 use actinic_gcs::{ActorId, TaskId};
 use futures::future::BoxFuture;
 
-use self::cell::AnyCall;
+use self::{
+    cell::AnyCall,
+    entity_routes::{AttemptRoute, HostRoute, ParkedRoute},
+};
 use super::{method::MethodEntry, stop};
 use crate::{
-    entity::{direct::Parked, hosted_call::Hosted, remote_call::ToHost},
     task::reply::{Deferred, DeferredCall},
     task::task_cell::{
         args::Params,
@@ -67,12 +70,17 @@ pub(crate) enum Route {
         actor: Weak<RemoteActor>,
         max_retries: u32,
     },
-    Attempt(Box<Hosted>),
-    Host(Box<ToHost>),
-    Parked(Box<Parked>),
+    Attempt(Box<dyn AttemptRoute>),
+    Host(Box<dyn HostRoute>),
+    Parked(Box<dyn ParkedRoute>),
 }
 
 impl Route {
+    fn attempt(&self) -> &dyn AttemptRoute {
+        let Self::Attempt(attempt) = self else { unreachable!("invariant: no other call runs in this process") };
+        &**attempt
+    }
+
     #[inline]
     fn to_mailbox(actor: Arc<ActorCell>) -> Self {
         Self::Mailbox { actor, holds_actor: AtomicBool::new(false) }
@@ -190,7 +198,9 @@ impl dyn AnyCall {
 
     /// See [`Call::run`].
     fn run_now(&self, head: &TaskHead, envelope: &Envelope, this: &Arc<dyn Call>, state: StateRef<'_>) -> Ran {
-        let Route::Mailbox { actor, .. } = &envelope.route else { return Hosted::run(self.shared(this), state) };
+        let Route::Mailbox { actor, .. } = &envelope.route else {
+            return envelope.route.attempt().run(self.shared(this), state);
+        };
         let params = match head.has_plain_args() && envelope.max_task_retries() == 0 {
             true => Params::InSlot(self.args()),
             false => match self.params(envelope) {
@@ -228,7 +238,9 @@ impl dyn AnyCall {
     /// See [`Call::start`].
     fn run_later(self: Arc<Self>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
         let envelope = self.envelope();
-        let Route::Mailbox { actor, .. } = &envelope.route else { return Box::pin(Hosted::run_async(self, state)) };
+        let Route::Mailbox { actor, .. } = &envelope.route else {
+            return envelope.route.attempt().start(self.clone(), state);
+        };
         let node = actor.node().clone();
         let started =
             self.params(envelope).map(|params| Ok(self.cell().observed_later(envelope.method.start(state, params?))));
@@ -366,7 +378,7 @@ impl DeferredCall for Unanswered {
         call.envelope().on_deferred(false);
         match (given, &call.envelope().route) {
             _ if call.head().state() == TaskState::Done => {}
-            (Some(given), Route::Attempt(_)) => Hosted::on_reply(call.clone(), node, given),
+            (Some(given), Route::Attempt(hosted)) => hosted.on_reply(call.clone(), node, given),
             (Some(given), _) => call.finish(node, given),
             (None, _) => call.cell().end_without_retry(node, errors::dropped_reply(call.head())),
         }

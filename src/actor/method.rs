@@ -7,6 +7,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{ReceivedArgs, ReceivedTask},
+    entities::core::policy::CallPolicy,
     error::TaskError,
     protocol::RunTask,
     runtime::{
@@ -25,16 +26,19 @@ use crate::{
             cell::{self, AnyCall},
             Envelope,
         },
+        entity_method::EntityMethod,
+        entity_port::Sender,
         remote::RegisteredMethod,
         ActorHandle,
     },
-    entity::{method::EntityMethod, policy::CallPolicy, Sender},
     object_ref::ObjectRef,
-    task::arg::ArgSet,
-    task::output::Output,
-    task::task_cell::{
-        args::{AnyArgs, ArgSlot, Params},
-        erased_future, AnyFuture, AnyValue, Body, Given,
+    task::{
+        arg::ArgSet,
+        output::Output,
+        task_cell::{
+            args::{AnyArgs, ArgSlot, Params},
+            erased_future, AnyFuture, AnyValue, Body, Given,
+        },
     },
 };
 
@@ -213,7 +217,7 @@ pub fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> <M::Out
 }
 
 fn send<M: Method>(sender: Sender, args: M::Args) -> ObjectRef<()> {
-    sender.send(const { MethodEntry::of::<M>() }, &ArgSlot::new(Some(args)))
+    (sender.0)(const { MethodEntry::of::<M>() }, &ArgSlot::new(Some(args)))
 }
 
 /// The id of `M`, by which the actor's process finds it.

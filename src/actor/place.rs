@@ -17,8 +17,11 @@ use actinic_actors::{
 use actinic_gcs::ActorId;
 use once_cell::race::OnceBox;
 
-use super::ActorHandle;
-use crate::{entity::address::EntityRef, object_ref::ObjectRef};
+use super::{
+    entity_port::{entities, AnyEntity, SharedEntity},
+    ActorHandle,
+};
+use crate::object_ref::ObjectRef;
 
 /// The process of an actor.
 pub(crate) enum Place<'a> {
@@ -27,21 +30,21 @@ pub(crate) enum Place<'a> {
     /// Another process of the cluster.
     There(&'a Arc<RemoteActor>),
     /// Wherever the entity is activated.
-    Entity(&'a EntityRef),
+    Entity(&'a dyn AnyEntity),
 }
 
 /// What the clones of a handle share.
 #[derive(Clone)]
 pub(super) enum Referent {
     Actor(Arc<HeldActor>),
-    Entity(Arc<EntityRef>),
+    Entity(SharedEntity),
 }
 
 impl Referent {
     #[inline]
     pub(crate) fn place(&self) -> Result<Place<'_>, TaskError> {
         match self {
-            Referent::Entity(entity) => Ok(Place::Entity(entity)),
+            Referent::Entity(entity) => Ok(Place::Entity(&**entity)),
             Referent::Actor(actor) => match &actor.place {
                 HeldPlace::Here(cell) => Ok(Place::Here(cell)),
                 HeldPlace::There(remote) => Ok(Place::There(remote)),
@@ -103,7 +106,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// A new handle to an actor or entity of this process.
     pub(super) fn unless_ending(cell: &Weak<ActorCell>) -> Option<Self> {
         let cell = cell.upgrade().filter(|cell| !cell.is_ending())?;
-        EntityRef::of_cell(&*cell).map(Self::of_entity).or_else(|| Self::to(&cell, true))
+        (entities().of_cell)(&*cell).map(Self::of_entity).or_else(|| Self::to(&cell, true))
     }
 
     pub(super) fn there(remote: Arc<RemoteActor>) -> Self {
@@ -116,8 +119,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     #[inline]
-    pub(crate) fn of_entity(entity: impl Into<Arc<EntityRef>>) -> Self {
-        Self(Referent::Entity(entity.into()), PhantomData)
+    pub(crate) fn of_entity(entity: SharedEntity) -> Self {
+        Self(Referent::Entity(entity), PhantomData)
     }
 
     /// `B` must be the class of the actor, or `()`.

@@ -44,12 +44,12 @@ use serde::{de::DeserializeOwned, Serialize};
 use super::{
     class::ClassEntry,
     create::{checkpoint_fns, factory, is_built_once, spec_of, AnyCreation, NAME_PATIENCE},
+    entity_port::{entities, noting_timers},
     stop::{self, Stop},
     ActorClass, ActorHandle, AnyHandle, Place,
 };
 use crate::{
     actor::method::{Method, MethodEntry},
-    entity::direct,
     error::{Error, Result},
     runtime::running,
     task::task_cell::args::{dropped, AnyArgs},
@@ -136,7 +136,7 @@ pub(crate) fn classes() -> Classes {
     let methods = all_methods().flat_map(|block| block.methods);
     classes.methods.extend(methods.map(|method| ((method.id)(), method.import)));
     classes.methods.insert(Stop::id(), stop::import);
-    classes.direct = Some((direct::function(), direct::import));
+    classes.direct = Some((entities().direct)());
     classes
 }
 
@@ -414,7 +414,7 @@ fn import_as(
     core.host.describe_hosted(wire_of(class, &spec), owner, save);
     let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
     let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
-    let received = ReceivedArgs::new(core, ProcessId::manager(managing_node), args);
+    let received = ReceivedArgs::of(&core.values, ProcessId::manager(managing_node), args);
     let args = (class.empty_args)();
     args.import(received)?;
     core.values.take_over(managing_node, &objects);
@@ -458,7 +458,7 @@ fn import_as(
 
 fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
     let fns = (class.checkpoints)(0).ok_or("it cannot be encoded")?;
-    let state = match crate::entity::address::noting_timers(|| actor.into_cell().save_for_move(&*fns)) {
+    let state = match noting_timers(|| actor.into_cell().save_for_move(&*fns)) {
         (_, true) => return Err("it has set timers for an entity, which end with its handle".to_owned()),
         (state, false) => state?,
     };

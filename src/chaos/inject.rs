@@ -19,10 +19,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
 use super::{Chaos, Fault, Injection};
-use crate::{
-    error::Result,
-    task::task_cell::{Body, Given},
-};
+use crate::{ error::Result};
 
 /// The environment variable of workers with the plan of their job.
 pub(crate) const VARIABLE: &str = "ACTINIC_CHAOS";
@@ -160,7 +157,12 @@ impl CallFaults {
         }
     }
 
-    fn around<V: 'static>(self, future: BoxFuture<'static, Given<V>>) -> BoxFuture<'static, Given<V>> {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn around<V: 'static>(self, future: BoxFuture<'static, V>) -> BoxFuture<'static, V> {
         if self.0.is_empty() {
             return future;
         }
@@ -172,33 +174,4 @@ impl CallFaults {
             given
         })
     }
-}
-
-/// Runs the code of a task or synchronous method with its faults. An `async` task meets them when it is polled.
-#[inline]
-pub(crate) fn around_body<V: 'static>(call: &str, is_async: bool, body: impl FnOnce() -> Body<V>) -> Body<V> {
-    let faults = CallFaults::of(call, false);
-    if faults.0.is_empty() {
-        return body();
-    }
-    if !is_async {
-        faults.before();
-    }
-    match body() {
-        Body::Later(future) if is_async => Body::Later(faults.around(future)),
-        // The items of an iterator follow later.
-        other => {
-            faults.after();
-            other
-        }
-    }
-}
-
-/// Adds its faults to an `async` method.
-#[inline]
-pub(crate) fn around_future<V: 'static>(
-    call: &str,
-    future: BoxFuture<'static, Given<V>>,
-) -> BoxFuture<'static, Given<V>> {
-    CallFaults::of(call, false).around(future)
 }

@@ -21,26 +21,13 @@ use actinic_actors::{
 use rustix::process::{kill_process, Pid, Signal};
 
 use super::{ask, drain_node, launch::NodeLaunch, node_of, Caller, DrainError};
+pub use crate::error::families::ClusterError;
 
 /// After this time, a new cluster is returned although it lacks nodes or replicas. Its nodes log the reason.
 const COMPLETE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The default memory threshold, as in Ray.
 pub const MEMORY_THRESHOLD: f64 = 0.95;
-
-/// Why a cluster of processes cannot be started.
-#[derive(thiserror::Error)]
-#[non_exhaustive]
-pub enum ClusterError {
-    /// A process cannot be started.
-    #[error("a node's process cannot be started: {0}")]
-    Process(#[from] io::Error),
-    /// The node reported an error.
-    #[error("a node cannot start: {0}")]
-    Node(String),
-}
-
-actinic_actors::debug_as_sentence!(ClusterError);
 
 /// The process of one node.
 #[derive(Debug)]

@@ -10,35 +10,26 @@ use std::{io::Write as _, path::PathBuf, process::exit};
 use actinic_actors::{
     core_worker::{
         worker_process::{end_own_group, own_input},
-        CoreWorker, Importer, NodeConnection,
+        CoreWorker, NodeConnection,
     },
     environment::{self, take_role},
     error::sentence,
     node::{input_monitor::InputMonitor, log_file::LogFile, worker_pool::ROLE},
     runtime::log_label,
-    sorted::SortedMap,
 };
-use actinic_gcs::FunctionId;
 
 use super::launch::{NodeLaunch, ProcessRole};
-use crate::{builder::RuntimeBuilder, task::function::RegisteredFunction};
+use crate::{
+    builder::{RuntimeBuilder, EVENTS_VARIABLE, LINEAGE_VARIABLE},
+    task::function::functions,
+};
 
 /// The exit code of a process that could not take its role.
 const FAILED: i32 = 3;
-/// The environment variable of workers with [`RuntimeBuilder::max_lineage_bytes`].
-pub(crate) const LINEAGE_VARIABLE: &str = "ACTINIC_MAX_LINEAGE_BYTES";
-
-/// The environment variable of workers with [`RuntimeBuilder::task_events`].
-pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
 
 /// The environment variable with the log level of nodes that write to standard error.
 #[cfg(feature = "cli")]
 const LOG_VARIABLE: &str = "ACTINIC_LOG";
-
-/// All remote functions of this executable.
-pub(crate) fn functions() -> SortedMap<FunctionId, Importer> {
-    inventory::iter::<RegisteredFunction>.into_iter().map(|function| ((function.id)(), function.import)).collect()
-}
 
 /// Takes the role from the environment, and does not return then. Returns at once in a process without a role.
 pub fn play_role() {
@@ -177,8 +168,4 @@ fn run_node(launch: NodeLaunch) -> i32 {
     }
 }
 
-/// Registers [`play_role`] to run before `main`.
-#[cfg(target_os = "linux")]
-mod before_main {
-    inventory::submit! { actinic_actors::before_main::Start(super::play_role) }
-}
+inventory::submit! { actinic_actors::before_main::Start(play_role) }

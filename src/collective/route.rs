@@ -65,8 +65,8 @@ fn map_window(member: &mut Member, operation: &str) -> Outcome<Option<Window>> {
 }
 
 fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> {
-    let listener =
-        context::with_thread(|thread| CoreWorker::of(&thread.node))?.and_then(|core| RingListener::bind(&core));
+    let listener = context::with_thread(|thread| CoreWorker::of(&thread.node))?
+        .and_then(|core| RingListener::bind(&core.link, &core.peers));
     let addresses =
         member.gather::<u8>(operation, &listener.iter().flat_map(|listener| listener.address.bytes()).collect())?;
     let Some(listener) = listener.filter(|_| !addresses.iter().any(Tensor::is_empty)) else { return Ok(None) };

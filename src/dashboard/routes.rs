@@ -5,9 +5,13 @@
 //! - No request names a file, and only a submission has a body.
 //! - Requests without a credential have a rate limit of their own, so they cannot use up that of users.
 
-use std::{io, sync::Arc, time::Duration, time::Instant};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use actinic_actors::{error::sentence, state::now_us};
+use actinic_actors::{error::sentence, protocol::Caller, state::now_us};
 use actix_web::{
     http::{
         header::{self, HeaderName, HeaderValue},
@@ -25,7 +29,7 @@ use super::{
     live::Sampler,
     openapi, submissions, DashboardAccess,
 };
-use crate::cluster::{self, Caller};
+
 use crate::state::{Row, RowKind, State, StateError, StateQuery, KINDS};
 
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -237,7 +241,9 @@ impl Site {
         let mut latest = self.majority.lock().await;
         if latest.is_none_or(|(at, _)| at.elapsed().as_secs() >= 1) {
             let node = self.state.local_nodes().into_iter().next();
-            let has_majority = |node| cluster::ask(&node, Caller::Status).is_ok_and(|status| status.gcs.has_majority());
+            let has_majority = |node| {
+                actinic_actors::core_worker::ask(&node, Caller::Status).is_ok_and(|status| status.gcs.has_majority())
+            };
             let answer = web::block(move || node.is_none_or(has_majority)).await;
             *latest = Some((Instant::now(), answer.unwrap_or(false)));
         }

@@ -16,6 +16,7 @@ use actinic_actors::{
             AnyActor, TimerHandle,
         },
         context,
+        context::ThreadState,
         engine::Engine,
     },
     supervision::Exit,
@@ -29,14 +30,18 @@ use super::{
     activation::Activation,
     actor_cache::ActorCache,
     class::{self, EntityType},
-    own_timer,
+    direct, own_timer,
     remote_call::Target,
     rows::PARTITIONS,
     system,
     wire::{to_stored_key, Action, Input, Message, WATCH},
 };
 use crate::{
-    actor::Watcher,
+    actor::{
+        call::cell::Draft,
+        entity_port::{AnyEntity, EntityLookup, SharedEntity, HAS_ENCODED_TIMERS},
+        Watcher,
+    },
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
 };
 
@@ -47,6 +52,10 @@ const KEY_BYTES_MAX: usize = 512;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Address(Bytes);
+
+thread_local! {
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 impl Address {
     /// Runs user code.
@@ -60,9 +69,6 @@ impl Address {
         class: &str,
         append_key: impl FnOnce(&mut Vec<u8>) -> Result<(), TaskError>,
     ) -> Result<Self, TaskError> {
-        thread_local! {
-            static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-        }
         // Taken, since the encoding of a key can create another address.
         let mut bytes = BUFFER.try_with(Cell::take).unwrap_or_default();
         bytes.clear();
@@ -198,17 +204,6 @@ actinic_actors::thread_safe!(EntityRef { actor, class, address, idempotency_key,
 #[derive(Default)]
 struct HandleTimers(parking_lot::Mutex<Vec<Weak<Engine>>>);
 
-thread_local! {
-    /// Whether this thread has encoded a handle with timers.
-    static HAS_ENCODED_TIMERS: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Runs `encode`. Also returns whether it has encoded a handle with timers, which the decoded handle lacks.
-pub(crate) fn noting_timers<R>(encode: impl FnOnce() -> R) -> (R, bool) {
-    HAS_ENCODED_TIMERS.set(false);
-    (encode(), HAS_ENCODED_TIMERS.get())
-}
-
 /// The activation of an entity, if it is in this process.
 fn local_activation(entity: &Address) -> Option<Arc<Activation>> {
     context::with_thread(|thread| system::local_host(&thread.node)?.find(entity)).ok().flatten()
@@ -265,36 +260,20 @@ impl EntityRef {
         Ok(Self { idempotency_key: Some(key), ..Self::new(self.class, self.address.clone()) })
     }
 
-    /// The reference in a decoded handle of class `A`.
-    pub(crate) fn decoded<A: 'static>(key: &[u8]) -> Result<Self, TaskError> {
-        let other = || TaskErrorKind::codec(std::any::type_name::<A>(), "it is no class of entities".to_owned());
-        let class = class::of_type(TypeId::of::<A>()).ok_or_else(other)?;
+    fn decoded(class: TypeId, name: &'static str, key: &[u8]) -> Result<SharedEntity, TaskError> {
+        let other = || TaskErrorKind::codec(name, "it is no class of entities".to_owned());
+        let class = class::of_type(class).ok_or_else(other)?;
         let append_key = |bytes: &mut Vec<u8>| {
             bytes.extend_from_slice(key);
             Ok(())
         };
-        Ok(Self::new(class, Address::new(class.name, append_key)?))
+        Ok(Arc::new(Self::new(class, Address::new(class.name, append_key)?)))
     }
 
-    /// The entity of which `cell` is an activation.
-    pub(crate) fn of_cell(cell: &dyn AnyActor) -> Option<Self> {
+    fn of_cell(cell: &dyn AnyActor) -> Option<SharedEntity> {
         let activation = Activation::of_cell(cell)?;
         let made_in = Some(Arc::downgrade(&activation));
-        Some(Self { made_in, ..Self::new(activation.class, activation.address.clone()) })
-    }
-
-    /// The key, for an encoded handle.
-    pub(crate) fn encoded(&self) -> Bytes {
-        if self.timers.get().is_some_and(|own| own.engines().iter().any(|engine| engine.actors.timers.has(own.owner())))
-        {
-            HAS_ENCODED_TIMERS.set(true);
-        }
-        Bytes::copy_from_slice(self.address.key())
-    }
-
-    /// A reference that keeps no timer alive, for the callback of a timer.
-    pub(crate) fn without_timers(&self) -> Self {
-        Self { made_in: self.own_activation(), ..Self::new(self.class, self.address.clone()) }
+        Some(Arc::new(Self { made_in, ..Self::new(activation.class, activation.address.clone()) }))
     }
 
     /// The activation of this entity to which the running code belongs.
@@ -306,10 +285,6 @@ impl EntityRef {
         Activation::of_task(&*task).filter(|own| own.address == self.address).as_ref().map(Arc::downgrade)
     }
 
-    pub(crate) fn id(&self) -> ActorId {
-        self.address.id()
-    }
-
     /// The tick of a repeating timer. One from outside is skipped while the entity must stop, which needs an empty mailbox.
     fn repeating(&self, tick: Tick) -> Tick {
         let entity = self.address.clone();
@@ -319,8 +294,30 @@ impl EntityRef {
             None => tick(),
         })
     }
+}
 
-    pub(crate) fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
+impl AnyEntity for EntityRef {
+    fn call(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
+        self.submit(thread, draft)
+    }
+
+    fn encoded(&self) -> Bytes {
+        if self.timers.get().is_some_and(|own| own.engines().iter().any(|engine| engine.actors.timers.has(own.owner())))
+        {
+            HAS_ENCODED_TIMERS.set(true);
+        }
+        Bytes::copy_from_slice(self.address.key())
+    }
+
+    fn without_timers(&self) -> SharedEntity {
+        Arc::new(Self { made_in: self.own_activation(), ..Self::new(self.class, self.address.clone()) })
+    }
+
+    fn id(&self) -> ActorId {
+        self.address.id()
+    }
+
+    fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
         let tick = if repeat { self.repeating(tick) } else { tick };
         let started = match self.own_activation() {
             Some(activation) => activation
@@ -337,17 +334,16 @@ impl EntityRef {
         started.unwrap_or_else(TimerHandle::ended)
     }
 
-    /// The waiting and the running calls of the entity, if it is active in this process.
-    pub(crate) fn load(&self) -> (usize, usize) {
+    fn load(&self) -> (usize, usize) {
         local_activation(&self.address).map_or((0, 0), |activation| activation.cell.load())
     }
 
-    pub(crate) fn passivate(&self) -> ObjectRef<Exit> {
+    fn passivate(&self) -> ObjectRef<Exit> {
         system::request(Message { to: self.address.clone(), action: Action::Passivate }, "stop", Exit::Normal)
     }
 
     /// The host answers at once with a reference to the end of the activation. So a watch delays no move and no drain.
-    pub(crate) fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
+    fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
         let node = context::with_thread(|thread| thread.node.clone())?;
         let input = Input::Live(Opaque::of(&())?);
         let action = Action::Call { method: WATCH.to_owned(), input, version: 0, trace: None, key: None };
@@ -368,9 +364,13 @@ impl EntityRef {
         Ok(ObjectRef::of(object))
     }
 
-    pub(crate) fn unsupported(&self, what: &str) -> TaskError {
+    fn unsupported(&self, what: &str) -> TaskError {
         self.address.not_run(what, "an entity never dies, and does not support this")
     }
+}
+
+inventory::submit! {
+    EntityLookup { of_cell: EntityRef::of_cell, decoded: EntityRef::decoded, direct: || (direct::function(), direct::import) }
 }
 
 impl fmt::Display for EntityRef {

@@ -20,13 +20,14 @@ use super::{
     remote_call::{self, Origin},
     system::{self, Access},
 };
-use crate::actor::call::{cell::Draft, submit};
+use crate::actor::{
+    call::{cell::Draft, submit},
+    entity_port::AnyEntity,
+};
 
 impl EntityRef {
-    /// # Errors
-    /// Why no call was created.
-    #[inline(never)]
-    pub(crate) fn call(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
+    #[inline]
+    pub(super) fn submit(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
         if draft.method().entity.is_none() {
             return Err(self.unsupported("a method of another class"));
         }

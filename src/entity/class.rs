@@ -29,7 +29,6 @@ use super::{
     activation::Activation,
     address::Address,
     ledger::Lane,
-    method::{self, EntityMethod},
     policy::CallPolicy,
     schema::{
         core::{ClassSchema, MethodSchema},
@@ -40,12 +39,18 @@ use super::{
     Sender, Stored,
 };
 use crate::{
-    actor::method::MethodEntry,
-    actor::{class::ClassEntry, ActorClass},
+    actor::{
+        class::ClassEntry,
+        entity_method::{self, EntityMethod},
+        method::MethodEntry,
+        ActorClass,
+    },
     data::Data,
     error::Error,
-    task::arg::{Arg, ArgSet},
-    task::task_cell::{args::Params, AnyValue, Given},
+    task::{
+        arg::{Arg, ArgSet},
+        task_cell::{args::Params, AnyValue, Given},
+    },
 };
 
 /// The default `idle_timeout` of a durable entity (as in Akka).
@@ -210,7 +215,7 @@ impl EntityType {
             actor: ClassEntry::of::<A>(),
             settings_of: settings,
             settings: OnceLock::new(),
-            load_params: method::load::<<A::Args as ArgSet>::Params>,
+            load_params: entity_method::load::<<A::Args as ArgSet>::Params>,
             upcast: MethodEntry::of::<Upcast<A>>(),
         }
     }

@@ -34,11 +34,11 @@ use super::{
 };
 use crate::{
     actor::{
-        call::{submit, Route},
+        call::{entity_routes::ParkedRoute, submit, Route},
         method::MethodEntry,
     },
+    entity::system::EntitySystem,
     object_ref::opaque::Opaque,
-    runtime::services::Services,
 };
 
 /// The function of all direct calls. The header names class and method, since the host may run another version of the program.
@@ -198,7 +198,7 @@ pub(crate) fn import(mut args: ReceivedArgs<'_>, host: ActorId, run: &RunTask) -
     };
     let call = ReceivedCall { header, params, full, run };
     context::with_thread(|thread| {
-        let entities = &Services::of(&thread.node).entities;
+        let entities = EntitySystem::of(&thread.node);
         let later;
         let member = match entities.first_member.get().filter(|member| member.actor == host && !member.has_ended()) {
             Some(first) => first,
@@ -289,8 +289,8 @@ pub(super) fn park(
     (received, delivery)
 }
 
-impl Parked {
-    pub(crate) fn on_cancel(&self, call: &TaskHead) {
+impl ParkedRoute for Parked {
+    fn on_cancel(&self, call: &TaskHead) {
         self.member.cancel(self.partition, Member::id_of_direct(call.id));
     }
 }

@@ -31,9 +31,9 @@ use super::{
     wire::Outcome,
 };
 use crate::{
+    entity::system::EntitySystem,
     error::{Error, Result},
     remote,
-    runtime::services::Services,
     storage::StorageUrl,
     Reply,
 };
@@ -66,7 +66,7 @@ impl EntityHost {
         member.host.open()?;
         directory::update(&node, |directory| directory.join(entry.clone()))?;
         member.serve(&node);
-        Services::of(&node).entities.first_member.get_or_init(|| member.clone());
+        EntitySystem::of(&node).first_member.get_or_init(|| member.clone());
         pace::start(&node, "lease", &Arc::default(), Renewal { member, core: LeaseCore::new(actor) })?;
         Ok(state)
     }

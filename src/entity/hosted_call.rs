@@ -28,13 +28,17 @@ use super::{
     Stored,
 };
 use crate::{
-    actor::call::{
-        cell::{AnyCall, Draft},
-        submit, Envelope, Route,
+    actor::{
+        call::{
+            cell::{AnyCall, Draft},
+            entity_routes::AttemptRoute,
+            submit, Envelope, Route,
+        },
+        method::MethodEntry,
     },
-    actor::method::MethodEntry,
     task::task_cell::{args::Params, errors, AnyFuture, AnyValue, Body, Given},
 };
+use futures::future::BoxFuture;
 
 /// Larger answers are not stored in receipts.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -108,14 +112,6 @@ pub(super) fn deliver_direct(
 }
 
 impl Hosted {
-    pub(crate) fn actor(&self) -> &Arc<ActorCell> {
-        &self.activation.cell
-    }
-
-    pub(crate) fn is_durable(&self) -> bool {
-        self.activation.class.is_durable()
-    }
-
     fn delivery(&self) -> Option<&Delivery> {
         let Source::Message(_, delivery) = &self.source else { return None };
         Some(delivery)
@@ -133,13 +129,37 @@ impl Hosted {
         Some(version)
     }
 
-    pub(crate) fn on_error(&self, error: &TaskError) {
+    async fn run_async(call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) {
+        let run = Run::of(&call);
+        let Some((attempt, params, _)) = run.begin() else { return };
+        let method = call.cell().observed_later(run.method.start(state.clone(), Params::Resolved(params)));
+        let given = match run.within_time_limit(method).await {
+            Ok(given) => given,
+            Err(error) => {
+                attempt.undo();
+                return run.fail(error);
+            }
+        };
+        // The call still counts as running, so no other one has the lock.
+        let mut slot = run.method.info.exclusive.then(|| state.slot().write());
+        run.commit(attempt, None, slot.as_mut().and_then(|slot| slot.state_mut()), Body::Now(given));
+    }
+}
+
+impl AttemptRoute for Hosted {
+    fn actor(&self) -> &Arc<ActorCell> {
+        &self.activation.cell
+    }
+
+    fn is_durable(&self) -> bool {
+        self.activation.class.is_durable()
+    }
+
+    fn on_error(&self, error: &TaskError) {
         self.delivery().iter().for_each(|delivery| delivery.end(Outcome::Failed(error.clone())));
     }
 
-    /// Runs a synchronous method.
-    #[inline(never)]
-    pub(crate) fn run(call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {
+    fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {
         let run = Run::of(&call);
         let earlier = run.hosted.earlier_version().filter(|_| run.method.info.exclusive);
         let Some((attempt, params, event)) = run.begin() else { return Ran::Done };
@@ -161,26 +181,13 @@ impl Hosted {
         ran.map_or_else(|panic| Ran::Crashed(panic.into()), |()| Ran::Done)
     }
 
-    pub(crate) async fn run_async(call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) {
-        let run = Run::of(&call);
-        let Some((attempt, params, _)) = run.begin() else { return };
-        let method = call.cell().observed_later(run.method.start(state.clone(), Params::Resolved(params)));
-        let given = match run.within_time_limit(method).await {
-            Ok(given) => given,
-            Err(error) => {
-                attempt.undo();
-                return run.fail(error);
-            }
-        };
-        // The call still counts as running, so no other one has the lock.
-        let mut slot = run.method.info.exclusive.then(|| state.slot().write());
-        run.commit(attempt, None, slot.as_mut().and_then(|slot| slot.state_mut()), Body::Now(given));
-    }
-
-    /// The `Reply` of the call was sent.
-    pub(crate) fn on_reply(call: Arc<dyn AnyCall>, node: &Arc<Engine>, given: Given<AnyValue>) {
+    fn on_reply(&self, call: Arc<dyn AnyCall>, node: &Arc<Engine>, given: Given<AnyValue>) {
         let run = Run::of(&call);
         run.hosted.activation.when_stored(node, run.answer_with(run.ended(given)));
+    }
+
+    fn start(&self, call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
+        Box::pin(Self::run_async(call, state))
     }
 }
 
@@ -206,6 +213,7 @@ impl<'a> Run<'a> {
         let Envelope { method, route: Route::Attempt(hosted), .. } = call.envelope() else {
             unreachable!("invariant: the route of the call leads here")
         };
+        let hosted: &Hosted = (&**hosted as &dyn Any).downcast_ref().expect("invariant: this route has no other type");
         Self { call, method, hosted, node: hosted.actor().node() }
     }
 

@@ -35,8 +35,8 @@ use super::{
     tenure::warn,
 };
 use crate::{
+    entity::system::EntitySystem,
     error::{Error, Result},
-    runtime::services::Services,
     storage::{Role, Storage, StorageUrl},
     ObjectRef,
 };
@@ -246,7 +246,7 @@ impl Keeper {
 
     fn may_hand_over(&self, node: &Arc<Engine>) -> bool {
         let is_late = self.requests_until.get().copied().flatten().is_some_and(|until| Instant::now() >= until);
-        is_late || self.url.is_none() || !Services::of(node).entities.has_requests()
+        is_late || self.url.is_none() || !EntitySystem::of(node).has_requests()
     }
 
     /// Passes the partitions to a successor. Without one, it closes the hosts to clients.

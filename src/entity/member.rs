@@ -43,7 +43,7 @@ use super::{
     rows::PARTITIONS,
     wire::{Action, Delivery, Input, Message, Outcome, Urgency},
 };
-use crate::{runtime::services::Services, storage::StorageUrl};
+use crate::{entity::system::EntitySystem, storage::StorageUrl};
 
 /// A message for the owner of a partition.
 #[derive(Clone, Serialize, Deserialize)]
@@ -123,8 +123,8 @@ impl Member {
 
     /// Makes it the host of this process.
     pub(super) fn serve(self: &Arc<Self>, node: &Arc<Engine>) {
-        *Services::of(node).entities.hosted.lock() = Some(self.host.clone());
-        *Services::of(node).entities.member.lock() = Arc::downgrade(self);
+        *EntitySystem::of(node).hosted.lock() = Some(self.host.clone());
+        *EntitySystem::of(node).member.lock() = Arc::downgrade(self);
     }
 
     pub(super) fn view(&self) -> View {

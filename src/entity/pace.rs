@@ -13,7 +13,7 @@ use actinic_actors::{
 };
 use rustix::time::{clock_gettime, ClockId};
 
-use crate::runtime::services::Services;
+use crate::entity::system::EntitySystem;
 
 /// What a simulation puts in place of the machine.
 pub(crate) trait Simulator {
@@ -95,11 +95,9 @@ pub(super) fn pause(time: Duration) -> bool {
 pub(super) fn start(node: &Arc<Engine>, name: &str, bell: &Arc<Bell>, part: impl Component) -> Result<(), TaskError> {
     match simulator() {
         Some(simulator) => simulator.start(node, bell.clone(), Box::new(part)),
-        None => Services::of(node)
-            .entities
-            .components()?
-            .add(node, name, bell.clone(), Box::new(part))
-            .map_err(no_thread)?,
+        None => {
+            EntitySystem::of(node).components()?.add(node, name, bell.clone(), Box::new(part)).map_err(no_thread)?
+        }
     }
     Ok(())
 }

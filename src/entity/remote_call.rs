@@ -2,9 +2,12 @@
 //!
 //! A call is sent once its arguments are ready. The later calls of the same caller to the same entity wait behind it.
 
-use std::sync::{
-    atomic::{AtomicBool, AtomicU64, Ordering},
-    Arc,
+use std::{
+    any::Any,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc,
+    },
 };
 
 use actinic_actors::{
@@ -34,6 +37,7 @@ use super::{
 };
 use crate::actor::call::{
     cell::{AnyCall, Draft},
+    entity_routes::HostRoute,
     submit, Route,
 };
 
@@ -235,32 +239,12 @@ fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
 impl ToHost {
     fn of(call: &dyn AnyCall) -> &Self {
         let Route::Host(route) = &call.envelope().route else { unreachable!("invariant: `submit` has set this route") };
-        route
-    }
-
-    pub(crate) fn is_durable(&self) -> bool {
-        self.to.is_durable
+        (&**route as &dyn Any).downcast_ref().expect("invariant: this route has no other type")
     }
 
     /// The direct call has an outcome. Returns its arguments, once.
     fn take_direct(&self) -> Option<DirectArgs> {
         self.sent.is_direct.swap(false, Ordering::AcqRel).then(|| std::mem::take(&mut *self.sent.args.lock()))
-    }
-
-    /// The host of the direct call, while that has no outcome.
-    pub(crate) fn direct_host(&self) -> Option<ActorId> {
-        self.sent.is_direct.load(Ordering::Acquire).then(|| self.to.client.host_of(self.to.partition))?
-    }
-
-    /// Sends the calls at the front of the queue of `caller` that are ready, on a worker thread.
-    pub(crate) fn send_ready(&self, caller: TaskId) {
-        let client = self.to.client.clone();
-        let key: QueueKey = (caller, self.to.id);
-        let send = move |node: &Arc<Engine>| {
-            client.send_stalled(key, node);
-            node.config.cluster.iter().for_each(|cluster| cluster.flush());
-        };
-        let _ = context::with_thread(|thread| thread.node.call_back("the calls to an entity", send));
     }
 
     fn encoded(&self, call: &Arc<dyn AnyCall>, args: DirectArgs) -> EncodedCall {
@@ -309,12 +293,33 @@ impl ToHost {
         }
     }
 
-    /// Encodes a direct call.
-    pub(crate) fn export(
-        &self,
-        call: &dyn AnyCall,
-        exporter: &dyn TaskEncoder,
-    ) -> Option<Result<Box<RunTask>, TaskError>> {
+    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    #[cold]
+    fn on_direct_failure(&self, call: &Arc<dyn AnyCall>, args: DirectArgs, error: TaskError) {
+        self.to.client.on_direct_failure(self.sent.number.load(Ordering::Relaxed), self.encoded(call, args), error);
+    }
+}
+
+impl HostRoute for ToHost {
+    fn is_durable(&self) -> bool {
+        self.to.is_durable
+    }
+
+    fn direct_host(&self) -> Option<ActorId> {
+        self.sent.is_direct.load(Ordering::Acquire).then(|| self.to.client.host_of(self.to.partition))?
+    }
+
+    fn send_ready(&self, caller: TaskId) {
+        let client = self.to.client.clone();
+        let key: QueueKey = (caller, self.to.id);
+        let send = move |node: &Arc<Engine>| {
+            client.send_stalled(key, node);
+            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        };
+        let _ = context::with_thread(|thread| thread.node.call_back("the calls to an entity", send));
+    }
+
+    fn export(&self, call: &dyn AnyCall, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         let Self { to, origin, sent } = self;
         let generation = sent.is_direct.load(Ordering::Acquire).then(|| sent.generation.load(Ordering::Relaxed))?;
         let method = call.envelope().method.own_name().as_bytes();
@@ -330,7 +335,7 @@ impl ToHost {
         Some(exporter.value(WireForm::Inline(args.into())).map(|value| export(&[], vec![WireArg::Value(value)])))
     }
 
-    pub(crate) fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
+    fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
         // The arguments are dropped once the outcomes are stored.
         let mut args = self.take_direct();
         if let Some(args) = args.take_if(|_| matches!(outcomes.first(), Some(Err(error)) if is_rejection(error))) {
@@ -342,26 +347,19 @@ impl ToHost {
         call.end(node, call.cell().fill_received(outcomes));
     }
 
-    pub(crate) fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError) {
+    fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError) {
         if let Some(args) = self.take_direct() {
             self.on_direct_failure(call, args, error);
         }
     }
 
-    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
-    #[cold]
-    fn on_direct_failure(&self, call: &Arc<dyn AnyCall>, args: DirectArgs, error: TaskError) {
-        self.to.client.on_direct_failure(self.sent.number.load(Ordering::Relaxed), self.encoded(call, args), error);
-    }
-
-    pub(crate) fn on_withdrawn(&self) {
+    fn on_withdrawn(&self) {
         if self.sent.takes_cancel.load(Ordering::SeqCst) {
             self.to.client.withdraw(self.to.partition, self.sent.number.load(Ordering::Relaxed));
         }
     }
 
-    /// Returns whether this has dealt with the cancel.
-    pub(crate) fn on_cancel(&self, head: &TaskHead) -> bool {
+    fn on_cancel(&self, head: &TaskHead) -> bool {
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
         if self.sent.takes_cancel.fetch_and(head.state() != TaskState::Done, Ordering::SeqCst) {
             match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), self.direct_host()) {

@@ -31,8 +31,8 @@ use xxhash_rust::xxh3::{xxh3_128, Xxh3};
 use self::{exchange::Exchange, presence::Presence, roster::StoredRoster};
 use super::{client::Client, directory, member::Member, pace, rows, schema};
 use crate::{
+    entity::system::EntitySystem,
     error::{Error, Result},
-    runtime::services::Services,
     storage::{Role, StorageError, StorageUrl},
 };
 
@@ -147,7 +147,7 @@ impl Replica {
         let others = roster.read()?;
         rows::check_format(&*roster.storage()?, url)?;
         schema::check(&roster.storage()?, url, !others.members.is_empty())?;
-        let arbiter = Services::of(node).entities.components()?.arbiter();
+        let arbiter = EntitySystem::of(node).components()?.arbiter();
         let listen = |on_event| {
             let service = (xxh3_128(node.config.kv_namespace.as_bytes()), settings.secret.clone());
             let network = TcpNetwork::start(arbiter, listener, service, on_event).map_err(pace::no_thread)?;
@@ -201,7 +201,7 @@ impl Replica {
             bell: Arc::default(),
         });
         let client = Client::start(node, Some(replica.clone()))?;
-        Services::of(node).entities.become_replica(url, client.clone());
+        EntitySystem::of(node).become_replica(url, client.clone());
         exchange::start(node, &replica, &client)?;
         pace::start(node, "presence", &replica.bell, Presence::new(replica.clone(), client))?;
         Ok(replica)

@@ -18,7 +18,7 @@ use super::{
     host_actor::EntityHostHandle,
     pace,
 };
-use crate::runtime::services::Services;
+use crate::entity::system::EntitySystem;
 
 /// The time between two looks at the directory while requests wait.
 const TICK: Duration = Duration::from_millis(10);
@@ -71,7 +71,7 @@ impl Router {
         node.config.cluster.as_ref()?.flush();
         // Only a worker of this job uses entities, as with a topic that it has named itself.
         if now - *self.waits_since.get_or_insert(now) > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
-            let _ = Services::of(node).entities.keeper(node);
+            let _ = EntitySystem::of(node).keeper(node);
         }
         Some(())
     }

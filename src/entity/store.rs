@@ -33,8 +33,8 @@ use super::{
     wire::{from_stored, to_stored_key, Action, Message},
 };
 use crate::{
+    entity::system::EntitySystem,
     error::Result,
-    runtime::services::Services,
     storage::{successor, Role, Row, Storage, StorageError, StorageUrl},
     ObjectRef, Runtime,
 };
@@ -104,7 +104,7 @@ impl Store {
     }
 
     fn of_node(node: &Arc<Engine>) -> Result<Self> {
-        Ok(Self::reading(Services::of(node).entities.url(node).open(node, Role::Reader)?.into()))
+        Ok(Self::reading(EntitySystem::of(node).url(node).open(node, Role::Reader)?.into()))
     }
 
     /// As [`Store::of`]. `None` if a program without durable classes has not created a storage.

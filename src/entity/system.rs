@@ -1,6 +1,7 @@
 //! `EntitySystem`: the parts for entities that one process has, each started when it is first needed.
 
 use std::{
+    any::Any,
     path::Path,
     sync::{Arc, OnceLock, Weak},
     time::Instant,
@@ -12,8 +13,13 @@ use actinic_actors::{
     gcs::FOLDER_LABEL,
     protocol::DrainStep,
     runtime::{
-        actor::dropping_here, actor::AnyActor, context, drain::let_all_end, engine::Engine, services::refused_by_drain,
-        shutdown::wait_until, slot::Stored,
+        actor::{dropping_here, AnyActor},
+        context,
+        drain::let_all_end,
+        engine::Engine,
+        services::refused_by_drain,
+        shutdown::wait_until,
+        slot::Stored,
     },
     state::rows::EntityRow,
 };
@@ -39,7 +45,7 @@ use crate::{
     data::Data,
     error::Result,
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
-    runtime::services::Services,
+    runtime::services::{Entities, Services},
     storage::{StorageUrl, DEFAULT_FOLDER},
 };
 
@@ -69,7 +75,7 @@ pub(crate) struct EntitySystem {
 
 #[inline]
 pub(super) fn access(node: &Arc<Engine>) -> Result<&Access, TaskError> {
-    let system = &Services::of(node).entities;
+    let system = EntitySystem::of(node);
     let start = || match &node.config.cluster {
         None => Host::start(node, system.url(node), None).map(Access::Embedded),
         Some(cluster) => {
@@ -84,7 +90,7 @@ pub(super) fn access(node: &Arc<Engine>) -> Result<&Access, TaskError> {
 
 /// Whether calls find their host through a directory.
 pub(super) fn is_routed(node: &Arc<Engine>) -> bool {
-    node.config.cluster.is_some() || Services::of(node).entities.replica().is_some()
+    node.config.cluster.is_some() || EntitySystem::of(node).replica().is_some()
 }
 
 /// Starts the hosts of a cluster now, so that they belong to the driver even if only its workers call them.
@@ -95,7 +101,7 @@ pub(crate) fn prepare() {
 
 /// The host in this process, if there is one.
 pub(super) fn local_host(node: &Arc<Engine>) -> Option<Arc<Host>> {
-    let system = &Services::of(node).entities;
+    let system = EntitySystem::of(node);
     match system.access.get() {
         Some(Ok(Access::Embedded(host))) => Some(host.clone()),
         _ => system.hosted.lock().clone(),
@@ -208,6 +214,12 @@ fn warn_if_in_memory(node: &Engine) {
 }
 
 impl EntitySystem {
+    #[inline]
+    pub(crate) fn of(node: &Arc<Engine>) -> &Self {
+        let own: &dyn Any = &**Services::of(node).entities.get_or_init(|| Box::<Self>::default());
+        own.downcast_ref().expect("invariant: only this function sets that service")
+    }
+
     /// Whether the storage answers, if the program uses one.
     #[cfg(feature = "web")]
     pub(crate) async fn is_storage_ready(&self, node: &Arc<Engine>) -> bool {
@@ -227,11 +239,6 @@ impl EntitySystem {
     pub(crate) fn replica(&self) -> Option<&Arc<Replica>> {
         let Ok(Access::Routed(client)) = self.access.get()? else { return None };
         client.replica.as_ref()
-    }
-
-    pub(crate) fn as_replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {
-        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
-        client.replica.is_some().then_some(&**client)
     }
 
     pub(super) fn become_replica(&self, url: StorageUrl, client: Arc<Client>) {
@@ -281,34 +288,33 @@ impl EntitySystem {
         self.keeper.get_or_init(|| Keeper::start(node, Some(self.url(node)))).as_ref().map(drop).map_err(Clone::clone)
     }
 
-    pub(crate) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
+    pub(super) fn has_requests(&self) -> bool {
+        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if client.has_requests())
+    }
+}
+
+impl Entities for EntitySystem {
+    fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
         if let Some(Ok(keeper)) = self.keeper.get() {
             keeper.begin_drain(node, until);
         }
         self.replica().iter().for_each(|replica| replica.advance(Stage::Drains));
     }
 
-    /// Returns whether messages are under way, or entities are left that the step must passivate.
-    pub(crate) fn on_drain_step(&self, step: DrainStep) -> bool {
+    fn on_drain_step(&self, step: DrainStep) -> bool {
         let host = self.hosted.lock().clone().filter(|host| !host.is_closed());
         let is_busy =
             |host: Arc<Host>| if step == DrainStep::Passivate { !host.passivate_idle() } else { host.drain_outboxes() };
         host.is_some_and(is_busy) || self.has_requests()
     }
 
-    /// Whether a call has no answer, including those that wait for their arguments.
-    pub(crate) fn has_calls(&self) -> bool {
+    fn has_calls(&self) -> bool {
         // In this order, since a call leaves its queue after it has become a request.
         matches!(self.access.get(), Some(Ok(Access::Routed(client))) if !client.stalled.lock().is_empty())
             || self.has_requests()
     }
 
-    pub(super) fn has_requests(&self) -> bool {
-        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if client.has_requests())
-    }
-
-    /// Passivates the entities of this runtime, and waits for the calls of their hooks. Returns whether that is done by `until`.
-    pub(crate) fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool {
+    fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool {
         if let Some(replica) = self.replica() {
             return wait_until(until, || replica.passivate_idle()) && let_all_end(node, until);
         }
@@ -319,8 +325,7 @@ impl EntitySystem {
         }
     }
 
-    /// Passivates the entities of this runtime, and ends their hosts on a cluster. Returns whether that is done by `until`.
-    pub(crate) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+    fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
         if let Some(replica) = self.replica() {
             return wait_until(until, || replica.try_leave());
         }
@@ -331,7 +336,7 @@ impl EntitySystem {
         }
     }
 
-    pub(crate) fn shut_down(&self, until: Instant) {
+    fn shut_down(&self, until: Instant) {
         #[cfg(feature = "web")]
         self.probe.get().into_iter().for_each(StorageProbe::close);
         if let Some(Ok(keeper)) = self.keeper.get() {
@@ -347,5 +352,14 @@ impl EntitySystem {
             _ => {}
         }
         self.components.get().into_iter().flatten().for_each(Components::stop);
+    }
+
+    fn as_replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {
+        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
+        client.replica.is_some().then_some(&**client)
+    }
+
+    fn each(&self, node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
+        each_entity(node, visit);
     }
 }

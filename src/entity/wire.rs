@@ -3,8 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use actinic_actors::{
-    data::codec,
-    error::{TaskError, TaskErrorKind},
+    error::TaskError,
     protocol::TraceContext,
     runtime::{
         task::{Task, TaskHead},
@@ -13,7 +12,7 @@ use actinic_actors::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::{de::DeserializeOwned, Deserialize, Serialize};
+use serde::{Deserialize, Serialize};
 
 use super::{
     address::Address,
@@ -21,31 +20,11 @@ use super::{
     identity::CallId,
     ledger::{Receipt, UnixMs},
 };
+pub(crate) use crate::actor::stored::*;
 use crate::object_ref::opaque::Opaque;
 
 /// The method of an [`Action::Call`] that watches an activation. A host of an older build answers that it has no such method.
 pub(super) const WATCH: &str = "(watch)";
-
-/// The arguments of a call.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Input {
-    /// From a caller that waits. They can contain references and handles.
-    Live(Opaque),
-    /// From [`to_stored`].
-    Stored(Bytes),
-    /// As `Live`, from a caller with this earlier version of a class that has `upcast_event`.
-    Earlier(u32, Opaque),
-}
-
-impl Input {
-    /// Runs user code.
-    pub(crate) fn decode<T: DeserializeOwned + 'static>(&self) -> Result<T, TaskError> {
-        match self {
-            Self::Live(value) | Self::Earlier(_, value) => value.decode(),
-            Self::Stored(value) => from_stored(value),
-        }
-    }
-}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Action {
@@ -100,9 +79,6 @@ impl Message {
         Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version, trace, key } }
     }
 }
-
-/// The results of a call, or the error that its method has returned.
-pub(crate) type Answer = Result<Vec<Opaque>, TaskError>;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Outcome {
@@ -206,36 +182,4 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         self.end(Outcome::Lost);
     }
-}
-
-fn not_stored<T>(error: impl std::fmt::Display) -> TaskError {
-    TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}"))
-}
-
-/// Encodes a user's value for a store, or refuses one that would not load.
-pub(crate) fn to_stored<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
-    codec::stored::write(value, into).map_err(not_stored::<T>)
-}
-
-/// As [`to_stored`], into a new buffer.
-#[cfg(any(test, feature = "topics", feature = "workflows"))]
-pub(crate) fn stored<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, TaskError> {
-    let mut bytes = Vec::new();
-    to_stored(value, &mut bytes)?;
-    Ok(bytes.into_boxed_slice().into())
-}
-
-pub(super) fn to_stored_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
-    codec::stored::write_key(key, into).map_err(not_stored::<T>)
-}
-
-/// Encodes a record of the runtime, in which the values of users are encoded already. It is not read back.
-pub(super) fn stored_record<T: Serialize>(record: &T) -> Result<Bytes, TaskError> {
-    Ok(rmp_serde::to_vec_named(record).map_err(not_stored::<T>)?.into_boxed_slice().into())
-}
-
-pub(crate) fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaskError> {
-    codec::stored::read(bytes).map_err(|error| {
-        TaskErrorKind::codec(std::any::type_name::<T>(), format!("the stored value does not fit: {error}"))
-    })
 }

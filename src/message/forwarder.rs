@@ -34,7 +34,7 @@ use tokio::{sync::Notify, time::timeout};
 use super::host::Place;
 use crate::{
     actor::{ActorClass, Place as ActorPlace},
-    runtime::services::Services,
+    message::system::MessageSystem,
     ActorHandle, Data, Handle, ObjectRef,
 };
 
@@ -109,7 +109,7 @@ where
     let flush: SendFlush = Arc::new(move |_guard, closes| {
         weak.upgrade().inspect(|forwarder| forwarder.do_send(Flush { _guard, closes, message: PhantomData }));
     });
-    Services::of(&node).forwarders.0.lock().insert(key, flush.clone());
+    MessageSystem::of(&node).forwarders.0.lock().insert(key, flush.clone());
     place.arbiter.spawn(exit.map(move |_| flush(Arc::new(()), true)));
     Ok(address.recipient())
 }
@@ -163,7 +163,7 @@ struct Forwarder<A: ActorClass, M: Message> {
 impl<A: ActorClass, M: Message> Drop for Forwarder<A, M> {
     fn drop(&mut self) {
         self.watch.abort();
-        self.node.upgrade().map(|node| Services::of(&node).forwarders.0.lock().remove(&self.key));
+        self.node.upgrade().map(|node| MessageSystem::of(&node).forwarders.0.lock().remove(&self.key));
     }
 }
 

@@ -37,7 +37,7 @@ use super::{
     lives::Lives,
     Guarded,
 };
-use crate::{object_ref::opaque::Opaque, remote, runtime::services::Services, Handle, Local, Reply};
+use crate::{message::system::MessageSystem, object_ref::opaque::Opaque, remote, Handle, Local, Reply};
 
 /// The longest wait for the hooks `stopping` and `stopped` of a plain actor, when its proxy ends.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -86,7 +86,7 @@ impl ValueHosts {
         proxy: &Arc<dyn AnyActor>,
         start: impl FnOnce() -> crate::Result<Started>,
     ) -> crate::Result<Started> {
-        let hosts = &Services::of(node).value_hosts.0;
+        let hosts = &MessageSystem::of(node).value_hosts.0;
         let id = proxy.id();
         if let Some(started) = hosts.lock().get(&id) {
             return Ok(started.clone());
@@ -101,7 +101,7 @@ impl ValueHosts {
             }
             lives.end();
             let Some(node) = lives.node.upgrade() else { return };
-            let host = Services::of(&node).value_hosts.0.lock().remove(&id);
+            let host = MessageSystem::of(&node).value_hosts.0.lock().remove(&id);
             node.call_back("the drop of a mailbox", move |_| drop(host));
         }));
         Ok(started)

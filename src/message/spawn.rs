@@ -21,6 +21,7 @@ use super::{
 use crate::{
     actor::{try_create, Creation, Place as ActorPlace},
     error::{Error, Result},
+    message::system::MessageSystem,
     object_ref::opaque::Opaque,
     runtime::services::Services,
     task::arg::Arg,
@@ -147,14 +148,14 @@ where
     let stopper = Arc::new(move || Some(super::reference::close(&closed, &weak.upgrade()?)));
     let (id, kept) = (proxy.id()?, is_detached.then(|| address.clone()));
     let (on_death, weak_node) = (Services::stop_in_order(&node, id, is_supervised, stopper), Arc::downgrade(&node));
-    Services::of(&node).local_actors.0.lock().insert(id, lives.clone());
+    MessageSystem::of(&node).local_actors.0.lock().insert(id, lives.clone());
     proxy.after_death(move |exit| {
         // Before its first life and between two, the proxy has no state that could do this in its `Drop`.
         if exit == Exit::Killed || lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
             lives.killed.close();
         }
         lives.end();
-        weak_node.upgrade().map(|node| Services::of(&node).local_actors.0.lock().remove(&id));
+        weak_node.upgrade().map(|node| MessageSystem::of(&node).local_actors.0.lock().remove(&id));
         drop(kept);
         on_death(exit);
     });
@@ -170,7 +171,7 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
     let may_exist = options.creation.options.get_if_exists;
     let attempt = || {
         let holder = options.full_name(node).and_then(|(namespace, name)| node.actors.find(namespace, name));
-        match holder.and_then(|proxy| Services::of(node).local_actors.0.lock().get(&proxy.id()).cloned()) {
+        match holder.and_then(|proxy| MessageSystem::of(node).local_actors.0.lock().get(&proxy.id()).cloned()) {
             Some(former) if former.is_closing() => former.wait_for_end_or(|| false),
             Some(former) if !may_exist => former.wait_if_unreferenced(),
             _ => {}

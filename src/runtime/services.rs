@@ -4,7 +4,7 @@ use std::{
     any::Any,
     sync::{
         atomic::{AtomicU64, Ordering},
-        Arc, Weak,
+        Arc, OnceLock, Weak,
     },
     time::Instant,
 };
@@ -18,6 +18,7 @@ use actinic_actors::{
         services,
         shutdown::wait_until,
         task::{Task, TaskKind},
+        wait_chain::Replicas,
     },
     sorted::{OrderBy, SortedMap},
     state::rows::EntityRow,
@@ -28,13 +29,7 @@ use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::watch;
 
-use crate::{
-    entity::system::{self, EntitySystem},
-    message::{forwarder::Forwarders, lives::LocalActors, proxy::ValueHosts},
-    object_ref::ObjectRef,
-    runtime::accepted_work::AcceptedCounts,
-    runtime::group::GroupsOfTasks,
-};
+use crate::{object_ref::ObjectRef, runtime::accepted_work::AcceptedCounts, runtime::group::GroupsOfTasks};
 
 /// Stops an actor, and returns its watch. `None` if it has no handle left, so that it ends by itself.
 pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>;
@@ -76,16 +71,44 @@ impl Stop {
     }
 }
 
+/// The entities of a runtime.
+pub(crate) trait Entities: Any + Send + Sync {
+    fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>);
+    /// Returns whether messages are under way, or entities are left that the step must passivate.
+    fn on_drain_step(&self, step: DrainStep) -> bool;
+    /// Whether a call has no answer, including those that wait for their arguments.
+    fn has_calls(&self) -> bool;
+    /// Passivates the entities, and waits for the calls of their hooks. Returns whether that is done by `until`.
+    fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool;
+    /// Passivates the entities, and ends their hosts on a cluster. Returns whether that is done by `until`.
+    fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool;
+    fn shut_down(&self, until: Instant);
+    fn as_replicas(&self) -> Option<&dyn Replicas>;
+    fn each(&self, node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow));
+}
+
+/// The plain Actix actors and the recipients of a runtime. The engine does not see their messages.
+pub(crate) trait Messages: Any + Send + Sync {
+    /// Refuses further messages from the threads of the program.
+    fn begin_drain(&self);
+    /// Waits until the present messages of recipients have become calls. Returns whether they have by `until`.
+    fn wait_for_recipients(&self, until: Option<Instant>) -> bool;
+    /// Drops `guard` when the present messages of the recipients of `actor` have become calls.
+    fn flush(&self, actor: Option<ActorId>, guard: Arc<dyn Send + Sync>);
+    /// Waits until the plain actors, the recipients and all tasks are idle at the same time, but not after `until`.
+    fn settle(&self, node: &Engine, until: Option<Instant>);
+    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
+    fn close(&self, proxy: ActorId) -> bool;
+}
+
 pub(crate) struct Services {
     node: Weak<Engine>,
-    pub(crate) entities: EntitySystem,
-
-    pub(crate) value_hosts: ValueHosts,
+    /// Each of these two is set by its first use.
+    pub(crate) entities: OnceLock<Box<dyn Entities>>,
+    pub(crate) messages: OnceLock<Box<dyn Messages>>,
     /// The watches of living actors.
     pub(crate) watches: Mutex<SortedMap<ActorId, ObjectRef<Exit>>>,
-    pub(crate) forwarders: Forwarders,
     pub(crate) groups: GroupsOfTasks,
-    pub(crate) local_actors: LocalActors,
     /// The actors that a drain stops one by one.
     stoppers: Mutex<SortedMap<ActorId, Stop>>,
     next_stopper: AtomicU64,
@@ -105,13 +128,10 @@ impl Services {
         let services = node.actors.port.services.get_or_init(|| {
             Arc::new(Self {
                 node: Arc::downgrade(node),
-                entities: EntitySystem::default(),
-
-                value_hosts: ValueHosts::default(),
+                entities: OnceLock::new(),
+                messages: OnceLock::new(),
                 watches: Mutex::default(),
-                forwarders: Forwarders::default(),
                 groups: GroupsOfTasks::default(),
-                local_actors: LocalActors::default(),
                 stoppers: Mutex::default(),
                 next_stopper: AtomicU64::new(0),
                 polls: Mutex::default(),
@@ -177,18 +197,19 @@ impl services::Services for Services {
         let _entered = (phase != DrainPhase::Requests).then(|| context::enter(&node));
         match phase {
             DrainPhase::Requests => {
-                self.local_actors.begin_drain();
+                self.messages.get().inspect(|messages| messages.begin_drain());
                 self.end_polls();
-                self.entities.begin_drain(&node, until);
-                self.forwarders.wait_for_all(until) && wait_until(until, || self.accepted.are_zero())
+                self.entities.get().inspect(|entities| entities.begin_drain(&node, until));
+                self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until))
+                    && wait_until(until, || self.accepted.are_zero())
             }
             DrainPhase::Messages => {
-                self.local_actors.settle(&node, &self.forwarders, until);
+                self.messages.get().inspect(|messages| messages.settle(&node, until));
                 true
             }
-            DrainPhase::Entities => self.entities.passivate(&node, until),
+            DrainPhase::Entities => self.entities.get().is_none_or(|entities| entities.passivate(&node, until)),
             DrainPhase::Actors => self.stop_order(&node).iter().all(|stop| stop.run(until)),
-            DrainPhase::Hosts => self.entities.drain(&node, until),
+            DrainPhase::Hosts => self.entities.get().is_none_or(|entities| entities.drain(&node, until)),
             DrainPhase::Tasks | DrainPhase::LastTasks => true,
         }
     }
@@ -197,28 +218,30 @@ impl services::Services for Services {
         if let Some(node) = self.node.upgrade().filter(|_| !self.polls.lock().is_empty()) {
             node.call_back("the end of subscriptions", |node| Self::of(node).end_polls());
         }
-        self.entities.on_drain_step(step)
+        self.entities.get().is_some_and(|entities| entities.on_drain_step(step))
     }
 
     fn flush_recipients(&self) {
-        self.forwarders.wait_for_all(None);
+        self.messages.get().map(|messages| messages.wait_for_recipients(None));
     }
 
     fn has_entity_calls(&self) -> bool {
-        self.entities.has_calls()
+        self.entities.get().is_some_and(|entities| entities.has_calls())
     }
 
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow)) {
-        self.node.upgrade().iter().for_each(|node| system::each_entity(node, visit));
+        if let Some((entities, node)) = self.entities.get().zip(self.node.upgrade()) {
+            entities.each(&node, visit);
+        }
     }
 
-    fn replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {
-        self.entities.as_replicas()
+    fn replicas(&self) -> Option<&dyn Replicas> {
+        self.entities.get()?.as_replicas()
     }
 
     fn shut_down(&self, until: Instant) {
         self.has_ended.send_replace(true);
-        self.entities.shut_down(until);
+        self.entities.get().inspect(|entities| entities.shut_down(until));
         let left = std::mem::take(&mut *self.stoppers.lock());
         actinic_actors::panics::contain_drop(left);
     }

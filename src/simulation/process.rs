@@ -25,9 +25,12 @@ use super::{
     Crashed,
 };
 use crate::{
-    entity::replica::{roster::StoredRoster, Replica, Stage},
+    entity::{
+        replica::{roster::StoredRoster, Replica, Stage},
+        system::EntitySystem,
+    },
     error::Result,
-    runtime::services::Services,
+    runtime::services::Entities,
     storage::Role,
     Runtime,
 };
@@ -292,7 +295,7 @@ impl Process {
 
     fn close(self: Rc<Self>, world: &Rc<World>) {
         self.within(world, || {
-            let entities = &Services::of(&self.runtime.node).entities;
+            let entities = EntitySystem::of(&self.runtime.node);
             entities.replica().iter().for_each(|replica| replica.end_lease());
             entities.shut_down(Instant::now());
             for part in self.parts.take() {
@@ -320,7 +323,7 @@ impl Process {
     pub(super) fn drain(self: &Rc<Self>, world: &Rc<World>, then: impl FnOnce(&Rc<World>) + 'static) {
         self.life.set(Life::Drains);
         self.running.begin_simulated_drain();
-        Services::of(&self.runtime.node).entities.replica().iter().for_each(|replica| replica.advance(Stage::Drains));
+        EntitySystem::of(&self.runtime.node).replica().iter().for_each(|replica| replica.advance(Stage::Drains));
         self.clone().go_on_draining(world, world.now() + DRAIN_MAX, Box::new(then));
     }
 
@@ -328,7 +331,7 @@ impl Process {
         let now = world.now();
         world.disturb(DRAIN_TICK);
         world.at(now + DRAIN_TICK, move |world| {
-            let entities = &Services::of(&self.runtime.node).entities;
+            let entities = EntitySystem::of(&self.runtime.node);
             let try_leave = || !entities.has_calls() && entities.replica().is_some_and(|replica| replica.try_leave());
             let has_left = self.runs(world.now()) && self.requests.get() == 0 && self.within(world, try_leave);
             if self.is_alive() && !has_left && now < until {

@@ -21,15 +21,16 @@ use actinic_actors::{
         resource_scheduler::invalid_demand,
         task::{Grant, Task, TaskHead, TaskKind},
     },
+    sorted::SortedMap,
 };
 use actinic_gcs::FunctionId;
 
 use self::run::FunctionCell;
-use crate::{
-    task::arg::ArgSet,
-    task::map::chunk::ChunkRunner,
-    task::output::Output,
-    task::task_cell::{
+use crate::task::{
+    arg::ArgSet,
+    map::chunk::ChunkRunner,
+    output::Output,
+    task_cell::{
         args::Params,
         life::{imported_head, AnyCell},
         AnyValue, Body,
@@ -78,6 +79,11 @@ pub struct RegisteredFunction {
 }
 
 inventory::collect!(RegisteredFunction);
+
+/// All remote functions of this executable.
+pub(crate) fn functions() -> SortedMap<FunctionId, Importer> {
+    inventory::iter::<RegisteredFunction>.into_iter().map(|function| ((function.id)(), function.import)).collect()
+}
 
 /// The only use of a [`Function`] implementation by generated code, so that an invalid type causes only one error.
 pub struct RemoteFunction<A, R> {

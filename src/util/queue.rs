@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::presence::Presence;
+pub use crate::error::families::QueueError;
 use crate::{
     self as actinic,
     data::Data,
@@ -30,23 +31,6 @@ use crate::{
 const UNANSWERED_MAX: usize = 4_096;
 /// The number of attempts to complete a cancelled `put`.
 const CANCELS_MAX: usize = 4;
-
-/// Why an operation on a queue failed.
-#[derive(thiserror::Error)]
-#[non_exhaustive]
-pub enum QueueError {
-    /// The queue was full until the timeout.
-    #[error("the queue is full; a later put may succeed")]
-    Full,
-    /// The queue was empty until the timeout.
-    #[error("the queue is empty; a later get may succeed")]
-    Empty,
-    /// The actor of the queue returned an error.
-    #[error(transparent)]
-    Task(#[from] TaskError),
-}
-
-actinic_actors::debug_as_sentence!(QueueError);
 
 /// An item in the queue's actor. Only the users of the queue know its type.
 #[derive(Clone, Serialize, Deserialize)]

@@ -22,9 +22,9 @@ const ENGINE: [&[&str]; 13] = [
         "before_main",
         "format",
         "gpus",
+        "linked_on_use",
         "log_target",
         "reply",
-        "sorted",
         "spawn",
         "sync",
         "text",
@@ -34,43 +34,42 @@ const ENGINE: [&[&str]; 13] = [
 ];
 
 /// The same for `src`.
-const API: [&[&str]; 15] = [
+const API: [&[&str]; 16] = [
     &["bin", "web", "collective", "metrics", "service", "simulation"],
+    &["cluster"],
     &["builder"],
     &["dashboard"],
-    &["cluster", "topic", "workflow"],
+    &["topic", "workflow"],
     &["state"],
     &["entity", "message"],
     &["storage"],
     &["util", "options"],
     &["actor", "stream"],
-    &["chaos", "telemetry"],
     &["task"],
+    &["chaos", "telemetry"],
     &["runtime"],
     &["object_ref"],
     &["data"],
     &["error"],
 ];
 
-/// Imports of `src` against the order: the importing file, and the imported folders. This list may only shrink.
-const API_EXCEPTIONS: &[(&str, &[&str])] = &[
-    // A handle can stand for an entity.
-    ("src/actor.rs", &["entity"]),
-    ("src/actor/call.rs", &["entity"]),
-    ("src/actor/method.rs", &["entity"]),
-    ("src/actor/place.rs", &["entity"]),
-    ("src/actor/remote.rs", &["entity"]),
-    // A runtime or a node starts and owns these parts.
-    ("src/cluster/local.rs", &["dashboard"]),
-    ("src/cluster/role.rs", &["builder"]),
-    ("src/runtime.rs", &["builder", "dashboard"]),
-    ("src/runtime/services.rs", &["entity", "message"]),
-    // `Error` has a variant for each of their errors.
-    ("src/error.rs", &["cluster", "collective", "entity", "message", "state", "storage", "topic", "util"]),
-    // Wrappers of a body, and errors that contain a `TaskError`.
-    ("src/task/task_cell/life.rs", &["chaos", "telemetry"]),
-    ("src/task/task_cell/errors.rs", &["topic", "util"]),
-    ("src/task/trace.rs", &["telemetry"]),
+/// The same for the core worker. Modules that are joined by `+` form one part, and may import each other.
+const CORE_WORKER: [&[&str]; 15] = [
+    &["dispatch", "events"],
+    &["idle_monitor", "query_answers", "relayed", "stuck", "checkpoints"],
+    &["actors+held_answers+task_receiver+task_replies+task_runner", "links", "withdrawn_calls"],
+    &["actor_client"],
+    &["streams+submitted_task+task_submitter"],
+    &["ended_parents"],
+    &["lineage"],
+    &["queries", "received_args"],
+    &["serialize"],
+    &["objects", "reference_table"],
+    &["fingerprints", "neighbours"],
+    &["peer_connections+ports+remote_connections", "placement_groups", "user_code"],
+    &["connect+log_output+node_link"],
+    &["poller"],
+    &["blocked_detector", "next_work", "reference_counter", "task_class", "worker_process"],
 ];
 
 /// The module of the crate in `folder` to which a file belongs.
@@ -92,11 +91,11 @@ fn exports(root: &File) -> BTreeMap<String, String> {
     modules
 }
 
-/// The modules of this crate that a file imports or names by a path from the crate root.
-fn imports(file: &File) -> BTreeSet<String> {
+/// The names that follow `root` in the paths of a file.
+fn imports(file: &File, root: &str) -> BTreeSet<String> {
     let code: String = file.code().map(|(_, line)| code_of(&line) + " ").collect();
     let mut found = BTreeSet::new();
-    for (at, root) in code.match_indices("crate::") {
+    for (at, root) in code.match_indices(root) {
         let rest = &code[at + root.len()..];
         let Some(group) = rest.strip_prefix('{') else {
             found.extend(first_word(rest));
@@ -122,36 +121,46 @@ fn imports(file: &File) -> BTreeSet<String> {
     found
 }
 
-fn check(folder: &str, layers: &[&[&str]], exceptions: &[(&str, &[&str])]) {
-    let height: BTreeMap<&str, usize> =
-        layers.iter().rev().enumerate().flat_map(|(at, layer)| layer.iter().map(move |name| (*name, at))).collect();
+/// `imports` gives the modules of `folder` that a file imports.
+fn check(folder: &str, layers: &[&[&str]], imports: impl Fn(&File) -> BTreeSet<String>) {
+    let mut places = BTreeMap::new();
+    for (height, layer) in layers.iter().rev().enumerate() {
+        places.extend(layer.iter().flat_map(|part| part.split('+').map(move |name| (name, (height, part)))));
+    }
     let mut faults = Vec::new();
-    let files = rust_files();
-    let exports = exports(files.iter().find(|file| file.path == format!("{folder}lib.rs")).unwrap());
-    let mut exceptions: BTreeSet<(&str, &str)> =
-        exceptions.iter().flat_map(|(path, names)| names.iter().map(move |name| (*path, *name))).collect();
-    for file in files.iter().filter(|file| !file.is_test()) {
+    for file in rust_files().iter().filter(|file| !file.is_test()) {
         let Some(from) = module(folder, &file.path) else { continue };
-        let Some(own) = height.get(from) else {
+        let Some(own) = places.get(from) else {
             faults.push(format!("{}: `{from}` is not in the table of layers", file.path));
             continue;
         };
-        let layer_of = |name: String| height.get_key_value(exports.get(&name).unwrap_or(&name).as_str());
-        for (to, other) in imports(file).into_iter().filter_map(layer_of).collect::<BTreeSet<_>>() {
-            if *to != from && other >= own && !exceptions.remove(&(&file.path, to)) {
-                faults.push(format!("{}: `{from}` imports `{to}`", file.path));
-            }
-        }
+        let is_above = |to: &String| places.get(to.as_str()).is_some_and(|other| other != own && other.0 >= own.0);
+        faults.extend(
+            imports(file).into_iter().filter(is_above).map(|to| format!("{}: `{from}` imports `{to}`", file.path)),
+        );
     }
-    faults
-        .extend(exceptions.iter().map(|(path, name)| format!("{path}: `{name}` is no exception any more; delete it")));
     report(&format!("a folder of {folder} imports only from lower layers"), &faults);
+}
+
+fn check_crate(folder: &str, layers: &[&[&str]]) {
+    let exports = exports(rust_files().iter().find(|file| file.path == format!("{folder}lib.rs")).unwrap());
+    let module_of = |name| exports.get(&name).cloned().unwrap_or(name);
+    check(folder, layers, |file| imports(file, "crate::").into_iter().map(module_of).collect());
+}
+
+#[test]
+fn parts_of_the_core_worker_import_only_from_lower_layers() {
+    const FOLDER: &str = "actors/worker/src/core_worker/";
+    check(FOLDER, &CORE_WORKER, |file| {
+        let up = "super::".repeat(file.path[FOLDER.len()..].split('/').count());
+        &imports(file, &up) | &imports(file, "core_worker::")
+    });
 }
 
 #[test]
 fn folders_of_the_engine_import_only_from_lower_layers() {
     for name in ["base", "engine", "entities", "node", "wire", "worker"] {
-        check(&format!("actors/{name}/src/"), &ENGINE, &[]);
+        check_crate(&format!("actors/{name}/src/"), &ENGINE);
     }
 }
 
@@ -172,5 +181,5 @@ fn no_crate_is_too_large() {
 
 #[test]
 fn folders_of_the_api_import_only_from_lower_layers() {
-    check("src/", &API, API_EXCEPTIONS);
+    check_crate("src/", &API);
 }

@@ -43,6 +43,11 @@ extern "C" fn start(argc: c_int, argv: *const *const c_char, envp: *const *const
     // As the standard library does before `main`: writing to a closed pipe is an error, not a signal.
     // SAFETY: an ordinary call; no other thread runs yet.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
+    play_role();
+}
+
+/// Returns only if this process has no role.
+pub fn play_role() {
     inventory::iter::<Start>.into_iter().for_each(|start| start.0());
 }
 

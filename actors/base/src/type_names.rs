@@ -7,8 +7,16 @@ use parking_lot::Mutex;
 
 use crate::sorted::SortedMap;
 
-const PREFIX: &str = "actinic_actors_";
-const CRATES: [&str; 6] = ["base", "engine", "entities", "node", "wire", "worker"];
+/// Parts of names, each with the form that it has in stored data.
+const RENAMES: [(&str, &str); 7] = [
+    ("actinic_actors_base::", "actinic_actors::"),
+    ("actinic_actors_engine::", "actinic_actors::"),
+    ("actinic_actors_entities::", "actinic_actors::"),
+    ("actinic_actors_node::", "actinic_actors::"),
+    ("actinic_actors_wire::", "actinic_actors::"),
+    ("actinic_actors_worker::", "actinic_actors::"),
+    ("actinic::error::families::CollectiveError", "actinic::collective::CollectiveError"),
+];
 
 /// As [`std::any::type_name`], with `actinic_actors` for each crate of the engine.
 #[must_use]
@@ -19,12 +27,12 @@ pub fn type_name<T: ?Sized>() -> &'static str {
 fn stable(name: &'static str) -> &'static str {
     /// At most one entry for each type of the program.
     static RENAMED: Mutex<SortedMap<&str, &str>> = Mutex::new(SortedMap::new());
-    if !name.contains(PREFIX) {
+    if !name.contains("actinic_actors_") && !name.contains("actinic::error") {
         return name;
     }
-    let rename = |name: String, part: &&str| name.replace(&format!("{PREFIX}{part}::"), "actinic_actors::");
+    let rename = |name: String, (now, stored): &(&str, &str)| name.replace(now, stored);
     let mut renamed = RENAMED.lock();
-    renamed.entry(name).or_insert_with(|| CRATES.iter().fold(name.to_owned(), rename).leak())
+    renamed.entry(name).or_insert_with(|| RENAMES.iter().fold(name.to_owned(), rename).leak())
 }
 
 #[cfg(test)]

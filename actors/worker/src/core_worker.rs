@@ -12,7 +12,7 @@
 //! 5. The results return by the same route. The owner decodes them when they are read.
 //!
 //! Each part holds the parts that it uses, which are all earlier in this table. It reports to later ones only through [`ports`].
-//! `CoreWorker` itself passes each message and each loss to the parts that it concerns.
+//! `CoreWorker` itself passes each message and each loss to the parts that it concerns. `tests/tidy/layers.rs` checks the order.
 //!
 //! | part | responsibility |
 //! |---|---|
@@ -40,10 +40,13 @@
 pub mod actor_client;
 
 mod actors;
+mod blocked_detector;
 mod checkpoints;
 pub mod connect;
 mod dispatch;
 mod ended_parents;
+mod events;
+mod fingerprints;
 pub mod held_answers;
 mod idle_monitor;
 pub mod lineage;
@@ -58,6 +61,7 @@ mod placement_groups;
 pub mod poller;
 mod ports;
 mod queries;
+mod query_answers;
 mod received_args;
 pub mod reference_counter;
 mod reference_table;
@@ -67,6 +71,7 @@ mod serialize;
 mod streams;
 mod stuck;
 mod submitted_task;
+mod task_class;
 mod task_receiver;
 mod task_replies;
 mod task_runner;
@@ -96,6 +101,7 @@ use self::{
     placement_groups::PlacementGroups,
     queries::Queries,
     reference_table::ReferenceTable,
+    relayed::RelayedMessages,
     remote_connections::RemoteListener,
     serialize::Values,
     task_receiver::TaskReceiver,
@@ -107,7 +113,7 @@ use crate::{
     data::codec::Parts,
     error::TaskError,
     protocol::{
-        waits::WaitPoint, ActorRequest, ExitReport, LeaseId, ProcessId, RunTask, StateMessage, StateUpdate,
+        waits::WaitPoint, ActorRequest, ExitReport, HostActor, LeaseId, ProcessId, RunTask, StateMessage, StateUpdate,
         SupervisorCommand, WorkerToNode,
     },
     runtime::{
@@ -129,9 +135,9 @@ use crate::{
 pub use crate::runtime::cluster_port::disconnected;
 
 pub use self::{
-    actors::{ActorImporter, CallImporter, Classes, DirectImporter, StateSaver},
+    actors::{CallImporter, Classes, DirectImporter, StateSaver},
     connect::{ask, node_of, ConnectError, DriverInfo, NodeConnection},
-    lineage::fingerprints::FingerprintHasher,
+    fingerprints::FingerprintHasher,
     placement_groups::OnPlaced,
     queries::NoAnswer,
     received_args::{EncodedArg, ReceivedArg, ReceivedArgs},
@@ -143,7 +149,11 @@ const BATCHES_BYTES_MAX: usize = 64 << 20;
 /// Decodes a received task of one remote function.
 pub type Importer = fn(ReceivedArgs<'_>, RunTask) -> Result<ReceivedTask, TaskError>;
 
+/// Decodes an actor of one class and starts it in this process.
+pub type ActorImporter = fn(&Arc<CoreWorker>, HostActor) -> Result<(), TaskError>;
+
 pub struct CoreWorker {
+    relayed: RelayedMessages,
     pub link: Arc<NodeLink>,
     pub peers: Arc<PeerConnections>,
     pub values: Arc<Values>,
@@ -159,6 +169,7 @@ pub struct CoreWorker {
 }
 
 crate::thread_safe!(CoreWorker {
+    relayed,
     link,
     peers,
     values,
@@ -285,7 +296,7 @@ impl ClusterPort for CoreWorker {
     }
 
     fn chains_at(self: Arc<Self>, point: WaitPoint) -> Option<Chains> {
-        queries::chains_at(&self, point)
+        query_answers::chains_at(&self, point)
     }
 
     fn end_if_stuck(&self, actor: &Arc<dyn AnyActor>) {
@@ -424,7 +435,21 @@ impl CoreWorker {
                 actors: actors.clone(),
                 runner: runner.clone(),
             });
-            Self { link, peers, values, queries, groups, lineage, children, submitter, actors, runner, host, idle }
+            Self {
+                relayed: RelayedMessages::default(),
+                link,
+                peers,
+                values,
+                queries,
+                groups,
+                lineage,
+                children,
+                submitter,
+                actors,
+                runner,
+                host,
+                idle,
+            }
         })
     }
 
@@ -450,7 +475,7 @@ impl CoreWorker {
             _ if is_done => self.submitter.carry_out(self.submitter.on_cancelled()),
             _ => {
                 if let Some(worker) = self.submitter.worker_of(head.id) {
-                    let _ = self.peers.send(worker, &stuck::cancel_of(head));
+                    let _ = self.peers.send(worker, &task_submitter::sending::cancel_of(head));
                 }
             }
         }

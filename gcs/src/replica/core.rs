@@ -51,7 +51,6 @@ use crate::{
     tables::{Read, Write},
     Millis,
 };
-pub(crate) use ready::{pack_addresses, unpack_addresses};
 
 /// A `Ready` of Raft that the disk works on.
 struct Pending {

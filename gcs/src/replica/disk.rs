@@ -20,11 +20,11 @@ mod rows;
 
 use raft::eraftpb::{Entry, HardState};
 
+pub(crate) use self::rows::Truncated;
 use self::rows::{
     begin, damaged, encode, hard_state_row, position_row, recover, remove_dropped, HARD_STATE, PAGE, POSITION,
     TRUNCATED,
 };
-pub(crate) use self::rows::{PositionRow, Truncated};
 use super::{
     entry::{self, ProposalRef},
     Bootstrap, DiskDone, DiskJob, Position, ReplicaFailed,

@@ -13,6 +13,7 @@ use super::{
     lines::{Fields, Record},
     Store, TABLES_OF_ENTITIES,
 };
+pub use crate::error::families::ImportError;
 use crate::{
     entity::{
         ledger::epoch_in,
@@ -24,19 +25,6 @@ use crate::{
 
 /// The size after which a commit takes no further record.
 const COMMIT_BYTES: usize = 16 << 20;
-
-/// Why [`Store::import`] has refused its input. Nothing has changed.
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {cause}; nothing was imported")]
-#[non_exhaustive]
-pub struct ImportError {
-    /// The line of the fault, or the first line of its record. The first is 1.
-    pub line: usize,
-    /// What is wrong.
-    pub cause: String,
-}
-
-actinic_actors::debug_as_sentence!(ImportError);
 
 /// What [`Store::import`] has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

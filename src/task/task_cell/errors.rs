@@ -10,7 +10,7 @@ use actinic_actors::{
     },
 };
 
-use crate::{error::Error, util::QueueError};
+use crate::error::{families::QueueError, Error};
 
 type UserError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -25,7 +25,7 @@ pub(crate) fn failed(head: &TaskHead, node: &Engine, error: UserError) -> TaskEr
 /// The [`TaskError`] within an error of this crate, so that it counts as passed on. Otherwise `error`.
 fn unwrapped(error: UserError) -> UserError {
     #[cfg(feature = "topics")]
-    if let Some(crate::topic::TopicError::Failed(inner)) = error.downcast_ref() {
+    if let Some(crate::error::families::TopicError::Failed(inner)) = error.downcast_ref() {
         return inner.clone().into();
     }
     match (error.downcast_ref(), error.downcast_ref()) {

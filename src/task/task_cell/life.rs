@@ -104,18 +104,18 @@ impl dyn AnyCell {
     #[inline(always)] // Nothing is left of it without these features.
     pub(crate) fn observed(&self, body: impl FnOnce() -> Body<AnyValue>) -> Body<AnyValue> {
         #[cfg(feature = "chaos")]
-        let body = || crate::chaos::inject::around_body(self.head().function(), self.is_async(), body);
+        let body = || crate::task::faults::around_body(self.head().function(), self.is_async(), body);
         #[cfg(feature = "opentelemetry")]
-        let body = || crate::telemetry::around_body(self.head(), self.head().trace_context(), body);
+        let body = || crate::task::spans::around_body(self.head(), self.head().trace_context(), body);
         body()
     }
 
     /// As `observed`, for an `async` method.
     pub(crate) fn observed_later(&self, future: AnyFuture) -> AnyFuture {
         #[cfg(feature = "chaos")]
-        let future = crate::chaos::inject::around_future(self.head().function(), future);
+        let future = crate::chaos::inject::CallFaults::of(self.head().function(), false).around(future);
         #[cfg(feature = "opentelemetry")]
-        let future = crate::telemetry::around_future(self.head(), self.head().trace_context(), future);
+        let future = crate::task::spans::around_future(self.head(), self.head().trace_context(), future);
         future
     }
 

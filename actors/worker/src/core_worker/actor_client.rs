@@ -12,6 +12,7 @@
 pub mod core;
 mod kept_args;
 mod placement;
+pub(super) mod shared;
 mod table;
 mod timers;
 
@@ -33,8 +34,7 @@ use self::{
     placement::KnownPlacement,
 };
 use super::{
-    next_work::{self, NextWork},
-    poller,
+    next_work, poller,
     ports::ValueEvents,
     user_code::{is_node_reader, RunsUserCode},
     NoAnswer,
@@ -644,9 +644,11 @@ impl RemoteActor {
                 ActorCallEffect::Send { process, call, at_once, .. } => {
                     let PendingCall { task, caller, actor, .. } = call;
                     let send = move || self.send(process, &task, at_once);
-                    (next_work::run_before(NextWork::Send(actor, Some(caller)), send), Some(caller))
+                    (next_work::run_before(shared::FurtherCalls(actor, Some(caller)), send), Some(caller))
                 }
-                other => (next_work::run_before(NextWork::Send(self.clone(), None), || self.carry_out(other)), None),
+                other => {
+                    (next_work::run_before(shared::FurtherCalls(self.clone(), None), || self.carry_out(other)), None)
+                }
             };
             inner = self.inner.lock();
             if next.is_none() && !inner.effects.on_waited(held(caller)) {

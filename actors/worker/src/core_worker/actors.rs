@@ -20,10 +20,7 @@
 pub(super) mod host;
 mod hosted;
 
-use std::{
-    any::Any,
-    sync::{Arc, Weak},
-};
+use std::{any::Any, sync::Arc};
 
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorState},
@@ -33,11 +30,11 @@ use actinic_gcs::{
 
 use self::host::ActorHost;
 use super::{
-    actor_client::{ActorClient, RemoteActor, WeakRemoteActor},
+    actor_client::{shared::KeptRefs, ActorClient, RemoteActor, WeakRemoteActor},
     remote_connections::DeferredEvent,
     serialize::Values,
     user_code::RunsUserCode,
-    CoreWorker, NoAnswer, ReceivedArgs, ReceivedTask,
+    ActorImporter, NoAnswer, ReceivedArgs, ReceivedTask,
 };
 use crate::{
     data::codec::Parts,
@@ -45,15 +42,14 @@ use crate::{
     gcs::client::{GcsError, GcsPort},
     options::Lifetime,
     protocol::{
-        ActorRequest, ActorStatus, HostActor, NewActor, ProcessId, Query, QueryResult, RunTask, WireActor, WireArg,
-        WireRef, WireValue, WorkerToWorker,
+        ActorRequest, ActorStatus, NewActor, ProcessId, Query, QueryResult, RunTask, WireActor, WireArg, WireRef,
+        WireValue, WorkerToWorker,
     },
     runtime::{
         actor::{is_dropping_here, AnyActor},
         blocking,
         engine::Engine,
         task::{Task, TaskEncoder, TaskHead},
-        RemoteObject,
     },
     sorted::SortedMap,
     supervision::Exit,
@@ -64,8 +60,6 @@ pub(super) use self::hosted::{Departure, HostedActors};
 /// Smaller calls through the nodes are not counted, since very many would be needed to fill a queue.
 const RELAYED_BYTES_MIN: usize = 1 << 10;
 
-/// Decodes an actor of one class and starts it in this process.
-pub type ActorImporter = fn(&Arc<CoreWorker>, HostActor) -> Result<(), TaskError>;
 /// Decodes a received call of one method and offers it to the actor.
 pub type CallImporter = fn(ReceivedArgs<'_>, Arc<dyn AnyActor>, RunTask) -> Result<ReceivedTask, TaskError>;
 
@@ -103,32 +97,6 @@ fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<()
         // The managing node was faster.
         Ok(_) | Err(GcsError::Refused(_)) => Ok(()),
         Err(error) => Err(error),
-    }
-}
-
-/// References that were sent to the managing node with a constructor's arguments or a checkpoint. Hosts register with the owners of these objects
-/// themselves. So the actor's owner, which is this process, releases the managing node's references.
-pub(super) struct KeptRefs {
-    client: Weak<ActorClient>,
-    managing_node: ProcessId,
-    objects: Vec<ObjectId>,
-    /// The arguments, and those of their values that were moved to the object store.
-    _kept: (Arc<dyn Any + Send + Sync>, Vec<Arc<RemoteObject>>),
-}
-
-impl KeptRefs {
-    /// `objects` were registered for the managing node, and `kept` holds them.
-    pub(super) fn of(client: &Arc<ActorClient>, objects: Vec<ObjectId>, kept: Arc<dyn Any + Send + Sync>) -> Self {
-        let managing_node = ProcessId::manager(client.link.me().node);
-        Self { client: Arc::downgrade(client), managing_node, objects, _kept: (kept, Vec::new()) }
-    }
-}
-
-impl Drop for KeptRefs {
-    fn drop(&mut self) {
-        let Some(client) = self.client.upgrade() else { return };
-        let effects = client.values.references.on_release_all(&self.objects, self.managing_node);
-        client.values.carry_out_refs(effects);
     }
 }
 
@@ -251,7 +219,7 @@ impl ActorClient {
         }
         let mut effects = self.values.references.on_receive(WireRef::new(object, owner), from);
         let home = (owner == self.link.me()).then(|| self.values.references.actor(object)).flatten();
-        let actor = home.unwrap_or_else(|| {
+        let actor = home.and_then(RemoteActor::of_shared).unwrap_or_else(|| {
             let (actor, new) = self.known_or(wire, object, owner);
             if !new && owner != self.link.me() {
                 // All handles of this process share one reference.
@@ -318,14 +286,14 @@ impl ActorClient {
     /// third process. Without that, its own reference can only be for calls that it waits for.
     pub(super) fn hold_actor_for(&self, from: ProcessId, actor: ActorId, has_lent: bool) -> Option<ObjectId> {
         let actor = self.held_actor(actor, (!has_lent).then_some(from))?;
-        self.values.references.send_actor(&actor, from);
+        self.values.references.send_actor(&(actor.clone() as _), from);
         Some(actor.object())
     }
 
     /// Another process has found an actor of this one by its name, and requests a reference to it.
     pub(super) fn find_actor_for(&self, from: ProcessId, actor: ActorId) -> Option<ObjectId> {
         let actor = self.live_actor(actor)?;
-        self.values.references.send_actor(&actor, from);
+        self.values.references.send_actor(&(actor.clone() as _), from);
         Some(actor.object())
     }
 
@@ -523,29 +491,5 @@ impl ActorHost {
     pub fn free_name_during_drop(&self, gcs: &GcsPort, actor: ActorId) -> Result<bool, GcsError> {
         let Some(info) = gcs.actor(actor)?.filter(|info| self.has_ended_in_host(info)) else { return Ok(false) };
         record_death(gcs, &info, ActorDeath::OutOfScope).map(|()| true)
-    }
-}
-
-impl CoreWorker {
-    /// A node was lost, and with it all actors that it managed, unless they are detached.
-    pub(super) fn managing_node_died(&self, node: NodeId, reason: &str) {
-        let reason = format!("its managing node was lost: {reason}");
-        self.queries.on_lost(|_, to| to == ProcessId::manager(node));
-        let mut owners = self.actors.owners();
-        owners.extend(self.actors.timed_from(ActorId(0)));
-        for (actor, owner) in owners {
-            if owner.is_manager() {
-                // The lost node may have taken the actor over, so the last request may be lost.
-                if self.actors.has_ended(actor) {
-                    let end = ActorRequest::End { actor, reason: "it was killed".to_owned(), drain: false };
-                    self.link.to_manager_of(actor, owner, end);
-                }
-                self.link.to_manager_of(actor, owner, ActorRequest::Watch(actor));
-            } else if owner.node == node {
-                let (reason, exit) = (reason.clone(), Exit::Failed(reason.clone()));
-                self.actors.on_actor_status(actor, ActorStatus::Dead { reason, exit, host_answers: false });
-            }
-        }
-        self.host.abandon_hosted(|hosted| hosted.managing_node == node && !hosted.is_detached, &reason);
     }
 }

@@ -14,8 +14,8 @@ use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
 
 use super::{
-    actor_client::ActorClient,
-    actors::{host::ActorHost, KeptRefs},
+    actor_client::{shared::KeptRefs, ActorClient},
+    actors::host::ActorHost,
     user_code::RunsUserCode,
 };
 use crate::{

@@ -11,10 +11,10 @@ use tokio::net::{UnixListener, UnixStream};
 
 use super::{
     actor_client::PendingCall,
-    idle_monitor::REST_TICK,
-    next_work::TaskResults,
     poller::ring_channel,
     remote_connections::DeferredEvent,
+    task_submitter::sending::TaskResults,
+    task_submitter::REST_TICK,
     user_code::{mark_node_reader, RunsUserCode},
     CoreWorker,
 };
@@ -256,16 +256,6 @@ impl CoreWorker {
             }
         }
     }
-}
-
-pub(super) fn unknown_function(node: &Engine) -> TaskError {
-    TaskErrorKind::Failed {
-        task: "a task".to_owned(),
-        node: node.name.clone(),
-        message: "the worker's executable has no such remote function".to_owned(),
-        causes: Vec::new(),
-    }
-    .into()
 }
 
 /// Receives from the node.

@@ -24,14 +24,12 @@
 
 mod calls;
 pub mod core;
-pub(super) mod fingerprints;
 mod handover;
 mod inheritance;
 mod inner_refs;
 mod items;
 mod lost_arguments;
 mod orphans;
-mod pairing;
 mod recipe;
 mod recomputation;
 mod resubmission;

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{
-    peer_connections::PeerConnections, poller::tcp::TcpChannel, remote_connections::RemoteListener, CoreWorker,
+    node_link::NodeLink, peer_connections::PeerConnections, poller::tcp::TcpChannel, remote_connections::RemoteListener,
 };
 use crate::net::{
     frame::Purpose,
@@ -38,9 +38,9 @@ pub struct RingListener {
 impl RingListener {
     /// `None` if this process accepts no connections from other nodes.
     #[must_use]
-    pub fn bind(core: &CoreWorker) -> Option<Self> {
-        let listener = RemoteListener::bind(core.link.hello.host.as_deref().filter(|_| !core.link.is_driver)?);
-        Some(Self { address: listener.address()?, socket: listener.take()?, peers: core.peers.clone() })
+    pub fn bind(link: &NodeLink, peers: &Arc<PeerConnections>) -> Option<Self> {
+        let listener = RemoteListener::bind(link.hello.host.as_deref().filter(|_| !link.is_driver)?);
+        Some(Self { address: listener.address()?, socket: listener.take()?, peers: peers.clone() })
     }
 
     /// Connects to the `next` process and accepts the previous one, within the time limit of a handshake.

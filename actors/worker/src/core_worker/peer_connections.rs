@@ -27,7 +27,6 @@ use super::{
         ring_channel, Poller,
     },
     ports::PeerEvents,
-    relayed::RelayedMessages,
     remote_connections::{
         core::{ConnectionEnd, RemoteConnectionsCore, GONE_MS_MAX},
         DeferredEvent, PeerSessions, RemoteListener,
@@ -72,7 +71,6 @@ pub struct PeerConnections {
     /// Runs connection attempts and listeners.
     arbiter: OnceLock<actix::ArbiterHandle>,
     routes: Mutex<SortedMap<ProcessId, Route>>,
-    relayed: RelayedMessages,
     remote: Mutex<RemoteConnectionsCore<Weak<PeerConnection>>>,
     pub(super) sessions: Mutex<PeerSessions>,
     ends: Mutex<ProcessEndsCore<Weak<PeerConnection>>>,
@@ -120,7 +118,6 @@ impl PeerConnections {
             listener,
             arbiter: OnceLock::new(),
             routes: Mutex::default(),
-            relayed: RelayedMessages::default(),
             remote: Mutex::default(),
             sessions: Mutex::default(),
             ends: Mutex::default(),
@@ -135,10 +132,6 @@ impl PeerConnections {
 
     pub(super) fn poller(&self) -> &Arc<Poller> {
         &self.poller
-    }
-
-    pub(super) fn relayed(&self) -> &RelayedMessages {
-        &self.relayed
     }
 
     /// The address at which this process accepts processes of other nodes.

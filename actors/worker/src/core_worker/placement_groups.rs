@@ -7,9 +7,9 @@ use std::sync::Arc;
 use actinic_gcs::{spec::PlacementGroupSpec, PlacementGroupId};
 use parking_lot::Mutex;
 
-use super::{disconnected, node_link::NodeLink, CoreWorker};
+use super::{disconnected, node_link::NodeLink};
 use crate::{
-    placement::{GroupRequest, GROUP_REMOVED},
+    placement::GroupRequest,
     protocol::{
         placement_groups::{PlacementGroupRequest, PlacementGroupUpdate},
         WorkerToNode,
@@ -49,7 +49,7 @@ impl PlacementGroups {
     }
 
     /// Returns the callback of a group that was never placed.
-    fn remove(&self, group: PlacementGroupId) -> Option<OnPlaced> {
+    pub(super) fn remove(&self, group: PlacementGroupId) -> Option<OnPlaced> {
         self.waiting.lock().remove(&group).flatten()
     }
 
@@ -116,24 +116,6 @@ impl PlacementGroups {
         };
         if let Some(on_placed) = waiting {
             on_placed(given);
-        }
-    }
-}
-
-impl CoreWorker {
-    /// Removes a group. Everything that runs in it ends.
-    pub fn remove_group(&self, group: PlacementGroupId) {
-        let effects = self.submitter.on_group_removed(group);
-        self.submitter.carry_out(effects);
-        self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Remove(group)));
-        // The nodes end them, too, but a call that follows could arrive earlier.
-        self.actors.in_group(group).iter().for_each(|actor| actor.end(GROUP_REMOVED, false));
-        let waiting = self.groups.remove(group);
-        if let Some(node) = self.link.engine() {
-            node.gcs.group_removed(group);
-        }
-        if let Some(on_placed) = waiting {
-            on_placed(Err(group_refused(group, "it was removed before it was placed")));
         }
     }
 }

@@ -100,6 +100,12 @@ pub(super) fn step_back() -> bool {
 /// Connections with new data.
 pub(super) type ReadyConnections = SmallVec<[Arc<PeerConnection>; 4]>;
 
+impl NextWork for ReadyConnections {
+    fn hand_over(self: Box<Self>) {
+        self.into_iter().for_each(PeerConnection::serve_elsewhere);
+    }
+}
+
 /// A follower.
 struct Waiting {
     signal: Arc<Latch>,
@@ -373,7 +379,7 @@ impl Poller {
                 return read();
             }
             // The poll does not report the others again.
-            let Some(NextWork::Read(others)) = next_work::run_before(NextWork::Read(ready), read) else { return };
+            let Some(others) = next_work::run_before(ready, read) else { return };
             ready = others;
         }
     }

@@ -7,35 +7,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{
-    spec::{ActorInfo, ActorLocation},
-    ActorId, JobId,
-};
 use parking_lot::Mutex;
 
 use super::{
-    actor_client::RemoteActor, actors::host::ActorHost, node_link::NodeLink, peer_connections::PeerConnections,
-    reference_counter::ReferenceEffect, serialize::Values, CoreWorker,
+    node_link::NodeLink, peer_connections::PeerConnections, reference_counter::ReferenceEffect, serialize::Values,
 };
 use crate::{
     net::session::DELAY_MS_MAX,
-    protocol::{
-        waits::{Awaited, WaitPoint},
-        ActorStatus, CancelMode, DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker,
-    },
-    runtime::{
-        blocking, cancel,
-        explain::explain,
-        slot::Latch,
-        task::TaskState,
-        task_registry,
-        wait_chain::{core::Chains, local_chains},
-    },
-    sorted::{SortedMap, SortedSet},
+    protocol::{ ProcessId, Query, QueryResult, WorkerToWorker},
+    runtime::{ blocking, slot::Latch},
+    sorted::SortedMap,
 };
 
 /// The thread that reads the connection answers, so running tasks do not delay the answer.
-fn time_limit(query: Query) -> Duration {
+pub(super) fn time_limit(query: Query) -> Duration {
     match query {
         Query::Ready | Query::Explain(_) | Query::Work(..) | Query::Waits(_) | Query::HasEnded(_) => {
             Duration::from_secs(2)
@@ -154,157 +139,4 @@ impl Queries {
             self.values.carry_out_refs(vec![ReferenceEffect::Release { to: from, object, count: 1 }]);
         }
     }
-}
-
-impl ActorHost {
-    /// Whether an actor has ended although its row in the control store says that it is alive. A caller gets the error of a crash
-    /// before the row changes.
-    #[must_use]
-    pub fn has_ended_in_host(&self, info: &ActorInfo) -> bool {
-        let Some(ActorLocation { node, worker }) = info.location else { return false };
-        let (host, query, began) = (ProcessId { node, worker }, Query::HasEnded(info.spec.id), Instant::now());
-        if host == self.link.me() {
-            return self.has_ended_here(info.spec.id);
-        }
-        match self.queries.query(&[(host, query)]).pop().flatten() {
-            Some(QueryResult::HasEnded(has_ended)) => has_ended,
-            // Without an answer before the time limit, the host was lost.
-            _ => began.elapsed() < time_limit(query) && !info.spec.max_restarts.allows(info.incarnation),
-        }
-    }
-
-    /// Whether the host of an actor confirms its end. The status from the managing node arrives later.
-    #[must_use]
-    pub fn confirms_end(&self, actor: &RemoteActor) -> bool {
-        let ActorStatus::Alive { process, .. } = actor.place() else { return false };
-        if process == self.link.me() {
-            return self.has_ended_here(actor.id());
-        }
-        matches!(
-            self.queries.query(&[(process, Query::HasEnded(actor.id()))]).pop(),
-            Some(Some(QueryResult::HasEnded(true)))
-        )
-    }
-
-    /// After a crash, this waits for the decision of the supervisor.
-    fn has_ended_here(&self, actor: ActorId) -> bool {
-        let Some(engine) = self.link.engine().filter(|_| !self.hosted.is_abandoned(actor)) else { return false };
-        engine.actors.get(actor).is_none_or(|cell| engine.has_ended(&*cell))
-    }
-}
-
-impl CoreWorker {
-    fn work_for(&self, job: JobId, step: Option<DrainStep>) -> WorkReport {
-        let Some(node) = self.link.engine().filter(|node| node.config.job == job) else { return WorkReport::default() };
-        let (stats, port) = (node.stats(), &node.actors.port);
-        step.iter().for_each(|_| port.begin_drain());
-        let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
-            || task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
-            || self.actors.has_ending()
-            || node.actors.has_ending()
-            || port.has_side_work();
-        // There is no connection to the host of an actor that was never called.
-        let known = [self.peers.processes(), self.actors.hosts_of_owned()].concat();
-        WorkReport { is_busy, submitted: stats.tasks_submitted, known }
-    }
-
-    /// Asks all processes of this process's job whether they still work. Returns `None` if one does, and otherwise how much they have
-    /// submitted. The job is over if this is the same twice in a row: work that moves between two processes escapes one look.
-    pub(super) fn work_elsewhere(&self) -> Option<u64> {
-        let engine = self.link.engine()?;
-        let (job, step) = (engine.config.job, engine.actors.port.drain_step().filter(|_| self.link.is_driver()));
-        // Read first, so that the host of an actor that starts meanwhile is known.
-        let has_starting = step.is_some() && self.actors.has_starting();
-        // A message that waits for a host is no task yet.
-        let has_requests =
-            step.zip(engine.actors.port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step));
-        let own = self.work_for(job, step);
-        // A busy process does not end the round, since all others must get the step.
-        let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
-        let (mut asked, mut next) = (SortedSet::from([self.link.me()]), own.known);
-        let mut submitted = own.submitted;
-        loop {
-            next.retain(|process| !process.is_manager() && asked.insert(*process));
-            if next.is_empty() {
-                return (!is_busy).then_some(submitted);
-            }
-            let queries: Vec<_> = next.drain(..).map(|process| (process, Query::Work(job, step))).collect();
-            for answer in self.queries.query(&queries) {
-                // Without an answer, the process has ended and is soon forgotten, or it may be busy.
-                let Some(QueryResult::Work(report)) = answer else {
-                    is_busy = true;
-                    continue;
-                };
-                is_busy |= report.is_busy;
-                submitted += report.submitted;
-                next.extend(report.known);
-            }
-        }
-    }
-
-    /// Answers a request about an object of this process.
-    pub(super) fn answer_query(self: &Arc<Self>, from: ProcessId, number: u64, query: Query) {
-        let object = |id| self.values.references.object(id);
-        let cancel = |id, mode| {
-            object(id).and_then(|object| object.producer()).is_some_and(|task| cancel::cancel_as(&task, mode))
-        };
-        let result = match query {
-            Query::Ready => QueryResult::Ready,
-            Query::Cancel(id) => QueryResult::Cancelled(cancel(id, CancelMode::Settle)),
-            Query::CancelAs(id, mode) => QueryResult::Cancelled(cancel(id, mode)),
-            Query::HoldActor { actor, has_lent } => {
-                QueryResult::HeldActor(self.actors.hold_actor_for(from, actor, has_lent))
-            }
-            Query::FindActor(actor) => QueryResult::HeldActor(self.actors.find_actor_for(from, actor)),
-            Query::Work(job, step) => QueryResult::Work(self.work_for(job, step)),
-            Query::Explain(id) => {
-                let (Some(node), Some(object)) = (self.link.engine(), object(id)) else { return };
-                return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&node, &object)));
-            }
-            Query::Waits(start) => {
-                return self.answer_later(from, number, move |core| {
-                    QueryResult::Waits(chains_here(core, start).into_iter().collect())
-                });
-            }
-            Query::HasEnded(actor) => {
-                return self
-                    .answer_later(from, number, move |core| QueryResult::HasEnded(core.host.has_ended_here(actor)));
-            }
-        };
-        let _ = self.peers.send_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
-    }
-
-    /// Answers on another thread, since `answer` asks an actor that may run on this one.
-    fn answer_later(
-        self: &Arc<Self>,
-        to: ProcessId,
-        number: u64,
-        answer: impl FnOnce(&Self) -> QueryResult + Send + 'static,
-    ) {
-        let (Some(engine), core) = (self.link.engine(), self.clone()) else { return };
-        engine.io.spawn_blocking(move || {
-            let _ = core.peers.send_soon(to, &WorkerToWorker::QueryResult { number, result: answer(&core) }, true);
-        });
-    }
-}
-
-fn chains_here(core: &CoreWorker, start: Awaited) -> Chains {
-    let object = match start {
-        Awaited::Object(id) => core.values.references.object(id),
-        Awaited::Task(_) => None,
-    };
-    core.link.engine().map(|engine| local_chains(&engine, start, object)).unwrap_or_default()
-}
-
-/// What a task or object waits for within its process.
-pub(super) fn chains_at(core: &Arc<CoreWorker>, (start, process): WaitPoint) -> Option<Chains> {
-    if process == core.link.me() {
-        return Some(chains_here(core, start));
-    }
-    let ask = |query| core.queries.query(&[(process, query)]).pop().flatten();
-    // A process of another job may be a build without the second query. It reports no work for this job.
-    ask(Query::Work(core.link.hello.code.job, None))
-        .filter(|work| *work != QueryResult::Work(WorkReport::default()))?;
-    let QueryResult::Waits(chains) = ask(Query::Waits(start))? else { return None };
-    Some(chains.into_iter().collect())
 }

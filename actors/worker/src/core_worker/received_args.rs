@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{serialize::Values, CoreWorker};
+use super::serialize::Values;
 use crate::{
     data::codec::Parts,
     protocol::{ProcessId, WireArg, WireValue},
@@ -56,11 +56,7 @@ pub struct ReceivedArgs<'a> {
 impl<'a> ReceivedArgs<'a> {
     /// Arguments that the process `from` has sent.
     #[must_use]
-    pub fn new(core: &'a Arc<CoreWorker>, from: ProcessId, args: Vec<WireArg>) -> Self {
-        Self::of(&core.values, from, args)
-    }
-
-    pub(super) fn of(values: &'a Values, from: ProcessId, args: Vec<WireArg>) -> Self {
+    pub fn of(values: &'a Values, from: ProcessId, args: Vec<WireArg>) -> Self {
         Self { ends: Some((values, from)), args: args.into_iter() }
     }
 

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::{
-    actor_client::RemoteActor,
+    ports::SharedActor,
     reference_counter::{Loan, ReferenceCounter, ReferenceEffect},
 };
 use crate::{
@@ -30,7 +30,7 @@ pub(super) struct ReferenceTable {
     /// Objects of this process that borrowers need.
     objects: Mutex<SortedMap<ObjectId, Arc<dyn Object>>>,
     /// Actors of this process that borrowers need.
-    actors: Mutex<FxHashMap<ObjectId, Arc<RemoteActor>>>,
+    actors: Mutex<FxHashMap<ObjectId, Arc<dyn SharedActor>>>,
     /// References with a value that was requested from the owner.
     requested: Mutex<SortedMap<ObjectId, Requested>>,
 }
@@ -74,10 +74,10 @@ impl ReferenceTable {
     }
 
     /// Counts a handle that is about to be sent.
-    pub(super) fn send_actor(&self, actor: &Arc<RemoteActor>, to: ProcessId) {
-        let object = actor.object();
+    pub(super) fn send_actor(&self, actor: &Arc<dyn SharedActor>, to: ProcessId) {
+        let (object, owner) = actor.counted_as();
         let mut counter = self.counter.lock();
-        let is_new = counter.on_send(object, actor.owner(), to);
+        let is_new = counter.on_send(object, owner, to);
         counter.mark_handle(object);
         let former = is_new.then(|| self.actors.lock().insert(object, actor.clone()));
         drop(counter);
@@ -221,7 +221,7 @@ impl ReferenceTable {
     }
 
     /// An actor of this process that a borrower needs, by the object that counts its handles.
-    pub(super) fn actor(&self, object: ObjectId) -> Option<Arc<RemoteActor>> {
+    pub(super) fn actor(&self, object: ObjectId) -> Option<Arc<dyn SharedActor>> {
         self.actors.lock().get(&object).cloned()
     }
 

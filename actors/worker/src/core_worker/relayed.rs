@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 
 use super::{
     actor_client::PendingCall,
-    next_work::TaskResults,
-    poller::handling::{handle, Source},
+    poller::handling::{handle, RelayedHandler, Source},
     serialize::not_sent,
+    task_submitter::sending::TaskResults,
     user_code::RunsUserCode,
     CoreWorker,
 };
@@ -117,7 +117,7 @@ impl CoreWorker {
 
     /// Queues what has arrived from a process, or its end.
     pub(super) fn on_relayed(self: &Arc<Self>, from: ProcessId, message: Relayed) {
-        if self.peers.relayed().push(from, message) {
+        if self.relayed.push(from, message) {
             self.handle_relayed(from);
         }
     }
@@ -125,7 +125,7 @@ impl CoreWorker {
     /// Handles the messages of a process, on a worker thread.
     pub(super) fn handle_relayed(self: &Arc<Self>, from: ProcessId) {
         self.on_worker_thread(move |core| {
-            while let Some(next) = core.peers.relayed().next(from) {
+            while let Some(next) = core.relayed.next(from) {
                 let handler = || match next {
                     Relayed::Message(message) => core.on_message(from, message),
                     Relayed::Answer(call, outcomes) => {
@@ -144,6 +144,12 @@ impl CoreWorker {
                 }
             }
         });
+    }
+}
+
+impl RelayedHandler for CoreWorker {
+    fn pass_on(self: Arc<Self>, from: ProcessId) {
+        self.handle_relayed(from);
     }
 }
 

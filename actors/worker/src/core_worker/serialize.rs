@@ -13,8 +13,12 @@ use std::{
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 
 use super::{
-    actor_client::RemoteActor, lineage::fingerprints, node_link::NodeLink, objects::ObjectClient,
-    peer_connections::PeerConnections, ports::ValueEvents, reference_counter::ReferenceEffect,
+    fingerprints,
+    node_link::NodeLink,
+    objects::ObjectClient,
+    peer_connections::PeerConnections,
+    ports::{HandleRef, SharedActor, ValueEvents},
+    reference_counter::ReferenceEffect,
     reference_table::ReferenceTable,
 };
 use crate::{
@@ -120,10 +124,10 @@ impl PeerEncoder<'_> {
         let mut actors = Vec::new();
         let mut wires = Vec::with_capacity(refs.len());
         for inner in refs {
-            if let Ok(actor) = inner.clone().downcast::<RemoteActor>() {
-                self.check_cluster(actor.client().map(|client| client.link.hello.cluster))?;
+            if let Some(HandleRef(actor)) = inner.downcast_ref() {
+                self.check_cluster(actor.cluster())?;
                 actors.push((wires.len() as u32, actor.wire().clone()));
-                wires.push(self.actor(&actor));
+                wires.push(self.actor(actor));
             } else {
                 wires.push(self.reference(inner)?);
             }
@@ -151,8 +155,9 @@ impl PeerEncoder<'_> {
     }
 
     /// A handle to a remote actor, or to one that this process owns.
-    fn actor(&self, actor: &Arc<RemoteActor>) -> WireRef {
-        let wire = WireRef::new(actor.object(), actor.owner());
+    fn actor(&self, actor: &Arc<dyn SharedActor>) -> WireRef {
+        let (object, owner) = actor.counted_as();
+        let wire = WireRef::new(object, owner);
         if !actor.wire().detached {
             self.values.references.send_actor(actor, self.to);
             self.sent.borrow_mut().push(wire.id);

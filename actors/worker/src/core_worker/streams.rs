@@ -17,11 +17,11 @@ use actinic_gcs::TaskId;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::{disconnected, lineage, serialize::not_sent, task_runner::TaskRunner, task_submitter::TaskSubmitter};
+use super::{lineage, task_submitter::TaskSubmitter};
 use crate::{
     error::{TaskError, TaskErrorKind},
-    protocol::{ProcessId, StreamCredit, WireOutcome, WorkerToWorker},
-    runtime::task::{Object, Task, TaskKind, TaskState},
+    protocol::{ProcessId, WireOutcome, WorkerToWorker},
+    runtime::task::{Task, TaskState},
 };
 
 /// The latest attempt of a streaming task.
@@ -103,28 +103,6 @@ impl TaskSubmitter {
         }
         if needs_recipe {
             self.lineage.encode_recipe(&sent, worker);
-        }
-    }
-}
-
-impl TaskRunner {
-    /// The owner of a streaming task accepts more items, or none any more.
-    pub(super) fn on_credit(self: &Arc<Self>, owner: ProcessId, task: TaskId, credit: StreamCredit) {
-        for execution in self.receiver.executions(task) {
-            let runner = Arc::downgrade(self);
-            let function = (execution.head().kind() == TaskKind::Function).then_some(task);
-            let send = move |index, item: Arc<dyn Object>| {
-                let runner = runner.upgrade().ok_or_else(disconnected)?;
-                let item =
-                    WorkerToWorker::Item { task, index, outcome: Ok(runner.lineage.outcome(&item, owner, function)?) };
-                runner.peers.send_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
-            };
-            if let Some(stream) = execution.stream() {
-                stream.on_credit(credit, Arc::new(send));
-            }
-        }
-        if let Some(engine) = self.link.engine().filter(|_| credit.is_over) {
-            crate::runtime::wait::interrupt(&engine, || [task]);
         }
     }
 }

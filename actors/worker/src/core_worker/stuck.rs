@@ -15,21 +15,13 @@ use crate::{
         actor::AnyActor,
         cancel::GRACE,
         shutdown,
-        task::{Task, TaskHead, TaskKind, TaskState},
+        task::{Task, TaskState},
     },
     sorted::SortedMap,
 };
 
 /// The number of calls in one message.
 const CALLS_MAX: usize = 65_536;
-
-/// The message that cancels a task at its worker.
-pub(super) fn cancel_of(task: &TaskHead) -> WorkerToWorker {
-    match task.kind() {
-        TaskKind::Function if task.is_forced() => WorkerToWorker::ForceCancel(task.id),
-        _ => WorkerToWorker::Cancel(task.id),
-    }
-}
 
 impl ActorHost {
     /// Ends this worker if `verdict` gives a reason after the grace time.

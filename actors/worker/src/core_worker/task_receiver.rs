@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 pub(super) use self::inbound::ExecutionKey;
 use self::inbound::{Execution, InboundTasks};
 use super::{
-    idle_monitor::{all_wait, BlockedDetector, Checked, Look},
+    blocked_detector::{all_wait, BlockedDetector, Checked, Look},
     task_replies::ReplyTo,
     task_submitter::core::{waiting::ADDITIONAL_MAX, DEPTH_MAX},
     Importer,

@@ -20,11 +20,12 @@ use super::{
     ReceivedTask,
 };
 use crate::{
+    core_worker::{disconnected, serialize::not_sent},
     error::TaskErrorKind,
-    protocol::{LeaseId, ProcessId, WireOutcome, WireValue, WorkerToWorker},
+    protocol::{LeaseId, ProcessId, StreamCredit, WireOutcome, WireValue, WorkerToWorker},
     runtime::{
         slot::{Dependent, Waiter},
-        task::{Grant, Object, Task},
+        task::{Grant, Object, Task, TaskKind},
     },
 };
 
@@ -190,6 +191,28 @@ impl Dependent for ObjectReply {
         if let Err(error) = self.values.peers.send(self.to, &WorkerToWorker::Object { id, outcome }) {
             let outcome = Err(super::serialize::not_sent("an object", error));
             let _ = self.values.peers.send(self.to, &WorkerToWorker::Object { id, outcome });
+        }
+    }
+}
+
+impl TaskRunner {
+    /// The owner of a streaming task accepts more items, or none any more.
+    pub(super) fn on_credit(self: &Arc<Self>, owner: ProcessId, task: TaskId, credit: StreamCredit) {
+        for execution in self.receiver.executions(task) {
+            let runner = Arc::downgrade(self);
+            let function = (execution.head().kind() == TaskKind::Function).then_some(task);
+            let send = move |index, item: Arc<dyn Object>| {
+                let runner = runner.upgrade().ok_or_else(disconnected)?;
+                let item =
+                    WorkerToWorker::Item { task, index, outcome: Ok(runner.lineage.outcome(&item, owner, function)?) };
+                runner.peers.send_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
+            };
+            if let Some(stream) = execution.stream() {
+                stream.on_credit(credit, Arc::new(send));
+            }
+        }
+        if let Some(engine) = self.link.engine().filter(|_| credit.is_over) {
+            crate::runtime::wait::interrupt(&engine, || [task]);
         }
     }
 }

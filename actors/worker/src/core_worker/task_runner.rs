@@ -5,14 +5,17 @@ use std::sync::Arc;
 use actinic_gcs::{ActorId, TaskId};
 
 use super::{
-    actors::HostedActors, dispatch::unknown_function, ended_parents::ChildCancels, lineage::Lineage,
-    node_link::NodeLink, peer_connections::PeerConnections, serialize::Values, task_receiver::TaskReceiver,
-    task_replies::ReplyTo, task_submitter::TaskSubmitter, ReceivedArgs,
+    actors::HostedActors, ended_parents::ChildCancels, lineage::Lineage, node_link::NodeLink,
+    peer_connections::PeerConnections, serialize::Values, task_receiver::TaskReceiver, task_replies::ReplyTo,
+    task_submitter::TaskSubmitter, ReceivedArgs,
 };
 use crate::{
+    error::{TaskError, TaskErrorKind},
     protocol::{CancelMode, LeaseId, ProcessId, RunTask, WorkerToWorker},
     runtime::{
-        cancel, context, shutdown,
+        cancel, context,
+        engine::Engine,
+        shutdown,
         task::{Grant, RunMark},
     },
 };
@@ -103,4 +106,14 @@ impl TaskRunner {
         }
         self.children.cancel_children_here(owner, task, mode);
     }
+}
+
+pub(super) fn unknown_function(node: &Engine) -> TaskError {
+    TaskErrorKind::Failed {
+        task: "a task".to_owned(),
+        node: node.name.clone(),
+        message: "the worker's executable has no such remote function".to_owned(),
+        causes: Vec::new(),
+    }
+    .into()
 }

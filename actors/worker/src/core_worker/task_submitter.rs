@@ -3,7 +3,7 @@
 //! The [`core`] decides. [`TaskSubmitter`] guards it; the [core worker](crate::core_worker) carries out the effects.
 
 pub mod core;
-mod sending;
+pub(super) mod sending;
 
 use std::{
     sync::{
@@ -23,12 +23,12 @@ use self::core::{
     TaskSubmitterCore, TaskSubmitterEffect,
 };
 use super::{
-    ended_parents::ChildCancels, idle_monitor::REST_TICK, lineage::Lineage, node_link::NodeLink,
-    objects::locality::inputs_of, peer_connections::PeerConnections, serialize::Values, streams::SentStreams,
-    submitted_task::SubmittedTask, user_code::RunsUserCode,
+    ended_parents::ChildCancels, lineage::Lineage, node_link::NodeLink, objects::locality::inputs_of,
+    peer_connections::PeerConnections, serialize::Values, streams::SentStreams, submitted_task::SubmittedTask,
+    task_class::class_of, user_code::RunsUserCode,
 };
 use crate::{
-    options::{RunSettings, TaskOptions, MAX_RETRIES_DEFAULT},
+    options::{RunSettings, TaskOptions},
     protocol::{ClassId, ClassSpec, LeaseId, ProcessId},
     runtime::task::{Task, TaskState},
     sorted::SortedMap,
@@ -38,6 +38,8 @@ use crate::{
 const BUSY_TICK: Duration = Duration::from_millis(1);
 /// Tick interval while tasks are running at workers, or tasks of other processes here.
 pub(super) const WORK_TICK: Duration = Duration::from_millis(5);
+/// Interval between the checks of a worker at rest. A request for a tick ends it early.
+pub(super) const REST_TICK: Duration = Duration::from_millis(60);
 /// Tick interval while this process holds leases.
 const IDLE_TICK: Duration = Duration::from_millis(50);
 
@@ -394,13 +396,10 @@ impl LeasedGpus {
     }
 }
 
-pub(super) fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
-    let default = TaskOptions::default();
-    let options = options.unwrap_or(&default);
-    let strategy = options.strategy.clone();
-    let mut labels = options.labels.clone();
-    // Tasks with different time limits can share their workers.
-    RunSettings::change(&mut labels, |settings| settings.time_limit = settings.time_limit.and(Some(Duration::ZERO)));
-    let retriable = options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT) > 0;
-    ClassSpec { demand: options.resources(), strategy, labels, near: None, retriable }
+/// Whether the effect encodes, ends or drops a task.
+fn runs_user_code(effect: &TaskSubmitterEffect<SubmittedTask>) -> bool {
+    !matches!(
+        effect,
+        TaskSubmitterEffect::Demand(_) | TaskSubmitterEffect::Return(_) | TaskSubmitterEffect::StealTasks { .. }
+    )
 }

@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use super::{node_link::NodeLink, submitted_task::SubmittedTask, task_submitter::core::TaskSubmitterEffect};
+use super::node_link::NodeLink;
 use crate::{panics::Contained, runtime::engine::Engine};
 
 thread_local! {
@@ -39,14 +39,6 @@ pub fn drop_elsewhere(values: Box<dyn Send>) {
     if let Ok(Some(engine)) = ENGINE.try_with(|engine| engine.borrow().upgrade()) {
         engine.call_back("the drop of a task", move |_| drop(values));
     }
-}
-
-/// Whether the effect encodes, ends or drops a task.
-pub(super) fn runs_user_code(effect: &TaskSubmitterEffect<SubmittedTask>) -> bool {
-    !matches!(
-        effect,
-        TaskSubmitterEffect::Demand(_) | TaskSubmitterEffect::Return(_) | TaskSubmitterEffect::StealTasks { .. }
-    )
 }
 
 /// A part of the core worker.

@@ -12,8 +12,8 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::{OnDeath, PendingCall, RemoteActor};
 use crate::{
     core_worker::{
-        actors::KeptRefs, node_link::NodeLink, peer_connections::PeerConnections, queries::Queries, serialize::Values,
-        task_submitter::TaskSubmitter, user_code::RunsUserCode,
+        actor_client::shared::KeptRefs, node_link::NodeLink, peer_connections::PeerConnections, queries::Queries,
+        serialize::Values, task_submitter::TaskSubmitter, user_code::RunsUserCode,
     },
     panics,
     protocol::{ActorStatus, ProcessId},

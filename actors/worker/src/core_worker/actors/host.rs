@@ -8,7 +8,6 @@ use super::{hosted::Hosted, Departure, HostedActors};
 use crate::{
     core_worker::{
         actor_client::{ActorClient, RemoteActor},
-        dispatch::unknown_function,
         held_answers::core::HeldAnswers,
         lineage::Lineage,
         node_link::NodeLink,
@@ -16,6 +15,7 @@ use crate::{
         queries::Queries,
         serialize::Values,
         task_replies::ReplyTo,
+        task_runner::unknown_function,
         task_runner::TaskRunner,
         task_submitter::TaskSubmitter,
         user_code::RunsUserCode,
@@ -103,7 +103,7 @@ impl ActorHost {
     }
 
     /// Ends actors without answers to their callers, which their managing node may send elsewhere.
-    pub(super) fn abandon_hosted(&self, is_abandoned: impl Fn(&Hosted) -> bool, reason: &str) {
+    pub fn abandon_hosted(&self, is_abandoned: impl Fn(&Hosted) -> bool, reason: &str) {
         for actor in self.hosted.all_with(is_abandoned) {
             self.hosted.abandon(actor);
             self.end(actor, reason, false);

@@ -1,9 +1,11 @@
 //! The actors that a process hosts for managing nodes, and their answers.
 
-use std::collections::VecDeque;
-use std::sync::{
-    atomic::{AtomicBool, Ordering},
-    Arc,
+use std::{
+    collections::VecDeque,
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc,
+    },
 };
 
 use actinic_gcs::{ActorId, NodeId, TaskId};
@@ -27,10 +29,10 @@ const UNCONFIRMED_BYTES_MAX: usize = 32 << 20;
 /// Smaller checkpoints do not count towards that limit.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
 
-pub(super) struct Hosted {
-    pub(super) managing_node: NodeId,
+pub struct Hosted {
+    pub(crate) managing_node: NodeId,
     pub(super) lease: LeaseId,
-    pub(super) is_detached: bool,
+    pub(crate) is_detached: bool,
     /// The number and size of each large checkpoint that the managing node has not confirmed.
     pub(super) unconfirmed: VecDeque<(u64, usize)>,
     /// For an actor with checkpoints: its answers.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::Lineage;
 use crate::{
-    core_worker::{actor_client::RemoteActor, disconnected},
+    core_worker::{disconnected, ports::SharedActor},
     protocol::{ProcessId, RunTask},
     runtime::{
         blocking,
@@ -25,7 +25,7 @@ pub(super) struct RepeatableCall {
     pub(super) actor: ActorId,
     pub(super) retries_max: u32,
     /// It has received each move of the actor since the call.
-    handle: Weak<RemoteActor>,
+    handle: Option<Weak<dyn SharedActor>>,
     /// The process of the last run.
     host: Mutex<ProcessId>,
     refusal: Mutex<Option<&'static str>>,
@@ -35,8 +35,7 @@ impl RepeatableCall {
     /// `None` for a function.
     pub(super) fn of(lineage: &Lineage, task: &dyn Task, host: ProcessId) -> Option<Self> {
         let TaskKind::Method(actor) = task.head().kind() else { return None };
-        let handle =
-            lineage.port.upgrade().and_then(|port| port.actor(actor)).as_ref().map(Arc::downgrade).unwrap_or_default();
+        let handle = lineage.port.upgrade().and_then(|port| port.actor(actor)).as_ref().map(Arc::downgrade);
         Some(Self {
             actor,
             retries_max: task.max_task_retries(),
@@ -51,14 +50,14 @@ impl RepeatableCall {
         let actor = self.actor_without_checkpoints(lineage);
         *self.refusal.lock() = actor.as_ref().err().copied();
         match actor {
-            // As its own caller, since later calls of the first one may wait for the result.
-            Ok(actor) => actor.call(again.clone(), again.head().id, true),
+            Ok(actor) => actor.call_again(again.clone()),
             Err(_) => again.fail(disconnected()),
         }
     }
 
-    fn actor_without_checkpoints(&self, lineage: &Lineage) -> Result<Arc<RemoteActor>, &'static str> {
-        let actor = self.handle.upgrade().ok_or("its caller has dropped all handles to the actor")?;
+    fn actor_without_checkpoints(&self, lineage: &Lineage) -> Result<Arc<dyn SharedActor>, &'static str> {
+        let actor =
+            self.handle.as_ref().and_then(Weak::upgrade).ok_or("its caller has dropped all handles to the actor")?;
         let info = lineage
             .link
             .engine()
@@ -71,10 +70,10 @@ impl RepeatableCall {
     ///
     /// A refused call is sent without its method, since the loss of `host` may not be reported yet. A living host answers with an
     /// error. After the loss, the call is retried at the next one.
-    pub(super) fn on_send(&self, host: ProcessId, run: &mut RunTask) {
-        let actor = self.handle.upgrade().filter(|actor| !actor.may_have_moved());
-        let refusal = match actor.and_then(|actor| actor.client()) {
-            Some(client) if client.values.references.has_lent_result(run.id, host) => {
+    pub(super) fn on_send(&self, lineage: Option<&Lineage>, host: ProcessId, run: &mut RunTask) {
+        let actor = self.handle.as_ref().and_then(Weak::upgrade).filter(|actor| !actor.may_have_moved());
+        let refusal = match actor.and(lineage) {
+            Some(lineage) if lineage.values.references.has_lent_result(run.id, host) => {
                 Some("its actor has a reference to it, and may wait for it in a method")
             }
             Some(_) if std::mem::replace(&mut *self.host.lock(), host) != host => None,

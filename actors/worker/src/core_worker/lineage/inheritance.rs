@@ -20,9 +20,9 @@ use std::{collections::VecDeque, sync::Arc};
 use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
 
-use super::{fingerprints::refs_of, orphans::loss_of_owner, resubmission::InheritedCall, Lineage};
+use super::{orphans::loss_of_owner, resubmission::InheritedCall, Lineage};
 use crate::{
-    core_worker::{disconnected, serialize, user_code::RunsUserCode},
+    core_worker::{disconnected, fingerprints::refs_of, serialize, user_code::RunsUserCode},
     error::TaskError,
     protocol::{Bequest, Locator, ProcessId, Query, WireRef, WireValue, WorkerToWorker},
     runtime::{recursion, references::BorrowedRef, task::Object, WireForm},

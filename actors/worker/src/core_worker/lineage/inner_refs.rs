@@ -11,8 +11,9 @@ use std::{
 
 use actinic_gcs::ObjectId;
 
-use super::{fingerprints::refs_of, inheritance::Inheritance};
+use super::inheritance::Inheritance;
 use crate::{
+    core_worker::fingerprints::refs_of,
     data::codec::AnyRef,
     error::TaskError,
     runtime::{

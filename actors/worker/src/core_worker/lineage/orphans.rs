@@ -27,14 +27,17 @@ use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::{
-    fingerprints::{outline_of, refs_of},
-    inheritance::borrowed_in,
-    pairing::{pair, ValueOutline},
-    CountedResult, Lineage,
-};
+use super::{inheritance::borrowed_in, CountedResult, Lineage};
 use crate::{
-    core_worker::{disconnected, user_code::RunsUserCode},
+    core_worker::{
+        disconnected,
+        fingerprints::{
+            outline_of,
+            pairing::{pair, ValueOutline},
+            refs_of,
+        },
+        user_code::RunsUserCode,
+    },
     error::{TaskError, TaskErrorKind},
     options::MAX_RETRIES_DEFAULT,
     protocol::{ProcessId, StoredId, WireArg, WireOutcome, WorkerToWorker},

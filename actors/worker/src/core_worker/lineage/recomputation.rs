@@ -149,7 +149,7 @@ impl Task for Recomputation {
         Some(run.map(|mut run| {
             run.id = self.head.id;
             if let (Some(call), Some(host)) = (&self.recipe.call, encoder.receiver()) {
-                call.on_send(host, &mut run);
+                call.on_send(self.lineage.upgrade().as_deref(), host, &mut run);
             }
             Box::new(run)
         }))

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::Lineage;
 use crate::{
-    core_worker::{disconnected, task_submitter::class_of, user_code::RunsUserCode},
+    core_worker::{disconnected, task_class::class_of, user_code::RunsUserCode},
     data::codec::{AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,

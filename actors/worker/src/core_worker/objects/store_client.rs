@@ -23,7 +23,7 @@ use super::directory::core::{DirectoryCore, DirectoryEffect};
 use crate::{
     core_worker::{
         disconnected,
-        lineage::fingerprints::{self, FingerprintHasher},
+        fingerprints::{self, FingerprintHasher},
         poller,
         ports::ValueEvents,
     },

@@ -6,13 +6,19 @@
 use std::{cell::RefCell, sync::Arc};
 
 use super::connection::Reading;
-use crate::{core_worker::CoreWorker, protocol::ProcessId};
+use crate::protocol::ProcessId;
+
+/// The receiver of the messages that arrive through the nodes.
+pub(in crate::core_worker) trait RelayedHandler {
+    /// Lets another thread handle the next messages of a process.
+    fn pass_on(self: Arc<Self>, from: ProcessId);
+}
 
 /// The right to handle the messages of a process.
 pub(in crate::core_worker) enum Source {
     Connection(Reading),
     /// They arrive through the nodes.
-    Nodes(Arc<CoreWorker>, ProcessId),
+    Nodes(Arc<dyn RelayedHandler>, ProcessId),
 }
 
 enum Handling {
@@ -46,7 +52,7 @@ pub(super) fn step_back() -> bool {
     // A thread that is ending handles none.
     match HANDLING.try_with(|handling| handling.replace_with(wait)) {
         Ok(Handling::Message(Source::Connection(reading))) => reading.pass_on(),
-        Ok(Handling::Message(Source::Nodes(core, from))) => core.handle_relayed(from),
+        Ok(Handling::Message(Source::Nodes(handler, from))) => handler.pass_on(from),
         Ok(Handling::Waiting) => {}
         Ok(Handling::Nothing) | Err(_) => return false,
     }

@@ -14,11 +14,11 @@ use super::{
 use crate::{
     core_worker::{
         disconnected,
-        next_work::{self, NextWork, TaskResults},
+        next_work::{self, NextWork},
         serialize::{self, Values},
-        stuck,
         submitted_task::SubmittedTask,
-        user_code::{is_node_reader, runs_user_code, RunsUserCode},
+        task_submitter::runs_user_code,
+        user_code::{is_node_reader, RunsUserCode},
     },
     error::{TaskError, TaskErrorKind},
     options::MAX_RETRIES_DEFAULT,
@@ -31,6 +31,25 @@ use crate::{
     },
     sorted::OrderBy,
 };
+
+/// The results of a task or call that has run in the process `from`.
+pub(crate) struct TaskResults {
+    /// The duration of a task. Zero for a call.
+    pub(crate) ran_us: u64,
+    pub(crate) from: ProcessId,
+    /// `None` if it is no longer awaited.
+    pub(crate) task: Option<Arc<dyn Task>>,
+    pub(crate) outcomes: Vec<WireOutcome>,
+}
+
+struct UnstoredResults(Arc<TaskSubmitter>, TaskResults);
+
+impl NextWork for UnstoredResults {
+    fn hand_over(self: Box<Self>) {
+        let Self(submitter, results) = *self;
+        submitter.on_worker_thread(move |submitter| submitter.store_results(results));
+    }
+}
 
 impl TaskSubmitter {
     /// Sends a task with all its arguments to a leased worker, or queues it until there is one.
@@ -179,7 +198,7 @@ impl TaskSubmitter {
     /// A task or call was sent. If it was cancelled meanwhile, the first [`WorkerToWorker::Cancel`] may have overtaken it.
     pub(in crate::core_worker) fn repeat_cancel(&self, to: ProcessId, head: &TaskHead) {
         if head.is_cancelled() {
-            let _ = self.peers.send(to, &stuck::cancel_of(head));
+            let _ = self.peers.send(to, &cancel_of(head));
         }
     }
 
@@ -250,8 +269,8 @@ impl TaskSubmitter {
         if !effects.is_empty() {
             // First, so that the worker soon has its next task. If an argument of that task waits for these results, another thread
             // stores them.
-            let next = next_work::run_before(NextWork::Store(self.clone(), results), || self.carry_out(effects));
-            let Some(NextWork::Store(_, kept)) = next else { return };
+            let next = next_work::run_before(UnstoredResults(self.clone(), results), || self.carry_out(effects));
+            let Some(UnstoredResults(_, kept)) = next else { return };
             results = kept;
         }
         self.store_results(results);
@@ -297,5 +316,13 @@ impl TaskSubmitter {
             // If the request cannot be sent, the loss of the worker is reported.
             let _ = self.peers.send(worker, &WorkerToWorker::StealTasks { lease, tasks: vec![task.head().id] });
         }
+    }
+}
+
+/// The message that cancels a task at its worker.
+pub(crate) fn cancel_of(task: &TaskHead) -> WorkerToWorker {
+    match task.kind() {
+        TaskKind::Function if task.is_forced() => WorkerToWorker::ForceCancel(task.id),
+        _ => WorkerToWorker::Cancel(task.id),
     }
 }

@@ -4,15 +4,13 @@ use std::{any::TypeId, marker::PhantomData};
 
 use actinic_actors::{
     data::codec::{self, Encoded},
+    entities::core::policy::CallPolicy,
     error::TaskError,
 };
 use bytes::Bytes;
 use serde::{de::DeserializeOwned, Serialize};
 
-use super::{
-    policy::CallPolicy,
-    wire::{from_stored, stored_record, to_stored, Answer, Input},
-};
+use super::stored::{from_stored, stored_record, to_stored, Answer, Input};
 use crate::{
     actor::method::{Method, MethodEntry},
     object_ref::codec_error,
@@ -23,13 +21,13 @@ use crate::{
 
 /// The part of a [`MethodEntry`] that only entities need.
 pub(crate) struct EntityMethod {
-    pub(super) is_event: bool,
+    pub(crate) is_event: bool,
     /// See [`Method::SOURCE`].
-    pub(super) source: (&'static str, u64),
-    pub(super) policy: fn() -> CallPolicy,
+    pub(crate) source: (&'static str, u64),
+    pub(crate) policy: fn() -> CallPolicy,
     /// Whether its only possible answer is `()`.
-    pub(super) returns_nothing: fn() -> bool,
-    pub(super) encode_result: fn(&AnyValue) -> Answer,
+    pub(crate) returns_nothing: fn() -> bool,
+    pub(crate) encode_result: fn(&AnyValue) -> Answer,
     params: &'static dyn ParamsCodec,
 }
 
@@ -54,11 +52,11 @@ impl EntityMethod {
 }
 
 impl MethodEntry {
-    pub(super) fn of_entity(&self) -> &EntityMethod {
+    pub(crate) fn of_entity(&self) -> &EntityMethod {
         self.entity.as_ref().expect("invariant: an entity gets only methods of its class")
     }
 
-    pub(super) fn codec(&self) -> &'static dyn ParamsCodec {
+    pub(crate) fn codec(&self) -> &'static dyn ParamsCodec {
         self.of_entity().params
     }
 }
@@ -72,7 +70,7 @@ fn view<T: 'static>(value: &AnyValue) -> &T {
 }
 
 /// Converts the parameters of one method. This runs user code.
-pub(super) trait ParamsCodec: Sync + std::panic::RefUnwindSafe {
+pub(crate) trait ParamsCodec: Sync + std::panic::RefUnwindSafe {
     /// For a request. The result is empty if there are no parameters.
     fn encode(&self, params: AnyValue) -> Result<Encoded, TaskError>;
     fn decode(&self, input: &Input) -> Result<AnyValue, TaskError>;
@@ -109,6 +107,6 @@ impl<P: Serialize + DeserializeOwned + Send + 'static> ParamsCodec for PhantomDa
     }
 }
 
-pub(super) fn load<P: DeserializeOwned + Send + 'static>(stored: &[u8]) -> Result<AnyValue, TaskError> {
+pub(crate) fn load<P: DeserializeOwned + Send + 'static>(stored: &[u8]) -> Result<AnyValue, TaskError> {
     Ok(Box::new(from_stored::<P>(stored)?))
 }

@@ -12,6 +12,8 @@
 //! - A hash covers all of its parts, or it is unknown.
 //! - A call is hashed at its submission, so the hash does not depend on when or where it runs.
 
+pub(super) mod pairing;
+
 use std::{
     hash::{Hash, Hasher},
     num::NonZeroU64,
@@ -20,9 +22,9 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::pairing::ValueOutline;
+use self::pairing::ValueOutline;
+use super::ports::HandleRef;
 use crate::{
-    core_worker::actor_client::RemoteActor,
     data::codec::{AnyRef, Encoded},
     protocol::{Fingerprint, WireRef},
     runtime::{
@@ -90,7 +92,7 @@ impl FingerprintHasher {
         } else if let Some(borrowed) = inner.downcast_ref::<BorrowedRef>() {
             hash_of_borrowed(borrowed.wire())
         } else {
-            hash_of(inner.downcast_ref::<RemoteActor>()?.wire().id)
+            hash_of(inner.downcast_ref::<HandleRef>()?.0.wire().id)
         };
         hash.hash(self);
         Some(())

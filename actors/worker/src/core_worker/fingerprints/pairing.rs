@@ -8,11 +8,11 @@ use crate::{protocol::Fingerprint, sorted::SortedMap};
 
 /// What is compared of the values of two runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ValueOutline {
+pub(crate) struct ValueOutline {
     /// The hash of the value without its references.
-    pub(super) hash: u64,
+    pub(crate) hash: u64,
     /// The references in their order. `None` for a handle, an object of this process, and one without a fingerprint.
-    pub(super) refs: Vec<Option<Fingerprint>>,
+    pub(crate) refs: Vec<Option<Fingerprint>>,
 }
 
 impl ValueOutline {
@@ -29,7 +29,7 @@ impl ValueOutline {
 }
 
 /// For each reference of `before`, the position of its replacement in `after`.
-pub(super) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<usize>> {
+pub(crate) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<usize>> {
     // Equal calls are told apart only by their places in an unchanged value.
     if before == after {
         return before.refs.iter().enumerate().map(|(position, fingerprint)| fingerprint.map(|_| position)).collect();

@@ -1,0 +1,165 @@
+//! Decides from the looks of the [idle monitor](super::idle_monitor) whether all tasks of a worker are blocked.
+
+use crate::{
+    protocol::{LeaseId, ProcessId, WorkerToNode},
+    runtime::{ engine::Engine},
+};
+
+/// Consecutive checks that must find all tasks blocked.
+const LOOKS: u32 = 2;
+/// The same if the oldest task waits for a large argument, about a quarter of a second. A transfer usually ends before.
+const LOOKS_FOR_ARGUMENT: u32 = 8;
+/// After so many, a worker that makes no progress is checked less often.
+const LOOKS_UNTIL_SLOW: u32 = 4;
+
+/// The findings of one check.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Look {
+    /// Whether a received task is unanswered, or an actor starts or ends.
+    pub(super) busy: bool,
+    /// The number of tasks and turns that have started so far.
+    pub(super) progress: u64,
+    /// Whether no thread runs a task, and none is queued.
+    pub(super) all_wait: bool,
+    /// The number of received tasks if all of them wait at an `await`, otherwise zero.
+    pub(super) at_await: u32,
+    /// Whether the oldest received task has not started, because an argument is not on this node yet.
+    pub(super) lacks_argument: bool,
+    /// Whether this worker has no tasks of its own that it could run meanwhile.
+    pub(super) can_take_more: bool,
+}
+
+/// What follows from a check.
+#[derive(Debug)]
+pub(super) struct Checked {
+    /// Whether the checks must go on.
+    pub(super) runs: bool,
+    /// Whether the next check can wait. Otherwise dozens of blocked workers would use a core for their checks.
+    pub(super) is_at_rest: bool,
+    /// Whether this is a worker for tasks that has had none since the last check.
+    pub(super) is_idle: bool,
+    /// A change that the node must know.
+    pub(super) for_node: Option<WorkerToNode>,
+    /// A change that the owner of the tasks must know: their lease, and the number of tasks that wait at an `await`.
+    pub(super) for_owner: Option<(ProcessId, LeaseId, u32)>,
+    /// The owner and the lease, once during each long loan.
+    pub(super) long_loan: Option<(ProcessId, LeaseId)>,
+}
+
+#[derive(Default)]
+pub(super) struct BlockedDetector {
+    serving: Option<LeaseId>,
+    /// The owner of the lease's tasks. `None` for an actor.
+    owner: Option<ProcessId>,
+    /// Whether the lease has a CPU or a part of one, and is for tasks.
+    has_cpu: bool,
+    /// The latest lease with resources that another job claims.
+    yielding: Option<LeaseId>,
+    /// The last probed lease, and the number of its probes without a task or a message of its owner between them.
+    probed: Option<(LeaseId, u32)>,
+    expired: Option<LeaseId>,
+    progress: u64,
+    looks: u32,
+    notified: Option<LeaseId>,
+    /// The number of waiting tasks that the owner knows.
+    reported: u32,
+}
+
+impl BlockedDetector {
+    /// A task of `owner` or an actor has arrived under this lease. Returns `false` if the lease has expired.
+    pub(super) fn serve(&mut self, lease: LeaseId, owner: Option<ProcessId>, has_cpu: bool) -> bool {
+        if self.expired == Some(lease) {
+            return false;
+        }
+        (self.serving, self.owner, self.has_cpu, self.probed) = (Some(lease), owner, has_cpu, None);
+        true
+    }
+
+    /// Returns the reply to a probe. `is_used` tells whether a task of the lease runs, or its owner has answered.
+    pub(super) fn on_probe(&mut self, lease: LeaseId, is_used: bool) -> Option<WorkerToNode> {
+        let probes = self.probed.filter(|(probed, _)| *probed == lease).map_or(0, |(_, probes)| probes) + 1;
+        self.probed = (!is_used).then_some((lease, probes));
+        match self.probed?.1 {
+            1 => None,
+            2 => Some(WorkerToNode::Quiet(lease)),
+            _ => {
+                (self.expired, self.yielding) = (Some(lease), Some(lease));
+                Some(WorkerToNode::Expired(lease))
+            }
+        }
+    }
+
+    pub(super) fn on_yield(&mut self, lease: LeaseId) {
+        self.yielding = Some(lease);
+    }
+
+    /// Whether the worker may run its own tasks under the latest lease.
+    pub(super) fn has_cpu(&self) -> bool {
+        self.has_cpu && self.yielding != self.serving
+    }
+
+    /// Whether the latest lease is for an actor.
+    pub(super) fn is_for_actor(&self) -> bool {
+        self.serving.is_some() && self.owner.is_none()
+    }
+
+    /// All tasks are blocked, and stay so until other workers have run their children. Returns a change that the node must know.
+    pub(super) fn on_blocked_for_children(&mut self, progress: u64) -> Option<WorkerToNode> {
+        let serving = self.serving?;
+        (self.progress, self.looks) = (progress, LOOKS);
+        (self.notified.replace(serving) != Some(serving)).then_some(WorkerToNode::Blocked(serving))
+    }
+
+    pub(super) fn check(&mut self, look: &Look) -> Checked {
+        let progressed = std::mem::replace(&mut self.progress, look.progress) != look.progress;
+        // The checks continue between consecutive tasks: starting them again for each task would wake a thread each time.
+        let runs = look.busy || progressed;
+        let mut checked = Checked {
+            runs,
+            is_at_rest: false,
+            is_idle: !runs && self.owner.is_some(),
+            for_node: None,
+            for_owner: None,
+            long_loan: None,
+        };
+        let Some(serving) = self.serving else { return checked };
+        // Tasks at an `await` may have run for a moment since the last check. Others may have ended, so that the next ones follow.
+        let is_blocked = look.busy && look.all_wait && (!progressed || look.at_await > 0);
+        self.looks = if is_blocked { self.looks.saturating_add(1) } else { 0 };
+        checked.is_at_rest = self.looks >= LOOKS_UNTIL_SLOW && !progressed;
+        if self.notified.is_some_and(|notified| notified != serving) {
+            // The lease has ended, and with it the loan of its CPUs.
+            self.notified = None;
+        }
+        let looks_min = if look.lacks_argument { LOOKS_FOR_ARGUMENT } else { LOOKS };
+        checked.for_node = match self.notified {
+            None if self.looks >= looks_min => Some(WorkerToNode::Blocked(serving)),
+            Some(_) if self.looks == 0 => Some(WorkerToNode::Unblocked(serving)),
+            _ => None,
+        };
+        if let Some(change) = &checked.for_node {
+            self.notified = matches!(change, WorkerToNode::Blocked(_)).then_some(serving);
+        }
+        checked.long_loan =
+            self.owner.zip(self.notified).filter(|_| self.has_cpu && self.looks == looks_min.max(LOOKS_UNTIL_SLOW));
+        let waiting = if look.can_take_more { look.at_await } else { 0 };
+        let reported = std::mem::replace(&mut self.reported, waiting);
+        // The owner sends more after each report. So the same number is reported again after some have run.
+        if waiting != reported || (waiting > 0 && progressed) {
+            checked.for_owner = self.owner.map(|owner| (owner, serving, waiting));
+        }
+        checked
+    }
+}
+
+/// Whether no thread runs a task, and none is queued.
+///
+/// A thread that a task has started lends a permit more while it waits. This makes up for its task, which runs and waits for the
+/// thread.
+pub(super) fn all_wait(engine: &Engine) -> bool {
+    let run_queue = &engine.run_queue;
+    let cpus = i64::try_from(engine.cpus_whole()).unwrap_or(i64::MAX);
+    run_queue.free_permits() >= cpus.saturating_add(engine.scheduler.running_elsewhere().max(0))
+        && !run_queue.has_tasks()
+        && !run_queue.has_turns()
+}

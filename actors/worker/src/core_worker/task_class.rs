@@ -1,0 +1,19 @@
+//! The scheduling class of a task: the options by which tasks can share a lease.
+
+use std::time::Duration;
+
+use crate::{
+    options::{RunSettings, TaskOptions, MAX_RETRIES_DEFAULT},
+    protocol::ClassSpec,
+};
+
+pub(super) fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
+    let default = TaskOptions::default();
+    let options = options.unwrap_or(&default);
+    let strategy = options.strategy.clone();
+    let mut labels = options.labels.clone();
+    // Tasks with different time limits can share their workers.
+    RunSettings::change(&mut labels, |settings| settings.time_limit = settings.time_limit.and(Some(Duration::ZERO)));
+    let retriable = options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT) > 0;
+    ClassSpec { demand: options.resources(), strategy, labels, near: None, retriable }
+}

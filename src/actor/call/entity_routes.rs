@@ -1,0 +1,52 @@
+//! The routes of a call to an entity, as the call uses them. The module `entity` implements them.
+
+use std::{any::Any, sync::Arc};
+
+use actinic_actors::{
+    error::TaskError,
+    protocol::RunTask,
+    runtime::{
+        actor::{cell::StateRef, ActorCell, AnyState, Ran},
+        engine::Engine,
+        task::{TaskEncoder, TaskHead},
+        WireForm,
+    },
+};
+use actinic_gcs::{ActorId, TaskId};
+use futures::future::BoxFuture;
+
+use super::cell::AnyCall;
+use crate::task::task_cell::{AnyValue, Given};
+
+/// The entity is activated in this process.
+pub(crate) trait AttemptRoute: Any + Send + Sync {
+    fn actor(&self) -> &Arc<ActorCell>;
+    fn is_durable(&self) -> bool;
+    fn on_error(&self, error: &TaskError);
+    /// Runs a synchronous method.
+    fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran;
+    fn start(&self, call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()>;
+    /// The `Reply` of the call was sent.
+    fn on_reply(&self, call: Arc<dyn AnyCall>, node: &Arc<Engine>, given: Given<AnyValue>);
+}
+
+/// The call goes to the host of the entity.
+pub(crate) trait HostRoute: Any + Send + Sync {
+    fn is_durable(&self) -> bool;
+    /// The host of the direct call, while that has no outcome.
+    fn direct_host(&self) -> Option<ActorId>;
+    /// Sends the calls at the front of the queue of `caller` that are ready, on a worker thread.
+    fn send_ready(&self, caller: TaskId);
+    /// Encodes a direct call.
+    fn export(&self, call: &dyn AnyCall, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>>;
+    fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>);
+    fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError);
+    fn on_withdrawn(&self);
+    /// Returns whether this has dealt with the cancel.
+    fn on_cancel(&self, head: &TaskHead) -> bool;
+}
+
+/// The call waits while the entity moves to this host.
+pub(crate) trait ParkedRoute: Send + Sync {
+    fn on_cancel(&self, call: &TaskHead);
+}

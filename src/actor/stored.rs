@@ -1,0 +1,66 @@
+//! The forms in which the arguments and results of an entity's methods are sent and stored. Their names never change.
+
+use actinic_actors::{
+    data::codec,
+    error::{TaskError, TaskErrorKind},
+};
+use bytes::Bytes;
+use serde::{de::DeserializeOwned, Deserialize, Serialize};
+
+use crate::object_ref::opaque::Opaque;
+
+/// The arguments of a call.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Input {
+    /// From a caller that waits. They can contain references and handles.
+    Live(Opaque),
+    /// From [`to_stored`].
+    Stored(Bytes),
+    /// As `Live`, from a caller with this earlier version of a class that has `upcast_event`.
+    Earlier(u32, Opaque),
+}
+
+impl Input {
+    /// Runs user code.
+    pub(crate) fn decode<T: DeserializeOwned + 'static>(&self) -> Result<T, TaskError> {
+        match self {
+            Self::Live(value) | Self::Earlier(_, value) => value.decode(),
+            Self::Stored(value) => from_stored(value),
+        }
+    }
+}
+
+/// The results of a call, or the error that its method has returned.
+pub(crate) type Answer = Result<Vec<Opaque>, TaskError>;
+
+fn not_stored<T>(error: impl std::fmt::Display) -> TaskError {
+    TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}"))
+}
+
+/// Encodes a user's value for a store, or refuses one that would not load.
+pub(crate) fn to_stored<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
+    codec::stored::write(value, into).map_err(not_stored::<T>)
+}
+
+/// As [`to_stored`], into a new buffer.
+#[cfg(any(test, feature = "topics", feature = "workflows"))]
+pub(crate) fn stored<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, TaskError> {
+    let mut bytes = Vec::new();
+    to_stored(value, &mut bytes)?;
+    Ok(bytes.into_boxed_slice().into())
+}
+
+pub(crate) fn to_stored_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
+    codec::stored::write_key(key, into).map_err(not_stored::<T>)
+}
+
+/// Encodes a record of the runtime, in which the values of users are encoded already. It is not read back.
+pub(crate) fn stored_record<T: Serialize>(record: &T) -> Result<Bytes, TaskError> {
+    Ok(rmp_serde::to_vec_named(record).map_err(not_stored::<T>)?.into_boxed_slice().into())
+}
+
+pub(crate) fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaskError> {
+    codec::stored::read(bytes).map_err(|error| {
+        TaskErrorKind::codec(std::any::type_name::<T>(), format!("the stored value does not fit: {error}"))
+    })
+}

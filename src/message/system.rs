@@ -1,0 +1,46 @@
+//! What a runtime keeps about its plain actors and recipients.
+
+use std::{any::Any, sync::Arc, time::Instant};
+
+use actinic_actors::runtime::engine::Engine;
+use actinic_gcs::ActorId;
+
+use super::{forwarder::Forwarders, lives::LocalActors, proxy::ValueHosts};
+use crate::runtime::services::{Messages, Services};
+
+#[derive(Default)]
+pub(crate) struct MessageSystem {
+    pub(super) value_hosts: ValueHosts,
+    pub(super) forwarders: Forwarders,
+    pub(super) local_actors: LocalActors,
+}
+
+impl MessageSystem {
+    #[inline]
+    pub(crate) fn of(node: &Arc<Engine>) -> &Self {
+        let own: &dyn Any = &**Services::of(node).messages.get_or_init(|| Box::<Self>::default());
+        own.downcast_ref().expect("invariant: only this function sets that service")
+    }
+}
+
+impl Messages for MessageSystem {
+    fn begin_drain(&self) {
+        self.local_actors.begin_drain();
+    }
+
+    fn wait_for_recipients(&self, until: Option<Instant>) -> bool {
+        self.forwarders.wait_for_all(until)
+    }
+
+    fn flush(&self, actor: Option<ActorId>, guard: Arc<dyn Send + Sync>) {
+        self.forwarders.flush(actor, guard);
+    }
+
+    fn settle(&self, node: &Engine, until: Option<Instant>) {
+        self.local_actors.settle(node, &self.forwarders, until);
+    }
+
+    fn close(&self, proxy: ActorId) -> bool {
+        self.local_actors.close(proxy)
+    }
+}
