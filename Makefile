@@ -4,6 +4,11 @@
 CARGO ?= cargo
 ONLY ?=
 export PATH := $(PATH):$(shell scripts/tools.sh)
+CACHED_LIBCLANG := $(shell scripts/setup.sh cached-libclang)
+ifneq ($(CACHED_LIBCLANG),)
+export LIBCLANG_PATH := $(CACHED_LIBCLANG)
+export BINDGEN_EXTRA_CLANG_ARGS := -I$(shell cc -print-file-name=include)
+endif
 
 .PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 

@@ -11,33 +11,21 @@ set -euo pipefail
 shopt -s inherit_errexit nullglob
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/suite.sh
-use_folder_of_checks
 
-work=$target/compatible
+work=$target/checks/compatible
 tool=(--quiet --locked --manifest-path tests/api/Cargo.toml --target-dir "$work")
 is_described=
 
 # Writes rustdoc's JSON of each library, and the arguments that give a program its crates.
 describe() {
-    [[ -z $is_described ]] || return 0
-    mkdir -p "$work"
-    # The JSON is unstable. Only rustdoc gets the variable, since build scripts would run again with it.
-    cat >"$work/rustdoc" <<'END'
-#!/bin/sh
-if [ "$CARGO_CRATE_NAME" = released_program ]; then printf '%s\n' "$@" >"$0.arguments"; fi
-if grep -qs '^publish = false' "$CARGO_MANIFEST_DIR/Cargo.toml"; then exit; fi
-RUSTC_BOOTSTRAP=1 exec rustdoc -Z unstable-options --output-format json --cap-lints allow --cfg api_listing "$@"
-END
-    chmod +x "$work/rustdoc"
-    rm -rf "$target/doc"
-    RUSTDOC=$work/rustdoc "$cargo" doc "${suite[@]}" "${libraries[@]}"
+    [[ -n $is_described ]] || API_LISTING=yes describe_into "$work/doc"
     is_described=yes
 }
 
 examples() {
     local archive release source crates files=()
     describe
-    mapfile -t crates < <(grep -x -A 1 --no-group-separator -e --extern -e -L "$work/rustdoc.arguments")
+    mapfile -t crates < <(grep -x -A 1 --no-group-separator -e --extern -e -L "$work/doc/actinic_releases.arguments")
     for archive in tests/releases/*/examples.tar.gz; do
         release=$work/$(basename "$(dirname "$archive")")
         rm -rf "$release"
@@ -61,7 +49,7 @@ examples() {
 
 list() {
     describe
-    "$cargo" run "${tool[@]}" -- list "$target"/doc/*.json
+    "$cargo" run "${tool[@]}" -- list "$work"/doc/*.json
 }
 
 api() {

@@ -4,14 +4,19 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/suite.sh
-use_folder_of_checks
+work=$target/checks
+mkdir -p "$work"
 
-# Runs Cargo, and fails for an error, or for a warning in a file that is not exempt.
+# Runs a command, and fails for an error, or for a warning in a file that is not exempt.
 without_warnings() {
-    local log=$target/gate.log
-    "$cargo" "$@" --color never --message-format short 2>&1 | tee "$log"
+    local log=$work/gate.log
+    CARGO_TERM_COLOR=never "$@" 2>&1 | tee "$log"
     awk -F : 'NR == FNR { exempt[$0]; next }
-        /^[^ ]+:[0-9]+:[0-9]+: warning/ && !($1 in exempt) { print "refused: " $0; failed = 1 }
+        /^[a-z]/ { warning = /^warning/ ? $0 : "" }
+        warning && sub(/^ *--> /, "") || /^[^ ]+:[0-9]+:[0-9]+: warning/ {
+            if (!($1 in exempt)) { print "refused: " $0, warning; failed = 1 }
+            warning = ""
+        }
         END { exit failed }' scripts/exempt.txt "$log"
 }
 
@@ -22,7 +27,7 @@ format() {
 
 python() {
     local versions=(ruff==0.14.0 mypy==1.18.2) tools files sources
-    tools=$target/python-$(cksum <<<"${versions[*]}" | cut -d ' ' -f 1)
+    tools=$work/python-$(cksum <<<"${versions[*]}" | cut -d ' ' -f 1)
     if [[ ! -x $tools/bin/mypy ]]; then
         python3 -m venv "$tools"
         "$tools/bin/pip" install --quiet "${versions[@]}"
@@ -33,14 +38,19 @@ python() {
     "$tools/bin/mypy" --strict --follow-imports silent --cache-dir "$tools/cache" "${sources[@]}"
 }
 
+# The suite is compiled by clippy; see scripts/rustc.sh.
 clippy() {
-    without_warnings clippy "${suite[@]}" --all-targets
-    without_warnings clippy --locked --manifest-path tests/api/Cargo.toml --target-dir "$target/compatible" --all-targets
+    clippy-driver --version
+    without_warnings build
+    without_warnings "$cargo" build --locked --manifest-path tests/api/Cargo.toml --target-dir "$work/compatible" --all-targets
 }
 
-docs() { without_warnings doc "${suite[@]}" "${libraries[@]}"; }
+docs() { without_warnings describe_into "$work/docs"; }
 
-no_default_features() { without_warnings check --profile suite -p actinic --lib --no-default-features; }
+# In a folder of its own, so that it can run beside the tests.
+no_default_features() {
+    RUSTC_WORKSPACE_WRAPPER='' without_warnings "$cargo" check --target-dir "$work" --profile suite -p actinic --lib --no-default-features
+}
 
 (($#)) || set -- format python clippy docs no_default_features
 for check; do

@@ -4,17 +4,23 @@
 cargo=${CARGO:-cargo}
 target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
 suite=(--profile suite --workspace --all-features)
-# With an example among its targets, Cargo chooses the same features of dependencies as for the tests.
-libraries=(--no-deps --lib --example released_program)
+export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc.sh
+# Huge pages for the allocator of rustc.
+export MALLOC_CONF=${MALLOC_CONF:-thp:always}
+
+if libclang=$(scripts/setup.sh cached-libclang); then
+    export LIBCLANG_PATH=$libclang BINDGEN_EXTRA_CLANG_ARGS=-I$(cc -print-file-name=include)
+fi
 
 if [[ -z ${ROCKSDB_LIB_DIR:-} ]] && rocksdb=$(scripts/rocksdb.sh "$target/rocksdb"); then
     export ROCKSDB_LIB_DIR=$rocksdb
     if [[ -e $rocksdb/librocksdb.a ]]; then export ROCKSDB_STATIC=1; fi
 fi
 
-# Lints and rustdoc have a folder of their own, so they can run beside the build and the tests.
-use_folder_of_checks() {
-    target=$target/checks
-    export CARGO_TARGET_DIR=$target
-    mkdir -p "$target"
+build() { "$cargo" build "${suite[@]}" --bins --examples --tests "$@"; }
+
+# Writes rustdoc's JSON of each library, and its arguments, into the folder $1.
+describe_into() {
+    rm -rf "$1" && mkdir -p "$1"
+    DESCRIPTIONS=$1 RUSTDOC=$PWD/scripts/rustdoc-json.sh "$cargo" test "${suite[@]}" --doc
 }

@@ -84,7 +84,12 @@ if (($#)); then
     exit
 fi
 
-# The checks use the cores while the build has one crate left, and while tests wait.
+# The times of its steps are in cargo-timings/ of the target folder.
+build --timings
+echo "the build has ended, after $SECONDS s; processor time, as user and in the kernel:"
+times
+
+# The checks use the cores while tests wait.
 checks() {
     [[ ${GATE:-} != yes ]] || nice -n 19 scripts/gate.sh || return
     nice -n 19 scripts/compatible.sh examples api
@@ -98,8 +103,6 @@ show_checks() {
     return "$status"
 }
 
-# The times of its steps are in cargo-timings/ of the target folder.
-"$cargo" build "${suite[@]}" --bins --examples --tests --timings
 tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
 tests "doctests" bounded 900 env RUSTDOC="$PWD/scripts/rustdoc-2024.sh" "$cargo" test "${suite[@]}" --doc --no-fail-fast
 
@@ -154,7 +157,7 @@ fi
 
 step "task graphs with checked results" bounded 300 "$target/suite/actinic-bench-graphs" --lengths 1000
 step "actor programs and maps with checked results" bounded 300 "$target/suite/actinic-bench-programs" --quick
-with_libraries() { "$cargo" build "${suite[@]}" --bins --examples --tests --message-format json | "$@"; }
+with_libraries() { build --message-format json | "$@"; }
 step "the code that each method compiles" with_libraries benches/compile_cost.py lines
 step "programs that must not compile" with_libraries tests/compile_fail/check.py
 step "tests of the page of benchmarks" python3 benches/test_page.py

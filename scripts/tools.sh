@@ -7,7 +7,7 @@ set -uo pipefail
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/actinic-tools
 # PostgreSQL refuses to run as root, and no other user can enter root's home.
 [[ $(id -u) != 0 || -n ${XDG_CACHE_HOME:-} ]] || tools=/var/cache/actinic-tools
-folders=$(printf '%s:' "$tools"/{bin,{helm,initdb,minio,redis-server,strace,valgrind,wrk,python}/bin,node_modules/.bin})/usr/sbin
+folders=$(printf '%s:' "$tools"/{bin,{helm,initdb,libclang,minio,redis-server,strace,valgrind,wrk,python}/bin,node_modules/.bin})/usr/sbin
 echo "$folders"
 (($#)) || exit 0
 PATH=$PATH:$folders:$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -n 1)
@@ -51,7 +51,7 @@ fetch() {
     helm) from_conda "$1" kubernetes-helm ;;
     initdb) from_conda "$1" postgresql=15 ;;
     minio) from_conda "$1" minio-server ;;
-    redis-server | strace | valgrind | wrk) from_conda "$1" "$1" ;;
+    libclang | redis-server | strace | valgrind | wrk) from_conda "$1" "$1" ;;
     pgbouncer) from_debian "$1" pgbouncer ;;
     promtool) from_debian "$1" prometheus ;;
     kubernetes-validate) python3 -m venv python && python/bin/pip install "$1" ;;
@@ -62,7 +62,7 @@ fetch() {
 
 exec 8>&2
 provide() {
-    command -v "$1" >/dev/null && return
+    if command -v "$1" >/dev/null || [[ -e $1/lib/$1.so ]]; then return; fi
     echo "installing $1 into $tools" >&8
     fetch "$1" >"$1.log" 2>&1 || echo "$1 could not be installed: see $tools/$1.log" >&8
 }

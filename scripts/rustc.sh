@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Compiles a crate of this workspace for the suite. Cargo passes the path of rustc, and its arguments.
+set -eu
+
+# A profile cannot tell a crate from its unit tests. Optimising these pays only if they run long simulations.
+if [[ " $* " == *" --test "* ]]; then
+    case $CARGO_CRATE_NAME in
+    actinic_actors_engine | actinic_actors_entities | actinic_actors_wire | actinic_actors_worker)
+        set -- "$@" -C opt-level=0 -C debug-assertions=off
+        ;;
+    actinic_serve) set -- "$@" -C opt-level=1 -C codegen-units=1 ;;
+    esac
+fi
+
+# Clippy is a compiler, too. So the lints need no second pass over the dependencies, and Cargo keeps their warnings for the gate.
+if clippy-driver --version >/dev/null 2>&1; then exec clippy-driver "$@"; fi
+exec "$@"
