@@ -7,6 +7,8 @@
 //! `ACTINIC_SIM_SEEDS=n` runs n seeds. `ACTINIC_SIM_SEED=x` runs one seed and prints its trace.
 
 mod sim {
+    #[path = "../../../tests/support/agenda.rs"]
+    pub(crate) mod agenda;
     pub(crate) mod checks;
     pub(crate) mod client;
     pub(crate) mod connect;
@@ -18,6 +20,7 @@ mod sim {
     pub(crate) mod members;
     pub(crate) mod network;
     pub(crate) mod plan;
+    #[path = "../../../tests/support/rng.rs"]
     pub(crate) mod rng;
     pub(crate) mod run;
     pub(crate) mod store;

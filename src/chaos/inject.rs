@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
 use super::{Chaos, Fault, Injection};
-use crate::{ error::Result};
+use crate::error::Result;
 
 /// The environment variable of workers with the plan of their job.
 pub(crate) const VARIABLE: &str = "ACTINIC_CHAOS";

@@ -93,7 +93,7 @@ fn the_control_store_has_one_replica_below_three_nodes() {
 #[test]
 fn a_node_paused_for_too_long_ends_itself_and_its_workers() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
-    let mut cluster = Cluster::with_resources(&[one, &[("CPU", 1.0), ("tpu", 1.0)]]).unwrap();
+    let mut cluster = crate::processes::with_short_leases(&[one, &[("CPU", 1.0), ("tpu", 1.0)]]);
     let rt = connect(cluster.address());
     let folder = tempfile::tempdir().unwrap();
     let held = holds.options().resource("tpu", 1.0).remote(folder.path().to_owned());

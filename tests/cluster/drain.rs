@@ -12,7 +12,7 @@ use actinic::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    objects::nothing_is_left,
+    nodes::nothing_is_left,
     processes::{connect, here, holds, let_go, parent_of, wait_until, PATIENCE},
 };
 
@@ -390,7 +390,7 @@ impl Flusher {
 
     #[hook]
     fn stopping(&mut self) {
-        crate::lineage::note(&self.0, "flush");
+        crate::nodes::note(&self.0, "flush");
     }
 
     fn ping(&self) {}
@@ -405,5 +405,5 @@ fn a_move_does_not_run_the_hook_stopping() {
     cluster.add_node(&[("CPU", 2.0), ("x", 8.0)]).unwrap();
     cluster.nodes()[2].drain(PATIENCE).unwrap();
     rt.get(flusher.stop()).unwrap();
-    assert_eq!(crate::lineage::runs(folder.path(), "flush"), 1);
+    assert_eq!(crate::nodes::runs(folder.path(), "flush"), 1);
 }

@@ -117,7 +117,7 @@ fn as_node(cluster: &mut Cluster, id: u128) -> TcpStream {
         object_store_bytes: 0,
         shared_memory: None,
     };
-    let request = NodeSessionRequest { from: spec, to: crate::lasting::id_of(cluster, 0), number: 0 };
+    let request = NodeSessionRequest { from: spec, to: crate::nodes::id_of(cluster, 0), number: 0 };
     connect_as(&address, &membership(cluster, None), Purpose::Node(Box::new(request))).unwrap()
 }
 

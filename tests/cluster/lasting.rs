@@ -5,15 +5,13 @@ use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, time::Duration};
 
 use actinic::{cluster::Cluster, options::Lifetime, prelude::*};
 use actinic_actors::{core_worker::node_of, protocol::run_dir::find};
-use actinic_gcs::NodeId;
+
 use serde::{Deserialize, Serialize};
 
-use crate::processes::{connect, has_ended, here, holds, let_go, parent_of, wait_until};
-
-/// The id of a node of the cluster.
-pub(crate) fn id_of(cluster: &mut Cluster, node: usize) -> NodeId {
-    NodeId(u128::from_str_radix(&cluster.nodes()[node].card.node, 16).unwrap())
-}
+use crate::{
+    nodes::id_of,
+    processes::{connect, has_ended, here, holds, let_go, parent_of, wait_until},
+};
 
 /// The time after which an idle worker ends.
 const IDLE: Duration = Duration::from_millis(300);

@@ -61,7 +61,7 @@ fn a_cluster_is_encrypted_if_its_head_is() {
 #[test]
 fn a_head_beyond_loopback_is_always_encrypted() {
     let Some(at) = beyond_loopback() else {
-        return println!("skipped: this machine has no address beyond loopback");
+        return crate::skips::skip("this machine has no address beyond loopback");
     };
     let head = spawn_node(settings(&at.to_string(), None, Some("open sesame")), None).unwrap();
     assert!(head.card.token.starts_with("open sesame.sha256-"), "{}", head.card.token);

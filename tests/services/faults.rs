@@ -291,7 +291,7 @@ fn check(folder: &Path) -> usize {
 
 #[test]
 fn no_entity_runs_twice_while_nodes_are_paused_and_killed() {
-    let (mut cluster, folder) = (Cluster::local(3).unwrap(), tempfile::tempdir().unwrap());
+    let (mut cluster, folder) = (crate::processes::with_short_leases(&[&[], &[], &[]]), tempfile::tempdir().unwrap());
     let (rt, folder) = (on_cluster(&cluster), folder.path());
     for node in rt.list_nodes().unwrap() {
         let there = SchedulingStrategy::NodeAffinity { node: node.spec.id, soft: false };
@@ -312,7 +312,7 @@ fn no_entity_runs_twice_while_nodes_are_paused_and_killed() {
 
 #[test]
 fn a_resumed_host_runs_no_hook_of_a_replaced_entity() {
-    let (cluster, folder) = (Cluster::local(3).unwrap(), tempfile::tempdir().unwrap());
+    let (cluster, folder) = (crate::processes::with_short_leases(&[&[], &[], &[]]), tempfile::tempdir().unwrap());
     let (rt, folder, node) = (on_cluster(&cluster), folder.path(), cluster.pids()[1]);
     examines
         .options()

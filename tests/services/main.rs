@@ -34,6 +34,8 @@ mod life_races;
 mod lives;
 mod message_order;
 mod model;
+#[path = "../support/modes.rs"]
+mod modes;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unused_imports)]
 #[path = "../cluster/hosts/network.rs"]
@@ -63,10 +65,13 @@ mod web;
 #[cfg(feature = "workflows")]
 mod workflows;
 
+use modes::{both, Modes};
 use processes::wait_until;
 
+const MODES: Modes = Modes { embedded: |rt| rt.num_cpus(2).storage("control-store"), nodes: &[&[], &[]] };
+
 fn embedded() -> Runtime {
-    Runtime::builder().num_cpus(2).storage("control-store").init().unwrap()
+    (MODES.embedded)(Runtime::builder()).init().unwrap()
 }
 
 fn folder_url(folder: &Path) -> String {
@@ -80,29 +85,6 @@ fn in_folder(folder: &Path) -> Runtime {
 fn on_cluster(cluster: &Cluster) -> Runtime {
     Runtime::builder().address(cluster.address()).init().unwrap()
 }
-
-/// Makes two tests of a function: one in an embedded runtime, and one on a cluster of two nodes.
-macro_rules! both {
-    ($(fn $name:ident($rt:ident: Runtime) $body:block)+) => {
-        $(mod $name {
-            use super::*;
-
-            #[test]
-            fn embedded() {
-                $name($crate::embedded());
-            }
-
-            #[test]
-            fn on_a_cluster() {
-                let cluster = actinic::cluster::Cluster::local(2).unwrap();
-                $name($crate::on_cluster(&cluster));
-            }
-        }
-
-        fn $name($rt: Runtime) $body)+
-    };
-}
-use both;
 
 /// Collects notes from actors in any process.
 #[remote]

@@ -15,6 +15,8 @@ mod jobs;
 #[allow(dead_code)]
 #[path = "../cluster/cli/machine.rs"]
 mod machine;
+#[path = "../support/modes.rs"]
+mod modes;
 #[path = "../support/processes.rs"]
 mod processes;
 mod program;

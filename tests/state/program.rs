@@ -3,7 +3,6 @@
 use std::{path::Path, process::Command};
 
 use actinic::{
-    cluster::Cluster,
     metrics::{Counter, Gauge, Histogram},
     prelude::*,
     state::{Listed, State, StateQuery},
@@ -122,9 +121,7 @@ pub(crate) fn rows<R: Listed>(state: &State, filters: &str) -> Vec<R> {
 }
 
 pub(crate) fn on_both(builder: RuntimeBuilder, program: impl Fn(&Runtime)) {
-    program(&builder.clone().num_cpus(2).init().unwrap());
-    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
-    program(&builder.address(cluster.address()).log_to_driver(false).init().unwrap());
+    crate::modes::Modes::TWO_CPUS.each(builder.log_to_driver(false), &|rt| program(&rt));
 }
 
 /// Whether a program is installed. If not, the test is reported as skipped.

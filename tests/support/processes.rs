@@ -13,7 +13,7 @@ use std::{
 };
 
 use actinic::{
-    cluster::{NodeSettings, WorkerLimits},
+    cluster::{Cluster, NodeSettings, WorkerLimits},
     prelude::*,
 };
 
@@ -114,4 +114,9 @@ pub(crate) fn node_settings(join: Option<&str>, token: Option<&str>) -> NodeSett
         attached: true,
         apart: false,
     }
+}
+
+/// A cluster for a test that waits until a silent node is declared dead.
+pub(crate) fn with_short_leases(nodes: &[&[(&str, f64)]]) -> Cluster {
+    Cluster::builder().lease(Duration::from_secs(6)).start(nodes).unwrap()
 }

@@ -1,4 +1,5 @@
 //! Reports tests that this machine cannot run.
+#![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::{fs, io::Write};
 
@@ -12,4 +13,9 @@ pub(crate) fn passed_over(test: &str, why: &str) {
     let Ok(file) = std::env::var(PASSED_OVER) else { return };
     let file = fs::OpenOptions::new().create(true).append(true).open(file);
     file.and_then(|mut file| file.write_all(line.as_bytes())).unwrap();
+}
+
+/// As [`passed_over`], for the test of this thread.
+pub(crate) fn skip(why: &str) {
+    passed_over(std::thread::current().name().unwrap_or("a test"), why);
 }

@@ -51,6 +51,8 @@ use crate::{
     tables::{Read, Write},
     Millis,
 };
+#[cfg(any(test, feature = "suite"))]
+pub(crate) use ready::{pack_addresses, unpack_addresses};
 
 /// A `Ready` of Raft that the disk works on.
 struct Pending {

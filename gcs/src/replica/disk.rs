@@ -20,6 +20,8 @@ mod rows;
 
 use raft::eraftpb::{Entry, HardState};
 
+#[cfg(any(test, feature = "suite"))]
+pub(crate) use self::rows::PositionRow;
 pub(crate) use self::rows::Truncated;
 use self::rows::{
     begin, damaged, encode, hard_state_row, position_row, recover, remove_dropped, HARD_STATE, PAGE, POSITION,

@@ -1,7 +1,5 @@
 //! Events of the simulation, and their queue. Events with the same time happen in the order in which they were added.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
-
 use actinic_gcs::{
     replica::{DiskDone, PeerMessage, ReplicaId},
     shard::{Change, Filter, Request, RequestError, RequestId, SubscriptionId},
@@ -101,57 +99,4 @@ impl Event {
     }
 }
 
-/// An event with its time and its position among events of that time.
-pub(crate) struct Planned {
-    pub(crate) at: u64,
-    number: u64,
-    /// Boxed, because the heap moves its items.
-    pub(crate) event: Box<Event>,
-}
-
-impl PartialEq for Planned {
-    fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
-}
-
-impl Eq for Planned {}
-
-impl PartialOrd for Planned {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Planned {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
-    }
-}
-
-/// All future events.
-#[derive(Default)]
-pub(crate) struct Queue {
-    planned: BinaryHeap<Reverse<Planned>>,
-    number: u64,
-}
-
-impl Queue {
-    pub(crate) fn push(&mut self, at: u64, event: Event) {
-        self.number += 1;
-        self.planned.push(Reverse(Planned { at, number: self.number, event: Box::new(event) }));
-    }
-
-    /// Removes the next event, if it is not after `end`.
-    pub(crate) fn pop(&mut self, end: u64) -> Option<Planned> {
-        if self.planned.peek()?.0.at > end {
-            return None;
-        }
-        self.planned.pop().map(|Reverse(planned)| planned)
-    }
-
-    /// Delays an event, and places it before the later ones of its new time.
-    pub(crate) fn put_off(&mut self, until: u64, planned: Planned) {
-        self.planned.push(Reverse(Planned { at: until, ..planned }));
-    }
-}
+pub(crate) type Queue = super::agenda::Agenda<Event>;

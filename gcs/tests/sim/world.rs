@@ -90,7 +90,7 @@ impl World {
                 self.queue.put_off(until, planned);
             } else {
                 self.note(&planned.event);
-                self.happen(*planned.event);
+                self.happen(planned.event);
             }
         }
     }

@@ -20,27 +20,11 @@ use actinic_data::{
     asc, col, desc, lit, sql, Aggregate, Dataset, Error, JoinKind, RecordBatch,
 };
 
-/// Makes two tests of a function: one in an embedded runtime, and one on a cluster of two nodes.
-macro_rules! both {
-    ($(fn $name:ident($rt:ident: Runtime) $body:block)+) => {
-        $(mod $name {
-            use super::*;
+const MODES: modes::Modes = modes::Modes::TWO_CPUS;
 
-            #[test]
-            fn embedded() {
-                $name(Runtime::builder().num_cpus(2).init().unwrap());
-            }
-
-            #[test]
-            fn on_a_cluster() {
-                let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
-                $name(Runtime::builder().address(cluster.address()).init().unwrap());
-            }
-        }
-
-        fn $name($rt: Runtime) $body)+
-    };
-}
+#[macro_use]
+#[path = "../../../tests/support/modes.rs"]
+mod modes;
 
 #[path = "data/files.rs"]
 mod files;

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{disk::SmallDisk, network::passed_over, start_node_in, Hosts, Network};
 use crate::{
-    objects::nothing_is_left,
+    nodes::nothing_is_left,
     processes::{connect, has_ended, wait_until, PATIENCE},
 };
 

@@ -10,6 +10,8 @@
 //!
 //! The same seed gives the same events. Only the processor time of the cores depends on this machine.
 
+#[path = "../../support/agenda.rs"]
+mod agenda;
 mod autoscaling;
 mod figures;
 mod maintenance;

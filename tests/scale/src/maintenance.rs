@@ -10,7 +10,7 @@
 mod machine;
 mod operator;
 #[allow(dead_code, reason = "shared with the simulation of the control store")]
-#[path = "../../../gcs/tests/sim/rng.rs"]
+#[path = "../../support/rng.rs"]
 mod rng;
 #[allow(dead_code, reason = "shared with the simulation of the control store")]
 #[path = "../../../gcs/tests/sim/store.rs"]

@@ -2,13 +2,13 @@
 
 use crate::{
     protocol::{LeaseId, ProcessId, WorkerToNode},
-    runtime::{ engine::Engine},
+    runtime::engine::Engine,
 };
 
 /// Consecutive checks that must find all tasks blocked.
 const LOOKS: u32 = 2;
 /// The same if the oldest task waits for a large argument, about a quarter of a second. A transfer usually ends before.
-const LOOKS_FOR_ARGUMENT: u32 = 8;
+pub(super) const LOOKS_FOR_ARGUMENT: u32 = 8;
 /// After so many, a worker that makes no progress is checked less often.
 const LOOKS_UNTIL_SLOW: u32 = 4;
 

@@ -24,7 +24,6 @@ use std::{
 };
 
 use super::{
-    
     actor_client::ActorClient,
     actors::Departure,
     node_link::NodeLink,

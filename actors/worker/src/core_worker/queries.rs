@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     net::session::DELAY_MS_MAX,
-    protocol::{ ProcessId, Query, QueryResult, WorkerToWorker},
-    runtime::{ blocking, slot::Latch},
+    protocol::{ProcessId, Query, QueryResult, WorkerToWorker},
+    runtime::{blocking, slot::Latch},
     sorted::SortedMap,
 };
 

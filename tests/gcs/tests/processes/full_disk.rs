@@ -3,6 +3,9 @@
 //!
 //! The disk is a small tmpfs in a mount namespace of the replica's process, and is removed with that process.
 
+#[path = "../../../support/skips.rs"]
+mod skips;
+
 use std::{
     fs::File,
     io::Write,
@@ -54,7 +57,7 @@ fn a_replica_with_a_full_disk_stops_and_recovers() {
     let device = cluster.root().join("device");
     std::fs::create_dir(&device).unwrap();
     if !can_mount(&device) {
-        eprintln!("skipped a_replica_with_a_full_disk_stops_and_recovers: no tmpfs can be mounted here");
+        skips::skip("no tmpfs can be mounted here");
         return;
     }
     *cluster.spec_mut(0) = Spec { folder: device.join("replica"), small: true, ..cluster.spec(0).clone() };

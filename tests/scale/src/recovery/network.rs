@@ -12,6 +12,7 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use super::{Event, World};
+use crate::agenda::Agenda;
 
 #[derive(Debug)]
 pub(super) enum Message {
@@ -65,8 +66,7 @@ pub(super) enum Message {
 const NO_SESSION: u64 = u64::MAX;
 
 pub(super) struct Network {
-    queue: SortedMap<(u64, u64), Event>,
-    next: u64,
+    queue: Agenda<Event>,
     delay_ms_max: u64,
     /// The arrival of the last message on each channel.
     arrivals: SortedMap<(ProcessId, ProcessId), u64>,
@@ -85,16 +85,15 @@ fn pair(one: NodeId, other: NodeId) -> (NodeId, NodeId) {
 impl Network {
     pub(super) fn new(delay_ms_max: u64) -> Self {
         let (queue, arrivals, sessions, closed, cut_until, paused) = Default::default();
-        Self { queue, next: 0, delay_ms_max, arrivals, sessions, closed, cut_until, paused }
+        Self { queue, delay_ms_max, arrivals, sessions, closed, cut_until, paused }
     }
 
     pub(super) fn at(&mut self, at: u64, event: Event) {
-        self.next += 1;
-        self.queue.insert((at, self.next), event);
+        self.queue.push(at, event);
     }
 
     pub(super) fn pop(&mut self) -> Option<(u64, Event)> {
-        self.queue.pop_first().map(|((at, _), event)| (at, event))
+        self.queue.next()
     }
 
     fn session(&self, one: NodeId, other: NodeId) -> u64 {

@@ -3,8 +3,6 @@
 //! The event queue, and the channels for messages. Events with the same time happen in the order in which they were
 //! added. Messages on one channel arrive in the order in which they were sent.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
-
 use actinic_actors::{
     node::{
         global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent,
@@ -15,7 +13,7 @@ use actinic_gcs::{ObjectId, TaskId, WorkerId};
 use rustc_hash::FxHashMap;
 
 use super::{actors::ActorManagerMessage, connections::PeerConnectionId, objects::ObjectManagerMessage, refs::SimRef};
-use crate::{plan::SimTask, rng::Rng};
+use crate::{agenda::Agenda, plan::SimTask, rng::Rng};
 
 /// Messages between two processes about tasks and references.
 #[derive(Clone, Debug)]
@@ -178,10 +176,7 @@ pub(crate) enum Event {
 /// The future events.
 #[derive(Default)]
 pub(crate) struct Queue {
-    heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
-    slots: Vec<Option<Event>>,
-    free: Vec<u32>,
-    added: u64,
+    agenda: Agenda<Event>,
     channels: FxHashMap<u64, u64>,
 }
 
@@ -222,13 +217,7 @@ impl Channel {
 impl Queue {
     /// Adds an event with its time.
     pub(crate) fn at(&mut self, at: u64, event: Event) {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            (self.slots.len() - 1) as u32
-        });
-        self.slots[slot as usize] = Some(event);
-        self.added += 1;
-        self.heap.push(Reverse((at, self.added, slot)));
+        self.agenda.push(at, event);
     }
 
     /// Sends a message at `from`. It takes `takes_ns`, and up to `jitter` times this in addition.
@@ -249,13 +238,11 @@ impl Queue {
 
     /// The next event and its time.
     pub(crate) fn next(&mut self) -> Option<(u64, Event)> {
-        let Reverse((at, _, slot)) = self.heap.pop()?;
-        self.free.push(slot);
-        self.slots[slot as usize].take().map(|event| (at, event))
+        self.agenda.next()
     }
 
     /// The time of the next event.
     pub(crate) fn next_at(&self) -> Option<u64> {
-        self.heap.peek().map(|Reverse((at, ..))| *at)
+        self.agenda.next_at()
     }
 }

@@ -1,5 +1,8 @@
 //! Tests with killed owners, full disks and damaged files.
 
+#[path = "../../../../../tests/support/skips.rs"]
+mod skips;
+
 use std::{
     fs,
     io::{BufRead, BufReader},
@@ -145,7 +148,7 @@ impl Drop for TinyDisk {
 #[test]
 fn a_full_disk_is_a_clear_error_and_the_objects_stay_in_memory() {
     let Some(disk) = TinyDisk::mount() else {
-        println!("skipped: this process may not mount a file system");
+        skips::skip("this process may not mount a file system");
         return;
     };
     let fixture = Fixture::with(4 * MIB, |config| {

@@ -3,7 +3,10 @@
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::*;
-use crate::core_worker::blocked_detector::{BlockedDetector, Checked};
+use crate::{
+    core_worker::blocked_detector::{BlockedDetector, Checked, Look, LOOKS_FOR_ARGUMENT},
+    protocol::ProcessId,
+};
 
 const OWNER: ProcessId = ProcessId { node: NodeId(1), worker: WorkerId(1) };
 const LEASE: LeaseId = LeaseId { node: NodeId(1), number: 5 };

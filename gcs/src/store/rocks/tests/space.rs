@@ -1,5 +1,8 @@
 //! Tests of space on the device and in memory.
 
+#[path = "../../../../../tests/support/skips.rs"]
+mod skips;
+
 use std::process::Command;
 
 use super::*;
@@ -108,7 +111,7 @@ impl Drop for Device {
 #[test]
 fn a_full_disk_refuses_writes_and_loses_none_that_was_synced() {
     let Some(device) = Device::mount(64 << 20) else {
-        eprintln!("skipped a_full_disk_refuses_writes_and_loses_none_that_was_synced: no tmpfs can be mounted here");
+        skips::skip("no tmpfs can be mounted here");
         return;
     };
     let options = RocksOptions { write_buffer_bytes_max: 2 << 20, wal_bytes_max: 2 << 20, ..RocksOptions::default() };

@@ -1,5 +1,8 @@
 //! Tests of encryption: which connections are accepted, and the errors of the others.
 
+#[path = "../../../../../../tests/support/skips.rs"]
+mod skips;
+
 use std::{net::SocketAddr, os::unix::fs::MetadataExt};
 
 use actinic_gcs::replica::Bootstrap;
@@ -177,7 +180,7 @@ fn the_error_names_an_invalid_certificate_file() {
 #[test]
 fn connections_beyond_loopback_are_always_encrypted() {
     let Some(at) = beyond_loopback() else {
-        return println!("skipped: this machine has no address beyond loopback");
+        return skips::skip("this machine has no address beyond loopback");
     };
     let identity = Identity::make().unwrap();
     let cluster = Cluster::start_as(encrypted(identity.clone()), &at.to_string(), 1, 1, NetLimits::default());

@@ -75,7 +75,7 @@ fn a_panic_reaches_every_get_and_all_dependents_with_message_and_location() {
             let TaskErrorKind::Panicked { task, message, location, .. } = error.kind() else { panic!("{error}") };
             assert!(task.ends_with("fall"), "{task}");
             assert_eq!(message, "fell with 3");
-            assert!(location.contains("tests/embedded/tasks.rs:"), "{location}");
+            assert!(location.contains("tests/tasks/embedded.rs:"), "{location}");
         }
         assert_eq!(rt.get(&add.remote(1, 1)).unwrap(), 2, "the worker is still alive");
     });

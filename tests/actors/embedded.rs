@@ -2,14 +2,12 @@
 
 use actinic::{prelude::*, TaskErrorKind};
 
-#[path = "../support/handles.rs"]
-mod handles;
-use crate::kit::{self, eventually as wait_until, failure, Gate};
+use crate::{
+    handles,
+    kit::{self, failure, Gate},
+};
 
-#[path = "../support/leftovers.rs"]
-mod leftovers;
-#[path = "../support/mailboxes.rs"]
-mod shared_mailboxes;
+use crate::{leftovers, mailboxes as shared_mailboxes};
 
 mod concurrency;
 mod endings;

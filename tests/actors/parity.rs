@@ -4,20 +4,17 @@ use std::{
     collections::{BTreeSet, VecDeque},
     fs,
     future::IntoFuture,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
     time::Instant,
 };
 
 use actinic::{cluster::Cluster, options::OverflowPolicy, prelude::*, util::ActorPool};
 
-use crate::processes::{connect, here, hold, let_go, report_here, wait_until, PATIENCE};
-
-pub(crate) fn on_both(program: impl Fn(Runtime, &Path)) {
-    program(Runtime::builder().num_cpus(2).init().unwrap(), tempfile::tempdir().unwrap().path());
-    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
-    program(connect(cluster.address()), tempfile::tempdir().unwrap().path());
-}
+use crate::{
+    modes::on_both,
+    processes::{connect, here, hold, let_go, report_here, wait_until, PATIENCE},
+};
 
 fn cpus(units: f64) -> ResourceSet {
     ResourceSet::new().with("CPU", units)

@@ -8,8 +8,8 @@ use std::{
 use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
 
 use crate::{
-    lineage::two_nodes,
-    parity::on_both,
+    modes::on_both,
+    nodes::two_nodes,
     processes::{connect, signal, wait_until},
 };
 

@@ -5,8 +5,8 @@ use std::{cell::Cell, collections::BTreeSet, num::ParseIntError, path::PathBuf, 
 use actinic::prelude::*;
 
 use crate::{
-    lineage::{note, runs, two_nodes},
-    parity::on_both,
+    modes::on_both,
+    nodes::{note, runs, two_nodes},
     processes::wait_until,
 };
 

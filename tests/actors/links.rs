@@ -7,7 +7,7 @@ use actinic::{
 };
 
 use crate::{
-    parity::on_both,
+    modes::on_both,
     processes::{connect, parent_of, signal, wait_until, PATIENCE},
 };
 

@@ -9,7 +9,7 @@ use std::{
 use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
 
 use crate::{
-    lineage::{note, runs, two_nodes},
+    nodes::{note, runs, two_nodes},
     processes::{connect, has_ended, signal, wait_until, PATIENCE},
 };
 

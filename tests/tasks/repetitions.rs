@@ -10,7 +10,7 @@ use actinic::{
 };
 
 use crate::{
-    parity::on_both,
+    modes::on_both,
     processes::{wait_until, PATIENCE},
 };
 

@@ -7,8 +7,8 @@ use actinic::{
 };
 
 use crate::{
-    lineage::{note, runs},
-    parity::on_both,
+    modes::on_both,
+    nodes::{note, runs},
     processes::{connect, wait_until, PATIENCE},
 };
 

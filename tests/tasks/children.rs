@@ -127,7 +127,7 @@ fn check_gpus(rt: &Runtime) {
 
 #[test]
 fn a_child_cannot_have_its_parents_gpu_embedded() {
-    check_gpus(&crate::embedded().num_cpus(2).num_gpus(2).init().unwrap());
+    check_gpus(&Runtime::builder().num_cpus(2).num_gpus(2).init().unwrap());
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn check_best_fit(rt: &Runtime, strategy: PlacementStrategy) {
 
 #[test]
 fn actors_take_the_best_bundle_embedded() {
-    check_best_fit(&crate::embedded().num_cpus(3).num_gpus(1).init().unwrap(), Pack);
+    check_best_fit(&Runtime::builder().num_cpus(3).num_gpus(1).init().unwrap(), Pack);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn check_children(rt: &Runtime) {
 
 #[test]
 fn children_use_the_whole_group_embedded() {
-    check_children(&crate::embedded().num_cpus(4).num_gpus(1).init().unwrap());
+    check_children(&Runtime::builder().num_cpus(4).num_gpus(1).init().unwrap());
 }
 
 #[test]

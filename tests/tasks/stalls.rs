@@ -60,7 +60,7 @@ fn a_change_behind_a_waiting_method_is_logged() {
     const MODE: &str = "ACTINIC_TEST_BLOCKED_CHANGE";
     if let Ok(mode) = std::env::var(MODE) {
         let cluster = (mode == "cluster").then(|| crate::cluster(&[&[("CPU", 1.0)]]));
-        let _rt = cluster.is_none().then(|| crate::embedded().init().unwrap());
+        let _rt = cluster.is_none().then(|| Runtime::builder().init().unwrap());
         let latch = Latch::remote();
         let calls = [latch.wait(), latch.set()];
         // The test closes the input once it has seen the line.

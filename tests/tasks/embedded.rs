@@ -2,9 +2,10 @@
 
 use actinic::{prelude::*, TaskErrorKind};
 
-#[path = "../support/cancels.rs"]
-mod cancels;
-use crate::kit::{self, eventually as wait_until, Gate};
+use crate::{
+    cancels,
+    kit::{self, Gate},
+};
 
 mod arguments;
 mod cancelling;

@@ -1,25 +1,14 @@
 //! Tests of objects that are computed again after the loss of all nodes with a copy.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
-use crate::{lasting::id_of, processes::connect};
+use crate::{
+    nodes::{note, runs, two_nodes},
+    processes::connect,
+};
 use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
 
 const NUMBERS: usize = 100_000;
-
-/// Records that a task has run.
-pub(crate) fn note(folder: &Path, name: &str) {
-    fs::write(folder.join(format!("{name}-{}-{:?}", std::process::id(), std::time::SystemTime::now())), "").unwrap();
-}
-
-pub(crate) fn runs(folder: &Path, name: &str) -> usize {
-    let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    names.filter(|file| file.starts_with(&format!("{name}-"))).count()
-}
 
 #[remote]
 fn first(folder: PathBuf, value: u64) -> Vec<u64> {
@@ -41,14 +30,6 @@ fn total(all: Vec<u64>) -> u64 {
 #[remote]
 fn total_in(inner: Vec<ObjectRef<Vec<u64>>>) -> u64 {
     inner.iter().map(|all| all.get().unwrap().into_iter().sum::<u64>()).sum()
-}
-
-/// Two nodes; the driver is at the first one. Returns the strategy for tasks that run at the second one while it lives.
-pub(crate) fn two_nodes() -> (Cluster, Runtime, SchedulingStrategy) {
-    let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
-    let rt = connect(cluster.address());
-    let node = id_of(&mut cluster, 1);
-    (cluster, rt, SchedulingStrategy::NodeAffinity { node, soft: true })
 }
 
 #[test]

@@ -4,7 +4,7 @@ use actinic::{cluster::Cluster, prelude::*};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    parity::on_both,
+    modes::on_both,
     processes::{connect, here, report_here, signal, wait_until, PATIENCE},
 };
 

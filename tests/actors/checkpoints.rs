@@ -4,8 +4,8 @@ use actinic::{cluster::Cluster, prelude::*};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    objects::{figures, nothing_is_left},
-    parity::on_both,
+    modes::on_both,
+    nodes::{figures, nothing_is_left},
     processes::{connect, signal, wait_until, PATIENCE},
 };
 

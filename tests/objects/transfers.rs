@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
-use crate::processes::{connect, here, hold, report_here, signal, wait_until};
+use crate::{
+    nodes::{figures, nothing_is_left},
+    processes::{connect, here, hold, report_here, signal, wait_until},
+};
 use actinic::{
     cluster::{ask, find, Caller, Cluster, LocalNode, NodeCard, ObjectFigures},
     prelude::*,
@@ -93,11 +96,6 @@ fn slow_to_write(folder: PathBuf, mib: usize) -> Tensor<u64> {
     made
 }
 
-pub(crate) fn figures(card: &NodeCard) -> ObjectFigures {
-    let found = find().unwrap().into_iter().find(|found| found.card.node == card.node).unwrap();
-    ask(&found, Caller::Status).unwrap().objects
-}
-
 /// The free CPUs of a node.
 fn free_cpus(card: &NodeCard) -> f64 {
     let found = find().unwrap().into_iter().find(|found| found.card.node == card.node).unwrap();
@@ -106,13 +104,6 @@ fn free_cpus(card: &NodeCard) -> f64 {
 
 fn cards(cluster: &mut Cluster) -> Vec<NodeCard> {
     cluster.nodes().iter().map(|node| node.card.clone()).collect()
-}
-
-pub(crate) fn nothing_is_left(card: &NodeCard) {
-    wait_until("its memory is free again", || {
-        let figures = figures(card);
-        (figures.used_bytes, figures.pinned_bytes, figures.objects) == (0, 0, 0)
-    });
 }
 
 #[test]
@@ -456,7 +447,7 @@ fn a_node_that_stops_while_it_sends_is_replaced_by_another_copy() {
 }
 
 fn another_copy_serves_where_the_sender(is_lost: fn(&mut LocalNode)) {
-    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    let mut cluster = crate::processes::with_short_leases(&[&[("CPU", 1.0)]]);
     for name in ["b", "c", "d"] {
         cluster.add_node_apart(&[("CPU", 1.0), (name, 1.0)]).unwrap();
     }

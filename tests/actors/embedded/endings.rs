@@ -158,7 +158,7 @@ fn a_panic_without_restarts_ends_the_actor() {
         let error = failure(rt.get(&log.fall("on purpose")));
         let TaskErrorKind::Panicked { task, message, location, .. } = error.kind() else { panic!("{error}") };
         assert_eq!((task.as_str(), message.as_str()), ("Log.fall", "on purpose"));
-        assert!(location.contains("tests/embedded/actors.rs:"), "{location}");
+        assert!(location.contains("tests/actors/embedded.rs:"), "{location}");
         let reason = died(rt.get_timeout(&log.push(1), PATIENCE));
         assert!(reason.contains("Log.fall") && reason.contains("on purpose"), "{reason}");
     });

@@ -315,7 +315,7 @@ fn variables_belong_to_one_task_or_actor() {
 
 #[test]
 fn an_embedded_runtime_refuses_variables() {
-    let _rt = crate::embedded().init().unwrap();
+    let _rt = Runtime::builder().init().unwrap();
     let of_task = result(pid.options().env_var("A", "b").remote());
     let of_actor = result(Counter::options().env_var("A", "b").remote().process());
     assert!([of_task, of_actor]

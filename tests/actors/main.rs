@@ -1,0 +1,37 @@
+//! Tests of actors, their supervision, and the utilities that are built on them.
+#![allow(clippy::unwrap_used)]
+
+mod checkpoints;
+mod collective;
+mod embedded;
+#[path = "../support/handles.rs"]
+mod handles;
+#[path = "../support/kit.rs"]
+mod kit;
+#[path = "../support/leftovers.rs"]
+mod leftovers;
+#[path = "../support/lending.rs"]
+mod lending;
+mod links;
+#[path = "../support/mailboxes.rs"]
+mod mailboxes;
+mod messages;
+#[path = "../support/modes.rs"]
+mod modes;
+mod moves;
+#[path = "../support/nodes.rs"]
+mod nodes;
+mod parity;
+mod pools;
+#[path = "../support/processes.rs"]
+mod processes;
+mod remote;
+mod replay;
+mod saved_calls;
+mod supervision;
+mod utilities;
+
+use modes::{both, cluster, result};
+use processes::wait_until;
+
+const MODES: modes::Modes = modes::Modes::FOUR_CPUS;
