@@ -45,6 +45,7 @@ mod extract;
 mod requests;
 #[cfg(feature = "opentelemetry")]
 mod server_span;
+mod socket;
 mod streams;
 
 use std::{
@@ -66,7 +67,8 @@ use futures::future::{self, Either};
 pub use self::{
     extract::{Actor, Idempotent, Named, Of},
     requests::Requests,
-    streams::{events, topic_events, values, websocket},
+    socket::{websocket, Closed, Socket},
+    streams::{events, topic_events, values},
 };
 use crate::{
     entity::system::EntitySystem, runtime::cancel_on_drop::CancelOnDrop, AskError, Data, ObjectRef, Runtime, TaskError,
@@ -165,7 +167,7 @@ impl ResponseError for Error {
 }
 
 /// Awaits a value, and responds with it as JSON. The task is cancelled if the client leaves, or the request times out.
-/// But a method on `&mut self` of a durable entity runs to its end once it has started.
+/// But a method on `&mut self` runs to its end once it has started.
 ///
 /// # Errors
 /// The error of the task, or `TimedOut` at the timeout of [`Requests`].

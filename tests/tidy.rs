@@ -20,8 +20,9 @@ const LINES_SOFT: usize = 600;
 const LINES_MAX: usize = 800;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 9] = [
+const UNSAFE_ALLOWED: [&str; 10] = [
     "actors/base/src/linked_on_use.rs",
+    "actors/wire/src/net/foreign_socket.rs",
     "actors/base/src/thread_safe.rs",
     "actors/base/src/store/copy.rs",
     "actors/worker/src/core_worker/poller/ring.rs",

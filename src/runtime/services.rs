@@ -117,6 +117,8 @@ pub(crate) struct Services {
     pub(crate) accepted: AcceptedCounts,
     /// Held while a name of an in-process actor is checked and taken on a cluster.
     pub(crate) local_names: Mutex<()>,
+    /// Whether a drain has begun, or the runtime has ended.
+    pub(crate) is_closing: watch::Sender<bool>,
     /// Whether the runtime has ended.
     pub(crate) has_ended: watch::Sender<bool>,
 }
@@ -137,6 +139,7 @@ impl Services {
                 polls: Mutex::default(),
                 accepted: AcceptedCounts::default(),
                 local_names: Mutex::default(),
+                is_closing: watch::Sender::new(false),
                 has_ended: watch::Sender::new(false),
             })
         });
@@ -197,6 +200,7 @@ impl services::Services for Services {
         let _entered = (phase != DrainPhase::Requests).then(|| context::enter(&node));
         match phase {
             DrainPhase::Requests => {
+                self.is_closing.send_replace(true);
                 self.messages.get().inspect(|messages| messages.begin_drain());
                 self.end_polls();
                 self.entities.get().inspect(|entities| entities.begin_drain(&node, until));
@@ -240,6 +244,7 @@ impl services::Services for Services {
     }
 
     fn shut_down(&self, until: Instant) {
+        self.is_closing.send_replace(true);
         self.has_ended.send_replace(true);
         self.entities.get().inspect(|entities| entities.shut_down(until));
         let left = std::mem::take(&mut *self.stoppers.lock());

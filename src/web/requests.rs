@@ -49,7 +49,8 @@ const TIMERS_KEPT_MAX: usize = 256;
 /// - After its timeout a request gets status 504. Its handler is dropped, which cancels the tasks that it awaits with
 ///   [`json`](super::json) or [`cancel_on_drop`](crate::ObjectRef::cancel_on_drop). A client can set a shorter timeout by the header
 ///   `Request-Timeout`, in seconds. A value that is no such number is ignored.
-/// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`.
+/// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`. An `EventSource` gets an
+///   empty stream instead, so that it connects again.
 /// - With the feature `opentelemetry`, a request runs in a server span if it has a `traceparent`, or `export_from_env` exports.
 ///
 /// At the timeout, a waiting [`json`](super::json) first returns `TimedOut`. If the handler then returns, other middleware sees an ordinary
@@ -199,7 +200,10 @@ fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
 
 #[cold]
 fn refusal(request: ServiceRequest) -> ServiceResponse {
-    request.error_response(Error::from(refused_by_drain()))
+    match super::streams::reconnection(request.request()) {
+        Some(response) => request.into_response(response),
+        None => request.error_response(Error::from(refused_by_drain())),
+    }
 }
 
 impl<S, B> Service<ServiceRequest> for RequestsService<S>

@@ -1,24 +1,19 @@
-//! Streams of values to a client: server-sent events (WHATWG HTML, section 9.2) and WebSocket (RFC 6455).
+//! Streams of values to a client as server-sent events (WHATWG HTML, section 9.2).
 
 use std::{
     convert::Infallible,
     future::{Future, IntoFuture},
-    pin::pin,
     task::Poll,
     time::Duration,
 };
 
 use actinic_actors::runtime::context;
 use actix_web::{
-    http::header,
-    web::{Bytes, Payload},
+    http::{header, Method},
+    web::Bytes,
     HttpRequest, HttpResponse,
 };
-use actix_ws::{AggregatedMessage, CloseCode};
-use futures::{
-    future::{select, Either},
-    stream, Stream, StreamExt,
-};
+use futures::{stream, Stream, StreamExt};
 use serde::Serialize;
 
 use super::Error;
@@ -26,16 +21,14 @@ use crate::{runtime::services::Services, topic::DurableTopic, Data, ObjectRefStr
 
 /// The longest silence towards a client. A write shows whether it has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// The maximum size of a message from a WebSocket client.
-const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// The values of a streaming task, for [`events`] and [`websocket`]. The task ends when the stream is dropped.
+/// The values of a streaming task, for [`events`] and [`websocket`](super::websocket). The task ends when the stream is dropped.
 pub fn values<T: Data>(stream: ObjectRefStream<T>) -> impl Stream<Item = Result<T, TaskError>> {
     StreamExt::then(stream, IntoFuture::into_future)
 }
 
 /// Ends a stream when it has no value, and the runtime of this thread has ended.
-fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item> {
+pub(super) fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item> {
     let has_ended = context::with_thread(|thread| Services::of(&thread.node).has_ended.subscribe());
     let mut shutdown = Box::pin(async move {
         match has_ended {
@@ -51,7 +44,7 @@ fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item> {
 }
 
 /// The JSON text of a value, or else of its error.
-fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, String> {
+pub(super) fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, String> {
     let unencodable = |error: serde_json::Error| Error(crate::Error::Io(error.into())).body();
     serde_json::to_string(&item.map_err(|error| error.into().body())?).map_err(unencodable)
 }
@@ -74,7 +67,11 @@ pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T,
 /// If the topic cannot be reached.
 pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T>) -> Result<HttpResponse, Error> {
     let seen = request.headers().get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
-    let first = seen.unwrap_or(u64::MAX).min(topic.end().await?);
+    let end = match topic.end().await.map_err(Error::from) {
+        Err(error) if matches!(error.public().0.as_u16(), 502..=504) => return reconnection(request).ok_or(error),
+        end => end?,
+    };
+    let first = seen.unwrap_or(u64::MAX).min(end);
     let messages = stream::unfold(topic.replay(first)?, |mut messages| async move {
         let item = messages.next().await?;
         Some(((Some(messages.offset()), item), messages))
@@ -116,54 +113,16 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
     response.insert_header(header::ContentEncoding::Identity).streaming(body)
 }
 
-/// Accepts a WebSocket. It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of
-/// the client, which has at most 1 MiB. The socket closes when the stream or the runtime ends, and the stream is dropped when the client leaves.
-///
-/// # Errors
-/// If the request is no WebSocket handshake.
-pub fn websocket<T: Serialize, E: Into<Error>, F: Future<Output = ()>>(
-    request: &HttpRequest,
-    payload: Payload,
-    values: impl Stream<Item = Result<T, E>> + 'static,
-    mut on_text: impl FnMut(String) -> F + 'static,
-) -> actix_web::Result<HttpResponse> {
-    let (response, mut session, incoming) = actix_ws::handle(request, payload)?;
-    let incoming =
-        incoming.max_frame_size(MESSAGE_BYTES_MAX).aggregate_continuations().max_continuation_size(MESSAGE_BYTES_MAX);
-    let (mut sender, closer) = (session.clone(), session.clone());
-    let values = until_shutdown(values);
-    let send = async move {
-        let mut values = pin!(values);
-        loop {
-            let sent = match tokio::time::timeout(KEEP_ALIVE, values.next()).await.map(|item| item.map(text)) {
-                Err(_) => sender.ping(b"").await,
-                Ok(Some(Ok(text) | Err(text))) => sender.text(text).await,
-                Ok(None) => return,
-            };
-            if sent.is_err() {
-                return;
-            }
-        }
-    };
-    let receive = async move {
-        let mut incoming = pin!(incoming);
-        loop {
-            match incoming.next().await {
-                Some(Ok(AggregatedMessage::Text(text))) => on_text(text.to_string()).await,
-                Some(Ok(AggregatedMessage::Ping(bytes))) => drop(session.pong(&bytes).await),
-                Some(Ok(AggregatedMessage::Pong(_))) => {}
-                Some(Ok(AggregatedMessage::Binary(_))) => return CloseCode::Unsupported,
-                Some(Err(_)) => return CloseCode::Protocol,
-                Some(Ok(AggregatedMessage::Close(_))) | None => return CloseCode::Normal,
-            }
-        }
-    };
-    actix_web::rt::spawn(async move {
-        let code = match select(Box::pin(send), Box::pin(receive)).await {
-            Either::Left(_) => CloseCode::Normal,
-            Either::Right((code, _)) => code,
-        };
-        let _ = closer.close(Some(code.into())).await;
-    });
-    Ok(response)
+/// For an `EventSource`: an empty stream, after which it connects again. After a status other than 200, it would give up for good.
+pub(super) fn reconnection(request: &HttpRequest) -> Option<HttpResponse> {
+    let is_event_source =
+        request.method() == Method::GET && request.headers().get(header::ACCEPT)? == "text/event-stream";
+    let mut response = is_event_source.then(HttpResponse::Ok)?;
+    Some(
+        response
+            .content_type("text/event-stream")
+            .insert_header((header::CACHE_CONTROL, "no-store"))
+            .force_close()
+            .body(":\n\n"),
+    )
 }

@@ -28,7 +28,7 @@ const ENTER: &str = "\u{e007}";
 /// Starts the driver, and ends its process group when the standard input closes. So nothing is left if the test is killed.
 const LAUNCH: &str = "chromedriver --port=0 </dev/null & cat >/dev/null; kill -KILL 0";
 
-struct Browser {
+pub(crate) struct Browser {
     driver: Child,
     session: String,
     _folder: tempfile::TempDir,
@@ -41,7 +41,7 @@ fn post(url: &str, body: &Value) -> Value {
 }
 
 impl Browser {
-    fn open(test: &str, link: &str) -> Option<Self> {
+    pub(crate) fn open(test: &str, link: &str) -> Option<Self> {
         has_tool(test, "chromedriver").then_some(())?;
         let (folder, mut launch) = (tempfile::tempdir().unwrap(), Command::new("sh"));
         launch.args(["-c", LAUNCH]).process_group(0).env("TMPDIR", folder.path()).env("HOME", folder.path());
@@ -66,7 +66,7 @@ impl Browser {
         post(&format!("{}/{name}", self.session), body)
     }
 
-    fn evaluate(&self, expression: &str) -> Value {
+    pub(crate) fn evaluate(&self, expression: &str) -> Value {
         self.command("execute/sync", &json!({ "script": format!("return {expression}"), "args": [] }))
     }
 
@@ -97,7 +97,7 @@ impl Browser {
         assert_eq!(self.command(&format!("element/{element}/click"), &json!({})), Value::Null);
     }
 
-    fn wait_for(&self, expression: &str) {
+    pub(crate) fn wait_for(&self, expression: &str) {
         let began = Instant::now();
         while self.evaluate(expression) != true {
             assert!(began.elapsed() < PATIENCE, "not true: {expression}\n{}", self.evaluate("document.body.innerText"));

@@ -9,6 +9,8 @@ mod cli;
 #[cfg(feature = "opentelemetry")]
 #[path = "../support/collector.rs"]
 mod collector;
+#[cfg(feature = "web")]
+mod connections;
 mod deploy;
 mod http;
 mod jobs;

@@ -21,6 +21,7 @@ pub mod blocking;
 pub mod connection;
 mod error;
 mod fetch_identity;
+pub mod foreign_socket;
 pub mod frame;
 pub mod frame_reader;
 pub mod frame_writer;

@@ -1,0 +1,26 @@
+//! Ends a TCP connection that a library of this process owns, and to which it gives no handle.
+#![allow(unsafe_code)]
+
+use std::{
+    fs,
+    mem::ManuallyDrop,
+    net::{Shutdown, SocketAddr, TcpStream},
+    os::fd::{FromRawFd, RawFd},
+};
+
+/// Shuts down the connection from `peer` to the local `port`, so that the next write of its owner fails. It looks at each open file.
+///
+/// Call it on the thread that owns the connection, so that its descriptor cannot be reused meanwhile.
+pub fn shut_down(port: u16, peer: SocketAddr) {
+    let open = fs::read_dir("/dev/fd").into_iter().flatten().flatten();
+    for descriptor in open.filter_map(|file| file.file_name().to_str()?.parse::<RawFd>().ok()) {
+        // SAFETY: the descriptor is not closed here. For a closed one, or one of another kind, the request for an address only fails.
+        let socket = ManuallyDrop::new(unsafe { TcpStream::from_raw_fd(descriptor) });
+        if socket.peer_addr().is_ok_and(|found| found == peer)
+            && socket.local_addr().is_ok_and(|own| own.port() == port)
+        {
+            let _ = socket.shutdown(Shutdown::Both);
+            return;
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! WebSockets (RFC 6455) that send a stream of values.
+//!
+//! Invariants:
+//! - Each wait for the client has a deadline.
+//! - `on_close` runs once, after `on_open`, however the session ends. A drain waits for it.
+
+mod connection;
+
+use std::{
+    future::{poll_fn, Future},
+    pin::pin,
+    time::Duration,
+};
+
+use actinic_actors::runtime::context::{self, Callback};
+use actix_web::{web::Payload, HttpRequest, HttpResponse};
+use futures::{
+    future::{ready, LocalBoxFuture},
+    stream::LocalBoxStream,
+    FutureExt, Stream, StreamExt,
+};
+use serde::Serialize;
+
+use self::connection::Connection;
+use super::{
+    streams::{text, until_shutdown},
+    Error,
+};
+use crate::{runtime::services::Services, Runtime};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Why a [`Socket`] was closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Closed {
+    /// The client has closed it, or its connection is lost.
+    ByClient,
+    /// The stream of values has ended. The client gets the code 1000.
+    StreamEnded,
+    /// The runtime is drained, or has ended: code 1001.
+    GoingAway,
+    /// The client has not answered a ping, or has stopped reading: code 1008.
+    TimedOut,
+    /// The client has sent an invalid frame, or a message of over 1 MiB: code 1002.
+    Invalid,
+    /// The client has sent a binary message: code 1003.
+    Binary,
+    /// A callback or the stream has panicked: code 1011.
+    Panicked,
+}
+
+type Work = LocalBoxFuture<'static, ()>;
+type OnText = Box<dyn FnMut(String) -> Work>;
+type Texts = LocalBoxStream<'static, String>;
+
+/// A WebSocket with callbacks for its start and its end, as for the presence of a user.
+///
+/// The callbacks run one after the other, so their calls to an actor keep that order. A drain closes the socket, accepts the calls of
+/// its callbacks, and waits for `on_close`.
+#[must_use]
+pub struct Socket {
+    on_open: Work,
+    on_text: OnText,
+    on_close: Box<dyn FnOnce(Closed) -> Work>,
+    patience: Duration,
+}
+
+impl Default for Socket {
+    fn default() -> Self {
+        let nothing = || ready(()).boxed_local();
+        Self {
+            on_open: nothing(),
+            on_text: Box::new(move |_| nothing()),
+            on_close: Box::new(move |_| nothing()),
+            patience: PATIENCE,
+        }
+    }
+}
+
+impl Socket {
+    /// A socket without callbacks.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Runs after a successful handshake, before any value is sent.
+    pub fn on_open<F: Future<Output = ()> + 'static>(self, on_open: impl FnOnce() -> F + 'static) -> Self {
+        Self { on_open: Box::pin(async move { on_open().await }), ..self }
+    }
+
+    /// Runs for each text of the client, which has at most 1 MiB. If the socket closes meanwhile, its future is dropped.
+    pub fn on_text<F: Future<Output = ()> + 'static>(self, mut on_text: impl FnMut(String) -> F + 'static) -> Self {
+        Self { on_text: Box::new(move |text| Box::pin(on_text(text))), ..self }
+    }
+
+    /// Runs once at the end of the session. It cannot run if the process is killed.
+    pub fn on_close<F: Future<Output = ()> + 'static>(self, on_close: impl FnOnce(Closed) -> F + 'static) -> Self {
+        Self { on_close: Box::new(|why| Box::pin(on_close(why))), ..self }
+    }
+
+    /// The time that the client has to answer a ping, and to take a message: 30 seconds by default. It gets a ping after a silence of
+    /// half that time.
+    pub fn patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+
+    /// Accepts the socket. It sends each value as a JSON text, and each error as the body of an [`Error`].
+    ///
+    /// # Errors
+    /// If the request is no WebSocket handshake, or no runtime accepts work. No callback runs then.
+    pub fn accept<T: Serialize, E: Into<Error>>(
+        self,
+        request: &HttpRequest,
+        payload: Payload,
+        values: impl Stream<Item = Result<T, E>> + 'static,
+    ) -> actix_web::Result<HttpResponse> {
+        self.start(request, payload, texts(values))
+    }
+
+    fn start(self, request: &HttpRequest, payload: Payload, texts: Texts) -> actix_web::Result<HttpResponse> {
+        let Self { on_open, mut on_text, on_close, patience } = self;
+        let rt = Runtime::current().map_err(Error::from)?;
+        let work = rt.accept_work().map_err(Error::from)?;
+        let mut is_closing = Services::of(&rt.node).is_closing.subscribe();
+        let (response, mut connection) = Connection::accept(request, payload, patience)?;
+        let session = async move {
+            let open = async {
+                on_open.await;
+                tokio::select! {
+                    biased;
+                    _ = is_closing.wait_for(|is_closing| *is_closing) => Closed::GoingAway,
+                    why = connection.run(texts, &mut on_text) => why,
+                }
+            };
+            let why = std::panic::AssertUnwindSafe(open).catch_unwind().await.unwrap_or(Closed::Panicked);
+            actix_web::rt::spawn(connection.close(why));
+            drop(on_text);
+            on_close(why).await;
+            drop(work);
+        };
+        let mut caller = Callback::new(context::next_child(&rt.node).1);
+        actix_web::rt::spawn(async move {
+            let mut session = pin!(session);
+            poll_fn(|cx| {
+                let _frame = caller.enter("socket");
+                session.as_mut().poll(cx)
+            })
+            .await;
+        });
+        Ok(response)
+    }
+}
+
+fn texts<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> Texts {
+    // The items need not be `'static`, so no adapter may have their type.
+    let mut values = Box::pin(values);
+    let texts = futures::stream::poll_fn(move |cx| {
+        values.poll_next_unpin(cx).map(|item| item.map(|item| text(item).unwrap_or_else(|error| error)))
+    });
+    until_shutdown(texts).boxed_local()
+}
+
+/// Accepts a WebSocket. It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of
+/// the client, which has at most 1 MiB. The socket closes when the stream or the runtime ends, and the stream is dropped when the client leaves.
+/// A client has 30 seconds to answer a ping, and to take a message.
+///
+/// A drain does not wait for the session. For one that must clean up, use [`Socket`].
+///
+/// # Errors
+/// If the request is no WebSocket handshake.
+pub fn websocket<T: Serialize, E: Into<Error>, F: Future<Output = ()>>(
+    request: &HttpRequest,
+    payload: Payload,
+    values: impl Stream<Item = Result<T, E>> + 'static,
+    on_text: impl FnMut(String) -> F + 'static,
+) -> actix_web::Result<HttpResponse> {
+    let (response, mut connection) = Connection::accept(request, payload, PATIENCE)?;
+    let texts = texts(values);
+    actix_web::rt::spawn(async move {
+        let why = connection.run(texts, on_text).await;
+        connection.close(why).await;
+    });
+    Ok(response)
+}

@@ -1,0 +1,178 @@
+//! The frames of one WebSocket, and the deadlines of its client.
+
+use std::{
+    future::{pending, Future},
+    net::SocketAddr,
+    pin::Pin,
+    time::Duration,
+};
+
+use actinic_actors::{net::foreign_socket, runtime::context};
+use actix_web::{
+    body::{BodyStream, MessageBody},
+    error::PayloadError,
+    web::Payload,
+    HttpRequest, HttpResponse,
+};
+use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, ProtocolError, Session};
+use futures::{stream, StreamExt};
+use tokio::{
+    sync::{oneshot, watch},
+    time::{sleep, timeout},
+};
+
+use super::{Closed, Texts};
+use crate::runtime::services::Services;
+
+/// The maximum size of a message from the client.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// The time that a client has for a write once it has timed out, or the runtime has ended.
+const LAST_WRITE: Duration = Duration::from_secs(1);
+
+struct Deadline {
+    patience: Duration,
+    /// `None` without a runtime.
+    has_ended: Option<watch::Receiver<bool>>,
+}
+
+impl Deadline {
+    async fn of_write<E>(&self, write: impl Future<Output = Result<(), E>>) -> Result<(), Closed> {
+        let after_the_end = async {
+            match self.has_ended.clone() {
+                Some(mut has_ended) => drop(has_ended.wait_for(|has_ended| *has_ended).await),
+                None => pending().await,
+            }
+            sleep(LAST_WRITE).await;
+        };
+        tokio::select! {
+            biased;
+            written = write => written.map_err(|_| Closed::ByClient),
+            _ = timeout(self.patience, after_the_end) => Err(Closed::TimedOut),
+        }
+    }
+}
+
+pub(super) struct Connection {
+    session: Session,
+    incoming: AggregatedMessageStream,
+    deadline: Deadline,
+    is_closing: Option<watch::Receiver<bool>>,
+    /// Ends when the server has taken the last frame, or has dropped the connection.
+    body_dropped: oneshot::Receiver<()>,
+    /// The local port, and the client.
+    ends: Option<(u16, SocketAddr)>,
+}
+
+impl Connection {
+    pub(super) fn accept(
+        request: &HttpRequest,
+        payload: Payload,
+        patience: Duration,
+    ) -> actix_web::Result<(HttpResponse, Self)> {
+        let (response, session, incoming) = actix_ws::handle(request, payload)?;
+        let incoming = incoming
+            .max_frame_size(MESSAGE_BYTES_MAX)
+            .aggregate_continuations()
+            .max_continuation_size(MESSAGE_BYTES_MAX);
+        let (guard, body_dropped) = oneshot::channel();
+        let response = response.map_body(|_, mut body| {
+            let frames = stream::poll_fn(move |cx| {
+                let _owned = &guard;
+                Pin::new(&mut body).poll_next(cx)
+            });
+            BodyStream::new(frames).boxed()
+        });
+        let watches = |services: &Services| (services.is_closing.subscribe(), services.has_ended.subscribe());
+        let (is_closing, has_ended) = context::with_thread(|thread| watches(Services::of(&thread.node))).ok().unzip();
+        let ends = request.peer_addr().map(|peer| (request.app_config().local_addr().port(), peer));
+        Ok((
+            response,
+            Self { session, incoming, deadline: Deadline { patience, has_ended }, is_closing, body_dropped, ends },
+        ))
+    }
+
+    /// Sends and receives until one of both ends.
+    pub(super) async fn run<F: Future<Output = ()>>(
+        &mut self,
+        mut texts: Texts,
+        mut on_text: impl FnMut(String) -> F,
+    ) -> Closed {
+        let mut sender = self.session.clone();
+        let send = async {
+            while let Some(text) = texts.next().await {
+                if let Err(why) = self.deadline.of_write(sender.text(text)).await {
+                    return why;
+                }
+            }
+            // A drain ends subscriptions.
+            if self.is_closing.as_ref().is_some_and(|is_closing| *is_closing.borrow()) {
+                Closed::GoingAway
+            } else {
+                Closed::StreamEnded
+            }
+        };
+        let receive = async {
+            loop {
+                match next_text(&mut self.incoming, &mut self.session, &self.deadline).await {
+                    Ok(text) => on_text(text).await,
+                    Err(why) => return why,
+                }
+            }
+        };
+        tokio::select! {
+            why = send => why,
+            why = receive => why,
+        }
+    }
+
+    pub(super) async fn close(self, why: Closed) {
+        let Self { session, mut deadline, body_dropped, ends, .. } = self;
+        let code = match why {
+            Closed::ByClient | Closed::StreamEnded => CloseCode::Normal,
+            Closed::GoingAway => CloseCode::Away,
+            Closed::TimedOut => CloseCode::Policy,
+            Closed::Invalid => CloseCode::Protocol,
+            Closed::Binary => CloseCode::Unsupported,
+            Closed::Panicked => CloseCode::Error,
+        };
+        if why == Closed::TimedOut {
+            deadline.patience = LAST_WRITE;
+        }
+        let closed = async {
+            let _ = session.close(Some(code.into())).await;
+            body_dropped.await
+        };
+        if let (Err(Closed::TimedOut), Some((port, peer))) = (deadline.of_write(closed).await, ends) {
+            // Actix-web has no deadline for a write, and would keep the connection for ever.
+            foreign_socket::shut_down(port, peer);
+        }
+    }
+}
+
+/// Meanwhile, this sends and answers pings.
+async fn next_text(
+    incoming: &mut AggregatedMessageStream,
+    session: &mut Session,
+    deadline: &Deadline,
+) -> Result<String, Closed> {
+    loop {
+        let message = match timeout(deadline.patience / 2, incoming.next()).await {
+            Ok(message) => message,
+            Err(_) => {
+                deadline.of_write(session.ping(b"")).await?;
+                timeout(deadline.patience, incoming.next()).await.map_err(|_| Closed::TimedOut)?
+            }
+        };
+        match message {
+            Some(Ok(AggregatedMessage::Text(text))) => return Ok(text.to_string()),
+            Some(Ok(AggregatedMessage::Ping(bytes))) => deadline.of_write(session.pong(&bytes)).await?,
+            Some(Ok(AggregatedMessage::Pong(_))) => {}
+            Some(Ok(AggregatedMessage::Binary(_))) => return Err(Closed::Binary),
+            Some(Ok(AggregatedMessage::Close(_))) | None => return Err(Closed::ByClient),
+            Some(Err(ProtocolError::Io(error))) if error.get_ref().is_some_and(|cause| cause.is::<PayloadError>()) => {
+                return Err(Closed::ByClient)
+            }
+            Some(Err(_)) => return Err(Closed::Invalid),
+        }
+    }
+}
