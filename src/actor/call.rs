@@ -18,7 +18,7 @@ use std::sync::{
 };
 
 use actinic_actors::{
-    core_worker::actor_client::RemoteActor,
+    core_worker::{actor_client::RemoteActor, CoreWorker},
     error::{TaskError, TaskErrorKind},
     options::Lifetime,
     panics,
@@ -134,25 +134,17 @@ impl Envelope {
         matches!(&self.route, Route::Mailbox { actor, .. } if actor.is_taken_down() && actor.is_ending())
     }
 
-    fn outlasts_caller(&self) -> bool {
-        let is_durable = match &self.route {
+    fn is_durable(&self) -> bool {
+        match &self.route {
             Route::Attempt(hosted) => hosted.is_durable(),
             Route::Host(to) => to.is_durable(),
             Route::Mailbox { .. } | Route::Process { .. } | Route::Parked(_) => false,
-        };
-        // A kept `Reply` must learn that its caller has left.
-        is_durable && self.method.info.exclusive && !self.method.has_reply
+        }
     }
 
     fn forwarded_to(&self) -> Option<ActorId> {
         let Route::Host(to) = &self.route else { return None };
         to.direct_host()
-    }
-
-    fn on_withdrawn(&self) {
-        if let Route::Host(to) = &self.route {
-            to.on_withdrawn();
-        }
     }
 
     fn on_error(&self, error: &TaskError) {
@@ -242,8 +234,11 @@ impl dyn AnyCall {
             return envelope.route.attempt().start(self.clone(), state);
         };
         let node = actor.node().clone();
-        let started =
-            self.params(envelope).map(|params| Ok(self.cell().observed_later(envelope.method.start(state, params?))));
+        let params = match self.head().is_withdrawn() {
+            true => Some(Err(self.head().cancelled_error())),
+            false => self.params(envelope),
+        };
+        let started = params.map(|params| Ok(self.cell().observed_later(envelope.method.start(state, params?))));
         // The call keeps its future until it ends, so it may end only once it has one.
         Box::pin(async move {
             match started {
@@ -291,9 +286,35 @@ impl dyn AnyCall {
         }
     }
 
+    /// A kept `Reply` and a stream must learn that their caller has left.
+    fn is_uninterruptible(&self, has_left: bool) -> bool {
+        let envelope = self.envelope();
+        let is_change = envelope.method.info.exclusive && !envelope.method.has_reply && self.stream().is_none();
+        is_change && (has_left || envelope.is_durable())
+    }
+
+    /// The call is marked as withdrawn. A start checks that mark, so the call cannot be ended after its start.
+    fn withdraw(&self) {
+        let (head, envelope) = (self.head(), self.envelope());
+        if !envelope.is_durable() && head.end_unstarted() {
+            return self.fail(head.cancelled_error());
+        }
+        let receiver = match &envelope.route {
+            Route::Process { actor, .. } => actor.upgrade().map(|actor| actor.id()),
+            Route::Host(to) => {
+                to.on_withdrawn();
+                to.direct_host()
+            }
+            Route::Mailbox { .. } | Route::Attempt(_) | Route::Parked(_) => None,
+        };
+        if let Some((actor, core)) = receiver.zip(context::engine_of(head).and_then(|node| CoreWorker::of(&node))) {
+            core.actors.withdraw_call(head, actor);
+        }
+    }
+
     fn on_cancel(self: Arc<Self>) {
         let is_handled = match &self.envelope().route {
-            Route::Host(to) => to.on_cancel(self.head()),
+            Route::Host(to) => to.on_cancel(&*self),
             Route::Parked(parked) => return parked.on_cancel(self.head()),
             Route::Mailbox { .. } | Route::Process { .. } | Route::Attempt(_) => false,
         };
@@ -353,7 +374,14 @@ impl dyn AnyCall {
     }
 
     /// Another process has sent these outcomes.
-    fn on_answer(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+    fn on_answer(self: Arc<Self>, node: &Arc<Engine>, mut outcomes: Vec<Result<WireForm, TaskError>>) {
+        if self.head().is_withdrawn() {
+            // The host cannot tell a caller that leaves from one that shuts down.
+            let errors = outcomes.iter_mut().filter_map(|outcome| outcome.as_mut().err());
+            errors
+                .filter(|error| matches!(error.kind(), TaskErrorKind::NoRuntime { .. }))
+                .for_each(|error| *error = self.head().cancelled_error());
+        }
         match &self.envelope().route {
             Route::Host(to) => to.on_answer(&self, node, outcomes),
             _ => self.end(node, self.cell().fill_received(outcomes)),

@@ -20,7 +20,7 @@ use actinic_actors::{
         actor::AnyActor,
         context::{self, ThreadState},
         engine::{Engine, INLINE_BYTES_MAX},
-        task::{RunMark, Task, TaskEncoder, TaskHead, TaskState},
+        task::{RunMark, Task, TaskEncoder, TaskState},
         WireForm,
     },
 };
@@ -287,7 +287,7 @@ impl ToHost {
         let (message, delivery) = self.encoded(call, args).into_request(node.clone());
         sent.set_number(to.client.submit(message, delivery, to.is_durable));
         if head.is_cancelled() {
-            self.on_cancel(head);
+            self.on_cancel(&**call);
         } else if head.is_withdrawn() {
             self.on_withdrawn();
         }
@@ -359,7 +359,8 @@ impl HostRoute for ToHost {
         }
     }
 
-    fn on_cancel(&self, head: &TaskHead) -> bool {
+    fn on_cancel(&self, call: &dyn AnyCall) -> bool {
+        let head = call.head();
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
         if self.sent.takes_cancel.fetch_and(head.state() != TaskState::Done, Ordering::SeqCst) {
             match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), self.direct_host()) {
@@ -368,7 +369,10 @@ impl HostRoute for ToHost {
                 (Some(core), None) => core.children.cancel_children_of(head.id),
                 (None, _) => {}
             }
-            self.to.client.cancel(self.to.partition, self.sent.number.load(Ordering::Relaxed));
+            // The host cancels a withdrawn call unless it is a change. A change gets here only by the program's own cancel.
+            let recall =
+                if head.is_withdrawn() && !call.outlasts_caller(true) { Client::withdraw } else { Client::cancel };
+            recall(&self.to.client, self.to.partition, self.sent.number.load(Ordering::Relaxed));
         }
         // The core worker cancels the children of a direct call that has ended.
         head.state() != TaskState::Done

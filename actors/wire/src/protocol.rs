@@ -704,6 +704,8 @@ pub enum WorkerToWorker {
     },
     /// As [`WorkerToWorker::Cancel`] for a function. If it does not end, its process does.
     ForceCancel(TaskId),
+    /// As [`WorkerToWorker::Cancel`] for a function, since its caller has left. Its worker has the same executable.
+    CallerLeft(TaskId),
     /// The host of an actor is about to end, and has not started these calls. They can be sent to the next one.
     NotStarted(ActorId, Vec<TaskId>),
     /// Precedes a result that refers to the object. Only for the owner of a function, which has the same executable.

@@ -202,7 +202,7 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
     }
 
     fn on_withdrawn(&self) {
-        self.kind.on_withdrawn();
+        <dyn AnyCall>::withdraw(self);
     }
 
     fn forwarded_to(&self) -> Option<ActorId> {
@@ -221,8 +221,8 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
         self.kind.max_task_retries()
     }
 
-    fn outlasts_caller(&self) -> bool {
-        self.kind.outlasts_caller()
+    fn outlasts_caller(&self, has_left: bool) -> bool {
+        <dyn AnyCall>::is_uninterruptible(self, has_left)
     }
 
     fn can_leave(&self) -> bool {

@@ -43,7 +43,7 @@ pub(crate) trait HostRoute: Any + Send + Sync {
     fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError);
     fn on_withdrawn(&self);
     /// Returns whether this has dealt with the cancel.
-    fn on_cancel(&self, head: &TaskHead) -> bool;
+    fn on_cancel(&self, call: &dyn AnyCall) -> bool;
 }
 
 /// The call waits while the entity moves to this host.

@@ -3,6 +3,9 @@
 //! Its calls to actors run, because the state of an actor would otherwise depend on how far the task had come. Only a call for which
 //! the task waits is cancelled, so that the task can end. Calls that a task makes after it was cancelled are not affected: they
 //! clean up.
+//!
+//! A caller that *leaves*, as a web client does, cancels less: no method on `&mut self` that has started is interrupted, at any depth.
+//! The tasks of such a cancel are marked as withdrawn.
 
 use std::{
     sync::{Arc, Weak},
@@ -11,14 +14,18 @@ use std::{
 
 use actinic_gcs::TaskId;
 
-use crate::runtime::{
-    context,
-    engine::Engine,
-    task::{Object, Task, TaskHead, TaskKind, TaskState},
-    task_registry::Children,
-    wait,
+use crate::{
+    error::TaskErrorKind,
+    options::RunSettings,
+    protocol::CancelMode,
+    runtime::{
+        context,
+        engine::Engine,
+        task::{Object, Task, TaskHead, TaskKind, TaskState},
+        task_registry::Children,
+        wait,
+    },
 };
-use crate::{error::TaskErrorKind, options::RunSettings, protocol::CancelMode};
 
 /// The time in which interrupted code can return, before it counts as stuck.
 pub const GRACE: Duration = Duration::from_millis(500);
@@ -38,7 +45,15 @@ pub fn cancel_as(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
 
 /// The caller no longer waits for `task`. This cancels it, unless it has started and [outlasts its caller](Task::outlasts_caller).
 pub fn on_caller_left(task: &Arc<dyn Task>) {
-    if !task.outlasts_caller() {
+    on_caller_ended(task, true);
+}
+
+/// The caller has left, or else the program has cancelled it.
+fn on_caller_ended(task: &Arc<dyn Task>, has_left: bool) {
+    if !task.outlasts_caller(has_left) {
+        if has_left {
+            task.head().mark_withdrawn();
+        }
         cancel(task);
     } else if task.head().withdraw() {
         task.fail(task.head().cancelled_error());
@@ -72,7 +87,7 @@ fn cancel_below(mut parents: Vec<Arc<dyn Task>>) {
     while let Some(parent) = parents.pop() {
         let head = parent.head();
         let runs = head.state() != TaskState::Done;
-        cancel_children(head.children_or_default(), head.id, runs, head.is_forced(), &mut parents);
+        cancel_children(head.children_or_default(), head.id, runs, head.is_forced(), head.is_withdrawn(), &mut parents);
         // Only now, since a task that no longer waits would spare its call.
         if let Some(engine) = runs.then(|| context::engine_of(head)).flatten() {
             wait::interrupt(&engine, || [head.id]);
@@ -88,7 +103,7 @@ pub fn cancel_children_of_ended(children: &Children, parent: TaskId) {
 /// As [`cancel_children_of_ended`], in the mode of the parent's cancel.
 pub fn cancel_children_as(children: &Children, parent: TaskId, mode: CancelMode) {
     let mut cancelled = Vec::new();
-    cancel_children(children, parent, false, mode == CancelMode::Force, &mut cancelled);
+    cancel_children(children, parent, false, mode == CancelMode::Force, false, &mut cancelled);
     cancel_below(cancelled);
 }
 
@@ -98,6 +113,7 @@ fn cancel_children(
     parent: TaskId,
     may_wait: bool,
     is_forced: bool,
+    has_left: bool,
     cancelled: &mut Vec<Arc<dyn Task>>,
 ) {
     for child in children.of(parent) {
@@ -105,12 +121,15 @@ fn cancel_children(
             TaskKind::Function if is_forced => CancelMode::Force,
             TaskKind::Function => CancelMode::Settle,
             _ if !(may_wait && child.is_awaited()) => continue,
-            _ if child.outlasts_caller() => {
-                on_caller_left(&child);
+            _ if child.outlasts_caller(has_left) => {
+                on_caller_ended(&child, has_left);
                 continue;
             }
             _ => CancelMode::Interrupt,
         };
+        if has_left {
+            child.head().mark_withdrawn();
+        }
         cancel_one(&child, mode);
         cancelled.push(child);
     }
@@ -132,7 +151,7 @@ pub fn on_wait(objects: &[Arc<dyn Object>]) {
             && !head.is_cleanup()
             && context::runs_cancelled(|task| task == head.parent)
         {
-            on_caller_left(&call);
+            on_caller_ended(&call, context::current_task().is_some_and(|task| task.head().is_withdrawn()));
         }
     }
 }

@@ -166,12 +166,12 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Wakes a suspended `async` task, so that it notices its cancellation. Also notifies a worker that runs or ran the task.
     fn nudge(self: Arc<Self>) {}
 
-    /// Whether the call runs to its end once it has started, even if its caller leaves.
-    fn outlasts_caller(&self) -> bool {
+    /// Whether the call runs to its end once it has started, if its caller leaves, or else if the program cancels its caller.
+    fn outlasts_caller(&self, _has_left: bool) -> bool {
         false
     }
 
-    /// Notifies the process that has this call of [`TaskHead::withdraw`].
+    /// After [`TaskHead::withdraw`]: ends the call if it waits here, or notifies the process that has it.
     fn on_withdrawn(&self) {}
 
     /// Whether it is a call that answers by a `Reply`.

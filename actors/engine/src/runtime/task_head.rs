@@ -14,24 +14,24 @@
 //! Invariant: only the thread that changes the state from `Queued` to `Running` may execute a task. So a task runs once, even if it
 //! is still in a queue when its waiting caller runs it.
 
-use std::num::NonZeroU64;
-use std::sync::{Arc, Weak};
+use std::{
+    num::NonZeroU64,
+    sync::{Arc, Weak},
+};
 
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 use once_cell::race::OnceBox;
 
 use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
 pub use crate::runtime::task_fields::Grant;
-use crate::runtime::{
-    task::Task,
-    task_fields::{RareTaskFields, RarestTaskFields},
-};
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, TaskOptions},
     protocol::{TraceContext, TraceParent},
     runtime::{
         actor::inflight::Inflight,
+        task::Task,
+        task_fields::{RareTaskFields, RarestTaskFields},
         task_registry::{Children, LiveKey},
     },
 };
@@ -637,6 +637,11 @@ impl TaskHead {
             return false;
         }
         self.exchange(TaskState::Waiting, TaskState::Done) || self.exchange(TaskState::Queued, TaskState::Done)
+    }
+
+    /// The caller has left. A cancel of this task now spares the changes that it has started.
+    pub fn mark_withdrawn(&self) {
+        self.set(Flag::Withdrawn);
     }
 
     /// The call must not start, but runs on if it has. Returns whether this has ended it, since it lacks arguments.

@@ -381,6 +381,9 @@ impl ActorClient {
 
     /// Asks the host of the actor to cancel a call.
     pub(super) fn cancel_call(&self, head: &TaskHead, actor: ActorId) {
+        if head.is_withdrawn() {
+            self.withdraw_call(head, actor);
+        }
         let Some(actor) = self.find(actor) else { return };
         if let Some(process) = actor.process_of(head) {
             let _ = self.peers.send(process, &WorkerToWorker::Cancel(head.id));

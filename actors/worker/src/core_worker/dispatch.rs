@@ -80,6 +80,7 @@ impl CoreWorker {
             WorkerToWorker::Item { task, index, outcome } => self.submitter.on_item(from, task, index, outcome),
             // The owner has settled the result, if that is due.
             WorkerToWorker::Cancel(task) => self.runner.cancel_here(from, task, CancelMode::Interrupt),
+            WorkerToWorker::CallerLeft(task) => self.runner.on_caller_left(from, task),
             WorkerToWorker::ForceCancel(task) => self.runner.cancel_here(from, task, CancelMode::Force),
             WorkerToWorker::NotStarted(actor, calls) => {
                 _ = self.actors.find(actor).map(|actor| actor.on_not_started(calls))

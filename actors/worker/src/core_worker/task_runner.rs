@@ -36,7 +36,15 @@ impl TaskRunner {
         let mut calls: Vec<_> =
             calls.iter().filter_map(|call| self.receiver.task(*call, ReplyTo::Call(actor))).collect();
         shutdown::sort_latest_first(&mut calls);
-        calls.iter().for_each(|call| shutdown::end_if_unstarted(&**call, None));
+        for call in calls {
+            call.head().mark_withdrawn();
+            shutdown::end_if_unstarted(&*call, None);
+        }
+    }
+
+    pub(super) fn on_caller_left(&self, owner: ProcessId, task: TaskId) {
+        self.receiver.executions(task).into_iter().for_each(|task| task.head().mark_withdrawn());
+        self.cancel_here(owner, task, CancelMode::Interrupt);
     }
 
     /// Runs a task of another process.

@@ -1,4 +1,4 @@
-//! Withdraws the calls that wait in the mailboxes of other processes when a runtime is shut down.
+//! Withdraws the calls that wait in the mailboxes of other processes when their caller leaves, or its runtime is shut down.
 //!
 //! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
 //! the actors have to drop their states.
@@ -9,7 +9,7 @@ use super::actor_client::ActorClient;
 use crate::{
     protocol::{ActorStatus, WorkerToWorker},
     runtime::{
-        task::{TaskKind, TaskState},
+        task::{TaskHead, TaskKind, TaskState},
         task_registry,
     },
     sorted::SortedMap,
@@ -19,6 +19,12 @@ use crate::{
 const CALLS_MAX: usize = 65_536;
 
 impl ActorClient {
+    pub fn withdraw_call(&self, call: &TaskHead, actor: ActorId) {
+        if let Some(process) = self.find(actor).and_then(|actor| actor.process_of(call)) {
+            let _ = self.peers.send(process, &WorkerToWorker::WithdrawCalls(actor, vec![call.id]));
+        }
+    }
+
     pub(super) fn withdraw_calls(&self) {
         let Some(engine) = self.link.engine() else { return };
         let mut sent: SortedMap<ActorId, Vec<TaskId>> = SortedMap::new();

@@ -323,6 +323,7 @@ impl TaskSubmitter {
 pub(crate) fn cancel_of(task: &TaskHead) -> WorkerToWorker {
     match task.kind() {
         TaskKind::Function if task.is_forced() => WorkerToWorker::ForceCancel(task.id),
+        TaskKind::Function if task.is_withdrawn() => WorkerToWorker::CallerLeft(task.id),
         _ => WorkerToWorker::Cancel(task.id),
     }
 }
