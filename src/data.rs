@@ -15,7 +15,8 @@ pub use actinic_actors::data::{bulk, Bytes, Element, Tensor};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an argument or a result of a remote call",
     label = "needs `{Self}` to be data",
-    note = "derive what is missing: `#[derive(Clone, serde::Serialize, serde::Deserialize)]`; data is also `Send + Sync`"
+    note = "derive what is missing: `#[derive(Clone, serde::Serialize, serde::Deserialize)]`; data is also `Send + Sync`",
+    note = "pass a pool, a channel or another value of this process as `Local<T>` or `LocalOnce<T>`"
 )]
 pub trait Data: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {}
 

@@ -90,6 +90,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod actor;
+mod async_hooks;
 mod builder;
 #[cfg(feature = "chaos")]
 pub mod chaos;
@@ -151,7 +152,9 @@ pub use self::{
     data::{Bytes, Data, Tensor},
     entity::Entity,
     error::{Error, Result, TaskError, TaskErrorKind},
-    message::{spawn_actor, spawn_actor_with, spawn_remote_actor, ActorRef, AskError, SpawnOptions},
+    message::{
+        spawn_actor, spawn_actor_with, spawn_remote_actor, supervise, supervise_with, ActorRef, AskError, SpawnOptions,
+    },
     object_ref::as_completed::AsCompleted,
     object_ref::ObjectRef,
     runtime::accepted_work::AcceptedWork,
@@ -315,6 +318,7 @@ pub fn wait<'a, T: Data>(
 /// For generated code only.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::async_hooks::finish_hook;
     pub use actinic_actors::{
         error::{ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
         options::{ActorOptions, RunSettings, TaskOptions},

@@ -1,5 +1,8 @@
 //! Plain Actix actors with their own messages, with the names, the supervision and the placement of class actors.
 //!
+//! [`supervise`] takes the place of `actix::Supervisor::start`, and returns an ordinary `Addr`. Two other functions run an actor on the
+//! threads of the runtime:
+//!
 //! | | [`spawn_actor`], from a factory | [`spawn_remote_actor`], from a value |
 //! |---|---|---|
 //! | lives in | this process | any worker of the cluster, or this process if it is embedded |
@@ -15,7 +18,8 @@
 //!
 //! # Porting Actix code
 //!
-//! - These actors have their own Actix system. `System::current().stop()` ends all of them in its process, and nothing
+//! - The actors of these two functions have their own Actix system, with its own registry.
+//!   `System::current().stop()` ends all of them in its process, and nothing
 //!   else.
 //! - In the handler of a message from the mailbox, `ctx.handle()` names the future that reads this mailbox. Unlike in
 //!   Actix, its cancel can end the actor.
@@ -59,7 +63,7 @@ use self::{
 pub use self::{
     proxy::{ActixActor, ActixActorHandle},
     reference::ActorRef,
-    spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, SpawnOptions},
+    spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, supervise, supervise_with, SpawnOptions},
 };
 
 pub use crate::error::families::AskError;

@@ -118,7 +118,7 @@ impl Runtime {
     }
 
     /// The runtime of this thread: the one of the current task, the one that the thread has started or [entered](Self::enter), or
-    /// else the one that was started last.
+    /// else the one that was started last: within the Tokio runtime of this thread if there is such a one, or in the process.
     ///
     /// # Errors
     /// `NoRuntime` if no runtime is running.

@@ -46,7 +46,7 @@
 
 pub use actinic_actors_base::{
     before_main, data, debug_as_sentence, environment, error, event_queue, format, gpus, label_page, linked_on_use,
-    log_rate, options, panics, placement, recent, sorted, store, supervision, thread_safe, type_names, Backoff,
+    log_rate, options, panics, placement, recent, report, sorted, store, supervision, thread_safe, type_names, Backoff,
     BriefMutex,
 };
 pub use actinic_actors_engine::runtime;

@@ -37,6 +37,14 @@ struct Constructor {
     conditions: Vec<Attribute>,
     params: Vec<Param>,
     fallible: bool,
+    is_async: bool,
+}
+
+struct Hook {
+    name: Ident,
+    /// Its `cfg` attributes.
+    conditions: Vec<Attribute>,
+    is_async: bool,
 }
 
 /// The names of the methods that can be hooks.
@@ -47,8 +55,7 @@ const HOOKS: [&str; 3] = ["started", "stopping", "on_child_death"];
 struct Block {
     methods: Vec<RemoteMethod>,
     constructors: Vec<Constructor>,
-    /// Each with its `cfg` attributes.
-    hooks: Vec<(Ident, Vec<Attribute>)>,
+    hooks: Vec<Hook>,
 }
 
 /// A class without type parameters, or a generic one with concrete types.
@@ -98,7 +105,7 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
                        mark a further block of methods `#[remote(extends)]`";
         return Err(Error::new_spanned(&item.self_ty, message));
     }
-    if let Some((hook, _)) = block.hooks.first().filter(|_| block.constructors.is_empty()) {
+    if let Some(Hook { name: hook, .. }) = block.hooks.first().filter(|_| block.constructors.is_empty()) {
         return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
     }
     let section = arguments.find("built_in").map(|_| {
@@ -164,14 +171,17 @@ fn block_of(item: &mut ItemImpl) -> Result<Block> {
         let arguments = arguments.transpose()?.unwrap_or_default();
         arguments.calls(arguments::OF_METHODS)?;
         let name = &function.sig.ident;
-        if is_hook && (!HOOKS.iter().any(|hook| name == hook) || (function.sig.asyncness.is_some() && name != HOOKS[2]))
-        {
+        if is_hook && !HOOKS.iter().any(|hook| name == hook) {
             let message = "the hooks are `fn started(&mut self)`, `fn stopping(&mut self)` and \
                            `fn on_child_death(&mut self, child: ActorId, exit: Exit)`";
             return Err(Error::new_spanned(name, message));
         }
         let conditions = function.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
-        block.hooks.extend(is_hook.then(|| (name.clone(), conditions.cloned().collect())));
+        block.hooks.extend(is_hook.then(|| Hook {
+            name: name.clone(),
+            conditions: conditions.cloned().collect(),
+            is_async: function.sig.asyncness.is_some(),
+        }));
         // The runtime calls `on_child_death` through the mailbox, like any method.
         if is_local || (is_hook && name != HOOKS[2]) {
             continue;
@@ -302,12 +312,6 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
 
 fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
     signature::check(&function.sig)?;
-    if let Some(asyncness) = &function.sig.asyncness {
-        return Err(Error::new_spanned(
-            asyncness,
-            "a constructor cannot be async; it may block, on a worker of its own",
-        ));
-    }
     let fallible = match &function.sig.output {
         ReturnType::Type(_, of) => signature::inside_result(of).is_some(),
         ReturnType::Default => return Err(Error::new_spanned(&function.sig, "`new` gives Self, or Result<Self, E>")),
@@ -315,19 +319,33 @@ fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
     let conditions = function.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg")).cloned().collect();
     let sig = &function.sig;
     let params = signature::params(&syn::parse2(without_self(quote!(#sig), class))?)?;
-    Ok(Constructor { conditions, params, fallible })
+    Ok(Constructor { conditions, params, fallible, is_async: sig.asyncness.is_some() })
+}
+
+/// The result of the `call` of a constructor or hook.
+fn finished(of: &Class, call: TokenStream, is_async: bool) -> TokenStream {
+    if !is_async {
+        return call;
+    }
+    let handle = of.handle();
+    let refusal = "with the option `arbiter`, a constructor or hook cannot be `async`: use `actix::spawn` in it";
+    quote!({
+        const _: () = ::std::assert!(!<#handle>::__HAS_ARBITER, #refusal);
+        ::actinic::__private::finish_hook(#call)
+    })
 }
 
 /// The value of `ActorClass::HOOKS`.
-fn hooks(class: &Type, hooks: &[(Ident, Vec<Attribute>)]) -> TokenStream {
-    let set = hooks.iter().map(|(hook, conditions)| {
+fn hooks(of: &Class, hooks: &[Hook]) -> TokenStream {
+    let class = &of.of;
+    let set = hooks.iter().map(|Hook { name: hook, conditions, is_async }| {
         let function = match hook == HOOKS[2] {
             true => quote_spanned! {hook.span()=>
                 |__parent| ::actinic::__private::child_watcher::<#class>(__parent, |__me, __child, __exit| {
                     ::std::mem::drop(__me.#hook(__child, __exit))
                 })
             },
-            false => quote_spanned!(hook.span()=> |__state| <#class>::#hook(__state)),
+            false => { let call = finished(of, quote_spanned!(hook.span()=> <#class>::#hook(__state)), *is_async); quote_spanned!(hook.span()=> |__state| #call) }
         };
         quote!(#(#conditions)* #[allow(clippy::redundant_closure)] { __hooks.#hook = ::std::option::Option::Some(#function); })
     });
@@ -339,17 +357,18 @@ fn hooks(class: &Type, hooks: &[(Ident, Vec<Attribute>)]) -> TokenStream {
     })
 }
 
-fn creation(of: &Class, constructor: &Constructor, hook_names: &[(Ident, Vec<Attribute>)]) -> TokenStream {
+fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> TokenStream {
     let require = of.section.as_ref().map(|_| quote!(__Linked::require();));
     let (class, handle, shown) = (&of.of, of.handle(), &of.shown);
     let options = of.generated(&class::options_name(&of.name));
-    let hooks = hooks(class, hook_names);
+    let hooks = hooks(of, hook_names);
     let is_in_process = constructor.params.iter().any(|param| signature::mentions_local(&param.of));
     let (names, types): (Vec<_>, Vec<_>) = constructor.params.iter().map(|param| (&param.name, &param.of)).unzip();
+    let new = finished(of, quote!(<#class>::new(#(#names),*)), constructor.is_async);
     let build = if constructor.fallible {
-        quote!(<#class>::new(#(#names),*).map_err(::std::convert::Into::into))
+        quote!(#new.map_err(::std::convert::Into::into))
     } else {
-        quote!(::std::result::Result::Ok(<#class>::new(#(#names),*)))
+        quote!(::std::result::Result::Ok(#new))
     };
     let args = quote!((#(::actinic::__private::IntoArg::<#types>::into_arg(#names),)*));
     let conditions = &constructor.conditions;

@@ -30,6 +30,9 @@ pub(crate) struct Returned {
 const BORROWED: &str = "a remote call cannot take borrowed arguments, since it may run on another machine: take the value, \
                         such as `String` for `&str` or `Vec<T>` for `&[T]` (mark a method of this program only #[local])";
 
+const BORROWED_RESULT: &str =
+    "a remote call gives values, not borrows: return an owned value, or mark a helper method #[local]";
+
 /// Refuses signatures that cannot be remote.
 pub(crate) fn check(signature: &Signature) -> Result<()> {
     let refuse = |spanned: &dyn quote::ToTokens, message: &str| Err(Error::new_spanned(TokensOf(spanned), message));
@@ -103,7 +106,7 @@ fn kind_of(value: Type, single: bool) -> Result<Kind> {
         Type::Tuple(tuple) if (2..=6).contains(&tuple.elems.len()) && !single => {
             Ok(Kind::Tuple(tuple.elems.iter().cloned().collect()))
         }
-        Type::Reference(_) => Err(Error::new(value.span(), "a remote call gives values, not borrows")),
+        Type::Reference(_) => Err(Error::new(value.span(), BORROWED_RESULT)),
         Type::ImplTrait(any) => {
             let item = |name: &str| any.bounds.iter().find_map(|bound| item_of(bound, name));
             if let Some(of) = item("Iterator") {
@@ -118,7 +121,7 @@ fn kind_of(value: Type, single: bool) -> Result<Kind> {
             }
         }
         _ => {
-            refuse_inside(&value, "a remote call gives values, not borrows")?;
+            refuse_inside(&value, BORROWED_RESULT)?;
             Ok(Kind::Single(value))
         }
     }

@@ -13,6 +13,7 @@ use actinic_actors::{
     error::{sentence, TaskError, TaskErrorKind},
     gcs::client::GcsError,
     options::{ActorOptions, GroupContext, Lifetime, RunSettings, SchedulingStrategy},
+    report,
     runtime::{
         actor::{
             cell::{ActorParts, OnChildDeath},
@@ -24,7 +25,7 @@ use actinic_actors::{
         resource_scheduler::invalid_demand,
         task::{TaskHead, TaskKind},
     },
-    supervision::{Exit, SupervisorId},
+    supervision::{Exit, RestartPolicy, SupervisorId},
 };
 use actinic_gcs::{
     spec::{self, ActorSpec, Limit},
@@ -39,8 +40,7 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
-    runtime::running,
-    runtime::services::Services,
+    runtime::{running, services::Services},
     task::task_cell::args::{AnyArgs, ArgSlot},
 };
 
@@ -171,7 +171,23 @@ fn check(class: &'static ClassEntry, creation: &AnyCreation) -> Result<()> {
         let hint = "a checkpoint ends the log, so set checkpoint_every, too".to_owned();
         return Err(Error::Setting { name: "replay_calls", value: "true".to_owned(), hint });
     }
+    warn_of_idle_options(class.name, &creation.options);
     check_groups(class, &creation.options)
+}
+
+fn warn_of_idle_options(class: &str, options: &ActorOptions) {
+    let restarts = &options.restarts;
+    if restarts.policy == RestartPolicy::Always {
+        report::warn_once(&format!(
+            "`{class}` has `restart_policy(Always)`, but an actor that is stopped does not restart; \
+             call `restart()` instead of `stop()`, or start an Actix actor with `actinic::supervise`"
+        ));
+    }
+    if options.supervisor.is_some() && restarts.max == Some(0) && restarts.policy != RestartPolicy::Never {
+        report::warn_once(&format!(
+            "`{class}` has a supervisor, but its first panic ends it; set `max_restarts`, which is 0 by default"
+        ));
+    }
 }
 
 /// Connects a new actor to the hook of its parent, and to the drain.

@@ -7,6 +7,7 @@
 //! - Any panic of the actor (in handlers, response futures, timers, streams or `started`) ends its life.
 //! - No code of the actor runs after a crash, except drops.
 //! - The next life starts when the [proxy](super::proxy) has restarted, with a state from the factory. The mailbox remains.
+//! - An actor of [`supervise`](super::supervise) that stops its context continues the same life, as under the supervisor of Actix.
 //! - During a drain, the timers of an idle actor have [pauses](super::pauses).
 //! - After the last life the mailbox is closed, and timers and state are dropped.
 
@@ -14,6 +15,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
     future::Future,
+    marker::PhantomData,
     pin::Pin,
     rc::Rc,
     sync::{
@@ -27,6 +29,7 @@ use std::{
 use actinic_actors::{
     error::TaskErrorKind,
     panics::{self, Panic},
+    report,
     runtime::{actor::AnyActor, context, engine::Engine},
     type_names::type_name,
 };
@@ -42,18 +45,23 @@ use super::{
     open_responses::OpenResponses,
     pauses::Pauses,
 };
-use crate::{error::Result, runtime::running};
+use crate::{
+    error::Result,
+    runtime::{accepted_work::continue_work, running},
+};
 
 /// The default capacity of a mailbox in Actix.
 const MAILBOX_DEFAULT: usize = 16;
 /// The number of messages after which a host lets the other actors of its arbiter run.
 const MESSAGES_PER_POLL: usize = 256;
+/// The most messages that an ended actor counts. Senders could keep it counting for ever.
+const DEAD_LETTERS_MAX: usize = 100_000;
 /// How long the hook `stopping` can delay a stop with `Running::Continue`.
 const CONTINUE_MAX: Duration = Duration::from_secs(3);
 
 /// The state that the host shares with references and messages.
 pub(super) struct Hosting<A> {
-    factory: Box<dyn Fn() -> A + Send + Sync>,
+    actor: PhantomData<fn() -> A>,
     restarts: AtomicU32,
     /// Whether the current life has crashed.
     crashed: AtomicBool,
@@ -73,6 +81,25 @@ pub(super) struct Hosting<A> {
 }
 
 impl<A> Hosting<A> {
+    fn new(node: Weak<Engine>, mailbox: &channel::AddressReceiver<A>, thread: Weak<OwnThread>) -> Arc<Self>
+    where
+        A: Actor,
+    {
+        let senders = mailbox.sender_producer();
+        Arc::new(Self {
+            actor: PhantomData,
+            restarts: AtomicU32::new(0),
+            crashed: AtomicBool::new(false),
+            has_started: AtomicBool::new(false),
+            handled: AtomicU32::new(0),
+            answered: AtomicBool::new(false),
+            crash: Mutex::default(),
+            unanswered: AtomicUsize::new(0),
+            lives: Lives::new(type_name::<A>(), node, move || senders.connected()),
+            thread,
+        })
+    }
+
     /// The number of restarts, which is also the number of the current life.
     pub(super) fn restarts(&self) -> u32 {
         self.restarts.load(Ordering::Relaxed)
@@ -172,38 +199,39 @@ where
 {
     let thread = place.own.then(|| Arc::new(OwnThread(place.arbiter.clone())));
     let (sender, receiver) = channel::channel(place.mailbox);
-    let senders = receiver.sender_producer();
-    let hosting = Arc::new(Hosting {
-        factory,
-        restarts: AtomicU32::new(0),
-        crashed: AtomicBool::new(false),
-        has_started: AtomicBool::new(false),
-        handled: AtomicU32::new(0),
-        answered: AtomicBool::new(false),
-        crash: Mutex::default(),
-        unanswered: AtomicUsize::new(0),
-        lives: Lives::new(type_name::<A>(), place.node, move || senders.connected()),
-        thread: thread.as_ref().map(Arc::downgrade).unwrap_or_default(),
-    });
+    let hosting = Hosting::new(place.node, &receiver, thread.as_ref().map(Arc::downgrade).unwrap_or_default());
     let (ours, is_from_value) = (hosting.clone(), place.is_from_value);
     let end = End(hosting.lives.clone());
     place.arbiter.spawn_fn(move || {
-        ours.lives.on_started();
-        let mailbox = Rc::new(RefCell::new(Inbox { receiver, put_back: None, accepted: None, budget: 0 }));
-        actix::spawn(Host {
-            responses: OpenResponses::new(ours.lives.clone()),
-            hosting: ours,
-            mailbox,
-            life: None,
-            grace: None,
-            pauses: None,
-            next_life: 0,
-            is_from_value,
-            _end: end,
-            thread,
-        });
+        let host = Host::new(ours, receiver, Box::new(move |_| factory()), end);
+        actix::spawn(Host { is_from_value, thread, ..host });
     });
     (Addr::new(sender), hosting)
+}
+
+/// Creates the state of each life.
+pub(super) type Factory<A> = Box<dyn FnMut(&mut Context<A>) -> A>;
+
+/// As [`start`], on the arbiter of the caller. The returned function creates the first state, and runs the host.
+pub(super) fn start_here<A>(
+    node: &Arc<Engine>,
+    mailbox: Option<usize>,
+    factory: Factory<A>,
+) -> (Addr<A>, Arc<Hosting<A>>, impl FnOnce())
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    let (sender, receiver) = channel::channel(mailbox.unwrap_or(MAILBOX_DEFAULT));
+    let hosting = Hosting::new(Arc::downgrade(node), &receiver, Weak::new());
+    hosting.lives.set_in_program();
+    let mut host = Host::new(hosting.clone(), receiver, factory, End(hosting.lives.clone()));
+    let node = node.clone();
+    let run = move || {
+        host.first_life = Some(host.begin());
+        // A drain refuses the calls of the program's threads, but not those of handlers.
+        actix::spawn(std::future::poll_fn(move |cx| continue_work(&node, || Pin::new(&mut host).poll(cx))));
+    };
+    (Addr::new(sender), hosting, run)
 }
 
 /// Reports the end of a host, also if its arbiter is stopped.
@@ -218,6 +246,9 @@ impl Drop for End {
 struct Host<A: Actor<Context = Context<A>>> {
     hosting: Arc<Hosting<A>>,
     mailbox: Rc<RefCell<Inbox<A>>>,
+    factory: Factory<A>,
+    /// Created before the first poll, so that the settings of its factory apply at once.
+    first_life: Option<Result<Life<A>, Panic>>,
     life: Option<Life<A>>,
     responses: Rc<OpenResponses>,
     /// The time limit of a life that was requested to stop.
@@ -240,12 +271,43 @@ struct Life<A: Actor<Context = Context<A>>> {
 }
 
 impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
+    /// Must run on the thread of the actor.
+    fn new(hosting: Arc<Hosting<A>>, receiver: channel::AddressReceiver<A>, factory: Factory<A>, end: End) -> Self {
+        hosting.lives.on_started();
+        let inbox = Inbox { receiver, put_back: None, accepted: None, budget: 0, lives: hosting.lives.clone() };
+        Self {
+            responses: OpenResponses::new(hosting.lives.clone()),
+            hosting,
+            mailbox: Rc::new(RefCell::new(inbox)),
+            factory,
+            first_life: None,
+            life: None,
+            grace: None,
+            pauses: None,
+            next_life: 0,
+            is_from_value: false,
+            _end: end,
+            thread: None,
+        }
+    }
+
+    /// The context has stopped. Starts it again with the same state if Actix's supervisor would, and returns whether it has.
+    fn resume(&self, life: &mut Life<A>) -> bool {
+        let lives = &self.hosting.lives;
+        if !lives.is_in_program() || lives.is_closing() || !self.mailbox.borrow().receiver.connected() {
+            return false;
+        }
+        // Actix restarts a context only if its own mailbox is connected.
+        let _connected = life.context.address();
+        life.context.restart()
+    }
+
     /// Creates the state and its context.
-    fn begin(&self) -> Result<Life<A>, Panic> {
+    fn begin(&mut self) -> Result<Life<A>, Panic> {
         let mut context = Context::new();
         *context.parts() = ContextParts::new(self.mailbox.borrow().receiver.sender_producer());
         let state = panics::catch(|| {
-            let mut state = (self.hosting.factory)();
+            let mut state = (self.factory)(&mut context);
             if self.hosting.restarts() > 0 {
                 state.restarting(&mut context);
             }
@@ -276,7 +338,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     /// Polls the current life. A panic is a crash.
     fn poll_life(&mut self, cx: &mut TaskContext<'_>) -> Result<Poll<()>, Panic> {
         if self.life.is_none() {
-            self.life = Some(self.begin()?);
+            self.life = Some(self.first_life.take().unwrap_or_else(|| self.begin())?);
         }
         let Some(mut life) = self.life.take() else { return Ok(Poll::Ready(())) };
         let polled = panics::catch(|| loop {
@@ -292,7 +354,13 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             for budget in budgets {
                 self.mailbox.borrow_mut().budget = *budget;
                 if Pin::new(&mut life.context).poll(cx).is_ready() {
-                    return Poll::Ready(());
+                    if !self.resume(&mut life) {
+                        return Poll::Ready(());
+                    }
+                    self.take_messages(&mut life);
+                    // An actor that stops in `started` must not keep its thread.
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
                 }
                 if self.hosting.crashed.load(Ordering::Relaxed) {
                     return Poll::Pending;
@@ -320,10 +388,11 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             // Otherwise the drop would call `stopping` and `stopped` on a broken state.
             life.context.ctx().terminate();
             if let Err(panic) = panics::catch(|| drop(life)) {
-                tracing::warn!(actor, at = %panic.location, message = %panic.message, "the drop of an actor's state panicked");
+                report::warn(&format!("the drop of `{actor}` panicked at {}: {}", panic.location, panic.message));
             }
         }
-        tracing::warn!(actor, reason = self.hosting.crash_of(self.hosting.restarts()), "an actor has crashed");
+        let reason = self.hosting.crash_of(self.hosting.restarts()).unwrap_or_default();
+        report::warn(&format!("an actor has crashed: `{actor}`: {reason}"));
         self.hosting.lives.set_has_life(false);
         // If no further message can arrive, some may still be waiting. Each life that handles one makes progress.
         let is_open = self.mailbox.borrow().receiver.connected() && !self.hosting.lives.is_closing();
@@ -432,7 +501,8 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             if self.grace.is_some() {
                 self.life.iter_mut().for_each(|life| life.context.ctx().terminate());
                 panics::contain_drop(self.life.take());
-                tracing::warn!(actor = type_name::<A>(), ?crash, "an actor panicked while it was stopping");
+                let message = crash.map(|panic| panic.message).unwrap_or_default();
+                report::warn(&format!("`{}` panicked while it was stopping: {message}", type_name::<A>()));
                 return Poll::Ready(());
             }
             if !self.on_crash(crash) {
@@ -479,6 +549,15 @@ struct Inbox<A: Actor> {
     accepted: Option<VecDeque<Envelope<A>>>,
     /// The number of messages that the current poll of the context may still take.
     budget: usize,
+    lives: Arc<Lives>,
+}
+
+impl<A: Actor> Drop for Inbox<A> {
+    fn drop(&mut self) {
+        let cx = &mut TaskContext::from_waker(std::task::Waker::noop());
+        let left = std::iter::from_fn(|| self.receive(cx)).take(DEAD_LETTERS_MAX).count();
+        self.lives.on_dead_letters(left + self.accepted.as_ref().map_or(0, VecDeque::len));
+    }
 }
 
 impl<A: Actor> Inbox<A> {

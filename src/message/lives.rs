@@ -11,6 +11,7 @@ use std::{
 };
 
 use actinic_actors::{
+    report,
     runtime::{
         actor::{mailbox::ActorPhase, AnyActor},
         blocking, context,
@@ -19,6 +20,7 @@ use actinic_actors::{
         shutdown::wait_until,
     },
     sorted::SortedMap,
+    supervision::{DeadLetter, DeadLetterReason},
 };
 use actinic_gcs::ActorId;
 use futures::task::AtomicWaker;
@@ -76,6 +78,8 @@ struct State {
     failure: String,
     /// The thread of the host.
     thread: Option<ThreadId>,
+    /// Whether that thread belongs to the program. A drain or a shutdown may block it.
+    is_in_program: bool,
     proxy: Option<Weak<dyn AnyActor>>,
     /// Keeps the proxy alive as long as the host runs.
     handle: Option<ActixActorHandle>,
@@ -186,6 +190,40 @@ impl Lives {
         self.state.lock().thread = Some(thread::current().id());
     }
 
+    pub(super) fn set_in_program(&self) {
+        self.state.lock().is_in_program = true;
+    }
+
+    pub(super) fn is_in_program(&self) -> bool {
+        self.state.lock().is_in_program
+    }
+
+    pub(super) fn is_on_this_thread(&self) -> bool {
+        self.state.lock().thread == Some(thread::current().id())
+    }
+
+    /// Whether the thread of the host may be waiting for the end of the runtime.
+    pub(super) fn may_be_blocked(&self) -> bool {
+        let is_ending = |node: Arc<Engine>| node.actors.port.is_ending() || node.actors.port.is_draining();
+        self.is_in_program() && self.node.upgrade().is_none_or(is_ending)
+    }
+
+    /// The actor has ended with so many messages in its mailbox.
+    pub(super) fn on_dead_letters(&self, count: usize) {
+        if count == 0 {
+            return;
+        }
+        report::warn(&format!(
+            "dead letters: `{}` has ended, and has not handled {count} of its messages",
+            self.type_name
+        ));
+        let Some((node, proxy)) = self.node.upgrade().zip(self.proxy()) else { return };
+        let message = format!("a message to `{}`", self.type_name);
+        let letter =
+            DeadLetter { actor: proxy.id(), message, caller: String::new(), reason: DeadLetterReason::ActorDead };
+        (0..count).for_each(|_| node.supervisor.keep_dead_letter(letter.clone()));
+    }
+
     /// A life of the proxy begins.
     pub(super) fn permit(&self, proxy: &Arc<dyn AnyActor>) {
         self.change(|state| {
@@ -279,7 +317,7 @@ impl Lives {
         let is_decided = || {
             continues() || (self.has_ended() && self.proxy().is_none_or(|proxy| !proxy.is_held() || proxy.is_ending()))
         };
-        if !is_decided() && self.state.lock().thread != Some(thread::current().id()) {
+        if !is_decided() && !self.is_on_this_thread() {
             crate::block_in_place(|| wait_until(blocking::deadline_after(END_WAIT_MAX), is_decided));
         }
     }
@@ -422,7 +460,10 @@ impl LocalActors {
         };
         let probe = |all: &[Arc<Lives>]| {
             all.iter().for_each(|lives| lives.probe());
-            all.iter().all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
+            // An actor of this thread cannot run before the drain has ended.
+            all.iter()
+                .filter(|lives| !lives.is_on_this_thread())
+                .all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
         };
         wait_until(until, || {
             let all = self.all();

@@ -365,7 +365,9 @@ impl Drop for ActixActor {
             // The next actor with this name waits for this drop.
             if proxy.is_some_and(|proxy| proxy.options().name.is_some() && proxy.is_ending()) {
                 lives.end();
-                wait(STOP_WAIT_MAX);
+                if !lives.may_be_blocked() {
+                    wait(STOP_WAIT_MAX);
+                }
             }
             return;
         }

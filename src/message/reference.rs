@@ -262,7 +262,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(_) => Some(gone::<A, M>()),
             None => context::with_essential_calls(|| self.offer(message)).err().map(|(error, _)| error),
         };
-        error.iter().for_each(|error| tracing::warn!(%error, "dead letter"));
+        error.iter().for_each(|error| actinic_actors::report::warn(&format!("dead letter: {error}")));
     }
 
     /// The recipient of Actix for one type of message, as in `Subscribe(actor.recipient()?)`. If the message has no answer, its sender gets

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use actinic_actors::{
-    options::Lifetime,
+    options::{Lifetime, MAX_PENDING_CALLS_DEFAULT},
+    report,
     runtime::{actor::AnyActor, context, engine::Engine},
     supervision::Exit,
     type_names::type_name,
@@ -12,7 +13,7 @@ use actix::prelude::*;
 use serde::{de::DeserializeOwned, Serialize};
 
 use super::{
-    host::{self, Place},
+    host::{self, Hosting, Place},
     lives::Lives,
     proxy::{ActixActor, ActixActorHandle, Source},
     reference::{ActorRef, Hosted},
@@ -128,13 +129,71 @@ where
 {
     let node = context::with_thread(|thread| thread.node.clone())?;
     let (address, hosting) = host::start(Place::new(&node, options.own_thread, options.mailbox)?, Box::new(factory));
+    register(node, &options, address, hosting)
+}
+
+/// Takes the place of `actix::Supervisor::start`. The actor runs on the arbiter of the caller, and its handlers need no attribute.
+///
+/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state, as long as it has an address. After a panic,
+/// the actor restarts with a new state from `factory`, and keeps its waiting messages. The sender of the message gets `MailboxError::Closed`.
+///
+/// The actor ends with the runtime. A [drain](Runtime::drain) lets it handle its messages first, unless the drain blocks its thread.
+///
+/// # Errors
+/// If no runtime is running, or this thread has no Actix arbiter.
+pub fn supervise<A>(factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    supervise_with(SpawnOptions::new(), factory)
+}
+
+/// As [`supervise`], with a name, a supervisor, a back-off or a limit of restarts. [`Runtime::get_actor_ref`] finds a named actor.
+///
+/// # Errors
+/// As [`supervise`]. Also if the name is taken, or an option is invalid.
+pub fn supervise_with<A>(options: SpawnOptions, factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    if options.own_thread || Arbiter::try_current().is_none() {
+        let advice = "`supervise` runs an actor on the arbiter of its caller; call it within `#[actix::main]` or `Arbiter::spawn_fn`";
+        return Err(Error::Unsupported(advice.to_owned()));
+    }
+    let node = context::with_thread(|thread| thread.node.clone())?;
+    let (address, hosting, run) = host::start_here(&node, options.mailbox, Box::new(factory));
+    match register(node, &options, address.clone(), hosting)?.address() {
+        Some(found) if *found != address => Ok(found.clone()),
+        Some(_) => {
+            run();
+            Ok(address)
+        }
+        None => Err(Error::Unsupported(
+            "the actor with this name is from `spawn_remote_actor`, and has no `Addr`".to_owned(),
+        )),
+    }
+}
+
+/// Gives a host its proxy.
+fn register<A>(
+    node: Arc<Engine>,
+    options: &SpawnOptions,
+    address: Addr<A>,
+    hosting: Arc<Hosting<A>>,
+) -> Result<ActorRef<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    if options.creation.options.max_pending_calls != MAX_PENDING_CALLS_DEFAULT {
+        report::warn_once(&format!("`max_pending_calls` has no effect on `{}`; set `mailbox`", type_name::<A>()));
+    }
     let (lives, weak) = (hosting.lives.clone(), (address.downgrade(), Arc::downgrade(&hosting)));
     lives.set_lookup(Arc::new(Box::new(move || {
         Some(Hosted { address: Arc::new(weak.0.upgrade()?), hosting: weak.1.upgrade()? })
     }) as Lookup<A>));
     let is_detached = options.creation.options.lifetime == Lifetime::Detached;
     let is_supervised = options.creation.options.supervisor.is_some();
-    let found = find_or_create::<A>(&node, &options, &lives).inspect_err(|_| lives.end())?;
+    let found = find_or_create::<A>(&node, options, &lives).inspect_err(|_| lives.end())?;
     if options.creation.options.get_if_exists && found.address() != Some(&address) {
         lives.end();
         return Ok(found);
@@ -145,7 +204,15 @@ where
         lives.begin(&(cell.clone() as _), proxy.clone(), waits);
     }
     let (weak, closed) = (proxy.downgrade(), lives.clone());
-    let stopper = Arc::new(move || Some(super::reference::close(&closed, &weak.upgrade()?)));
+    let stopper = Arc::new(move || {
+        let proxy = weak.upgrade()?;
+        if closed.is_on_this_thread() {
+            // The host cannot end before the drain has.
+            closed.proxy()?.stop();
+            return Some(proxy.watch());
+        }
+        Some(super::reference::close(&closed, &proxy))
+    });
     let (id, kept) = (proxy.id()?, is_detached.then(|| address.clone()));
     let (on_death, weak_node) = (Services::stop_in_order(&node, id, is_supervised, stopper), Arc::downgrade(&node));
     MessageSystem::of(&node).local_actors.0.lock().insert(id, lives.clone());
@@ -243,6 +310,9 @@ where
     A: Actor<Context = Context<A>> + Supervised + Serialize + DeserializeOwned,
 {
     super::proxy::actor_codec(type_name::<A>())?;
+    if options.mailbox.is_some() {
+        report::warn_once(&format!("`mailbox` has no effect on `{}`; set `max_pending_calls`", type_name::<A>()));
+    }
     let source = Source::Value {
         actor: type_name::<A>().to_owned(),
         state: Opaque::of(&state)?,

@@ -5,7 +5,7 @@ use std::sync::{
     Arc,
 };
 
-use actinic_actors::runtime::{context, services::refused_by_drain};
+use actinic_actors::runtime::{context, engine::Engine, services::refused_by_drain};
 use parking_lot::Mutex;
 
 use crate::{runtime::services::Services, Runtime, TaskError};
@@ -62,14 +62,19 @@ impl Runtime {
 
     /// Runs `submit` in this runtime. A drain does not refuse its tasks and calls, so they must belong to [accepted work](Runtime::accept_work).
     pub fn continue_work<R>(&self, submit: impl FnOnce() -> R) -> R {
-        struct Restore(bool);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                let _ = context::with_thread(|thread| thread.set_of_program(self.0));
-            }
-        }
-        let _entered = context::enter_if_other(&self.node);
-        let _restore = context::with_thread(|thread| thread.set_of_program(false)).map(Restore);
-        submit()
+        continue_work(&self.node, submit)
     }
+}
+
+/// See [`Runtime::continue_work`].
+pub(crate) fn continue_work<R>(node: &Arc<Engine>, submit: impl FnOnce() -> R) -> R {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            let _ = context::with_thread(|thread| thread.set_of_program(self.0));
+        }
+    }
+    let _entered = context::enter_if_other(node);
+    let _restore = context::with_thread(|thread| thread.set_of_program(false)).map(Restore);
+    submit()
 }

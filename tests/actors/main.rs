@@ -12,6 +12,7 @@ mod kit;
 mod leftovers;
 #[path = "../support/lending.rs"]
 mod lending;
+mod like_actix;
 mod links;
 #[path = "../support/mailboxes.rs"]
 mod mailboxes;
@@ -27,6 +28,7 @@ mod pools;
 mod processes;
 mod remote;
 mod replay;
+mod reports;
 mod saved_calls;
 mod supervision;
 mod utilities;

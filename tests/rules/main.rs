@@ -3,6 +3,7 @@
 
 use actinic::prelude::*;
 
+mod changes;
 mod lives;
 #[path = "../support/modes.rs"]
 mod modes;

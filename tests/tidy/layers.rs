@@ -16,7 +16,7 @@ const ENGINE: [&[&str]; 13] = [
     &["options", "label_page"],
     &["store", "placement", "supervision"],
     &["error"],
-    &["data"],
+    &["data", "report"],
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent", "type_names"],
     &[
         "before_main",
@@ -35,7 +35,7 @@ const ENGINE: [&[&str]; 13] = [
 
 /// The same for `src`.
 const API: [&[&str]; 16] = [
-    &["bin", "web", "collective", "metrics", "service", "simulation"],
+    &["async_hooks", "bin", "web", "collective", "metrics", "service", "simulation"],
     &["cluster"],
     &["builder"],
     &["dashboard"],

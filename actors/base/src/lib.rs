@@ -21,6 +21,7 @@ pub mod placement;
 pub mod random_cases;
 pub mod recent;
 pub mod reply;
+pub mod report;
 pub mod spawn;
 pub mod store;
 pub mod supervision;

@@ -1,9 +1,9 @@
 //! Catches panics of user code, with message and location.
 //!
-//! A process-wide panic hook precedes that of the program. While user code runs in [`catch`], the hook records the location and
-//! prints nothing, since every `get` returns the error. It passes any other panic to the previous hook.
+//! A process-wide panic hook precedes that of the program. While user code runs in [`catch`], the hook records the location.
+//! It passes each panic on to the program's hook. Rust's default hook gets no caught panic, since every `get` returns the error.
 //!
-//! If the program replaces the hook, it is installed again in front of the new one, which then gets every panic.
+//! If the program replaces the hook, it is installed again in front of the new one.
 
 use std::{
     any::Any,
@@ -34,7 +34,7 @@ static HOOK: Once = Once::new();
 
 /// Installs the hook, once for each process.
 pub fn install_hook() {
-    HOOK.call_once(|| precede_hook(false));
+    HOOK.call_once(precede_hook);
 }
 
 /// Part of the hook. `set_hook` drops the former hook after it has released its lock.
@@ -44,13 +44,15 @@ impl Drop for Reinstall {
     fn drop(&mut self) {
         // A thread that panics must not change the hook.
         if !std::thread::panicking() {
-            precede_hook(true);
+            precede_hook();
         }
     }
 }
 
-fn precede_hook(passes_all: bool) {
+fn precede_hook() {
     let former = panic::take_hook();
+    // The second call returns the default hook.
+    let passes_all = !std::ptr::eq(&*former, &*panic::take_hook());
     let reinstall = Reinstall;
     panic::set_hook(Box::new(move |info| {
         let _owned = &reinstall;

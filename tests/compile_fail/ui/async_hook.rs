@@ -1,8 +1,8 @@
-//! The hook `started` cannot be `async`.
+//! A hook cannot be `async` in a class with an arbiter.
 
 use actinic::prelude::*;
 
-#[remote]
+#[remote(arbiter)]
 struct Counter;
 
 #[remote]

@@ -12,7 +12,9 @@ use crate::{
     text::{shortened, REASON_BYTES_MAX},
 };
 
-static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
+/// The second limit is for panics, so that other errors cannot hide them.
+static LINES: LazyLock<[LogRateLimit; 2]> =
+    LazyLock::new(|| [(); 2].map(|()| LogRateLimit::new(10, Duration::from_secs(10))));
 
 impl TaskError {
     /// The error becomes a result at its owner. A cancel and a shutdown are no failures, and watchers report the end of an actor.
@@ -40,7 +42,12 @@ impl TaskError {
 
 impl Drop for Failure {
     fn drop(&mut self) {
-        let Some(omitted) = self.is_unread.get_mut().then(|| LINES.on_event(Instant::now())).flatten() else { return };
+        let is_panic = matches!(self.kind, TaskErrorKind::Panicked { .. });
+        let Some(omitted) =
+            self.is_unread.get_mut().then(|| LINES[usize::from(is_panic)].on_event(Instant::now())).flatten()
+        else {
+            return;
+        };
         let error = shortened(&self.kind.to_string(), REASON_BYTES_MAX);
         if tracing::enabled!(target: crate::log_target!(), tracing::Level::ERROR) {
             return crate::log!(error, error, omitted, "unread error");

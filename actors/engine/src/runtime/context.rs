@@ -3,7 +3,8 @@
 //! The stack has one [`Frame`] for each task that runs on the thread: a caller that runs the task for which it waits is below that
 //! task. Frames are pushed and popped in pairs, also when a task panics.
 //!
-//! A thread of the program without a running engine uses the most recently started engine of the process.
+//! A thread of the program without a running engine uses the latest one that was started within its Tokio runtime, or else within
+//! the process. So parallel tests, each with a Tokio runtime, stay apart.
 //!
 //! Invariant: the tasks and threads of an ended engine never join another one.
 
@@ -235,14 +236,18 @@ pub fn is_engine_thread() -> bool {
     std::thread::current().name().is_some_and(|name| name.starts_with("actinic-"))
 }
 
-/// The engines that were started in this process, the latest last.
-static STARTED: RwLock<Vec<Weak<Engine>>> = RwLock::new(Vec::new());
+/// The engines that were started in this process, the latest last. Each has the Tokio runtime of the thread that started it.
+static STARTED: RwLock<Vec<(Weak<Engine>, Option<tokio::runtime::Id>)>> = RwLock::new(Vec::new());
+
+fn executor() -> Option<tokio::runtime::Id> {
+    tokio::runtime::Handle::try_current().ok().map(|executor| executor.id())
+}
 
 /// Makes `node` the engine of all threads that have none.
 pub fn set_latest(node: &Arc<Engine>) {
     let mut started = STARTED.write();
-    started.retain(|node| node.strong_count() > 0);
-    started.push(Arc::downgrade(node));
+    started.retain(|(node, _)| node.strong_count() > 0);
+    started.push((Arc::downgrade(node), executor()));
 }
 
 /// Marks this thread as one that the engine with this id has started. It joins no other engine by itself.
@@ -380,7 +385,7 @@ pub fn engine_of(task: &TaskHead) -> Option<Arc<Engine>> {
     let tag = task.live().engine();
     let own = state().map(|state| state.node.clone()).filter(|own| tag.is_none_or(|tag| own.tag == tag));
     let other = || {
-        let all: Vec<_> = STARTED.read().iter().filter_map(Weak::upgrade).collect();
+        let all: Vec<_> = STARTED.read().iter().filter_map(|(node, _)| node.upgrade()).collect();
         all.into_iter().find(|node| Some(node.tag) == tag)
     };
     own.or_else(other).filter(|node| !node.is_down())
@@ -389,11 +394,18 @@ pub fn engine_of(task: &TaskHead) -> Option<Arc<Engine>> {
 #[cold]
 fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     let home = state().filter(|_| depth() > 0).map(|state| state.node.id).or(HOME.get());
-    let mut running: Vec<_> = STARTED.read().iter().rev().filter_map(Weak::upgrade).collect();
-    running.retain(|node| !node.is_down() && home.is_none_or(|home| node.id == home));
+    let mut running: Vec<_> =
+        STARTED.read().iter().rev().filter_map(|(node, within)| Some((node.upgrade()?, *within))).collect();
+    running.retain(|(node, _)| !node.is_down() && home.is_none_or(|home| node.id == home));
     let origin = Origin::current();
-    let of_task = running.iter().find(|node| depth() == 0 && origin.is_task_of(node.tag));
-    let Some(node) = of_task.or(running.first()) else {
+    let of_task = running.iter().find(|(node, _)| depth() == 0 && origin.is_task_of(node.tag));
+    let related = of_task.or_else(|| running.iter().find(|(_, within)| within.is_some() && *within == executor()));
+    if related.is_none() && running.len() > 1 {
+        actinic_actors_base::report::warn_once(
+            "a thread uses the latest of several runtimes; call `rt.enter()` on it to choose one",
+        );
+    }
+    let Some((node, _)) = related.or(running.first()) else {
         let hint = home
             .map_or("call actinic::Runtime::init() first and keep its value alive", |_| "it was shut down")
             .to_owned();

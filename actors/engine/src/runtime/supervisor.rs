@@ -213,14 +213,18 @@ impl SupervisorPort {
 
     /// A call could not be delivered.
     pub fn dead_letter(&self, actor: ActorId, call: &TaskHead, reason: DeadLetterReason) {
-        let mut letters = self.letters.lock();
-        let letters = letters.get_or_insert_with(|| DeadLetters::new(DEAD_LETTERS_MAX));
-        letters.push(DeadLetter {
+        self.keep_dead_letter(DeadLetter {
             actor,
             message: call.function().to_string(),
             caller: call.parent.to_string(),
             reason,
         });
+    }
+
+    pub fn keep_dead_letter(&self, letter: DeadLetter) {
+        let mut letters = self.letters.lock();
+        let letters = letters.get_or_insert_with(|| DeadLetters::new(DEAD_LETTERS_MAX));
+        letters.push(letter);
     }
 
     /// The latest dead letters, and the total number.

@@ -376,7 +376,10 @@ impl ActorCell {
         match end {
             End::Completed | End::Panicked(_) => {}
             End::Abandoned(_) if again => {}
-            End::Cancelled => call.fail(call.head().cancelled_error()),
+            End::Cancelled => {
+                warn_if_change_was_cut(&**call);
+                call.fail(call.head().cancelled_error());
+            }
             // The drop of a cancelled call can restart its actor, as it does for a durable entity.
             End::Abandoned(_) if call.head().is_cancelled() => call.fail(call.head().cancelled_error()),
             End::Abandoned(reason) => call.fail(
@@ -398,5 +401,16 @@ impl Turn for ActorCell {
         if inner.core.begin_turn() {
             self.drive(inner, None);
         }
+    }
+}
+
+/// A durable entity, which outlasts any caller, undoes such a change.
+fn warn_if_change_was_cut(call: &dyn Call) {
+    if call.outlasts_caller(true) && !call.outlasts_caller(false) && !call.head().is_withdrawn() {
+        let class = call.method().name.split('.').next().unwrap_or_default();
+        actinic_actors_base::report::warn_once(&format!(
+            "a cancel has ended a method on `&mut self` of `{class}` at an `await`, so its state may be half changed; \
+             `timeout` and `cancel_on_drop` let such a method finish"
+        ));
     }
 }
