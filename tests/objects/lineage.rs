@@ -244,3 +244,36 @@ fn a_task_is_cancelled_while_its_argument_is_lost() {
     assert!(sum.get_timeout(crate::processes::PATIENCE).unwrap_err().is_cancelled());
     assert!(items.next().unwrap().get().unwrap_err().is_cancelled());
 }
+
+#[remote]
+struct Dial;
+
+#[remote]
+impl Dial {
+    fn new() -> Self {
+        Self
+    }
+
+    fn value(&self) -> u64 {
+        7
+    }
+}
+
+#[remote]
+fn from_dial(folder: PathBuf, dial: DialHandle) -> Vec<u64> {
+    note(&folder, "dial");
+    vec![dial.value().get().unwrap(); NUMBERS]
+}
+
+#[test]
+fn a_task_with_a_handle_as_its_argument_runs_again() {
+    let (mut cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
+    let here = SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: false };
+    let dial = Dial::options().scheduling_strategy(here).remote();
+    let numbers = from_dial.options().scheduling_strategy(there).remote(folder.path().to_owned(), dial.clone());
+    rt.wait(std::slice::from_ref(&numbers), 1, None).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    assert_eq!(rt.get(&numbers).unwrap(), vec![7; NUMBERS]);
+    assert_eq!(runs(folder.path(), "dial"), 2);
+}

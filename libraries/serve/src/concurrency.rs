@@ -19,13 +19,13 @@ use serde::Serialize;
 const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;
 
 /// The runtime's side of a reference or a handle.
-fn referent<T: Send + Sync + 'static>(value: &(impl Serialize + 'static)) -> Option<Arc<T>> {
-    codec::encode(value).ok()?.refs.first()?.clone().downcast().ok()
+fn referent(value: &(impl Serialize + 'static)) -> Option<codec::AnyRef> {
+    codec::encode(value).ok()?.refs.first().cloned()
 }
 
 /// The task that computes an object.
 pub(crate) fn producer<T: Data>(object: &ObjectRef<T>) -> Option<Arc<dyn Task>> {
-    referent::<OwnedRef>(object)?.object.clone().producer()
+    referent(object)?.downcast_ref::<OwnedRef>()?.object.clone().producer()
 }
 
 /// How many calls like this one the replica runs at a time. `None` unless the call runs now.
@@ -44,7 +44,9 @@ pub(crate) fn of<A: Send + Sync + 'static>(replica: &ActorHandle<A>, call: &dyn 
             let limit = actor.options().concurrency_limits(is_async).into_iter().fold(0, usize::saturating_add);
             (actor.runs_alone_in(&[(head.id, "")]).is_some(), is_async, limit)
         }
-        None => (call.is_exclusive(), call.is_async(), referent::<RemoteActor>(replica)?.wire().max_concurrency),
+        None => {
+            (call.is_exclusive(), call.is_async(), RemoteActor::of_ref(&referent(replica)?)?.wire().max_concurrency)
+        }
     };
     let is_serial = is_alone || (!is_async && limit >= LIMIT_OF_ASYNC_CLASSES);
     (head.state() != TaskState::Done).then_some(if is_serial { 1 } else { limit })

@@ -13,7 +13,10 @@ use actinic_gcs::ObjectId;
 
 use super::inheritance::Inheritance;
 use crate::{
-    core_worker::fingerprints::refs_of,
+    core_worker::{
+        fingerprints::refs_of,
+        ports::{HandleRef, SharedActor},
+    },
     data::codec::AnyRef,
     error::TaskError,
     runtime::{
@@ -27,15 +30,17 @@ use crate::{
 enum WeakRef {
     /// To an object of this process.
     Owned(Weak<dyn Object>),
+    Handle(Weak<dyn SharedActor>),
     Other(Weak<dyn Any + Send + Sync>),
 }
 
 impl WeakRef {
     fn of(reference: &AnyRef) -> Self {
         let any: &(dyn Any + Send + Sync) = &**reference;
-        match any.downcast_ref::<OwnedRef>() {
-            Some(owned) => Self::Owned(Arc::downgrade(&owned.object)),
-            None => Self::Other(Arc::downgrade(reference)),
+        match (any.downcast_ref::<OwnedRef>(), any.downcast_ref()) {
+            (Some(owned), _) => Self::Owned(Arc::downgrade(&owned.object)),
+            (_, Some(HandleRef(actor))) => Self::Handle(Arc::downgrade(actor)),
+            _ => Self::Other(Arc::downgrade(reference)),
         }
     }
 
@@ -47,6 +52,7 @@ impl WeakRef {
                 let typed = object.clone().typed_ref()?;
                 Some(Arc::new(OwnedRef { object, typed }))
             }
+            Self::Handle(actor) => Some(Arc::new(HandleRef(actor.upgrade()?))),
             Self::Other(reference) => reference.upgrade(),
         }
     }
