@@ -94,7 +94,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// The status describes the failed call. Earlier calls of its handler keep their effects, and a client that retries repeats them.
 ///
-/// The details of an error with status 500 or 502 go to the log.
+/// The details of an error with status 500 or 502 go to the log, and so does the reason for a dead actor.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct Error(pub crate::Error);
@@ -145,7 +145,9 @@ impl Error {
     /// The JSON text for a client.
     fn body(&self) -> String {
         let (status, text) = self.public();
-        if matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::BAD_GATEWAY) {
+        let is_dead =
+            matches!(&self.0, crate::Error::Task(error) if matches!(error.kind(), TaskErrorKind::ActorDied { .. }));
+        if is_dead || matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::BAD_GATEWAY) {
             crate::entity::warn(false, || format!("a web request has failed: {}", self.0));
         }
         serde_json::json!({ "error": text }).to_string()

@@ -89,7 +89,8 @@ impl Socket {
         Self { on_open: Box::pin(async move { on_open().await }), ..self }
     }
 
-    /// Runs for each text of the client, which has at most 1 MiB. If the socket closes meanwhile, its future is dropped.
+    /// Runs for each text of the client, which has at most 1 MiB. The texts that have arrived before the close are still
+    /// handled, within the time of [`Socket::patience`].
     pub fn on_text<F: Future<Output = ()> + 'static>(self, mut on_text: impl FnMut(String) -> F + 'static) -> Self {
         Self { on_text: Box::new(move |text| Box::pin(on_text(text))), ..self }
     }
@@ -119,24 +120,14 @@ impl Socket {
     }
 
     fn start(self, request: &HttpRequest, payload: Payload, texts: Texts) -> actix_web::Result<HttpResponse> {
-        let Self { on_open, mut on_text, on_close, patience } = self;
+        let Self { on_open, on_text, on_close, patience } = self;
         let rt = Runtime::current().map_err(Error::from)?;
         let work = rt.accept_work().map_err(Error::from)?;
         let mut is_closing = Services::of(&rt.node).is_closing.subscribe();
-        let (response, mut connection) = Connection::accept(request, payload, patience)?;
+        let (response, connection) = Connection::accept(request, payload, patience)?;
         let session = async move {
-            let open = async {
-                on_open.await;
-                tokio::select! {
-                    biased;
-                    _ = is_closing.wait_for(|is_closing| *is_closing) => Closed::GoingAway,
-                    why = connection.run(texts, &mut on_text) => why,
-                }
-            };
-            let why = std::panic::AssertUnwindSafe(open).catch_unwind().await.unwrap_or(Closed::Panicked);
-            actix_web::rt::spawn(connection.close(why));
-            drop(on_text);
-            on_close(why).await;
+            let drain = is_closing.wait_for(|is_closing| *is_closing).map(drop);
+            on_close(connection.serve(on_open, texts, on_text, drain).await).await;
             drop(work);
         };
         let mut caller = Callback::new(context::next_child(&rt.node).1);
@@ -175,11 +166,10 @@ pub fn websocket<T: Serialize, E: Into<Error>, F: Future<Output = ()>>(
     values: impl Stream<Item = Result<T, E>> + 'static,
     on_text: impl FnMut(String) -> F + 'static,
 ) -> actix_web::Result<HttpResponse> {
-    let (response, mut connection) = Connection::accept(request, payload, PATIENCE)?;
+    let (response, connection) = Connection::accept(request, payload, PATIENCE)?;
     let texts = texts(values);
     actix_web::rt::spawn(async move {
-        let why = connection.run(texts, on_text).await;
-        connection.close(why).await;
+        connection.serve(ready(()), texts, on_text, std::future::pending()).await;
     });
     Ok(response)
 }

@@ -54,7 +54,16 @@ async fn socket(
     Socket::new()
         .patience(Duration::from_millis(patience_ms))
         .on_open(async move || _ = room.change(1).await)
-        .on_text(async |text| assert_ne!(text, "!"))
+        .on_text({
+            let room = shared.0.clone();
+            move |text| {
+                let room = room.clone();
+                async move {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                    room.change(text.parse::<i32>().unwrap());
+                }
+            }
+        })
         .on_close(async move |why| {
             tokio::time::sleep(Duration::from_millis(20)).await;
             shared.1.send((why, shared.0.change(-1).await.unwrap())).unwrap();
@@ -186,4 +195,13 @@ fn a_browser_connects_again_through_a_drain() {
     service.thread.join().unwrap();
     let _next = Service::start(port);
     browser.wait_for("window.value === '7'");
+}
+
+#[test]
+fn the_last_texts_of_a_client_precede_its_close() {
+    let service = Service::start(listener());
+    for round in 1..=10 {
+        service.connect(0, PATIENCE).get_mut().write_all(&b"\x81\x81\0\0\0\x001".repeat(5)).unwrap();
+        assert_eq!(service.closed.recv_timeout(PATIENCE), Ok((Closed::ByClient, 5 * round)));
+    }
 }

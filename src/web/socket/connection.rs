@@ -3,11 +3,12 @@
 use std::{
     future::{pending, Future},
     net::SocketAddr,
-    pin::Pin,
+    panic::AssertUnwindSafe,
+    pin::{pin, Pin},
     time::Duration,
 };
 
-use actinic_actors::{net::foreign_socket, runtime::context};
+use actinic_actors::{net::foreign_socket, report, runtime::context};
 use actix_web::{
     body::{BodyStream, MessageBody},
     error::PayloadError,
@@ -15,7 +16,7 @@ use actix_web::{
     HttpRequest, HttpResponse,
 };
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, ProtocolError, Session};
-use futures::{stream, StreamExt};
+use futures::{future::OptionFuture, stream, FutureExt, StreamExt};
 use tokio::{
     sync::{oneshot, watch},
     time::{sleep, timeout},
@@ -91,11 +92,65 @@ impl Connection {
         ))
     }
 
-    /// Sends and receives until one of both ends.
-    pub(super) async fn run<F: Future<Output = ()>>(
+    /// Sends and receives after `on_open`, until one of both ends or `stop` is ready. Texts that have arrived by then are still handled.
+    pub(super) async fn serve<F: Future<Output = ()>>(
+        mut self,
+        on_open: impl Future<Output = ()>,
+        texts: Texts,
+        mut on_text: impl FnMut(String) -> F,
+        stop: impl Future<Output = ()>,
+    ) -> Closed {
+        let mut running = pin!(None);
+        let open = async {
+            on_open.await;
+            tokio::select! {
+                biased;
+                () = stop => Closed::GoingAway,
+                why = self.run(texts, &mut on_text, running.as_mut()) => why,
+            }
+        };
+        let why = AssertUnwindSafe(open).catch_unwind().await.unwrap_or(Closed::Panicked);
+        let unread =
+            (!matches!(why, Closed::Panicked | Closed::Invalid | Closed::Binary)).then(|| self.arrived_texts());
+        let patience = self.deadline.patience;
+        actix_web::rt::spawn(self.close(why));
+        let Some(unread) = unread else { return why };
+        let rest = async {
+            OptionFuture::from(running.as_pin_mut()).await;
+            for text in unread {
+                on_text(text).await;
+            }
+        };
+        match timeout(patience, AssertUnwindSafe(rest).catch_unwind()).await {
+            Ok(handled) => handled.map_or(Closed::Panicked, |()| why),
+            Err(_) => {
+                report::warn(&format!(
+                    "the last texts of a closed WebSocket were dropped, since `on_text` took over {patience:?}"
+                ));
+                why
+            }
+        }
+    }
+
+    /// The loss of the connection is reported before the texts that have arrived with it.
+    fn arrived_texts(&mut self) -> Vec<String> {
+        let mut texts = Vec::new();
+        loop {
+            match self.incoming.next().now_or_never().flatten() {
+                Some(Ok(AggregatedMessage::Text(text))) => texts.push(text.to_string()),
+                Some(Ok(AggregatedMessage::Ping(_) | AggregatedMessage::Pong(_))) => {}
+                Some(Err(error)) if is_loss(&error) => {}
+                _ => return texts,
+            }
+        }
+    }
+
+    /// `running` keeps the future of `on_text` until it is ready.
+    async fn run<F: Future<Output = ()>>(
         &mut self,
         mut texts: Texts,
         mut on_text: impl FnMut(String) -> F,
+        mut running: Pin<&mut Option<F>>,
     ) -> Closed {
         let mut sender = self.session.clone();
         let send = async {
@@ -114,9 +169,11 @@ impl Connection {
         let receive = async {
             loop {
                 match next_text(&mut self.incoming, &mut self.session, &self.deadline).await {
-                    Ok(text) => on_text(text).await,
+                    Ok(text) => running.set(Some(on_text(text))),
                     Err(why) => return why,
                 }
+                OptionFuture::from(running.as_mut().as_pin_mut()).await;
+                running.set(None);
             }
         };
         tokio::select! {
@@ -125,7 +182,7 @@ impl Connection {
         }
     }
 
-    pub(super) async fn close(self, why: Closed) {
+    async fn close(self, why: Closed) {
         let Self { session, mut deadline, body_dropped, ends, .. } = self;
         let code = match why {
             Closed::ByClient | Closed::StreamEnded => CloseCode::Normal,
@@ -169,10 +226,12 @@ async fn next_text(
             Some(Ok(AggregatedMessage::Pong(_))) => {}
             Some(Ok(AggregatedMessage::Binary(_))) => return Err(Closed::Binary),
             Some(Ok(AggregatedMessage::Close(_))) | None => return Err(Closed::ByClient),
-            Some(Err(ProtocolError::Io(error))) if error.get_ref().is_some_and(|cause| cause.is::<PayloadError>()) => {
-                return Err(Closed::ByClient)
-            }
+            Some(Err(error)) if is_loss(&error) => return Err(Closed::ByClient),
             Some(Err(_)) => return Err(Closed::Invalid),
         }
     }
+}
+
+fn is_loss(error: &ProtocolError) -> bool {
+    matches!(error, ProtocolError::Io(error) if error.get_ref().is_some_and(|cause| cause.is::<PayloadError>()))
 }
