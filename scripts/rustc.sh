@@ -13,5 +13,23 @@ if [[ " $* " == *" --test "* ]]; then
 fi
 
 # Clippy is a compiler, too. So the lints need no second pass over the dependencies, and Cargo keeps their warnings for the gate.
-if clippy-driver --version >/dev/null 2>&1; then exec clippy-driver "$@"; fi
-exec "$@"
+clippy-driver --version >/dev/null 2>&1 || exec "$@"
+[[ " $* " == *" --crate-type lib "* && ${CARGO_CRATE_NAME:-} =~ ^actinic(_actors_.*|_gcs)?$ ]] || exec clippy-driver "$@"
+
+# But it does not simplify generic functions. So the runtime is only checked by it, and compiled as for a user.
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+check=()
+previous=
+for argument; do
+    case "$previous $argument" in
+    "--out-dir "*) check+=("$scratch") ;;
+    "-C incremental="*) check+=("$argument/clippy") ;;
+    *" --emit="*) check+=(--emit=metadata) ;;
+    *" --json="*) check+=("${argument/,artifacts/}") ;;
+    *) check+=("$argument") ;;
+    esac
+    previous=$argument
+done
+clippy-driver "${check[@]}"
+"$@" --cap-lints allow

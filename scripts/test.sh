@@ -61,6 +61,25 @@ tests() {
     sed -n -e '/^failures:$/,/^test result:/p' -e '/^ *Summary /,$p' "$log" >>"$results/failures"
 }
 
+# Runs a command beside the next steps. `output_of NAME` waits for it, prints its output, and has its status.
+start() {
+    local file=$results/$1
+    shift
+    mkfifo "$file.status"
+    {
+        status=0
+        "$@" >"$file" 2>&1 || status=$?
+        echo "$status" >"$file.status"
+    } >/dev/null 2>&1 &
+}
+
+output_of() {
+    local status
+    read -r status <"$results/$1.status"
+    cat "$results/$1"
+    return "$status"
+}
+
 # What the caller's shell says to programs of a cluster does not concern the tests.
 unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACTINIC_DASHBOARD ACTINIC_STORAGE POSTGRES_URL
 
@@ -94,17 +113,12 @@ checks() {
     [[ ${GATE:-} != yes ]] || nice -n 19 scripts/gate.sh || return
     nice -n 19 scripts/compatible.sh examples api
 }
-checks >"$results/checks" 2>&1 &
-checks=$!
-show_checks() {
-    local status=0
-    wait "$checks" || status=$?
-    cat "$results/checks"
-    return "$status"
-}
+start checks checks
 
 tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
-tests "doctests" bounded 900 env RUSTDOC="$PWD/scripts/rustdoc-2024.sh" "$cargo" test "${suite[@]}" --doc --no-fail-fast
+
+# Most examples use one core at most.
+start doctests bounded 900 env RUSTDOC="$PWD/scripts/rustdoc-2024.sh" "$cargo" test "${suite[@]}" --doc --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -139,8 +153,10 @@ embeddings() {
     passed=$((passed - 1))
 }
 
-step "the demo" bounded 60 "$target/suite/cartpole"
-step "the digits" bounded 300 "$target/suite/digits"
+tests "doctests" output_of doctests
+
+start digits bounded 600 "$target/suite/digits"
+step "the demo" bounded 120 "$target/suite/cartpole"
 if [[ -n $ACTINIC_PYTHON ]]; then
     step "the hopper, short" bounded 300 "$target/suite/hopper" --quick --out "$results/hopper"
     step "TPC-H beside DuckDB, small" bounded 600 "$target/suite/actinic-bench-libraries" tpch --quick
@@ -149,16 +165,18 @@ else
     skip "the hopper, TPC-H and OpenAI's client" "their Python packages are not installed"
 fi
 step "the convolutional network, short" bounded 300 "$target/suite/actinic-models" convnet --epochs 2 --folder "$results/convnet"
+step "the digits" output_of digits
 if compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null || command -v initdb >/dev/null; then
     step "the drill of the shop" bounded 600 "$target/suite/shop-drill"
 else
     skip "the drill of the shop" "PostgreSQL is not installed"
 fi
 
+with_libraries() { build --message-format json | "$@"; }
+start lines with_libraries benches/compile_cost.py lines
 step "task graphs with checked results" bounded 300 "$target/suite/actinic-bench-graphs" --lengths 1000
 step "actor programs and maps with checked results" bounded 300 "$target/suite/actinic-bench-programs" --quick
-with_libraries() { build --message-format json | "$@"; }
-step "the code that each method compiles" with_libraries benches/compile_cost.py lines
+step "the code that each method compiles" output_of lines
 step "programs that must not compile" with_libraries tests/compile_fail/check.py
 step "tests of the page of benchmarks" python3 benches/test_page.py
 if [[ ${BENCHES:-} == yes ]]; then
@@ -168,7 +186,7 @@ if [[ ${BENCHES:-} == yes ]]; then
     step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
 fi
 
-step "the checks, and the examples and the API of the releases" show_checks
+step "the checks, and the examples and the API of the releases" output_of checks
 tests "tests of the comparison of APIs" scripts/compatible.sh test
 
 # Ray's side, as far as that goes without Ray.
