@@ -89,7 +89,7 @@ fn main() -> actinic::Result<()> {
         rt.placement_group(vec![ResourceSet::new().with("memory", 256.0 * 1_048_576.0); 2], PlacementStrategy::Spread)?;
     let service = rt.supervisor().start()?;
     let replicas = service.child().strategy(Strategy::RestForOne).start()?;
-    let mailer = Mailer::options().name("mailer").supervisor(&service).max_pending_calls(200).remote();
+    let mailer = Mailer::options().max_restarts(3).name("mailer").supervisor(&service).max_pending_calls(200).remote();
     let indices = ["eu", "us"].map(|name| Index::options().name(name).supervisor(&replicas).max_restarts(-1).remote());
     let (began, mut rounds) = (Instant::now(), VecDeque::new());
     for round in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {

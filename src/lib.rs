@@ -318,7 +318,7 @@ pub fn wait<'a, T: Data>(
 /// For generated code only.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::async_hooks::finish_hook;
+    pub use crate::{actor::remote::registered_ids, async_hooks::finish_hook};
     pub use actinic_actors::{
         error::{ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
         options::{ActorOptions, RunSettings, TaskOptions},

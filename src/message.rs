@@ -19,8 +19,7 @@
 //! # Porting Actix code
 //!
 //! - The actors of these two functions have their own Actix system, with its own registry.
-//!   `System::current().stop()` ends all of them in its process, and nothing
-//!   else.
+//!   `System::current().stop()` ends all of them in its process, and nothing else.
 //! - In the handler of a message from the mailbox, `ctx.handle()` names the future that reads this mailbox. Unlike in
 //!   Actix, its cancel can end the actor.
 //! - Actix runs a chain of `ctx.notify` without a pause, so no kill, restart or stop interrupts it. For a loop, use

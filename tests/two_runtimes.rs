@@ -258,3 +258,11 @@ fn the_supervisor_of_another_runtime_is_refused() {
     let error = log.entries().get().unwrap_err();
     assert!(error.to_string().contains("another runtime"), "{error}");
 }
+
+/// Only there is LLD the default linker.
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+#[test]
+fn a_program_without_collectives_lacks_their_class() {
+    let class = actinic::ids::FunctionId::of("actinic::collective::exchange::Exchange", "");
+    assert!(!actinic::__private::registered_ids().contains(&class));
+}

@@ -127,6 +127,13 @@ pub fn class_id<A: ActorClass>() -> FunctionId {
     ClassEntry::of::<A>().id()
 }
 
+/// The ids of all classes and methods of this executable.
+#[must_use]
+pub fn registered_ids() -> Vec<FunctionId> {
+    let classes = classes();
+    classes.actors.into_keys().chain(classes.methods.into_keys()).collect()
+}
+
 /// All classes of this executable.
 pub(crate) fn classes() -> Classes {
     let mut classes = Classes::default();

@@ -177,7 +177,7 @@ impl StorageError {
     }
 }
 
-/// Why [`Store::import`] has refused its input. Nothing has changed.
+/// Why [`Store::import`](crate::entity::Store::import) has refused its input. Nothing has changed.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {cause}; nothing was imported")]
 #[non_exhaustive]

@@ -392,7 +392,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             }
         }
         let reason = self.hosting.crash_of(self.hosting.restarts()).unwrap_or_default();
-        report::warn(&format!("an actor has crashed: `{actor}`: {reason}"));
+        report::warn(&format!("`{actor}` has crashed: {reason}"));
         self.hosting.lives.set_has_life(false);
         // If no further message can arrive, some may still be waiting. Each life that handles one makes progress.
         let is_open = self.mailbox.borrow().receiver.connected() && !self.hosting.lives.is_closing();

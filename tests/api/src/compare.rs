@@ -87,8 +87,11 @@ fn with_short_types(fact: &str) -> String {
     }
     let shortened = |word: &str| match word.find(char::is_uppercase).map(|at| word.split_at(at)) {
         Some((module, name)) if module.starts_with("actinic_actors::") => {
-            module.split_inclusive("::").take(2).chain([name]).collect() }
-Some((module, name)) if module.starts_with("actinic::") && name.contains("Error") => format!("actinic::{name}"),
+            module.split_inclusive("::").take(2).chain([name]).collect()
+        }
+        Some((module, name)) if module.starts_with("actinic::") && name.contains("Error") => format!("actinic::{name}"),
+        // Rustdoc names a hidden type by its import.
+        Some((module, name)) if module.starts_with("crate::") => name.to_owned(),
         _ => word.to_owned(),
     };
     fact.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').map(shortened).collect()

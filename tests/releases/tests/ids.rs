@@ -29,10 +29,16 @@ impl<T: Data> Holder<T> {
 
 /// The ids of `scale`, and of all classes and methods in this executable. Only this function uses hidden items.
 fn registered() -> Vec<FunctionId> {
-    use actinic::__private::{function_id, inventory, RegisteredClass, RegisteredMethods};
-    let classes = inventory::iter::<RegisteredClass>().map(|class| (class.id)());
-    let methods = inventory::iter::<RegisteredMethods>().flat_map(|block| block.methods).map(|method| (method.id)());
-    classes.chain(methods).chain([function_id::<scale>()]).collect()
+    use actinic::{
+        __private::{function_id, registered_ids},
+        collective::Group,
+        message::ActixActorHandle,
+        util::Queue,
+    };
+    // Links the built-in classes.
+    let uses: fn(&Runtime) = |rt| drop((Group::new(1), Queue::<u8>::new(1), rt.get_actor::<ActixActorHandle>("")));
+    std::hint::black_box(uses);
+    [registered_ids(), vec![function_id::<scale>()]].concat()
 }
 
 #[test]
