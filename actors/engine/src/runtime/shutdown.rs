@@ -98,6 +98,10 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
             end_if_unstarted(&**task, Some(node));
         }
+        if running.is_none() {
+            // The unsent calls have ended, so none can follow the withdrawal.
+            node.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
+        }
         // A task may have started since the look, so that it could not be ended. It gets its time like the others.
         for (view, task) in views.iter_mut().zip(&tasks) {
             view.begun |= task.head().has_begun();

@@ -251,7 +251,6 @@ impl RunningEngine {
         }
         let until = Instant::now() + GRACE;
         self.node.actors.port.begin_shutdown(until);
-        self.node.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
         shutdown::let_running_end(&self.node, until);
         self.node.actors.port.end_grace();
         // In a cluster, the job ends when its driver disconnects.

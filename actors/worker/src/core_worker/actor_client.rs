@@ -42,7 +42,7 @@ use super::{
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::OverflowPolicy,
-    protocol::{ActorRequest, ActorStatus, ProcessId, WireActor},
+    protocol::{ActorRequest, ActorStatus, ProcessId, WireActor, WorkerToWorker},
     runtime::{
         actor::caller_queue::CallerQueue,
         blocking, context,
@@ -376,6 +376,11 @@ impl RemoteActor {
         self.decide(|core, effects| core.on_ready(caller, effects));
     }
 
+    /// The host must not start these calls. It runs those that it has started.
+    pub(super) fn withdraw(self: &Arc<Self>, calls: &[TaskId]) {
+        self.decide(|core, effects| core.on_withdrawn(calls, effects));
+    }
+
     /// A call of this actor was cancelled, perhaps before it was sent.
     pub fn on_cancelled_call(&self) {
         self.has_cancelled.store(true, Ordering::Release);
@@ -707,6 +712,10 @@ impl RemoteActor {
         match effect {
             ActorCallEffect::Send { .. } => {}
             ActorCallEffect::SendFurther => self.send_waiting(),
+            ActorCallEffect::Withdraw(process, calls) => {
+                let message = WorkerToWorker::WithdrawCalls(self.id(), calls);
+                let _ = self.client.upgrade().map(|client| client.peers.send_soon(process, &message, true));
+            }
             ActorCallEffect::AwaitRoom => {
                 let Some(client) = self.client.upgrade() else { return };
                 let actor = self.clone();

@@ -7,7 +7,6 @@ use actinic_gcs::{ActorId, TaskId};
 
 use super::actor_client::ActorClient;
 use crate::{
-    protocol::{ActorStatus, WorkerToWorker},
     runtime::{
         task::{TaskHead, TaskKind, TaskState},
         task_registry,
@@ -15,13 +14,10 @@ use crate::{
     sorted::SortedMap,
 };
 
-/// The number of calls in one message.
-const CALLS_MAX: usize = 65_536;
-
 impl ActorClient {
     pub fn withdraw_call(&self, call: &TaskHead, actor: ActorId) {
-        if let Some(process) = self.find(actor).and_then(|actor| actor.process_of(call)) {
-            let _ = self.peers.send(process, &WorkerToWorker::WithdrawCalls(actor, vec![call.id]));
+        if let Some(actor) = self.find(actor).filter(|_| call.state() == TaskState::Running) {
+            actor.withdraw(&[call.id]);
         }
     }
 
@@ -37,12 +33,7 @@ impl ActorClient {
             }
         }
         for (actor, calls) in sent {
-            let Some(ActorStatus::Alive { process, .. }) = self.find(actor).map(|actor| actor.place()) else {
-                continue;
-            };
-            for calls in calls.chunks(CALLS_MAX) {
-                let _ = self.peers.send_soon(process, &WorkerToWorker::WithdrawCalls(actor, calls.to_vec()), true);
-            }
+            self.find(actor).inspect(|actor| actor.withdraw(&calls));
         }
     }
 }

@@ -82,6 +82,8 @@ pub enum ActorCallEffect<T> {
     Unavailable(T, String),
     /// The call did not run: too many calls wait.
     Full(T),
+    /// Tell the host not to start these calls. As an effect, this cannot overtake them.
+    Withdraw(ProcessId, Vec<TaskId>),
     /// Call [`ActorCallCore::on_room`] once all calls before this effect are sent.
     SendFurther,
     /// The actor's process reads slowly, and calls wait for it. Call [`ActorCallCore::on_room`] after a short time.
@@ -218,6 +220,15 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     pub fn on_kill(&mut self, reason: &str, effects: &mut Vec<ActorCallEffect<T>>) {
         self.ending = Some(reason.to_owned());
         effects.extend(self.take_waiting().map(|call| ActorCallEffect::Dead(call, reason.to_owned())));
+    }
+
+    /// These calls in flight must not start.
+    pub fn on_withdrawn(&self, calls: &[TaskId], effects: &mut Vec<ActorCallEffect<T>>) {
+        /// The number of calls in one message.
+        const CALLS_MAX: usize = 65_536;
+        if let ActorStatus::Alive { process, .. } = self.place {
+            effects.extend(calls.chunks(CALLS_MAX).map(|calls| ActorCallEffect::Withdraw(process, calls.to_vec())));
+        }
     }
 
     /// A call was answered. Returns it if it was in flight.
