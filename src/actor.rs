@@ -8,6 +8,7 @@ pub(crate) mod class;
 mod create;
 pub(crate) mod entity_method;
 pub(crate) mod entity_port;
+mod feed;
 mod lookup;
 pub(crate) mod method;
 mod place;
@@ -539,13 +540,17 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// The number of waiting and of running calls. For an actor in another process: the calls of this process that were not sent,
-    /// and those without an answer.
+    /// and those without an answer. Of a plain Actix actor, it counts the messages from an `ActorRef`, but not those from an `Addr`.
     ///
     /// # Errors
     /// Why the actor could not be created.
     pub fn load(&self) -> Result<(usize, usize), TaskError> {
         Ok(match self.place()? {
-            Place::Here(cell) => cell.load(),
+            Place::Here(cell) => {
+                let (waiting, running) = cell.load();
+                let messages = Services::of(cell.node()).messages.get();
+                (waiting + messages.map_or(0, |messages| messages.waiting(cell.id())), running)
+            }
             Place::There(remote) => remote.load(),
             Place::Entity(entity) => entity.load(),
         })

@@ -1,6 +1,6 @@
 //! Settings of a runtime.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{any::TypeId, path::PathBuf, sync::Arc, time::Duration};
 
 use actinic_actors::{
     core_worker::{lineage::LINEAGE_BYTES_MAX, CoreWorker, DriverInfo, NodeConnection},
@@ -27,7 +27,10 @@ use crate::{
     },
     error::{Error, Result},
     options::Units,
-    runtime::Runtime,
+    runtime::{
+        services::{Dependencies, Services},
+        Runtime,
+    },
     storage::StorageUrl,
 };
 
@@ -77,7 +80,12 @@ struct ServiceSettings {
     replica: Option<(String, String)>,
     advertise: Option<String>,
     release: Option<String>,
+    dependencies: Dependencies,
 }
+
+// The builder only passes its dependencies on.
+impl std::panic::UnwindSafe for ServiceSettings {}
+impl std::panic::RefUnwindSafe for ServiceSettings {}
 
 impl std::fmt::Debug for ServiceSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -351,6 +359,13 @@ impl RuntimeBuilder {
         self
     }
 
+    /// Gives the code of this runtime a value, such as a pool of connections or a mock. [`dependency`](crate::dependency) finds it by
+    /// its type, which can be a trait object: `provide::<dyn Mailer>(Arc::new(Smtp))`.
+    pub fn provide<T: ?Sized + Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
+        self.service.dependencies.insert(TypeId::of::<Arc<T>>(), Arc::new(value));
+        self
+    }
+
     /// Makes this process one replica of the [service](crate::service) that uses its storage and namespace. The other replicas call it
     /// at `listen`, such as `0.0.0.0:7400`. All have the same `secret`, of at least 16 characters.
     /// The variables `ACTINIC_LISTEN` and `ACTINIC_SECRET` have the same effect.
@@ -464,11 +479,13 @@ impl RuntimeBuilder {
             (!address.is_empty() && Runtime::current().is_err()).then_some(address)
         });
         let (storage, replica) = (self.service.storage(), self.service.replica(address.is_some())?);
+        let dependencies = self.service.dependencies.clone();
         let has_hosts = self.cluster.host_entities;
         let runtime = match address {
             Some(address) => self.connect(&address)?,
             None => self.embed()?,
         };
+        *Services::of(&runtime.node).dependencies.lock() = dependencies;
         EntitySystem::of(&runtime.node).start(&runtime.node, storage, has_hosts, replica.as_ref())?;
         #[cfg(feature = "dashboard")]
         dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;

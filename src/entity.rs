@@ -39,7 +39,8 @@
 //!
 //! | option on the type | meaning |
 //! |---|---|
-//! | `entity` | the state is in memory only. It is lost when the entity is passivated, moves or panics |
+//! | `entity` | the state is in memory. It is lost at a stop, an idle timeout, a panic or the loss of its process. A move carries it if it has `Serialize` and `Deserialize` |
+//! | `movable` | a move carries the state even if the entity has `stopping`, `Drop`, skipped fields, or timers that `started` has not set |
 //! | `durable` | the state is in the [storage](crate::storage). The type needs `Serialize` and `Deserialize` |
 //! | `idle_timeout = DURATION` | passivates the entity after this time without calls. The default is two minutes if it is durable, otherwise never |
 //! | `entity_name = "…"` | the name in the storage. The default is the name of the type, without its module |
@@ -62,6 +63,7 @@ mod activation;
 mod actor_cache;
 pub(crate) mod address;
 mod call;
+pub(crate) mod carried;
 pub(crate) mod class;
 mod client;
 mod clock;
@@ -108,8 +110,6 @@ use actinic_actors::{
 };
 use serde::de::DeserializeOwned;
 
-#[cfg(feature = "web")]
-pub(crate) use self::activation::UNLOADABLE;
 #[cfg(feature = "workflows")]
 pub(crate) use self::tenure::now_ms;
 #[cfg(any(feature = "web", feature = "workflows"))]

@@ -105,3 +105,16 @@ impl From<TaskErrorKind> for Error {
 
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Lets [`TaskError::downcast_ref`] find this type in an error of `anyhow` or `eyre` from another process, as in
+/// `register_error!(SoldOut);`. The type needs `Serialize` and `Deserialize`. The outermost registered error of a chain is sent.
+#[macro_export]
+macro_rules! register_error {
+    ($error:ty) => {
+        $crate::__private::inventory::submit! {
+            $crate::__private::RegisteredError {
+                codec: || ::std::option::Option::Some($crate::__private::ErrorCodec::of::<$error>()),
+            }
+        }
+    };
+}

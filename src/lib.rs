@@ -99,6 +99,7 @@ pub mod collective;
 #[cfg(feature = "dashboard")]
 pub mod dashboard;
 pub mod data;
+mod dependency;
 pub mod entity;
 pub mod error;
 pub mod message;
@@ -150,6 +151,7 @@ pub use self::{
     builder::RuntimeBuilder,
     data::local::{Local, LocalOnce},
     data::{Bytes, Data, Tensor},
+    dependency::{dependency, dependency_or_else},
     entity::Entity,
     error::{Error, Result, TaskError, TaskErrorKind},
     message::{
@@ -320,7 +322,7 @@ pub fn wait<'a, T: Data>(
 pub mod __private {
     pub use crate::{actor::remote::registered_ids, async_hooks::finish_hook};
     pub use actinic_actors::{
-        error::{ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
+        error::{BoxesAnyError, ErrorBoxer, ErrorCodec, ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
         options::{ActorOptions, RunSettings, TaskOptions},
         runtime::{
             actor::arbiter::bound_to_thread,
@@ -336,6 +338,7 @@ pub mod __private {
     pub use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
 
     pub use crate::{
+        actor::class::CheckedState,
         actor::method::{method_id, Method, RemoteMethod},
         actor::{
             checkpoint_fns, child_watcher, create,
@@ -345,6 +348,7 @@ pub mod __private {
             try_create, ActorClass, ActorHandle, Creation, Handle,
         },
         entity::{
+            carried::{LacksTrait, StateProbe},
             class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity, UsedClass},
             entity_of,
             policy::CallPolicy,

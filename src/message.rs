@@ -27,6 +27,8 @@
 //! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
 //! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
 
+mod backlog;
+mod caller_thread;
 mod delivery;
 pub(crate) mod forwarder;
 mod host;
@@ -61,7 +63,7 @@ use self::{
 };
 pub use self::{
     proxy::{ActixActor, ActixActorHandle},
-    reference::ActorRef,
+    reference::{ActorRef, SendTimeout, WeakActorRef},
     spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, supervise, supervise_with, SpawnOptions},
 };
 
@@ -76,6 +78,16 @@ pub trait RemoteMessage:
 
 impl<M: Message<Result: Send> + serde::Serialize + serde::de::DeserializeOwned + Send + 'static> RemoteMessage for M {}
 
+/// An actor with `#[remote_message]` on its handler of `M`.
+#[diagnostic::on_unimplemented(
+    message = "`impl Handler<{M}> for {Self}` lacks the attribute `#[remote_message]`",
+    note = "add it, or start the actor with `actinic::supervise`, which needs no attribute"
+)]
+pub trait RemoteHandler<M: Message>: Handler<Guarded<Self, M>> {}
+
+#[diagnostic::do_not_recommend]
+impl<A: Handler<Guarded<A, M>>, M: Message> RemoteHandler<M> for A {}
+
 /// The envelope of a message to an actor of type `A`.
 pub struct Guarded<A, M> {
     message: M,
@@ -85,6 +97,8 @@ pub struct Guarded<A, M> {
     /// Set if a failed start withdraws the message.
     claim: Option<Claim>,
     trace: Option<Box<TraceContext>>,
+    /// A clone of `Hosting::waiting`, unless the proxy counts the message.
+    waiting: Option<Arc<()>>,
 }
 
 impl<A: 'static, M: Message> Message for Guarded<A, M> {
@@ -100,7 +114,8 @@ where
 {
     /// Handles the message and catches a panic. Called by the code that `#[remote_message]` generates.
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
-        let Self { message, hosting, completion, claim, trace } = self;
+        let Self { message, hosting, completion, claim, trace, waiting } = self;
+        drop(waiting);
         let is_withdrawn = claim.is_some_and(|claim| !claim.take());
         completion.iter().for_each(Handled::on_taken);
         let life = hosting.restarts();

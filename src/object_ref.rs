@@ -5,37 +5,31 @@
 
 pub(crate) mod as_completed;
 pub(crate) mod borrowed;
+mod future;
 pub(crate) mod opaque;
 mod value;
 
 use std::{
     any::Any,
     fmt,
-    future::{Future, IntoFuture},
     hash::{BuildHasher, RandomState},
-    pin::Pin,
     sync::{
         atomic::{AtomicU64, Ordering},
         Arc, OnceLock,
     },
-    task::{Context, Poll, Waker},
     time::{Duration, Instant},
 };
 
 use actinic_actors::{
     core_worker::{CoreWorker, FingerprintHasher},
-    data::codec::{self, AnyRef},
+    data::{codec, codec::AnyRef},
     error::{TaskError, TaskErrorKind},
     runtime::{
-        blocking, cancel,
-        context::{self, PendingAwait},
-        polling, recursion,
+        blocking, cancel, context, polling, recursion,
         references::{BorrowedRef, OwnedRef, Untyped},
-        remote_object::Fetching,
         slot::{Outcome, ResultSlot, Stored, Waiter, WaiterKey},
         task::{Object, Task},
         task_registry::Children,
-        wait::OpenWait,
         RemoteObject, WireForm,
     },
     type_names::type_name,
@@ -66,22 +60,28 @@ pub fn has_reply<T>(result: &ObjectRef<T>) -> bool {
 
 /// A reference to an object of type `T`, which may not exist yet. References are cheap to clone, send and store.
 ///
-/// In `async` code, `await` a reference to get its value. Functions that require a `Future`, such as `try_join_all`, take
-/// `reference.into_future()` ([`IntoFuture`]).
+/// A reference is a future of its value. Its task runs whether or not it is awaited.
 pub struct ObjectRef<T> {
     /// `None` only during the drop.
     cell: Option<Arc<dyn TypedObject<T>>>,
+    /// Set while it is polled without a value.
+    wait: Option<Box<future::Wait>>,
 }
+
+/// The future of an object's value.
+pub type GetFuture<T> = ObjectRef<T>;
 
 impl<T> Clone for ObjectRef<T> {
     fn clone(&self) -> Self {
-        Self { cell: self.cell.clone() }
+        Self { cell: self.cell.clone(), wait: None }
     }
 }
 
 impl<T> Drop for ObjectRef<T> {
     fn drop(&mut self) {
         if std::mem::needs_drop::<T>() {
+            // It refers to the object, too.
+            self.wait = None;
             if let Some(cell) = self.cell.take() {
                 release(cell);
             }
@@ -121,7 +121,7 @@ impl<T> ObjectRef<T> {
 
 impl<T: Data> ObjectRef<T> {
     pub(crate) fn of(cell: Arc<dyn TypedObject<T>>) -> Self {
-        Self { cell: Some(cell) }
+        Self { cell: Some(cell), wait: None }
     }
 
     /// A reference that is ready with `error`.
@@ -404,16 +404,6 @@ impl<T: Data> TypedObject<T> for ObjectCell<T> {
     }
 }
 
-/// The future of an object's value.
-pub struct GetFuture<T> {
-    object: ObjectRef<T>,
-    asked: bool,
-    fetching: Option<Arc<Fetching>>,
-    waiting: Option<(Registration, Waker)>,
-    open: Option<OpenWait>,
-    awaited: PendingAwait,
-}
-
 /// A registered waiter. Dropping it removes the waiter from the object.
 pub(crate) struct Registration {
     on: Arc<dyn Object>,
@@ -432,98 +422,6 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         self.on.unregister(self.key);
-    }
-}
-
-impl<T: Data> GetFuture<T> {
-    pub(crate) fn object(&self) -> &ObjectRef<T> {
-        &self.object
-    }
-
-    /// Polls a value that is ready or on its way to this machine.
-    fn poll_ready(&mut self, cx: &Context<'_>) -> Option<Poll<Result<T, TaskError>>> {
-        let outcome = self.object.cell().slot().outcome()?;
-        let Ok(Stored::Remote(remote)) = outcome else { return Some(Poll::Ready(read(outcome, None))) };
-        if let Some(parts) = remote.parts_now() {
-            return Some(Poll::Ready(decode(&parts)));
-        }
-        let fetching = self.fetching.get_or_insert_with(|| RemoteObject::fetch(remote)).clone();
-        if self.wait_for(fetching.clone(), cx) {
-            return Some(Poll::Pending);
-        }
-        let lost = || Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into());
-        Some(Poll::Ready(fetching.parts().unwrap_or_else(lost).and_then(|parts| decode(&parts))))
-    }
-
-    /// Wakes the current task when `object` is ready. Returns `false` if it is ready already.
-    fn wait_for(&mut self, object: Arc<dyn Object>, cx: &Context<'_>) -> bool {
-        if let Some((registration, waker)) = &self.waiting {
-            if waker.will_wake(cx.waker()) && Arc::ptr_eq(&registration.on, &object) {
-                return !object.is_ready();
-            }
-        }
-        let waker = cx.waker().clone();
-        let registration = Registration::of(object, Waiter::Waker(waker.clone()));
-        self.open = registration.as_ref().and_then(|registration| OpenWait::of_future(&registration.on, &waker));
-        self.waiting = registration.map(|registration| (registration, waker));
-        self.waiting.is_some()
-    }
-}
-
-impl<T: Data> Future for GetFuture<T> {
-    type Output = Result<T, TaskError>;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.get_mut();
-        let mut polled = this.poll_ready(cx).or_else(|| Some(Poll::Ready(Err(this.open.as_ref()?.error()?))));
-        if polled.is_none() && !this.wait_for(this.object.as_object(), cx) {
-            let lost = || Poll::Ready(Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()));
-            polled = Some(this.poll_ready(cx).unwrap_or_else(lost));
-        }
-        if let Some(Poll::Ready(ready)) = polled {
-            this.open = None;
-            this.awaited.end();
-            return Poll::Ready(ready);
-        }
-        let is_first = !std::mem::replace(&mut this.asked, true);
-        if is_first && context::cpu() != context::Cpu::None && !context::is_polled_with(cx.waker()) {
-            // The future may be dropped at once, as by `now_or_never`.
-            polling::on_not_ready(&[this.object.as_object()], polling::WAIT_COST);
-        }
-        blocking::leave_to_others(&mut this.awaited, cx.waker(), is_first);
-        Poll::Pending
-    }
-}
-
-impl<T: Data> IntoFuture for ObjectRef<T> {
-    type Output = Result<T, TaskError>;
-    type IntoFuture = GetFuture<T>;
-
-    fn into_future(self) -> GetFuture<T> {
-        GetFuture {
-            object: self,
-            asked: false,
-            fetching: None,
-            open: None,
-            waiting: None,
-            awaited: PendingAwait::default(),
-        }
-    }
-}
-
-impl<T: Data> IntoFuture for &ObjectRef<T> {
-    type Output = Result<T, TaskError>;
-    type IntoFuture = GetFuture<T>;
-
-    fn into_future(self) -> GetFuture<T> {
-        GetFuture {
-            object: self.clone(),
-            asked: false,
-            fetching: None,
-            open: None,
-            waiting: None,
-            awaited: PendingAwait::default(),
-        }
     }
 }
 

@@ -22,6 +22,7 @@ use actinic_actors::{
     runtime::{engine::Engine, shutdown::wait_until},
     sorted::SortedSet,
 };
+use serde::Deserialize;
 use serde::Serialize;
 
 use crate::{
@@ -30,6 +31,7 @@ use crate::{
     storage::{Role, StorageUrl},
     Runtime,
 };
+use actinic_gcs::{JobId, NodeId};
 
 /// How long a change is repeated while replicas change the directory, too.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
@@ -76,6 +78,44 @@ pub struct Selection {
     pub release: String,
     /// Its share of the partitions.
     pub percent: u8,
+}
+
+/// One run of a replica, of a job on a cluster, or of an embedded runtime.
+///
+/// A killed process cannot clean up. So store its id with what it has registered, such as the sessions of its sockets, and remove those
+/// once it no longer [runs](ReplicaId::is_running).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ReplicaId {
+    node: NodeId,
+    job: JobId,
+}
+
+impl ReplicaId {
+    /// The id of this runtime.
+    #[must_use]
+    pub fn of(rt: &Runtime) -> Self {
+        let node = rt.node.config.cluster.as_ref().map_or(rt.node.id, |cluster| cluster.me().node);
+        Self { node, job: rt.node.config.job.origin() }
+    }
+
+    /// Whether it is a part of the current runtime's service. A killed or frozen replica is removed after about two seconds; a frozen one
+    /// returns with the same id. Among replicas, only the answer `false` needs a read from the storage.
+    ///
+    /// # Errors
+    /// If no runtime is running, or the storage or the control store cannot be read.
+    pub fn is_running(self) -> Result<bool> {
+        let rt = Runtime::current()?;
+        let is_listed = |directory: Arc<Directory>| directory.members.iter().any(|member| member.node == self.node);
+        Ok(match EntitySystem::of(&rt.node).replica() {
+            _ if self == Self::of(&rt) => true,
+            Some(replica) => is_listed(replica.roster.latest()) || is_listed(replica.roster.read()?),
+            None if rt.node.config.cluster.is_none() => false,
+            None => {
+                rt.node.gcs.nodes()?.iter().any(|node| node.spec.id == self.node && node.is_alive())
+                    && !directory::has_ended(&rt.node, self.job)?
+            }
+        })
+    }
 }
 
 /// Why a selection would have no effect, or another one than it says.

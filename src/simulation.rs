@@ -111,6 +111,11 @@ impl Simulation {
         }
     }
 
+    /// Gives all replicas this [`dependency`](crate::dependency), such as a mock. It survives their crashes.
+    pub fn provide<T: ?Sized + Send + Sync + 'static>(&self, value: Arc<T>) {
+        self.0.shared.borrow_mut().insert(TypeId::of::<Arc<T>>(), Arc::new(value));
+    }
+
     /// A number that the seed decides.
     ///
     /// # Panics
@@ -146,4 +151,8 @@ pub fn shared<T: Default + Send + Sync + 'static>() -> Option<Arc<T>> {
 /// Within a simulation: adds a line to the trace, as from a mock or a method. It does nothing anywhere else.
 pub fn note(text: impl fmt::Display) {
     World::current().iter().for_each(|world| world.note(text.to_string()));
+}
+
+pub(crate) fn provided(key: TypeId) -> Option<Arc<dyn std::any::Any + Send + Sync>> {
+    World::current()?.shared.borrow().get(&key).cloned()
 }

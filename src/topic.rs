@@ -26,7 +26,7 @@ mod entities;
 
 use std::{
     collections::VecDeque,
-    future::{Future, IntoFuture},
+    future::Future,
     marker::PhantomData,
     pin::Pin,
     sync::{Arc, Weak},
@@ -46,7 +46,6 @@ pub use crate::error::families::TopicError;
 use crate::{
     entity::{self, Activation, Input},
     object_ref::opaque::Opaque,
-    object_ref::GetFuture,
     runtime::services::Services,
     Cancel, Data, Entity, Handle, ObjectRef, TaskError, TaskErrorKind,
 };
@@ -236,7 +235,6 @@ enum Source {
 /// The request for the next batch. A drain cancels it, and so does its drop.
 struct Request {
     batch: ObjectRef<Batch>,
-    future: GetFuture<Batch>,
     node: Arc<Engine>,
     key: Option<usize>,
     at: Instant,
@@ -366,13 +364,7 @@ impl<T: Data> Subscription<T> {
                     .as_object()
                     .producer()
                     .map(|call| Services::of(&node).polls.lock().insert(Arc::downgrade(&call)));
-                let request = Request {
-                    future: batch.clone().into_future(),
-                    batch,
-                    node,
-                    key,
-                    at: crate::entity::pace::instant(),
-                };
+                let request = Request { batch, node, key, at: crate::entity::pace::instant() };
                 // A drain may have begun before the request was registered.
                 self.running()?;
                 request
@@ -421,7 +413,7 @@ impl<T: Data> Stream for Subscription<T> {
                 this.pause = None;
             }
             let Ok(request) = this.request() else { return Poll::Ready(None) };
-            let batch = ready!(Pin::new(&mut request.future).poll(cx));
+            let batch = ready!(Pin::new(&mut request.batch).poll(cx));
             match this.on_batch(batch) {
                 Ok(()) => {}
                 Err(TopicError::Closed) => return Poll::Ready(None),

@@ -41,6 +41,7 @@
 //! }
 //! ```
 
+mod errors;
 mod extract;
 mod requests;
 #[cfg(feature = "opentelemetry")]
@@ -56,15 +57,12 @@ use std::{
 };
 
 use actinic_actors::core_worker::CoreWorker;
-use actix_web::{
-    dev::Server,
-    http::{header, StatusCode},
-    web::Json,
-    HttpResponse, ResponseError,
-};
+use actix_web::dev::Server;
+use actix_web::web::Json;
 use futures::future::{self, Either};
 
 pub use self::{
+    errors::hide_opaque_errors,
     extract::{Actor, Idempotent, Named, Of},
     requests::Requests,
     socket::{websocket, Closed, Socket},
@@ -92,6 +90,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | a timeout, or a `time_limit` | 504 | fixed |
 /// | a panic, and all others | 500 | fixed |
 ///
+/// `?` converts the errors of the runtime into an `actix_web::Error` in the same way. See also [`hide_opaque_errors`].
+///
 /// The status describes the failed call. Earlier calls of its handler keep their effects, and a client that retries repeats them.
 ///
 /// The details of an error with status 500 or 502 go to the log, and so does the reason for a dead actor.
@@ -110,63 +110,6 @@ macro_rules! from_errors {
 }
 
 from_errors!(crate::Error, TaskError, TaskErrorKind, AskError, crate::topic::TopicError);
-
-impl Error {
-    /// The status, and the text that a client may see.
-    fn public(&self) -> (StatusCode, String) {
-        use crate::{topic::TopicError, Error as E, TaskErrorKind as K};
-        let fixed = |status, text: &str| (status, text.to_owned());
-        let not_run = || fixed(StatusCode::SERVICE_UNAVAILABLE, "a call was refused, and has not run; try again");
-        let late = || fixed(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect");
-        let lost = || fixed(StatusCode::BAD_GATEWAY, "the request was interrupted, and may have taken effect");
-        match &self.0 {
-            E::Task(error) if matches!(error.kind(), K::ActorDied { reason, .. } if reason.contains(crate::entity::UNLOADABLE)) => {
-                fixed(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
-            }
-            E::Task(error) if error.is_safe_to_retry() => not_run(),
-            E::Task(error) => match error.origin().kind() {
-                K::Failed { message, .. } => (StatusCode::UNPROCESSABLE_ENTITY, message.clone()),
-                K::TimedOut { .. } => late(),
-                K::LimitExceeded { what, .. } if what.starts_with("the time limit") => late(),
-                K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. } => {
-                    lost()
-                }
-                _ => fixed(StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
-            },
-            E::Ask(error) if error.is_safe_to_retry() => not_run(),
-            E::Ask(AskError::Lost { .. }) => lost(),
-            E::NoSuchActor { .. } | E::WrongClass { .. } => fixed(StatusCode::NOT_FOUND, "not found"),
-            E::Topic(TopicError::Closed) => not_run(),
-            E::Topic(gap @ (TopicError::Lagged(_) | TopicError::Restarted)) => (StatusCode::GONE, gap.to_string()),
-            _ => fixed(StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
-        }
-    }
-
-    /// The JSON text for a client.
-    fn body(&self) -> String {
-        let (status, text) = self.public();
-        let is_dead =
-            matches!(&self.0, crate::Error::Task(error) if matches!(error.kind(), TaskErrorKind::ActorDied { .. }));
-        if is_dead || matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::BAD_GATEWAY) {
-            crate::entity::warn(false, || format!("a web request has failed: {}", self.0));
-        }
-        serde_json::json!({ "error": text }).to_string()
-    }
-}
-
-impl ResponseError for Error {
-    fn status_code(&self) -> StatusCode {
-        self.public().0
-    }
-
-    fn error_response(&self) -> HttpResponse {
-        let mut response = HttpResponse::build(self.status_code());
-        if self.status_code() == StatusCode::SERVICE_UNAVAILABLE {
-            response.insert_header((header::RETRY_AFTER, "1"));
-        }
-        response.content_type(header::ContentType::json()).body(self.body())
-    }
-}
 
 /// Awaits a value, and responds with it as JSON. The task is cancelled if the client leaves, or the request times out.
 /// But a method on `&mut self` runs to its end once it has started.

@@ -12,6 +12,8 @@ use std::{
 use actinic::{cluster::Cluster, prelude::*, service::Service, topic::Topic, RuntimeBuilder};
 use serde::{Deserialize, Serialize};
 
+#[path = "replicas/moves.rs"]
+mod moves;
 #[path = "support/processes.rs"]
 mod processes;
 

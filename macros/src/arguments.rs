@@ -49,7 +49,8 @@ pub(crate) const OF_ENTITIES: &[&str] = &["idle_timeout", "entity_name"];
 pub(crate) const OF_DURABLE: &[&str] = &["version", "upcast", "upcast_event"];
 
 /// Options without a value.
-const FLAGS: &[&str] = &["entity", "durable", "inline", "event", "extends", "arbiter", "fallible", "workflow"];
+const FLAGS: &[&str] =
+    &["entity", "durable", "movable", "inline", "event", "extends", "arbiter", "fallible", "workflow"];
 
 /// Options that are allowed on types: those of the generated `options()`.
 pub(crate) const OF_ACTORS: &[&str] = &[

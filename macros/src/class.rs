@@ -37,7 +37,7 @@ pub(crate) fn state(
         ));
     }
     let (set, entity) = if is_entity {
-        let of_durable = if is_durable { OF_DURABLE } else { &[] };
+        let of_durable = if is_durable { OF_DURABLE } else { &["movable"] };
         arguments.calls(&[&["entity", "durable", "arbiter"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat())?;
         (arguments.calls_of(OF_ACTIVATIONS), Some(entity(arguments, name, is_durable, has_skipped_fields(state))?))
     } else {
@@ -54,10 +54,17 @@ pub(crate) fn state(
     let (params, _, bounds) = generics.split_for_impl();
     let about_handle = format!("A handle to an actor of class [`{name}`]: each method gives a reference at once.");
     let about_options = format!("Options of an actor of class [`{name}`].");
+    let check = generics.params.is_empty().then(|| {
+        quote_spanned! {name.span()=>
+            const _: ::std::option::Option<::actinic::__private::CheckedState<#name>> = ::std::option::Option::None;
+        }
+    });
     let traits = handle_traits(&handle, &generics);
     let properties = properties(is_entity, has_skipped_fields(state), arguments.find("arbiter").is_some());
     Ok(quote! {
         #state
+
+        #check
 
         #[doc = #about_handle]
         #[allow(dead_code)]
@@ -169,7 +176,16 @@ fn has_skipped_fields(state: &Item) -> bool {
 fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) -> Result<TokenStream> {
     let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
     let stored_name = arguments.text("entity_name")?.unwrap_or_else(|| name.to_string());
-    let durable = is_durable.then(|| quote_spanned!(name.span()=> .durable::<#name>(#skips)));
+    let durable = match (is_durable, arguments.find("movable")) {
+        (true, _) => quote_spanned!(name.span()=> .durable::<#name>(#skips)),
+        (false, Some(option)) => quote_spanned!(option.span()=> .movable::<#name>()),
+        (false, None) => quote!(.carried_if_safe({
+            #[allow(unused_imports)]
+            use ::actinic::__private::LacksTrait as _;
+            type __Probe = ::actinic::__private::StateProbe<#name>;
+            (__Probe::CODEC, __Probe::HAS_DROP, #skips)
+        })),
+    };
     let upcast = arguments.value("upcast").map(|upcast| {
         quote_spanned!(upcast.span()=> .upcast::<#name>(|__stored| #upcast(__stored).map_err(::std::convert::Into::into)))
     });

@@ -2,12 +2,24 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
+use syn::ImplItemFn;
 use syn::{parse_quote, Error, GenericArgument, ImplItem, ItemImpl, PathArguments, Result, Type};
 
 pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
     if !handler.generics.params.is_empty() {
-        let message = "a handler with type parameters cannot be registered: write one `impl Handler` for each type";
+        let message = "a handler with type parameters cannot be registered: write one `impl Handler` for each type, \
+                       or omit the attribute and start the actor with `actinic::supervise`";
         return Err(Error::new_spanned(&handler.generics, message));
+    }
+    let has_sync_context = |item: &ImplItem| {
+        let ImplItem::Fn(ImplItemFn { sig, .. }) = item else { return false };
+        quote!(#sig).to_string().split(|letter: char| !letter.is_alphanumeric()).any(|word| word == "SyncContext")
+    };
+    if handler.items.iter().any(has_sync_context) {
+        let message =
+            "an actor with a `SyncContext` cannot be supervised: use `Context` with `SpawnOptions::own_thread`, \
+                       or omit the attribute and keep its `SyncArbiter`";
+        return Err(Error::new_spanned(&handler.self_ty, message));
     }
     let actor = &handler.self_ty;
     let message = message_of(handler)?;

@@ -133,7 +133,7 @@ fn refuse_inside(of: &Type, borrowed: &str) -> Result<()> {
         Type::Reference(reference) => Err(Error::new_spanned(reference, borrowed)),
         Type::TraitObject(object) => Err(Error::new_spanned(
             object,
-            "a trait object cannot be sent to another process, which does not know its type: use an enum or a struct",
+            "a trait object cannot be sent to another process, which does not know its type: use an enum, or `Local<dyn ..>` within one process",
         )),
         Type::Tuple(tuple) => tuple.elems.iter().try_for_each(|of| refuse_inside(of, borrowed)),
         Type::Array(array) => refuse_inside(&array.elem, borrowed),
@@ -273,7 +273,11 @@ impl Returned {
             quote! {
                 match #given {
                     ::std::result::Result::Ok(__value) => ::std::result::Result::Ok(#value),
-                    ::std::result::Result::Err(__error) => ::std::result::Result::Err(::std::convert::Into::into(__error)),
+                    ::std::result::Result::Err(__error) => {
+                        #[allow(unused_imports)]
+                        use ::actinic::__private::BoxesAnyError as _;
+                        ::std::result::Result::Err(::actinic::__private::ErrorBoxer::of(&__error).box_error(__error))
+                    }
                 }
             }
         } else {

@@ -375,12 +375,18 @@ impl dyn AnyCall {
 
     /// Another process has sent these outcomes.
     fn on_answer(self: Arc<Self>, node: &Arc<Engine>, mut outcomes: Vec<Result<WireForm, TaskError>>) {
-        if self.head().is_withdrawn() {
+        let refusal = match &self.envelope().route {
+            Route::Process { actor, .. } if self.head().is_essential() => {
+                actor.upgrade().and_then(|actor| actor.take_refusal(self.head()))
+            }
+            _ => None,
+        };
+        if let Some(reason) = refusal.or_else(|| self.head().is_withdrawn().then(|| self.head().cancelled_error())) {
             // The host cannot tell a caller that leaves from one that shuts down.
             let errors = outcomes.iter_mut().filter_map(|outcome| outcome.as_mut().err());
             errors
                 .filter(|error| matches!(error.kind(), TaskErrorKind::NoRuntime { .. }))
-                .for_each(|error| *error = self.head().cancelled_error());
+                .for_each(|error| *error = reason.clone());
         }
         match &self.envelope().route {
             Route::Host(to) => to.on_answer(&self, node, outcomes),

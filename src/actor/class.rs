@@ -88,3 +88,16 @@ impl ClassEntry {
 pub(super) fn erased<A: Send + Sync + 'static>(functions: Option<CheckpointFns<A>>) -> Option<Box<dyn StateCodec>> {
     Some(Box::new(functions?))
 }
+
+/// The bounds of a state, with advice in the first error.
+#[diagnostic::on_unimplemented(
+    message = "the state `{Self}` of an actor must be `Send` and `Sync`",
+    note = "put a field such as a connection or a `RefCell` into a `Mutex`; for an `Rc`, use `Arc`, or a plain actor with `actinic::supervise`"
+)]
+pub trait ActorState {}
+
+#[diagnostic::do_not_recommend]
+impl<A: Send + Sync> ActorState for A {}
+
+/// Generated code names this type to check a state.
+pub struct CheckedState<A: ActorState>(std::marker::PhantomData<A>);

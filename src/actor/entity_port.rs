@@ -36,6 +36,7 @@ pub(crate) trait AnyEntity: Any + fmt::Display + Send + Sync {
     fn start_timer(&self, schedule: (Duration, bool), tick: Tick) -> TimerHandle;
     /// The waiting and the running calls of the entity, if it is active in this process.
     fn load(&self) -> (usize, usize);
+    fn max_pending_calls(&self) -> usize;
     fn passivate(&self) -> ObjectRef<Exit>;
     fn watch(&self) -> Result<ObjectRef<Exit>, TaskError>;
     fn unsupported(&self, what: &str) -> TaskError;

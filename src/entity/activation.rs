@@ -7,6 +7,7 @@
 //! - An answer leaves only when the changes that it may reveal are written.
 
 mod attempt;
+mod moving;
 
 use std::{
     any::Any,
@@ -18,7 +19,7 @@ use std::{
 
 use actinic_actors::{
     entities::core::passivation::Cause,
-    error::{TaskError, TaskErrorKind},
+    error::{TaskError, TaskErrorKind, UNLOADABLE},
     runtime::{
         actor::{cell::Companion, ActorCell, AnyActor},
         context::{self, ThreadState},
@@ -47,8 +48,6 @@ use crate::{
     storage::{each_row, Row, StorageError},
 };
 
-/// Part of the reason for the end of an activation, if another attempt of this build would fail, too.
-pub(crate) const UNLOADABLE: &str = "its stored state does not load";
 /// Set in `Activation::callers` once no further call is accepted.
 const CLOSED: usize = 1 << (usize::BITS - 1);
 /// No call has this number, so the next check for idleness finds a use.
@@ -110,6 +109,8 @@ pub(crate) struct Activation {
     checked_call: AtomicU64,
     /// Whether a stop was requested.
     pub(super) must_stop: AtomicBool,
+    /// Whether the next activation continues with its state.
+    is_carried: AtomicBool,
     /// Ready when the actor is gone and its changes are decided.
     pub(super) gone: Arc<ObjectCell<()>>,
     /// The earlier activations that were not gone at the start of this one.
@@ -125,6 +126,7 @@ actinic_actors::thread_safe!(Activation {
     callers,
     checked_call,
     must_stop,
+    is_carried,
     gone,
     earlier,
     saved
@@ -164,6 +166,7 @@ impl Activation {
                 callers: AtomicUsize::new(0),
                 checked_call: AtomicU64::new(IN_USE),
                 must_stop: AtomicBool::new(false),
+                is_carried: AtomicBool::new(false),
                 gone: ObjectCell::pending(context::next_put(&thread.node).1),
                 earlier: Mutex::new(earlier),
                 saved: Mutex::default(),
@@ -202,6 +205,9 @@ impl Activation {
 
     /// Passivates the entity after the accepted calls. Later calls go to the next activation.
     pub(super) fn close(&self, cause: Cause) {
+        if cause == Cause::Release && !self.is_closed_for_good() {
+            self.on_release();
+        }
         self.report_closed(cause);
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         let callers = self.callers.fetch_or(CLOSED, Ordering::AcqRel);
@@ -244,6 +250,9 @@ impl Activation {
             return false;
         }
         drop(no_successor);
+        if cause == Cause::Release {
+            self.on_release();
+        }
         self.report_closed(cause);
         self.cell.clone().stop();
         true
@@ -253,6 +262,11 @@ impl Activation {
     #[inline]
     pub(super) fn is_closed(&self) -> bool {
         self.callers.load(Ordering::Acquire) & CLOSED != 0
+    }
+
+    fn is_closed_for_good(&self) -> bool {
+        let _no_check = self.host.partitions[usize::from(self.address.partition())].lock();
+        self.is_closed()
     }
 
     /// Whether no call waits or runs, also in the earlier activations.
@@ -282,11 +296,14 @@ impl Activation {
         }
         let mut guard = CloseUnlessBuilt(Some(self));
         self.earlier.lock().clear();
-        let state = match &self.class.settings().durability {
-            _ if !self.host.wait_for_lease() => Err(self.load_error("its host has no lease")),
-            Some(durability) => self.load(durability),
-            None => self.new_state(),
-        }?;
+        if !self.host.wait_for_lease() {
+            return Err(self.load_error("its host has no lease"));
+        }
+        let state = match (self.take_carried(), &self.class.settings().durability) {
+            (Some(state), _) => state,
+            (None, Some(durability)) => self.load(durability)?,
+            (None, None) => self.new_state()?,
+        };
         guard.0 = None;
         Ok(state)
     }
@@ -502,6 +519,10 @@ impl Companion for Activation {
         {
             warn(self.host.is_on_cluster(), || format!("{} keeps its events: {error}", self.address));
         }
+    }
+
+    fn after_stopping(&self, state: &dyn Any) {
+        self.carry(state);
     }
 
     fn on_gone(self: Arc<Self>) {

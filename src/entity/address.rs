@@ -338,6 +338,10 @@ impl AnyEntity for EntityRef {
         local_activation(&self.address).map_or((0, 0), |activation| activation.cell.load())
     }
 
+    fn max_pending_calls(&self) -> usize {
+        self.class.settings().options.max_pending_calls
+    }
+
     fn passivate(&self) -> ObjectRef<Exit> {
         system::request(Message { to: self.address.clone(), action: Action::Passivate }, "stop", Exit::Normal)
     }

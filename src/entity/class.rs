@@ -28,6 +28,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     activation::Activation,
     address::Address,
+    carried::CarriedCodec,
     ledger::Lane,
     policy::CallPolicy,
     schema::{
@@ -115,11 +116,16 @@ pub(crate) struct Durability {
 /// The options of an entity class.
 #[must_use]
 pub struct EntitySettings {
-    options: ActorOptions,
+    pub(super) options: ActorOptions,
     pub(super) idle_timeout: Option<Duration>,
     pub(super) durability: Option<Durability>,
     /// Whether the state has fields that are not stored.
     pub(super) has_skipped_fields: bool,
+    /// Set if the class is not durable, and its states can be encoded.
+    pub(super) carried: Option<CarriedCodec>,
+    /// The property of the type for which a move carries no state without the option `movable`.
+    pub(super) obstacle: Option<&'static str>,
+    pub(super) is_movable: bool,
 }
 
 impl EntitySettings {
@@ -132,6 +138,9 @@ impl EntitySettings {
             idle_timeout: None,
             durability: None,
             has_skipped_fields: false,
+            carried: None,
+            obstacle: None,
+            is_movable: false,
         }
     }
 
@@ -149,6 +158,17 @@ impl EntitySettings {
             upcast_event: None,
         };
         Self { idle_timeout: Some(IDLE_TIMEOUT_DURABLE), durability: Some(durability), has_skipped_fields, ..self }
+    }
+
+    /// A move carries the state.
+    pub fn movable<A: Serialize + DeserializeOwned + 'static>(self) -> Self {
+        Self { carried: Some(CarriedCodec::of::<A>()), is_movable: true, ..self }
+    }
+
+    /// A move carries the state if it has a codec, and if no code can rely on a new one.
+    pub fn carried_if_safe(self, (carried, has_drop, has_skipped_fields): (Option<CarriedCodec>, bool, bool)) -> Self {
+        let obstacle = has_drop.then_some("a `Drop`").or(has_skipped_fields.then_some("fields that serde skips"));
+        Self { carried, obstacle, ..self }
     }
 
     /// The time without calls after which an entity is passivated.

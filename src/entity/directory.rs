@@ -108,7 +108,7 @@ pub(super) fn is_dead(node: &Engine, member: &Member) -> Result<bool, GcsError> 
         || has_ended(node, member.job)?)
 }
 
-pub(super) fn has_ended(node: &Engine, job: JobId) -> Result<bool, GcsError> {
+pub(crate) fn has_ended(node: &Engine, job: JobId) -> Result<bool, GcsError> {
     Ok(matches!(node.gcs.read(JobRead::Get(job))?, Reply::Job(Some(job)) if job.state != JobState::Running))
 }
 

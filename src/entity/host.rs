@@ -35,6 +35,7 @@ use parking_lot::{Mutex, RwLock};
 use super::{
     activation::Activation,
     address::Address,
+    carried::Carried,
     class::{self, EntityType},
     client::Client,
     clock::{Clock, Ticks, Watched},
@@ -76,6 +77,7 @@ pub(super) struct Partition {
     activations: RwLock<HashMap<Address, Listed>>,
     tenure: RwLock<Option<Arc<Tenure>>>,
     pub(super) is_owned: AtomicBool,
+    pub(super) carried: Carried,
 }
 
 impl Partition {
@@ -372,6 +374,11 @@ impl Host {
             }
             Action::Passivate => {
                 let (activation, waiter) = (self.find(&message.to), Arc::new(Passivation(delivery.clone())));
+                // A new activation still needs the state for the calls before this stop.
+                if activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle()) {
+                    activation.iter().for_each(|closed| closed.must_stop.store(true, Ordering::Release));
+                    self.partitions[usize::from(message.to.partition())].carried.take(self, &message.to);
+                }
                 let cause = if delivery.urgency.is_essential { Cause::Forced } else { Cause::Stop };
                 activation.iter().for_each(|activation| self.clock.stop_when_idle(activation, cause));
                 if activation
@@ -543,11 +550,17 @@ impl Host {
         if !self.is_routed() {
             schema::check(&storage, &store.url, false)?;
         }
-        for (partition, epoch) in missing.iter().zip(storage.claim(&missing)?) {
+        let epochs = storage.claim(&missing)?;
+        let carried = |partition: &u16| &self.partitions[usize::from(*partition)].carried;
+        missing.iter().zip(&epochs).for_each(|(partition, epoch)| carried(partition).on_claimed(*epoch));
+        for (partition, epoch) in missing.iter().zip(epochs) {
             if *partition == 0 {
                 schema::record(&*storage, &store.url, epoch)?;
             }
             let tenure = Tenure::load(&storage, *partition, epoch)?;
+            if self.is_routed() {
+                carried(partition).load(self, &tenure)?;
+            }
             *self.partitions[usize::from(*partition)].tenure.write() = Some(tenure);
         }
         Ok(())
@@ -591,6 +604,7 @@ impl Host {
         let _no_open = self.store.lock();
         let partition = &self.partitions[usize::from(partition)];
         partition.is_owned.store(false, Ordering::Release);
+        partition.carried.on_disowned();
         partition.tenure.write().take().map(|tenure| tenure.end("its partition has moved"));
     }
 

@@ -342,15 +342,19 @@ impl Gates<Address> for Member {
         }
     }
 
-    fn try_release(&self, number: u16) -> bool {
+    fn try_release(&self, number: u16, has_successor: bool) -> bool {
         let partition = &self.host.partitions[usize::from(number)];
         let activations = partition.activations();
         if activations.iter().all(|activation| activation.is_idle()) {
             let with_room = activations.iter().filter(|activation| activation.has_room(Cause::Release));
             with_room.for_each(|activation| activation.close(Cause::Release));
         }
-        let is_done = activations.is_empty()
-            && partition.tenure().is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()));
+        let tenure = partition.tenure();
+        if has_successor && activations.is_empty() {
+            partition.carried.hand_over(&self.host, tenure.as_ref());
+        }
+        let is_done =
+            activations.is_empty() && tenure.is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()));
         if is_done {
             self.host.disown(number);
         }

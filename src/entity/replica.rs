@@ -100,7 +100,7 @@ pub(crate) enum Stage {
 
 pub(crate) struct Replica {
     pub(super) job: JobId,
-    pub(super) roster: Arc<StoredRoster>,
+    pub(crate) roster: Arc<StoredRoster>,
     pub(super) exchange: Exchange,
     questions: waits::Questions,
     url: StorageUrl,

@@ -198,7 +198,7 @@ pub enum TopicError {
     /// The subscriber was too slow, and has lost this many messages. It continues with the oldest one that is left.
     #[error("the subscriber has lost {0} messages; read faster, or raise the capacity of the topic")]
     Lagged(u64),
-    /// The topic has moved or lost its host, or has removed the subscriber as dead. The subscription continues with the next message.
+    /// The topic has lost its host, or has removed the subscriber as dead. The subscription continues with the next message.
     #[error("the topic has started again, and messages may be lost; a DurableTopic loses none")]
     Restarted,
     /// No message has arrived within the timeout. The subscription continues.

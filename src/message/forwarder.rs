@@ -7,7 +7,7 @@
 //! - It ends with its actor, and passes on nothing during a shutdown.
 
 use std::{
-    future::{Future, IntoFuture},
+    future::Future,
     marker::PhantomData,
     pin::pin,
     sync::{Arc, Weak},
@@ -92,7 +92,7 @@ where
     let (exit, watch) = future::abortable(match A::IS_ENTITY {
         // The next message activates an entity again.
         true => Either::Left(future::pending()),
-        false => Either::Right(actor.watch().into_future()),
+        false => Either::Right(actor.watch()),
     });
     let forwarder = Forwarder {
         actor: actor.clone(),

@@ -41,6 +41,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 
 use super::{
+    backlog::Backlog,
     lives::{LifeStage, Lives, Wanted, IN_START},
     open_responses::OpenResponses,
     pauses::Pauses,
@@ -75,6 +76,8 @@ pub(super) struct Hosting<A> {
     crash: Mutex<Option<(u32, Panic)>>,
     /// The number of messages that were taken and have no answer yet.
     unanswered: AtomicUsize,
+    /// Each waiting message from an `ActorRef` has a clone. Actix does not tell the length of a mailbox.
+    pub(super) waiting: Arc<()>,
     pub(super) lives: Arc<Lives>,
     /// The actor's own thread, while the actor or one of its response futures needs it.
     thread: Weak<OwnThread>,
@@ -85,6 +88,7 @@ impl<A> Hosting<A> {
     where
         A: Actor,
     {
+        let waiting = Arc::new(());
         let senders = mailbox.sender_producer();
         Arc::new(Self {
             actor: PhantomData,
@@ -95,7 +99,8 @@ impl<A> Hosting<A> {
             answered: AtomicBool::new(false),
             crash: Mutex::default(),
             unanswered: AtomicUsize::new(0),
-            lives: Lives::new(type_name::<A>(), node, move || senders.connected()),
+            lives: Lives::new(type_name::<A>(), node, Arc::downgrade(&waiting), move || senders.connected()),
+            waiting,
             thread,
         })
     }
@@ -229,7 +234,9 @@ where
     let run = move || {
         host.first_life = Some(host.begin());
         // A drain refuses the calls of the program's threads, but not those of handlers.
-        actix::spawn(std::future::poll_fn(move |cx| continue_work(&node, || Pin::new(&mut host).poll(cx))));
+        super::caller_thread::spawn(Box::pin(std::future::poll_fn(move |cx| {
+            continue_work(&node, || Pin::new(&mut host).poll(cx))
+        })));
     };
     (Addr::new(sender), hosting, run)
 }
@@ -274,7 +281,14 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     /// Must run on the thread of the actor.
     fn new(hosting: Arc<Hosting<A>>, receiver: channel::AddressReceiver<A>, factory: Factory<A>, end: End) -> Self {
         hosting.lives.on_started();
-        let inbox = Inbox { receiver, put_back: None, accepted: None, budget: 0, lives: hosting.lives.clone() };
+        let inbox = Inbox {
+            receiver,
+            put_back: None,
+            accepted: None,
+            budget: 0,
+            backlog: Backlog::default(),
+            lives: hosting.lives.clone(),
+        };
         Self {
             responses: OpenResponses::new(hosting.lives.clone()),
             hosting,
@@ -549,6 +563,7 @@ struct Inbox<A: Actor> {
     accepted: Option<VecDeque<Envelope<A>>>,
     /// The number of messages that the current poll of the context may still take.
     budget: usize,
+    backlog: Backlog,
     lives: Arc<Lives>,
 }
 
@@ -635,6 +650,8 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
                 }
                 Some(mut message) => {
                     mailbox.budget -= 1;
+                    let is_last = mailbox.is_empty();
+                    mailbox.backlog.on_message(is_last, self.hosting.lives.type_name);
                     self.hosting.on_message();
                     message.handle(state, ctx);
                 }

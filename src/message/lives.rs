@@ -74,6 +74,8 @@ struct State {
     has_crashed_early: bool,
     /// The messages of the proxy that no life may have taken.
     passed: Vec<Weak<Delivery>>,
+    /// See `Hosting::waiting`.
+    waiting: Weak<()>,
     /// The reason of the latest crash.
     failure: String,
     /// The thread of the host.
@@ -133,18 +135,20 @@ impl Lives {
     pub(super) fn new(
         type_name: &'static str,
         node: Weak<Engine>,
+        waiting: Weak<()>,
         has_address: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
             type_name,
             node,
-            state: Mutex::default(),
+            state: Mutex::new(State { waiting, ..State::default() }),
             crash: Mutex::default(),
             is_closing: AtomicBool::new(false),
             permitted: AtomicU32::new(NO_LIFE),
             is_draining: AtomicBool::new(false),
             is_probed: AtomicBool::new(false),
             taken: AtomicU64::new(0),
+
             host: AtomicWaker::new(),
             has_address: Box::new(has_address),
             may_end: AtomicBool::new(false),
@@ -269,6 +273,10 @@ impl Lives {
 
     pub(super) fn proxy(&self) -> Option<Arc<dyn AnyActor>> {
         self.state.lock().proxy.as_ref().and_then(Weak::upgrade)
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.state.lock().waiting.strong_count().saturating_sub(1)
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -460,7 +468,8 @@ impl LocalActors {
         };
         let probe = |all: &[Arc<Lives>]| {
             all.iter().for_each(|lives| lives.probe());
-            // An actor of this thread cannot run before the drain has ended.
+            // The timers and sockets of this thread do not run before the drain has ended, so it cannot wait for these actors.
+            super::caller_thread::poll_hosts();
             all.iter()
                 .filter(|lives| !lives.is_on_this_thread())
                 .all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))

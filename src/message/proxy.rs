@@ -228,7 +228,14 @@ where
     };
     let trace = crate::task::trace::current();
     let claim = delivery.claim.clone();
-    address.do_send(Guarded { message, hosting: hosting.clone(), completion: Some(handled), claim, trace });
+    address.do_send(Guarded {
+        message,
+        hosting: hosting.clone(),
+        completion: Some(handled),
+        claim,
+        trace,
+        waiting: None,
+    });
 }
 
 /// The class of the actors that stand for plain Actix actors: see [`ActorRef::handle`](super::ActorRef::handle).

@@ -5,7 +5,8 @@ use std::{
     future::{self, Future},
     hash::{Hash, Hasher},
     pin::{pin, Pin},
-    sync::Arc,
+    sync::{Arc, Weak},
+    time::Duration,
 };
 
 use actinic_actors::{
@@ -14,7 +15,7 @@ use actinic_actors::{
     supervision::Exit,
     type_names::type_name,
 };
-use actix::{dev::SendError, prelude::*};
+use actix::{dev::SendError, prelude::*, WeakAddr};
 use futures::future::{select, Either};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -23,9 +24,9 @@ use super::{
     host::Hosting,
     lives::{Lives, IN_START},
     proxy::{codec_of, ActixActor, ActixActorHandle, Answer, MessageCodec, Unanswered},
-    AskError, Guarded,
+    AskError, Guarded, RemoteHandler,
 };
-use crate::{actor::Place as ActorPlace, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind};
+use crate::{actor::Place as ActorPlace, ActorHandle, Handle, Local, ObjectRef, TaskError, TaskErrorKind, WeakHandle};
 
 /// The mailbox and the host of an actor from a factory.
 pub(super) struct Hosted<A: Actor> {
@@ -41,6 +42,7 @@ impl<A: Actor> Hosted<A> {
             hosting: self.hosting.clone(),
             completion: None,
             claim: None,
+            waiting: Some(self.hosting.waiting.clone()),
             trace: crate::task::trace::current(),
         }
     }
@@ -173,7 +175,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     pub fn send<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
     where
         M: Message<Result: Send> + Send + 'static,
-        A: Handler<M> + Handler<Guarded<A, M>>,
+        A: Handler<M> + RemoteHandler<M>,
     {
         self.request(message, true)
     }
@@ -225,7 +227,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     pub fn try_send<M>(&self, message: M) -> Result<(), (AskError, M)>
     where
         M: Message<Result: Send> + Send + 'static,
-        A: Handler<M> + Handler<Guarded<A, M>>,
+        A: Handler<M> + RemoteHandler<M>,
     {
         match &self.hosted {
             Some(hosted) if hosted.is_open() => {
@@ -253,7 +255,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     pub fn do_send<M>(&self, message: M)
     where
         M: Message<Result: Send> + Send + 'static,
-        A: Handler<M> + Handler<Guarded<A, M>>,
+        A: Handler<M> + RemoteHandler<M>,
     {
         let error = match &self.hosted {
             Some(hosted) if hosted.is_open() && hosted.address.connected() => {
@@ -276,7 +278,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     pub fn recipient<M>(&self) -> crate::Result<Recipient<M>>
     where
         M: Message<Result: Send> + Send + 'static,
-        A: Handler<M> + Handler<Guarded<A, M>>,
+        A: Handler<M> + RemoteHandler<M>,
     {
         match &self.hosted {
             Some(hosted) => Ok(Addr::clone(&hosted.address).recipient()),
@@ -304,6 +306,20 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     #[must_use]
     pub fn handle(&self) -> &ActorHandle<ActixActor> {
         &self.proxy
+    }
+
+    /// Whether the actor still accepts messages, as far as this process knows.
+    #[must_use]
+    pub fn connected(&self) -> bool {
+        !self.handle().is_dead()
+            && self.hosted.as_ref().is_none_or(|hosted| hosted.is_open() && hosted.address.connected())
+    }
+
+    /// A reference that does not keep the actor alive.
+    #[must_use]
+    pub fn downgrade(&self) -> WeakActorRef<A> {
+        let hosted = self.hosted.as_ref().map(|hosted| (hosted.address.downgrade(), Arc::downgrade(&hosted.hosting)));
+        WeakActorRef { proxy: self.proxy.downgrade(), hosted, is_of_this_build: self.is_of_this_build }
     }
 
     /// The number of restarts of an actor from a factory. Zero for an actor from a value; the [state API](crate::state) has its restarts.
@@ -377,3 +393,48 @@ impl<'de, A: Actor<Context = Context<A>>> Deserialize<'de> for ActorRef<A> {
         })
     }
 }
+
+/// From [`ActorRef::downgrade`].
+pub struct WeakActorRef<A: Actor<Context = Context<A>>> {
+    proxy: WeakHandle<ActixActor>,
+    hosted: Option<(WeakAddr<A>, Weak<Hosting<A>>)>,
+    is_of_this_build: bool,
+}
+
+impl<A: Actor<Context = Context<A>>> WeakActorRef<A> {
+    /// A reference, if another one exists and the actor has not ended.
+    #[must_use]
+    pub fn upgrade(&self) -> Option<ActorRef<A>> {
+        let hosted = match &self.hosted {
+            Some((address, hosting)) => {
+                Some(Hosted { address: Arc::new(address.upgrade()?), hosting: hosting.upgrade()? })
+            }
+            None => None,
+        };
+        Some(ActorRef {
+            proxy: Handle::from_raw(self.proxy.upgrade()?),
+            hosted,
+            is_of_this_build: self.is_of_this_build,
+        })
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> Clone for WeakActorRef<A> {
+    fn clone(&self) -> Self {
+        Self { proxy: self.proxy.clone(), hosted: self.hosted.clone(), ..*self }
+    }
+}
+
+/// Adds `timeout` to the future of [`ActorRef::send`], as in Actix.
+pub trait SendTimeout<R>: Future<Output = Result<R, AskError>> + Send + Sized {
+    /// Fails with `TimedOut` after this time. A message that still waits is skipped then. It needs a Tokio or Actix runtime.
+    fn timeout(self, waited: Duration) -> impl Future<Output = Result<R, AskError>> + Send {
+        async move {
+            tokio::time::timeout(waited, self)
+                .await
+                .unwrap_or_else(|_| Err(AskError::Task(TaskErrorKind::TimedOut { waited }.into())))
+        }
+    }
+}
+
+impl<R, F: Future<Output = Result<R, AskError>> + Send> SendTimeout<R> for F {}

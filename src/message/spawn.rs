@@ -137,7 +137,8 @@ where
 /// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state, as long as it has an address. After a panic,
 /// the actor restarts with a new state from `factory`, and keeps its waiting messages. The sender of the message gets `MailboxError::Closed`.
 ///
-/// The actor ends with the runtime. A [drain](Runtime::drain) lets it handle its messages first, unless the drain blocks its thread.
+/// The actor ends with the runtime. A [drain](Runtime::drain) lets it handle its messages first. If its handlers wait for timers or
+/// sockets, drain from another thread, as with `spawn_blocking`.
 ///
 /// # Errors
 /// If no runtime is running, or this thread has no Actix arbiter.

@@ -40,6 +40,10 @@ impl Messages for MessageSystem {
         self.local_actors.settle(node, &self.forwarders, until);
     }
 
+    fn waiting(&self, proxy: ActorId) -> usize {
+        self.local_actors.0.lock().get(&proxy).map_or(0, |lives| lives.waiting())
+    }
+
     fn close(&self, proxy: ActorId) -> bool {
         self.local_actors.close(proxy)
     }

@@ -1,7 +1,7 @@
 //! `CancelOnDrop`: the future of a value that is needed only while the future exists.
 
 use std::{
-    future::{Future, IntoFuture},
+    future::Future,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -10,12 +10,12 @@ use std::{
 use actinic_actors::runtime::{cancel, context};
 use tokio::time::{sleep, Sleep};
 
-use crate::{object_ref::GetFuture, Cancel, Data, ObjectRef, TaskError, TaskErrorKind};
+use crate::{Cancel, Data, ObjectRef, TaskError, TaskErrorKind};
 
 /// The future of [`ObjectRef::cancel_on_drop`] and [`ObjectRef::timeout`]. It works in any executor.
 #[must_use = "dropping it cancels the task"]
 pub struct CancelOnDrop<T: Data> {
-    value: GetFuture<T>,
+    value: ObjectRef<T>,
     timeout: Option<Duration>,
     /// Started at the first poll without a value.
     timer: Option<Pin<Box<Sleep>>>,
@@ -25,13 +25,13 @@ impl<T: Data> ObjectRef<T> {
     /// A future of the value that [cancels](crate::Runtime::cancel) the task if it is dropped before the value is ready. So the work for a
     /// web request ends when its client leaves. But a method on `&mut self` runs to its end once it has started.
     pub fn cancel_on_drop(self) -> CancelOnDrop<T> {
-        CancelOnDrop { value: self.into_future(), timeout: None, timer: None }
+        CancelOnDrop { value: self, timeout: None, timer: None }
     }
 
     /// As [`ObjectRef::cancel_on_drop`]. After `timeout` from its first poll, the future cancels the task and returns `TimedOut`. A task
     /// that has started may still take effect.
     pub fn timeout(self, timeout: Duration) -> CancelOnDrop<T> {
-        CancelOnDrop { value: self.into_future(), timeout: Some(timeout), timer: None }
+        CancelOnDrop { value: self, timeout: Some(timeout), timer: None }
     }
 }
 
@@ -52,7 +52,7 @@ impl<T: Data> Future for CancelOnDrop<T> {
             })?),
         };
         timer.as_mut().poll(cx).map(|()| {
-            leave(this.value.object());
+            leave(&this.value);
             Err(TaskErrorKind::TimedOut { waited }.into())
         })
     }
@@ -60,8 +60,8 @@ impl<T: Data> Future for CancelOnDrop<T> {
 
 impl<T: Data> Drop for CancelOnDrop<T> {
     fn drop(&mut self) {
-        if !self.value.object().has_come() {
-            leave(self.value.object());
+        if !self.value.has_come() {
+            leave(&self.value);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The state of one runtime that belongs to this crate: entities, watches, and what a drain needs.
 
 use std::{
-    any::Any,
+    any::{Any, TypeId},
     sync::{
         atomic::{AtomicU64, Ordering},
         Arc, OnceLock, Weak,
@@ -29,7 +29,10 @@ use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::watch;
 
-use crate::{object_ref::ObjectRef, runtime::accepted_work::AcceptedCounts, runtime::group::GroupsOfTasks};
+use crate::{
+    object_ref::ObjectRef,
+    runtime::{accepted_work::AcceptedCounts, group::GroupsOfTasks},
+};
 
 /// Stops an actor, and returns its watch. `None` if it has no handle left, so that it ends by itself.
 pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>;
@@ -99,7 +102,12 @@ pub(crate) trait Messages: Any + Send + Sync {
     fn settle(&self, node: &Engine, until: Option<Instant>);
     /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
     fn close(&self, proxy: ActorId) -> bool;
+    /// The number of messages from an `ActorRef` that wait for the plain actor of `proxy`.
+    fn waiting(&self, proxy: ActorId) -> usize;
 }
+
+/// Each value is an `Arc` of its dependency, so that this can be a trait object.
+pub(crate) type Dependencies = SortedMap<TypeId, Arc<dyn Any + Send + Sync>>;
 
 pub(crate) struct Services {
     node: Weak<Engine>,
@@ -108,6 +116,7 @@ pub(crate) struct Services {
     pub(crate) messages: OnceLock<Box<dyn Messages>>,
     /// The watches of living actors.
     pub(crate) watches: Mutex<SortedMap<ActorId, ObjectRef<Exit>>>,
+    pub(crate) dependencies: Mutex<Dependencies>,
     pub(crate) groups: GroupsOfTasks,
     /// The actors that a drain stops one by one.
     stoppers: Mutex<SortedMap<ActorId, Stop>>,
@@ -133,6 +142,7 @@ impl Services {
                 entities: OnceLock::new(),
                 messages: OnceLock::new(),
                 watches: Mutex::default(),
+                dependencies: Mutex::default(),
                 groups: GroupsOfTasks::default(),
                 stoppers: Mutex::default(),
                 next_stopper: AtomicU64::new(0),
@@ -248,6 +258,7 @@ impl services::Services for Services {
         self.has_ended.send_replace(true);
         self.entities.get().inspect(|entities| entities.shut_down(until));
         let left = std::mem::take(&mut *self.stoppers.lock());
-        actinic_actors::panics::contain_drop(left);
+        let dependencies = std::mem::take(&mut *self.dependencies.lock());
+        actinic_actors::panics::contain_drop((left, dependencies));
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A publication costs the same for any number of subscribers, since they share the messages.
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::VecDeque;
 
 use actinic_actors::sorted::{SortedMap, SortedSet};
@@ -69,6 +70,29 @@ pub(super) struct RingCore<V> {
     by_time: SortedSet<(u64, u128)>,
 }
 
+/// What a move carries: the offset of the first unread message, the messages from there on, and the offsets of the subscribers.
+type Unread<V> = (u64, Vec<(V, usize)>, Vec<(u128, u64)>);
+
+impl<V: Clone + Serialize> Serialize for RingCore<V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let first = self.by_offset.first().map_or(self.ring.end(), |(offset, _)| self.ring.first.max(*offset));
+        let messages = self.ring.messages.range((first - self.ring.first) as usize..).cloned().collect();
+        let unread: Unread<V> = (first, messages, self.by_offset.iter().map(|(offset, id)| (*id, *offset)).collect());
+        unread.serialize(serializer)
+    }
+}
+
+/// The time begins at zero again.
+impl<'de, V: Clone + Deserialize<'de>> Deserialize<'de> for RingCore<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (first, messages, subscribers) = Unread::<V>::deserialize(deserializer)?;
+        let bytes = messages.iter().map(|(_, bytes)| bytes).sum();
+        let mut core = Self { ring: Ring { first, messages: messages.into(), bytes }, ..Self::default() };
+        subscribers.into_iter().for_each(|(id, offset)| core.place(id, offset, 0));
+        Ok(core)
+    }
+}
+
 impl<V> Default for RingCore<V> {
     fn default() -> Self {
         Self {
@@ -81,6 +105,10 @@ impl<V> Default for RingCore<V> {
 }
 
 impl<V: Clone> RingCore<V> {
+    pub(super) fn end(&self) -> u64 {
+        self.ring.end()
+    }
+
     pub(super) fn subscribers(&self) -> usize {
         self.subscribers.len()
     }

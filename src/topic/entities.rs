@@ -34,11 +34,23 @@ impl Batch {
     }
 }
 
-#[remote(entity, entity_name = "actinic.Topic", idle_timeout = Duration::from_millis(2 * SILENCE_MS_MAX))]
+#[remote(entity, movable, entity_name = "actinic.Topic", idle_timeout = Duration::from_millis(2 * SILENCE_MS_MAX))]
+#[derive(Serialize, Deserialize)]
 pub(super) struct LiveTopic {
     core: RingCore<Input>,
+    #[serde(skip)]
     waiting: BTreeMap<u128, Reply<Batch>>,
+    #[serde(skip, default = "pace::instant")]
     began: Instant,
+}
+
+impl Drop for LiveTopic {
+    /// The waiting subscribers ask the next activation. A dropped reply would count as a failure.
+    fn drop(&mut self) {
+        for reply in std::mem::take(&mut self.waiting).into_values() {
+            reply.send(Batch::of((self.core.end(), Vec::new())));
+        }
+    }
 }
 
 #[remote]

@@ -1,6 +1,6 @@
 //! `Queue`: a queue that tasks and actors share.
 
-use std::{collections::VecDeque, future::IntoFuture, marker::PhantomData, pin::pin, time::Duration};
+use std::{collections::VecDeque, marker::PhantomData, pin::pin, time::Duration};
 
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
@@ -245,7 +245,7 @@ impl QueueActor {
             None => waited.await,
             // The caller first: if it has ended, the next item is for another one.
             Some(caller) => {
-                if let Either::Left(_) = future::select(caller.into_future(), waited).await {
+                if let Either::Left(_) = future::select(caller, waited).await {
                     return None;
                 }
             }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use actinic_actors::runtime::context;
+use actix_web::ResponseError;
 use actix_web::{
     http::{header, Method},
     web::Bytes,
@@ -68,7 +69,7 @@ pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T,
 pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T>) -> Result<HttpResponse, Error> {
     let seen = request.headers().get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let end = match topic.end().await.map_err(Error::from) {
-        Err(error) if matches!(error.public().0.as_u16(), 502..=504) => return reconnection(request).ok_or(error),
+        Err(error) if matches!(error.status_code().as_u16(), 502..=504) => return reconnection(request).ok_or(error),
         end => end?,
     };
     let first = seen.unwrap_or(u64::MAX).min(end);

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     fs,
-    future::IntoFuture,
     path::PathBuf,
     sync::Arc,
     time::Instant,

@@ -1,8 +1,14 @@
 //! Failures that no caller reads are reported, also without a subscriber. Runtimes of parallel tests stay apart.
 
-use std::{process::Command, sync::Barrier};
+use std::{
+    process::Command,
+    sync::{
+        mpsc::{self, Sender},
+        Barrier,
+    },
+};
 
-use actinic::prelude::*;
+use actinic::{message::SendTimeout, prelude::*};
 
 #[remote]
 struct Fragile;
@@ -15,6 +21,13 @@ impl Fragile {
 
     fn crash(&mut self) {
         panic!("broken class");
+    }
+
+    fn idle(&mut self) {}
+
+    fn flood(&mut self) {
+        let own = FragileHandle::current().unwrap();
+        (0..60_000).for_each(|_| drop(own.idle()));
     }
 
     fn refuse(&self) -> Result<(), String> {
@@ -39,6 +52,39 @@ impl actix::Actor for Plain {
     }
 }
 
+struct Slow;
+
+impl actix::Supervised for Slow {}
+
+impl actix::Actor for Slow {
+    type Context = actix::Context<Self>;
+}
+
+#[derive(actix::Message)]
+#[rtype(result = "()")]
+struct Work;
+
+#[remote_message]
+impl actix::Handler<Work> for Slow {
+    type Result = ();
+
+    fn handle(&mut self, Work: Work, ctx: &mut Self::Context) {
+        actix::AsyncContext::wait(ctx, actix::fut::wrap_future(tokio::time::sleep(Duration::from_secs(600))));
+    }
+}
+
+#[derive(actix::Message)]
+#[rtype(result = "()")]
+struct Note(Sender<()>);
+
+impl actix::Handler<Note> for Slow {
+    type Result = ();
+
+    fn handle(&mut self, Note(handled): Note, _: &mut Self::Context) {
+        handled.send(()).unwrap();
+    }
+}
+
 fn fail_in_each_way() {
     let rt = Runtime::builder().num_cpus(2).init().unwrap();
     let fragile = Fragile::options().supervisor(&rt.supervisor().start().unwrap()).remote();
@@ -49,11 +95,20 @@ fn fail_in_each_way() {
         rt.cancel(&change);
         assert!(change.get().unwrap_err().is_cancelled());
     }
+    fragile.flood().get().unwrap();
     (0..20).for_each(|_| drop(fragile.refuse()));
     fragile.crash();
     let plain =
         actinic::spawn_actor_with(actinic::SpawnOptions::new().max_restarts(0).max_pending_calls(2), || Plain).unwrap();
     rt.get((fragile.watch(), plain.handle().watch())).unwrap();
+    (0..3).for_each(|_| drop(fragile.idle()));
+    #[cfg(feature = "simulation")]
+    actix::System::new().block_on(async {
+        let slow = actinic::supervise(|_| Slow).unwrap();
+        tokio::time::pause();
+        (0..200).for_each(|_| slow.do_send(Work));
+        slow.send(Work).await.unwrap();
+    });
 }
 
 #[test]
@@ -72,7 +127,16 @@ fn failures_reach_an_earlier_hook_and_the_error_output() {
         let output = program.args(["failures_reach_an_earlier_hook", "--nocapture"]).env(HOOK, hook).output().unwrap();
         let log = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success() && log.matches("the hook runs").count() == runs, "{log}");
-        for text in ["broken class", "broken plain actor", "half changed", "set `max_restarts`", "set `mailbox`"] {
+        assert!(log.contains("unread error") && log.contains("`Fragile.crash` panicked on"), "{log}");
+        assert_eq!(log.contains("has not been empty"), cfg!(feature = "simulation"), "{log}");
+        for text in [
+            "broken plain actor",
+            "half changed",
+            "set `max_restarts`",
+            "set `mailbox`",
+            "has grown to 50000",
+            "`Fragile.idle` did not run",
+        ] {
             assert_eq!(log.matches(text).count(), 1, "{text}: {log}");
         }
     }
@@ -95,4 +159,31 @@ fn a_tokio_task_uses_the_runtime_of_its_own_test() {
         scope.spawn(|| test("first"));
         test("second");
     });
+}
+
+#[actix::test]
+async fn a_reference_shows_the_backlog_and_the_end_of_its_actor() {
+    let _rt = Runtime::init().unwrap();
+    let slow = actinic::spawn_actor(|| Slow).unwrap();
+    slow.send(Work).await.unwrap();
+    (0..1_000).for_each(|_| slow.do_send(Work));
+    assert_eq!(slow.handle().load().unwrap().0, 1_000);
+    assert!(
+        matches!(slow.send(Work).timeout(Duration::from_millis(1)).await, Err(actinic::AskError::Task(error)) if error.is_timeout())
+    );
+    let weak = slow.downgrade();
+    assert!(weak.upgrade().is_some_and(|same| same == slow && same.connected()));
+    slow.handle().kill();
+    slow.handle().watch().await.unwrap();
+    assert!(!slow.connected() && weak.upgrade().is_none());
+}
+
+#[actix::test]
+async fn a_drain_runs_the_actors_of_the_thread_that_it_blocks() {
+    let rt = Runtime::init().unwrap();
+    let actor = actinic::supervise(|_| Slow).unwrap();
+    let (handled, all) = mpsc::channel();
+    (0..1_000).for_each(|_| actor.do_send(Note(handled.clone())));
+    assert!(rt.drain(crate::processes::PATIENCE));
+    assert_eq!(all.try_iter().count(), 1_000);
 }

@@ -3,6 +3,7 @@
 
 use actinic::prelude::*;
 
+mod async_code;
 mod changes;
 mod lives;
 #[path = "../support/modes.rs"]

@@ -1,7 +1,5 @@
 //! The rules of `docs/reference/entities.md`, checked together in each run.
 
-use std::future::IntoFuture;
-
 use actinic::{
     prelude::*,
     simulation::{shared, Simulation},
@@ -40,7 +38,7 @@ async fn mark(sim: &Simulation) -> Vec<(u64, Option<bool>)> {
     let mut outcomes = Vec::new();
     for round in 0..ROUNDS {
         let marks = 3 * round..3 * round + 3;
-        let calls = async { join_all(marks.clone().map(|mark| Account::of(0_u64).mark(mark).into_future())).await };
+        let calls = async { join_all(marks.clone().map(|mark| Account::of(0_u64).mark(mark))).await };
         let results = sim.request(calls).await;
         let outcome = |mark: u64| match &results.as_ref().ok()?[(mark % 3) as usize] {
             Ok(()) => Some(true),
@@ -56,7 +54,7 @@ async fn touch_caches(sim: &Simulation) {
     let touch = |start| async move {
         sleep(Duration::from_millis(start)).await;
         let key = sim.random(0..2);
-        drop(sim.request(async { join_all([(); 3].map(|()| Cache::of(key).touch().into_future())).await }).await);
+        drop(sim.request(async { join_all([(); 3].map(|()| Cache::of(key).touch())).await }).await);
     };
     join_all((0..2 * ROUNDS).map(|round| touch(round * 250))).await;
 }
@@ -125,7 +123,7 @@ async fn entities_keep_their_rules_under_faults(sim: Simulation) {
     sim.heal().await;
 
     // After the faults, each request succeeds at once.
-    let accounts = async { join_all((0..ACCOUNTS).map(|id| Account::of(id).state().into_future())).await };
+    let accounts = async { join_all((0..ACCOUNTS).map(|id| Account::of(id).state())).await };
     let accounts: Vec<Account> = sim.request(accounts).await.unwrap().into_iter().map(Result::unwrap).collect();
     check_transfers(&accounts);
     check_marks(&accounts[0].marks, &marks);

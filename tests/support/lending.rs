@@ -1,7 +1,5 @@
 //! A program about lent CPUs that must behave the same embedded and on a cluster.
 
-use std::future::IntoFuture;
-
 use actinic::prelude::*;
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -34,7 +34,8 @@ const ENGINE: [&[&str]; 13] = [
 ];
 
 /// The same for `src`.
-const API: [&[&str]; 16] = [
+const API: [&[&str]; 17] = [
+    &["dependency"],
     &["async_hooks", "bin", "web", "collective", "metrics", "service", "simulation"],
     &["cluster"],
     &["builder"],

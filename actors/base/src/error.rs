@@ -12,9 +12,13 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "web")]
+pub mod http;
+mod opaque;
 mod unread;
 mod value;
 
+pub use self::opaque::{BoxesAnyError, ErrorBoxer};
 use self::value::ErrorValue;
 pub use self::value::{ErrorCodec, ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly};
 use crate::text::{shortened, ERROR_BYTES_MAX};
@@ -48,6 +52,9 @@ enum Cause {
     /// The error is a source of the error that the task returned.
     Source(TaskError),
 }
+
+/// Part of the reason for the end of an entity's activation, if another attempt of this build would fail, too.
+pub const UNLOADABLE: &str = "its stored state does not load";
 
 /// The maximum number of tasks in the text of an error that was passed on.
 const THROUGH_MAX: usize = 8;
@@ -251,7 +258,8 @@ impl TaskError {
         };
         let message = shortened(&error.to_string(), ERROR_BYTES_MAX);
         let mut causes = Vec::<String>::new();
-        let mut cause = None;
+        let inner = opaque::typed_parts(&*error).find_map(<dyn Error>::downcast_ref::<Self>);
+        let mut cause = inner.map(|inner| Cause::Source(inner.origin().clone()));
         for source in sources(error.as_ref()) {
             let text = shortened(&source.to_string(), ERROR_BYTES_MAX);
             if !message.contains(&text) && !causes.iter().any(|cause| cause.contains(&text)) {
@@ -301,6 +309,8 @@ impl TaskError {
     ///
     /// The value is sent to other processes if `E` is the error type of a remote function and implements `Serialize` and
     /// `Deserialize`. Otherwise only its text is.
+    ///
+    /// It also finds `E` within an error of `anyhow` or `eyre`. Between processes, that needs `register_error!(E)`.
     #[must_use]
     pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
         let own = self.0.value.as_ref().and_then(|value| value.downcast_ref());
@@ -308,6 +318,12 @@ impl TaskError {
             Some(Cause::PassedOn { of: inner, .. } | Cause::Source(inner)) => inner.downcast_ref(),
             None => None,
         })
+    }
+
+    /// Whether the first failure is an error of `anyhow` or `eyre`. Its text may come from any library.
+    #[must_use]
+    pub fn is_opaque(&self) -> bool {
+        self.origin().0.value.as_ref().is_some_and(|value| value.is_opaque())
     }
 
     /// Encodes the returned value now, so that sending the error later runs no user code.

@@ -24,10 +24,21 @@ pub fn warn(text: &str) {
 
 /// Warns once in this process. The text is kept, so it may name types and options, but no values.
 pub fn warn_once(text: &str) {
+    warn_once_for(text, || text.to_owned());
+}
+
+/// Warns once in this process for each `subject`, which is kept.
+pub fn warn_once_for(subject: &str, text: impl FnOnce() -> String) {
     static WRITTEN: Mutex<SortedSet<String>> = Mutex::new(SortedSet::new());
-    if WRITTEN.lock().insert(text.to_owned()) {
-        write(text);
+    if WRITTEN.lock().insert(subject.to_owned()) {
+        write(&text());
     }
+}
+
+/// Whether this is the path of a class of Actinic or its libraries, which a program cannot change.
+#[must_use]
+pub fn is_built_in(class: &str) -> bool {
+    class.starts_with("actinic::") || class.starts_with("actinic_")
 }
 
 fn write(text: &str) {

@@ -4,7 +4,6 @@
 
 use std::{
     collections::BTreeMap,
-    future::IntoFuture,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -134,7 +133,7 @@ async fn attend<Q: Data, R: Data>(
     let failure = tokio::select! {
         biased;
         _ = stopped => router.state.lock().core.is_hung(id).then(|| "a call without a caller does not return".to_owned()),
-        exit = replica.watch().into_future() => Some(match exit {
+        exit = replica.watch() => Some(match exit {
             Ok(Exit::Failed(reason)) => reason,
             Ok(_) => "a replica was stopped, killed or lost".to_owned(),
             Err(error) => {

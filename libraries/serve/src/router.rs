@@ -12,7 +12,7 @@ mod straggler;
 
 use std::{
     collections::BTreeMap,
-    future::{poll_fn, Future, IntoFuture},
+    future::{poll_fn, Future},
     panic::AssertUnwindSafe,
     pin::pin,
     sync::Arc,
@@ -313,7 +313,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             _ if replica.is_dead() => true,
             ActorUnavailable { actor, .. } => is_of_class(actor),
             ActorDied { actor, .. } if is_of_class(actor) => {
-                self.within(DEATH_WAIT_MAX, replica.watch().into_future()).await.is_some() || replica.is_dead()
+                self.within(DEATH_WAIT_MAX, replica.watch()).await.is_some() || replica.is_dead()
             }
             _ => false,
         }

@@ -1,7 +1,6 @@
 //! `Version`: how the replicas of a deployment are created and called.
 
 use std::{
-    future::IntoFuture,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -29,7 +28,7 @@ pub(crate) trait Answer<R>: Send + Sync {
 impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> Answer<R> for (ObjectRef<T>, F) {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>> {
         let convert = self.1;
-        self.0.clone().into_future().map(move |result| result.map(convert)).boxed()
+        self.0.clone().map(move |result| result.map(convert)).boxed()
     }
 
     fn cancel(&self, rt: &Runtime) {

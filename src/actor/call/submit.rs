@@ -53,11 +53,15 @@ pub(crate) fn create(
     let ids = context::next_call(thread);
     let has_refs = draft.has_refs();
     let promotes = matches!(route, Route::Process { .. }) && thread.node.config.cluster.is_some();
+    let runs_here = matches!(route, Route::Mailbox { .. } | Route::Attempt(_));
     let call = draft.create(&ids, actor, route);
     if promotes {
         call.args().promote(thread);
     }
     call.cell().on_created(has_refs || promotes);
+    if runs_here {
+        call.cell().keep_span();
+    }
     timer::on_call(ids.parent, actor, || Arc::<dyn AnyCall>::downgrade(&call));
     let is_essential = thread.is_essential(ids.parent);
     if is_essential {

@@ -9,7 +9,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{CoreWorker, ReceivedArgs},
-    error::TaskError,
+    error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     panics::{self, Panic},
     protocol::{Payload, RunTask},
@@ -31,6 +31,7 @@ use crate::{
     runtime::group,
     task::{function, output::AnyOutput, trace},
 };
+use tracing::{level_filters::LevelFilter, Instrument, Span};
 
 /// A [`TaskCell`](super::TaskCell) of any type.
 pub(crate) trait AnyCell: Task {
@@ -101,12 +102,13 @@ impl dyn AnyCell {
     }
 
     /// Runs user code with its injected faults and its span.
-    #[inline(always)] // Nothing is left of it without these features.
+    #[inline(always)]
     pub(crate) fn observed(&self, body: impl FnOnce() -> Body<AnyValue>) -> Body<AnyValue> {
         #[cfg(feature = "chaos")]
         let body = || crate::task::faults::around_body(self.head().function(), self.is_async(), body);
         #[cfg(feature = "opentelemetry")]
         let body = || crate::task::spans::around_body(self.head(), self.head().trace_context(), body);
+        let _span = self.span_of_caller().map(Span::entered);
         body()
     }
 
@@ -116,7 +118,23 @@ impl dyn AnyCell {
         let future = crate::chaos::inject::CallFaults::of(self.head().function(), false).around(future);
         #[cfg(feature = "opentelemetry")]
         let future = crate::task::spans::around_future(self.head(), self.head().trace_context(), future);
-        future
+        match self.span_of_caller() {
+            Some(span) => Box::pin(future.instrument(span)),
+            None => future,
+        }
+    }
+
+    /// Lets the code of a new call run in the current `tracing` span.
+    #[inline]
+    pub(crate) fn keep_span(&self) {
+        if let Some(span) = has_subscriber().then(Span::current).filter(|span| !span.is_disabled()) {
+            self.head().set_span(span);
+        }
+    }
+
+    #[inline]
+    fn span_of_caller(&self) -> Option<Span> {
+        has_subscriber().then(|| self.head().take_span())?
     }
 
     /// Stores the result of user code, which runs further user code. After an error, the results are still empty.
@@ -212,7 +230,9 @@ impl dyn AnyCell {
 
     /// See [`Task::fail_results`].
     pub(crate) fn store_error(&self, error: TaskError) {
-        if !self.head().is_kept_here() && context::engine_of(self.head()).is_some() {
+        // A stop is answered with this error, and the call of a timer may follow the end of its actor.
+        let is_expected = self.head().is_essential() && matches!(error.kind(), TaskErrorKind::ActorDied { .. });
+        if !is_expected && !self.head().is_kept_here() && context::engine_of(self.head()).is_some() {
             error.mark_unread();
         }
         self.output().store_error(error);
@@ -285,4 +305,9 @@ pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
     // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
     let inflight = head.future_or_default().lock().clone();
     inflight.map(std::task::Wake::wake).is_some()
+}
+
+#[inline]
+fn has_subscriber() -> bool {
+    LevelFilter::current() != LevelFilter::OFF
 }

@@ -1,7 +1,5 @@
 //! Tests of calls that only their mailbox has: the caller has dropped the result, and there are no task events.
 
-use std::future::IntoFuture;
-
 use actinic::{
     prelude::*,
     state::{StateQuery, TaskRow},

@@ -77,7 +77,7 @@ pub(crate) fn wait<T>(future: impl Future<Output = T>) -> T {
 macro_rules! class {
     ($module:ident: $($option:tt)*) => {
         mod $module {
-            use std::{future::IntoFuture, path::PathBuf};
+            use std::path::PathBuf;
 
             use actinic::{prelude::*, supervision::Exit};
 

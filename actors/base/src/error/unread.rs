@@ -9,6 +9,7 @@ use std::{
 use super::{Failure, TaskError, TaskErrorKind};
 use crate::{
     log_rate::LogRateLimit,
+    report,
     text::{shortened, REASON_BYTES_MAX},
 };
 
@@ -17,12 +18,11 @@ static LINES: LazyLock<[LogRateLimit; 2]> =
     LazyLock::new(|| [(); 2].map(|()| LogRateLimit::new(10, Duration::from_secs(10))));
 
 impl TaskError {
-    /// The error becomes a result at its owner. A cancel and a shutdown are no failures, and watchers report the end of an actor.
+    /// The error becomes a result at its owner. A cancel and a shutdown are no failures, and the loss of an actor has its own report.
     #[doc(hidden)]
     pub fn mark_unread(&self) {
         use TaskErrorKind as K;
-        let is_exempt = self.is_cancelled()
-            || matches!(self.kind(), K::NoRuntime { .. } | K::ActorDied { .. } | K::ActorUnavailable { .. });
+        let is_exempt = self.is_cancelled() || matches!(self.kind(), K::NoRuntime { .. } | K::ActorUnavailable { .. });
         self.0.is_unread.store(!is_exempt, Ordering::Relaxed);
     }
 
@@ -42,6 +42,13 @@ impl TaskError {
 
 impl Drop for Failure {
     fn drop(&mut self) {
+        if let TaskErrorKind::ActorDied { actor, method, .. } = &self.kind {
+            if *self.is_unread.get_mut() && !report::is_built_in(actor) {
+                let text = || format!("dead letter, reported once for each method: {}", self.kind);
+                report::warn_once_for(method, text);
+            }
+            return;
+        }
         let is_panic = matches!(self.kind, TaskErrorKind::Panicked { .. });
         let Some(omitted) =
             self.is_unread.get_mut().then(|| LINES[usize::from(is_panic)].on_event(Instant::now())).flatten()

@@ -14,6 +14,7 @@ use std::{
 
 use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
 
+use super::opaque::{typed_parts, OpaqueError};
 use crate::{data::codec, panics, type_names::type_name};
 
 type AnyError = dyn Error + Send + Sync;
@@ -114,6 +115,9 @@ fn codecs() -> &'static BTreeMap<&'static str, ErrorCodec> {
     })
 }
 
+/// Precedes the name of the type in an opaque error. That name is empty if no part can be encoded.
+const OPAQUE: &str = "opaque ";
+
 /// An encoded error value.
 #[derive(Clone, Serialize, Deserialize)]
 struct Encoded {
@@ -133,29 +137,39 @@ impl ErrorValue {
     }
 
     pub(super) fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
-        self.value.get_or_init(|| self.encoded.get()?.as_ref()?.decode()).as_ref()?.downcast_ref()
+        let value = self.value.get_or_init(|| self.encoded.get()?.as_ref()?.decode()).as_deref()?;
+        typed_parts(value).find_map(<dyn Error>::downcast_ref)
+    }
+
+    pub(super) fn is_opaque(&self) -> bool {
+        self.value.get().into_iter().flatten().any(|value| value.is::<OpaqueError>())
+            || self.encoded.get().into_iter().flatten().any(|encoded| encoded.type_name.starts_with(OPAQUE))
     }
 
     pub(super) fn encode(&self) {
         self.encoded.get_or_init(|| {
             let value = self.value.get()?.as_ref()?;
-            let encode = |codec: &ErrorCodec| {
-                let why = match (codec.encode)(value.as_ref())? {
+            let mark = if value.is::<OpaqueError>() { OPAQUE } else { "" };
+            let encode = |codec: &ErrorCodec, part| {
+                let why = match (codec.encode)(part)? {
                     Ok(bytes) if bytes.len() > ENCODED_BYTES_MAX => format!("it has over {ENCODED_BYTES_MAX} bytes"),
-                    Ok(bytes) => return Some(Encoded { type_name: codec.type_name.to_owned(), bytes }),
+                    Ok(bytes) => return Some(Encoded { type_name: [mark, codec.type_name].concat(), bytes }),
                     Err(error) => error.to_string(),
                 };
                 codec.warn(&why);
                 None
             };
-            panics::catch(|| codecs().values().find_map(encode)).ok().flatten()
+            let first =
+                || typed_parts(&**value).find_map(|part| codecs().values().find_map(|codec| encode(codec, part)));
+            let only_mark = || (!mark.is_empty()).then(|| Encoded { type_name: mark.to_owned(), bytes: Vec::new() });
+            panics::catch(first).ok().flatten().or_else(only_mark)
         });
     }
 }
 
 impl Encoded {
     fn decode(&self) -> Option<Box<AnyError>> {
-        let codec = codecs().get(self.type_name.as_str())?;
+        let codec = codecs().get(self.type_name.trim_start_matches(OPAQUE))?;
         panics::catch(|| (codec.decode)(&self.bytes)).ok().flatten()
     }
 }

@@ -1,11 +1,11 @@
-//! The fields of a [`TaskHead`](super::task::TaskHead) that an ordinary task lacks. They are allocated on demand.
+//! The fields of a [`TaskHead`](super::task::TaskHead). Those that an ordinary task lacks are allocated on demand.
 
 use std::sync::{
     atomic::{AtomicBool, AtomicU32, AtomicU64},
     Arc, Weak,
 };
 
-use actinic_gcs::ObjectId;
+use actinic_gcs::{ActorId, ObjectId};
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 
@@ -34,6 +34,7 @@ pub(crate) struct RareTaskFields {
 #[derive(Default)]
 pub(crate) struct RarestTaskFields {
     pub trace: Option<Box<TraceContext>>,
+    pub(crate) span: Mutex<Option<tracing::Span>>,
     pub group: OnceBox<GroupContext>,
     /// A copy for the results, which outlive the task.
     pub(crate) final_children: OnceBox<Arc<Children>>,
@@ -57,4 +58,30 @@ impl Grant {
     pub fn beside_others() -> Arc<Self> {
         Arc::new(Self { id: Self::ELSEWHERE, gpus: Arc::from([]) })
     }
+}
+
+/// The kind of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskKind {
+    /// A remote function.
+    Function,
+    /// The constructor of an actor.
+    Creation(ActorId),
+    /// A method of an actor.
+    Method(ActorId),
+}
+
+/// Whether the current attempt of a task has started in this process, for the state API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunMark {
+    NotStarted,
+    /// It has started, and gets no event.
+    Untimed,
+    /// Another process reports it.
+    Elsewhere,
+    /// It has started at this Unix time. Twelve bits of the thread's number are kept.
+    Timed {
+        at_us: u64,
+        thread: u16,
+    },
 }

@@ -23,7 +23,7 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 use once_cell::race::OnceBox;
 
 use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
-pub use crate::runtime::task_fields::Grant;
+pub use crate::runtime::task_fields::{Grant, RunMark, TaskKind};
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, TaskOptions},
@@ -66,32 +66,6 @@ impl TaskState {
             _ => Self::Done,
         }
     }
-}
-
-/// The kind of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TaskKind {
-    /// A remote function.
-    Function,
-    /// The constructor of an actor.
-    Creation(ActorId),
-    /// A method of an actor.
-    Method(ActorId),
-}
-
-/// Whether the current attempt of a task has started in this process, for the state API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RunMark {
-    NotStarted,
-    /// It has started, and gets no event.
-    Untimed,
-    /// Another process reports it.
-    Elsewhere,
-    /// It has started at this Unix time. Twelve bits of the thread's number are kept.
-    Timed {
-        at_us: u64,
-        thread: u16,
-    },
 }
 
 /// A flag of a task.
@@ -266,9 +240,25 @@ impl TaskHead {
     /// A waiter is about to be registered with the result.
     #[inline]
     pub fn mark_watched(&self) {
-        if self.flags.load(Ordering::Relaxed) == Flag::Method as u16 {
+        let flags = self.flags.load(Ordering::Relaxed);
+        if flags == Flag::Method as u16 || flags & Flag::Essential as u16 != 0 {
             self.set(Flag::Watched);
         }
+    }
+
+    /// For an essential call: whether [`TaskHead::mark_watched`] was called.
+    pub(super) fn was_watched(&self) -> bool {
+        self.has(Flag::Watched)
+    }
+
+    /// Keeps the `tracing` span of the caller until the call starts.
+    pub fn set_span(&self, span: tracing::Span) {
+        *self.rarest_or_default().span.lock() = Some(span);
+    }
+
+    #[must_use]
+    pub fn take_span(&self) -> Option<tracing::Span> {
+        self.rare.get()?.rarest.get()?.span.lock().take()
     }
 
     /// Whether it is a call without an event, to which nothing but its start has happened.

@@ -11,6 +11,7 @@
 
 pub mod core;
 mod kept_args;
+mod overflow;
 mod placement;
 pub(super) mod shared;
 mod table;
@@ -34,14 +35,13 @@ use self::{
     placement::KnownPlacement,
 };
 use super::{
-    next_work, poller,
+    next_work,
     ports::ValueEvents,
     user_code::{is_node_reader, RunsUserCode},
     NoAnswer,
 };
 use crate::{
     error::{TaskError, TaskErrorKind},
-    options::OverflowPolicy,
     protocol::{ActorRequest, ActorStatus, ProcessId, WireActor, WorkerToWorker},
     runtime::{
         actor::caller_queue::CallerQueue,
@@ -49,6 +49,7 @@ use crate::{
         engine::Engine,
         task::{Task, TaskHead, TaskState},
     },
+    sorted::SortedSet,
     supervision::Exit,
 };
 
@@ -132,12 +133,12 @@ impl QueuedCall for PendingCall {
 struct Inner {
     core: ActorCallCore<PendingCall>,
     effects: EffectQueue<PendingCall>,
+    /// The calls that were withdrawn since they got no room in time.
+    overdue: SortedSet<TaskId>,
 }
 
 /// Interval between checks whether calls can be sent to a process that reads slowly.
 const CROWDED_PAUSE: Duration = Duration::from_millis(2);
-/// The time in which this process usually reads an answer that has arrived.
-const UNREAD_MAX: Duration = Duration::from_millis(10);
 
 /// A reference to an actor in another process that does not keep it alive.
 #[derive(Clone)]
@@ -213,7 +214,7 @@ impl RemoteActor {
         client: &Arc<ActorClient>,
     ) -> Arc<Self> {
         let core_of_calls = ActorCallCore::new(CallLimits::of(&wire));
-        let inner = Inner { core: core_of_calls, effects: EffectQueue::default() };
+        let inner = Inner { core: core_of_calls, effects: EffectQueue::default(), overdue: SortedSet::new() };
         Arc::new(Self {
             wire,
             object,
@@ -324,52 +325,6 @@ impl RemoteActor {
         self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: true }, true);
     }
 
-    fn submit(self: &Arc<Self>, call: PendingCall, ready: bool) {
-        if self.client.upgrade().is_none_or(|client| client.link.is_gone()) {
-            return call.task.on_unanswered(super::disconnected());
-        }
-        let (caller, may_wait, mut call) = (call.caller, !call.is_essential(), Some(call));
-        // Dropped without a lock, since a destructor is user code.
-        let mut cancelled = Vec::new();
-        // With `waits`, the call is kept while there is no room. Returns whether it was passed on.
-        let mut offer = |waits: bool| {
-            self.decide(|core, effects| {
-                if core.is_full() && self.has_cancelled.swap(false, Ordering::AcqRel) {
-                    cancelled.extend(core.remove_cancelled());
-                }
-                if let Some(call) = call.take_if(|_| !waits || !core.is_full() || core.may_exceed_limit(caller, ready))
-                {
-                    core.on_call(call, ready, effects);
-                }
-            });
-            call.is_none()
-        };
-        let (OverflowPolicy::Block(longest), true) = (self.wire.overflow, may_wait) else {
-            offer(false);
-            return;
-        };
-        let waits = self.callers.has_precedence() && self.cycle_through_mailbox().is_none();
-        if (!waits || self.inner.lock().core.may_exceed_limit(caller, ready)) && offer(true) {
-            return;
-        }
-        if let Some(cycle) = self.cycle_through_mailbox() {
-            // Answers may have arrived that this process has not read yet.
-            self.wait_for_room(longest.min(UNREAD_MAX), || offer(true));
-            if let Some(call) = call {
-                call.task.on_unanswered(TaskErrorKind::Deadlock { cycle }.into());
-            }
-            return;
-        }
-        self.wait_for_room(longest, || offer(true));
-        offer(false);
-    }
-
-    /// As [`AnyActor::cycle_through_mailbox`](crate::runtime::actor::AnyActor::cycle_through_mailbox). An actor can run in this
-    /// process and call itself through a handle that it has received.
-    fn cycle_through_mailbox(&self) -> Option<Vec<String>> {
-        self.client.upgrade()?.link.engine()?.actors.get(self.id())?.cycle_through_mailbox()
-    }
-
     /// A call of `caller` no longer waits for its arguments: they are available, or it was cancelled.
     pub fn call_ready(self: &Arc<Self>, call: &TaskHead, caller: TaskId) {
         call.mark_queued();
@@ -384,21 +339,6 @@ impl RemoteActor {
     /// A call of this actor was cancelled, perhaps before it was sent.
     pub fn on_cancelled_call(&self) {
         self.has_cancelled.store(true, Ordering::Release);
-    }
-
-    fn wait_for_room(&self, longest: Duration, mut is_accepted: impl FnMut() -> bool) {
-        let Some(node) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
-        poller::step_back();
-        blocking::blocked(&node, || {
-            self.callers.wait(blocking::deadline_after(longest), || {
-                let Some(client) = self.client.upgrade().filter(|client| !client.link.is_gone()) else { return true };
-                is_accepted() || {
-                    // The offer may have sent calls of other threads.
-                    client.peers.poller().flush();
-                    false
-                }
-            });
-        });
     }
 
     /// Ends the actor: at once, or with `drain` after its pending calls.
@@ -617,7 +557,7 @@ impl RemoteActor {
         event: impl FnOnce(&mut ActorCallCore<PendingCall>, &mut Vec<ActorCallEffect<PendingCall>>),
     ) {
         let mut inner = self.inner.lock();
-        let Inner { core, effects } = &mut *inner;
+        let Inner { core, effects, .. } = &mut *inner;
         core.set_crowded(self.is_crowded(core));
         if !effects.push_with(|effects| event(core, effects)) {
             return;

@@ -1,6 +1,6 @@
 //! Deposits into random accounts: as durable calls, and as a handler with one transaction for each request.
 
-use std::{cell::Cell, future::IntoFuture, sync::Arc};
+use std::{cell::Cell, sync::Arc};
 
 use actinic::prelude::*;
 use deadpool_postgres::{Pool, PoolError};
@@ -100,7 +100,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     let calls = Cell::new(0);
     let call = |count, account: &dyn Fn(u64) -> u64| {
         calls.set(calls.get() + count);
-        database.rate(count, |number| Wallet::of(account(number)).deposit(1).into_future().map_ok(drop))
+        database.rate(count, |number| Wallet::of(account(number)).deposit(1).map_ok(drop))
     };
     call(accounts, &|number| number)?;
     let durable = || call(scale.of(100_000), &|_| fastrand::u64(..accounts));
@@ -110,8 +110,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     // A new runtime has only what is stored.
     drop(rt);
     let _rt = database.runtime()?;
-    let balances =
-        stream::iter(0..accounts).map(|number| Wallet::of(number).balance().into_future()).buffer_unordered(IN_FLIGHT);
+    let balances = stream::iter(0..accounts).map(|number| Wallet::of(number).balance()).buffer_unordered(IN_FLIGHT);
     let balances: Vec<u64> = database.tokio.block_on(balances.try_collect())?;
     check("the sum of the entities", balances.iter().sum(), calls.get())?;
     let sum = database.number(&format!("SELECT sum(balance)::bigint FROM {table}"))?;

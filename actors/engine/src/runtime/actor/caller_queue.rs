@@ -1,9 +1,13 @@
 //! Threads that wait for room in a full mailbox. [`core`] decides which of them looks for it.
 
 pub mod core;
+pub mod excess;
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc,
+    },
     thread::{self, Thread},
     time::{Duration, Instant},
 };
@@ -11,12 +15,15 @@ use std::{
 use once_cell::race::OnceBox;
 use parking_lot::{Mutex, MutexGuard};
 
-use self::core::{CallerQueueCore, Place};
+use self::{
+    core::{CallerQueueCore, Place},
+    excess::ExcessCalls,
+};
 
 #[derive(Default)]
 pub struct CallerQueue {
     /// Boxed, since few actors ever have a full mailbox.
-    core: OnceBox<Mutex<CallerQueueCore<Thread>>>,
+    waiting: OnceBox<(Mutex<CallerQueueCore<Thread>>, Arc<ExcessCalls>)>,
     /// A copy of the core's decision, which each call to the actor reads.
     has_precedence: AtomicBool,
 }
@@ -47,7 +54,11 @@ impl CallerQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, CallerQueueCore<Thread>> {
-        self.core.get_or_init(Box::default).lock()
+        self.waiting.get_or_init(Box::default).0.lock()
+    }
+
+    pub fn excess(&self) -> &Arc<ExcessCalls> {
+        &self.waiting.get_or_init(Box::default).1
     }
 
     fn change<R>(&self, change: impl FnOnce(&mut CallerQueueCore<Thread>) -> R) -> R {

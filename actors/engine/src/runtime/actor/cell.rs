@@ -12,6 +12,7 @@ mod constructor;
 mod hooks;
 mod life;
 pub(crate) mod long_reads;
+mod overflow;
 mod post;
 mod running;
 mod saving;
@@ -52,14 +53,14 @@ use super::{
 use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
-    options::{ActorOptions, OverflowPolicy},
+    options::ActorOptions,
     panics::Panic,
     protocol::WireArg,
     runtime::{
-        blocking, context,
+        context,
         engine::Engine,
         run_queue::Work,
-        task::{Object, Task, TaskHead, TaskState},
+        task::{Object, Task, TaskHead},
     },
     supervision::DeadLetterReason,
     sync::BriefMutex,
@@ -532,7 +533,7 @@ impl ActorCell {
         }
         match offered {
             Offer::Accepted { wake } => {
-                drop(inner);
+                self.unlock_after_call(inner);
                 if wake {
                     self.queue_turn(thread);
                 }
@@ -555,47 +556,6 @@ impl ActorCell {
         None
     }
 
-    /// Waits for room in the mailbox, if the actor's options say so.
-    fn on_full(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool) {
-        let OverflowPolicy::Block(longest) = self.options.overflow else { return self.refuse(call.as_ref()) };
-        if let Some(cycle) = self.cycle_through_mailbox() {
-            self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
-            return call.fail(TaskErrorKind::Deadlock { cycle }.into());
-        }
-        let caller = call.caller();
-        let mut refused = Some(call);
-        blocking::blocked(&self.node, || {
-            self.signals.callers.wait(blocking::deadline_after(longest), || {
-                if self.has_room(caller, ready) {
-                    refused = refused.take().and_then(|call| self.offer_unless_full(call, ready, None));
-                }
-                refused.is_none()
-            });
-        });
-        refused.iter().for_each(|call| self.refuse(call.as_ref()));
-    }
-
-    fn has_room(&self, caller: TaskId, ready: bool) -> bool {
-        let mut inner = self.inner.lock();
-        let cancelled = self.make_room(&mut inner);
-        let has_room =
-            inner.core.refuses_calls() || !inner.core.is_full() || inner.core.may_exceed_limit(caller, ready);
-        drop(inner);
-        drop(cancelled);
-        has_room
-    }
-
-    /// Calls that have started or were cancelled take no place in the mailbox. Returns the cancelled ones.
-    fn make_room(&self, inner: &mut Inner) -> Vec<Arc<dyn Call>> {
-        inner.core.on_begun(self.running.begun());
-        if !inner.core.is_full() || !self.signals.take_cancelled() {
-            return Vec::new();
-        }
-        let cancelled = inner.core.remove_ended(|call| call.head().state() == TaskState::Done);
-        cancelled.iter().for_each(post::list);
-        cancelled
-    }
-
     /// A call of this actor was cancelled, perhaps before it started.
     pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call) {
         self.signals.on_cancelled();
@@ -604,24 +564,6 @@ impl ActorCell {
         if !self.node.is_down() && self.inner.lock().core.on_cancelled(sequence(), call.caller(), group) {
             self.queue_turn(None);
         }
-    }
-
-    fn refuse(&self, call: &dyn Call) {
-        self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
-        if call.head().attempts() > 0 {
-            // A retried call has already run in part.
-            let (actor, method) = (self.label().to_owned(), call.method().name.to_owned());
-            let reason = "a newer call took its place in the full mailbox".to_owned();
-            return call.fail(TaskErrorKind::ActorUnavailable { actor, method, reason }.into());
-        }
-        call.fail(
-            TaskErrorKind::PendingCallsLimitExceeded {
-                actor: self.label().to_owned(),
-                method: call.method().name.to_owned(),
-                limit: self.options.max_pending_calls,
-            }
-            .into(),
-        );
     }
 
     fn fail_dead(&self, call: &dyn Task, reason: &str) {

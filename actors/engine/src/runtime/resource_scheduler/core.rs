@@ -231,7 +231,7 @@ impl<T> SchedulerCore<T> {
     pub fn on_cancelled(&mut self, is_over: impl Fn(&T) -> bool, effects: &mut Vec<SchedulerEffect<T>>) {
         self.cancelled += 1;
         // So the cost is constant on average, and a short queue is searched at once.
-        if 2 * self.cancelled < self.waiting.values().map(Waiting::len).sum() {
+        if 2 * self.cancelled < self.waiting.values().map(Waiting::len).sum::<usize>() {
             return;
         }
         self.cancelled = 0;

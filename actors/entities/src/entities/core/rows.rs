@@ -14,6 +14,7 @@
 //! | `5` day id | hash of the arguments, answer: an idempotent call |
 //! | `6`, in partition 0 | the classes of the builds that have used the store |
 //! | `7` sender number | the unfinished trials of a message |
+//! | `8` epoch number | a part of the states that a move carries to the next epoch |
 //!
 //! A build that lacks the kinds from `4` on does not read them.
 //!
@@ -31,6 +32,7 @@ pub const FAILURES: &[u8] = &[4];
 pub const ANSWER: &[u8] = &[5];
 pub const SCHEMA: &[u8] = &[6];
 pub const TRIAL: &[u8] = &[7];
+pub const CARRIED: &[u8] = &[8];
 
 /// The keys of receipts, outbox, reminders and failures, with [`FORMAT_MARK`] among them.
 pub fn ledger() -> Range<Vec<u8>> {

@@ -472,6 +472,16 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         is_full && !self.is_ended()
     }
 
+    /// With the policy `Block`: whether the calls before this one fill the mailbox.
+    #[must_use]
+    pub fn is_beyond_limit(&self, call: TaskId, is_sent: bool) -> bool {
+        let running = if self.flow.last_runs_alone { 1 } else { self.limits.running };
+        let room = self.limits.waiting.saturating_add(running.min(self.under_way.len()));
+        let unsent = self.waiting.iter().chain(self.stalled.values().flatten());
+        let unsent = unsent.take_while(|other| !is_sent && other.id() != call).filter(|other| !other.is_over());
+        self.under_way.count_before(call, room) + unsent.take(room).count() >= room
+    }
+
     /// Calls that wait for arguments do not block a call that can run: its caller may compute these arguments.
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {

@@ -46,6 +46,8 @@ pub trait Companion: Any + Send + Sync {
     fn allows_stopping(&self) -> bool;
     /// The state is about to be dropped, and has not crashed. This may run user code.
     fn before_stopping(&self, _state: &dyn Any) {}
+    /// As [`Companion::before_stopping`], after that hook has returned.
+    fn after_stopping(&self, _state: &dyn Any) {}
 }
 
 /// What an actor has beside its constructor and methods. Few actors have any of it.

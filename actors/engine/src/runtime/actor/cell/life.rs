@@ -120,6 +120,13 @@ impl ActorCell {
         [TimerOwner::Local, TimerOwner::Constructor, TimerOwner::Life].map(|owner| owner(self.address()))
     }
 
+    /// Whether it has timers that the hook `started` would not set again.
+    #[must_use]
+    pub fn has_timers_beyond_life(&self) -> bool {
+        let [local, constructor, life] = self.timer_owners();
+        self.node.actors.timers.has(constructor) || self.node.actors.timers.has_others_than(local, life)
+    }
+
     fn end_timers(&self) {
         self.timer_owners().into_iter().for_each(|owner| self.node.actors.timers.end(owner));
     }
@@ -240,7 +247,8 @@ impl ActorCell {
     /// Drops the state, if there is one. The caller ensures that no call runs.
     pub(super) fn drop_state(&self) {
         let Some(mut state) = self.state.slot().write().remove() else { return };
-        if let Some(companion) = self.companion().filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed)) {
+        let mut companion = self.companion().filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
+        if let Some(companion) = &companion {
             panics::contain("the last snapshot of an actor", || companion.before_stopping(&*state));
         }
         let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
@@ -252,12 +260,16 @@ impl ActorCell {
                 let ran = panics::catch(|| stopping(&mut *state));
                 self.node.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
                 if let Err(Panic { message, location }) = ran {
+                    companion = None;
                     crate::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
                     // No caller gets this error, and the events of a worker have no subscriber.
                     if !tracing::dispatcher::has_been_set() {
                         eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label());
                     }
                 }
+            }
+            if let Some(companion) = companion {
+                panics::contain("the encoding of a state that moves", || companion.after_stopping(&*state));
             }
             panics::contain_drop(state);
             self.arbiter().into_iter().for_each(|arbiter| arbiter.end_life());

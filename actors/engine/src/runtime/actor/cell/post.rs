@@ -17,14 +17,16 @@ use std::sync::{
 };
 
 use super::{ActorCell, Call, Inner, MethodInfo};
-use crate::runtime::{
-    actor::mailbox::{Access, Start},
-    context::{self, ThreadState},
-    counters::Count,
-    task::{Task, TaskHead},
-    task_registry,
+use crate::{
+    runtime::{
+        actor::mailbox::{Access, Start},
+        context::{self, ThreadState},
+        counters::Count,
+        task::{Task, TaskHead},
+        task_registry,
+    },
+    sync::BriefGuard,
 };
-use crate::sync::BriefGuard;
 
 /// The maximum number of nested inline calls on a thread.
 const INLINE_DEPTH_MAX: usize = 64;
@@ -64,7 +66,7 @@ impl ActorCell {
         }
 
         let wake = inner.core.post(call, |call| call.caller(), self.group_of(method), self.rules.access_of(method));
-        drop(inner);
+        self.unlock_after_call(inner);
         if wake {
             self.queue_turn(Some(thread));
         }

@@ -66,6 +66,11 @@ impl TimerTable {
         self.timers.lock().range(owned_by(owner)).next().is_some()
     }
 
+    /// Whether `owner` has a timer that `start` has not set.
+    pub(crate) fn has_others_than(&self, owner: TimerOwner, start: TimerOwner) -> bool {
+        self.with_each(owner, |timer| timer.set_by != Some(start)).contains(&true)
+    }
+
     pub fn of(&self, owner: TimerOwner) -> Vec<TimerHandle> {
         self.with_each(owner, |timer| TimerHandle(Arc::downgrade(timer)))
     }

@@ -61,6 +61,14 @@ impl<T> CallsInFlight<T> {
         all
     }
 
+    /// Counts the calls that were sent before this one. It may stop at `most`.
+    pub(super) fn count_before(&self, call: TaskId, most: usize) -> usize {
+        match self.overtaken.get(&call) {
+            Some(own) => self.overtaken.values().filter(|sent| sent.number < own.number).take(most).count(),
+            None => self.overtaken.len() + self.in_order.iter().take(most).take_while(|sent| sent.id != call).count(),
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.in_order.len() + self.overtaken.len()
     }

@@ -1,0 +1,87 @@
+//! A [`TaskError`] as an HTTP response. Only the crate of that type can implement `ResponseError` for it.
+
+use actix_web::{
+    http::{header, StatusCode},
+    HttpResponse, ResponseError,
+};
+
+use super::{TaskError, TaskErrorKind as K, UNLOADABLE};
+
+/// What a client may learn of an error.
+pub struct PublicError {
+    pub status: StatusCode,
+    pub text: String,
+    /// Whether the log must get the details.
+    pub is_logged: bool,
+}
+
+impl PublicError {
+    #[must_use]
+    pub fn new(status: StatusCode, text: &str) -> Self {
+        Self {
+            status,
+            text: text.to_owned(),
+            is_logged: matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::BAD_GATEWAY),
+        }
+    }
+
+    #[must_use]
+    pub fn not_run() -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "a call was refused, and has not run; try again")
+    }
+
+    #[must_use]
+    pub fn lost() -> Self {
+        Self::new(StatusCode::BAD_GATEWAY, "the request was interrupted, and may have taken effect")
+    }
+
+    #[must_use]
+    pub fn internal() -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
+    }
+
+    #[must_use]
+    pub fn of(error: &TaskError) -> Self {
+        let late = || Self::new(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect");
+        match (error.kind(), error.origin().kind()) {
+            (K::ActorDied { reason, .. }, _) if reason.contains(UNLOADABLE) => Self::internal(),
+            (K::ActorDied { .. }, _) => Self { is_logged: true, ..Self::not_run() },
+            _ if error.is_safe_to_retry() => Self::not_run(),
+            (_, K::Failed { message, .. }) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
+            (_, K::TimedOut { .. }) => late(),
+            (_, K::LimitExceeded { what, .. }) if what.starts_with("the time limit") => late(),
+            (_, K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. }) => {
+                Self::lost()
+            }
+            _ => Self::internal(),
+        }
+    }
+
+    #[must_use]
+    pub fn json(&self) -> String {
+        serde_json::json!({ "error": self.text }).to_string()
+    }
+
+    #[must_use]
+    pub fn response(&self) -> HttpResponse {
+        let mut response = HttpResponse::build(self.status);
+        if self.status == StatusCode::SERVICE_UNAVAILABLE {
+            response.insert_header((header::RETRY_AFTER, "1"));
+        }
+        response.content_type(header::ContentType::json()).body(self.json())
+    }
+}
+
+impl ResponseError for TaskError {
+    fn status_code(&self) -> StatusCode {
+        PublicError::of(self).status
+    }
+
+    fn error_response(&self) -> HttpResponse {
+        let public = PublicError::of(self);
+        if public.is_logged {
+            crate::report::warn(&format!("a web request has failed: {self}"));
+        }
+        public.response()
+    }
+}

@@ -1,0 +1,66 @@
+//! *Opaque errors*, such as those of `anyhow` and `eyre`, which can contain an error of any type.
+//!
+//! Their own conversion into a `Box<dyn Error>` hides that type.
+
+use std::{error::Error, fmt, marker::PhantomData};
+
+type AnyError = dyn Error + Send + Sync;
+
+pub(super) struct OpaqueError(Box<dyn AsRef<AnyError> + Send + Sync>);
+
+impl OpaqueError {
+    fn inner(&self) -> &AnyError {
+        (*self.0).as_ref()
+    }
+}
+
+impl fmt::Debug for OpaqueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.inner(), f)
+    }
+}
+
+impl fmt::Display for OpaqueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self.inner(), f)
+    }
+}
+
+impl Error for OpaqueError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.inner().source()
+    }
+}
+
+/// The values that a downcast can find: `error` itself, or the whole chain of an opaque error.
+pub(super) fn typed_parts(error: &AnyError) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    let inner = error.downcast_ref().map(OpaqueError::inner);
+    std::iter::once(inner.unwrap_or(error) as _).chain(inner.into_iter().flat_map(|inner| super::sources(inner)))
+}
+
+/// Boxes an error of the type `E`. The order of method resolution chooses how.
+pub struct ErrorBoxer<E>(PhantomData<E>);
+
+impl<E> ErrorBoxer<E> {
+    #[inline]
+    pub fn of(_error: &E) -> Self {
+        Self(PhantomData)
+    }
+}
+
+// A `Box` or an `Arc` has only one of these two conversions.
+impl<E: AsRef<AnyError> + AsRef<dyn Error> + Send + Sync + 'static> ErrorBoxer<E> {
+    pub fn box_error(self, error: E) -> Box<AnyError> {
+        Box::new(OpaqueError(Box::new(error)))
+    }
+}
+
+/// For all other errors.
+pub trait BoxesAnyError: Sized {
+    #[inline]
+    fn box_error(self, error: impl Into<Box<AnyError>>) -> Box<AnyError> {
+        error.into()
+    }
+}
+
+impl<E> BoxesAnyError for ErrorBoxer<E> {}

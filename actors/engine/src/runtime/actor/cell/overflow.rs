@@ -1,0 +1,128 @@
+//! What happens to a call when the mailbox is full, and the warning about a mailbox without a limit.
+
+use std::sync::{atomic::Ordering, Arc};
+
+use actinic_gcs::TaskId;
+
+use super::{post, ActorCell, AnyActor, Call, Inner};
+use crate::{
+    error::TaskErrorKind,
+    options::{OverflowPolicy, MAX_PENDING_CALLS_DEFAULT},
+    report,
+    runtime::{
+        actor::caller_queue::excess::FullMailbox,
+        blocking,
+        task::{Task, TaskState},
+    },
+    supervision::DeadLetterReason,
+    sync::BriefGuard,
+};
+
+/// The number of waiting calls at which a mailbox with the default limit is reported.
+const LONG_MAILBOX: usize = 50_000;
+
+impl ActorCell {
+    /// The mailbox has accepted a call.
+    #[inline(always)]
+    pub(super) fn unlock_after_call(&self, inner: BriefGuard<'_, Inner>) {
+        let waiting = inner.core.pending();
+        drop(inner);
+        if waiting == LONG_MAILBOX {
+            self.report_growth();
+        }
+    }
+
+    #[cold]
+    fn report_growth(&self) {
+        let class = self.head.function();
+        if self.options.max_pending_calls == MAX_PENDING_CALLS_DEFAULT && !report::is_built_in(class) {
+            report::warn_once(&format!("a mailbox of `{class}` has grown to {LONG_MAILBOX} calls; await their results, or set `max_pending_calls`"));
+        }
+    }
+
+    /// Waits for room in the mailbox, if the actor's options say so.
+    pub(super) fn on_full(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool) {
+        let OverflowPolicy::Block(longest) = self.options.overflow else { return self.refuse(call.as_ref()) };
+        if let Some(cycle) = self.cycle_through_mailbox() {
+            self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
+            return call.fail(TaskErrorKind::Deadlock { cycle }.into());
+        }
+        let excess = self.signals.callers.excess();
+        if excess.admit(&self.node, self.clone(), &(call.clone() as _), longest) {
+            return self.offer(call, ready, None);
+        }
+        let mut is_turn = excess.turn_of_thread();
+        let caller = call.caller();
+        let mut refused = Some(call);
+        blocking::blocked(&self.node, || {
+            self.signals.callers.wait(blocking::deadline_after(longest), || {
+                let is_turn = is_turn();
+                refused.iter().filter(|_| is_turn).for_each(|call| call.head().mark_essential());
+                if is_turn || self.has_room(caller, ready) {
+                    refused = refused.take().and_then(|call| self.offer_unless_full(call, ready, None));
+                }
+                refused.is_none()
+            });
+        });
+        refused.iter().for_each(|call| self.refuse(call.as_ref()));
+    }
+
+    fn has_room(&self, caller: TaskId, ready: bool) -> bool {
+        let mut inner = self.inner.lock();
+        let cancelled = self.make_room(&mut inner);
+        let has_room =
+            inner.core.refuses_calls() || !inner.core.is_full() || inner.core.may_exceed_limit(caller, ready);
+        drop(inner);
+        drop(cancelled);
+        has_room
+    }
+
+    /// Calls that have started or were cancelled take no place in the mailbox. Returns the cancelled ones.
+    pub(super) fn make_room(&self, inner: &mut Inner) -> Vec<Arc<dyn Call>> {
+        inner.core.on_begun(self.running.begun());
+        if !inner.core.is_full() || !self.signals.take_cancelled() {
+            return Vec::new();
+        }
+        let cancelled = inner.core.remove_ended(|call| call.head().state() == TaskState::Done);
+        cancelled.iter().for_each(post::list);
+        cancelled
+    }
+
+    pub(super) fn refuse(&self, call: &dyn Task) {
+        self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
+        if call.head().attempts() > 0 {
+            // A retried call has already run in part.
+            let (actor, method) = (self.label().to_owned(), call.head().function().to_string());
+            let reason = "a newer call took its place in the full mailbox".to_owned();
+            return call.fail(TaskErrorKind::ActorUnavailable { actor, method, reason }.into());
+        }
+        call.fail(
+            TaskErrorKind::PendingCallsLimitExceeded {
+                actor: self.label().to_owned(),
+                method: call.head().function().to_string(),
+                limit: self.options.max_pending_calls,
+            }
+            .into(),
+        );
+    }
+}
+
+impl FullMailbox for ActorCell {
+    fn limit(&self) -> usize {
+        self.options.max_pending_calls
+    }
+
+    fn refuse_if_beyond_limit(self: Arc<Self>, call: Arc<dyn Task>) {
+        let number = call.head().sequence.load(Ordering::Relaxed);
+        let is_ahead = |other: &&Arc<dyn Call>| {
+            other.head().sequence.load(Ordering::Relaxed) < number && !other.head().has_begun()
+        };
+        let inner = self.inner.lock();
+        let batch = self.batch(&inner);
+        let ahead = batch.iter().chain(inner.core.calls()).filter(is_ahead).take(self.limit()).count();
+        drop(inner);
+        if ahead == self.limit() && call.head().end_unstarted() {
+            self.refuse(&*call);
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Carries the states of entities that are not durable through the orderly move of their partition.
+//!
+//! 1. A move or a drain passivates an entity. Its encoded state stays in the memory of the partition, so a move that is given up loses nothing.
+//! 2. The host writes all these states to the storage, under its epoch, and then releases the partition.
+//! 3. The next host reads the rows, and deletes them. The next activation of each entity takes its state.
+//!
+//! Invariant: a state continues once at most. Only the next epoch reads the rows, and a host that uses a written state deletes them.
+
+use std::{any::Any, marker::PhantomData, sync::Arc, time::Duration};
+
+use actinic_actors::{
+    report,
+    runtime::actor::OWN_STATE,
+    sorted::{SortedMap, SortedSet},
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{de::DeserializeOwned, Deserialize, Serialize};
+
+use super::{
+    address::Address,
+    host::Host,
+    rows::{self, Change, CARRIED},
+    tenure::{now_ms, warn, Tenure, Transaction},
+    wire::{from_stored, stored_record, to_stored},
+};
+use crate::{
+    storage::{each_row, StorageError},
+    TaskError,
+};
+
+/// Older rows are from a service that has stopped during the move.
+const AGE_MS_MAX: u64 = 600_000;
+const ROW_BYTES_MAX: usize = 256 << 10;
+
+/// Encodes and decodes the states of a class.
+#[derive(Clone, Copy)]
+pub struct CarriedCodec {
+    save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
+    pub(super) load: fn(&[u8]) -> Loaded,
+}
+
+type Loaded = Result<Box<dyn Any>, TaskError>;
+
+impl CarriedCodec {
+    pub(super) const fn of<A: Serialize + DeserializeOwned + 'static>() -> Self {
+        Self {
+            save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
+            load: |bytes| Ok(Box::new(from_stored::<A>(bytes)?)),
+        }
+    }
+
+    /// Runs user code.
+    pub(super) fn encode(self, state: &dyn Any) -> Result<Bytes, TaskError> {
+        let mut bytes = Vec::new();
+        (self.save)(state, &mut bytes)?;
+        Ok(bytes.into())
+    }
+}
+
+/// Detects the traits of a state at compile time: an inherent constant hides that of [`LacksTrait`].
+pub struct StateProbe<A>(PhantomData<A>);
+
+impl<A: Serialize + DeserializeOwned + 'static> StateProbe<A> {
+    /// Set if the state supports serde.
+    pub const CODEC: Option<CarriedCodec> = Some(CarriedCodec::of::<A>());
+}
+
+#[allow(drop_bounds)]
+impl<A: Drop> StateProbe<A> {
+    /// Whether the type itself implements `Drop`.
+    pub const HAS_DROP: bool = true;
+}
+
+/// The results of a [`StateProbe`] for missing traits.
+pub trait LacksTrait {
+    /// Set if the state supports serde.
+    const CODEC: Option<CarriedCodec> = None;
+    /// Whether the type itself implements `Drop`.
+    const HAS_DROP: bool = false;
+}
+
+impl<A> LacksTrait for StateProbe<A> {}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct CarriedState {
+    bytes: Bytes,
+    /// The end of its `idle_timeout`, in Unix time.
+    expires_ms: u64,
+}
+
+/// The content of the rows.
+#[derive(Serialize, Deserialize)]
+struct Shipment {
+    written_ms: u64,
+    states: Vec<(Bytes, CarriedState)>,
+}
+
+#[derive(Default)]
+struct States {
+    by_address: SortedMap<Bytes, CarriedState>,
+    /// The warnings about states that stay behind. They are due only if the partition moves.
+    losses: SortedSet<String>,
+    /// The first claim of this host. A failed load claims again.
+    first_epoch: Option<u64>,
+    is_loaded: bool,
+    /// The epoch of the rows that equal `by_address`.
+    written: Option<u64>,
+}
+
+/// The states of one partition that wait for their next activation.
+#[derive(Default)]
+pub(super) struct Carried(Mutex<States>);
+
+fn queue(host: &Host, tenure: &Arc<Tenure>, change: Change) -> Result<u64, TaskError> {
+    tenure.commit(host, Transaction { changes: vec![change], ..Transaction::default() })
+}
+
+fn delete_rows(host: &Host, tenure: &Arc<Tenure>) {
+    // Only a large change is refused.
+    let _ = queue(host, tenure, Change::Delete(rows::starting_with(CARRIED)));
+}
+
+fn write_rows(host: &Host, tenure: &Arc<Tenure>, states: Vec<(Bytes, CarriedState)>) -> Result<(), TaskError> {
+    let bytes = stored_record(&Shipment { written_ms: now_ms(), states })?;
+    delete_rows(host, tenure);
+    for (number, part) in (0..).zip(bytes.chunks((tenure.write_bytes_max / 2).clamp(1, ROW_BYTES_MAX))) {
+        queue(host, tenure, Change::Put(rows::numbered(CARRIED, &tenure.epoch.to_be_bytes(), number), part.to_vec()))?;
+    }
+    Ok(())
+}
+
+impl Carried {
+    pub(super) fn on_claimed(&self, epoch: u64) {
+        self.0.lock().first_epoch.get_or_insert(epoch);
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        self.0.lock().is_loaded
+    }
+
+    /// Reads the states that the former host has left.
+    pub(super) fn load(&self, host: &Host, tenure: &Arc<Tenure>) -> Result<(), StorageError> {
+        let former = self.0.lock().first_epoch.unwrap_or(tenure.epoch).saturating_sub(1);
+        let valid = [CARRIED, &former.to_be_bytes()].concat();
+        let mut bytes = Vec::new();
+        let mut has_rows = false;
+        if former > 0 && !self.is_loaded() {
+            each_row(&*tenure.storage()?, tenure.partition, rows::starting_with(CARRIED), |(key, value)| {
+                has_rows = true;
+                if key.starts_with(&valid) {
+                    bytes.extend(value);
+                }
+                Ok::<(), StorageError>(())
+            })?;
+        }
+        if has_rows {
+            delete_rows(host, tenure);
+        }
+        // The rows are incomplete if their host was lost while it wrote them.
+        let shipment =
+            from_stored::<Shipment>(&bytes).ok().filter(|found| now_ms().saturating_sub(found.written_ms) < AGE_MS_MAX);
+        let mut states = self.0.lock();
+        if !std::mem::replace(&mut states.is_loaded, true) {
+            states.by_address.extend(shipment.into_iter().flat_map(|found| found.states));
+        }
+        Ok(())
+    }
+
+    /// An entity starts without the rows, so they must not replace its state later.
+    pub(super) fn skip_load(&self) {
+        self.0.lock().is_loaded = true;
+    }
+
+    pub(super) fn keep(&self, entity: &Address, bytes: Bytes, idle_timeout: Option<Duration>) {
+        let left_ms = idle_timeout.and_then(|left| u64::try_from(left.as_millis()).ok()).unwrap_or(u64::MAX);
+        let mut states = self.0.lock();
+        states.by_address.insert(
+            Bytes::copy_from_slice(entity.as_bytes()),
+            CarriedState { bytes, expires_ms: now_ms().saturating_add(left_ms) },
+        );
+        states.written = None;
+    }
+
+    pub(super) fn leave_behind(&self, class: &str, reason: &str) {
+        self.0.lock().losses.insert(format!("entities of `{class}` have lost their states in a move: {reason}"));
+    }
+
+    pub(super) fn take(&self, host: &Host, entity: &Address) -> Option<Bytes> {
+        let mut states = self.0.lock();
+        let state = states.by_address.remove(entity.as_bytes())?;
+        if states.written.take().is_some() {
+            host.partitions[usize::from(entity.partition())].tenure().inspect(|tenure| delete_rows(host, tenure));
+        }
+        (now_ms() < state.expires_ms).then_some(state.bytes)
+    }
+
+    /// Queues the write of the states for the next host, unless the tenure has it.
+    pub(super) fn hand_over(&self, host: &Host, tenure: Option<&Arc<Tenure>>) {
+        let losses = std::mem::take(&mut self.0.lock().losses);
+        losses.iter().for_each(|text| report::warn_once(text));
+        let mut states = self.0.lock();
+        if states.by_address.is_empty() || tenure.is_some_and(|tenure| states.written == Some(tenure.epoch)) {
+            return;
+        }
+        states.written = tenure.map(|tenure| tenure.epoch);
+        let now = now_ms();
+        let living = states.by_address.iter().filter(|(_, state)| now < state.expires_ms);
+        let living: Vec<_> = living.map(|(entity, state)| (entity.clone(), state.clone())).collect();
+        let count = living.len();
+        if tenure.is_none_or(|tenure| write_rows(host, tenure, living).is_err()) {
+            warn(host.is_on_cluster(), || {
+                format!("{count} entities lose their states in a move, since the storage has failed")
+            });
+        }
+    }
+
+    pub(super) fn on_disowned(&self) {
+        *self.0.lock() = States::default();
+    }
+}

@@ -1,0 +1,34 @@
+//! Reports a plain actor that does not keep up with its messages. Actix tells only whether a mailbox is empty.
+
+use actinic_actors::report;
+use tokio::time::{Duration, Instant};
+
+const BEHIND_MAX: Duration = Duration::from_secs(10);
+/// The number of messages between two reads of the clock.
+const CHECK_EVERY: u32 = 64;
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// The messages since the mailbox was last empty.
+    taken: u32,
+    since: Option<Instant>,
+}
+
+impl Backlog {
+    #[inline]
+    pub(super) fn on_message(&mut self, is_last: bool, actor: &str) {
+        self.taken = self.taken.wrapping_add(1);
+        if is_last {
+            *self = Self::default();
+        } else if self.taken.is_multiple_of(CHECK_EVERY) {
+            self.check(actor);
+        }
+    }
+
+    fn check(&mut self, actor: &str) {
+        if self.since.get_or_insert_with(Instant::now).elapsed() > BEHIND_MAX {
+            self.since = None;
+            report::warn_once(&format!("a mailbox of `{actor}` has not been empty for {BEHIND_MAX:?}; with `do_send` it can grow without limit, so await `send`"));
+        }
+    }
+}

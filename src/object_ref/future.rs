@@ -1,0 +1,125 @@
+//! An [`ObjectRef`] as the future of its value.
+
+use std::{
+    future::{Future, IntoFuture},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use actinic_actors::runtime::{
+    blocking,
+    context::{self, PendingAwait},
+    polling,
+    remote_object::{Fetching, RemoteObject},
+    slot::{Stored, Waiter},
+    task::Object,
+    wait::OpenWait,
+};
+
+use super::{
+    value::{decode, read},
+    ObjectRef, Registration,
+};
+use crate::{Data, TaskError, TaskErrorKind};
+
+#[derive(Default)]
+pub(super) struct Wait {
+    asked: bool,
+    fetching: Option<Arc<Fetching>>,
+    waiting: Option<(Registration, Waker)>,
+    open: Option<OpenWait>,
+    awaited: PendingAwait,
+}
+
+actinic_actors::thread_safe!(Wait { asked, fetching, waiting, open, awaited });
+
+fn lost() -> TaskError {
+    TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()
+}
+
+impl Wait {
+    /// Wakes the current task when `object` is ready. Returns `false` if it is ready already.
+    fn begin(&mut self, object: Arc<dyn Object>, cx: &Context<'_>) -> bool {
+        if let Some((registration, waker)) = &self.waiting {
+            if waker.will_wake(cx.waker()) && Arc::ptr_eq(&registration.on, &object) {
+                return !object.is_ready();
+            }
+        }
+        let waker = cx.waker().clone();
+        let registration = Registration::of(object, Waiter::Waker(waker.clone()));
+        self.open = registration.as_ref().and_then(|registration| OpenWait::of_future(&registration.on, &waker));
+        self.waiting = registration.map(|registration| (registration, waker));
+        self.waiting.is_some()
+    }
+
+    fn on_pending(&mut self, object: &dyn Fn() -> Arc<dyn Object>, cx: &Context<'_>) {
+        let is_first = !std::mem::replace(&mut self.asked, true);
+        if is_first && context::cpu() != context::Cpu::None && !context::is_polled_with(cx.waker()) {
+            // The future may be dropped at once, as by `now_or_never`.
+            polling::on_not_ready(&[object()], polling::WAIT_COST);
+        }
+        blocking::leave_to_others(&mut self.awaited, cx.waker(), is_first);
+    }
+
+    fn end(&mut self) {
+        self.open = None;
+        self.awaited.end();
+    }
+}
+
+impl<T: Data> ObjectRef<T> {
+    /// The reference itself. Without this method, the call would be ambiguous where `TryFutureExt` is imported.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_future(self) -> Self {
+        self
+    }
+
+    /// Polls a value that is ready or on its way to this machine.
+    fn poll_ready(&self, wait: &mut Option<Box<Wait>>, cx: &Context<'_>) -> Option<Poll<Result<T, TaskError>>> {
+        let outcome = self.cell().slot().outcome()?;
+        let Ok(Stored::Remote(remote)) = outcome else { return Some(Poll::Ready(read(outcome, None))) };
+        if let Some(parts) = remote.parts_now() {
+            return Some(Poll::Ready(decode(&parts)));
+        }
+        let wait = wait.get_or_insert_default();
+        let fetching = wait.fetching.get_or_insert_with(|| RemoteObject::fetch(remote)).clone();
+        if wait.begin(fetching.clone(), cx) {
+            return Some(Poll::Pending);
+        }
+        Some(Poll::Ready(fetching.parts().unwrap_or_else(|| Err(lost())).and_then(|parts| decode(&parts))))
+    }
+}
+
+impl<T: Data> Future for ObjectRef<T> {
+    type Output = Result<T, TaskError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut wait = self.wait.take();
+        let mut polled =
+            self.poll_ready(&mut wait, cx).or_else(|| Some(Poll::Ready(Err(wait.as_ref()?.open.as_ref()?.error()?))));
+        if polled.is_none() && !wait.get_or_insert_default().begin(self.as_object(), cx) {
+            polled = Some(self.poll_ready(&mut wait, cx).unwrap_or_else(|| Poll::Ready(Err(lost()))));
+        }
+        if let Some(Poll::Ready(ready)) = polled {
+            if let Some(wait) = &mut wait {
+                wait.end();
+            }
+            return Poll::Ready(ready);
+        }
+        wait.get_or_insert_default().on_pending(&|| self.as_object(), cx);
+        self.wait = wait;
+        Poll::Pending
+    }
+}
+
+impl<T: Data> IntoFuture for &ObjectRef<T> {
+    type Output = Result<T, TaskError>;
+    type IntoFuture = ObjectRef<T>;
+
+    fn into_future(self) -> ObjectRef<T> {
+        self.clone()
+    }
+}

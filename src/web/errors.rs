@@ -1,0 +1,93 @@
+//! The responses for the errors of the runtime. [`Error`] has their table.
+
+use actinic_actors::error::http::PublicError;
+use actix_web::{
+    dev::ServiceResponse,
+    http::StatusCode,
+    middleware::{ErrorHandlerResponse, ErrorHandlers},
+    HttpResponse, ResponseError,
+};
+
+use super::Error;
+use crate::{topic::TopicError, AskError, TaskError};
+
+fn public(error: &crate::Error) -> PublicError {
+    use crate::Error as E;
+    match error {
+        E::Task(error) => PublicError::of(error),
+        E::Ask(error) if error.is_safe_to_retry() => PublicError::not_run(),
+        E::Ask(AskError::Lost { .. }) => PublicError::lost(),
+        E::NoSuchActor { .. } | E::WrongClass { .. } => PublicError::new(StatusCode::NOT_FOUND, "not found"),
+        E::Topic(TopicError::Closed) => PublicError::not_run(),
+        E::Topic(gap @ (TopicError::Lagged(_) | TopicError::Restarted)) => {
+            PublicError::new(StatusCode::GONE, &gap.to_string())
+        }
+        _ => PublicError::internal(),
+    }
+}
+
+fn log(error: &dyn std::fmt::Display) {
+    crate::entity::warn(false, || format!("a web request has failed: {error}"));
+}
+
+fn logged(error: &crate::Error) -> PublicError {
+    let public = public(error);
+    if public.is_logged {
+        log(error);
+    }
+    public
+}
+
+impl Error {
+    /// The JSON text for a client.
+    pub(super) fn body(&self) -> String {
+        logged(&self.0).json()
+    }
+}
+
+macro_rules! respond_as {
+    ($of:ty, |$error:ident| $converted:expr) => {
+        impl ResponseError for $of {
+            fn status_code(&self) -> StatusCode {
+                let $error = self;
+                public($converted).status
+            }
+
+            fn error_response(&self) -> HttpResponse {
+                let $error = self;
+                logged($converted).response()
+            }
+        }
+    };
+}
+
+respond_as!(Error, |error| &error.0);
+respond_as!(crate::Error, |error| error);
+respond_as!(AskError, |error| &error.clone().into());
+respond_as!(TopicError, |error| &error.clone().into());
+
+fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
+    match error.as_error::<Error>().map(|error| &error.0).or(error.as_error()) {
+        Some(crate::Error::Task(error)) => Some(error),
+        _ => error.as_error(),
+    }
+}
+
+/// A middleware that answers an [error of `anyhow` or `eyre`](TaskError::is_opaque) with status 500 and a fixed text, and logs it.
+/// Without it, the client gets the text of that error, which may name your servers. It does not change the items of streams.
+#[must_use]
+pub fn hide_opaque_errors<B: 'static>() -> ErrorHandlers<B> {
+    ErrorHandlers::new().handler(StatusCode::UNPROCESSABLE_ENTITY, |answer: ServiceResponse<B>| {
+        let Some(error) = answer.response().error().and_then(task_error).filter(|error| error.is_opaque()) else {
+            return Ok(ErrorHandlerResponse::Response(answer.map_into_left_body()));
+        };
+        log(error);
+        let hidden = answer.map_body(|head, _| {
+            let public = PublicError::internal();
+            head.status = public.status;
+            head.headers.remove(actix_web::http::header::CONTENT_ENCODING);
+            public.json()
+        });
+        Ok(ErrorHandlerResponse::Response(hidden.map_into_boxed_body().map_into_right_body()))
+    })
+}
