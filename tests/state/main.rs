@@ -5,6 +5,8 @@
 mod api;
 mod autoscale;
 mod browser;
+#[cfg(all(feature = "sqlite", feature = "web"))]
+mod chat;
 mod cli;
 #[cfg(feature = "opentelemetry")]
 #[path = "../support/collector.rs"]
