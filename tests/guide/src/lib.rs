@@ -82,6 +82,9 @@ mod files {}
 #[doc = include_str!("../../../docs/guide/from-ray.md")]
 mod from_ray {}
 
+#[doc = include_str!("../../../docs/guide/from-actix.md")]
+mod from_actix {}
+
 #[doc = include_str!("../../../docs/how-to/actix-actors.md")]
 mod actix_actors {}
 
