@@ -55,17 +55,21 @@ pub trait TypedObject<T>: Object {
 /// Whether this is the result of a method with a `Reply`, so that its actor can run other calls before it answers.
 #[doc(hidden)]
 pub fn has_reply<T>(result: &ObjectRef<T>) -> bool {
-    result.cell.as_ref().is_some_and(|cell| cell.has_reply())
+    result.cell().has_reply()
 }
 
 /// A reference to an object of type `T`, which may not exist yet. References are cheap to clone, send and store.
 ///
 /// A reference is a future of its value. Its task runs whether or not it is awaited.
 pub struct ObjectRef<T> {
-    /// `None` only during the drop.
-    cell: Option<Arc<dyn TypedObject<T>>>,
-    /// Set while it is polled without a value.
-    wait: Option<Box<future::Wait>>,
+    held: Held<T>,
+}
+
+/// It has the size of one `Arc`, since a program can keep millions of references.
+enum Held<T> {
+    Plain(Arc<dyn TypedObject<T>>),
+    /// It was polled without a value. `None` only during the drop.
+    Polled(Option<Box<future::Polled<T>>>),
 }
 
 /// The future of an object's value.
@@ -73,18 +77,19 @@ pub type GetFuture<T> = ObjectRef<T>;
 
 impl<T> Clone for ObjectRef<T> {
     fn clone(&self) -> Self {
-        Self { cell: self.cell.clone(), wait: None }
+        Self { held: Held::Plain(self.cell().clone()) }
     }
 }
 
 impl<T> Drop for ObjectRef<T> {
     fn drop(&mut self) {
         if std::mem::needs_drop::<T>() {
-            // It refers to the object, too.
-            self.wait = None;
-            if let Some(cell) = self.cell.take() {
-                release(cell);
-            }
+            let cell = match std::mem::replace(&mut self.held, Held::Polled(None)) {
+                Held::Plain(cell) => cell,
+                Held::Polled(Some(polled)) => polled.cell,
+                Held::Polled(None) => return,
+            };
+            release(cell);
         }
     }
 }
@@ -115,13 +120,18 @@ fn wait_for(
 
 impl<T> ObjectRef<T> {
     fn cell(&self) -> &Arc<dyn TypedObject<T>> {
-        self.cell.as_ref().expect("invariant: a reference has its object until it is dropped")
+        match &self.held {
+            Held::Plain(cell) => cell,
+            Held::Polled(polled) => {
+                &polled.as_ref().expect("invariant: a reference has its object until it is dropped").cell
+            }
+        }
     }
 }
 
 impl<T: Data> ObjectRef<T> {
     pub(crate) fn of(cell: Arc<dyn TypedObject<T>>) -> Self {
-        Self { cell: Some(cell), wait: None }
+        Self { held: Held::Plain(cell) }
     }
 
     /// A reference that is ready with `error`.

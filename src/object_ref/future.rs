@@ -20,12 +20,17 @@ use actinic_actors::runtime::{
 
 use super::{
     value::{decode, read},
-    ObjectRef, Registration,
+    Held, ObjectRef, Registration, TypedObject,
 };
 use crate::{Data, TaskError, TaskErrorKind};
 
+pub(super) struct Polled<T> {
+    pub(super) cell: Arc<dyn TypedObject<T>>,
+    wait: Wait,
+}
+
 #[derive(Default)]
-pub(super) struct Wait {
+struct Wait {
     asked: bool,
     fetching: Option<Arc<Fetching>>,
     waiting: Option<(Registration, Waker)>,
@@ -76,15 +81,17 @@ impl<T: Data> ObjectRef<T> {
     pub fn into_future(self) -> Self {
         self
     }
+}
 
+impl<T: Data> Polled<T> {
     /// Polls a value that is ready or on its way to this machine.
-    fn poll_ready(&self, wait: &mut Option<Box<Wait>>, cx: &Context<'_>) -> Option<Poll<Result<T, TaskError>>> {
-        let outcome = self.cell().slot().outcome()?;
+    fn poll_ready(&mut self, cx: &Context<'_>) -> Option<Poll<Result<T, TaskError>>> {
+        let Self { cell, wait } = self;
+        let outcome = cell.slot().outcome()?;
         let Ok(Stored::Remote(remote)) = outcome else { return Some(Poll::Ready(read(outcome, None))) };
         if let Some(parts) = remote.parts_now() {
             return Some(Poll::Ready(decode(&parts)));
         }
-        let wait = wait.get_or_insert_default();
         let fetching = wait.fetching.get_or_insert_with(|| RemoteObject::fetch(remote)).clone();
         if wait.begin(fetching.clone(), cx) {
             return Some(Poll::Pending);
@@ -97,20 +104,26 @@ impl<T: Data> Future for ObjectRef<T> {
     type Output = Result<T, TaskError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut wait = self.wait.take();
-        let mut polled =
-            self.poll_ready(&mut wait, cx).or_else(|| Some(Poll::Ready(Err(wait.as_ref()?.open.as_ref()?.error()?))));
-        if polled.is_none() && !wait.get_or_insert_default().begin(self.as_object(), cx) {
-            polled = Some(self.poll_ready(&mut wait, cx).unwrap_or_else(|| Poll::Ready(Err(lost()))));
-        }
-        if let Some(Poll::Ready(ready)) = polled {
-            if let Some(wait) = &mut wait {
-                wait.end();
+        if let Held::Plain(cell) = &self.held {
+            if let Some(outcome) = cell.slot().outcome().filter(|outcome| !matches!(outcome, Ok(Stored::Remote(_)))) {
+                return Poll::Ready(read(outcome, None));
             }
+            self.held = Held::Polled(Some(Box::new(Polled { cell: cell.clone(), wait: Wait::default() })));
+        }
+        let Held::Polled(Some(this)) = &mut self.held else {
+            unreachable!("invariant: only the drop takes the object")
+        };
+        let mut polled = this.poll_ready(cx).or_else(|| Some(Poll::Ready(Err(this.wait.open.as_ref()?.error()?))));
+        if polled.is_none() && !this.wait.begin(this.cell.clone(), cx) {
+            polled = Some(this.poll_ready(cx).unwrap_or_else(|| Poll::Ready(Err(lost()))));
+        }
+        let Polled { cell, wait } = &mut **this;
+        if let Some(Poll::Ready(ready)) = polled {
+            wait.end();
+            self.held = Held::Plain(cell.clone());
             return Poll::Ready(ready);
         }
-        wait.get_or_insert_default().on_pending(&|| self.as_object(), cx);
-        self.wait = wait;
+        wait.on_pending(&|| cell.clone(), cx);
         Poll::Pending
     }
 }
