@@ -59,11 +59,12 @@ async fn connect(
         events.take_while(move |event| ready(!matches!(event, Ok(Event::Dropped(all)) if all.contains(&session))));
     let events = events.filter(|event| ready(!matches!(event, Ok(Event::Dropped(_)))));
     let [joined, hears, left] = [(); 3].map(|()| Room::of(&*room));
+    let author = user.clone();
     Socket::new()
         .patience(PATIENCE)
         .on_open(async move || until_done(|| joined.join(session, user.clone())).await)
         .on_text(move |text| {
-            let said = hears.say(session, text);
+            let said = hears.say(author.clone(), text);
             async { said.await.unwrap_or_else(|error| eprintln!("a text may be lost: {error}")) }
         })
         .on_close(async move |_why| until_done(|| left.leave(session)).await)

@@ -59,11 +59,9 @@ impl Room {
         }
     }
 
-    fn say(&mut self, session: Session, text: String) {
-        if let Some((_, user)) = self.users.iter().find(|(other, _)| *other == session) {
-            let text = text.chars().take(TEXT_CHARS_MAX).collect();
-            events(&self.name).publish(Event::Said { user: user.clone(), text });
-        }
+    fn say(&mut self, user: String, text: String) {
+        let text = text.chars().take(TEXT_CHARS_MAX).collect();
+        events(&self.name).publish(Event::Said { user, text });
     }
 
     /// Removes the users of killed replicas, which could not call `leave`.

@@ -13,6 +13,7 @@ use actinic_actors::{
     runtime::actor::OWN_STATE,
     sorted::{SortedMap, SortedSet},
 };
+use actinic_gcs::ActorId;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{de::DeserializeOwned, Deserialize, Serialize};
@@ -29,8 +30,6 @@ use crate::{
     TaskError,
 };
 
-/// Older rows are from a service that has stopped during the move.
-const AGE_MS_MAX: u64 = 600_000;
 const ROW_BYTES_MAX: usize = 256 << 10;
 
 /// Encodes and decodes the states of a class.
@@ -92,7 +91,8 @@ struct CarriedState {
 /// The content of the rows.
 #[derive(Serialize, Deserialize)]
 struct Shipment {
-    written_ms: u64,
+    /// The hosts at that time. If none is left, the service has stopped, and all other states have ended with it.
+    hosts: Vec<ActorId>,
     states: Vec<(Bytes, CarriedState)>,
 }
 
@@ -121,8 +121,8 @@ fn delete_rows(host: &Host, tenure: &Arc<Tenure>) {
     let _ = queue(host, tenure, Change::Delete(rows::starting_with(CARRIED)));
 }
 
-fn write_rows(host: &Host, tenure: &Arc<Tenure>, states: Vec<(Bytes, CarriedState)>) -> Result<(), TaskError> {
-    let bytes = stored_record(&Shipment { written_ms: now_ms(), states })?;
+fn write_rows(host: &Host, tenure: &Arc<Tenure>, shipment: &Shipment) -> Result<(), TaskError> {
+    let bytes = stored_record(shipment)?;
     delete_rows(host, tenure);
     for (number, part) in (0..).zip(bytes.chunks((tenure.write_bytes_max / 2).clamp(1, ROW_BYTES_MAX))) {
         queue(host, tenure, Change::Put(rows::numbered(CARRIED, &tenure.epoch.to_be_bytes(), number), part.to_vec()))?;
@@ -158,8 +158,9 @@ impl Carried {
             delete_rows(host, tenure);
         }
         // The rows are incomplete if their host was lost while it wrote them.
-        let shipment =
-            from_stored::<Shipment>(&bytes).ok().filter(|found| now_ms().saturating_sub(found.written_ms) < AGE_MS_MAX);
+        let shipment = from_stored::<Shipment>(&bytes)
+            .ok()
+            .filter(|found| found.hosts.iter().any(|known| host.directory.lock().member(*known).is_some()));
         let mut states = self.0.lock();
         if !std::mem::replace(&mut states.is_loaded, true) {
             states.by_address.extend(shipment.into_iter().flat_map(|found| found.states));
@@ -196,7 +197,7 @@ impl Carried {
     }
 
     /// Queues the write of the states for the next host, unless the tenure has it.
-    pub(super) fn hand_over(&self, host: &Host, tenure: Option<&Arc<Tenure>>) {
+    pub(super) fn hand_over(&self, host: &Host, tenure: Option<&Arc<Tenure>>, successor: ActorId) {
         let losses = std::mem::take(&mut self.0.lock().losses);
         losses.iter().for_each(|text| report::warn_once(text));
         let mut states = self.0.lock();
@@ -208,7 +209,8 @@ impl Carried {
         let living = states.by_address.iter().filter(|(_, state)| now < state.expires_ms);
         let living: Vec<_> = living.map(|(entity, state)| (entity.clone(), state.clone())).collect();
         let count = living.len();
-        if tenure.is_none_or(|tenure| write_rows(host, tenure, living).is_err()) {
+        let hosts = host.directory.lock().members.iter().map(|member| member.actor).chain([successor]).collect();
+        if tenure.is_none_or(|tenure| write_rows(host, tenure, &Shipment { hosts, states: living }).is_err()) {
             warn(host.is_on_cluster(), || {
                 format!("{count} entities lose their states in a move, since the storage has failed")
             });

@@ -12,6 +12,7 @@ use std::{
 
 use actinic_actors::{
     entities::core::{
+        directory::Directory,
         passivation::{Cause, PassivationCore},
         patience::{Patience, PATIENCE},
     },
@@ -149,6 +150,8 @@ pub(crate) struct Host {
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
     /// Whether an older build still owns partitions, so a message that does not fit its receiver may soon do so.
     pub(super) is_upgrading: AtomicBool,
+    /// Among other hosts: the latest read.
+    pub(super) directory: Mutex<Arc<Directory>>,
     is_closed: AtomicBool,
 }
 
@@ -163,6 +166,7 @@ actinic_actors::thread_safe!(Host {
     routed,
     passivations,
     is_upgrading,
+    directory,
     is_closed
 });
 
@@ -195,6 +199,7 @@ impl Host {
             routed: client.map(|client| (client, Lease::default())),
             passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
+            directory: Mutex::default(),
             is_closed: AtomicBool::new(false),
         });
         pace::start(node, "clock", &host.clock.bell, Ticks { host: host.clone(), latest: pace::instant() })?;

@@ -6,7 +6,7 @@ use std::{
         atomic::{AtomicUsize, Ordering},
         Arc, Weak,
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use actinic_actors::{
@@ -22,7 +22,9 @@ use actinic_actors::{
     },
     error::TaskError,
     recent::Recent,
-    runtime::{cancel, context::ThreadState, engine::Engine, task::Task, task_registry::Children},
+    runtime::{
+        cancel, context::ThreadState, engine::Engine, shutdown::wait_until, task::Task, task_registry::Children,
+    },
     sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -30,6 +32,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    activation::Activation,
     address::Address,
     class,
     client::Client,
@@ -41,6 +44,7 @@ use super::{
     mover::Mover,
     pace,
     rows::PARTITIONS,
+    tenure::warn,
     wire::{Action, Delivery, Input, Message, Outcome, Urgency},
 };
 use crate::{entity::system::EntitySystem, storage::StorageUrl};
@@ -134,6 +138,7 @@ impl Member {
     pub(super) fn on_view(&self, view: View) {
         self.host.is_upgrading.store(view.directory.is_upgrading(), Ordering::Release);
         self.host.routed.iter().for_each(|(_, lease)| lease.renew(view.lease_until()));
+        *self.host.directory.lock() = view.directory.clone();
         *self.view.lock() = view;
         self.bell.ring();
     }
@@ -188,6 +193,33 @@ impl Member {
         gates.iter().for_each(|gate| gate.lock().is_closed = true);
         let topics = host.partitions.iter().flat_map(Partition::activations).filter(|found| found.class.is_built_in());
         topics.for_each(|topic| host.clock.stop_when_idle(&topic, Cause::Forced));
+    }
+
+    /// A drain has timed out, since calls keep some partitions from moving. Writes the states of their idle entities for the next host.
+    pub(super) fn carry_idle_states(&self) {
+        const WAIT_MAX: Duration = Duration::from_secs(1);
+        let Self { gates, host, .. } = self;
+        let directory = self.view().directory;
+        let Some(successor) = directory.members.iter().find(|other| other.actor != self.actor && !other.is_leaving)
+        else {
+            return;
+        };
+        gates.iter().for_each(|gate| gate.lock().is_closed = true);
+        let left = || {
+            host.partitions
+                .iter()
+                .flat_map(Partition::activations)
+                .filter(|found| found.class.settings().carried.is_some())
+        };
+        let is_ending =
+            |found: &Arc<Activation>| !found.has_room(Cause::Release) || found.close_if_idle(Cause::Release);
+        wait_until(Some(Instant::now() + WAIT_MAX), || left().filter(is_ending).count() == 0);
+        for partition in &host.partitions {
+            partition.carried.hand_over(host, partition.tenure().as_ref(), successor.actor);
+        }
+        if let count @ 1.. = left().count() {
+            warn(false, || format!("{count} busy entities lose their states, since the drain has timed out"));
+        }
     }
 
     /// The id of the request that a parked direct call becomes. No sender reaches its number.
@@ -342,7 +374,7 @@ impl Gates<Address> for Member {
         }
     }
 
-    fn try_release(&self, number: u16, has_successor: bool) -> bool {
+    fn try_release(&self, number: u16, successor: Option<ActorId>) -> bool {
         let partition = &self.host.partitions[usize::from(number)];
         let activations = partition.activations();
         if activations.iter().all(|activation| activation.is_idle()) {
@@ -350,8 +382,8 @@ impl Gates<Address> for Member {
             with_room.for_each(|activation| activation.close(Cause::Release));
         }
         let tenure = partition.tenure();
-        if has_successor && activations.is_empty() {
-            partition.carried.hand_over(&self.host, tenure.as_ref());
+        if let Some(successor) = successor.filter(|_| activations.is_empty()) {
+            partition.carried.hand_over(&self.host, tenure.as_ref(), successor);
         }
         let is_done =
             activations.is_empty() && tenure.is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()));

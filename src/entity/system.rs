@@ -336,6 +336,11 @@ impl Entities for EntitySystem {
         }
     }
 
+    fn on_drain_timeout(&self) {
+        let member = self.member.lock().upgrade();
+        member.inspect(|member| member.carry_idle_states());
+    }
+
     fn shut_down(&self, until: Instant) {
         #[cfg(feature = "web")]
         self.probe.get().into_iter().for_each(StorageProbe::close);

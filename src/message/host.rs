@@ -141,7 +141,8 @@ impl<A> Hosting<A> {
             let stage = match self.handled.load(Ordering::Relaxed) {
                 _ if !self.has_started.load(Ordering::Relaxed) => LifeStage::Starting,
                 0 => LifeStage::Started,
-                1 if !self.answered.load(Ordering::Relaxed) => LifeStage::InFirstMessage,
+                // With `supervise`, a row of bad messages must not delay the good ones by a growing back-off.
+                1 if !self.answered.load(Ordering::Relaxed) && !self.lives.is_in_program() => LifeStage::InFirstMessage,
                 // With a backlog, a handler can panic before any response future of the earlier handlers is polled.
                 _ => LifeStage::HasServed,
             };

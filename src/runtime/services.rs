@@ -85,6 +85,7 @@ pub(crate) trait Entities: Any + Send + Sync {
     fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool;
     /// Passivates the entities, and ends their hosts on a cluster. Returns whether that is done by `until`.
     fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool;
+    fn on_drain_timeout(&self);
     fn shut_down(&self, until: Instant);
     fn as_replicas(&self) -> Option<&dyn Replicas>;
     fn each(&self, node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow));
@@ -233,6 +234,10 @@ impl services::Services for Services {
             node.call_back("the end of subscriptions", |node| Self::of(node).end_polls());
         }
         self.entities.get().is_some_and(|entities| entities.on_drain_step(step))
+    }
+
+    fn on_drain_timeout(&self) {
+        self.entities.get().inspect(|entities| entities.on_drain_timeout());
     }
 
     fn flush_recipients(&self) {

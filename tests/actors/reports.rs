@@ -187,3 +187,13 @@ async fn a_drain_runs_the_actors_of_the_thread_that_it_blocks() {
     assert!(rt.drain(crate::processes::PATIENCE));
     assert_eq!(all.try_iter().count(), 1_000);
 }
+
+#[actix::test]
+async fn a_row_of_bad_messages_does_not_delay_a_good_one() {
+    let _rt = Runtime::init().unwrap();
+    let actor = actinic::supervise(|_| Slow).unwrap();
+    // The handler panics, since the receiver is gone.
+    (0..30).for_each(|_| actor.do_send(Note(mpsc::channel().0)));
+    let (handled, _receiver) = mpsc::channel();
+    assert_eq!(actor.send(Note(handled)).timeout(crate::processes::PATIENCE).await, Ok(()));
+}

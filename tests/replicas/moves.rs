@@ -194,3 +194,29 @@ fn a_leaving_caller_interrupts_no_change_at_another_replica() {
     steps.store(2, Ordering::SeqCst);
     assert_eq!(notes.grow(0).get(), Ok(2));
 }
+
+#[test]
+fn a_stuck_call_costs_no_other_entity_its_state() {
+    let folder = tempfile::tempdir().unwrap();
+    let steps = Arc::new(AtomicU64::new(0));
+    let old = settings(folder.path(), "v1").provide(steps.clone()).init().unwrap();
+    // So many that some share the partition of the stuck entity.
+    let grow = || actinic::get((1..1_000_u32).map(|key| Notes::of(key).grow(1)).collect::<Vec<_>>()).unwrap();
+    grow();
+    Notes::of(0_u32).grow_twice();
+    wait_until("the call is stuck", || steps.load(Ordering::SeqCst) == 1);
+    let new = settings(folder.path(), "v2").init().unwrap();
+    wait_until("the other partitions have moved", || Service::of(&new).status().unwrap().replicas[1].partitions == 127);
+    assert!(!old.drain(Duration::from_millis(100)));
+    let _entered = new.enter();
+    assert_eq!((grow(), Notes::of(0_u32).grow(0).get()), (vec![2; 999], Ok(0)));
+}
+
+#[test]
+fn replicas_that_all_drain_leave_no_state_behind() {
+    let folder = tempfile::tempdir().unwrap();
+    let replicas = start(folder.path(), ["v1"; 3]);
+    grow_all(&replicas[0], 1);
+    std::thread::scope(|scope| replicas.into_iter().for_each(|rt| drop(scope.spawn(|| assert!(rt.drain(PATIENCE))))));
+    assert_eq!(grow_all(&start(folder.path(), ["v1"])[0], 0), [0; KEYS as usize]);
+}

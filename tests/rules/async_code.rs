@@ -41,6 +41,11 @@ impl List {
         item
     }
 
+    fn push_slowly(&mut self, item: u32) -> u32 {
+        std::thread::sleep(Duration::from_millis(10));
+        self.push(item)
+    }
+
     fn items(&self) -> Vec<u32> {
         self.0.clone()
     }
@@ -136,6 +141,15 @@ both! {
         assert_eq!(result(list.items()).unwrap(), Vec::from_iter(0..1_000));
     }
 
+    fn a_joined_batch_may_take_longer_than_one_wait(_rt: Runtime) {
+        let (list, folder) = busy(OverflowPolicy::Block(Duration::from_secs(2)));
+        on_one_thread(async {
+            let batch = try_join_all((0..300).map(|item| list.push_slowly(item)));
+            let_go(folder.path());
+            assert_eq!(batch.await.unwrap(), Vec::from_iter(0..300));
+        });
+    }
+
     fn an_awaited_call_without_room_in_time_does_not_run(_rt: Runtime) {
         let (list, folder) = busy(OverflowPolicy::Block(Duration::from_millis(20)));
         on_one_thread(async {
@@ -151,8 +165,11 @@ both! {
     fn async_code_that_awaits_nothing_is_still_slowed_down(_rt: Runtime) {
         let (list, folder) = busy(OverflowPolicy::Block(Duration::from_secs(2)));
         // The last call blocks until it fails.
-        let calls = on_one_thread(async { Vec::from_iter((0..19).map(|item| list.push(item))) });
-        assert!(is_refused(&calls[18].try_get().unwrap()));
+        let [last] = on_one_thread(async {
+            (0..18).for_each(|item| drop(list.push(item)));
+            [list.push(18)]
+        });
+        assert!(is_refused(&last.try_get().unwrap()));
         let_go(folder.path());
     }
 

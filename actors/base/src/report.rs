@@ -35,7 +35,7 @@ pub fn warn_once_for(subject: &str, text: impl FnOnce() -> String) {
     }
 }
 
-/// Whether this is the path of a class of Actinic or its libraries, which a program cannot change.
+/// Whether this is the path of a type of Actinic or its libraries, which a program cannot change.
 #[must_use]
 pub fn is_built_in(class: &str) -> bool {
     class.starts_with("actinic::") || class.starts_with("actinic_")

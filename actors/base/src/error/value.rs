@@ -15,7 +15,7 @@ use std::{
 use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
 
 use super::opaque::{typed_parts, OpaqueError};
-use crate::{data::codec, panics, type_names::type_name};
+use crate::{data::codec, panics, report, type_names::type_name};
 
 type AnyError = dyn Error + Send + Sync;
 
@@ -137,8 +137,16 @@ impl ErrorValue {
     }
 
     pub(super) fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
-        let value = self.value.get_or_init(|| self.encoded.get()?.as_ref()?.decode()).as_deref()?;
-        typed_parts(value).find_map(<dyn Error>::downcast_ref)
+        let value = self.value.get_or_init(|| self.encoded.get()?.as_ref()?.decode()).as_deref();
+        self.warn_if_unregistered(value, type_name::<E>());
+        typed_parts(value?).find_map(<dyn Error>::downcast_ref)
+    }
+
+    fn warn_if_unregistered(&self, value: Option<&AnyError>, sought: &str) {
+        let was_sent = self.is_opaque() && !value.is_some_and(|value| value.is::<OpaqueError>());
+        if was_sent && !codecs().contains_key(sought) && !report::is_built_in(sought) {
+            report::warn_once(&format!("`downcast_ref` cannot find `{sought}` in an error from another process; add `actinic::register_error!` for it"));
+        }
     }
 
     pub(super) fn is_opaque(&self) -> bool {

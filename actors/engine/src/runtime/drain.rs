@@ -27,6 +27,7 @@ pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {
             _ => port.services.get().is_none_or(|services| services.drain(phase, deadline_after(time))),
         };
         if !is_in_time {
+            port.services.get().inspect(|services| services.on_drain_timeout());
             return false;
         }
         ended = Some(phase);

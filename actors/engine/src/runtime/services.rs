@@ -26,6 +26,8 @@ use crate::{
 pub trait Services: Any + Send + Sync {
     /// Carries out a phase of a drain, and returns whether it has ended by `until`.
     fn drain(&self, phase: DrainPhase, until: Option<Instant>) -> bool;
+    /// A phase of a drain has not ended in time. The shutdown follows.
+    fn on_drain_timeout(&self);
     /// Waits until the present messages of `Recipient`s have become calls.
     fn flush_recipients(&self);
     /// Whether a call of this process to an entity has no answer. It may still wait for its arguments or for a host.

@@ -43,7 +43,7 @@ pub trait Gates<E> {
     /// Ends the parking. The parked requests run, or are rejected if there is no generation.
     fn set_generation(&self, partition: u16, generation: Option<u64>);
     /// Passivates the entities if none has a call. Returns `true`, and gives the partition up, once all are gone and written.
-    fn try_release(&self, partition: u16, has_successor: bool) -> bool;
+    fn try_release(&self, partition: u16, successor: Option<ActorId>) -> bool;
 }
 
 /// A change of the directory.
@@ -187,7 +187,7 @@ impl<E: Ord> MoveCore<E> {
             if parking.begin(now, is_busy) {
                 gates.park(partition);
             }
-            if parking.is_in_window() && gates.try_release(partition, assignment[usize::from(partition)].is_some()) {
+            if parking.is_in_window() && gates.try_release(partition, assignment[usize::from(partition)]) {
                 moves.remove(&partition);
                 released.push(partition);
             } else if parking.is_active() {

@@ -472,6 +472,12 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         is_full && !self.is_ended()
     }
 
+    /// The oldest call in flight.
+    #[must_use]
+    pub fn front(&self) -> Option<TaskId> {
+        self.under_way.oldest()
+    }
+
     /// With the policy `Block`: whether the calls before this one fill the mailbox.
     #[must_use]
     pub fn is_beyond_limit(&self, call: TaskId, is_sent: bool) -> bool {

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use actinic_gcs::TaskId;
+
 use super::{core::QueuedCall, no_room, PendingCall, RemoteActor};
 use crate::{
     core_worker::{disconnected, poller},
@@ -110,6 +112,10 @@ impl RemoteActor {
 impl FullMailbox for RemoteActor {
     fn limit(&self) -> usize {
         self.wire.max_pending_calls
+    }
+
+    fn front(&self) -> Option<TaskId> {
+        self.inner.lock().core.front()
     }
 
     fn refuse_if_beyond_limit(self: Arc<Self>, call: Arc<dyn Task>) {

@@ -3,6 +3,9 @@
 //! Such a caller must not block its executor. So its call takes its place in the mailbox at once, beyond the limit, and the `await`
 //! of the result slows the caller down. The call fails if it is still beyond the limit after the time of the policy.
 //!
+//! A *batch* is a row of calls that one thread makes before it awaits any, as for `join_all`. A blocking thread would have the whole
+//! time for each of them. So the later calls of a batch fail only if the mailbox has stood still for that time.
+//!
 //! Invariant: a thread that does not await its excess calls blocks after a bounded number of them.
 
 use std::{
@@ -19,13 +22,17 @@ use crate::runtime::{
     engine::Engine,
     task::{Task, TaskState},
 };
+use actinic_gcs::TaskId;
 
-/// A thread may make this many calls before it awaits one, as in a `join!`, or as many as the mailbox holds.
-const UNAWAITED_MIN: usize = 16;
+/// The calls of a batch, and those among them with a dropped result. A larger mailbox raises both to its limit.
+const BATCH_MAX: usize = 1_024;
+const DROPPED_MAX: usize = 16;
 
 /// The mailbox of an actor of this process, or the calls of this process to another one.
 pub trait FullMailbox: Send + Sync {
     fn limit(&self) -> usize;
+    /// The call at the front. It changes when the actor makes progress.
+    fn front(&self) -> Option<TaskId>;
     /// The time of an excess call is over. Fails it, unless it has got room.
     fn refuse_if_beyond_limit(self: Arc<Self>, call: Arc<dyn Task>);
 }
@@ -34,8 +41,16 @@ struct Entry {
     call: Weak<dyn Task>,
     deadline: Option<Instant>,
     thread: ThreadId,
-    /// The number of calls directly before it that its thread has not awaited.
-    unawaited: usize,
+    before: Batch,
+    /// The front of the mailbox when the deadline was set.
+    front: Option<TaskId>,
+}
+
+/// The earlier calls of a batch.
+#[derive(Clone, Copy, Default)]
+struct Batch {
+    calls: usize,
+    dropped: usize,
 }
 
 #[derive(Default)]
@@ -43,6 +58,7 @@ struct Entries {
     /// In the order of their deadlines.
     all: VecDeque<Entry>,
     has_timer: bool,
+    longest: Duration,
 }
 
 #[derive(Default)]
@@ -75,7 +91,19 @@ impl ExcessCalls {
         let mut seen = Vec::new();
         let mut unfinished =
             |entry: &Entry| entry.call.upgrade().inspect(|call| seen.push(call.clone())).filter(is_unfinished);
+        let front = mailbox.front();
+        let thread = thread::current().id();
         let mut entries = self.0.lock();
+        let extended = |previous: &Entry| {
+            // The mailbox has one reference to a call, and its result another.
+            let is_dropped = previous.call.strong_count() == 1;
+            unfinished(previous).filter(|call| !call.head().was_watched() && !call.is_awaited())?;
+            Some(Batch { calls: previous.before.calls + 1, dropped: previous.before.dropped + usize::from(is_dropped) })
+        };
+        let before = entries.all.iter().rfind(|entry| entry.thread == thread).and_then(extended).unwrap_or_default();
+        if before.calls >= BATCH_MAX.max(mailbox.limit()) || before.dropped >= DROPPED_MAX.max(mailbox.limit()) {
+            return false;
+        }
         while entries.all.front().is_some_and(|entry| unfinished(entry).is_none()) {
             entries.all.pop_front();
         }
@@ -85,17 +113,10 @@ impl ExcessCalls {
             let len = entries.all.len();
             entries.all.reserve(len);
         }
-        let thread = thread::current().id();
-        let previous = entries.all.iter().rfind(|entry| entry.thread == thread);
-        let is_unawaited = |call: Arc<dyn Task>| !call.head().was_watched() && !call.is_awaited();
-        let unawaited =
-            previous.filter(|entry| unfinished(entry).is_some_and(is_unawaited)).map_or(0, |entry| entry.unawaited + 1);
-        if unawaited >= mailbox.limit().max(UNAWAITED_MIN) {
-            return false;
-        }
+        entries.longest = longest;
         call.head().mark_essential();
         let deadline = blocking::deadline_after(longest);
-        entries.all.push_back(Entry { call: Arc::downgrade(call), deadline, thread, unawaited });
+        entries.all.push_back(Entry { call: Arc::downgrade(call), deadline, thread, before, front });
         self.set_timer(&mut entries, node, Arc::downgrade(&mailbox));
         true
     }
@@ -128,10 +149,15 @@ impl ExcessCalls {
 
     fn on_timer(self: Arc<Self>, node: &Arc<Engine>, weak: Weak<dyn FullMailbox>) {
         let Some(mailbox) = weak.upgrade() else { return };
+        let front = mailbox.front();
         let now = Instant::now();
         let mut entries = self.0.lock();
         let count = entries.all.partition_point(|entry| entry.deadline.is_some_and(|at| at <= now));
-        let due: Vec<_> = entries.all.drain(..count).collect();
+        let has_more_time =
+            |entry: &Entry| entry.before.calls > 0 && entry.front != front && entry.call.strong_count() > 0;
+        let (kept, due): (Vec<_>, Vec<_>) = entries.all.drain(..count).partition(has_more_time);
+        let deadline = blocking::deadline_after(entries.longest);
+        entries.all.extend(kept.into_iter().map(|entry| Entry { deadline, front, ..entry }));
         entries.has_timer = false;
         self.set_timer(&mut entries, node, weak);
         drop(entries);

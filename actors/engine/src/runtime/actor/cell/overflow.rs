@@ -112,6 +112,19 @@ impl FullMailbox for ActorCell {
         self.options.max_pending_calls
     }
 
+    fn front(&self) -> Option<TaskId> {
+        let inner = self.inner.lock();
+        let batch = self.batch(&inner);
+        let front = batch
+            .iter()
+            .chain(inner.core.calls())
+            .map(|call| call.head())
+            .find(|call| !call.has_begun())
+            .map(|call| call.id);
+        drop(inner);
+        front
+    }
+
     fn refuse_if_beyond_limit(self: Arc<Self>, call: Arc<dyn Task>) {
         let number = call.head().sequence.load(Ordering::Relaxed);
         let is_ahead = |other: &&Arc<dyn Call>| {

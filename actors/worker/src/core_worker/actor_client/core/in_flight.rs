@@ -69,6 +69,10 @@ impl<T> CallsInFlight<T> {
         }
     }
 
+    pub(super) fn oldest(&self) -> Option<TaskId> {
+        Some(self.overtaken.values().min_by_key(|sent| sent.number).or(self.in_order.front())?.id)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.in_order.len() + self.overtaken.len()
     }
