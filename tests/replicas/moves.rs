@@ -159,6 +159,8 @@ fn a_carried_state_does_not_return_after_a_loss() {
     let is_running = || (old.enter(), id.is_running().unwrap()).1;
     assert!(is_running());
     drop(new);
+    // A call fails if it is sent before this replica has noticed the closed link.
+    wait_until("the link has closed", || (old.enter(), Notes::of(0_u32).grow(0).get().is_ok()).1);
     assert_eq!((grow_all(&old, 0), is_running()), (vec![0; KEYS as usize], false));
 }
 
