@@ -35,7 +35,7 @@ BUGS = [
     Bug("a refused repetition counts as not run", "5f7b339c", "client.rs",
         "if ended.may_have_run && is_refusal(&error)", "if !BUG && ended.may_have_run && is_refusal(&error)"),
     Bug("an idempotent call keeps its error", "f097c62a", "hosted_call.rs",
-        "if given.is_err() {", "if !BUG && given.is_err() {"),
+        "let is_undone = given", "let is_undone = !BUG && given"),
     Bug("an activation postpones a reminder", "74f1b2d1", "tenure.rs",
         "if keeps_ticks && period == period_ms", "if !BUG && keeps_ticks && period == period_ms"),
     Bug("a cancelled reminder fires", "c9f5c075", "tenure.rs",

@@ -83,7 +83,7 @@ output_of() {
 # What the caller's shell says to programs of a cluster does not concern the tests.
 unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACTINIC_DASHBOARD ACTINIC_STORAGE POSTGRES_URL
 
-PATH=$PATH:$(scripts/tools.sh initdb pgbouncer minio wrk strace promtool helm kubernetes-validate dockerfile-utils)
+PATH=$PATH:$(scripts/tools.sh initdb pgbouncer minio nats-server wrk strace promtool helm kubernetes-validate dockerfile-utils)
 
 # With Gymnasium, MuJoCo and Atari. Where they cannot be installed, their tests are skipped by name.
 ACTINIC_PYTHON=$(scripts/python.sh) || true

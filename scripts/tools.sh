@@ -52,7 +52,7 @@ fetch() {
     initdb) from_conda "$1" postgresql=15 ;;
     minio) from_conda "$1" minio-server ;;
     libclang | redis-server | strace | valgrind | wrk) from_conda "$1" "$1" ;;
-    pgbouncer) from_debian "$1" pgbouncer ;;
+    nats-server | pgbouncer) from_debian "$1" "$1" ;;
     promtool) from_debian "$1" prometheus ;;
     kubernetes-validate) python3 -m venv python && python/bin/pip install "$1" ;;
     dockerfile-utils) npm install --prefix . --ignore-scripts "$1" ;;

@@ -256,6 +256,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     fn current(class: TypeId) -> Option<Self> {
+        if let Some(entity) = (entities().offline)(class) {
+            return Some(Self::of_entity(entity));
+        }
         let task = context::current_task()?;
         let kind = task.head().kind();
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };

@@ -44,6 +44,8 @@
 //! | `durable` | the state is in the [storage](crate::storage). The type needs `Serialize` and `Deserialize` |
 //! | `idle_timeout = DURATION` | passivates the entity after this time without calls. The default is two minutes if it is durable, otherwise never |
 //! | `entity_name = "…"` | the name in the storage. The default is the name of the type, without its module |
+//! | `atomic` | a durable call that returns `Err` stores nothing, and such a message is set aside |
+//! | `table = TABLE` | keeps a row for each durable entity in an SQL [`Table`] |
 //! | `version = N`, `upcast = f`, `upcast_event = g` | see [`Stored`] |
 //! | `max_pending_calls`, `max_concurrency`, `concurrency_group` | as for other actors |
 //!
@@ -51,6 +53,7 @@
 //! |---|---|
 //! | `max_attempts = N` | a message that returns `Err` is undone and sent again. After `N` failures it is set aside: see [`Store`] |
 //! | `backoff = DURATION` | the pause after the first failure, 50 ms by default. It doubles ten times at most |
+//! | `ordered` | later messages of the same sender wait until this one has succeeded, or is set aside |
 //! | `time_limit = DURATION` | an `async` call that runs longer is undone, and fails with `LimitExceeded` |
 //!
 //! After each call on `&mut self`, the state of a durable entity is stored if it has changed. A method with `#[remote(event)]` stores only
@@ -64,6 +67,7 @@ mod actor_cache;
 pub(crate) mod address;
 mod call;
 pub(crate) mod carried;
+pub(crate) mod chance;
 pub(crate) mod class;
 mod client;
 mod clock;
@@ -80,17 +84,23 @@ mod journal;
 mod keeper;
 mod member;
 mod mover;
+pub(crate) mod offline;
 mod own_timer;
 pub(crate) mod pace;
 #[cfg(feature = "web")]
 mod probe;
 pub(crate) mod remote_call;
 pub(crate) mod replica;
+pub(crate) mod request_key;
 mod router;
 pub(crate) mod rows;
-mod schema;
+#[cfg(feature = "calendar")]
+mod schedule;
+pub(crate) mod schema;
+mod slowness;
 mod store;
 pub(crate) mod system;
+mod table;
 mod tenure;
 mod trial;
 mod upcast;
@@ -110,8 +120,9 @@ use actinic_actors::{
 };
 use serde::de::DeserializeOwned;
 
-#[cfg(feature = "workflows")]
-pub(crate) use self::tenure::now_ms;
+use self::request_key::{CallKey, HandleKey, RequestKey};
+#[cfg(feature = "calendar")]
+pub use self::schedule::Schedule;
 #[cfg(any(feature = "web", feature = "workflows"))]
 pub(crate) use self::tenure::warn;
 #[cfg(any(feature = "topics", feature = "workflows"))]
@@ -119,6 +130,11 @@ pub(crate) use self::wire::stored;
 pub(crate) use self::{
     activation::Activation,
     wire::{from_stored, Input},
+};
+#[cfg(feature = "workflows")]
+pub(crate) use self::{
+    activation::{Effects, StateWrite},
+    tenure::{now_ms, unix_ms as to_unix_ms},
 };
 use self::{
     address::{Address, EntityRef},
@@ -130,8 +146,9 @@ pub use self::{
     identity::call_id,
     store::{
         drop_message, retry_message, ImportError, Imported, Store, StoredAddress, StoredCall, StoredEntity,
-        StoredMessage, StoredReminder,
+        StoredMessage, StoredReminder, StoredRun, StoredStep,
     },
+    table::{SqlValue, Table},
 };
 #[doc(hidden)]
 pub use crate::actor::entity_port::Sender;
@@ -156,10 +173,11 @@ const NAME_BYTES_MAX: usize = 255;
 /// at once. The arguments of a message cannot contain object references, or handles other than those to entities.
 ///
 /// A message to a durable entity takes effect exactly once, and one to another entity at least once. If the method returns an `Err`, that
-/// is logged, unless the method has `max_attempts`. If it panics, the message is sent up to 20 times, and again after each restart.
+/// is logged, unless the method has `max_attempts` or its class is `atomic`.
+/// If it panics, the message is sent up to 20 times, and again after each restart.
 /// While the entity or the storage is
 /// not available, its messages wait. Messages from one entity to another keep their order, if their methods take `&mut self`.
-/// Later ones overtake one that panics.
+/// Later ones overtake one that is sent again, unless its method is `ordered`.
 ///
 /// Each such panic restarts the entity and interrupts its `async` methods, so a thousand of them delay the next message
 /// by many seconds. If `started` causes the message that panics, the chain never ends, and a drain times out.
@@ -174,13 +192,12 @@ pub trait Entity: Handle<Actor: EntityClass> {
 
     /// A handle to a durable entity through which each method on `&mut self` takes effect once for this key, as a call or a message.
     ///
-    /// For at least 24 hours, a repetition gets the first answer, or `Failed` if its arguments differ. After an `Err`, it runs again with
+    /// For at least 24 hours, a repetition gets the first answer, or `Failed` if its arguments differ. An `Err` is undone, and runs again with
     /// the same [`call_id`]. Only an answer of up to 64 KiB without references or a `Reply` is kept; otherwise the repetition fails with
     /// `ActorUnavailable`. The key applies in this process: an encoded handle has none.
     #[must_use]
     fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
-        let entity = entity_ref(self).and_then(|entity| entity.with_idempotency_key(key.as_ref()));
-        Self::from_raw(entity.map_or_else(ActorHandle::nowhere, |entity| ActorHandle::of_entity(Arc::new(entity))))
+        with_key(self, HandleKey::Call(CallKey { hash: xxhash_rust::xxh3::xxh3_128(key.as_ref()), request: None }))
     }
 
     /// A sender for a message that is delivered as soon as it is stored.
@@ -202,7 +219,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
         )
     }
 
-    /// As [`Entity::remind`], at a time of the system's clock.
+    /// As [`Entity::remind`], at a time of the [runtime's clock](crate::now).
     fn remind_at(&self, name: &str, time: SystemTime) -> <Self::Actor as EntityClass>::Sender {
         Self::Actor::sender(
             Dispatch::of(self, Some((name.to_owned(), unix_ms(time).saturating_add(1), 0))).into_sender(),
@@ -216,6 +233,14 @@ pub trait Entity: Handle<Actor: EntityClass> {
         Self::Actor::sender(Dispatch::of(self, Some((name.to_owned(), due_after(period), period_ms))).into_sender())
     }
 
+    /// As [`Entity::remind_every`], on each date of a schedule. Needs the feature `calendar`.
+    #[cfg(feature = "calendar")]
+    fn remind_on(&self, name: &str, schedule: &Schedule) -> <Self::Actor as EntityClass>::Sender {
+        let due = schedule.next_after(pace::wall()).map_or(u64::MAX, unix_ms);
+        let dispatch = Dispatch::of(self, Some((name.to_owned(), due, schedule.period())));
+        Self::Actor::sender(Dispatch { schedule: Some(schedule.to_string().into()), ..dispatch }.into_sender())
+    }
+
     /// Cancels the reminder with this name, if there is one. A tick that is due, but has not started, does not run.
     fn cancel_reminder(&self, name: &str) -> ObjectRef<()> {
         let action = checked(name).map(|name| Action::CancelReminder { name });
@@ -224,6 +249,11 @@ pub trait Entity: Handle<Actor: EntityClass> {
 }
 
 impl<H: Handle<Actor: EntityClass>> Entity for H {}
+
+pub(crate) fn with_key<H: Handle>(handle: &H, key: HandleKey) -> H {
+    let entity = entity_ref(handle).and_then(|entity| entity.with_idempotency_key(key));
+    H::from_raw(entity.map_or_else(ActorHandle::nowhere, |entity| ActorHandle::of_entity(Arc::new(entity))))
+}
 
 fn address_of(handle: &impl Handle) -> Result<Address, TaskError> {
     Ok(entity_ref(handle)?.address.clone())
@@ -251,18 +281,28 @@ fn checked(name: &str) -> Result<String, TaskError> {
 }
 
 /// The receiver and the time of a message.
+#[derive(Clone)]
 struct Dispatch {
     to: Result<Address, TaskError>,
     /// The name, the due time and the period.
     reminder: Option<(String, u64, u64)>,
     if_absent: bool,
-    key: Option<u128>,
+    schedule: Option<Box<str>>,
+    key: Option<CallKey>,
+    request: Option<Arc<RequestKey>>,
 }
 
 impl Dispatch {
     fn of(handle: &impl Handle, reminder: Option<(String, u64, u64)>) -> Self {
-        let key = entity_ref(handle).ok().and_then(|entity| entity.idempotency_key.as_deref().copied());
-        Self { to: address_of(handle), reminder, if_absent: false, key }
+        let entity = entity_ref(handle).ok();
+        Self {
+            to: address_of(handle),
+            reminder,
+            if_absent: false,
+            schedule: None,
+            key: entity.and_then(EntityRef::call_key),
+            request: entity.and_then(EntityRef::request),
+        }
     }
 
     fn into_sender(self) -> Sender {
@@ -270,6 +310,13 @@ impl Dispatch {
     }
 
     fn send(self, method: &MethodEntry, args: &dyn AnyArgs) -> ObjectRef<()> {
+        if let Some((request, to)) = self.request.as_ref().zip(self.to.as_ref().ok()) {
+            let mut sent = None;
+            request.number(to, method.own_name(), &mut |key| {
+                Some(sent.insert(Self { key: Some(key), request: None, ..self.clone() }.send(method, args)).as_object())
+            });
+            return sent.expect("invariant: `number` calls its function");
+        }
         let message = self.to.and_then(|to| {
             // The trace of a periodic reminder would never end.
             let is_once = matches!(self.reminder, None | Some((_, _, 0)));
@@ -280,7 +327,9 @@ impl Dispatch {
                 ),
                 version: class::named(to.class_name()).map_or(0, class::EntityType::version),
                 trace: crate::task::trace::current().filter(|_| is_once),
-                key: self.key.filter(|_| is_once),
+                key: self.key.filter(|_| is_once).map(|key| key.hash),
+                request: self.key.and_then(|key| key.request),
+                schedule: self.schedule,
             };
             let message = wire::stored_record(&Message { to: to.clone(), action })?;
             let action = match self.reminder {

@@ -152,6 +152,7 @@ pub use self::{
     data::local::{Local, LocalOnce},
     data::{Bytes, Data, Tensor},
     dependency::{dependency, dependency_or_else},
+    entity::chance::{new_id, now, random},
     entity::Entity,
     error::{Error, Result, TaskError, TaskErrorKind},
     message::{
@@ -244,7 +245,7 @@ pub fn attempt() -> u32 {
 /// ```
 #[must_use]
 pub fn is_replaying() -> bool {
-    actinic_actors::runtime::actor::is_replaying()
+    actinic_actors::runtime::actor::is_replaying() || entity::offline::is_active()
 }
 
 /// The indices of the GPUs that are assigned to the current task or actor, among those of its node.

@@ -111,6 +111,12 @@ impl Simulation {
         }
     }
 
+    /// For the next `time`, the storage answers the commits, leases and takeovers of all replicas `delay` late.
+    pub fn slow_storage(&self, delay: Duration, time: Duration) {
+        let [delay, time] = [delay, time].map(|time| u64::from(u32::try_from(time.as_millis()).unwrap_or(u32::MAX)));
+        faults::slow_down(&self.0, delay, time);
+    }
+
     /// Gives all replicas this [`dependency`](crate::dependency), such as a mock. It survives their crashes.
     pub fn provide<T: ?Sized + Send + Sync + 'static>(&self, value: Arc<T>) {
         self.0.shared.borrow_mut().insert(TypeId::of::<Arc<T>>(), Arc::new(value));

@@ -62,7 +62,7 @@ pub use self::{
     measured::{MachineRow, MetricRow},
     remote::Credentials,
     snapshot::StateSnapshot,
-    stored::{MessageRow, ReminderRow},
+    stored::{MessageRow, ReminderRow, RunRow},
     submissions::{NewSubmission, SubmissionLog, SubmissionRow},
 };
 pub use crate::error::families::StateError;
@@ -180,6 +180,7 @@ kinds! {
     EntityRow => |state, query| state.page(&Want::Entities(query.clone()), |report| report.entities),
     MessageRow => State::messages,
     ReminderRow => State::reminders,
+    RunRow => State::runs,
     TaskRow => |state, query| state.page(&Want::Tasks(query.clone()), |report| report.tasks),
     FunctionRow => |state, query| state.select(query, &Want::Usage, |all| &all.functions),
     ObjectRow => |state, query| state.page(&Want::Objects(query.clone()), |report| report.objects),

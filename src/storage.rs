@@ -17,6 +17,7 @@ mod control_store;
 mod folder;
 #[cfg(feature = "postgres")]
 mod postgres;
+pub(crate) mod tables;
 
 use std::{fmt, ops::Range, sync::Arc};
 
@@ -65,6 +66,24 @@ pub trait Storage: Send + Sync + 'static {
     /// If the store cannot be reached or read.
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError>;
 
+    /// One page for each scan, read in their order or at one moment.
+    /// A store behind a network should answer all in one round trip: a host reads 128 when it starts.
+    ///
+    /// # Errors
+    /// As [`Storage::scan`].
+    fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
+        scans
+            .iter()
+            .map(|Scan { partition, keys, limit }| self.scan(*partition, &keys.start[..]..&keys.end[..], *limit))
+            .collect()
+    }
+
+    /// Creates or extends an SQL table. Returns `false` if the store has none.
+    #[doc(hidden)]
+    fn prepare_table(&self, _table: &tables::TableShape) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
     /// The maximum number of bytes that one call of an entity may write.
     fn write_bytes_max(&self) -> usize {
         64 << 20
@@ -75,6 +94,17 @@ pub trait Storage: Send + Sync + 'static {
     fn revocation(&self, _partition: u16, _epoch: u64) -> Option<StorageError> {
         None
     }
+}
+
+/// The arguments of one [`Storage::scan`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scan {
+    /// The partition.
+    pub partition: u16,
+    /// The range.
+    pub keys: Range<Vec<u8>>,
+    /// The most rows.
+    pub limit: usize,
 }
 
 /// The result of [`Storage::scan`].
@@ -235,21 +265,42 @@ pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
+const PAGE_LEN: usize = 4_096;
+
+/// The first page of a range in each partition. They are short, since all are in memory at once.
+pub(crate) fn first_pages(
+    storage: &dyn Storage,
+    partitions: &[u16],
+    keys: &Range<Vec<u8>>,
+    limit: usize,
+) -> Result<Vec<Page>, StorageError> {
+    let scans: Vec<_> = partitions.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit }).collect();
+    storage.scan_many(&scans)
+}
+
 /// Passes all rows of a range to `visit`, page by page.
 pub(crate) fn each_row<E: From<StorageError>>(
     storage: &dyn Storage,
     partition: u16,
     keys: Range<Vec<u8>>,
+    visit: impl FnMut(Row) -> Result<(), E>,
+) -> Result<(), E> {
+    each_row_from(storage.scan(partition, &keys.start[..]..&keys.end[..], PAGE_LEN)?, storage, partition, keys, visit)
+}
+
+/// As [`each_row`], after the first page was read.
+pub(crate) fn each_row_from<E: From<StorageError>>(
+    mut page: Page,
+    storage: &dyn Storage,
+    partition: u16,
+    keys: Range<Vec<u8>>,
     mut visit: impl FnMut(Row) -> Result<(), E>,
 ) -> Result<(), E> {
-    const PAGE_LEN: usize = 4_096;
-    let Range { mut start, end } = keys;
     loop {
-        let page = storage.scan(partition, &start[..]..&end[..], PAGE_LEN)?;
         let next = page.rows.last().filter(|_| page.has_more).map(|(key, _)| successor(key));
         page.rows.into_iter().try_for_each(&mut visit)?;
         let Some(next) = next else { return Ok(()) };
-        start = next;
+        page = storage.scan(partition, &next[..]..&keys.end[..], PAGE_LEN)?;
     }
 }
 

@@ -43,6 +43,7 @@
 
 mod errors;
 mod extract;
+mod idempotency;
 mod requests;
 #[cfg(feature = "opentelemetry")]
 mod server_span;
@@ -92,7 +93,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// `?` converts the errors of the runtime into an `actix_web::Error` in the same way. See also [`hide_opaque_errors`].
 ///
-/// The status describes the failed call. Earlier calls of its handler keep their effects, and a client that retries repeats them.
+/// The status describes the failed call. Earlier calls of its handler keep their effects, and a client that retries repeats them
+/// unless the request is [idempotent](Requests::idempotent).
 ///
 /// The details of an error with status 500 or 502 go to the log, and so does the reason for a dead actor.
 #[derive(Debug, thiserror::Error)]
@@ -154,7 +156,8 @@ impl<T: Data> Future for JsonFuture<T> {
 
 /// A handler for readiness probes: status 200, or 503 once the runtime is drained, has ended, or has lost its cluster.
 ///
-/// If the program has a storage, each probe reads from it. The status is 503 while that fails or takes over five seconds.
+/// If the program has a storage, each probe reads from it. The status is 503 while that fails or takes over five seconds,
+/// and while the entities of this process cannot run or write.
 ///
 /// # Errors
 /// If the runtime is not ready.

@@ -2,32 +2,50 @@
 //!
 //! `#[remote(workflow)]` on `async fn order(mut steps: Steps, input: I) -> Result<T, E>` generates `order(id)`, which returns the
 //! [`Run`] with this id. The option `name = "…"` keeps the stored name when the function gets another one.
+//! With `max_running = N`, so many of its runs are under way in the whole service, and further ones wait in the order of their starts.
 //!
-//! A run is a durable [entity](crate::entity). After each step, its function starts again, and [`Steps`] returns the stored results.
-//! So all effects, times and random numbers belong within steps. `docs/guide/outside-calls.md` is the guide.
+//! A run is a durable [entity](crate::entity). After a wait or a crash, its function starts again, and [`Steps`] returns the stored results.
+//! So all effects belong within steps. `docs/guide/workflows.md` is the guide.
 
-mod core;
+mod attempt;
+mod change;
+mod definition;
+mod driver;
 mod entity;
 mod made_up;
+mod pass;
+mod player;
+mod queue;
 mod rehearsal;
 mod steps;
 
 use std::{marker::PhantomData, time::Duration};
 
-use actinic_actors::runtime::context;
+use actinic_actors::{entities::core::run::RunKey, runtime::context};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
-pub use self::entity::Definition;
-use self::entity::{RunEntity, RunEntityHandle};
+pub use self::definition::Definition;
 pub use self::steps::{StepError, Steps};
+use self::{
+    entity::{RunEntity, RunEntityHandle},
+    pass::Order,
+    player::Scope,
+};
 use crate::{
-    entity::{fail_message, from_stored, stored},
+    entity::{
+        fail_message, from_stored,
+        identity::hash,
+        request_key::{CallKey, HandleKey},
+        stored, with_key, Effects,
+    },
     Data, Entity, ObjectRef, TaskError, TaskErrorKind,
 };
 
 /// The first and the longest time between two reads of [`Run::result`].
 const POLL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_secs(1));
+
+const DELETED: &str = "the run was deleted";
 
 /// How far a run has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,21 +58,27 @@ pub enum Status<T> {
     Running {
         /// The name of its latest step, sleep or signal.
         step: String,
-        /// The last error of that step, if it is tried again.
+        /// The last error of that step, if it is tried again, or why the run cannot continue in this build.
         error: Option<String>,
     },
     /// Its function has returned this value.
     Done(T),
     /// Its function has returned an error with this text.
     Failed(String),
+    /// It waits because of `max_running`.
+    Queued,
+    /// Its function has returned an error after a [cancel](Run::cancel).
+    Cancelled,
 }
 
 /// A handle to one run of a workflow.
 ///
-/// `start`, `signal` and `delete` are [messages](Entity::tell). Their references are ready when they are stored. Within a durable
+/// `start`, `signal`, `cancel` and `delete` are [messages](Entity::tell). Their references are ready when they are stored. Within a durable
 /// method, they are part of its write.
 pub struct Run<I, T> {
-    name: &'static str,
+    key: RunKey,
+    /// A hash of the idempotency key of its signals.
+    signal_key: Option<u128>,
     entity: RunEntityHandle,
     types: PhantomData<fn(I) -> T>,
 }
@@ -63,32 +87,62 @@ impl<I: Data, T: Data> Run<I, T> {
     #[doc(hidden)]
     #[must_use]
     pub fn __new(name: &'static str, id: String) -> Self {
-        Self { name, entity: RunEntity::of((name.to_owned(), id)), types: PhantomData }
+        let key = (name.to_owned(), id);
+        Self { entity: RunEntity::of(key.clone()), key, signal_key: None, types: PhantomData }
+    }
+
+    fn check_id(&self) -> Result<(), TaskError> {
+        self.entity.key().map(drop)
+    }
+
+    /// A handle through which a signal of each name counts once for this key, as with [`Entity::idempotent`].
+    #[must_use]
+    pub fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
+        Self {
+            key: self.key.clone(),
+            signal_key: Some(hash(&[key.as_ref()])),
+            entity: self.entity.clone(),
+            types: PhantomData,
+        }
     }
 
     /// Starts the run. It has no effect if a run with this id exists, also one that has ended.
     pub fn start(&self, input: I) -> ObjectRef<()> {
-        Definition::named(self.name)
+        Definition::named(&self.key.0)
             .and_then(|_| stored(&input))
             .map_or_else(fail_message, |input| self.entity.tell().start(input))
     }
 
     /// Sends a value to [`Steps::signal`]. It is kept until the run waits for it. If the run ends first or has ended, a warning names it.
     pub fn signal<S: Data>(&self, name: &str, value: S) -> ObjectRef<()> {
-        stored(&value).map_or_else(fail_message, |value| self.entity.tell().signal(name, value))
+        // A repetition may have other bytes, as by a time or a `HashMap`.
+        let key =
+            self.signal_key.map(|key| CallKey { hash: hash(&[&key.to_be_bytes(), name.as_bytes()]), request: Some(0) });
+        let entity = key.map_or_else(|| self.entity.clone(), |key| with_key(&self.entity, HandleKey::Call(key)));
+        stored(&value).map_or_else(fail_message, |value| entity.tell().signal(name, value))
+    }
+
+    /// Stops the run in order. Its running attempts finish, and its children are cancelled. Its waits, retries and later steps return a
+    /// [`StepError`], except the [shielded](Steps::shielded) ones, with which the function undoes its work.
+    ///
+    /// It has no effect on a run that has ended. Before the start, it is kept like a signal.
+    pub fn cancel(&self) -> ObjectRef<()> {
+        self.entity.tell().cancel()
     }
 
     /// Continues a run that has failed. If its last step had no attempt left, that gets them all again, with the same key.
+    /// It fails if no run has this id.
     pub fn retry(&self) -> ObjectRef<()> {
         self.entity.retry()
     }
 
-    /// Ends the run after its current step, and deletes its state. Its id can then be used again.
+    /// Ends the run after its current step, and deletes its state. Its id can then be used again, with new keys.
+    /// It undoes nothing; for that, use [`Run::cancel`].
     pub fn delete(&self) -> ObjectRef<()> {
         self.entity.tell().delete()
     }
 
-    /// The status after the attempt of a step that is under way.
+    /// The stored status. It does not wait for a running step.
     ///
     /// # Errors
     /// If the entity of the run is not available, or its result does not fit `T`.
@@ -98,23 +152,43 @@ impl<I: Data, T: Data> Run<I, T> {
             Status::Running { step, error } => Status::Running { step, error },
             Status::Done(value) => Status::Done(from_stored(&value)?),
             Status::Failed(error) => Status::Failed(error),
+            Status::Queued => Status::Queued,
+            Status::Cancelled => Status::Cancelled,
         })
     }
 
     /// Waits for the start and the end of the run. It works in any executor, and its drop does not affect the run.
+    /// Within a workflow, use [`Steps::child`].
     ///
     /// # Errors
-    /// `Failed` with the text of the function's error, or those of [`Run::status`].
+    /// `Failed` with the text of the function's error, or if the run is deleted meanwhile. `Cancelled` after a cancel. Also those of [`Run::status`].
     pub async fn result(&self) -> Result<T, TaskError> {
         let (engine, mut pause) = (context::with_thread(|thread| thread.node.clone())?, POLL.0);
+        let failed = |message| {
+            TaskErrorKind::Failed { task: self.key.0.clone(), node: engine.name.clone(), message, causes: Vec::new() }
+                .into()
+        };
+        let cancelled = || TaskErrorKind::Cancelled { task: self.key.0.clone() }.into();
+        let scope = Scope::current();
+        if let Some(Scope { pass, attempt, .. }) = &scope {
+            if attempt.is_none() {
+                let result = Steps::new(pass.clone()).wait_for("result", self, None).await;
+                return result.map_err(|error| if error.is_cancelled { cancelled() } else { failed(error.message) });
+            }
+            // The start would otherwise be sent only after the attempt.
+            let start = Effects::of_call(|effects| effects.take_for(&self.entity)).unwrap_or_default();
+            let bytes = start.size_bytes()?;
+            pass.lock().write(None, Order::Messages(start), bytes);
+        }
+        let mut has_started = false;
         loop {
             match self.status().await? {
                 Status::Done(value) => return Ok(value),
-                Status::Failed(message) => {
-                    let (task, node) = (self.name.to_owned(), engine.name.clone());
-                    return Err(TaskErrorKind::Failed { task, node, message, causes: Vec::new() }.into());
-                }
-                Status::NotStarted | Status::Running { .. } => {}
+                Status::Failed(message) => return Err(failed(message)),
+                Status::Cancelled => return Err(cancelled()),
+                Status::NotStarted if has_started => return Err(failed(DELETED.to_owned())),
+                Status::NotStarted => {}
+                Status::Queued | Status::Running { .. } => has_started = true,
             }
             // A kept `Reply` would keep a drain from ending.
             let _ = engine.io.spawn(async move { tokio::time::sleep(pause).await }).await;

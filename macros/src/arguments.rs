@@ -30,11 +30,20 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
 ];
 
 /// Options that are allowed on methods, besides `num_returns`.
-pub(crate) const OF_METHODS: &[&str] =
-    &["concurrency_group", "inline", "event", "max_task_retries", "fallible", "max_attempts", "backoff", "time_limit"];
+pub(crate) const OF_METHODS: &[&str] = &[
+    "concurrency_group",
+    "inline",
+    "event",
+    "max_task_retries",
+    "fallible",
+    "max_attempts",
+    "backoff",
+    "time_limit",
+    "ordered",
+];
 
 /// Options that only methods of durable entities have.
-pub(crate) const OF_DURABLE_METHODS: &[&str] = &["max_attempts", "backoff", "time_limit"];
+pub(crate) const OF_DURABLE_METHODS: &[&str] = &["max_attempts", "backoff", "time_limit", "ordered"];
 
 /// Options that are allowed on `impl` blocks.
 pub(crate) const OF_BLOCKS: &[&str] = &["extends", "for_types"];
@@ -46,11 +55,13 @@ pub(crate) const OF_ACTIVATIONS: &[&str] = &["max_concurrency", "concurrency_gro
 pub(crate) const OF_ENTITIES: &[&str] = &["idle_timeout", "entity_name"];
 
 /// Options of durable entities only.
-pub(crate) const OF_DURABLE: &[&str] = &["version", "upcast", "upcast_event"];
+pub(crate) const OF_DURABLE: &[&str] = &["version", "upcast", "upcast_event", "atomic", "table"];
 
 /// Options without a value.
-const FLAGS: &[&str] =
-    &["entity", "durable", "movable", "inline", "event", "extends", "arbiter", "fallible", "workflow"];
+const FLAGS: &[&str] = &[
+    "entity", "durable", "movable", "inline", "event", "extends", "arbiter", "fallible", "workflow", "atomic",
+    "ordered",
+];
 
 /// Options that are allowed on types: those of the generated `options()`.
 pub(crate) const OF_ACTORS: &[&str] = &[

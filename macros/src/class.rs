@@ -194,7 +194,8 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
             .upcast_event::<#name>(|__state, __stored| #upcast(__state, __stored).map_err(::std::convert::Into::into))
         }
     });
-    let set = arguments.calls_of(&["idle_timeout", "version"]);
+    let table = arguments.value("table").map(|table| quote_spanned!(table.span()=> .table::<#name>(#table)));
+    let set = arguments.calls_of(&["idle_timeout", "version", "atomic"]);
     Ok(quote! {
         #[allow(private_interfaces, dead_code, unreachable_pub)]
         const _: () = {
@@ -206,7 +207,7 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
                     static __TYPE: ::actinic::__private::EntityType =
                         ::actinic::__private::EntityType::of::<#name>(#stored_name, ::std::module_path!(), || {
                             ::actinic::__private::EntitySettings::new(#options::__of_type().creation.options)
-                                #durable #set #upcast #upcast_event
+                                #durable #set #upcast #upcast_event #table
                         });
                     &__TYPE
                 }

@@ -9,7 +9,7 @@ use crate::{arguments::Arguments, signature};
 pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStream> {
     let ItemFn { attrs, vis, mut sig, block } = function;
     arguments.without_num_returns()?;
-    arguments.calls(&["workflow", "name"])?;
+    arguments.calls(&["workflow", "name", "max_running"])?;
     signature::check(&sig)?;
     let output = match &sig.output {
         ReturnType::Type(_, of) if sig.asyncness.is_some() => signature::inside_result(of),
@@ -25,6 +25,10 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     let (input, name) = (&input.of, std::mem::replace(&mut sig.ident, format_ident!("__body")));
     let stored_name = arguments.text("name")?.unwrap_or_else(|| name.to_string());
     let (docs, others): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
+    let limit = arguments.value("max_running");
+    let queue =
+        limit.map(|_| quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::QUEUE }));
+    let limit = limit.map_or(quote!(None), |limit| quote!(Some(#limit)));
     Ok(quote! {
         #(#docs)*
         #[allow(dead_code)]
@@ -34,12 +38,16 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
 
         const _: () = {
             #(#others)*
+            #[allow(unused_mut)]
             #sig #block
+
+            #queue
 
             ::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::CLASS }
             ::actinic::__private::inventory::submit! {
                 ::actinic::workflow::Definition {
                     name: #stored_name,
+                    max_running: || ::std::option::Option::#limit,
                     start: |__steps, __input| ::actinic::workflow::Definition::call(__body, __steps, __input),
                 }
             }

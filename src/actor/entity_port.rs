@@ -48,6 +48,8 @@ pub(crate) type SharedEntity = Arc<dyn AnyEntity>;
 pub(crate) struct EntityLookup {
     /// The entity of which an actor is an activation.
     pub(crate) of_cell: fn(&dyn AnyActor) -> Option<SharedEntity>,
+    /// The entity of this class for which this thread replays events without an activation.
+    pub(crate) offline: fn(TypeId) -> Option<SharedEntity>,
     /// The entity of a decoded handle, by the type and the name of its class, and by its key.
     pub(crate) decoded: fn(TypeId, &'static str, &[u8]) -> Result<SharedEntity, TaskError>,
     /// The function by which other processes call entities directly.

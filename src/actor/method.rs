@@ -209,6 +209,17 @@ impl MethodEntry {
         let name = self.info.name;
         name.rsplit_once('.').map_or(name, |(_, own)| own)
     }
+
+    /// Whether it changes a durable state through `&self`, so that an `async` method can run beside it. Such methods are in one group
+    /// with a limit of one, and [say what to store](crate::entity::StateWrite).
+    pub(crate) fn is_shared_change(&self) -> bool {
+        self.info.group == Some("actinic.changes")
+    }
+
+    /// Whether a durable entity stores its state after it.
+    pub(crate) fn is_change(&self) -> bool {
+        self.info.exclusive || self.is_shared_change()
+    }
 }
 
 /// Calls the method `M` of the actor behind `handle`.

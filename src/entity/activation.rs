@@ -8,6 +8,8 @@
 
 mod attempt;
 mod moving;
+#[cfg(feature = "workflows")]
+mod of_runs;
 
 use std::{
     any::Any,
@@ -63,6 +65,16 @@ type Acks = SortedMap<(String, String), u64>;
 /// Runs when the changes before an answer are decided. The error tells why they may not be written.
 type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), String>) + Send>;
 
+/// How a call stores its state, if not as its method declares.
+#[cfg_attr(not(feature = "workflows"), allow(dead_code))]
+pub(crate) enum StateWrite {
+    Snapshot,
+    /// The row of an event. It is added however many there are.
+    Event(Vec<u8>),
+    /// The call has reset the state itself, so the entity does not restart.
+    Delete,
+}
+
 /// What a running call has requested besides changes of the state.
 #[derive(Default)]
 pub(crate) struct Effects {
@@ -70,7 +82,8 @@ pub(crate) struct Effects {
     pub(crate) changes: Vec<Change>,
     pub(crate) acks: Acks,
     pub(super) deletes_state: bool,
-    pub(super) id: Option<CallId>,
+    pub(crate) write: Option<StateWrite>,
+    pub(crate) id: Option<CallId>,
     /// Why a message of the call cannot be stored.
     pub(super) failure: Option<TaskError>,
 }
@@ -96,6 +109,8 @@ struct Saved {
     is_spoiled: bool,
     /// Whether the constructor or the hook `started` has set a reminder.
     has_reminded: bool,
+    /// The ids of the idempotent calls that may not be written yet, each with its ticket.
+    unwritten: Vec<(u128, u64)>,
 }
 
 pub(crate) struct Activation {
@@ -362,7 +377,10 @@ impl Activation {
             self.class.load_snapshot(durability, snapshot).map_err(|why| self.unloadable(&why))?;
         saved.unknown = unknown;
         // A replay would lack the changes of the hook, so the first write is a snapshot.
-        saved.snapshot = (is_current && !self.class.has_started_hook).then(|| (snapshot.len(), xxh3_128(snapshot)));
+        saved.snapshot = (is_current && !self.class.has_started_hook).then(|| {
+            // In a simulation, the order of a `HashMap` must not decide whether the next call writes.
+            (snapshot.len(), if super::pace::simulator().is_some() { 0 } else { xxh3_128(snapshot) })
+        });
         for (key, event) in events {
             self.class.replay(durability, &mut *state, event).map_err(|why| self.unloadable(&why))?;
             saved.events = rows::number_of(key).unwrap_or_default();
@@ -420,6 +438,13 @@ impl Activation {
         let Some(tenure) = self.saved.lock().tenure.clone() else { return Ok(()) };
         let mut transaction = Transaction::default();
         self.snapshot(state, &mut transaction.changes)?;
+        transaction.changes.extend(super::table::row_change(
+            &self.host,
+            &tenure,
+            self.class,
+            &self.address,
+            Some(state),
+        )?);
         let ticket = tenure.commit(&self.host, transaction)?;
         self.saved.lock().ticket = ticket;
         Ok(())
@@ -444,7 +469,7 @@ impl Activation {
     }
 
     /// The row of an event, without its arguments.
-    pub(super) fn event_header(&self, method: &str) -> Vec<u8> {
+    pub(crate) fn event_header(&self, method: &str) -> Vec<u8> {
         let version = self.class.version();
         let mut header = Vec::with_capacity(64);
         header.extend(version.to_be_bytes().into_iter().chain([method.len() as u8]).chain(method.bytes()));
@@ -466,7 +491,7 @@ impl Activation {
     }
 
     /// The limit of the storage for the changes of one call.
-    #[cfg(feature = "topics")]
+    #[cfg(any(feature = "topics", feature = "workflows"))]
     pub(crate) fn write_bytes_max(&self) -> usize {
         self.saved.lock().tenure.as_ref().map_or(usize::MAX, |tenure| tenure.write_bytes_max)
     }
@@ -512,7 +537,8 @@ impl Companion for Activation {
     /// Replaces the events by a snapshot, so that the code of a later build does not replay them.
     fn before_stopping(&self, state: &dyn Any) {
         let saved = self.saved.lock();
-        let has_events = saved.events > 0 && saved.snapshot.is_some() && !saved.is_spoiled;
+        let has_events =
+            saved.events > 0 && saved.snapshot.is_some() && !saved.is_spoiled && !self.class.has_shared_changes();
         drop(saved);
         if let Some(Err(error)) =
             (has_events && self.is_closed() && !self.host.is_closed()).then(|| self.store_snapshot(state))

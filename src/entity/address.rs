@@ -32,6 +32,7 @@ use super::{
     class::{self, EntityType},
     direct, own_timer,
     remote_call::Target,
+    request_key::HandleKey,
     rows::PARTITIONS,
     system,
     wire::{to_stored_key, Action, Input, Message, WATCH},
@@ -188,8 +189,8 @@ pub(crate) struct EntityRef {
     pub(super) actor: ActorCache,
     pub(crate) class: &'static EntityType,
     pub(crate) address: Address,
-    /// The hash of the key of [`Entity::idempotent`](super::Entity::idempotent). It is boxed, since few handles have one.
-    pub(super) idempotency_key: Option<Box<u128>>,
+    /// It is boxed, since few handles have one.
+    pub(super) idempotency_key: Option<Box<HandleKey>>,
     /// On a cluster: the client, id and partition that the first call has found.
     pub(super) target: OnceLock<Arc<Target>>,
     /// The activation in which the handle was made.
@@ -254,9 +255,9 @@ impl EntityRef {
         }
     }
 
-    pub(super) fn with_idempotency_key(&self, key: &[u8]) -> Result<Self, TaskError> {
+    pub(super) fn with_idempotency_key(&self, key: HandleKey) -> Result<Self, TaskError> {
         let other = || TaskErrorKind::codec(self.class.name, "only a durable entity has idempotent calls".to_owned());
-        let key = self.class.is_durable().then(|| Box::new(xxh3_128(key))).ok_or_else(other)?;
+        let key = self.class.is_durable().then(|| Box::new(key)).ok_or_else(other)?;
         Ok(Self { idempotency_key: Some(key), ..Self::new(self.class, self.address.clone()) })
     }
 
@@ -350,7 +351,15 @@ impl AnyEntity for EntityRef {
     fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
         let node = context::with_thread(|thread| thread.node.clone())?;
         let input = Input::Live(Opaque::of(&())?);
-        let action = Action::Call { method: WATCH.to_owned(), input, version: 0, trace: None, key: None };
+        let action = Action::Call {
+            method: WATCH.to_owned(),
+            input,
+            version: 0,
+            trace: None,
+            key: None,
+            request: None,
+            schedule: None,
+        };
         let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);
         let exit = async move {
             let Some(gone) = answer.await?.pop() else { return Ok(Exit::Normal) };
@@ -374,7 +383,7 @@ impl AnyEntity for EntityRef {
 }
 
 inventory::submit! {
-    EntityLookup { of_cell: EntityRef::of_cell, decoded: EntityRef::decoded, direct: || (direct::function(), direct::import) }
+    EntityLookup { of_cell: EntityRef::of_cell, offline: super::offline::entity, decoded: EntityRef::decoded, direct: || (direct::function(), direct::import) }
 }
 
 impl fmt::Display for EntityRef {

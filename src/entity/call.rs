@@ -16,7 +16,7 @@ use super::{
     address::EntityRef,
     hosted_call,
     identity::CallId,
-    own_timer,
+    offline, own_timer,
     remote_call::{self, Origin},
     system::{self, Access},
 };
@@ -33,6 +33,12 @@ impl EntityRef {
         }
         if self.actor.get(&mut None).is_some_and(|actor| call_if_open(thread, actor, draft)) {
             return Ok(());
+        }
+        if offline::is_active() {
+            return Err(offline::refusal());
+        }
+        if let Some(request) = self.request().filter(|_| draft.method().info.exclusive && !self.class.is_built_in()) {
+            return request.call(thread, self, draft);
         }
         let Some(to) = self.target.get().filter(|to| to.client.calls_from_outside(&thread.node)) else {
             return self.call_uncached(thread, draft);
@@ -60,6 +66,14 @@ impl EntityRef {
             self.call_activation(thread, &own, draft);
             return Ok(());
         }
+        // Such a change belongs to the activation of its caller, also if that has a successor.
+        let caller = draft.method().is_shared_change().then(Activation::current).flatten();
+        if let Some((own, _)) = caller.filter(|(own, _)| own.address == self.address) {
+            let _entered =
+                own.enter_unless_closed().ok_or_else(|| self.address.not_run(name, "its activation has ended"))?;
+            self.call_activation(thread, &own, draft);
+            return Ok(());
+        }
         match system::access(&thread.node)? {
             Access::Routed(client) => remote_call::call(thread, client, self, draft),
             Access::Embedded(host) => {
@@ -79,8 +93,7 @@ impl EntityRef {
         if !self.class.is_durable() && !activation.host.is_routed() {
             return submit::to_mailbox(thread, &activation.cell, draft);
         }
-        let id =
-            self.idempotency_key.as_deref().map(|key| CallId::of_key(&self.address, draft.method().own_name(), *key));
+        let id = self.call_key().map(|key| CallId::of_key(&self.address, draft.method().own_name(), key));
         hosted_call::call(thread, activation, id, draft);
     }
 }

@@ -26,7 +26,7 @@ use super::{
     wire::{from_stored, stored_record, to_stored},
 };
 use crate::{
-    storage::{each_row, StorageError},
+    storage::{each_row_from, Page, StorageError},
     TaskError,
 };
 
@@ -140,19 +140,25 @@ impl Carried {
     }
 
     /// Reads the states that the former host has left.
-    pub(super) fn load(&self, host: &Host, tenure: &Arc<Tenure>) -> Result<(), StorageError> {
+    pub(super) fn load(&self, host: &Host, tenure: &Arc<Tenure>, first: Page) -> Result<(), StorageError> {
         let former = self.0.lock().first_epoch.unwrap_or(tenure.epoch).saturating_sub(1);
         let valid = [CARRIED, &former.to_be_bytes()].concat();
         let mut bytes = Vec::new();
         let mut has_rows = false;
         if former > 0 && !self.is_loaded() {
-            each_row(&*tenure.storage()?, tenure.partition, rows::starting_with(CARRIED), |(key, value)| {
-                has_rows = true;
-                if key.starts_with(&valid) {
-                    bytes.extend(value);
-                }
-                Ok::<(), StorageError>(())
-            })?;
+            each_row_from(
+                first,
+                &*tenure.storage()?,
+                tenure.partition,
+                rows::starting_with(CARRIED),
+                |(key, value)| {
+                    has_rows = true;
+                    if key.starts_with(&valid) {
+                        bytes.extend(value);
+                    }
+                    Ok::<(), StorageError>(())
+                },
+            )?;
         }
         if has_rows {
             delete_rows(host, tenure);

@@ -35,6 +35,7 @@ use super::{
         core::{ClassSchema, MethodSchema},
         fields_of,
     },
+    table::{ClassTable, Table},
     upcast::Upcast,
     wire::{stored_record, to_stored, Input},
     Sender, Stored,
@@ -126,6 +127,8 @@ pub struct EntitySettings {
     /// The property of the type for which a move carries no state without the option `movable`.
     pub(super) obstacle: Option<&'static str>,
     pub(super) is_movable: bool,
+    pub(super) is_atomic: bool,
+    pub(super) table: Option<ClassTable>,
 }
 
 impl EntitySettings {
@@ -141,6 +144,8 @@ impl EntitySettings {
             carried: None,
             obstacle: None,
             is_movable: false,
+            is_atomic: false,
+            table: None,
         }
     }
 
@@ -174,6 +179,16 @@ impl EntitySettings {
     /// The time without calls after which an entity is passivated.
     pub fn idle_timeout(self, timeout: Duration) -> Self {
         Self { idle_timeout: Some(timeout), ..self }
+    }
+
+    /// A call that returns `Err` is undone.
+    pub fn atomic(self) -> Self {
+        Self { is_atomic: true, ..self }
+    }
+
+    /// Keeps a row for each entity in this table.
+    pub fn table<A>(self, table: Table<A>) -> Self {
+        Self { table: Some(table.0), ..self }
     }
 
     /// The version of the stored state and events.
@@ -253,6 +268,15 @@ impl EntityType {
     /// Whether it is the class of a topic or a workflow.
     pub(super) fn is_built_in(&self) -> bool {
         self.module.starts_with("actinic::")
+    }
+
+    /// Whether its methods decide when a snapshot is stored.
+    pub(super) fn has_shared_changes(&self) -> bool {
+        self.is_built_in() && (self.actor.methods)().by_name.values().any(|method| method.is_shared_change())
+    }
+
+    pub(super) fn type_name(&self) -> &'static str {
+        self.actor.name
     }
 
     /// Zero if the class is not durable.
@@ -350,14 +374,18 @@ impl EntityType {
         self.method(std::str::from_utf8(name).ok()?).filter(|method| !method.has_reply)
     }
 
-    fn method(&self, name: &str) -> Option<&'static MethodEntry> {
+    pub(super) fn method(&self, name: &str) -> Option<&'static MethodEntry> {
         (self.actor.methods)().by_name.get(name).copied()
     }
 
     pub(super) fn new_state(&self, key: &[u8]) -> Result<AnyState, TaskError> {
+        self.actor.build(self.params_of(key)?)
+    }
+
+    pub(super) fn params_of(&self, key: &[u8]) -> Result<AnyValue, TaskError> {
         // The parameters are a tuple of one value, which MessagePack encodes as an array.
         const ARRAY_OF_ONE: u8 = 0x91;
-        self.actor.build((self.load_params)(&[&[ARRAY_OF_ONE], key].concat())?)
+        (self.load_params)(&[&[ARRAY_OF_ONE], key].concat())
     }
 
     /// Creates the actor of an activation. It starts when the objects are ready.
@@ -416,13 +444,16 @@ impl EntityType {
         state.map(|(state, unknown)| (state, is_current, unknown.filter(|_| is_current)))
     }
 
-    /// Applies a stored event to a state. Runs within the constructor's task.
+    /// Applies a stored event to a state. Runs within the constructor's task, or [offline](super::offline).
     pub(super) fn replay(&self, durability: &Durability, state: &mut dyn Any, value: &[u8]) -> Result<(), String> {
         let (version, rest) = self.versioned(durability, value)?;
         let named = rest.split_first().and_then(|(len, rest)| rest.split_at_checked(usize::from(*len)));
         let (method, bytes) = named
             .and_then(|(name, bytes)| Some((std::str::from_utf8(name).ok()?, bytes)))
             .ok_or("an event is damaged")?;
+        if super::offline::is_active() {
+            return self.apply(state, Stored { version, method, bytes });
+        }
         let task = context::current_task().map(|task| task.head().id).ok_or("no constructor runs")?;
         replaying(task, || self.apply(state, Stored { version, method, bytes }))
     }
@@ -507,7 +538,13 @@ pub(crate) fn check() -> Result<(), Error> {
             return invalid("version", "the first version is 1");
         }
         if !class.is_durable() && methods.by_name.keys().any(|method| class.policy(method) != CallPolicy::default()) {
-            return invalid("durable", "`max_attempts`, `backoff` and `time_limit` need `#[remote(durable)]`");
+            return invalid(
+                "durable",
+                "`max_attempts`, `backoff`, `time_limit` and `ordered` need `#[remote(durable)]`",
+            );
+        }
+        if let Some(hint) = super::table::fault_of(class) {
+            return invalid("table", &hint);
         }
         if options.max_pending_calls == 0 {
             return invalid("max_pending_calls", "the limit must be at least 1");

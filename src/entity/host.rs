@@ -44,8 +44,12 @@ use super::{
     journal::{Journal, Writer},
     ledger::{Failure, Receipt, Seen},
     pace,
+    request_key::CallKey,
+    rows,
     rows::PARTITIONS,
     schema,
+    slowness::Slowness,
+    table,
     tenure::{warn, Tenure, Transaction, EARLY},
     trial::Trials,
     wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, WATCH},
@@ -53,7 +57,7 @@ use super::{
 use crate::{
     object_ref::{opaque::Opaque, ObjectRef},
     runtime::running,
-    storage::{Role, Storage, StorageError, StorageUrl},
+    storage::{first_pages, Role, Storage, StorageError, StorageUrl},
 };
 
 /// The time for which a failure to open the storage is returned without a new attempt.
@@ -129,9 +133,13 @@ impl Lease {
         self.until_ms.store(until.as_millis() as u64, Ordering::Release);
     }
 
+    pub(super) fn shorten(&self, until: Duration) {
+        self.until_ms.fetch_min(until.as_millis() as u64, Ordering::AcqRel);
+    }
+
     /// Whether it is valid, or has been within `grace`.
     #[inline]
-    fn is_valid(&self, grace: Duration) -> bool {
+    pub(super) fn is_valid(&self, grace: Duration) -> bool {
         pace::lease_time() < Duration::from_millis(self.until_ms.load(Ordering::Acquire)) + grace
     }
 }
@@ -145,6 +153,9 @@ pub(crate) struct Host {
     pub(super) journal: Journal,
     pub(super) clock: Clock,
     pub(super) trials: Trials,
+    pub(super) slowness: Slowness,
+    /// Whether the storage keeps the tables of the classes.
+    pub(super) has_tables: AtomicBool,
     /// Among other hosts: the way to all, and the lease.
     pub(super) routed: Option<(Arc<Client>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
@@ -163,6 +174,8 @@ actinic_actors::thread_safe!(Host {
     journal,
     clock,
     trials,
+    slowness,
+    has_tables,
     routed,
     passivations,
     is_upgrading,
@@ -196,6 +209,8 @@ impl Host {
             journal: Journal::default(),
             clock: Clock::default(),
             trials: Trials::default(),
+            slowness: Slowness::default(),
+            has_tables: AtomicBool::new(false),
             routed: client.map(|client| (client, Lease::default())),
             passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
@@ -358,7 +373,8 @@ impl Host {
                 delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
                 Ok(())
             }
-            Action::Call { method, input, version, trace, key } => {
+            Action::Call { method, input, version, trace, key, request, .. } => {
+                let key = key.map(|hash| CallKey { hash, request });
                 let unknown = || {
                     TaskErrorKind::codec(
                         &format!("{}.{method}", message.to),
@@ -491,7 +507,7 @@ impl Host {
     pub(super) fn patiently<T>(&self, request: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
         let mut patience = Patience::new(pace::lease_time());
         loop {
-            match self.attempt(&mut patience, &request) {
+            match self.read(|| self.attempt(&mut patience, &request)) {
                 Ok(result) => return result,
                 Err(pause) if pace::pause(pause) => {}
                 Err(_) => return request(),
@@ -555,18 +571,32 @@ impl Host {
         if !self.is_routed() {
             schema::check(&storage, &store.url, false)?;
         }
-        let epochs = storage.claim(&missing)?;
-        let carried = |partition: &u16| &self.partitions[usize::from(*partition)].carried;
-        missing.iter().zip(&epochs).for_each(|(partition, epoch)| carried(partition).on_claimed(*epoch));
-        for (partition, epoch) in missing.iter().zip(epochs) {
-            if *partition == 0 {
-                schema::record(&*storage, &store.url, epoch)?;
+        self.has_tables.store(table::prepare(&*storage, &store.url)?, Ordering::Release);
+        self.load(&storage, &store.url, &missing)
+    }
+
+    /// Claims and loads partitions. They share each request, so a slow storage delays all of them once.
+    fn load(&self, storage: &Arc<dyn Storage>, url: &StorageUrl, missing: &[u16]) -> Result<(), StorageError> {
+        const LEDGER_PAGE_LEN: usize = 512;
+        let claims: Vec<(u16, u64)> = missing.iter().copied().zip(storage.claim(missing)?).collect();
+        self.slowness.writes_since.lock().take();
+        let partition = |number: u16| &self.partitions[usize::from(number)];
+        claims.iter().for_each(|(number, epoch)| partition(*number).carried.on_claimed(*epoch));
+        if let Some((0, epoch)) = claims.first() {
+            schema::record(&**storage, url, *epoch)?;
+        }
+        if self.has_tables.load(Ordering::Acquire) {
+            table::fill(storage, url, &claims)?;
+        }
+        let ledgers = first_pages(&**storage, missing, &rows::ledger(), LEDGER_PAGE_LEN)?;
+        let moved = if self.is_routed() { missing } else { &[] };
+        let mut carried = first_pages(&**storage, moved, &rows::starting_with(rows::CARRIED), 2)?.into_iter();
+        for ((number, epoch), ledger) in claims.into_iter().zip(ledgers) {
+            let tenure = Tenure::load(storage, number, epoch, ledger)?;
+            if let Some(first) = carried.next() {
+                partition(number).carried.load(self, &tenure, first)?;
             }
-            let tenure = Tenure::load(&storage, *partition, epoch)?;
-            if self.is_routed() {
-                carried(partition).load(self, &tenure)?;
-            }
-            *self.partitions[usize::from(*partition)].tenure.write() = Some(tenure);
+            *partition(number).tenure.write() = Some(tenure);
         }
         Ok(())
     }

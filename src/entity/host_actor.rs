@@ -10,7 +10,7 @@ use actinic_actors::{
         component::{Component, Next},
         core::{
             directory::{self as core, Directory},
-            lease::{LeaseCore, LEASE},
+            lease::{with_margin, LeaseCore, LEASE},
         },
     },
     runtime::{
@@ -130,7 +130,8 @@ impl Component for Renewal {
         }
         let began = pace::lease_time();
         let Ok(directory) = directory::read(node).map(Arc::<Directory>::new) else { return Next::Sleep(TICK) };
-        let Some(view) = core.on_read((began, pace::lease_time()), directory.clone(), |_| false) else {
+        let now = pace::lease_time();
+        let Some(view) = core.on_read((began, now), directory.clone(), LEASE, |_| now + with_margin(LEASE)) else {
             member.host.close("its host has left the cluster", Instant::now());
             return Next::Now;
         };

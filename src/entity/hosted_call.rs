@@ -122,6 +122,11 @@ impl Hosted {
         self.delivery().and_then(|delivery| delivery.receipt.as_ref()).is_some_and(|receipt| receipt.is_of_outbox())
     }
 
+    /// Whether an `Err` undoes the call.
+    fn is_atomic(&self) -> bool {
+        self.id.is_some_and(|id| id.is_idempotent) || self.activation.class.settings().is_atomic
+    }
+
     /// See [`Input::Earlier`]. `None` once the call has begun.
     fn earlier_version(&self) -> Option<u32> {
         let Source::Message(input, _) = &self.source else { return None };
@@ -131,7 +136,10 @@ impl Hosted {
 
     async fn run_async(call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) {
         let run = Run::of(&call);
-        let Some((attempt, params, _)) = run.begin() else { return };
+        let Some((mut attempt, params, _)) = run.begin() else { return };
+        if run.method.info.exclusive && run.hosted.is_atomic() {
+            state.slot().read().state().into_iter().for_each(|state| attempt.remember(state));
+        }
         let method = call.cell().observed_later(run.method.start(state.clone(), Params::Resolved(params)));
         let given = match run.within_time_limit(method).await {
             Ok(given) => given,
@@ -141,8 +149,8 @@ impl Hosted {
             }
         };
         // The call still counts as running, so no other one has the lock.
-        let mut slot = run.method.info.exclusive.then(|| state.slot().write());
-        run.commit(attempt, None, slot.as_mut().and_then(|slot| slot.state_mut()), Body::Now(given));
+        let slot = run.method.info.exclusive.then(|| state.slot().write());
+        run.commit(attempt, None, slot.as_ref().and_then(|slot| slot.state()), Body::Now(given));
     }
 }
 
@@ -162,13 +170,17 @@ impl AttemptRoute for Hosted {
     fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {
         let run = Run::of(&call);
         let earlier = run.hosted.earlier_version().filter(|_| run.method.info.exclusive);
-        let Some((attempt, params, event)) = run.begin() else { return Ran::Done };
+        let Some((mut attempt, params, event)) = run.begin() else { return Ran::Done };
         let method =
             |state: StateRef<'_>, params| call.cell().observed(|| run.method.run(state, Params::Resolved(params)));
         let ran = panics::catch(|| {
-            let StateRef::Exclusive(state) = state else {
-                return run.commit(attempt, None, None, method(state, params));
+            let state = match state {
+                StateRef::Shared(shared) => return run.commit(attempt, None, Some(shared), method(state, params)),
+                StateRef::Exclusive(state) => state,
             };
+            if run.hosted.is_atomic() {
+                attempt.remember(state);
+            }
             match earlier.map_or(Ok(false), |version| run.upcast(state, version, &params)) {
                 Ok(false) => {}
                 Ok(true) => return run.commit_upcast(attempt, state),
@@ -256,7 +268,7 @@ impl<'a> Run<'a> {
         let receipt = hosted.delivery().and_then(|delivery| delivery.receipt.clone());
         let is_suspect = hosted.delivery().is_some_and(|delivery| delivery.urgency.is_suspect);
         let name = method.info.name;
-        let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, name), method.info.exclusive, receipt);
+        let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt);
         match attempt.and_then(|attempt| attempt.examine(is_suspect, name)?.identify(id, name)) {
             Ok(attempt) => Ok((attempt, params, event)),
             Err(skipped) => {
@@ -306,7 +318,7 @@ impl<'a> Run<'a> {
 
     /// Encodes the result if the call is a message or idempotent. Runs user code.
     fn ended(&self, given: Given<AnyValue>) -> Ended {
-        let is_kept = self.method.info.exclusive && given.is_ok() && self.hosted.id.is_some_and(|id| id.is_idempotent);
+        let is_kept = self.method.is_change() && given.is_ok() && self.hosted.id.is_some_and(|id| id.is_idempotent);
         if self.hosted.delivery().is_none() && !is_kept {
             return Ended::Given(given);
         }
@@ -357,17 +369,18 @@ impl<'a> Run<'a> {
     }
 
     /// The method has returned. Queues its effects, and plans its answer. Runs user code.
-    fn commit(&self, attempt: Attempt, event: Option<Vec<u8>>, state: Option<&mut dyn Any>, body: Body<AnyValue>) {
+    fn commit(&self, attempt: Attempt, event: Option<Vec<u8>>, state: Option<&dyn Any>, body: Body<AnyValue>) {
         let Self { call, hosted, node, .. } = *self;
         if attempt.is_interrupted(node) {
             drop(attempt);
             return self.fail(self.unavailable("the runtime was shut down while it ran"));
         }
         let answer_after = |written, ended| hosted.activation.host.when_stored(node, written, self.answer_with(ended));
+        let is_sent_again = || {
+            hosted.activation.class.settings().is_atomic || (self.method.of_entity().policy)().max_attempts.is_some()
+        };
         let committed = match body {
-            Body::Now(Err(error))
-                if (self.method.of_entity().policy)().max_attempts.is_some() && hosted.is_of_outbox() =>
-            {
+            Body::Now(Err(error)) if hosted.is_of_outbox() && is_sent_again() => {
                 attempt.undo();
                 // As a text, so that the error of an inner call counts as a failure of this message.
                 Err(errors::failed(call.head(), node, sentence(&*error).into()))
@@ -377,9 +390,7 @@ impl<'a> Run<'a> {
                 attempt.commit(state, event, Bytes::new).map(|_| call.end(node, call.cell().fill(node, given)))
             }
             Body::Now(given) => {
-                if given.is_err() {
-                    attempt.keep_no_answer();
-                }
+                let is_undone = given.is_err() && hosted.is_atomic();
                 let ended = self.ended(given);
                 let answer = || match &ended {
                     Ended::Encoded(answer) => {
@@ -387,7 +398,9 @@ impl<'a> Run<'a> {
                     }
                     Ended::Given(_) => Bytes::new(),
                 };
-                attempt.commit(state, event, answer).map(|written| answer_after(written, ended))
+                let written =
+                    if is_undone { attempt.refuse(state, answer) } else { attempt.commit(state, event, answer) };
+                written.map(|written| answer_after(written, ended))
             }
             Body::Deferred(deferred) => {
                 attempt.commit(state, event, Bytes::new).map(|written| match hosted.is_of_outbox() {

@@ -14,12 +14,14 @@ use super::{
     activation::Activation,
     address::Address,
     ledger::{Receipt, UnixMs},
+    request_key::CallKey,
+    rows,
     rows::{Change, ANSWER},
     store::json,
     tenure::Tenure,
     wire::Input,
 };
-use crate::storage::{successor, StorageError};
+use crate::storage::{ Row, Scan, StorageError};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -30,6 +32,8 @@ pub(crate) struct CallId {
     pub(super) is_idempotent: bool,
     /// A hash of the arguments of an idempotent call. It precedes the stored answer.
     arguments: [u8; 8],
+    /// See [`CallKey::request`].
+    request: Option<u64>,
 }
 
 pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
@@ -42,23 +46,22 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
 }
 
 impl CallId {
-    pub(super) fn of_key(to: &Address, method: &str, key: u128) -> Self {
-        Self {
-            hash: hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]),
-            is_idempotent: true,
-            arguments: [0; 8],
-        }
+    pub(crate) fn new(hash: u128) -> Self {
+        Self { hash, is_idempotent: false, arguments: [0; 8], request: None }
+    }
+
+    pub(super) fn of_key(to: &Address, method: &str, key: CallKey) -> Self {
+        let hash = hash(&[to.as_bytes(), method.as_bytes(), &key.hash.to_be_bytes()]);
+        Self { is_idempotent: true, request: key.request, ..Self::new(hash) }
     }
 
     /// The numbers of messages repeat in a restored storage, so their content counts, too.
     pub(super) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
         let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
         let (sender, number) = (receipt.sender.to_be_bytes(), receipt.number.to_be_bytes());
-        Self {
-            hash: hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]),
-            is_idempotent: false,
-            arguments: [0; 8],
-        }
+        // In a simulation, the id must not depend on the order of a `HashMap`.
+        let args = if super::pace::simulator().is_some() { &[] } else { args };
+        Self::new(hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]))
     }
 
     /// Runs user code.
@@ -71,37 +74,37 @@ impl CallId {
         Self { arguments: xxh3_64(json.to_string().as_bytes()).to_be_bytes(), ..self }
     }
 
-    /// `None` if the row belongs to a call with other arguments.
-    pub(super) fn answer_in(self, row: &[u8]) -> Option<Bytes> {
-        row.strip_prefix(&self.arguments).map(Bytes::copy_from_slice)
+    /// `None` if the rows belong to another request with other arguments.
+    pub(super) fn answer_in(self, rows: &[Row]) -> Option<Bytes> {
+        let (arguments, answer) = rows.first()?.1.split_first_chunk()?;
+        let is_same_request = rows.get(1).is_some_and(|(key, _)| rows::number_of(key) == self.request);
+        (*arguments == self.arguments || is_same_request).then(|| Bytes::copy_from_slice(answer))
     }
 
     fn row(self, day: u64) -> Vec<u8> {
         [ANSWER, &day.to_be_bytes(), &self.hash.to_be_bytes()].concat()
     }
 
-    /// The row of today or yesterday.
-    pub(super) fn read_answer(self, tenure: &Tenure, now: UnixMs) -> Result<Option<Vec<u8>>, StorageError> {
+    /// The rows of today or yesterday.
+    pub(super) fn read_answer(self, tenure: &Tenure, now: UnixMs) -> Result<Option<Vec<Row>>, StorageError> {
         /// The clock of the former host may be ahead by this.
         const SKEW_MS: u64 = 60_000;
-        for day in (now.saturating_sub(DAY_MS) / DAY_MS..=(now + SKEW_MS) / DAY_MS).rev() {
-            let key = self.row(day);
-            if let Some((_, answer)) =
-                tenure.storage()?.scan(tenure.partition, &key[..]..&successor(&key)[..], 1)?.rows.pop()
-            {
-                return Ok(Some(answer));
-            }
-        }
-        Ok(None)
+        let days = (now.saturating_sub(DAY_MS) / DAY_MS..=(now + SKEW_MS) / DAY_MS).rev();
+        let scans: Vec<_> = days
+            .map(|day| Scan { partition: tenure.partition, keys: rows::starting_with(&self.row(day)), limit: 2 })
+            .collect();
+        Ok(tenure.storage()?.scan_many(&scans)?.into_iter().map(|page| page.rows).find(|rows| !rows.is_empty()))
     }
 
     /// Stores an answer, and deletes those before yesterday.
-    pub(super) fn write_answer(self, answer: &[u8], now: UnixMs) -> [Change; 2] {
+    pub(super) fn write_answer(self, answer: &[u8], now: UnixMs) -> Vec<Change> {
         let kept_from = [ANSWER, &(now / DAY_MS).saturating_sub(1).to_be_bytes()].concat();
-        [
-            Change::Delete(ANSWER.to_vec()..kept_from),
-            Change::Put(self.row(now / DAY_MS), [&self.arguments, answer].concat()),
-        ]
+        let row = self.row(now / DAY_MS);
+        let of_request = self.request.map(|request| Change::Put(rows::numbered(&row, &[], request), Vec::new()));
+        let mut changes =
+            vec![Change::Delete(ANSWER.to_vec()..kept_from), Change::Put(row, [&self.arguments, answer].concat())];
+        changes.extend(of_request);
+        changes
     }
 }
 
@@ -126,8 +129,7 @@ mod tests {
 
     #[test]
     fn an_answer_stays_until_the_end_of_the_next_day() {
-        let write =
-            |(hash, now)| CallId { hash, is_idempotent: true, arguments: [0; 8] }.write_answer(&[hash as u8], now);
+        let write = |(hash, now)| CallId::new(hash).write_answer(&[hash as u8], now);
         let changes = [(1, 8 * DAY_MS - 1), (2, 8 * DAY_MS), (3, 10 * DAY_MS - 1)].map(write).concat();
         assert_eq!(batch_of(0, 1, changes).puts.iter().map(|(_, answer)| answer[8]).collect::<Vec<_>>(), [2, 3]);
     }

@@ -103,7 +103,15 @@ impl Writer {
 
     fn write(&mut self, mut commit: Commit) -> Next {
         let request = || if commit.batches.is_empty() { Ok(Vec::new()) } else { self.storage.commit(&commit.batches) };
+        if !commit.batches.is_empty() {
+            self.host.slowness.writes_since.lock().get_or_insert_with(pace::instant);
+        }
         let attempted = self.host.attempt(&mut commit.patience, request);
+        self.host
+            .slowness
+            .writes_since
+            .lock()
+            .take_if(|_| matches!(attempted, Ok(Ok(_))) && !commit.batches.is_empty());
         let next = attempted.map(|written| commit.written = Some(written)).map_or_else(Next::Sleep, |()| Next::Now);
         self.commit = Some(commit);
         next
@@ -117,16 +125,20 @@ impl Writer {
                 Ok(_) => {
                     // No message may leave the other partitions of a store that has lost writes.
                     host.lose_revoked();
-                    host.lose(&part.tenure, "another process has claimed its partition in the storage");
+                    host.lose(
+                        &part.tenure,
+                        "another process has claimed its partition in the storage, or a table has refused a row",
+                    );
                 }
                 Err(error) => host.lose(&part.tenure, &error.to_string()),
             }
         }
         host.journal.backlog_bytes.fetch_sub(commit.bytes, Ordering::Relaxed);
-        host.journal.decide(node, commit.ticket);
+        // The messages leave first, so that they precede the next call of a sender that has awaited them.
         for part in &commit.parts {
             part.tenure.send_stored(host, part.outbox_end);
         }
+        host.journal.decide(node, commit.ticket);
         host.flush(node);
     }
 }

@@ -127,6 +127,7 @@ impl Keeper {
         let storage: Arc<dyn Storage> = url.open(node, Role::Driver)?.into();
         super::rows::check_format(&*storage, url)?;
         super::schema::check(&storage, url, Self::successor(node).is_some())?;
+        super::table::prepare(&*storage, url)?;
         let classes = class_names();
         for member in directory::read(node)?.members.iter().filter(|member| !member.is_leaving) {
             let difference = if member.storage != url.to_string() {

@@ -8,7 +8,10 @@ use std::{
 use actinic_actors::{
     entities::{
         component::{Component, Next},
-        core::moves::{Gates, Handover, MoveCore, Plan},
+        core::{
+            lease::LEASE,
+            moves::{Gates, Handover, MoveCore, Plan},
+        },
     },
     runtime::engine::Engine,
 };
@@ -16,7 +19,7 @@ use actinic_gcs::JobId;
 
 use super::{address::Address, directory::Roster, member::Member, pace, tenure::warn};
 
-/// The longest pause after a failed change of the directory.
+/// The longest pause after the first failed change of the directory, on a fast storage.
 const RETRY_MAX: Duration = Duration::from_millis(50);
 
 enum Phase {
@@ -32,11 +35,13 @@ pub(super) struct Mover {
     roster: Roster,
     core: MoveCore<Address>,
     phase: Phase,
+    /// Whether the latest change of the directory has failed.
+    has_failed: bool,
 }
 
 impl Mover {
     pub(super) fn new(member: Arc<Member>, job: JobId, roster: Roster) -> Self {
-        Self { core: MoveCore::new(member.actor, job), member, roster, phase: Phase::Plan }
+        Self { core: MoveCore::new(member.actor, job), member, roster, phase: Phase::Plan, has_failed: false }
     }
 
     fn plan(&mut self) -> Next {
@@ -57,8 +62,13 @@ impl Mover {
     fn publish(&mut self, node: &Engine, handover: Handover) -> Next {
         let Ok(directory) = self.roster.update(node, |directory| handover.apply(directory)) else {
             self.phase = Phase::Publish(handover);
-            return Next::Sleep(pace::jitter(self.member.actor.0, RETRY_MAX));
+            let is_repeated = std::mem::replace(&mut self.has_failed, true);
+            // A change fails those of others that are under way. On a slow storage, these take as much longer as the lease does.
+            let slowness = self.member.view().lease.saturating_sub(LEASE / 2);
+            let most = if is_repeated || slowness > LEASE / 2 { slowness } else { RETRY_MAX };
+            return Next::Sleep(pace::jitter(self.member.actor.0, most.max(RETRY_MAX)));
         };
+        self.has_failed = false;
         self.phase = Phase::Open(self.core.on_published(pace::lease_time(), &handover, &directory));
         handover.released.iter().for_each(|partition| self.member.set_generation(*partition, None));
         Next::Now

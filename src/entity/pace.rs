@@ -19,6 +19,7 @@ use crate::entity::system::EntitySystem;
 pub(crate) trait Simulator {
     fn wall(&self) -> SystemTime;
     fn lease_time(&self) -> Duration;
+    fn random_bits(&self) -> u64;
     fn start(&self, node: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
     /// Runs the rest of the simulation until `holds`, which is checked again after `recheck`. Returns `false` if the caller cannot wait.
     fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool;

@@ -25,6 +25,9 @@ impl StorageProbe {
 
     /// Reads a range without rows.
     pub(super) async fn test(&self, node: Arc<Engine>) -> Result<(), StorageError> {
+        if let Some(reason) = local_host(&node).and_then(|host| host.standstill(ANSWER_MAX)) {
+            return Err(StorageError::new(&self.url, reason));
+        }
         let url = self.url.clone();
         let read = async {
             let mut opened = self.opened.clone().lock_owned().await;

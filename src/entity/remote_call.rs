@@ -32,6 +32,7 @@ use super::{
     address::{Address, EntityRef},
     client::{Client, QueueKey},
     direct::{is_rejection, opaque_args, rejection, DirectArgs, DirectHeader},
+    request_key::CallKey,
     system,
     wire::{Delivery, Message, Outcome, Urgency},
 };
@@ -83,14 +84,14 @@ pub(super) struct Target {
     pub(super) partition: u16,
     id: ActorId,
     is_durable: bool,
-    key: Option<u128>,
+    key: Option<CallKey>,
 }
 
 impl Target {
     fn of(entity: &EntityRef, client: &Arc<Client>) -> Arc<Self> {
         let new = || {
             let (client, address, is_durable) = (client.clone(), entity.address.clone(), entity.class.is_durable());
-            let key = entity.idempotency_key.as_deref().copied();
+            let key = entity.call_key();
             Arc::new(Self { client, partition: address.partition(), id: address.id(), address, is_durable, key })
         };
         let kept = entity.target.get_or_init(new);

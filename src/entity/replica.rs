@@ -18,7 +18,7 @@ use std::{
 use actinic_actors::{
     entities::{
         component::Bell,
-        core::directory::Directory,
+        core::{directory::Directory, lease::LEASE},
         links::{Network, OnLinkEvent, TcpNetwork},
     },
     net::{Refusal, Token},
@@ -107,6 +107,8 @@ pub(crate) struct Replica {
     release: String,
     member: Mutex<Option<Arc<Member>>>,
     stage: Mutex<Stage>,
+    /// The current length of its lease.
+    lease: Mutex<Duration>,
     /// That of its presence.
     bell: Arc<Bell>,
 }
@@ -147,6 +149,7 @@ impl Replica {
         let others = roster.read()?;
         rows::check_format(&*roster.storage()?, url)?;
         schema::check(&roster.storage()?, url, !others.members.is_empty())?;
+        super::table::prepare(&*roster.storage()?, url)?;
         let arbiter = EntitySystem::of(node).components()?.arbiter();
         let listen = |on_event| {
             let service = (xxh3_128(node.config.kv_namespace.as_bytes()), settings.secret.clone());
@@ -167,16 +170,25 @@ impl Replica {
         };
         let job = JobId(RandomState::new().hash_one(std::process::id()) as u32).origin();
         let replica = Self::start(node, (job, release), (url.clone(), roster), listen)?;
-        if wait_until(Some(Instant::now() + JOIN_MAX), || replica.has_lease()) {
+        let began = Instant::now();
+        let mut has_lease = false;
+        // A slow storage lengthens the lease, and each step of the join.
+        wait_until(None, || {
+            has_lease = replica.has_lease();
+            has_lease || began.elapsed() > JOIN_MAX + 5 * (*replica.lease.lock() - LEASE)
+        });
+        if has_lease {
             return Ok(());
         }
         let others = replica.roster.latest();
         let others: Vec<_> =
             others.members.iter().flat_map(|member| &member.endpoint).map(|other| &other.address).collect();
         if others.is_empty() || replica.exchange.was_called() {
-            return Err(
-                StorageError::new(url, format!("this replica could not join within {} s", JOIN_MAX.as_secs())).into()
-            );
+            return Err(StorageError::new(
+                url,
+                format!("this replica could not join within {} s", began.elapsed().as_secs()),
+            )
+            .into());
         }
         let hint = format!("the replicas at {others:?} and this one cannot reach each other; check `ACTINIC_LISTEN`, `ACTINIC_ADVERTISE` and the firewall");
         Err(Error::Setting { name: "advertise", value: replica.exchange.endpoint().address, hint })
@@ -198,6 +210,7 @@ impl Replica {
             release,
             member: Mutex::default(),
             stage: Mutex::new(Stage::Serves),
+            lease: Mutex::new(LEASE),
             bell: Arc::default(),
         });
         let client = Client::start(node, Some(replica.clone()))?;

@@ -1,6 +1,7 @@
 //! Stores a description of the durable classes, and refuses a build that would misread their rows.
 
 pub(super) mod core;
+pub(crate) mod trial_load;
 
 use std::sync::Arc;
 
@@ -65,7 +66,8 @@ fn read(storage: &dyn Storage, url: &StorageUrl) -> Result<Schema, StorageError>
 /// `epoch` is that of partition 0.
 pub(super) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Result<(), StorageError> {
     let mut schema = read(storage, url)?;
-    if schema.adopt(own_classes()) {
+    let is_new = trial_load::executable().is_some_and(|own| schema.add_executable(own));
+    if schema.adopt(own_classes()) || is_new {
         let value = stored_record(&schema).map_err(|error| StorageError::new(url, error))?;
         storage.commit(&[Batch {
             partition: 0,
@@ -91,7 +93,10 @@ pub(super) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bo
         }
         warn(false, || error.to_string());
     }
-    Ok(())
+    match trial_load::executable().filter(|own| !schema.has_run(*own)) {
+        Some(_) => trial_load::check(&store).map_err(|why| StorageError::new(url, why)),
+        None => Ok(()),
+    }
 }
 
 const EVENTS: &str = "events";
@@ -100,25 +105,10 @@ fn any<T>(mut records: impl Iterator<Item = crate::Result<T>>, is_match: impl Fn
     Ok(records.find(|record| record.as_ref().map_or(true, &is_match)).transpose()?.is_some())
 }
 
-/// Whether the first states of a class all fail to load. A single damaged one must not keep a service from its start. Runs user code.
-fn loads_none(store: &Store, class: &str) -> crate::Result<bool> {
-    const SAMPLE_LEN: usize = 8;
-    let Some((class, durability)) =
-        class::named(class).and_then(|class| Some((class, class.settings().durability.as_ref()?)))
-    else {
-        return Ok(false);
-    };
-    let sample: Vec<Vec<u8>> = store.snapshots(class.name).take(SAMPLE_LEN).collect::<crate::Result<_>>()?;
-    let loads =
-        |snapshot: &Vec<u8>| panics::catch(|| class.load_snapshot(durability, snapshot).is_ok()).unwrap_or(false);
-    Ok(!sample.is_empty() && !sample.iter().any(loads))
-}
-
 /// The kind of stored rows that the conflict affects, if there are any.
 fn affected_rows(store: &Store, Conflict { class, affects, .. }: &Conflict) -> crate::Result<Option<&'static str>> {
     let (method, in_events, in_messages) = match affects {
         Affects::States => return Ok(any(store.entities(Some(class)), |_| true)?.then_some("states")),
-        Affects::Loads => return Ok(loads_none(store, class)?.then_some("states")),
         Affects::Calls { method, in_events, in_messages } => (method, in_events, in_messages),
     };
     let is_match = |of: &String, call: &StoredCall| of == class && call.method == *method;

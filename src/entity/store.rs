@@ -9,6 +9,8 @@ mod json;
 mod lines;
 mod records;
 mod repair;
+mod runs;
+mod states;
 mod values;
 
 use std::{ops::Range, sync::Arc};
@@ -23,6 +25,7 @@ pub(super) use self::records::json_of;
 pub use self::{
     import::{ImportError, Imported},
     records::{StoredCall, StoredEntity, StoredMessage, StoredReminder},
+    runs::{StoredRun, StoredStep},
 };
 use super::{
     address::Address,
@@ -35,11 +38,12 @@ use super::{
 use crate::{
     entity::system::EntitySystem,
     error::Result,
-    storage::{successor, Role, Row, Storage, StorageError, StorageUrl},
+    storage::{first_pages, successor, Page, Role, Row, Storage, StorageError, StorageUrl},
     ObjectRef, Runtime,
 };
 
 const PAGE_LEN: usize = 256;
+const FIRST_PAGE_LEN: usize = 4;
 /// The tables with keys that continue with the address of an entity.
 const TABLES_OF_ENTITIES: [&[u8]; 3] = [STATE, REMINDER, LOG];
 
@@ -150,24 +154,44 @@ impl Store {
     }
 
     /// It ends after an error.
-    fn rows(&self, mut partitions: Range<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<(u16, Row)>> + '_ {
-        let mut start = keys.start.clone();
-        let pages = std::iter::from_fn(move || {
-            let partition = partitions.clone().next()?;
-            let page = match self.storage.scan(partition, &start[..]..&keys.end[..], PAGE_LEN) {
-                Ok(page) => page,
-                Err(error) => {
-                    partitions = 0..0;
-                    return Some(vec![Err(error.into())]);
+    pub(super) fn rows(
+        &self,
+        partitions: Range<u16>,
+        keys: Range<Vec<u8>>,
+    ) -> impl Iterator<Item = Result<(u16, Row)>> + '_ {
+        self.pages(partitions.collect(), keys).flat_map(|page| match page {
+            Ok((partition, page)) => page.rows.into_iter().map(|row| Ok((partition, row))).collect(),
+            Err(error) => vec![Err(error)],
+        })
+    }
+
+    /// It ends after an error.
+    fn pages(&self, partitions: Vec<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<(u16, Page)>> + '_ {
+        let mut firsts = None;
+        let mut further: Option<(u16, Vec<u8>)> = None;
+        let mut next = move || {
+            let firsts = match &mut firsts {
+                Some(firsts) => firsts,
+                None => firsts.insert(partitions.clone().into_iter().zip(first_pages(
+                    &*self.storage,
+                    &partitions,
+                    &keys,
+                    FIRST_PAGE_LEN,
+                )?)),
+            };
+            let found = match further.take() {
+                Some((partition, start)) => {
+                    Some((partition, self.storage.scan(partition, &start[..]..&keys.end[..], PAGE_LEN)?))
                 }
+                None => firsts.next(),
             };
-            (partitions.start, start) = match page.rows.last().filter(|_| page.has_more) {
-                Some((last, _)) => (partition, successor(last)),
-                None => (partition + 1, keys.start.clone()),
-            };
-            Some(page.rows.into_iter().map(|row| Ok((partition, row))).collect())
-        });
-        pages.flatten()
+            further = found.as_ref().and_then(|(partition, page)| {
+                Some((*partition, successor(&page.rows.last().filter(|_| page.has_more)?.0)))
+            });
+            Ok(found)
+        };
+        let mut has_failed = false;
+        std::iter::from_fn(move || (!has_failed).then(&mut next)?.inspect_err(|_| has_failed = true).transpose())
     }
 
     /// The keys of the entities of a class that have a stored state.
@@ -180,13 +204,7 @@ impl Store {
         })
     }
 
-    /// The rows with the snapshots of a class.
-    pub(super) fn snapshots(&self, class: &str) -> impl Iterator<Item = Result<Vec<u8>>> + '_ {
-        let rows = self.rows(0..PARTITIONS, starting_with(&of_class(STATE, class)));
-        rows.filter(|row| !is_event(row)).map(|row| row.map(|(_, (_, snapshot))| snapshot))
-    }
-
-    /// The entities of the class with this `entity_name`, or of all classes.
+    /// The entities of the class with this `entity_name`, or of all classes, as they are stored. [`Store::states`] applies their events.
     pub fn entities(&self, class: Option<&str>) -> impl Iterator<Item = Result<StoredEntity>> + '_ {
         self.entities_in(0..PARTITIONS, starting_with(&class.map_or(STATE.to_vec(), |class| of_class(STATE, class))))
     }

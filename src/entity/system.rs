@@ -168,6 +168,9 @@ pub(super) fn request_with<T: Data>(
     value: impl FnOnce(Vec<Opaque>) -> T + Send + 'static,
 ) -> ObjectRef<T> {
     let requested = context::with_thread(|thread| {
+        if super::offline::is_active() {
+            return Err(super::offline::refusal());
+        }
         let (parent, id) = context::next_put(&thread.node);
         if thread.is_refused_by_drain(parent) {
             return Err(refused_by_drain());

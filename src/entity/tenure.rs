@@ -31,7 +31,7 @@ use super::{
     trial::is_verdict,
     wire::{from_stored, stored_record, Action, Message, Outcome},
 };
-use crate::storage::{each_row, successor, Page, Storage, StorageError};
+use crate::storage::{each_row_from, successor, Page, Storage, StorageError};
 
 /// The reason for [`Seen::Early`].
 pub(super) const EARLY: &str = "an earlier message of its sender has not run";
@@ -41,7 +41,7 @@ const OUTBOX_LEN_MAX: usize = 1_000_000;
 /// The rows that a sweep reads between two checks of the due reminders.
 const SWEEP_PAGE_LEN: usize = 256;
 
-pub(super) fn unix_ms(time: SystemTime) -> UnixMs {
+pub(crate) fn unix_ms(time: SystemTime) -> UnixMs {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -83,7 +83,14 @@ fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
     let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else {
         return CallPolicy::default();
     };
-    class::named(to.class_name()).map(|class| class.policy(&method)).unwrap_or_default()
+    let Some(class) = class::named(to.class_name()) else { return CallPolicy::default() };
+    let policy = class.policy(&method);
+    let is_refused = class.settings().is_atomic && matches!(error.kind(), TaskErrorKind::Failed { .. });
+    if is_refused {
+        policy.max_attempts(policy.max_attempts.unwrap_or(1))
+    } else {
+        policy
+    }
 }
 
 fn damaged(partition: u16, key: &[u8]) -> StorageError {
@@ -127,11 +134,18 @@ pub(super) struct Tenure {
 }
 
 impl Tenure {
-    /// Loads the ledger of a partition that was just claimed.
-    pub(super) fn load(storage: &Arc<dyn Storage>, partition: u16, epoch: u64) -> Result<Arc<Self>, StorageError> {
+    /// Loads the ledger of a partition that was just claimed. `first` is the first page of its rows.
+    pub(super) fn load(
+        storage: &Arc<dyn Storage>,
+        partition: u16,
+        epoch: u64,
+        first: Page,
+    ) -> Result<Arc<Self>, StorageError> {
         let now = now_ms();
         let mut ledger = LedgerCore::new(partition, epoch, now, addressee);
-        each_row(&**storage, partition, rows::ledger(), |(key, value)| {
+        #[cfg(feature = "calendar")]
+        ledger.reminders.calendar.replace(super::schedule::next_date);
+        each_row_from(first, &**storage, partition, rows::ledger(), |(key, value)| {
             ledger.load(&key, &value, now).ok_or_else(|| damaged(partition, &key))
         })?;
         let (appended, stored) = (AtomicU64::new(0), AtomicU64::new(0));

@@ -19,6 +19,7 @@ use super::{
     class::{self, EntityType},
     identity::CallId,
     ledger::{Receipt, UnixMs},
+    request_key::CallKey,
 };
 pub(crate) use crate::actor::stored::*;
 use crate::object_ref::opaque::Opaque;
@@ -38,6 +39,12 @@ pub(crate) enum Action {
         /// The hash of the caller's idempotency key.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<u128>,
+        /// See [`CallKey::request`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        request: Option<u64>,
+        /// The pattern and the time zone of a reminder that follows a calendar.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        schedule: Option<Box<str>>,
     },
     /// Add this encoded [`Message`] to the outbox of the entity's partition.
     Post(Bytes),
@@ -73,10 +80,21 @@ pub(crate) struct Message {
 
 impl Message {
     /// The call of a caller that waits.
-    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead, key: Option<u128>) -> Self {
+    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead, key: Option<CallKey>) -> Self {
         let version = class::named(to.class_name()).map_or(0, EntityType::version);
         let trace = call.trace_context().cloned().map(Box::new);
-        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version, trace, key } }
+        Self {
+            to,
+            action: Action::Call {
+                method: method.to_owned(),
+                input: Input::Live(args),
+                version,
+                trace,
+                key: key.map(|key| key.hash),
+                request: key.and_then(|key| key.request),
+                schedule: None,
+            },
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
         replica::roster::DIRECTORY,
         rows::{self, FAILURES, OUTBOX, PARTITIONS},
     },
-    storage::{Batch, Location, Page, Storage, StorageError, StorageUrl},
+    storage::{Batch, Location, Page, Scan, Storage, StorageError, StorageUrl},
 };
 
 const SCHEME: &str = "actinic-simulation";
@@ -39,6 +39,13 @@ impl Database {
         }
         partition.rows.extend(batch.puts.iter().cloned());
         true
+    }
+
+    fn scan(&self, Scan { partition, keys, limit }: &Scan) -> Page {
+        let Some(partition) = self.0.get(partition) else { return Page::default() };
+        let rows = partition.rows.range(keys.start.clone()..).take_while(|(key, _)| **key < keys.end);
+        let rows: Vec<_> = rows.take(*limit).map(|(key, value)| (key.clone(), value.clone())).collect();
+        Page { has_more: rows.len() == *limit, rows }
     }
 
     /// Whether a stored message has neither taken effect nor failed.
@@ -82,7 +89,10 @@ impl Connection {
         check(&process)?;
         let answer = request(&world);
         check(&process)?;
-        troubles.answers_at.set(troubles.answers_at.get().max(troubles.stalled_until.get()).max(now + world.latency()));
+        troubles.answers_at.set(
+            troubles.answers_at.get().max(troubles.stalled_until.get()).max(now + world.latency())
+                + world.faults.delay_of_storage(now),
+        );
         let is_lost = now < troubles.loses_answers_until.get() && world.one_in(2);
         (!is_lost).then_some(answer).ok_or_else(|| error("its answer was lost"))
     }
@@ -120,11 +130,11 @@ impl Storage for Connection {
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
         self.request(false, |world| {
-            let database = world.database.borrow();
-            let Some(partition) = database.0.get(&partition) else { return Page::default() };
-            let rows = partition.rows.range(keys.start.to_vec()..).take_while(|(key, _)| key.as_slice() < keys.end);
-            let rows: Vec<_> = rows.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect();
-            Page { has_more: rows.len() == limit, rows }
+            world.database.borrow().scan(&Scan { partition, keys: keys.start.to_vec()..keys.end.to_vec(), limit })
         })
+    }
+
+    fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
+        self.request(false, |world| scans.iter().map(|scan| world.database.borrow().scan(scan)).collect())
     }
 }

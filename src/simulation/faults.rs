@@ -27,12 +27,13 @@ enum Kind {
     ResetLinks,
     Outage,
     Stall,
+    Slow,
     LoseAnswers,
     Drain,
     Deploy,
 }
 
-const KINDS: [Kind; 14] = {
+const KINDS: [Kind; 15] = {
     use Kind::*;
     [
         Crash,
@@ -46,6 +47,7 @@ const KINDS: [Kind; 14] = {
         ResetLinks,
         Outage,
         Stall,
+        Slow,
         LoseAnswers,
         Drain,
         Deploy,
@@ -71,6 +73,8 @@ pub(super) struct Faults {
     left: Cell<u32>,
     processes: Cell<u32>,
     release: Cell<u32>,
+    /// The delay of each answer of the storage, and when that ends.
+    slowness: Cell<(Time, Time)>,
 }
 
 impl Faults {
@@ -78,11 +82,20 @@ impl Faults {
         let mut kinds: Vec<Kind> = KINDS.into_iter().filter(|_| random.bool()).collect();
         kinds.extend(kinds.is_empty().then_some(Kind::Crash));
         let (rarity, left) = ([3, 10, 30, 100][random.usize(..4)], Cell::new(random.u32(1..=10)));
-        Self { kinds, rarity, left, processes: Cell::new(0), release: Cell::new(1) }
+        Self { kinds, rarity, left, processes: Cell::new(0), release: Cell::new(1), slowness: Cell::default() }
     }
 
     pub(super) fn stop(&self) {
         self.left.set(0);
+    }
+
+    pub(super) fn delay_of_storage(&self, now: Time) -> Time {
+        let (delay, until) = self.slowness.get();
+        if now < until {
+            delay
+        } else {
+            0
+        }
     }
 
     pub(super) fn next_number(&self) -> u32 {
@@ -116,6 +129,12 @@ fn duration(world: &World) -> Time {
         1..=4 => world.random(800..4_000),
         _ => world.random(10..800),
     }
+}
+
+pub(super) fn slow_down(world: &World, delay: Time, time: Time) {
+    world.note(format!("FAULT: the storage answers {delay} ms late for {time} ms"));
+    world.faults.slowness.set((delay, world.now() + time));
+    world.disturb(time + 10 * delay);
 }
 
 fn crash(world: &Rc<World>, victim: &Rc<Process>, silence: Time) {
@@ -182,6 +201,7 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
             begin("waits for answers of the storage");
             extend(&troubles.stalled_until);
         }
+        Kind::Slow => slow_down(world, world.random(100..1_000), 2 * time),
         Kind::LoseAnswers => {
             begin("loses answers of the storage");
             extend(&troubles.loses_answers_until);

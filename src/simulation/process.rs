@@ -38,6 +38,8 @@ use crate::{
 /// The time after which a drain gives up.
 const DRAIN_MAX: Time = 10_000;
 const DRAIN_TICK: Time = 20;
+/// A step that waits longer for the storage has met a fault.
+const LATE: Time = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Life {
@@ -259,6 +261,10 @@ impl Process {
         }
         // A step that has called the storage ends with its answer.
         let ended = self.troubles.answers_at.get();
+        // A late answer lengthens leases, so the removal of a silent replica takes longer.
+        if ended > now + LATE {
+            world.disturb(5 * (ended - now));
+        }
         let after = |time| ended.saturating_add(millis(time));
         let (not_before, due, routine) = match next {
             Next::Sleep(time) => (after(time), Some(ended), None),

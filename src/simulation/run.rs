@@ -141,7 +141,7 @@ impl Plan {
                 (None, None) => continue,
                 (Some(message), None) => message,
                 (message, Some((_, second))) => format!(
-                    "{}the run does not repeat. Avoid the system's clock, random numbers, statics, threads and the order of a `HashMap`\n{}",
+                    "{}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, and calls in the order of a `HashMap`\n{}",
                     message.map(|message| message + "\nAlso, ").unwrap_or_default(),
                     trace.difference(second),
                 ),

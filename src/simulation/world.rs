@@ -306,6 +306,10 @@ impl Simulator for Rc<World> {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.executor.wall_start + self.now())
     }
 
+    fn random_bits(&self) -> u64 {
+        self.random.borrow_mut().u64(..)
+    }
+
     fn lease_time(&self) -> Duration {
         let Unrest { since, until, base } = self.unrest.get();
         Duration::from_millis(base + self.now().min(until) - since)

@@ -1,4 +1,4 @@
-//! The rows for stored messages and reminders.
+//! The rows for stored messages, reminders and runs.
 //!
 //! They come from the storage, so they include those of all hosts. Only a runtime of the service has its URL. They omit the arguments, since
 //! the dashboard shows no values.
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
 use super::{Column, ColumnType, Result, Row, RowPage, State, StateQuery, StateSource};
-use crate::entity::{Store, StoredMessage, StoredReminder};
+use crate::entity::{Store, StoredMessage, StoredReminder, StoredRun};
 
 /// The number of stored rows from which a page is selected.
 const READ_MAX: usize = 10_000;
@@ -68,6 +68,24 @@ rows! {
         error: Option<String> as Text,
     }
 
+    /// A run of a workflow.
+    RunRow("runs", key(workflow, key), sort("-started_at_us"), brief("workflow key state step started_at_us error")) {
+        /// The name of its workflow.
+        workflow: String as Text,
+        /// Its id.
+        key: String as Text,
+        /// NOT_STARTED, QUEUED, RUNNING, DONE, FAILED or CANCELLED.
+        state: String as Text,
+        /// The name of its latest step.
+        step: String as Text,
+        /// When it has started.
+        started_at_us: Option<u64> as Integer,
+        /// Why it has failed, tries a step again, or cannot continue.
+        error: Option<String> as Text,
+        /// Its last 100 steps.
+        steps: Vec<Value> as List,
+    }
+
     /// A stored reminder that has not fired, or repeats.
     ReminderRow("reminders", key(class, key, name), sort("due_at_us"), brief("class key name due_at_us period_us method")) {
         /// The class of its entity.
@@ -94,7 +112,7 @@ fn message_row(StoredMessage { id, class, key, call, failures, is_set_aside, err
     MessageRow { id, state, class, key: key_text(key), method: call.map(|call| call.method), failures, error }
 }
 
-fn reminder_row(StoredReminder { class, key, name, due_ms, period_ms, call }: StoredReminder) -> ReminderRow {
+fn reminder_row(StoredReminder { class, key, name, due_ms, period_ms, call, .. }: StoredReminder) -> ReminderRow {
     ReminderRow {
         class,
         key: key_text(key),
@@ -102,6 +120,19 @@ fn reminder_row(StoredReminder { class, key, name, due_ms, period_ms, call }: St
         due_at_us: due_ms.saturating_mul(1_000),
         period_us: period_ms.map(|period| period.saturating_mul(1_000)),
         method: call.method,
+    }
+}
+
+fn run_row(StoredRun { workflow, id, status, step, error, started_ms, steps }: StoredRun) -> RunRow {
+    let steps = steps[steps.len().saturating_sub(100)..].iter().map(|step| json!(step)).collect();
+    RunRow {
+        workflow,
+        key: id,
+        state: status.to_owned(),
+        step,
+        started_at_us: started_ms.map(|ms| ms.saturating_mul(1_000)),
+        error,
+        steps,
     }
 }
 
@@ -114,6 +145,10 @@ impl State {
 
     pub(super) fn reminders(&self, query: &StateQuery) -> Result<RowPage<ReminderRow>> {
         self.stored(query, |store| Box::new(store.reminders().map(|reminder| reminder.map(reminder_row))))
+    }
+
+    pub(super) fn runs(&self, query: &StateQuery) -> Result<RowPage<RunRow>> {
+        self.stored(query, |store| Box::new(store.runs().map(|run| run.map(run_row))))
     }
 
     fn stored<R: Row>(&self, query: &StateQuery, rows: fn(&Store) -> Rows<'_, R>) -> Result<RowPage<R>> {

@@ -12,8 +12,12 @@ use std::{
 use parking_lot::Mutex;
 use rusqlite::{params, Connection, OpenFlags, TransactionBehavior};
 
-use super::{Batch, Location, Page, Role, Storage, StorageError};
+use super::{
+    tables::{self, Dialect, TableShape, Tables},
+    Batch, Location, Page, Role, Storage, StorageError,
+};
 use crate::util::FileLock;
+use actinic_actors::entities::core::rows::TABLES_MARK;
 
 /// The longest wait for the write lock, which other processes of a cluster may hold.
 const BUSY_MAX: Duration = Duration::from_secs(10);
@@ -36,6 +40,8 @@ const WRITER: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536; PRA
 
 pub(super) struct Folder {
     database: PathBuf,
+    namespace: String,
+    tables: Tables,
     /// Each is opened at its first use.
     readers: [Mutex<Option<Connection>>; READERS_MAX],
     writer: Mutex<Connection>,
@@ -136,30 +142,24 @@ impl Folder {
             }
         }
         writer.execute_batch(WRITER).map_err(|error| failed(&error))?;
-        Ok(Self { database, readers: Default::default(), writer: Mutex::new(writer), _lock: lock })
-    }
-
-    fn write<T>(&self, change: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, StorageError> {
-        let mut writer = self.writer.lock();
-        let written = writer.transaction_with_behavior(TransactionBehavior::Immediate).and_then(|transaction| {
-            let result = change(&transaction)?;
-            transaction.commit().map(|()| result)
-        });
-        written.map_err(|error| failed(&self.database, error))
-    }
-}
-
-impl Storage for Folder {
-    fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
-        self.write(|database| {
-            let mut claim = database.prepare_cached(
-                "INSERT INTO partitions VALUES (?, 1) ON CONFLICT DO UPDATE SET epoch = epoch + 1 RETURNING epoch",
-            )?;
-            partitions.iter().map(|partition| claim.query_row([partition], |row| row.get(0))).collect()
+        Ok(Self {
+            database,
+            namespace: location.namespace.to_owned(),
+            tables: Tables::default(),
+            readers: Default::default(),
+            writer: Mutex::new(writer),
+            _lock: lock,
         })
     }
 
-    fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+    fn write<T>(&self, change: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+        let mut writer = self.writer.lock();
+        let transaction = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        let result = change(&transaction)?;
+        transaction.commit().map(|()| result)
+    }
+
+    fn write_batches(&self, batches: &[Batch]) -> rusqlite::Result<Vec<bool>> {
         self.write(|database| {
             let mut check = database.prepare_cached("SELECT 1 FROM partitions WHERE id = ? AND epoch = ?")?;
             let mut delete =
@@ -173,13 +173,60 @@ impl Storage for Folder {
                 for keys in &batch.deletes {
                     delete.execute(params![batch.partition, keys.start, keys.end])?;
                 }
-                for (key, value) in &batch.puts {
+                for (key, value) in batch.puts.iter().filter(|put| !tables::is_change(put)) {
                     put.execute(params![batch.partition, key, value])?;
                 }
                 Ok(true)
             };
-            batches.iter().map(write).collect()
+            let written: Vec<bool> = batches.iter().map(write).collect::<rusqlite::Result<_>>()?;
+            let current: Vec<_> =
+                batches.iter().zip(&written).filter_map(|(batch, is_written)| is_written.then_some(batch)).collect();
+            for (table, action, rows) in self.tables.changes(&current) {
+                let statement = table.statement(Dialect::Sqlite, action, "json_each(?2) WHERE true");
+                database.prepare_cached(&statement)?.execute([&self.namespace, &rows])?;
+            }
+            Ok(written)
         })
+    }
+}
+
+impl Storage for Folder {
+    fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
+        self.write(|database| {
+            let mut claim = database.prepare_cached(
+                "INSERT INTO partitions VALUES (?, 1) ON CONFLICT DO UPDATE SET epoch = epoch + 1 RETURNING epoch",
+            )?;
+            partitions.iter().map(|partition| claim.query_row([partition], |row| row.get(0))).collect()
+        })
+        .map_err(|error| failed(&self.database, error))
+    }
+
+    fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+        tables::commit_unless_refused(batches, &|batches| match self.write_batches(batches) {
+            Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::ConstraintViolation) => {
+                Ok(Err(error.to_string()))
+            }
+            written => written.map(Ok).map_err(|error| failed(&self.database, error)),
+        })
+    }
+
+    fn prepare_table(&self, table: &TableShape) -> Result<bool, StorageError> {
+        let prepared = self.write(|database| {
+            let mut columns = database.prepare("SELECT name, type FROM pragma_table_info(?)")?;
+            let existing: Vec<_> = columns.query_map([table.name], |row| row.try_into())?.collect::<Result<_, _>>()?;
+            let definition = table.definition(Dialect::Sqlite, &existing);
+            if let Some(sql) = definition.as_ref().ok().filter(|sql| !sql.is_empty()) {
+                database.execute_batch(sql)?;
+                database.execute(
+                    "DELETE FROM rows WHERE partition IN (SELECT id FROM partitions) AND key = ?",
+                    [TABLES_MARK],
+                )?;
+            }
+            Ok(definition)
+        });
+        prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(|error| failed(&self.database, error))?;
+        self.tables.add(table);
+        Ok(true)
     }
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {

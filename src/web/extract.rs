@@ -18,9 +18,9 @@ use serde::Deserialize;
 use super::Error;
 use crate::{
     actor::Place,
-    entity::{class::EntityClass, entity_of},
+    entity::{class::EntityClass, entity_of, request_key::HandleKey},
     task::arg::Arg,
-    Entity, Handle, Runtime,
+     Handle, Runtime,
 };
 
 /// How long a thread of the server keeps the handle of a named actor, and with it the actor.
@@ -48,8 +48,9 @@ pub struct Named<H>(pub H);
 /// response has status 404.
 pub struct Of<H>(pub H);
 
-/// As [`Of`], for a durable entity. If the request has the header `Idempotency-Key`, the handle is
-/// [idempotent](crate::Entity::idempotent) with its value. So a client that repeats the request gets the first answer.
+/// As [`Of`], for a durable entity. If the request has the header `Idempotency-Key`, each call through the handle is
+/// [idempotent](crate::Entity::idempotent). So a client that repeats the request gets the first answers, also if the handler adds the
+/// time to an argument. Without [`Requests`](super::Requests), put it before the extractor of the body.
 ///
 /// All clients of an entity share its keys, so they should be random. An empty key, or one of over 255 bytes, gives status 400.
 pub struct Idempotent<H>(pub H);
@@ -104,10 +105,9 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Idempotent<H> {
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
         let entity = Of::<H>::from_request(request, payload).into_inner();
-        future::ready(entity.and_then(|Of(entity)| match request.headers().get("idempotency-key") {
+        future::ready(entity.and_then(|Of(entity)| match super::idempotency::keys(request, payload)? {
             None => Ok(Self(entity)),
-            Some(key) if (1..=255).contains(&key.len()) => Ok(Self(entity.idempotent(key))),
-            Some(_) => Err(actix_web::error::ErrorBadRequest("an Idempotency-Key has 1 to 255 bytes")),
+            Some(keys) => Ok(Self(crate::entity::with_key(&entity, HandleKey::Request(keys.of_entity)))),
         }))
     }
 }

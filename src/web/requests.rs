@@ -30,7 +30,7 @@ use tokio::time::{sleep, Instant, Sleep};
 #[cfg(feature = "opentelemetry")]
 use super::server_span::ServerSpan;
 use super::Error;
-use crate::{runtime::services::Services, Runtime, TaskErrorKind};
+use crate::{entity::request_key::RequestKey, runtime::services::Services, web::idempotency, Runtime, TaskErrorKind};
 
 /// The header with which a client shortens the timeout, in seconds.
 static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
@@ -65,13 +65,21 @@ const TIMERS_KEPT_MAX: usize = 256;
 pub struct Requests {
     node: Arc<Engine>,
     timeout: Option<Duration>,
+    is_idempotent: bool,
 }
 
 impl Requests {
     /// The middleware for this runtime, without a timeout. It does not keep the runtime running.
     #[must_use]
     pub fn new(rt: &Runtime) -> Self {
-        Self { node: rt.node.clone(), timeout: None }
+        Self { node: rt.node.clone(), timeout: None, is_idempotent: false }
+    }
+
+    /// The header `Idempotency-Key` applies to all that a handler sends to durable entities: calls, messages, signals and publications.
+    /// A repeated request runs its handler again, and the calls that have succeeded give their first answers.
+    #[must_use]
+    pub fn idempotent(self) -> Self {
+        Self { is_idempotent: true, ..self }
     }
 
     /// The longest time for a handler.
@@ -163,11 +171,26 @@ struct OpenRequest<S> {
     thread: Rc<ServerThread<S>>,
     /// Most requests end at their first poll, and need no timer.
     timer: Option<Pin<Box<Sleep>>>,
+    /// Set if it applies to all calls.
+    key: Option<Arc<RequestKey>>,
     #[cfg(feature = "opentelemetry")]
     span: Option<ServerSpan>,
 }
 
 impl<S> OpenRequest<S> {
+    /// It precedes the extractors, since one of them can take the body.
+    #[inline]
+    fn read_key(&mut self, request: &mut ServiceRequest) -> actix_web::Result<()> {
+        if request.headers().keys().any(|name| *name == idempotency::HEADER) {
+            let (request, payload) = request.parts_mut();
+            let keys = idempotency::keys(request, payload);
+            if self.thread.settings.is_idempotent {
+                self.key = keys?.map(|keys| keys.of_path);
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the timeout once that has passed since the first call. `requested` is that of the client.
     #[inline(never)]
     fn poll_timeout(&mut self, requested: Option<Duration>, cx: &mut Context<'_>) -> Poll<Duration> {
@@ -227,6 +250,7 @@ where
         let open = Some(OpenRequest {
             thread: thread.clone(),
             timer: None,
+            key: None,
             #[cfg(feature = "opentelemetry")]
             span: None,
         });
@@ -281,9 +305,14 @@ where
         }
         #[cfg(feature = "opentelemetry")]
         let _in_span = open.span.as_ref().map(ServerSpan::enter);
+        let invalid = this.unstarted.as_mut().and_then(|request| open.read_key(request).err());
+        let _with_key = open.key.as_ref().map(RequestKey::enter);
         if let Some(request) = this.unstarted.take() {
-            if *this.admission == Admission::Refused {
-                let response = refusal(request);
+            if *this.admission == Admission::Refused || invalid.is_some() {
+                let response = match invalid {
+                    Some(error) => request.error_response(error),
+                    None => refusal(request),
+                };
                 #[cfg(feature = "opentelemetry")]
                 open.span.iter().for_each(|span| span.set_status(response.status()));
                 *this.open = None;

@@ -1,7 +1,7 @@
 //! Tells an added step from a renamed one, when a run meets a new step before some that it has stored.
 //!
 //! The step was added if the function still has the stored ones. Only the code behind the new step shows that. So a *rehearsal* runs
-//! the function on a copy of the history, with made-up outcomes for the new steps.
+//! the function on a copy of the journal, with made-up outcomes for the new steps.
 //!
 //! Invariants:
 //! - A rehearsal attempts no step and stores nothing.
@@ -9,19 +9,22 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    future::{poll_fn, Future},
+    future::poll_fn,
     sync::Arc,
     task::Poll,
     time::Duration,
 };
 
-use actinic_actors::panics;
+use actinic_actors::entities::core::run::has_effects;
 use parking_lot::Mutex;
 
-use super::{core::History, entity::Started, made_up::Choices, steps::Pass};
+use super::{attempt::Awaited, made_up::Choices, pass::Pass, player::Player, StepError};
+use crate::Data;
 
+/// The most new steps of one rehearsal.
+const STEPS_MAX: usize = 1_000;
 const REHEARSALS_MAX: usize = 256;
-/// For all of them. Outside of steps, a function can wait for anything.
+/// The total time for the rehearsals of one check. Outside of steps, a function can wait for anything.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -31,21 +34,20 @@ pub(super) struct Rehearsal {
     pub(super) missing: BTreeSet<String>,
 }
 
-/// One of the `skipped` steps that the function does not have. `start` calls the function.
-pub(super) async fn missing_step(
-    history: &History,
-    mut skipped: BTreeSet<String>,
-    start: impl Fn(Arc<Mutex<Pass>>) -> Started,
-) -> Option<String> {
+/// One of the stored steps that a pass has not reached, and that its function does not have.
+pub(super) async fn missing_step(real: &Mutex<Pass>) -> Option<String> {
+    let mut skipped = real.lock().reached.missing.clone();
     let deadline = tokio::time::Instant::now() + TIME_LIMIT;
     // Breadth first, so the lists with the fewest other choices than zero come first.
     let mut open = VecDeque::from([Vec::new()]);
     for _ in 0..REHEARSALS_MAX {
         let Some(given) = open.pop_front().filter(|_| !skipped.is_empty()) else { break };
         let rehearsal = Rehearsal { choices: Choices { given, met: Vec::new() }, missing: skipped };
-        let pass = Arc::new(Mutex::new(Pass { rehearsal: Some(rehearsal), ..Pass::new(history.clone()) }));
-        if let Ok(Ok(function)) = panics::catch(|| start(pass.clone())) {
-            let _ = tokio::time::timeout_at(deadline, until_end(function, &pass)).await;
+        let copy = |real: &Pass| Pass::new(real.key.clone(), real.run.clone());
+        let pass = Arc::new(Mutex::new(copy(&real.lock())));
+        pass.lock().rehearsal = Some(rehearsal);
+        if let Ok(player) = Player::new(pass.clone()) {
+            let _ = tokio::time::timeout_at(deadline, until_end(player)).await;
         }
         let Rehearsal { choices: Choices { given, met }, missing } = pass.lock().rehearsal.take().unwrap_or_default();
         let others =
@@ -58,10 +60,37 @@ pub(super) async fn missing_step(
 }
 
 /// Polls a function until it returns, pauses, or panics at a made-up value.
-async fn until_end(mut function: impl Future + Unpin, pass: &Mutex<Pass>) {
-    poll_fn(|cx| match panics::catch(|| std::pin::Pin::new(&mut function).poll(cx).is_pending()) {
-        Ok(true) if pass.lock().pause.is_none() => Poll::Pending,
-        _ => Poll::Ready(()),
+async fn until_end(mut player: Player) {
+    let is_elsewhere = |pass: &Pass| pass.slots.is_empty() && pass.reached.next_input.is_none();
+    poll_fn(|cx| {
+        if player.poll(cx).is_pending() && is_elsewhere(&player.pass.lock()) {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
     })
     .await;
+}
+
+/// In a rehearsal: the made-up outcome of a step. Without one, the step gets its stored outcome, or ends the rehearsal.
+pub(super) fn outcome<T: Data>(Awaited(pass, number): &Awaited, name: &str) -> Option<Result<T, StepError>> {
+    let pass = &mut *pass.lock();
+    match choose(pass, *number)? {
+        Some(choices) => choices.value().map(Ok),
+        None => Some(Err(StepError::new(name, "this error is made up"))),
+    }
+}
+
+/// The source of a made-up value, or `Some(None)` for an error.
+fn choose(pass: &mut Pass, number: usize) -> Option<Option<&mut Choices>> {
+    let Rehearsal { choices, missing } = pass.rehearsal.as_mut()?;
+    let step = &pass.slots[&number].step;
+    missing.remove(step);
+    // The real outcome of an added step may lead past the stored ones.
+    let is_stored =
+        pass.run.steps.get(step).is_some_and(|step| step.end.is_some() && (!step.is_added || choices.next(2) == 0));
+    if is_stored || missing.is_empty() || number > pass.run.steps.len() + STEPS_MAX {
+        return None;
+    }
+    Some((!has_effects(step) || choices.next(2) == 0).then_some(choices))
 }

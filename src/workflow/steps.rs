@@ -1,29 +1,29 @@
-//! `Steps`: one pass of a workflow's function over its history. It ends at the first step that has no stored outcome.
+//! `Steps`: the operations of a workflow's function.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     fmt::Display,
-    future::Future,
+    future::{pending, Future},
+    pin::pin,
     sync::Arc,
-    time::Duration,
+    task::Waker,
+    time::{Duration, SystemTime},
 };
 
-use bytes::Bytes;
+use actinic_actors::entities::core::run::StepOutcome;
 use parking_lot::Mutex;
 
 use super::{
-    core::{History, Next, Outcome, UnixMs},
-    rehearsal::Rehearsal,
+    attempt::{after, check_size, Awaited},
+    definition::Definition,
+    pass::{Pass, Slot, Stage, Want, STEPS_MAX},
+    rehearsal, Run,
 };
 use crate::{
-    entity::{from_stored, identity::hash, now_ms, policy::CallPolicy, stored, warn},
+    entity::{from_stored, policy::CallPolicy, stored, to_unix_ms, Effects},
     Data,
 };
 
-/// Each step stores and replays the whole history.
-pub(super) const STEPS_MAX: usize = 1_000;
-
-/// A step has no attempt left, a signal does not fit its type, or the run has over 1,000 steps.
+/// A step has no attempt left, a child has failed, a signal does not fit its type, the run is cancelled, or it has over 100,000 steps.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("step `{step}`: {message}")]
 #[non_exhaustive]
@@ -32,62 +32,38 @@ pub struct StepError {
     pub step: String,
     /// The text of its last error.
     pub message: String,
+    /// Whether the cause is a [cancel](Run::cancel) of this run, or of the child.
+    pub is_cancelled: bool,
 }
 
 impl StepError {
-    fn new(step: &str, message: impl Display) -> Self {
-        Self { step: step.to_owned(), message: message.to_string() }
+    pub(super) fn new(step: &str, message: impl Display) -> Self {
+        Self { step: step.to_owned(), message: message.to_string(), is_cancelled: false }
     }
-}
 
-/// Where a pass has ended.
-pub(super) struct Pause {
-    pub(super) step: String,
-    pub(super) error: Option<String>,
-    pub(super) until: UnixMs,
-}
-
-pub(super) struct Pass {
-    pub(super) history: History,
-    pub(super) pause: Option<Pause>,
-    /// The new step at which it has paused, and the stored ones that it has not met before.
-    pub(super) doubt: Option<(String, BTreeSet<String>)>,
-    pub(super) rehearsal: Option<Rehearsal>,
-}
-
-impl Pass {
-    pub(super) fn new(history: History) -> Self {
-        Self { history, pause: None, doubt: None, rehearsal: None }
+    fn cancelled(step: &str) -> Self {
+        Self { is_cancelled: true, ..Self::new(step, "the run was cancelled") }
     }
 }
 
 /// The first parameter of a workflow. A step is known by its name, which a loop can repeat.
+///
+/// Steps that are awaited together run in parallel, as with `join!` or `join_all`. A dropped step is interrupted, as by `select!` or
+/// `try_join!`. A clone has retries and a time limit of its own.
+#[derive(Clone)]
 pub struct Steps {
     pass: Arc<Mutex<Pass>>,
-    /// Differs between all runs.
-    seed: String,
-    /// How often each name was used in this pass.
-    uses: BTreeMap<String, usize>,
-    /// The keys of the steps of this pass.
-    passed: BTreeSet<String>,
     policy: CallPolicy,
-    time_limit: Duration,
+    is_shielded: bool,
 }
 
 impl Steps {
-    pub(super) fn new(pass: Arc<Mutex<Pass>>, seed: String) -> Self {
-        Self {
-            pass,
-            seed,
-            uses: BTreeMap::new(),
-            passed: BTreeSet::new(),
-            policy: CallPolicy::default(),
-            time_limit: Duration::from_secs(60),
-        }
+    pub(super) fn new(pass: Arc<Mutex<Pass>>) -> Self {
+        Self { pass, policy: CallPolicy::default(), is_shielded: false }
     }
 
     /// The attempts of each later step, and the pause after its first failure, which doubles ten times at most.
-    /// The defaults are 20 and 50 ms, which gives about eight minutes.
+    /// The defaults are 20 and 50 ms, which gives about eight minutes. A retry also waits for the running attempts of parallel steps.
     pub fn retries(&mut self, max_attempts: u32, backoff: Duration) -> &mut Self {
         self.policy = self.policy.max_attempts(max_attempts).backoff(backoff);
         self
@@ -95,152 +71,183 @@ impl Steps {
 
     /// The time after which an attempt of a later step counts as failed. The default is a minute.
     pub fn time_limit(&mut self, limit: Duration) -> &mut Self {
-        self.time_limit = limit;
+        self.policy = self.policy.time_limit(limit);
         self
+    }
+
+    /// Steps that a [cancel](Run::cancel) does not stop. Use them to undo earlier steps, and for work that must not end half-way.
+    #[must_use]
+    pub fn shielded(&self) -> Self {
+        Self { is_shielded: true, ..self.clone() }
     }
 
     /// Runs `attempt` until it returns `Ok`, and stores that value. For a refusal that needs no retry, return `Ok(Err(..))`.
     ///
     /// A crash can repeat an attempt. So `attempt` gets an idempotency key, which is the same each time. Its messages to entities are
-    /// stored together with its outcome, also if that is an `Err`.
+    /// stored together with its value. Those of a failed attempt are dropped.
     ///
     /// # Errors
     /// See [`StepError`].
     ///
     /// # Panics
-    /// If the stored value does not fit `T`, or the function no longer has a step that has run.
-    /// After any panic, a run stays at its step, and a mended build continues it.
+    /// If the stored value does not fit `T`, the function no longer has a step that has run, or the last attempt has panicked.
+    /// The run then stays at its step with that error, and a mended build or [`Run::retry`] continues it.
     pub async fn run<T: Data, E: Display, F: Future<Output = Result<T, E>>>(
-        &mut self,
+        &self,
         name: &str,
         attempt: impl FnOnce(String) -> F,
     ) -> Result<T, StepError> {
-        let step = self.step("run", name)?;
-        if let Some(made_up) = self.rehearse(name, &step).await {
+        let step = self.reach("run", name, Want::Attempt, 0)?;
+        if let Some(made_up) = rehearsal::outcome(&step, name) {
             return made_up;
         }
-        let next = self.pass.lock().history.next(&step, now_ms());
-        let until = match next {
-            Next::Return(Err(error)) => return Err(StepError::new(name, error)),
-            // An error would let the function undo a step that has succeeded.
-            Next::Return(Ok(value)) => {
-                return Ok(
-                    from_stored(&value.unwrap_or_default()).unwrap_or_else(|error| panic!("step `{name}`: {error}"))
-                )
-            }
-            Next::WaitUntil(until) => until,
-            Next::Attempt => {
-                let skipped = self.pass.lock().history.skipped(&step, &self.passed);
-                if !skipped.is_empty() {
-                    self.pass.lock().doubt = Some((step.clone(), skipped));
-                    return self.pause(name, &step, 0).await;
-                }
-                let key = format!("{:032x}", hash(&[self.seed.as_bytes(), step.as_bytes()]));
-                let (outcome, policy) = match tokio::time::timeout(self.time_limit, attempt(key)).await {
-                    // It has had its effect, so a value that cannot be stored causes no retry.
-                    Ok(Ok(value)) => {
-                        (stored(&value).map(Some).map_err(|error| error.to_string()), self.policy.max_attempts(1))
-                    }
-                    Ok(Err(error)) => (Err(error.to_string()), self.policy),
-                    Err(_) => (Err(format!("it has not ended within {:?}", self.time_limit)), self.policy),
-                };
-                self.pass.lock().history.on_attempt(&step, outcome, policy, now_ms())
-            }
-        };
-        self.pause(name, &step, until).await
+        if step.next().await.is_none() {
+            let code = async {
+                attempt(format!("{:032x}", step.key()))
+                    .await
+                    .map(|value| stored(&value))
+                    .map_err(|error| error.to_string())
+            };
+            step.attempt(self.policy, pin!(code)).await;
+        }
+        self.result(name, step).await
+    }
+
+    /// Starts another run unless it exists, and waits for its result, for any time. A cancel of this run cancels the child, too.
+    ///
+    /// # Errors
+    /// See [`StepError`].
+    ///
+    /// # Panics
+    /// As [`Steps::run`].
+    pub async fn child<I: Data, T: Data>(&self, run: Run<I, T>, input: I) -> Result<T, StepError> {
+        let input = Definition::named(&run.key.0)
+            .and_then(|_| stored(&input))
+            .map_err(|error| StepError::new(&run.key.0, error))?;
+        check_size(input.len(), &Effects::default())
+            .and(run.check_id().map_err(|error| error.to_string()))
+            .map_err(|error| StepError::new(&run.key.0, error))?;
+        self.wait_for("child", &run, Some(input)).await
+    }
+
+    pub(super) async fn wait_for<I, T: Data>(
+        &self,
+        kind: &str,
+        run: &Run<I, T>,
+        input: Option<bytes::Bytes>,
+    ) -> Result<T, StepError> {
+        let name = format!("{}({})", run.key.0, run.key.1);
+        if run.key == self.pass.lock().key {
+            return Err(StepError::new(&name, "a run cannot wait for itself"));
+        }
+        let step = self.reach(kind, &name, Want::Run(run.key.clone(), input), u64::MAX)?;
+        if let Some(made_up) = rehearsal::outcome(&step, &name) {
+            return made_up;
+        }
+        self.result(&name, step).await
     }
 
     /// Whether this run has attempted a step with this name, in any build. A changed function chooses its old steps by that.
     #[must_use]
     pub fn has_run(&self, name: &str) -> bool {
-        self.pass.lock().history.has(&format!("run {name} 1"))
+        self.pass.lock().run.steps.contains_key(&format!("run {name} 1"))
     }
 
     /// Continues after `duration`, also if the service restarts meanwhile.
     ///
     /// # Errors
-    /// If the run has too many steps.
-    pub async fn sleep(&mut self, name: &str, duration: Duration) -> Result<(), StepError> {
-        let step = self.step("sleep", name)?;
-        if let Some(made_up) = self.rehearse(name, &step).await {
-            return made_up;
-        }
-        decoded::<()>(name, self.wait(name, &step, None, duration).await).map(drop)
+    /// If the run is cancelled, or has too many steps.
+    pub async fn sleep(&self, name: &str, duration: Duration) -> Result<(), StepError> {
+        self.wait::<()>("sleep", name, Want::Time, after(duration)).await.map(drop)
     }
 
-    /// The next value of [`Run::signal`](super::Run::signal) with this name, or `None` after `timeout`.
-    /// A value of another type is dropped with a warning.
+    /// As [`Steps::sleep`], until a time of the [runtime's clock](crate::now).
     ///
     /// # Errors
-    /// If `T` has changed since the run has taken the value, or the run has too many steps.
-    pub async fn signal<T: Data>(&mut self, name: &str, timeout: Duration) -> Result<Option<T>, StepError> {
-        let step = self.step("signal", name)?;
-        if let Some(made_up) = self.rehearse(name, &step).await {
+    /// As [`Steps::sleep`].
+    pub async fn sleep_until(&self, name: &str, time: SystemTime) -> Result<(), StepError> {
+        self.wait::<()>("sleep", name, Want::Time, to_unix_ms(time)).await.map(drop)
+    }
+
+    /// The next value of [`Run::signal`] with this name, or `None` after `timeout`. A value of another type is dropped with a warning.
+    ///
+    /// # Errors
+    /// If `T` has changed since the run has taken the value, the run is cancelled, or it has too many steps.
+    pub async fn signal<T: Data>(&self, name: &str, timeout: Duration) -> Result<Option<T>, StepError> {
+        let fits = |value: &[u8]| from_stored::<T>(value).map(drop).map_err(|_| std::any::type_name::<T>());
+        self.wait("signal", name, Want::Signal(fits), after(timeout)).await
+    }
+
+    /// Drops all steps, and calls the function again with another input. The run keeps its id and its waiting signals.
+    /// Each continuation of a run reads all its steps, so use it in a loop without an end.
+    ///
+    /// # Errors
+    /// It returns only if the input does not fit the workflow, or the run is cancelled.
+    pub async fn start_over<T>(&self, input: impl Data) -> Result<T, StepError> {
+        const NAME: &str = "start over";
+        self.sleep(NAME, Duration::ZERO).await?;
+        let workflow = Definition::named(&self.pass.lock().key.0);
+        let input = stored(&input).and_then(|input| (workflow?.start)(self.clone(), &input).map(|_| input));
+        let input = input.map_err(|error| StepError::new(NAME, error))?;
+        check_size(input.len(), &Effects::default()).map_err(|error| StepError::new(NAME, error))?;
+        self.pass.lock().reached.next_input = Some(input);
+        pending().await
+    }
+
+    fn reach(&self, kind: &str, name: &str, want: Want, until_ms: u64) -> Result<Awaited, StepError> {
+        if super::player::Scope::current().is_none_or(|scope| scope.attempt.is_some()) {
+            return Err(StepError::new(
+                name,
+                "only the function of the workflow can await a step; a step or a spawned future cannot",
+            ));
+        }
+        let mut pass = self.pass.lock();
+        let (number, step) = pass.reach(kind, name);
+        if number > STEPS_MAX {
+            assert!(number < 2 * STEPS_MAX, "the function ignores the errors of its step `{name}`");
+            return Err(StepError::new(name, format!("a run has at most {STEPS_MAX} steps; use `Steps::start_over`")));
+        }
+        pass.slots.insert(
+            number,
+            Slot {
+                step,
+                want,
+                until_ms,
+                is_shielded: self.is_shielded,
+                stage: Stage::Waits,
+                waker: Waker::noop().clone(),
+            },
+        );
+        pass.offer(number);
+        Ok(Awaited(self.pass.clone(), number))
+    }
+
+    async fn wait<T: Data>(&self, kind: &str, name: &str, want: Want, until_ms: u64) -> Result<Option<T>, StepError> {
+        let step = self.reach(kind, name, want, until_ms)?;
+        if let Some(made_up) = rehearsal::outcome(&step, name) {
             return made_up;
         }
-        let is_open = !matches!(self.pass.lock().history.next(&step, 0), Next::Return(_));
-        if is_open && self.pass.lock().history.drop_signals(name, |value| from_stored::<T>(value).is_ok()) > 0 {
-            warn(false, || format!("a signal `{name}` is dropped, since it is no {}", std::any::type_name::<T>()));
-        }
-        decoded(name, self.wait(name, &step, Some(name), timeout).await)
+        value_of(name, step.next().await)?.map(|value| self.decode(name, &value)).transpose()
     }
 
-    /// The key of the next step in the history.
-    fn step(&mut self, kind: &str, name: &str) -> Result<String, StepError> {
-        let uses = self.uses.entry(format!("{kind} {name}")).or_default();
-        *uses += 1;
-        let step = format!("{kind} {name} {uses}");
-        self.passed.insert(step.clone());
-        let too_many = || StepError::new(name, format!("a run has at most {STEPS_MAX} steps; continue in a new one"));
-        (self.passed.len() <= STEPS_MAX).then_some(step).ok_or_else(too_many)
+    async fn result<T: Data>(&self, name: &str, step: Awaited) -> Result<T, StepError> {
+        let value = value_of(name, step.next().await)?.unwrap_or_default();
+        // An error would let the function undo a step that has succeeded.
+        Ok(self.decode(name, &value).unwrap_or_else(|error| panic!("{error}")))
     }
 
-    /// In a rehearsal: the outcome of a step, unless the stored one applies. It never returns `None` for a step without one.
-    async fn rehearse<T: Data>(&self, name: &str, step: &str) -> Option<Result<T, StepError>> {
-        let made_up = {
-            let Pass { history, rehearsal, .. } = &mut *self.pass.lock();
-            let Rehearsal { choices, missing } = rehearsal.as_mut()?;
-            missing.remove(step);
-            let has_ended = matches!(history.next(step, 0), Next::Return(_));
-            // The real outcome of an added step may lead past the stored ones.
-            if has_ended && (!history.is_added(step) || choices.next(2) == 0) {
-                return None;
-            }
-            match step.starts_with("run ") && choices.next(2) == 1 {
-                _ if missing.is_empty() || self.passed.len() == STEPS_MAX => None,
-                true => Some(Err(StepError::new(name, "this error is made up"))),
-                false => choices.value().map(Ok),
-            }
-        };
-        match made_up {
-            Some(outcome) => Some(outcome),
-            None => self.pause(name, step, 0).await,
-        }
-    }
-
-    async fn wait(&self, name: &str, step: &str, signal: Option<&str>, timeout: Duration) -> Outcome {
-        let waited = {
-            let history = &mut self.pass.lock().history;
-            if !history.skipped(step, &self.passed).is_empty() {
-                history.add(step);
-            }
-            history.wait(step, signal, timeout, now_ms())
-        };
-        match waited {
-            Ok(outcome) => outcome,
-            Err(until) => self.pause(name, step, until).await,
-        }
-    }
-
-    /// Ends the pass: the entity drops the function at this `await`.
-    fn pause<T>(&self, name: &str, step: &str, until: UnixMs) -> std::future::Pending<T> {
-        let mut pass = self.pass.lock();
-        pass.pause = Some(Pause { step: name.to_owned(), error: pass.history.error_of(step), until });
-        std::future::pending()
+    fn decode<T: Data>(&self, name: &str, value: &[u8]) -> Result<T, StepError> {
+        from_stored(value)
+            .map_err(|error| StepError::new(name, error))
+            .inspect_err(|error| self.pass.lock().reached.misfit = Some(error.to_string()))
     }
 }
 
-fn decoded<T: Data>(name: &str, outcome: Outcome) -> Result<Option<T>, StepError> {
-    let value: Option<Bytes> = outcome.map_err(|error| StepError::new(name, error))?;
-    value.map(|value| from_stored(&value)).transpose().map_err(|error| StepError::new(name, error))
+fn value_of(name: &str, outcome: Option<StepOutcome>) -> Result<Option<bytes::Bytes>, StepError> {
+    match outcome {
+        Some(StepOutcome::Value(value)) => Ok(Some(value)),
+        Some(StepOutcome::Empty) | None => Ok(None),
+        Some(StepOutcome::Failed(error)) => Err(StepError::new(name, error)),
+        Some(StepOutcome::Cancelled) => Err(StepError::cancelled(name)),
+    }
 }

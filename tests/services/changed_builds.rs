@@ -114,7 +114,7 @@ fn a_start_names_a_change_that_affects_stored_rows() {
         (b'4', "reminder", Some("it has reminders")),
         (b'5', "shutdown", None),
         (b'6', "shutdown", None),
-        (b'7', "drain", Some("the new field `tax`; add `#[serde(default)]`")),
+        (b'7', "drain", Some("missing field `tax`; give a new field `#[serde(default)]`")),
         (b'9', "drain", Some("set `entity_name")),
     ] {
         let storage = tempfile::tempdir().unwrap();
@@ -255,4 +255,80 @@ fn a_new_version_drops_unknown_fields() {
     let stored = actinic::entity::Store::of(&rt).unwrap().entities(Some("cart-of-build-0")).next().unwrap().unwrap();
     let stored = format!("{stored:?}");
     assert!(stored.contains("count") && !stored.contains("spring"), "{stored}");
+}
+
+macro_rules! shelf {
+    ($name:ident($stored:tt), $item:ident, $key:ty, $count:ty) => {
+        #[remote(durable, entity_name = $stored)]
+        #[derive(Serialize, Deserialize)]
+        struct $name(Vec<$item>);
+
+        #[remote]
+        impl $name {
+            fn new(_key: $key) -> Self {
+                Self(Vec::new())
+            }
+
+            fn fill(&mut self, count: $count) {
+                self.0.resize_with(count.into(), Default::default);
+            }
+        }
+    };
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct ItemWithText {
+    count: String,
+}
+
+shelf!(Shelf("rack-of-build-0"), Item, u32, u8);
+shelf!(OtherItem("rack-of-build-3"), ItemWithText, u32, u8);
+shelf!(OtherKey("rack-of-build-4"), Item, String, u8);
+shelf!(OtherParameter("rack-of-build-5"), Item, u32, bool);
+shelf!(WiderParameter("rack-of-build-6"), Item, u64, u16);
+
+#[test]
+fn a_build_that_cannot_load_one_state_is_refused() {
+    let storage = tempfile::tempdir().unwrap();
+    let rt = in_folder(storage.path());
+    rt.get((0..1_000).map(|key| Shelf::of(key).fill(u8::from(key == 777))).collect::<Vec<_>>()).unwrap();
+    rt.get(Shelf::of(5).remind("later", Duration::MAX).fill(2)).unwrap();
+    drop(rt);
+    let build = OtherBuild::new();
+    let start = |digit| build.start("a_start_names_a_change_that_affects_stored_rows", digit, storage.path());
+    for (digit, expected) in [(b'3', "(777)"), (b'4', "its key"), (b'5', "a reminder of")] {
+        let error = start(digit).unwrap();
+        assert!(error.contains("this build cannot load") && error.contains(expected), "{error}");
+    }
+    assert_eq!(start(b'6'), None);
+}
+
+#[cfg(feature = "workflows")]
+#[test]
+fn a_build_that_cannot_continue_an_open_run_is_refused() {
+    use actinic::workflow::{StepError, Steps};
+    macro_rules! flow {
+        ($name:ident($stored:tt), $input:ty, $result:ty) => {
+            #[remote(workflow, name = $stored)]
+            async fn $name(steps: Steps, _input: $input) -> Result<Option<()>, StepError> {
+                steps.run("first", |_| async { Ok::<_, String>(<$result>::default()) }).await?;
+                steps.signal("go", Duration::MAX).await
+            }
+        };
+    }
+    flow!(released("flow-of-build-0"), u32, u32);
+    flow!(other_input("flow-of-build-3"), Item, u32);
+    flow!(other_result("flow-of-build-4"), u32, String);
+    flow!(wider("flow-of-build-5"), u64, u64);
+    let storage = tempfile::tempdir().unwrap();
+    let rt = in_folder(storage.path());
+    rt.get(released("a").start(1)).unwrap();
+    assert!(rt.drain(PATIENCE));
+    let build = OtherBuild::new();
+    let start = |digit| build.start("a_start_names_a_change_that_affects_stored_rows", digit, storage.path());
+    for (digit, expected) in [(b'3', "Item"), (b'4', "step `first`"), (b'6', "no such workflow")] {
+        let error = start(digit).unwrap();
+        assert!(error.contains("open runs") && error.contains(expected), "{error}");
+    }
+    assert_eq!(start(b'5'), None);
 }

@@ -288,8 +288,8 @@ fn a_run_of_a_workflow_shows_its_values() {
     greeting("1").start("ada".to_owned());
     let store = Store::of(&rt).unwrap();
     wait_until("the run sleeps", || store.reminders().count() == 1);
-    let state = store.entities(Some("actinic.Run")).next().unwrap().unwrap().state;
-    assert!(state["input"] == "ada" && state["history"].to_string().contains("hello ada"), "{state}");
+    let run = store.entities(Some("actinic.Run")).next().unwrap().unwrap();
+    assert!(run.state["input"] == "ada" && format!("{:?}", run.events).contains("hello ada"), "{run:?}");
     drop(rt);
     assert!(export(&url).contains(r#""input":{"$value":"ada"}"#));
 }

@@ -19,7 +19,7 @@ fn run(server: &Server, script: &str, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-fn query(server: &Server, port: &str, text: &str) -> String {
+pub(crate) fn query(server: &Server, port: &str, text: &str) -> String {
     run(server, r#""$0/psql" -X -U actinic -h "$PWD" -p "$1" -d postgres -Atc "$2""#, &[port, text])
 }
 
@@ -147,7 +147,11 @@ fn a_stalled_server_fails_a_call() {
         matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }) && error.to_string().contains("not answered"),
         "{error}"
     );
-    assert_eq!(deposit(100), Ok(101));
+    // The server can still run the stalled commit, but not after a later one.
+    let balance = deposit(100).unwrap();
+    assert!([101, 111].contains(&balance));
+    rt.get(Account::of(1).stop()).unwrap();
+    assert_eq!(deposit(0), Ok(balance));
 }
 
 #[test]
@@ -186,4 +190,86 @@ fn a_reader_of_an_unused_database_gets_a_clear_error() {
     let error = actinic::service::Service::open(&server.url(), "default").err().unwrap().to_string();
     assert!(error.contains("no service has used this database"), "{error}");
     assert_eq!(query(&server, "5432", "SELECT to_regclass('actinic_rows') IS NULL"), "t");
+}
+
+#[test]
+fn replicas_serve_and_take_over_with_answers_a_second_late() {
+    let Some(server) = Server::start("replicas_serve_and_take_over_with_answers_a_second_late") else { return };
+    let delay = crate::delay::Delay::start(&server.url()).unwrap();
+    let [leaving, rt] = [(); 2].map(|()| {
+        Runtime::builder()
+            .num_cpus(2)
+            .storage(&delay.url)
+            .replica("127.0.0.1:0", "the secret of this test")
+            .init()
+            .unwrap()
+    });
+    let _entered = rt.enter();
+    delay.set_ms(1_000);
+    let deposit_all = |key| {
+        rt.get((0..100).map(|number| Account::of(number).idempotent(key).deposit(1)).collect::<Vec<_>>()).unwrap()
+    };
+    assert_eq!(deposit_all("first"), [OPENING_BALANCE + 1; 100]);
+    drop(leaving);
+    assert_eq!(deposit_all("second"), [OPENING_BALANCE + 2; 100]);
+    delay.set_ms(0);
+}
+
+#[test]
+fn settings_mean_what_they_mean_to_psql() {
+    const TEST: &str = "settings_mean_what_they_mean_to_psql";
+    const URL: &str = "ACTINIC_TEST_SETTINGS";
+    if let Ok(url) = std::env::var(URL) {
+        return drop(actinic::entity::Store::open(&url, "default").unwrap());
+    }
+    let Some(mut server) = Server::start(TEST) else { return };
+    drop(start(&server.url()).unwrap());
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let host = format!("127.{}.{middle}.{low}", high + 64);
+    query(&server, "5432", "ALTER USER actinic PASSWORD 'a:b'");
+    write(&server, "data/pg_hba.conf", "local all all trust\nhost all all all scram-sha-256\n");
+    server.crash();
+    server.options = format!("-h {host}");
+    server.run();
+    let passwords =
+        write(&server, "passwords", &format!("# comment\n*:*:other:*:wrong\r\n{host}:5432:*:actinic:a\\:b\r\n"));
+    let services =
+        write(&server, "services", &format!("[other]\nport=1\n[shop]\nhost={host}\nuser=actinic\ndbname=postgres\n"));
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let full = format!("postgres://actinic@{host}/postgres");
+    let password = ("PGPASSWORD", "a:b");
+    for (url, variables, connects) in [
+        (full.clone(), vec![], false),
+        (full.clone(), vec![password], true),
+        (full.clone(), vec![("PGPASSFILE", &*passwords)], true),
+        (full.clone(), vec![password, ("PGSSLMODE", "require")], false),
+        (format!("{full}?sslmode=disable"), vec![password, ("PGSSLMODE", "require")], true),
+        (server.url(), vec![("PGSSLMODE", "require")], true),
+        (format!("{full}?target_session_attrs=primary"), vec![password], true),
+        (format!("{full}?target_session_attrs=standby"), vec![password], false),
+        (format!("{full}?target_session_attrs=prefer-standby"), vec![password], true),
+        (
+            "postgres://".to_owned(),
+            vec![password, ("PGHOST", &host), ("PGUSER", "actinic"), ("PGDATABASE", "postgres")],
+            true,
+        ),
+        (
+            "postgres://?service=shop".to_owned(),
+            vec![password, ("PGSERVICEFILE", &services), ("PGUSER", "other")],
+            true,
+        ),
+        (
+            format!("postgres://actinic@{},{host}/postgres?connect_timeout=2", silent.local_addr().unwrap()),
+            vec![password],
+            true,
+        ),
+    ] {
+        let mut psql = server.shell(r#""$0/psql" -Xw "$ACTINIC_TEST_SETTINGS" -c "SELECT 1""#);
+        let mut own = std::process::Command::new(std::env::current_exe().unwrap());
+        own.args(["--exact", &format!("hosted_postgres::{TEST}")]);
+        let outputs = [&mut psql, &mut own].map(|client| {
+            client.env("HOME", server.folder.path()).env(URL, &url).envs(variables.clone()).output().unwrap()
+        });
+        assert!(outputs.iter().all(|output| output.status.success() == connects), "{url} {variables:?}: {outputs:?}");
+    }
 }

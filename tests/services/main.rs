@@ -8,6 +8,7 @@ use actinic::{cluster::Cluster, prelude::*};
 mod actix_actors;
 mod actix_model;
 mod actors;
+mod attempts;
 mod backlog;
 #[cfg(target_os = "linux")]
 mod changed_builds;
@@ -15,6 +16,9 @@ mod changed_builds;
 #[allow(dead_code)]
 #[path = "../support/collector.rs"]
 mod collector;
+#[cfg(all(feature = "postgres", target_os = "linux"))]
+#[path = "../../examples/shop-service/drill/delay.rs"]
+mod delay;
 mod demands;
 #[cfg(all(feature = "cli", feature = "rocksdb"))]
 mod disaster;
@@ -48,11 +52,14 @@ mod postgres;
 #[path = "../support/processes.rs"]
 mod processes;
 mod reminders;
+#[cfg(feature = "workflows")]
+mod runs;
 mod shapes;
 #[path = "../support/skips.rs"]
 mod skips;
 mod stored_state;
 mod stores;
+mod tables;
 mod topics;
 #[cfg(all(feature = "opentelemetry", feature = "web"))]
 mod traces;

@@ -284,3 +284,34 @@ fn durable_state_in_the_memory_of_a_cluster_gives_a_warning() {
 fn sqlite_has_no_race_at_the_reset_of_its_log() {
     assert!(rusqlite::version_number() >= 3_051_003, "{}", rusqlite::version());
 }
+
+#[cfg(feature = "workflows")]
+#[test]
+fn a_run_writes_in_proportion_to_its_steps() {
+    #[remote(workflow)]
+    async fn pages(steps: actinic::workflow::Steps, count: usize) -> Result<(), actinic::workflow::StepError> {
+        for _ in 0..count {
+            steps.run("page", |_| async { Ok::<_, String>("x".repeat(2_000)) }).await?;
+        }
+        Ok(())
+    }
+    let (store, _rt) = Controlled::with_runtime("controlled:steps");
+    let before = store.with(|disk| disk.bytes);
+    pages("a").start(200);
+    futures::executor::block_on(pages("a").result()).unwrap();
+    let bytes = store.with(|disk| disk.bytes) - before;
+    assert!((398_000..500_000).contains(&bytes), "{bytes} bytes");
+}
+
+#[cfg(feature = "web")]
+#[test]
+fn a_service_is_not_ready_while_only_its_writes_stall() {
+    let (store, rt) = Controlled::with_runtime("controlled:stalls");
+    let system = actix_web::rt::System::new();
+    let is_ready = || system.block_on(actinic::web::ready(rt.clone())).is_ok();
+    store.with(|disk| disk.mode = Mode::Blocks);
+    let call = Account::of(1).deposit(1);
+    wait_until("it is not ready", || !is_ready());
+    store.with(|disk| disk.mode = Mode::Works);
+    assert!(call.get().is_ok() && is_ready());
+}

@@ -46,7 +46,8 @@ async fn endless(mut steps: Steps, hangs: bool) -> Result<(), StepError> {
     loop {
         match hangs {
             true => steps.run("hang", |_| std::future::pending::<Result<(), String>>()).await?,
-            false => steps.sleep("turn", Duration::ZERO).await?,
+            // A step that is dropped before it begins counts, too, and needs no write.
+            false => futures::FutureExt::now_or_never(steps.sleep("turn", Duration::ZERO)).unwrap_or(Ok(()))?,
         }
     }
 }
@@ -109,7 +110,7 @@ fn a_step_keeps_its_key_when_its_process_is_killed() {
 #[test]
 fn steps_are_limited_in_time_and_number() {
     let _rt = crate::embedded();
-    for (hangs, expected) in [(true, "not ended within 10ms"), (false, "at most 1000 steps")] {
+    for (hangs, expected) in [(true, "not ended within 10ms"), (false, "at most 100000 steps")] {
         endless(expected).start(hangs);
         assert!(block_on(endless(expected).result()).unwrap_err().to_string().contains(expected));
     }
@@ -129,7 +130,10 @@ fn a_renamed_step_does_not_run_twice() {
 
     let (rt, log) = (crate::embedded(), tempfile::NamedTempFile::new().unwrap());
     changing("a").start(log.path().to_owned());
-    wait_until("it charges", || !lines(log.path()).is_empty());
+    wait_until(
+        "it waits",
+        || matches!(block_on(changing("a").status()), Ok(Status::Running { step, .. }) if step == "go"),
+    );
     BUILD.store(2, SeqCst);
     changing("a").signal("go", ());
     let store = Store::of(&rt).unwrap();

@@ -4,4 +4,6 @@
 mod failing;
 mod guarantees;
 mod program;
+mod progress;
+mod runs;
 mod simulator;

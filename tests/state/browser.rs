@@ -344,3 +344,26 @@ fn pages_are_quick_with_many_tasks_and_actors() {
     browser.counts("[data-kind=nodes] .meter", 5);
     browser.has_no_errors();
 }
+
+#[cfg(feature = "sqlite")]
+#[test]
+fn a_click_on_a_run_shows_its_steps() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("folder:{}", folder.path().display());
+    let start = || Runtime::builder().storage(&url).init().unwrap();
+    drop(start());
+    let state = json!({ "phase": "Running", "steps": { "run <b>charge 1": { "failures": 2, "error": "busy" } } });
+    let run = |id| json!({ "kind": "entity", "class": "actinic.Run", "key": ["order", id], "version": 2, "state": state, "events": [] });
+    actinic::entity::Store::import(&url, "default", json!([run("<i>1"), run("<i>2")]).to_string().as_bytes()).unwrap();
+    let rt = start();
+    let dashboard = Dashboard::start(rt.state(), "127.0.0.1:0").unwrap();
+    let Some(browser) = Browser::open("a_click_on_a_run_shows_its_steps", &dashboard.login_link(Permission::Read))
+    else {
+        return;
+    };
+    browser.press("x");
+    browser.counts("[data-kind=runs] tbody tr", 2);
+    browser.click("[data-kind=runs] tbody a");
+    browser.shows("[data-kind=steps]", "<b>charge");
+    browser.has_no_errors();
+}

@@ -53,24 +53,34 @@ pub(crate) struct Receipt {
     expected: Stage,
 }
 
-/// Places the order with this number. Of seven orders, one has an empty card, and two are never packed.
+/// Places the order with this number. Of seven orders, one has an empty card, one is never packed, and one is cancelled.
 /// One of nine is for teapots, which sell out.
 pub(crate) async fn buy(client: &impl Client, number: usize, wait_seconds: Option<u32>) -> Outcome<Receipt> {
     let product = &PRODUCTS[number % 9 / 4];
     let count = 1 + number as u32 % 4;
     let (expected, card, wait_seconds) = match number % 7 {
         3 => (Stage::Declined, "empty", None),
-        1 | 5 => (Stage::Refunded, "4242", wait_seconds),
+        5 => (Stage::Refunded, "4242", None),
+        1 => (Stage::Refunded, "4242", wait_seconds),
         _ => (Stage::Shipped, "4242", None),
     };
     let post = |path, body| Request { method: Method::POST, path, idempotency_key: format!("order {number}"), body };
     let wish = Wish { product: product.name.to_owned(), count, card: card.to_owned(), wait_seconds };
     let id = client.send(post(format!("/customers/c{}/orders", number % 101), json!(wish))).await?;
     let id: String = serde_json::from_value(id)?;
-    if expected == Stage::Shipped && !has_ended(&status(client, &id, is_paid_or_ended).await?) {
-        client.send(post(format!("/orders/{id}/packed"), Value::Null)).await?;
+    let action = if expected == Stage::Shipped { "packed" } else { "cancel" };
+    if (expected == Stage::Shipped || number % 7 == 5) && !has_ended(&status(client, &id, is_paid_or_ended).await?) {
+        client.send(post(format!("/orders/{id}/{action}"), Value::Null)).await?;
     }
     Ok(Receipt { id, product, count, expected })
+}
+
+pub(crate) async fn subscribe(client: &impl Client, customer: &str, card: &str) -> Outcome {
+    let path = format!("/customers/{customer}/subscription");
+    client
+        .send(Request { method: Method::POST, path, idempotency_key: card.to_owned(), body: json!(card) })
+        .await
+        .map(drop)
 }
 
 fn has_ended(status: &Status<Stage>) -> bool {
@@ -135,6 +145,7 @@ impl Totals {
     }
 
     fn check_provider(&self, mut payments: Vec<Payment>) -> Outcome {
+        payments.retain(|payment| !payment.order.starts_with("invoice-"));
         payments.sort_by_key(|payment| -payment.cents);
         same_by_order("payments", payments.into_iter().map(|payment| (payment.order, payment.cents)), &self.payments)
     }

@@ -1,8 +1,10 @@
-//! `make shop`: three replicas of the shop on PostgreSQL take orders through a kill, a crash of the database, a release and its rollback.
+//! `make shop`: three replicas of the shop on PostgreSQL take orders through a kill, a freeze, a slow and a crashed database,
+//! a release and its rollback.
 //!
 //! The payment provider refuses some requests, and loses some answers. At the end, each cent and each item must be accounted for.
 
 mod audit;
+mod delay;
 mod load;
 mod postgres;
 mod replicas;
@@ -22,11 +24,13 @@ use shop_service::{
 };
 
 use crate::{
-    audit::{audit, Client, Totals},
+    audit::{audit, subscribe, Client, Totals},
+    delay::Delay,
     load::{Figures, Load},
     postgres::Postgres,
     replicas::{Launcher, Release, Replica},
 };
+use rustix::process::Signal;
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
@@ -51,6 +55,7 @@ struct Drill<'a> {
     replicas: Vec<Replica>,
     launcher: Launcher,
     storage: String,
+    delay: Delay,
     /// It is last, so that it outlives the replicas.
     postgres: Arc<Mutex<Postgres>>,
 }
@@ -65,6 +70,9 @@ impl Drill<'_> {
         println!("  all calls had resumed after {:.1} s", figures.slowest.as_secs_f64());
         self.start(FIRST, 1).await?;
         self.report("its replacement").await?;
+
+        self.freeze().await?;
+        self.slow_down().await?;
 
         // The clients run on this thread.
         let postgres = self.postgres.clone();
@@ -91,6 +99,40 @@ impl Drill<'_> {
         self.report("the rollback").await?;
         self.load.is_ending.set(true);
         Ok(())
+    }
+
+    /// The replica stays frozen until the others have taken its entities.
+    async fn freeze(&mut self) -> Outcome {
+        let frozen = self.replicas.remove(0);
+        self.route();
+        frozen.signal(Signal::STOP)?;
+        let began = Instant::now();
+        let settle = async |count| {
+            let is_settled = async || {
+                self.operate(Service::status).await.map(|status| status.is_settled && status.replicas.len() == count)
+            };
+            until(&format!("{count} replicas share the partitions"), is_settled).await
+        };
+        settle(2).await?;
+        let taken = began.elapsed();
+        frozen.signal(Signal::CONT)?;
+        settle(3).await?;
+        self.replicas.push(frozen);
+        self.route();
+        self.report("SIGSTOP and SIGCONT of a replica").await?;
+        println!("  the others had its entities after {:.1} s", taken.as_secs_f64());
+        Ok(())
+    }
+
+    async fn slow_down(&self) -> Outcome {
+        self.delay.set_ms(400);
+        futures::try_join!(
+            subscribe(self.load, "a", "4242"),
+            subscribe(self.load, "b", "empty"),
+            self.load.advance(2)
+        )?;
+        self.delay.set_ms(0);
+        self.report("PostgreSQL answers 400 ms late").await.map(drop)
     }
 
     /// Lets the load run on, and prints the figures since the last report.
@@ -165,13 +207,18 @@ async fn run() -> Outcome {
     let began = Instant::now();
     let postgres = Postgres::start()?;
     let ledger = Arc::new(Ledger::default());
-    let launcher = Launcher::new(postgres.url(), mock::serve(ledger.clone(), 5)?)?;
+    let delay = Delay::start(&postgres.url())?;
+    let launcher = Launcher::new(delay.url.clone(), mock::serve(ledger.clone(), 5)?)?;
     let load = Load::new();
     let storage = postgres.url();
-    let mut drill = Drill { load: &load, replicas: Vec::new(), launcher, storage, postgres: Arc::new(postgres.into()) };
+    let mut drill =
+        Drill { load: &load, replicas: Vec::new(), launcher, storage, delay, postgres: Arc::new(postgres.into()) };
     drill.start(FIRST, 3).await?;
     let ((), receipts) = futures::try_join!(drill.run(), load.run())?;
     print(&audit(&load, &receipts, || ledger.payments()).await?);
+    let overdue = "SELECT key, owed_cents FROM subscriptions WHERE unpaid_since < now()";
+    until("only the empty card is overdue", async || Ok(drill.postgres.lock().query(overdue)? == "b|1200")).await?;
+    println!("table     one overdue subscription, by `{overdue}`");
     drill.stop_oldest(3).await?;
     println!("\nthe drill has passed, after {:.0?}", began.elapsed());
     Ok(())

@@ -59,6 +59,13 @@ impl Postgres {
         Ok(())
     }
 
+    /// The output of `psql`.
+    #[allow(dead_code, reason = "the benchmarks share this file")]
+    pub(crate) fn query(&self, sql: &str) -> io::Result<String> {
+        let mut psql = self.shell(r#""$0/psql" -X -U actinic -d postgres -h "$PWD" -Atc "$1""#)?;
+        Ok(String::from_utf8_lossy(&psql.arg(sql).stdout(Stdio::piped()).output()?.stdout).trim().to_owned())
+    }
+
     fn crash(&mut self) {
         if let Some(mut shell) = self.shell.take() {
             // This closes its input first.

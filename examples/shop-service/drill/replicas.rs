@@ -66,6 +66,10 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    pub(crate) fn signal(&self, signal: Signal) -> Outcome {
+        Ok(kill_process(Pid::from_child(&self.process), signal)?)
+    }
+
     /// Sends `SIGTERM`. Fails unless the replica drains and exits with success.
     pub(crate) async fn stop(mut self) -> Outcome {
         if let Some(status) = self.process.try_wait()? {

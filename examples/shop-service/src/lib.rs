@@ -9,3 +9,4 @@ pub mod order;
 pub mod payments;
 pub mod server;
 pub mod stock;
+pub mod subscription;

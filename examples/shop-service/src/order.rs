@@ -48,6 +48,9 @@ pub fn events() -> DurableTopic<Event> {
 pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> {
     // This outlasts four hours without the provider. After that, the run fails, and waits for `retry()`.
     steps.retries(150, Duration::from_millis(100));
+    // A cancel ends only the wait for the parcel, so that no order stops half-way.
+    let cancellable = steps.clone();
+    let steps = steps.shielded();
 
     let reserve = async |key: String| Stock::of(&order.product).idempotent(key).reserve(order.count).await;
     if !steps.run("reserve", reserve).await? {
@@ -60,12 +63,14 @@ pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> 
     }
     steps.run("paid", |_| record(&order, Stage::Paid)).await?;
 
-    if steps.signal::<()>("packed", order.wait).await?.is_some() {
+    if let Ok(Some(())) = cancellable.signal("packed", order.wait).await {
         return steps.run("ship", |_| record(&order, Stage::Shipped)).await;
     }
 
     let refund = async |key| pay(key, payment(-order.cents)).await?.then_some(()).ok_or("it is declined".to_owned());
-    steps.run("refund", refund).await?;
+    let restock = |_| Stock::of(&order.product).tell().release(order.count);
+    let (refunded, restocked) = futures::join!(steps.run("refund", refund), steps.run("restock", restock));
+    refunded.and(restocked)?;
     steps.run("refunded", |_| record(&order, Stage::Refunded)).await
 }
 
@@ -78,10 +83,7 @@ async fn record(order: &Order, stage: Stage) -> Result<Stage, TaskError> {
         Stage::Declined => stock.release(order.count).await?,
         Stage::Paid => books.charge(order.cents).await?,
         Stage::Shipped => stock.ship(order.count).await?,
-        Stage::Refunded => {
-            stock.release(order.count).await?;
-            books.refund(order.cents).await?;
-        }
+        Stage::Refunded => books.refund(order.cents).await?,
     }
     events().publish(Event { order: order.id.clone(), stage }).await?;
     Ok(stage)

@@ -19,6 +19,7 @@ use crate::{
     order::{events, fulfil},
     payments::{Http, PROVIDER},
     stock::{product, Stock},
+    subscription::SubscriptionHandle,
 };
 
 pub fn routes(config: &mut ServiceConfig) {
@@ -26,6 +27,9 @@ pub fn routes(config: &mut ServiceConfig) {
         .route("/customers/{name}/orders", post().to(place))
         .route("/orders/{id}", get().to(status))
         .route("/orders/{id}/packed", post().to(packed))
+        .route("/orders/{id}/cancel", post().to(cancel))
+        .route("/customers/{name}/subscription", post().to(subscribe))
+        .route("/customers/{name}/invoices", get().to(|own: web::Of<SubscriptionHandle>| web::json(own.invoices())))
         .route("/stock/{product}", get().to(stock))
         .route("/books", get().to(|| web::json(Books::of(()).view())))
         .route("/events", get().to(async |request: HttpRequest| web::topic_events(&request, &events()).await))
@@ -50,6 +54,18 @@ async fn packed(id: Path<String>) -> web::Result<HttpResponse> {
         _ => run.signal("packed", ()).await?,
     }
     Ok(HttpResponse::Accepted().json(()))
+}
+
+async fn cancel(id: Path<String>) -> web::Result<HttpResponse> {
+    let run = fulfil(id.as_str());
+    if run.status().await? == Status::NotStarted {
+        return Ok(HttpResponse::NotFound().finish());
+    }
+    Ok(HttpResponse::Accepted().json(run.cancel().await?))
+}
+
+async fn subscribe(own: Idempotent<SubscriptionHandle>, card: Json<String>) -> web::Result<Json<()>> {
+    web::json(own.subscribe(card.0)).await
 }
 
 async fn stock(name: Path<String>) -> web::Result<HttpResponse> {

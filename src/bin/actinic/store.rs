@@ -42,6 +42,14 @@ enum What {
     Messages,
     /// Prints the reminders.
     Reminders,
+    /// Prints the runs of workflows, with their steps.
+    Runs {
+        /// Only those of this workflow.
+        workflow: Option<String>,
+        /// Only those with this status.
+        #[arg(long, ignore_case = true, value_parser = ["not_started", "queued", "running", "done", "failed", "cancelled"])]
+        status: Option<String>,
+    },
     /// Prints a class, an entity, or the whole namespace of a stopped service, in the exact form that `import` reads.
     Export {
         class: Option<String>,
@@ -130,6 +138,12 @@ pub(crate) fn run(command: &StoreCommand) -> Outcome {
         }
         What::Messages => print_lines(open()?.messages()),
         What::Reminders => print_lines(open()?.reminders()),
+        What::Runs { workflow, status } => print_lines(open()?.runs().filter(|run| {
+            run.iter().all(|run| {
+                workflow.iter().all(|name| *name == run.workflow)
+                    && status.iter().all(|status| status.eq_ignore_ascii_case(run.status))
+            })
+        })),
         What::Export { class: None, .. } => Ok(stopped()?.export(stdout().lock()).map(drop)?),
         What::Export { class: Some(class), key: None } => match open()?.export_class(class, stdout().lock())? {
             0 => Err(NO_ENTITY.into()),

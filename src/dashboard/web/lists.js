@@ -65,11 +65,24 @@ const COLUMNS = {
   messages: [{ title: "Id", sort: "id", draw: ({ id }) => h("code", {}, id) }, "state", "class", "key", "method", "failures",
     { title: "Last error", sort: "error", style: "long", draw: ({ error }) => cell("messages", "detail", error) }],
   reminders: ["class", "key", { title: "Name", sort: "name", draw: ({ name }) => plain(name) }, "due_at_us", "period_us", "method"],
+  runs: ["workflow", { title: "Id", sort: "key", draw: (run) => h("a", { href: href("runs", { filters: [`workflow=${run.workflow}`, `key=${run.key}`] }) }, plain(run.key)) },
+    "state", "step", "started_at_us", { title: "Error", sort: "error", style: "long", draw: ({ error }) => cell("runs", "detail", error) }],
   objects: ["id", "size_bytes", "made_by", "worker", "reference", "node", "job", "created_at_us"],
   "placement-groups": ["id", "name", "state", "strategy", "bundles", "nodes", "job"],
   shards: ["shard", "role", "node", "address", "term", "committed", "applied", "lag", "log_bytes"],
   events: ["occurred_at_us", "severity", { title: "Subject", draw: subject }, "message"],
 };
+
+const STEP_COLUMNS = [
+  { title: "Step", draw: (step) => [plain(step.name), h("small", { class: "soft" }, plain(step.kind))] },
+  { title: "State", draw: (step) => badge(step.status) },
+  { title: "Started", draw: (step) => cell("steps", "started_at_us", step.started_ms && step.started_ms * 1e3) },
+  { title: "Duration", style: "number", draw: (step) => cell("steps", "duration_us", step.started_ms && step.ended_ms && (step.ended_ms - step.started_ms) * 1e3) },
+  { title: "Failures", style: "number", draw: (step) => count(step.failures) },
+  { title: "Last error", sort: "error", style: "long", draw: (step) => cell("steps", "detail", step.error) },
+];
+// What follows a list that has one row.
+const DETAILS = { runs: (run) => table({ name: "steps" }, STEP_COLUMNS, run.steps) };
 
 const NOTHING = {
   jobs: "No job has run yet. Start one with: actinic job submit -- PROGRAM",
@@ -81,6 +94,7 @@ const NOTHING = {
   entities: "No entity is in memory. An entity starts with its first call.",
   messages: "There is no message to show.",
   reminders: "There is no reminder to show.",
+  runs: "There is no run of a workflow to show.",
   objects: "No process has a reference to an object over 100 KiB. Smaller values stay inside their process.",
   "placement-groups": "There is no placement group. A group reserves resources on several nodes at once.",
   shards: "There are no replicas. Only a running cluster replicates its control store.",
@@ -122,7 +136,7 @@ export function footer(route, { rows, total, next, dropped }) {
 export async function listing(app, route, title, example, states, name = route.page) {
   const page = await app.list(name, { ...route, limit: PAGE_ROWS });
   const rows = (await JOINS[name]?.(app, page.rows)) ?? page.rows;
-  return h("section", { class: "card", "aria-label": title }, filterBar(route, example, states ?? h("h2", {}, title)), rowsOf(app, name, rows, route), page.total > 0 && footer(route, page));
+  return h("section", { class: "card", "aria-label": title }, filterBar(route, example, states ?? h("h2", {}, title)), rowsOf(app, name, rows, route), rows.length === 1 && DETAILS[name]?.(rows[0]), page.total > 0 && footer(route, page));
 }
 
 // A short list, with a link to the whole one.

@@ -54,7 +54,7 @@ export const short = (name) => plain(name).split("::").pop();
 export const words = (name) => (name[0].toUpperCase() + name.slice(1).toLowerCase()).replace(/(_at)?_(us|bytes)$/, "").replaceAll("_", " ");
 
 const TONES = {
-  good: "ALIVE FINISHED SUCCEEDED CREATED LEADER OWNER",
+  good: "ALIVE DONE FINISHED SUCCEEDED CREATED LEADER OWNER",
   busy: "RUNNING BUSY FOLLOWER",
   wait: "WAITING QUEUED PENDING PENDING_CREATION DEPENDENCIES_UNREADY RESTARTING RESCHEDULING DRAINING LEARNER WARNING",
   bad: "FAILED SET_ASIDE LOST UNRESPONSIVE ERROR",

@@ -9,13 +9,16 @@ use actinic_actors::{
 use actinic_gcs::TaskId;
 use bytes::Bytes;
 
-use super::{Activation, Effects, ACKS_MAX, EVENT_BYTES_MIN};
-use crate::entity::{
-    identity::CallId,
-    ledger::{Failure, Receipt, Seen},
-    rows::{self, Change, STATE},
-    tenure::{now_ms, Tenure, Transaction, EARLY},
-    trial::{is_verdict, Trial},
+use super::{Activation, Effects, StateWrite, ACKS_MAX, EVENT_BYTES_MIN};
+use crate::{
+    actor::method::MethodEntry,
+    entity::{
+        identity::CallId,
+        ledger::{Failure, Receipt, Seen},
+        rows::{self, Change, STATE},
+        tenure::{now_ms, Tenure, Transaction, EARLY},
+        trial::{is_verdict, Trial},
+    },
 };
 
 /// Why a call does not run.
@@ -29,7 +32,10 @@ pub(in crate::entity) enum Skipped {
 pub(in crate::entity) struct Attempt {
     activation: Arc<Activation>,
     call: TaskId,
-    /// Whether the method takes `&mut self`, and the entity is durable.
+    method: &'static MethodEntry,
+    /// A hash of the state before a call that an `Err` undoes.
+    before: Option<u128>,
+    /// Whether the method is a change, and the entity is durable.
     changes_state: bool,
     /// `None` if the call writes nothing.
     tenure: Option<Arc<Tenure>>,
@@ -46,10 +52,10 @@ impl Attempt {
     pub(in crate::entity) fn begin(
         node: &Engine,
         activation: &Arc<Activation>,
-        (call, method): (TaskId, &str),
-        is_exclusive: bool,
+        (call, entry): (TaskId, &'static MethodEntry),
         receipt: Option<Receipt>,
     ) -> Result<Self, Skipped> {
+        let method = entry.info.name;
         let (host, is_durable) = (&activation.host, activation.class.is_durable());
         let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
         if !host.wait_for_lease() {
@@ -79,7 +85,7 @@ impl Attempt {
                 Seen::Done(answer) => return Err(Skipped::Repeated(answer, tenure.clone(), tenure.last_ticket())),
             }
         }
-        let changes_state = is_durable && is_exclusive;
+        let changes_state = is_durable && entry.is_change();
         if changes_state {
             let mut saved = activation.saved.lock();
             (saved.held, saved.is_spoiled) = (Some(Vec::new()), true);
@@ -88,6 +94,8 @@ impl Attempt {
         Ok(Self {
             activation: activation.clone(),
             call,
+            method: entry,
+            before: None,
             changes_state,
             tenure,
             receipt,
@@ -122,7 +130,8 @@ impl Attempt {
         let Activation { host, address, saved, .. } = &*self.activation;
         if id.is_idempotent {
             let ticket = saved.lock().ticket;
-            host.journal.wait_for(ticket);
+            let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
+            host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
             let read = host.patiently(|| id.read_answer(tenure, now_ms()));
             if let Some(row) = read.map_err(|error| Skipped::Failed(address.not_run(method, error)))? {
                 let reused = || {
@@ -143,9 +152,38 @@ impl Attempt {
         Ok(self)
     }
 
-    /// A repetition of this idempotent call runs again. An outside effect of an earlier attempt may still have to be stored.
-    pub(in crate::entity) fn keep_no_answer(&self) {
-        self.activation.with_effects(self.call, |effects| effects.id = None);
+    /// Runs user code.
+    fn hash_of(&self, state: &dyn Any) -> Option<u128> {
+        let mut bytes = Vec::new();
+        (self.activation.class.settings().durability.as_ref()?.save)(state, &mut bytes).ok()?;
+        Some(xxhash_rust::xxh3::xxh3_128(&bytes))
+    }
+
+    /// Most methods check first, and change nothing before an `Err`. Their entity then needs no restart. Runs user code.
+    pub(in crate::entity) fn remember(&mut self, state: &dyn Any) {
+        /// The cost of an event must not grow with its state.
+        const BYTES_MAX: usize = 64 << 10;
+        let is_large = self.activation.saved.lock().snapshot.is_some_and(|(bytes, _)| bytes > BYTES_MAX);
+        if !(is_large && self.method.of_entity().is_event) {
+            self.before = self.hash_of(state);
+        }
+    }
+
+    /// As [`Attempt::commit`], for a call that its `Err` undoes. Only its receipt is stored, so a repetition with its key runs again.
+    pub(in crate::entity) fn refuse(
+        mut self,
+        state: Option<&dyn Any>,
+        answer: impl FnOnce() -> Bytes,
+    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+        drop(self.take_effects());
+        let is_unchanged = self.before.is_some() && state.and_then(|state| self.hash_of(state)) == self.before;
+        let written = self.queue(None, None, answer)?;
+        if self.changes_state && !is_unchanged {
+            self.is_committed = false;
+            self.activation.saved.lock().is_spoiled = true;
+            self.activation.cell.on_served();
+        }
+        Ok(written)
     }
 
     /// Undoes a call that has caused its own failure.
@@ -162,7 +200,16 @@ impl Attempt {
     /// Returns the ticket after which the answer may leave.
     pub(in crate::entity) fn commit(
         mut self,
-        state: Option<&mut dyn Any>,
+        state: Option<&dyn Any>,
+        event: Option<Vec<u8>>,
+        answer: impl FnOnce() -> Bytes,
+    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+        self.queue(state, event, answer)
+    }
+
+    fn queue(
+        &mut self,
+        state: Option<&dyn Any>,
         event: Option<Vec<u8>>,
         answer: impl FnOnce() -> Bytes,
     ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
@@ -171,14 +218,18 @@ impl Attempt {
             self.is_committed = true;
             return Ok(None);
         };
-        let Effects { messages, mut changes, acks, deletes_state, failure, id } = self.take_effects();
+        let Effects { messages, mut changes, acks, deletes_state, failure, id, write } = self.take_effects();
+        let id = id.filter(|id| id.is_idempotent);
         failure.map_or(Ok(()), Err)?;
         let answer = LazyCell::new(answer);
-        changes.extend(id.filter(|id| id.is_idempotent).into_iter().flat_map(|id| id.write_answer(&answer, now_ms())));
+        changes.extend(id.into_iter().flat_map(|id| id.write_answer(&answer, now_ms())));
         if let Some(state) = state.filter(|_| self.changes_state) {
-            self.save(state, event, deletes_state, &mut changes)?;
+            let write = if deletes_state { Some(StateWrite::Delete) } else { write };
+            if let Some(write) = write.or_else(|| self.method.info.exclusive.then(|| self.declared_write(event))) {
+                self.save(&tenure, state, write, &mut changes)?;
+            }
         }
-        let is_read = !self.changes_state && changes.is_empty() && messages.is_empty();
+        let is_read = !(self.changes_state && self.method.info.exclusive) && changes.is_empty() && messages.is_empty();
         // A repeated read does no harm.
         let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
         let receipt = receipt.map(|receipt| {
@@ -197,6 +248,8 @@ impl Attempt {
             saved.ticket = saved.ticket.max(ticket);
             ticket = saved.ticket;
             saved.is_spoiled &= deletes_state || !self.changes_state;
+            saved.unwritten.retain(|(_, ticket)| !self.activation.host.journal.is_decided(*ticket));
+            saved.unwritten.extend(id.map(|id| (id.hash, ticket)));
             saved.acks.extend(acks);
             if saved.acks.len() > ACKS_MAX {
                 saved.acks.clear();
@@ -211,31 +264,45 @@ impl Attempt {
         Ok(Some((tenure, ticket)))
     }
 
+    fn declared_write(&self, event: Option<Vec<u8>>) -> StateWrite {
+        let Activation { class, saved, .. } = &*self.activation;
+        // The hook may set a skipped field that the event reads, and a replay comes before the hook.
+        let event = event.filter(|_| !(class.has_started_hook && class.settings().has_skipped_fields));
+        let saved = saved.lock();
+        // So the cost of snapshots stays proportional to that of the events.
+        let has_room = saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN));
+        event.filter(|_| has_room).map_or(StateWrite::Snapshot, StateWrite::Event)
+    }
+
     fn save(
         &self,
-        state: &mut dyn Any,
-        event: Option<Vec<u8>>,
-        deletes: bool,
+        tenure: &Tenure,
+        state: &dyn Any,
+        write: StateWrite,
         changes: &mut Vec<Change>,
     ) -> Result<(), TaskError> {
-        let Activation { class, address, saved, .. } = &*self.activation;
-        if deletes {
-            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
-            return Ok(());
-        }
-        // The hook may set a skipped field that the event reads, and a replay comes before the hook.
-        if let Some(event) = event.filter(|_| !(class.has_started_hook && class.settings().has_skipped_fields)) {
-            let mut saved = saved.lock();
-            // So the cost of snapshots stays proportional to that of the events.
-            if saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN)) {
+        let Activation { host, class, address, saved, .. } = &*self.activation;
+        let remaining = (!matches!(write, StateWrite::Delete)).then_some(state);
+        let earlier = changes.len();
+        let mut saved = saved.lock();
+        match write {
+            StateWrite::Delete => {
+                changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
+                saved.snapshot = None;
+            }
+            StateWrite::Event(event) if saved.snapshot.is_some() => {
                 saved.events += 1;
                 let key = rows::numbered(STATE, address.as_bytes(), saved.events);
                 saved.event_bytes += key.len() + event.len();
                 changes.push(Change::Put(key, event));
-                return Ok(());
             }
+            _ => parking_lot::MutexGuard::unlocked(&mut saved, || self.activation.snapshot(state, changes))?,
         }
-        self.activation.snapshot(state, changes)
+        drop(saved);
+        if changes.len() > earlier {
+            changes.extend(crate::entity::table::row_change(host, tenure, class, address, remaining)?);
+        }
+        Ok(())
     }
 }
 
@@ -244,7 +311,8 @@ impl Drop for Attempt {
         if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
             // Otherwise a restart or a shutdown has interrupted it.
             let is_own = self.has_returned || std::thread::panicking();
-            tenure.forget(receipt, if is_own { Failure::OfMessage } else { Failure::Interrupted });
+            let is_overtaken = is_own && !(self.method.of_entity().policy)().is_ordered;
+            tenure.forget(receipt, if is_overtaken { Failure::OfMessage } else { Failure::Interrupted });
         }
         if !self.is_committed {
             drop(self.take_effects());

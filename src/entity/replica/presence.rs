@@ -12,7 +12,7 @@ use actinic_actors::{
         core::{
             beats::{host_id, BeatCore, ROUND, ROUND_OF_MOVES},
             directory::{self as core, Build, Directory},
-            lease::LeaseCore,
+            lease::{LeaseCore, LEASE},
         },
     },
     runtime::engine::Engine,
@@ -81,8 +81,11 @@ impl Presence {
     fn read(&mut self) -> Result<Round> {
         let (roster, began) = (&self.replica.roster, pace::lease_time());
         self.count += 1;
-        roster.beat(self.epoch, (self.replica.job, self.count), &self.forgotten)?;
-        let (directory, counts) = (roster.read()?, roster.counts()?);
+        if let Some((_, lease)) = self.hosted.as_ref().and_then(|hosted| hosted.member.host.routed.as_ref()) {
+            lease.shorten(began + self.beats.lease());
+        }
+        roster.beat(self.epoch, (self.replica.job, self.beats.count(self.count)), &self.forgotten)?;
+        let (directory, counts) = roster.read_with_counts()?;
         Ok(Round { began, ended: pace::lease_time(), directory, counts })
     }
 
@@ -104,7 +107,9 @@ impl Presence {
 
     fn renew(&mut self, round: &Round) {
         let Some(Hosted { member, lease, joins_as: None }) = &mut self.hosted else { return };
-        match lease.on_read((round.began, round.ended), round.directory.clone(), |host| self.beats.has_lapsed(host)) {
+        match lease.on_read((round.began, round.ended), round.directory.clone(), self.beats.lease(), |host| {
+            self.beats.end_of_lease(host)
+        }) {
             Some(view) => member.on_view(view),
             None => {
                 if self.replica.stage() == Stage::Serves {
@@ -117,12 +122,25 @@ impl Presence {
         }
     }
 
+    fn adapt(&mut self, taken: Duration) {
+        let is_slow = |beats: &BeatCore| beats.lease() > 2 * LEASE;
+        let was_slow = is_slow(&self.beats);
+        self.beats.adapt(taken);
+        *self.replica.lease.lock() = self.beats.lease();
+        if is_slow(&self.beats) && !was_slow {
+            warn(false, || {
+                format!("the storage is slow: the renewal of this replica's lease has taken {taken:.1?}, so calls and takeovers take longer")
+            });
+        }
+    }
+
     fn judge(&mut self, node: &Arc<Engine>, round: Round) -> Result<Next> {
         let (job, stage) = (self.replica.job, self.replica.stage());
         let silent = self.beats.on_round(round.ended, &round.directory, &round.counts.of_replicas);
         self.epoch = round.counts.epoch;
         self.forgotten = round.counts.of_replicas.keys().copied().filter(|job| self.beats.is_forgotten(*job)).collect();
         self.renew(&round);
+        self.adapt(pace::lease_time() - round.began);
         self.replica.exchange.on_directory(&round.directory);
         self.hosted.take_if(|hosted| hosted.member.has_ended());
         // The calls of a draining replica need a host, too.

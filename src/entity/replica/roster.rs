@@ -14,7 +14,7 @@ use crate::{
         rows::PARTITIONS,
         wire::{from_stored, stored_record},
     },
-    storage::{each_row, successor, Batch, Role, Row, Storage, StorageError, StorageUrl},
+    storage::{each_row_from, successor, Batch, Page, Role, Row, Scan, Storage, StorageError, StorageUrl},
 };
 
 pub(crate) const DIRECTORY: u16 = PARTITIONS;
@@ -76,7 +76,22 @@ impl StoredRoster {
     }
 
     pub(crate) fn read(&self) -> Result<Arc<Directory>, StorageError> {
-        let row = self.ask(|storage| storage.scan(DIRECTORY, KEY..&successor(KEY), 1))?.rows.pop();
+        self.on_read(self.ask(|storage| storage.scan(DIRECTORY, KEY..&successor(KEY), 1))?)
+    }
+
+    /// The counts are no older than the directory.
+    pub(super) fn read_with_counts(&self) -> Result<(Arc<Directory>, Counts), StorageError> {
+        let scans =
+            [DIRECTORY, COUNTS].map(|partition| Scan { partition, keys: KEY.to_vec()..vec![u8::MAX], limit: 1_024 });
+        let [directory, counts] = self
+            .ask(|storage| storage.scan_many(&scans))?
+            .try_into()
+            .map_err(|_| self.error("a scan has given no page"))?;
+        Ok((self.on_read(directory)?, self.counts_from(counts)?))
+    }
+
+    fn on_read(&self, mut page: Page) -> Result<Arc<Directory>, StorageError> {
+        let row = page.rows.pop();
         let (bytes, mut latest) = (row.unwrap_or_default().1, self.latest.lock());
         if bytes != latest.0 {
             let directory = if bytes.is_empty() { Ok(Directory::default()) } else { from_stored(&bytes) };
@@ -106,7 +121,7 @@ impl StoredRoster {
         Ok(directory)
     }
 
-    pub(super) fn counts(&self) -> Result<Counts, StorageError> {
+    fn counts_from(&self, first: Page) -> Result<Counts, StorageError> {
         let mut counts = Counts { epoch: 0, of_replicas: SortedMap::new() };
         let add = |(key, value): Row| {
             let value = u64::from_be_bytes(value.try_into().map_err(|_| self.error("a count is damaged"))?);
@@ -116,7 +131,7 @@ impl StoredRoster {
             }
             Ok(())
         };
-        self.ask(|storage| each_row(storage, COUNTS, KEY.to_vec()..vec![u8::MAX], add))?;
+        self.ask(|storage| each_row_from(first, storage, COUNTS, KEY.to_vec()..vec![u8::MAX], add))?;
         Ok(counts)
     }
 
@@ -129,8 +144,9 @@ impl StoredRoster {
             let deletes = forgotten.iter().map(|replica| key(*replica)..successor(&key(*replica))).collect();
             Ok::<_, StorageError>(epoch > 0 && self.commit(Batch { partition: COUNTS, epoch, deletes, puts })?)
         };
-        let is_written =
-            write(epoch, false)? || write(self.counts()?.epoch, false)? || write(self.claim(COUNTS)?, true)?;
+        let is_written = write(epoch, false)?
+            || write(self.read_with_counts()?.1.epoch, false)?
+            || write(self.claim(COUNTS)?, true)?;
         is_written.then_some(()).ok_or_else(|| self.error("another replica has claimed the counts at the same time"))
     }
 }

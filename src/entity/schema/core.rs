@@ -30,17 +30,15 @@ pub(crate) struct Schema {
     classes: Classes,
     /// The hashes of the classes of the last builds, the latest first.
     builds: Vec<u64>,
+    /// The last executables that have hosted entities, the latest first.
+    #[serde(default)]
+    executables: Vec<u64>,
 }
 
 pub(crate) enum Affects {
     States,
-    /// The states that this build cannot decode.
-    Loads,
-    Calls {
-        method: String,
-        in_events: bool,
-        in_messages: bool,
-    },
+
+    Calls { method: String, in_events: bool, in_messages: bool },
 }
 
 /// A change that does harm if the storage has rows that it affects.
@@ -58,6 +56,18 @@ fn hash(classes: &Classes) -> u64 {
 impl Schema {
     pub(crate) fn knows(&self, classes: &Classes) -> bool {
         self.builds.contains(&hash(classes))
+    }
+
+    pub(crate) fn has_run(&self, executable: u64) -> bool {
+        self.executables.contains(&executable)
+    }
+
+    /// Returns whether it is new.
+    pub(crate) fn add_executable(&mut self, executable: u64) -> bool {
+        let is_new = !self.has_run(executable);
+        self.executables.splice(..0, is_new.then_some(executable));
+        self.executables.truncate(BUILDS_MAX);
+        is_new
     }
 
     /// A build with these classes has started. Returns whether that has changed the schema.
@@ -102,20 +112,13 @@ impl ClassSchema {
         let of_fields = renamed.map(|(old, new)| {
             (Affects::States, format!("the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {old:?})]`, or raise `version`"))
         });
-        let added: Vec<&str> = own.fields.difference(&self.fields).map(String::as_str).collect();
-        let of_added = (!added.is_empty()).then(|| {
-            (
-                Affects::Loads,
-                format!("they do not load with the new field `{}`; add `#[serde(default)]`", added.join("`, `")),
-            )
-        });
         let of_methods = self.methods.iter().filter_map(|(method, stored)| {
             let (change, in_messages) = stored.change(own.methods.get(method))?;
             let affects =
                 Affects::Calls { method: method.clone(), in_events: stored.event_code.is_some(), in_messages };
             Some((affects, format!("`{method}` {change}; raise `version`, and convert them in `upcast_event`")))
         });
-        of_fields.into_iter().chain(of_added).chain(of_methods)
+        of_fields.into_iter().chain(of_methods)
     }
 }
 

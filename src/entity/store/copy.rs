@@ -56,6 +56,8 @@ impl<'a> Target<'a> {
             (count, bytes) = (count + 1, bytes + key.len() + value.len());
             match key == FORMAT_MARK {
                 true => mark = Change::Put(key, value),
+                // The tables of the target do not have these entities.
+                false if key == rows::TABLES_MARK => {}
                 false => puts.push((partition, Change::Put(key, value))),
             }
             if bytes >= COMMIT_BYTES {

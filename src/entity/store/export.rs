@@ -47,8 +47,9 @@ fn write_records(records: impl Iterator<Item = Result<Record>>, output: impl Wri
 
 impl Store {
     fn records(&self, partitions: Range<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<Record>> + '_ {
-        let rows =
-            self.rows(partitions, keys).filter(|row| !row.as_ref().is_ok_and(|(_, (key, _))| key == FORMAT_MARK));
+        let rows = self
+            .rows(partitions, keys)
+            .filter(|row| !row.as_ref().is_ok_and(|(_, (key, _))| key == FORMAT_MARK || key == rows::TABLES_MARK));
         let mut rows = rows.peekable();
         std::iter::from_fn(move || {
             Some(rows.next()?.and_then(|(partition, first)| {

@@ -155,12 +155,17 @@ fn head(kind: &str, address: &Address) -> Entries {
 }
 
 fn call_entries(to: &Address, action: Action) -> Option<Entries> {
-    let Action::Call { method, input: Input::Stored(arguments), version, trace, key } = action else { return None };
+    let Action::Call { method, input: Input::Stored(arguments), version, trace, key, request, schedule } = action
+    else {
+        return None;
+    };
     let arguments = values::to_json(&arguments, form_of(to));
     let mut entries =
         vec![("method", Json::Text(method)), ("arguments", arguments), ("version", Json::number(version))];
     entries.extend(trace.and_then(|trace| Some(("trace", values::to_json(&stored_record(&trace).ok()?, Form::Plain)))));
     entries.extend(key.map(|key| ("idempotency_key", Json::hex(&key.to_be_bytes()))));
+    entries.extend(request.map(|request| ("request", values::of_integer(request.into()))));
+    entries.extend(schedule.map(|schedule| ("schedule", Json::text(schedule))));
     Some(entries)
 }
 
@@ -173,6 +178,8 @@ fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
         version: line.read("version", Json::to_integer)?,
         trace: line.optional("trace", trace)?,
         key: line.optional("idempotency_key", key)?,
+        request: line.optional("request", to_u64)?,
+        schedule: line.optional("schedule", Json::as_text)?.map(Into::into),
     };
     stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string())
 }

@@ -72,8 +72,11 @@ pub struct StoredReminder {
     pub name: String,
     /// When it fires next, in milliseconds since 1970.
     pub due_ms: u64,
-    /// `None` if it fires once.
+    /// `None` if it fires once, or has a schedule.
     pub period_ms: Option<u64>,
+    /// Its pattern and its time zone, if it follows a calendar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
     /// Its call.
     #[serde(flatten)]
     pub call: StoredCall,
@@ -112,13 +115,16 @@ impl StoredMessage {
 impl StoredReminder {
     pub(super) fn of(key: &[u8], value: &[u8]) -> Option<Self> {
         let ((address, name), ((due_ms, period_ms), message)) = (Address::split(key)?, reminders::split_row(value)?);
+        let action = from_stored::<Message>(message).ok()?.action;
+        let Action::Call { schedule, .. } = &action else { return None };
         Some(Self {
             class: address.class_name().to_owned(),
             key: json(address.key())?,
             name: String::from_utf8_lossy(name).into_owned(),
             due_ms,
-            period_ms: Some(period_ms).filter(|period| *period > 0),
-            call: StoredCall::of_action(&address, from_stored::<Message>(message).ok()?.action)?,
+            period_ms: Some(period_ms).filter(|period| *period > 0 && schedule.is_none()),
+            schedule: schedule.as_deref().map(str::to_owned),
+            call: StoredCall::of_action(&address, action)?,
         })
     }
 }

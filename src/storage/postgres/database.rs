@@ -9,58 +9,52 @@ use std::{
     time::Duration,
 };
 
+use super::connect::Hosts;
 use actinic_actors::error::sentence;
-use deadpool_postgres::{Manager, ManagerConfig, Object, Pool, PoolError};
+use deadpool::managed::{Object, Pool, PoolError};
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Client;
 
-use super::{settings::Settings, tls::Connector};
+use super::settings::Settings;
 use crate::storage::StorageError;
 
 /// The limit for a request, including its wait for a connection.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The default for one host. It leaves time for the further hosts of a URL.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Without statistics, as for a new table, the planner would read all rows for each range.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s';
-    SET LOCAL idle_in_transaction_session_timeout = '10s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
+    SET LOCAL idle_in_transaction_session_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL jit = off";
 
 pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Clone)]
 pub(super) struct Database {
-    pool: Pool,
+    pool: Pool<Hosts>,
     pub(super) namespace: Arc<str>,
 }
 
 impl Database {
     pub(super) fn new(settings: Settings, namespace: &str) -> Result<Self, Failure> {
-        let Settings { mut config, tls, pool_size } = settings;
-        let name = config.get_application_name().unwrap_or("actinic").to_owned();
-        let connect_timeout = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
-        config
-            .connect_timeout(connect_timeout)
-            .tcp_user_timeout(TIMEOUT)
-            .keepalives_idle(TIMEOUT)
-            .application_name(name);
-        let connector = Connector::new(&tls, &mut config)?;
-        let pool = Pool::builder(Manager::from_connect(config, connector, ManagerConfig::default()));
-        Ok(Self { pool: pool.max_size(pool_size).build()?, namespace: namespace.into() })
+        let size = settings.pool_size;
+        Ok(Self { pool: Pool::builder(Hosts::new(settings)?).max_size(size).build()?, namespace: namespace.into() })
+    }
+
+    pub(super) fn pool_size(&self) -> usize {
+        self.pool.status().max_size
     }
 
     pub(super) async fn connection(&self) -> Result<Connection, Failure> {
         match self.pool.get().await {
             Ok(client) => Ok(Connection(Some(client))),
-            Err(PoolError::Backend(error)) => Err(error.into()),
-            Err(error) => Err(error.into()),
+            Err(PoolError::Backend(error)) => Err(error),
+            Err(error) => Err(error.to_string().into()),
         }
     }
 }
 
 /// Its drop closes it, since it may be stalled or within a transaction.
-pub(super) struct Connection(Option<Object>);
+pub(super) struct Connection(Option<Object<Hosts>>);
 
 impl Connection {
     /// Returns it to the pool.
@@ -73,7 +67,7 @@ impl Deref for Connection {
     type Target = Client;
 
     fn deref(&self) -> &Client {
-        self.0.as_ref().expect("invariant: only `reuse` and the drop take the client")
+        &self.0.as_ref().expect("invariant: only `reuse` and the drop take the client").client
     }
 }
 

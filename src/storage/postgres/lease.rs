@@ -4,12 +4,12 @@
 //! of its last write by the server's clock, and the *serial* of that write.
 //!
 //! Invariants:
-//! - Each write of the process raises the serial in its transaction.
+//! - Each write of the process raises the serial in its transaction. So an abandoned write has no effect after a later one.
 //! - If the row is missing, or its serial is lower than a confirmed one, all earlier claims of the process are revoked.
 
 use std::{
     collections::BTreeMap,
-    future::Future,
+    
     hash::{BuildHasher, RandomState},
     sync::Arc,
     time::{Duration, Instant},
@@ -20,9 +20,9 @@ use tokio::{
     sync::{Mutex, MutexGuard},
     time::{sleep, timeout},
 };
-use tokio_postgres::{types::Type, Error};
+use tokio_postgres::{types::Type, };
 
-use super::database::{Connection, Database, Failure, BEGIN, TIMEOUT};
+use super::database::{ Database, Failure, BEGIN, TIMEOUT};
 use crate::storage::IN_USE;
 
 /// The time after its last write from which another runtime can take the namespace.
@@ -31,18 +31,17 @@ const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// The age at which a process deletes the row of another one of its cluster. That one may only be waiting for the database.
 const FORGET_AFTER: Duration = Duration::from_secs(86_400);
 
-const READ: &str =
-    "SELECT substr(value, 9) FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND key = $2 FOR UPDATE";
-const RENEW: &str = "INSERT INTO actinic_rows
-    VALUES ($1, -1, $2, int8send((extract(epoch FROM clock_timestamp()) * 1000)::int8) || int8send($3))
-    ON CONFLICT (namespace, partition, key) DO UPDATE SET value = excluded.value";
+/// The value of the row after a write.
+const VALUE: &str = "int8send((extract(epoch FROM clock_timestamp()) * 1000)::int8) || int8send($3)";
+const NO_CHANGE: &str = "changed AS (SELECT 0 AS partition, 0::int8 AS epoch WHERE false)";
 const RELEASE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND key = $2";
 const ONE_AT_A_TIME: &str = "SELECT 1 FROM pg_advisory_xact_lock(hashtext('actinic lease'), hashtext($1))";
 const EXPIRE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND value < int8send(
     (extract(epoch FROM clock_timestamp()) * 1000)::int8 - CASE substr(key, 1, 16) WHEN $2 THEN $3 ELSE $4 END)";
 /// A runtime of release a10b2ba6 has no row, but an advisory lock. Those of a cluster share it.
-const OTHERS: &str = "SELECT 1 FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND substr(key, 1, 16) <> $2
-    UNION ALL SELECT 1 WHERE NOT CASE WHEN $3
+const OTHERS: &str =
+    "SELECT 1 FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND substr(key, 1, 16) <> substr($2, 1, 16)
+    UNION ALL SELECT 1 WHERE NOT CASE WHEN $4
         THEN pg_try_advisory_xact_lock_shared(hashtext('actinic ' || current_schema()), hashtext($1))
         ELSE pg_try_advisory_xact_lock(hashtext('actinic ' || current_schema()), hashtext($1)) END";
 
@@ -56,30 +55,31 @@ pub(super) struct Lease {
     database: Database,
     key: Vec<u8>,
     is_of_cluster: bool,
-    /// The serial of the last confirmed write. `None` while the lease is not held.
-    confirmed: Mutex<Option<i64>>,
+    serials: Mutex<Serials>,
     /// The epochs of each partition.
     claims: parking_lot::Mutex<BTreeMap<u16, Claim>>,
 }
 
-/// The one transaction at a time in which a process writes.
-pub(super) struct Write<'a> {
-    pub(super) client: Connection,
+#[derive(Default)]
+struct Serials {
+    sent: i64,
+    /// That of the last confirmed write, with its time. `None` while the lease is not held.
+    confirmed: Option<(i64, Instant)>,
+}
+
+pub(super) type Parameter<'a> = (&'a (dyn tokio_postgres::types::ToSql + Sync), Type);
+
+/// The right to write, which one request of a process has at a time.
+pub(super) struct Turn<'a> {
     lease: &'a Lease,
-    confirmed: MutexGuard<'a, Option<i64>>,
+    serials: MutexGuard<'a, Serials>,
 }
 
 impl Lease {
     pub(super) fn new(database: Database, cluster: Option<u128>) -> Self {
         let random = RandomState::new().hash_one(std::process::id());
         let key = [&cluster.unwrap_or(random.into()).to_be_bytes()[..], &random.to_be_bytes()].concat();
-        Self {
-            database,
-            key,
-            is_of_cluster: cluster.is_some(),
-            confirmed: Mutex::default(),
-            claims: Default::default(),
-        }
+        Self { database, key, is_of_cluster: cluster.is_some(), serials: Mutex::default(), claims: Default::default() }
     }
 
     pub(super) fn is_revoked(&self, partition: u16, epoch: u64) -> bool {
@@ -100,37 +100,8 @@ impl Lease {
         self.claims.lock().values_mut().for_each(|claim| claim.revoked = claim.latest);
     }
 
-    pub(super) async fn write(&self) -> Result<Write<'_>, Failure> {
-        let confirmed = self.confirmed.lock().await;
-        Ok(Write { client: self.database.connection().await?, lease: self, confirmed })
-    }
-
-    /// Begins a write, and takes the lease if necessary. Returns it with its serial, or `None` if another runtime has the namespace.
-    pub(super) async fn hold(&self) -> Result<Option<(Write<'_>, i64)>, Failure> {
-        let mut write = self.write().await?;
-        if let Some((serial, ())) = write.begin(async { Ok(()) }).await? {
-            return Ok(Some((write, serial)));
-        }
-        self.revoke_claims();
-        *write.confirmed = None;
-        let (namespace, group, client) = (&*self.database.namespace, &self.key[..16], &write.client);
-        let [own, other] = [FORGET_AFTER, DURATION].map(|age| age.as_millis() as i64);
-        client.query_typed(ONE_AT_A_TIME, &[(&namespace, Type::TEXT)]).await?;
-        client
-            .query_typed(
-                EXPIRE,
-                &[(&namespace, Type::TEXT), (&group, Type::BYTEA), (&own, Type::INT8), (&other, Type::INT8)],
-            )
-            .await?;
-        let others = client
-            .query_typed(OTHERS, &[(&namespace, Type::TEXT), (&group, Type::BYTEA), (&self.is_of_cluster, Type::BOOL)])
-            .await?;
-        if others.is_empty() {
-            return Ok(Some((write, 1)));
-        }
-        client.batch_execute("ROLLBACK").await?;
-        write.client.reuse();
-        Ok(None)
+    pub(super) async fn turn(&self) -> Turn<'_> {
+        Turn { lease: self, serials: self.serials.lock().await }
     }
 
     /// Takes the lease. It waits for that of a runtime that was killed.
@@ -138,10 +109,11 @@ impl Lease {
         let began = Instant::now();
         loop {
             let is_last = began.elapsed() > DURATION;
-            match self.hold().await? {
-                Some((write, serial)) => return write.renew(serial).await,
-                None if is_last => return Err(IN_USE.into()),
-                None => sleep(RENEW_EVERY / 5).await,
+            let is_taken = self.turn().await.take().await?;
+            match is_taken {
+                true => return Ok(()),
+                false if is_last => return Err(IN_USE.into()),
+                false => sleep(RENEW_EVERY / 5).await,
             }
         }
     }
@@ -157,18 +129,15 @@ impl Lease {
     }
 
     async fn renew(&self) -> Result<(), Failure> {
-        if self.confirmed.lock().await.is_some() {
-            let write = self.write().await?;
-            match write.begin(async { Ok(()) }).await? {
-                Some((serial, ())) => write.renew(serial).await?,
-                None => write.revoke(),
-            }
+        let mut turn = self.turn().await;
+        if turn.serials.confirmed.is_some_and(|(_, at)| at.elapsed() >= RENEW_EVERY) {
+            turn.write(NO_CHANGE, &[]).await?;
         }
         Ok(())
     }
 
     pub(super) async fn release(self: Arc<Self>) -> Result<(), Failure> {
-        if self.confirmed.lock().await.take().is_some() {
+        if self.serials.lock().await.confirmed.take().is_some() {
             let (client, namespace) = (self.database.connection().await?, &*self.database.namespace);
             client.query_typed(RELEASE, &[(&namespace, Type::TEXT), (&self.key, Type::BYTEA)]).await?;
         }
@@ -176,46 +145,77 @@ impl Lease {
     }
 }
 
-impl Write<'_> {
-    /// Sends `query` with the start of the transaction. Returns the serial of this write, or `None` if the lease is lost.
-    pub(super) async fn begin<T>(
-        &self,
-        query: impl Future<Output = Result<T, Error>>,
-    ) -> Result<Option<(i64, T)>, Failure> {
-        let (namespace, key) = (&*self.lease.database.namespace, &self.lease.key);
-        let read = async { self.client.query_typed(READ, &[(&namespace, Type::TEXT), (key, Type::BYTEA)]).await };
-        let ((), rows, result) = try_join3(self.client.batch_execute(BEGIN), read, query).await?;
-        let Some((row, confirmed)) = rows.first().zip(*self.confirmed) else { return Ok(None) };
-        let stored = i64::from_be_bytes(row.try_get::<_, &[u8]>(0)?.try_into()?);
-        Ok((stored >= confirmed).then_some((stored + 1, result)))
+impl Turn<'_> {
+    fn next_serial(&mut self) -> i64 {
+        self.serials.sent += 1;
+        self.serials.sent
     }
 
-    /// Sends `changes` with the end of the transaction. [`Write::confirm`] must follow.
-    pub(super) async fn commit<T>(
-        &self,
-        serial: i64,
-        changes: impl Future<Output = Result<T, Error>>,
-    ) -> Result<(), Error> {
-        let (namespace, key) = (&*self.lease.database.namespace, &self.lease.key);
-        let renew = async {
-            self.client.query_typed(RENEW, &[(&namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8)]).await
-        };
-        try_join3(changes, renew, self.client.batch_execute("COMMIT")).await.map(drop)
+    /// Takes a lease that is not held. Returns `false` if another runtime has the namespace.
+    pub(super) async fn take(&mut self) -> Result<bool, Failure> {
+        let serial = self.next_serial();
+        let Lease { database, key, is_of_cluster, .. } = self.lease;
+        let namespace: Parameter<'_> = (&&*database.namespace, Type::TEXT);
+        let [own, other] = [FORGET_AFTER, DURATION].map(|age| age.as_millis() as i64);
+        let insert = format!(
+            "INSERT INTO actinic_rows SELECT $1, -1, $2, {VALUE} WHERE NOT EXISTS ({OTHERS}) ON CONFLICT (namespace, partition, key)
+            DO UPDATE SET value = excluded.value WHERE substr(actinic_rows.value, 9) < int8send($3) RETURNING 1");
+        let client = database.connection().await?;
+        let (.., taken, ()) = futures::future::try_join5(
+            client.batch_execute(BEGIN),
+            client.query_typed(ONE_AT_A_TIME, std::slice::from_ref(&namespace)),
+            client.query_typed(
+                EXPIRE,
+                &[namespace.clone(), (&&key[..16], Type::BYTEA), (&own, Type::INT8), (&other, Type::INT8)],
+            ),
+            client.query_typed(
+                &insert,
+                &[namespace.clone(), (key, Type::BYTEA), (&serial, Type::INT8), (is_of_cluster, Type::BOOL)],
+            ),
+            client.batch_execute("COMMIT"),
+        )
+        .await?;
+        client.reuse();
+        self.serials.confirmed = taken.first().map(|_| (serial, Instant::now()));
+        Ok(!taken.is_empty())
     }
 
-    pub(super) fn confirm(mut self, serial: i64) {
-        *self.confirmed = Some(serial);
-        self.client.reuse();
-    }
-
-    async fn renew(self, serial: i64) -> Result<(), Failure> {
-        self.commit(serial, async { Ok(()) }).await?;
-        self.confirm(serial);
-        Ok(())
-    }
-
-    pub(super) fn revoke(mut self) {
-        self.lease.revoke_claims();
-        *self.confirmed = None;
+    /// Renews the lease in one statement with `changes`. These are common table expressions that must depend on the row of `lease`.
+    /// Their parameters begin at `$5`. Returns the partitions and epochs in the one named `changed`, or `None` if the lease is lost.
+    pub(super) async fn write(
+        &mut self,
+        changes: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<Option<BTreeMap<u16, u64>>, Failure> {
+        let Some((confirmed, _)) = self.serials.confirmed else { return Ok(None) };
+        let serial = self.next_serial();
+        let Lease { database, key, .. } = self.lease;
+        let statement = format!(
+            "WITH lease AS (UPDATE actinic_rows SET value = {VALUE} WHERE namespace = $1 AND partition = -1 AND key = $2
+                AND substr(value, 9) >= int8send($4) AND substr(value, 9) < int8send($3) RETURNING 1), {changes}
+            SELECT partition, epoch FROM lease LEFT JOIN changed ON true");
+        let own: [Parameter<'_>; 4] =
+            [(&&*database.namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
+        let parameters = [&own, parameters].concat();
+        let client = database.connection().await?;
+        let ((), rows, ()) = try_join3(
+            client.batch_execute(BEGIN),
+            client.query_typed(&statement, &parameters),
+            client.batch_execute("COMMIT"),
+        )
+        .await?;
+        client.reuse();
+        self.serials.confirmed = rows.first().map(|_| (serial, Instant::now()));
+        if rows.is_empty() {
+            self.lease.revoke_claims();
+            return Ok(None);
+        }
+        let mut epochs = BTreeMap::new();
+        for row in rows {
+            if let Some(partition) = row.try_get::<_, Option<i32>>(0)? {
+                epochs.insert(partition.try_into()?, row.try_get::<_, i64>(1)?.try_into()?);
+            }
+        }
+        Ok(Some(epochs))
     }
 }

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use deadpool_postgres::{ConfigConnectImpl, Connect};
-use futures::future::BoxFuture;
+
 use rustls::{
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -14,10 +13,10 @@ use rustls::{
     server::ParsedCertificate,
     ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
-use tokio::task::JoinHandle;
+
 use tokio_postgres::{
     config::{ChannelBinding, SslMode},
-    Client, Config, NoTls,
+     Config, 
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -26,13 +25,16 @@ use super::database::Failure;
 /// The values of `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
 #[derive(Default)]
 pub(super) struct TlsSettings {
-    pub(super) mode: Option<String>,
+    pub(super) mode: String,
     pub(super) roots: Option<String>,
     pub(super) certificate: Option<String>,
     pub(super) key: Option<String>,
 }
 
-pub(super) struct Connector(ConfigConnectImpl<MakeRustlsConnect>);
+pub(super) struct Connector {
+    pub(super) tls: MakeRustlsConnect,
+    pub(super) mode: SslMode,
+}
 
 fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
@@ -46,10 +48,8 @@ fn unreadable(source: &str, error: &Error) -> String {
 }
 
 impl Connector {
-    /// Also sets the mode of `config`.
-    pub(super) fn new(settings: &TlsSettings, config: &mut Config) -> Result<Self, Failure> {
-        let default = if settings.roots.is_some() { "verify-full" } else { "prefer" };
-        let mode = settings.mode.as_deref().unwrap_or(default);
+    pub(super) fn new(settings: &TlsSettings, config: &Config) -> Result<Self, Failure> {
+        let mode = settings.mode.as_str();
         let (ssl_mode, trusted) = match (mode, settings.roots.as_deref()) {
             ("disable", _) => (SslMode::Disable, None),
             ("allow" | "prefer", _) => (SslMode::Prefer, None),
@@ -63,7 +63,7 @@ impl Connector {
             ("require" | "verify-ca" | "verify-full", Some(file)) => (SslMode::Require, Some(certificates(file)?)),
             _ => return Err("`sslmode` is disable, allow, prefer, require, verify-ca or verify-full".into()),
         };
-        config.ssl_mode(ssl_mode);
+
         let provider = Arc::new(ring::default_provider());
         let verifier = Verifier {
             needs_certificate: trusted.is_some() || config.get_channel_binding() == ChannelBinding::Require,
@@ -85,7 +85,7 @@ impl Connector {
             _ => return Err("give both `sslcert` and `sslkey`".into()),
         };
         tls.alpn_protocols = vec![b"postgresql".to_vec()];
-        Ok(Self(ConfigConnectImpl { tls: MakeRustlsConnect::new(tls) }))
+        Ok(Self { tls: MakeRustlsConnect::new(tls), mode: ssl_mode })
     }
 }
 
@@ -93,26 +93,8 @@ impl Connector {
 const AUTHORIZATION_ERRORS: &str = "28";
 
 /// A server can offer TLS, and admit a user only without it. Its other refusals, as during its start, are no reason to give TLS up.
-fn may_concern_tls(error: &tokio_postgres::Error) -> bool {
+pub(super) fn may_concern_tls(error: &tokio_postgres::Error) -> bool {
     error.code().is_none_or(|code| code.code().starts_with(AUTHORIZATION_ERRORS))
-}
-
-impl Connect for Connector {
-    fn connect(&self, config: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), tokio_postgres::Error>> {
-        let config = config.clone();
-        Box::pin(async move {
-            match self.0.connect(&config).await {
-                Err(error) if config.get_ssl_mode() == SslMode::Prefer && may_concern_tls(&error) => {
-                    ConfigConnectImpl { tls: NoTls }
-                        .connect(&config)
-                        .await
-                        .inspect(|_| tracing::warn!(%error, "the connection to PostgreSQL has no TLS"))
-                        .map_err(|_| error)
-                }
-                connected => connected,
-            }
-        })
-    }
 }
 
 #[derive(Debug)]

@@ -110,6 +110,10 @@ fn equivalent(fact: &str) -> String {
     if is_conversion.iter().any(|part| fact.contains(part)) || fact == "pub struct actinic::object_ref::GetFuture<T>" {
         return format!("pub type actinic::object_ref::GetFuture<T> = {OF_REF}");
     }
+    // A call with `&mut Steps` fits a method on `&self`.
+    if fact.starts_with("pub async fn actinic::workflow::Steps::") {
+        return fact.replace("(&mut self", "(&self");
+    }
     fact.replace("GetFuture<", "ObjectRef<")
         .replace("actix::handler::Handler<actinic::message::Guarded<A, M>>", "actinic::message::RemoteHandler<M>")
 }

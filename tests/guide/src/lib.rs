@@ -49,6 +49,12 @@ mod messages {}
 #[doc = include_str!("../../../docs/guide/outside-calls.md")]
 mod outside_calls {}
 
+#[doc = include_str!("../../../docs/guide/workflows.md")]
+mod workflows {}
+
+#[doc = include_str!("../../../docs/how-to/query-entities.md")]
+mod queries {}
+
 #[doc = include_str!("../../../docs/guide/topics.md")]
 mod topics {}
 

@@ -11,6 +11,7 @@ pub mod patience;
 pub mod policy;
 pub mod route;
 pub mod rows;
+pub mod run;
 
 /// The number of partitions. It decides where rows are stored.
 pub const PARTITIONS: u16 = 128;

@@ -13,6 +13,8 @@ pub mod payments;
 pub mod server;
 #[path = "../../src/stock.rs"]
 pub mod stock;
+#[path = "../../src/subscription.rs"]
+pub mod subscription;
 
 fn main() -> actinic::Result<std::process::ExitCode> {
     server::run()

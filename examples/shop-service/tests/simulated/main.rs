@@ -9,6 +9,7 @@ mod shop;
 use actinic::simulation::Simulation;
 use futures::future::try_join_all;
 use shop_service::books::{Books, DAY};
+use shop_service::subscription::Invoice;
 use tokio::time::sleep;
 
 use crate::{
@@ -51,4 +52,28 @@ async fn the_books_close_once_on_each_of_thirty_days(sim: Simulation) -> Outcome
     shop.sim.heal().await;
     assert_eq!(shop.get::<Books>("/books").await?.closings, balances);
     audit(&shop, &receipts, || shop.payments()).await.map(drop)
+}
+
+#[actinic::test(seeds = 5)]
+async fn a_year_has_twelve_bills_at_nine_in_berlin(sim: Simulation) -> Outcome {
+    let shop = Shop::new(sim).with_failing_provider();
+    // A run starts on the first of January 2030.
+    sleep(DAY).await;
+    let customers = [("a", "4242"), ("b", "4242"), ("c", "empty")];
+    try_join_all(customers.map(|(name, card)| audit::subscribe(&shop, name, card))).await?;
+    assert!(audit::subscribe(&shop, "a", "empty").await.unwrap_err().to_string().contains("422"));
+    sleep(365 * DAY).await;
+    shop.sim.heal().await;
+    let days = [31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
+    let expected = days.map(|day| 24 * (21_915 + day) + if (90..=273).contains(&day) { 7 } else { 8 });
+    for (name, card) in customers {
+        let invoices: Vec<Invoice> = shop.get(&format!("/customers/{name}/invoices")).await?;
+        let hours = invoices[1..]
+            .iter()
+            .map(|invoice| invoice.issued.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs() / 3_600);
+        assert_eq!(hours.collect::<Vec<_>>(), expected);
+        assert!(invoices.iter().all(|invoice| invoice.is_paid == (card != "empty")));
+    }
+    assert_eq!(shop.payments().len(), 2 * 13);
+    Ok(())
 }

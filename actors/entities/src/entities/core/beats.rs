@@ -3,7 +3,11 @@
 //! In each *round*, a replica raises its count in the storage, reads the directory, and reads all counts, in this order. Only a whole
 //! round renews its lease.
 //!
+//! A lease must outlast two rounds, and these take as long as the storage needs. So a replica chooses the length of its lease from its
+//! latest rounds, and announces it in the upper bits of its count. The others wait for it that much longer.
+//!
 //! Invariants:
+//! - A replica shortens its lease before it announces a shorter one.
 //! - Silence passes only in this replica's own rounds. So an outage of the storage or a pause removes no other replica.
 //! - A count that is read after a removal belongs to the last round that can have renewed the lease of the removed replica.
 
@@ -11,15 +15,23 @@ use std::time::Duration;
 
 use actinic_gcs::{ActorId, JobId};
 
-use super::{directory::Directory, lease::LEASE_END};
+use super::{
+    directory::Directory,
+    lease::{with_margin, LEASE},
+};
 use crate::sorted::SortedMap;
 
 /// The time between two rounds.
 pub const ROUND: Duration = Duration::from_millis(250);
 /// The same while partitions move.
 pub const ROUND_OF_MOVES: Duration = Duration::from_millis(50);
-/// A replica is removed after this silence.
-const SILENCE_MAX: Duration = Duration::from_millis(1_500);
+const LEASE_MAX: Duration = Duration::from_secs(30);
+/// The bits of a count below the length of the lease in milliseconds. A replica of 5ac21ebe announces none.
+const COUNT_BITS: u32 = 48;
+
+fn announced(count: Option<u64>) -> Duration {
+    Duration::from_millis(count.unwrap_or(0) >> COUNT_BITS).max(LEASE)
+}
 
 /// The id of a host of a replica. A replica that was removed joins again with the next `number`.
 #[must_use]
@@ -41,17 +53,37 @@ pub struct BeatCore {
     own: JobId,
     seen: SortedMap<JobId, Seen>,
     latest_round: Duration,
+    lease: Duration,
 }
 
 impl BeatCore {
     #[must_use]
     pub fn new(own: JobId) -> Self {
-        Self { own, seen: SortedMap::new(), latest_round: Duration::ZERO }
+        Self { own, seen: SortedMap::new(), latest_round: Duration::ZERO, lease: LEASE }
+    }
+
+    /// The length of the lease that the next round gives.
+    #[must_use]
+    pub fn lease(&self) -> Duration {
+        self.lease
+    }
+
+    /// The count for the round with this number.
+    #[must_use]
+    pub fn count(&self, round: u64) -> u64 {
+        (self.lease.as_millis() as u64) << COUNT_BITS | round
+    }
+
+    /// Follows [`BeatCore::on_round`], with the time that this round has taken.
+    pub fn adapt(&mut self, taken: Duration) {
+        let is_understood = self.seen.values().filter_map(|seen| seen.count).all(|count| count >> COUNT_BITS > 0);
+        self.lease =
+            (3 * taken + ROUND).max(self.lease / 2).clamp(LEASE, if is_understood { LEASE_MAX } else { LEASE });
     }
 
     /// A round has ended. Returns the replicas to remove.
     pub fn on_round(&mut self, now: Duration, directory: &Directory, counts: &SortedMap<JobId, u64>) -> Vec<JobId> {
-        let passed = now.saturating_sub(std::mem::replace(&mut self.latest_round, now)).min(2 * ROUND);
+        let passed = now.saturating_sub(std::mem::replace(&mut self.latest_round, now)).min(self.lease / 2);
         let present = || directory.members.iter().map(|member| member.job).chain(directory.dependents.iter().copied());
         let mut before = std::mem::take(&mut self.seen);
         for replica in present().chain(directory.removed_owners().into_iter().map(replica_of)) {
@@ -61,13 +93,14 @@ impl BeatCore {
                 _ => Seen { count, since: now, silence: Duration::ZERO },
             });
         }
-        present().filter(|replica| *replica != self.own && self.seen[replica].silence >= SILENCE_MAX).collect()
+        let is_silent = |seen: &Seen| seen.silence >= announced(seen.count).max(self.lease) * 3 / 2;
+        present().filter(|replica| *replica != self.own && is_silent(&self.seen[replica])).collect()
     }
 
-    /// Whether the lease of a host has ended that the latest round has shown as removed.
+    /// When the lease of a host has certainly ended that the latest round has shown as removed.
     #[must_use]
-    pub fn has_lapsed(&self, host: ActorId) -> bool {
-        self.seen.get(&replica_of(host)).is_some_and(|seen| self.latest_round - seen.since > LEASE_END)
+    pub fn end_of_lease(&self, host: ActorId) -> Duration {
+        self.seen.get(&replica_of(host)).map_or(Duration::MAX, |seen| seen.since + with_margin(announced(seen.count)))
     }
 
     /// Whether the count of this replica can be deleted.
@@ -94,7 +127,17 @@ mod tests {
         assert_eq!(rounds(&mut core, (0..=1_250).step_by(250), 7), []);
         assert_eq!(rounds(&mut core, (1_500..=2_750).step_by(250), 8), []);
         assert_eq!(rounds(&mut core, [3_000].into_iter(), 8), [JobId(2)]);
-        assert!(core.has_lapsed(host_id(JobId(2), 5)));
+        assert_eq!(core.end_of_lease(host_id(JobId(2), 5)), Duration::from_millis(2_700));
+    }
+
+    #[test]
+    fn the_others_wait_for_the_lease_that_a_slow_replica_announces() {
+        let mut slow = BeatCore::new(JobId(2));
+        slow.adapt(Duration::from_millis(1_250));
+        let mut core = BeatCore::new(JobId(1));
+        assert_eq!(rounds(&mut core, (0..6_000).step_by(250), slow.count(1)), []);
+        assert_eq!(rounds(&mut core, [6_000].into_iter(), slow.count(1)), [JobId(2)]);
+        assert!(core.end_of_lease(host_id(JobId(2), 5)) > slow.lease());
     }
 
     #[test]

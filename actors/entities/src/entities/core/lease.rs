@@ -1,6 +1,6 @@
 //! `LeaseCore`: how long a host may run entities, and when it may take those of a removed member.
 //!
-//! A host runs code of its entities only within [`LEASE`] after the start of a read that shows it as a member. Others take the partitions
+//! A host runs code of its entities only for the length of its lease after the start of a read that shows it as a member. Others take the partitions
 //! of a removed member only later than that (Gray and Cheriton, *Leases*, 1989). The epoch in the storage covers a process that is paused
 //! within a call.
 
@@ -11,10 +11,15 @@ use actinic_gcs::ActorId;
 use super::directory::Directory;
 use crate::sorted::{SortedMap, SortedSet};
 
+/// The length on a cluster, and the shortest one of a replica.
 pub const LEASE: Duration = Duration::from_secs(1);
+
 /// Another host's lease has certainly ended after this time. The margin is for clocks that lag or have different rates, and for the
 /// time between a check and the call.
-pub const LEASE_END: Duration = Duration::from_millis(1_200);
+#[must_use]
+pub fn with_margin(lease: Duration) -> Duration {
+    lease * 6 / 5
+}
 
 /// A read of the directory that shows the host as a member.
 #[derive(Clone, Default)]
@@ -22,6 +27,7 @@ pub struct View {
     pub directory: Arc<Directory>,
     /// The start of the read.
     pub began: Duration,
+    pub lease: Duration,
     /// The removed owners without a lease.
     pub expired: SortedSet<ActorId>,
 }
@@ -29,35 +35,36 @@ pub struct View {
 impl View {
     #[must_use]
     pub fn lease_until(&self) -> Duration {
-        self.began + LEASE
+        self.began + self.lease
     }
 }
 
 pub struct LeaseCore {
     actor: ActorId,
-    /// When a read has first shown each owner as removed.
-    removed_at: SortedMap<ActorId, Duration>,
+    /// When the lease of each removed owner has certainly ended.
+    ends: SortedMap<ActorId, Duration>,
 }
 
 impl LeaseCore {
     #[must_use]
     pub fn new(actor: ActorId) -> Self {
-        Self { actor, removed_at: SortedMap::new() }
+        Self { actor, ends: SortedMap::new() }
     }
 
     /// A read has lasted from `began` until `now`. Returns `None` if the host was removed, and must end.
     ///
-    /// `has_lapsed` is other evidence that the lease of a removed member has ended.
+    /// `end_of` gives the end of a member's lease at the first read that shows it as removed.
     pub fn on_read(
         &mut self,
         (began, now): (Duration, Duration),
         directory: Arc<Directory>,
-        has_lapsed: impl Fn(ActorId) -> bool,
+        lease: Duration,
+        end_of: impl Fn(ActorId) -> Duration,
     ) -> Option<View> {
         directory.member(self.actor)?;
         let mut expired = directory.removed_owners();
-        self.removed_at.retain(|actor, _| expired.contains(actor));
-        expired.retain(|actor| now - *self.removed_at.entry(*actor).or_insert(now) > LEASE_END || has_lapsed(*actor));
-        Some(View { directory, began, expired })
+        self.ends.retain(|actor, _| expired.contains(actor));
+        expired.retain(|actor| now > *self.ends.entry(*actor).or_insert_with(|| end_of(*actor)));
+        Some(View { directory, began, lease, expired })
     }
 }

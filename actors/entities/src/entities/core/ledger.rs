@@ -442,9 +442,11 @@ impl LedgerCore {
     /// A message may have had no effect. Returns whether it is sent again in this epoch, and the messages that no longer wait for it.
     pub fn on_failed(&mut self, number: u64, failure: Failure, now: UnixMs) -> (bool, Vec<Outgoing>) {
         self.outbox.set_delayed(number, true);
-        let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { SortedSet::new() };
+        let failures = self.outbox.messages.get(&number).and_then(|message| message.failures.as_ref());
+        let is_overtaken = failure == Failure::OfMessage && !failures.is_some_and(|failures| failures.keeps_place());
+        let released = if is_overtaken { self.stop_holding(number) } else { SortedSet::new() };
         let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
-        if failure == Failure::OfMessage {
+        if is_overtaken {
             self.outbox.order.remove(message.receiver, number);
         } else {
             let (first, waiting) =
@@ -538,7 +540,8 @@ impl LedgerCore {
             }
             match (now - due).checked_div(period_ms) {
                 Some(missed) => {
-                    let due = due.saturating_add((missed + 1).saturating_mul(period_ms));
+                    let periodic = due.saturating_add((missed + 1).saturating_mul(period_ms));
+                    let due = self.reminders.next_date(period_ms, &message, now).unwrap_or(periodic);
                     self.reminders.set(name, Reminder { due, period_ms, message }, changes);
                 }
                 None => self.reminders.delete(name, changes),

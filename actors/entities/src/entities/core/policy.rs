@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-/// The options `max_attempts`, `backoff` and `time_limit` of a method.
+/// The options `max_attempts`, `backoff`, `time_limit` and `ordered` of a method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct CallPolicy {
     pub max_attempts: Option<u32>,
     backoff: Option<Duration>,
     pub time_limit: Option<Duration>,
+    pub is_ordered: bool,
 }
 
 impl CallPolicy {
@@ -25,6 +26,11 @@ impl CallPolicy {
     /// A call that runs longer is undone, and fails with `LimitExceeded`.
     pub fn time_limit(self, limit: Duration) -> Self {
         Self { time_limit: Some(limit), ..self }
+    }
+
+    /// Later messages of the same sender wait until this one has succeeded, or is set aside.
+    pub fn ordered(self) -> Self {
+        Self { is_ordered: true, ..self }
     }
 
     /// The pause after this many failures. `None` if no attempt is left. The defaults give up after about eight minutes.

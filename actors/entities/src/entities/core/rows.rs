@@ -12,9 +12,11 @@
 //! | `3`, in partition 0 | the version of these formats in decimal digits; missing in version 1 |
 //! | `4` number | the failures of an entry of the outbox |
 //! | `5` day id | hash of the arguments, answer: an idempotent call |
+//! | `5` day id hash | nothing: the hash of the HTTP request that has made that call |
 //! | `6`, in partition 0 | the classes of the builds that have used the store |
 //! | `7` sender number | the unfinished trials of a message |
 //! | `8` epoch number | a part of the states that a move carries to the next epoch |
+//! | `9` | epoch, hash: the SQL tables that this epoch keeps current |
 //!
 //! A build that lacks the kinds from `4` on does not read them.
 //!
@@ -33,6 +35,7 @@ pub const ANSWER: &[u8] = &[5];
 pub const SCHEMA: &[u8] = &[6];
 pub const TRIAL: &[u8] = &[7];
 pub const CARRIED: &[u8] = &[8];
+pub const TABLES_MARK: &[u8] = &[9];
 
 /// The keys of receipts, outbox, reminders and failures, with [`FORMAT_MARK`] among them.
 pub fn ledger() -> Range<Vec<u8>> {

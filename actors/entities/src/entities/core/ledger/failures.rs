@@ -20,6 +20,9 @@ pub struct FailureRecord {
     /// Whether the method has `max_attempts`. Otherwise the next epoch starts anew, since it may run mended code.
     is_lasting: bool,
     pub error: String,
+    /// Whether later messages wait for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keeps_place: bool,
 }
 
 #[derive(Default)]
@@ -27,6 +30,13 @@ pub(super) struct Failures {
     pub(super) count: u32,
     pub(super) is_set_aside: bool,
     pub(super) policy: CallPolicy,
+}
+
+impl Failures {
+    /// Whether later messages still wait after one more failure.
+    pub(super) fn keeps_place(&self) -> bool {
+        self.policy.is_ordered && self.policy.pause_after(self.count.saturating_add(1)).is_some()
+    }
 }
 
 pub(super) fn key_of(number: u64) -> Vec<u8> {
@@ -41,7 +51,9 @@ impl LedgerCore {
         let failures = message.failures.get_or_insert_default();
         if record.is_lasting {
             (failures.count, failures.is_set_aside) = (record.count, record.is_set_aside);
-            self.outbox.order.remove(message.receiver, number);
+            if !record.keeps_place {
+                self.outbox.order.remove(message.receiver, number);
+            }
             self.outbox.set_delayed(number, record.is_set_aside);
             self.outbox.update_waiting(number);
         }
@@ -63,8 +75,13 @@ impl LedgerCore {
         let count = failures.count.saturating_add(1);
         let (is_repeated, released) = self.on_failed(number, Failure::OfMessage, now);
         let error = error.chars().take(ERROR_CHARS_MAX).collect();
-        let record =
-            FailureRecord { count, is_set_aside: !is_repeated, is_lasting: policy.max_attempts.is_some(), error };
+        let record = FailureRecord {
+            count,
+            is_set_aside: !is_repeated,
+            is_lasting: policy.max_attempts.is_some(),
+            error,
+            keeps_place: is_repeated && policy.is_ordered,
+        };
         changes.extend(rmp_serde::to_vec_named(&record).map(|value| Change::Put(key_of(number), value)));
         (is_repeated, released)
     }

@@ -28,6 +28,12 @@ const RETRY_MS: u64 = 5_000;
 /// The due time and the period of a reminder. The period is zero if it fires once.
 pub type Schedule = (UnixMs, u64);
 
+/// Set in the period of a reminder that follows a calendar. The other bits are a hash of its schedule, which is in its message.
+pub const BY_CALENDAR: u64 = 1 << 63;
+
+/// The first date after a time in the schedule of an encoded message.
+pub type Calendar = fn(&[u8], UnixMs) -> Option<UnixMs>;
+
 pub(super) struct Reminder {
     pub(super) due: UnixMs,
     pub(super) period_ms: u64,
@@ -58,6 +64,7 @@ struct Sweep {
 
 #[derive(Default)]
 pub struct Reminders {
+    pub calendar: Option<Calendar>,
     /// By the address of the entity and the name.
     held: SortedMap<Bytes, Reminder>,
     due: SortedSet<(UnixMs, Bytes)>,
@@ -78,6 +85,8 @@ impl Reminders {
     /// Adds a stored row, unless memory has a later version. `None` if it is damaged.
     pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         let (name, ((due, period_ms), message)) = (key.strip_prefix(REMINDER)?, split_row(value)?);
+        // A build without calendars has added the period to the due time.
+        let due = (due >= BY_CALENDAR).then(|| self.next_date(period_ms, message, now)).flatten().unwrap_or(due);
         if !self.is_in_memory(name) && !self.note_if_far(due, now) {
             self.hold(
                 Bytes::copy_from_slice(name),
@@ -85,6 +94,11 @@ impl Reminders {
             );
         }
         Some(())
+    }
+
+    /// `None` unless the reminder follows a calendar that has a further date.
+    pub(super) fn next_date(&self, period_ms: u64, message: &[u8], now: UnixMs) -> Option<UnixMs> {
+        self.calendar.filter(|_| period_ms >= BY_CALENDAR)?(message, now)
     }
 
     fn is_in_memory(&self, name: &[u8]) -> bool {

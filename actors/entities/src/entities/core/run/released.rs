@@ -1,0 +1,64 @@
+//! Version 1 of a run, as 5ac21ebe has stored it. It has no times, and its steps ran one after another, so they need no order.
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use super::{Phase, RunState, StepOutcome, StepState};
+use crate::sorted::SortedMap;
+
+#[derive(Deserialize)]
+pub struct RunOfVersion1 {
+    seed: String,
+    input: Bytes,
+    status: Status,
+    history: History,
+}
+
+#[derive(Deserialize)]
+enum Status {
+    NotStarted,
+    Running {},
+    Done(Bytes),
+    Failed(String),
+}
+
+#[derive(Deserialize)]
+struct History {
+    steps: SortedMap<String, Step>,
+    signals: Vec<(String, Bytes)>,
+    failed: Option<String>,
+    #[serde(default)]
+    added: Vec<String>,
+}
+
+#[derive(Deserialize)]
+enum Step {
+    Waits { until: u64, failures: u32, error: Option<String> },
+    Ended(Result<Option<Bytes>, String>),
+}
+
+impl From<RunOfVersion1> for RunState {
+    fn from(RunOfVersion1 { seed, input, status, history }: RunOfVersion1) -> Self {
+        let phase = match status {
+            Status::NotStarted => Phase::NotStarted,
+            Status::Running {} => Phase::Running,
+            Status::Done(value) => Phase::Done(value),
+            Status::Failed(error) => Phase::Failed(error),
+        };
+        let mut run = Self { phase, seed, input, signals: history.signals, ..Self::default() };
+        for ((key, step), number) in history.steps.into_iter().zip(0..) {
+            let begun = StepState { number, is_added: history.added.contains(&key), ..StepState::default() };
+            let step = match step {
+                Step::Waits { until, failures, error } => StepState { until_ms: until, failures, error, ..begun },
+                Step::Ended(outcome) => {
+                    run.failed.extend(history.failed.clone().filter(|failed| *failed == key));
+                    let outcome = outcome
+                        .map_or_else(StepOutcome::Failed, |value| value.map_or(StepOutcome::Empty, StepOutcome::Value));
+                    StepState { end: Some((0, 0, outcome)), ..begun }
+                }
+            };
+            run.steps.insert(key, step);
+        }
+        run
+    }
+}

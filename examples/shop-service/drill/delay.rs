@@ -1,0 +1,60 @@
+//! A proxy before the Unix socket of a PostgreSQL server. It delays the answers, as a distant or busy database does.
+
+use std::{
+    io::{self, Read, Write},
+    net::Shutdown,
+    os::unix::net::{UnixListener, UnixStream},
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        mpsc, Arc,
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+pub(crate) struct Delay {
+    /// The URL that leads through the proxy.
+    pub(crate) url: String,
+    ms: Arc<AtomicU64>,
+}
+
+impl Delay {
+    /// `url` ends with the folder of the server's socket.
+    pub(crate) fn start(url: &str) -> io::Result<Self> {
+        let socket = format!("{}/.s.PGSQL.", url.rsplit("host=").next().unwrap_or_default());
+        let listener = UnixListener::bind(format!("{socket}7432"))?;
+        let ms = Arc::<AtomicU64>::default();
+        let delay = Self { url: format!("{url}&port=7432"), ms: ms.clone() };
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Ok(server) = UnixStream::connect(format!("{socket}5432")) else { continue };
+                let [client, server] = [client, server].map(Arc::new);
+                forward(client.clone(), server.clone(), Arc::default());
+                forward(server, client, ms.clone());
+            }
+        });
+        Ok(delay)
+    }
+
+    pub(crate) fn set_ms(&self, ms: u64) {
+        self.ms.store(ms, Ordering::Relaxed);
+    }
+}
+
+fn forward(from: Arc<UnixStream>, to: Arc<UnixStream>, ms: Arc<AtomicU64>) {
+    let (sender, chunks) = mpsc::channel();
+    thread::spawn(move || {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(len @ 1..) = (&*from).read(&mut buffer) {
+            let _ = sender
+                .send((Instant::now() + Duration::from_millis(ms.load(Ordering::Relaxed)), buffer[..len].to_vec()));
+        }
+    });
+    thread::spawn(move || {
+        let _ = chunks.iter().try_for_each(|(due, chunk)| {
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            (&*to).write_all(&chunk)
+        });
+        to.shutdown(Shutdown::Both)
+    });
+}

@@ -1,0 +1,84 @@
+//! A monthly subscription for each customer: a calendar, invoices as workflows, and a table for queries.
+
+use std::{collections::HashMap, time::SystemTime};
+
+use actinic::{
+    entity::{Schedule, Table},
+    prelude::*,
+    workflow::{StepError, Steps},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::payments::{pay, Payment};
+
+pub const FEE_CENTS: i64 = 1_200;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Invoice {
+    pub issued: SystemTime,
+    pub is_paid: bool,
+}
+
+#[remote(durable, atomic, table = table())]
+#[derive(Serialize, Deserialize)]
+pub struct Subscription {
+    name: String,
+    card: Option<String>,
+    /// By their ids.
+    invoices: HashMap<String, Invoice>,
+}
+
+fn unpaid(subscription: &Subscription) -> impl Iterator<Item = &Invoice> {
+    subscription.invoices.values().filter(|invoice| !invoice.is_paid)
+}
+
+fn table() -> Table<Subscription> {
+    Table::new("subscriptions")
+        .column("owed_cents", |own| FEE_CENTS * unpaid(own).count() as i64)
+        .column("unpaid_since", |own| unpaid(own).map(|invoice| invoice.issued).min())
+}
+
+#[remote]
+impl Subscription {
+    pub fn new(name: String) -> Self {
+        Self { name, card: None, invoices: HashMap::new() }
+    }
+
+    /// Bills now, and then at 9:00 on the first of each month. The class is `atomic`, so an `Err` restores the former card.
+    pub fn subscribe(&mut self, card: String) -> Result<(), String> {
+        if self.card.replace(card).is_some() {
+            return Err("this customer already has a subscription".to_owned());
+        }
+        let monthly = Schedule::new("0 9 1 * *", "Europe/Berlin").map_err(|error| error.to_string())?;
+        Subscription::of(&self.name).remind_on("bill", &monthly).bill();
+        self.bill();
+        Ok(())
+    }
+
+    fn bill(&mut self) {
+        let id = format!("invoice-{}", actinic::new_id());
+        self.invoices.insert(id.clone(), Invoice { issued: actinic::now(), is_paid: false });
+        let payment = Payment { order: id.clone(), card: self.card.clone().unwrap_or_default(), cents: FEE_CENTS };
+        collect(id).start((self.name.clone(), payment));
+    }
+
+    fn paid(&mut self, id: String) {
+        self.invoices.entry(id).and_modify(|invoice| invoice.is_paid = true);
+    }
+
+    /// The oldest first.
+    pub fn invoices(&self) -> Vec<Invoice> {
+        let mut invoices: Vec<_> = self.invoices.values().cloned().collect();
+        invoices.sort_by_key(|invoice| invoice.issued);
+        invoices
+    }
+}
+
+/// All invoices of a month are due at once, so the limit protects the provider.
+#[remote(workflow, max_running = 8)]
+async fn collect(steps: Steps, (customer, payment): (String, Payment)) -> Result<(), StepError> {
+    if steps.run("charge", |key| pay(key, payment.clone())).await? {
+        steps.run("book", |_| Subscription::of(customer).tell().paid(payment.order)).await?;
+    }
+    Ok(())
+}

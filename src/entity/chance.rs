@@ -1,0 +1,79 @@
+//! The clock, the random numbers and the ids of a program: real ones, or those of a simulation or a workflow.
+
+use std::{
+    cell::Cell,
+    ops::Range,
+    time::{Duration, SystemTime},
+};
+
+use actinic_actors::runtime::context;
+use actinic_gcs::ids::TaskId;
+
+use super::{activation::StateWrite, identity::hash, pace, Activation};
+
+/// Time and chance for code that must repeat exactly: the function of a workflow, outside of its steps.
+#[derive(Clone, Copy)]
+pub(crate) struct Script {
+    pub(crate) task: Option<TaskId>,
+    /// Zero if it was not stored.
+    pub(crate) time_ms: u64,
+    pub(crate) seed: u128,
+}
+
+thread_local! {
+    pub(crate) static SCRIPT: Cell<Option<Script>> = const { Cell::new(None) };
+}
+
+/// The script of the running code. Without one, a replay would get other values, so an `event` method stores its whole state.
+fn script() -> Option<Script> {
+    let script = SCRIPT.get().filter(|script| script.task == context::current_task().map(|task| task.head().id));
+    if let Some((activation, call)) = Activation::current().filter(|_| script.is_none()) {
+        activation.with_effects(call, |effects| effects.write = Some(StateWrite::Snapshot));
+    }
+    script
+}
+
+fn bits() -> u128 {
+    if let Some(script) = script() {
+        let seed = hash(&[&script.seed.to_be_bytes()]);
+        SCRIPT.set(Some(Script { seed, ..script }));
+        return seed;
+    }
+    let half = || {
+        pace::simulator().map_or_else(
+            || getrandom::u64().expect("the operating system gives no random numbers"),
+            |simulator| simulator.random_bits(),
+        )
+    };
+    u128::from(half()) << 64 | u128::from(half())
+}
+
+/// The current time: that of the system, or the virtual one of a simulation. Reminders follow this clock.
+///
+/// An `event` method that uses it stores its whole state. In a workflow, outside of steps, it is the end of the latest step.
+#[must_use]
+pub fn now() -> SystemTime {
+    let script = script().filter(|script| script.time_ms > 0);
+    script.map_or_else(pace::wall, |script| SystemTime::UNIX_EPOCH + Duration::from_millis(script.time_ms))
+}
+
+/// A random number from the operating system, or from the seed of a simulation.
+///
+/// An `event` method that uses it stores its whole state. In a workflow, outside of steps, each replay gets the same numbers, and they
+/// are no secrets.
+///
+/// # Panics
+/// If the range is empty.
+#[must_use]
+pub fn random(range: Range<u64>) -> u64 {
+    assert!(!range.is_empty(), "the range {range:?} has no number");
+    range.start + (bits() % u128::from(range.end - range.start)) as u64
+}
+
+/// A UUID of version 4 as text, from the same source as [`random`].
+#[must_use]
+pub fn new_id() -> String {
+    // Version and variant, as in RFC 9562, section 5.4.
+    let digits = format!("{:032x}", bits() & !(0xf << 76 | 3 << 62) | 4 << 76 | 2 << 62);
+    [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
+}

@@ -1,0 +1,155 @@
+//! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request.
+//!
+//! The calls to one method of one entity are numbered in their order. A call after a failed one counts as its repetition, and gets
+//! its number. So a handler can retry a call, too.
+#![cfg_attr(not(feature = "web"), allow(dead_code))]
+
+use std::{
+    cell::RefCell,
+    sync::{Arc, OnceLock},
+};
+
+use actinic_actors::{
+    error::TaskError,
+    runtime::{
+        context,
+        context::{NewCall, ThreadState},
+        task::Object,
+    },
+    sorted::SortedMap,
+};
+use parking_lot::Mutex;
+
+use super::{
+    address::{Address, EntityRef},
+    identity::hash,
+};
+use crate::actor::{
+    call::{
+        cell::{AnyCall, Draft},
+        Route,
+    },
+    method::MethodEntry,
+};
+use actinic_gcs::ActorId;
+
+/// The idempotency key of one call.
+#[derive(Clone, Copy)]
+pub(crate) struct CallKey {
+    pub(crate) hash: u128,
+    /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
+    pub(crate) request: Option<u64>,
+}
+
+pub(crate) enum HandleKey {
+    Call(CallKey),
+    Request(Arc<RequestKey>),
+}
+
+/// The result of the latest call with each number. `None` until that call is made.
+type Results = Vec<Option<Arc<dyn Object>>>;
+
+pub(crate) struct RequestKey {
+    key: u128,
+    /// A hash of the request, once its body has been read.
+    content: Arc<OnceLock<u64>>,
+    calls: Mutex<SortedMap<(Address, &'static str), Results>>,
+}
+
+thread_local! {
+    /// The request of which all calls are idempotent, while its handler runs on this thread.
+    static CURRENT: RefCell<Option<Arc<RequestKey>>> = const { RefCell::new(None) };
+}
+
+/// Keeps the first result of the call that it creates.
+struct Observed<'a>(&'a mut dyn Draft, Option<Arc<dyn Object>>);
+
+impl Draft for Observed<'_> {
+    fn method(&self) -> &'static MethodEntry {
+        self.0.method()
+    }
+
+    fn has_refs(&self) -> bool {
+        self.0.has_refs()
+    }
+
+    fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
+        let call = self.0.create(ids, actor, route);
+        self.1 = call.clone().objects().into_iter().next();
+        call
+    }
+}
+
+impl RequestKey {
+    pub(crate) fn new(key: u128, content: Arc<OnceLock<u64>>) -> Arc<Self> {
+        Arc::new(Self { key, content, calls: Mutex::default() })
+    }
+
+    /// While the result exists, it applies to each handle without a key of its own.
+    pub(crate) fn enter(self: &Arc<Self>) -> impl Drop + use<> {
+        struct Leave(Option<Arc<RequestKey>>);
+        impl Drop for Leave {
+            fn drop(&mut self) {
+                CURRENT.set(self.0.take());
+            }
+        }
+        Leave(CURRENT.replace(Some(self.clone())))
+    }
+
+    /// `send` makes the next call to this method with its key, and returns its result.
+    pub(super) fn number(
+        &self,
+        to: &Address,
+        method: &'static str,
+        send: &mut dyn FnMut(CallKey) -> Option<Arc<dyn Object>>,
+    ) {
+        let mut calls = self.calls.lock();
+        let results = calls.entry((to.clone(), method)).or_default();
+        let failure = results.last().and_then(|last| last.as_ref()?.error());
+        let number = results.len() - usize::from(failure.is_some());
+        results.truncate(number);
+        results.push(None);
+        drop(calls);
+        // After an `Err`, the handler may try other arguments. Their answer must not pass for that of the first ones.
+        let request = self.content.get().copied().filter(|_| !failure.is_some_and(|error| error.is_exception()));
+        let hash =
+            if number == 0 { self.key } else { hash(&[&self.key.to_be_bytes(), &(number as u64).to_be_bytes()]) };
+        let result = send(CallKey { hash, request });
+        self.calls.lock().entry((to.clone(), method)).or_default()[number] = result;
+    }
+
+    pub(super) fn call(
+        &self,
+        thread: &ThreadState,
+        entity: &EntityRef,
+        draft: &mut dyn Draft,
+    ) -> Result<(), TaskError> {
+        let mut submitted = Ok(());
+        self.number(&entity.address, draft.method().own_name(), &mut |key| {
+            let mut draft = Observed(draft, None);
+            submitted =
+                entity.with_idempotency_key(HandleKey::Call(key)).and_then(|keyed| keyed.submit(thread, &mut draft));
+            draft.1
+        });
+        submitted
+    }
+}
+
+impl EntityRef {
+    pub(super) fn call_key(&self) -> Option<CallKey> {
+        let HandleKey::Call(key) = self.idempotency_key.as_deref()? else { return None };
+        Some(*key)
+    }
+
+    /// The request that gives keys to the calls of this handle.
+    pub(super) fn request(&self) -> Option<Arc<RequestKey>> {
+        match self.idempotency_key.as_deref() {
+            Some(HandleKey::Request(request)) => Some(request.clone()),
+            // A method can run on the thread of its caller.
+            None if self.class.is_durable() => {
+                CURRENT.try_with(|current| current.borrow().clone()).ok()?.filter(|_| context::current_task().is_none())
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The typed scan: the current states of a class, without an activation.
+
+use super::{damaged, of_class, Store};
+use crate::{
+    entity::{
+        address::Address,
+        class::EntityClass,
+        from_stored,
+        offline::EntityRows,
+        rows::{self, PARTITIONS, STATE},
+    },
+    storage::{each_row, successor, Page, Row, StorageError},
+    Result, TaskErrorKind,
+};
+
+impl Store {
+    /// The key and the current state of each stored entity of a class. It replays their events, and runs no constructor and no hook.
+    ///
+    /// Each state includes the calls that were answered before the scan. Different entities are read at different moments.
+    /// An entity that does not load gives an error, and the scan continues.
+    pub fn states<A: EntityClass>(&self) -> impl Iterator<Item = Result<(A::Key, A)>> + '_ {
+        let class = A::entity_type();
+        self.entity_rows(class.name, (0..PARTITIONS).collect()).map(move |rows| {
+            let rows = rows?;
+            let state = rows.state(class).map_err(|why| TaskErrorKind::codec(&rows.address.to_string(), why))?;
+            Ok((from_stored(rows.address.key())?, *state.downcast().expect("invariant: a class loads its own type")))
+        })
+    }
+
+    pub(in crate::entity) fn entity_rows(
+        &self,
+        class: &str,
+        partitions: Vec<u16>,
+    ) -> Box<dyn Iterator<Item = Result<EntityRows>> + '_> {
+        Box::new(self.pages(partitions, rows::starting_with(&of_class(STATE, class))).flat_map(|page| {
+            match page.and_then(|(partition, page)| self.entities_of(partition, page)) {
+                Ok(entities) => entities.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            }
+        }))
+    }
+
+    /// The entities that have their snapshots in a page.
+    fn entities_of(&self, partition: u16, Page { mut rows, has_more }: Page) -> Result<Vec<EntityRows>> {
+        let is_snapshot = |(key, _): &Row| rows::number_of(key) == Some(0);
+        if let Some(last) = rows.iter().rposition(is_snapshot).filter(|_| has_more) {
+            let whole = self.whole_entity(partition, &rows[last].0)?;
+            rows.splice(last.., whole);
+        }
+        let mut entities = Vec::<EntityRows>::new();
+        for row in rows {
+            if is_snapshot(&row) {
+                let (address, _) = Address::split(&row.0[STATE.len()..]).ok_or_else(|| damaged(partition, &row.0))?;
+                entities.push(EntityRows { address, snapshot: row.1, events: Vec::new() });
+            } else if let Some(entity) = entities.last_mut() {
+                entity.events.push(row.1);
+            }
+        }
+        Ok(entities)
+    }
+
+    /// A new snapshot can replace the events between two pages. So they count only if the snapshot is the same afterwards.
+    fn whole_entity(&self, partition: u16, snapshot: &[u8]) -> Result<Vec<Row>, StorageError> {
+        let keys = rows::starting_with(rows::owner_of(snapshot));
+        loop {
+            let page = self.storage.scan(partition, &keys.start[..]..&keys.end[..], super::PAGE_LEN)?;
+            let Some((last, _)) = page.rows.last().filter(|_| page.has_more) else { return Ok(page.rows) };
+            let rest = successor(last)..keys.end.clone();
+            let mut rows = page.rows;
+            each_row(&*self.storage, partition, rest, |row| {
+                rows.push(row);
+                Ok::<(), StorageError>(())
+            })?;
+            if self.storage.scan(partition, snapshot..&successor(snapshot), 1)?.rows.first() == rows.first() {
+                return Ok(rows);
+            }
+        }
+    }
+}

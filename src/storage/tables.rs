@@ -1,0 +1,195 @@
+//! The SQL for the tables of durable classes, in the dialects of SQLite and PostgreSQL.
+//!
+//! A change of a table travels among the puts of a [`Batch`], so it has the same transaction and the same fencing. Its values are one
+//! bound parameter in JSON. Only checked names are a part of a statement.
+#![cfg_attr(not(all(feature = "sqlite", feature = "postgres")), allow(dead_code))]
+
+use actinic_actors::entities::core::{rows::Change, PARTITIONS};
+use parking_lot::RwLock;
+use serde_json::Value;
+
+use super::{Batch, Row};
+
+/// The start of the key of such a put. The name of the table, a zero and the key of the row follow.
+const CHANGE: u8 = 0xfe;
+/// The column with the [`claim`] that has written a row.
+const CLAIM: &str = "actinic_claim";
+pub(crate) const OWN_COLUMNS: [&str; 3] = ["namespace", "key", CLAIM];
+
+/// The type of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum SqlType {
+    Boolean,
+    Integer,
+    Real,
+    Text,
+    Time,
+}
+
+/// The name and the columns of a table.
+#[derive(Clone, Debug)]
+pub struct TableShape {
+    pub(crate) name: &'static str,
+    pub(crate) columns: Vec<(&'static str, SqlType)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Sqlite,
+    Postgres,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RowAction {
+    Put,
+    Delete,
+    /// Deletes the rows of the partition that an earlier epoch has written.
+    Sweep,
+}
+
+/// A partition and its epoch as one number.
+pub(crate) fn claim(partition: u16, epoch: u64) -> u64 {
+    epoch * u64::from(PARTITIONS) + u64::from(partition)
+}
+
+pub(super) fn is_change((key, _): &Row) -> bool {
+    key.first() == Some(&CHANGE)
+}
+
+impl SqlType {
+    fn name(self, dialect: Dialect) -> &'static str {
+        match self {
+            Self::Boolean => "boolean",
+            Self::Integer => "bigint",
+            Self::Real => "double precision",
+            Self::Text => "text",
+            Self::Time if dialect == Dialect::Sqlite => "datetime",
+            Self::Time => "timestamp with time zone",
+        }
+    }
+
+    /// The expression for an element of the JSON array `value`.
+    fn read(self, dialect: Dialect, at: usize) -> String {
+        match (self, dialect) {
+            (Self::Time, Dialect::Sqlite) => {
+                format!("strftime('%Y-%m-%d %H:%M:%f', (value->>{at}) / 1000.0, 'unixepoch')")
+            }
+            (Self::Time, Dialect::Postgres) => format!("to_timestamp((value->>{at})::bigint / 1000.0)"),
+            _ => format!("CAST(value->>{at} AS {})", self.name(dialect)),
+        }
+    }
+}
+
+impl TableShape {
+    pub(crate) fn change(&self, action: RowAction, claim: u64, key: &str, cells: Vec<Value>) -> Change {
+        let row: Value = [claim.into(), key.into()].into_iter().chain(cells).collect();
+        Change::Put(
+            [&[CHANGE], self.name.as_bytes(), &[0], key.as_bytes()].concat(),
+            [&[action as u8], row.to_string().as_bytes()].concat(),
+        )
+    }
+
+    /// The statements that give this shape to a table with the `existing` names and types. Empty if it has the shape.
+    pub(super) fn definition(&self, dialect: Dialect, existing: &[(String, String)]) -> Result<String, String> {
+        let table = self.name;
+        let type_of = |column: &str| existing.iter().find(|(name, _)| name == column).map(|(_, of)| of.to_lowercase());
+        let mut sql = String::new();
+        if existing.is_empty() {
+            sql += &format!(
+                r#"CREATE TABLE IF NOT EXISTS "{table}" (namespace text, key text, {CLAIM} bigint NOT NULL, PRIMARY KEY (key, namespace));"#
+            );
+        } else if type_of(CLAIM).is_none() {
+            return Err(format!("its table `{table}` belongs to another program; give `Table::new` another name"));
+        }
+        let guard = if dialect == Dialect::Postgres { "IF NOT EXISTS" } else { "" };
+        for (column, of) in self.columns.iter().map(|(column, of)| (column, of.name(dialect))) {
+            match type_of(column) {
+                None => sql += &format!(r#"ALTER TABLE "{table}" ADD COLUMN {guard} "{column}" {of};"#),
+                Some(stored) if stored == of => {}
+                Some(stored) => {
+                    return Err(format!(
+                        "the column `{table}.{column}` has the type {stored} instead of {of}; give it another name"
+                    ))
+                }
+            }
+        }
+        Ok(sql)
+    }
+
+    /// `rows` is a source with the column `value`. The first parameter is the namespace.
+    pub(super) fn statement(&self, dialect: Dialect, action: RowAction, rows: &str) -> String {
+        let table = self.name;
+        let namespace = if dialect == Dialect::Sqlite { "?1" } else { "$1" };
+        let claim = SqlType::Integer.read(dialect, 0);
+        let delete = format!(r#"DELETE FROM "{table}" WHERE namespace = {namespace}"#);
+        let each = |text: &dyn Fn(usize, &str, SqlType) -> String| {
+            self.columns.iter().zip(2..).map(|((name, of), at)| text(at, name, *of)).collect::<String>()
+        };
+        match action {
+            RowAction::Put => format!(
+                r#"INSERT INTO "{table}" (namespace, key, {CLAIM}{}) SELECT {namespace}, value->>1, {claim}{} FROM {rows}
+                ON CONFLICT (key, namespace) DO UPDATE SET {CLAIM} = excluded.{CLAIM}{}"#,
+                each(&|_, name, _| format!(r#", "{name}""#)),
+                each(&|at, _, of| format!(", {}", of.read(dialect, at))),
+                each(&|_, name, _| format!(r#", "{name}" = excluded."{name}""#)),
+            ),
+            RowAction::Delete => format!("{delete} AND key IN (SELECT value->>1 FROM {rows})"),
+            // With `IS TRUE`, PostgreSQL hashes the list instead of planning a join.
+            RowAction::Sweep => format!(
+                "{delete} AND {CLAIM} NOT IN (SELECT {claim} FROM {rows})
+                AND ({CLAIM} % {PARTITIONS} IN (SELECT {claim} % {PARTITIONS} FROM {rows})) IS TRUE"
+            ),
+        }
+    }
+}
+
+/// The tables that a store has prepared.
+#[derive(Default)]
+pub(super) struct Tables(RwLock<Vec<TableShape>>);
+
+impl Tables {
+    pub(super) fn add(&self, table: &TableShape) {
+        let mut tables = self.0.write();
+        tables.retain(|known| known.name != table.name);
+        tables.push(table.clone());
+    }
+
+    /// The changes within the batches, for each table and action as one JSON array.
+    pub(super) fn changes(&self, batches: &[&Batch]) -> Vec<(TableShape, RowAction, String)> {
+        let mut changes = Vec::new();
+        for table in &*self.0.read() {
+            let prefix = [&[CHANGE], table.name.as_bytes(), &[0]].concat();
+            for action in [RowAction::Put, RowAction::Delete, RowAction::Sweep] {
+                let puts = batches.iter().flat_map(|batch| &batch.puts).filter(|(key, _)| key.starts_with(&prefix));
+                let rows: Vec<_> = puts
+                    .filter_map(|(_, value)| value.strip_prefix(&[action as u8]))
+                    .map(String::from_utf8_lossy)
+                    .collect();
+                changes.extend((!rows.is_empty()).then(|| (table.clone(), action, format!("[{}]", rows.join(",")))));
+            }
+        }
+        changes
+    }
+}
+
+/// Commits the batches, apart from those with a row that a constraint or an index of the user refuses. `commit` returns such a refusal
+/// as its inner error. No repetition would succeed, so that batch counts as not written.
+pub(super) fn commit_unless_refused<E>(
+    batches: &[Batch],
+    commit: &impl Fn(&[Batch]) -> Result<Result<Vec<bool>, String>, E>,
+) -> Result<Vec<bool>, E> {
+    match commit(batches)? {
+        Ok(written) => Ok(written),
+        Err(refusal) if batches.len() <= 1 => {
+            actinic_actors::report::warn(&format!(
+                "the table of a durable class has refused a row; drop that constraint or index: {refusal}"
+            ));
+            Ok(vec![false; batches.len()])
+        }
+        Err(_) => {
+            let (first, second) = batches.split_at(batches.len() / 2);
+            Ok([commit_unless_refused(first, commit)?, commit_unless_refused(second, commit)?].concat())
+        }
+    }
+}

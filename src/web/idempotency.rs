@@ -1,0 +1,66 @@
+//! Reads the header `Idempotency-Key`, and hashes the request while its handler reads the body.
+
+use std::sync::{Arc, OnceLock};
+
+use actix_web::{dev::Payload, error::ErrorBadRequest, http::header, HttpMessage, HttpRequest};
+use futures::{stream, StreamExt};
+use xxhash_rust::xxh3::{xxh3_128, Xxh3};
+
+use crate::entity::{identity::hash, request_key::RequestKey};
+
+pub(super) static HEADER: header::HeaderName = header::HeaderName::from_static("idempotency-key");
+
+#[derive(Clone)]
+pub(super) struct Keys {
+    /// For the entity that the path names.
+    pub(super) of_entity: Arc<RequestKey>,
+    /// For all others. Requests to other paths reach them, too, so it includes the path.
+    pub(super) of_path: Arc<RequestKey>,
+}
+
+/// `None` if the request has no key.
+pub(super) fn keys(request: &HttpRequest, payload: &mut Payload) -> actix_web::Result<Option<Keys>> {
+    let Some(key) = request.headers().get(&HEADER) else { return Ok(None) };
+    if !(1..=255).contains(&key.len()) {
+        return Err(ErrorBadRequest("an Idempotency-Key has 1 to 255 bytes"));
+    }
+    let known = request.extensions().get::<Keys>().cloned();
+    let keys = known.unwrap_or_else(|| {
+        let content = content_hash(request, payload);
+        let with_path = hash(&[key.as_bytes(), request.method().as_str().as_bytes(), request.path().as_bytes()]);
+        Keys {
+            of_entity: RequestKey::new(xxh3_128(key.as_bytes()), content.clone()),
+            of_path: RequestKey::new(with_path, content),
+        }
+    });
+    request.extensions_mut().insert(keys.clone());
+    Ok(Some(keys))
+}
+
+/// It is set at the end of the body, unless another extractor has taken that before.
+fn content_hash(request: &HttpRequest, payload: &mut Payload) -> Arc<OnceLock<u64>> {
+    let value = |name| request.headers().get(name).map_or(&[][..], |value| value.as_bytes());
+    let [method, path, query] = [request.method().as_str(), request.path(), request.query_string()].map(str::as_bytes);
+    let mut hasher = Xxh3::new();
+    hasher.update(&hash(&[method, path, query, value(header::AUTHORIZATION), value(header::COOKIE)]).to_be_bytes());
+    let content = Arc::new(OnceLock::new());
+    // From HTTP/2 on, a body needs no header.
+    let is_unannounced =
+        value(header::TRANSFER_ENCODING).is_empty() && request.version() <= actix_web::http::Version::HTTP_11;
+    if matches!((value(header::CONTENT_LENGTH), is_unannounced), (b"0", _) | (b"", true)) {
+        content.get_or_init(|| hasher.digest());
+    } else if !matches!(payload, Payload::None) {
+        let mut body = payload.take();
+        let content = content.clone();
+        let hashed = stream::poll_fn(move |cx| {
+            let chunk = std::task::ready!(body.poll_next_unpin(cx));
+            match &chunk {
+                Some(chunk) => chunk.iter().for_each(|bytes| hasher.update(bytes)),
+                None => _ = content.set(hasher.digest()),
+            }
+            chunk.into()
+        });
+        *payload = Payload::Stream { payload: Box::pin(hashed) };
+    }
+    content
+}

@@ -1,0 +1,166 @@
+//! A step while the function waits for it, and its attempts.
+
+use std::{
+    future::{poll_fn, Future},
+    pin::{pin, Pin},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use actinic_actors::entities::core::run::{kind_and_name, Entry, StepOutcome};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{
+    pass::{Order, Pass, Stage},
+    player::Scope,
+};
+use crate::{
+    entity::{
+        identity::{hash, CallId},
+        now_ms,
+        policy::CallPolicy,
+        Activation, Effects,
+    },
+    TaskError,
+};
+
+const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(60);
+const ERROR_BYTES_MAX: usize = 64 << 10;
+
+pub(super) fn after(delay: Duration) -> u64 {
+    now_ms().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))
+}
+
+pub(super) fn brief(mut error: String) -> String {
+    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rfind(|at| error.is_char_boundary(*at));
+    error.truncate(end.unwrap_or(0));
+    error
+}
+
+/// Returns the size of the messages, unless they and a value of `value_bytes` exceed one write.
+pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize, String> {
+    let limit = Activation::current().map_or(usize::MAX, |(activation, _)| activation.write_bytes_max() / 16 * 15);
+    match effects.size_bytes().map_err(|error| error.to_string())? {
+        bytes if bytes + value_bytes <= limit => Ok(bytes),
+        bytes => Err(format!(
+            "its value and its messages have {} bytes, and this storage allows {limit}",
+            bytes + value_bytes
+        )),
+    }
+}
+
+/// The error of an attempt, or its encoded value.
+pub(super) type Attempted = Result<Result<Bytes, TaskError>, String>;
+
+/// Keeps the slot with this number.
+pub(super) struct Awaited(pub(super) Arc<Mutex<Pass>>, pub(super) usize);
+
+impl Drop for Awaited {
+    fn drop(&mut self) {
+        self.0.lock().leave(self.1);
+    }
+}
+
+impl Awaited {
+    /// Waits for the outcome, or returns `None` when an attempt is due.
+    pub(super) async fn next(&self) -> Option<StepOutcome> {
+        poll_fn(|cx| {
+            let mut pass = self.0.lock();
+            let slot = pass.slot(self.1);
+            slot.waker.clone_from(cx.waker());
+            match &slot.stage {
+                Stage::Released(outcome) => Poll::Ready(Some(outcome.clone())),
+                Stage::Runs => Poll::Ready(None),
+                _ => Poll::Pending,
+            }
+        })
+        .await
+    }
+
+    /// The idempotency key of the step.
+    pub(super) fn key(&self) -> u128 {
+        let pass = self.0.lock();
+        hash(&[pass.run.seed.as_bytes(), pass.slots[&self.1].step.as_bytes()])
+    }
+
+    /// Its messages are stored with its value, and dropped after a failure.
+    pub(super) async fn attempt(&self, policy: CallPolicy, mut code: Pin<&mut impl Future<Output = Attempted>>) {
+        let mut attempt = StepAttempt::new(self);
+        let limit = policy.time_limit.unwrap_or(TIME_LIMIT_DEFAULT);
+        let mut timer = pin!(tokio::time::sleep(limit));
+        let ended = poll_fn(|cx| match attempt.poll(&mut || code.as_mut().poll(cx)) {
+            Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
+            ready => ready.map(Some),
+        })
+        .await;
+        attempt.end(policy, ended.ok_or(limit));
+    }
+}
+
+struct StepAttempt<'a> {
+    step: &'a Awaited,
+    effects: Effects,
+    /// See [`Scope::attempt`].
+    awaited_runs: Arc<()>,
+    has_panicked: bool,
+}
+
+impl<'a> StepAttempt<'a> {
+    fn new(step: &'a Awaited) -> Self {
+        let mut effects = Effects::default();
+        effects.id = Some(CallId::new(step.key()));
+        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false }
+    }
+
+    fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
+        let polled = Scope::run(&self.step.0, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
+        self.has_panicked = polled.is_err();
+        polled?
+    }
+
+    /// The error is the time limit that it has reached.
+    fn end(self, policy: CallPolicy, ended: Result<Attempted, Duration>) {
+        let Awaited(pass, number) = self.step;
+        let pass = &mut *pass.lock();
+        pass.slot(*number).stage = Stage::Spent;
+        let error = match ended {
+            // It has had its effect, so a value that cannot be stored causes no retry.
+            Ok(Ok(value)) => {
+                return match value
+                    .map_err(|error| error.to_string())
+                    .and_then(|value| Ok((check_size(value.len(), &self.effects)?, value)))
+                {
+                    Ok((bytes, value)) => {
+                        pass.end(*number, now_ms(), StepOutcome::Value(value), (Order::Messages(self.effects), bytes))
+                    }
+                    Err(error) => pass.end(*number, now_ms(), StepOutcome::Failed(error), (Order::None, 0)),
+                }
+            }
+            Ok(Err(error)) => brief(error),
+            // Another run can take any time, so the wait for it uses up no attempt.
+            Err(_) if policy.time_limit.is_none() && Arc::strong_count(&self.awaited_runs) > 1 => return,
+            Err(limit) => format!("it has not ended within {limit:?}"),
+        };
+        let step = pass.slots[number].step.clone();
+        let bytes = error.len();
+        match policy.pause_after(pass.run.steps[&step].failures + 1) {
+            Some(pause) => {
+                let warning = Order::Warn(format!("tries its step `{}` again: {error}", kind_and_name(&step).1));
+                pass.write(
+                    Some(Entry::Failed { step, error, until_ms: after(pause), halted_in: None }),
+                    warning,
+                    bytes,
+                );
+            }
+            // An error would let the function undo its work because of a bug.
+            None if self.has_panicked => pass.write(
+                Some(Entry::Failed { step, error, until_ms: 0, halted_in: Some(pass.epoch) }),
+                Order::None,
+                bytes,
+            ),
+            None => pass.end(*number, now_ms(), StepOutcome::Failed(error), (Order::None, bytes)),
+        }
+    }
+}

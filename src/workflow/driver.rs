@@ -1,0 +1,166 @@
+//! The shell of a [pass](super::pass): it stores the writes, and keeps the time.
+
+use std::{
+    future::{poll_fn, Future},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use actinic_actors::entities::core::{
+    ledger::UnixMs,
+    run::{Entry, Phase},
+};
+use parking_lot::Mutex;
+use tokio::time::{sleep, Instant, Sleep};
+
+use super::{
+    attempt::{brief, check_size},
+    pass::{Order, Pass, Settled},
+    player::Player,
+    rehearsal::missing_step,
+};
+use crate::{
+    entity::{identity::hash, now_ms, Activation},
+    ObjectRef,
+};
+
+/// A pass is a call, and a move waits for calls. So after this time, it ends between two attempts.
+const TURN: Duration = Duration::from_millis(250);
+
+enum Stop {
+    /// The pass has queued its last write.
+    Ended,
+    Doubt(String),
+    Stuck(String),
+}
+
+struct Driver {
+    player: Player,
+    activation: Arc<Activation>,
+    flush: fn() -> ObjectRef<u64>,
+    flushing: Option<ObjectRef<u64>>,
+    timer: Option<(UnixMs, Pin<Box<Sleep>>)>,
+    first_attempt: Option<Instant>,
+}
+
+impl Driver {
+    /// Lets the function and the pass take turns. The error is the time at which a wait ends.
+    fn play(&mut self, cx: &Context<'_>) -> Result<Stop, UnixMs> {
+        loop {
+            let polled = self.player.poll(cx);
+            let is_moving = self.first_attempt.is_some() && self.activation.is_moving();
+            let pass = &mut *self.player.pass.lock();
+            pass.waker.clone_from(cx.waker());
+            if !self.player.effects.is_empty() {
+                let effects = std::mem::take(&mut self.player.effects);
+                self.player.effects.id = effects.id;
+                match check_size(0, &effects) {
+                    Ok(bytes) => pass.write(None, Order::Messages(effects), bytes),
+                    Err(error) => return Ok(Stop::Stuck(error)),
+                }
+            }
+            let now = now_ms();
+            match (polled, pass.reached.next_input.take()) {
+                (Poll::Ready(Err(reason)), _) => return Ok(Stop::Stuck(reason)),
+                (Poll::Ready(Ok(result)), _) => {
+                    let phase =
+                        match result.and_then(|value| check_size(value.len(), &self.player.effects).map(|_| value)) {
+                            Ok(value) => Phase::Done(value),
+                            // If a compensation has failed, a retry must remain possible.
+                            Err(_) if pass.run.is_cancelled && pass.run.failed.is_empty() => Phase::Cancelled,
+                            Err(error) => Phase::Failed(brief(error)),
+                        };
+                    pass.record(Entry::Finished { phase });
+                }
+                (Poll::Pending, Some(input)) => {
+                    let seed = format!("{:032x}", hash(&[pass.run.seed.as_bytes(), b"again"]));
+                    pass.write(Some(Entry::StartedOver { seed, input, at_ms: now }), Order::Wake(now), 0);
+                }
+                (Poll::Pending, None) => {
+                    pass.is_yielding |=
+                        is_moving || (self.first_attempt.is_some_and(|at| at.elapsed() > TURN) && !pass.has_attempts());
+                    match pass.settle(now) {
+                        Settled::Progress => continue,
+                        Settled::Busy(until) => {
+                            self.first_attempt = self.first_attempt.or_else(|| pass.has_attempts().then(Instant::now));
+                            return Err(until);
+                        }
+                        Settled::Doubt(step) => return Ok(Stop::Doubt(step)),
+                        Settled::Halted(error) => return Ok(Stop::Stuck(error)),
+                        Settled::Rests(until) => pass.write(None, Order::Wake(until), 0),
+                    }
+                }
+            }
+            // Under the same lock, so that a later signal starts another pass.
+            pass.is_closed = true;
+            return Ok(Stop::Ended);
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Stop> {
+        loop {
+            let until = match self.play(cx) {
+                Ok(stop) => return Poll::Ready(stop),
+                Err(until) => until,
+            };
+            let has_writes = !self.player.pass.lock().writes.waiting.is_empty();
+            self.flushing = self.flushing.take().or_else(|| has_writes.then(self.flush));
+            match self.flushing.as_mut().map(|flushing| Pin::new(flushing).poll(cx)) {
+                Some(Poll::Ready(Ok(stored))) => {
+                    self.player.pass.lock().writes.stored = stored;
+                    self.flushing = None;
+                    continue;
+                }
+                Some(Poll::Ready(Err(error))) => return Poll::Ready(Stop::Stuck(error.to_string())),
+                _ if until == UnixMs::MAX => return Poll::Pending,
+                _ => {}
+            }
+            self.timer.take_if(|(at, _)| *at != until);
+            let (_, timer) = self
+                .timer
+                .get_or_insert_with(|| (until, Box::pin(sleep(Duration::from_millis(until.saturating_sub(now_ms()))))));
+            std::task::ready!(timer.as_mut().poll(cx));
+            self.timer = None;
+        }
+    }
+
+    async fn run(mut self) -> Result<(), String> {
+        loop {
+            match poll_fn(|cx| self.poll(cx)).await {
+                Stop::Ended => return Ok(()),
+                Stop::Stuck(reason) => return Err(reason),
+                Stop::Doubt(step) => match missing_step(&self.player.pass).await {
+                    Some(old) => return Err(format!("this build reaches `{step}`, and no path to the stored step `{old}` was found; keep the old steps where `Steps::has_run` is true")),
+                    None => self.player.pass.lock().reached.is_rehearsed = true,
+                },
+            }
+        }
+    }
+}
+
+/// Runs a pass, and stores all its writes. `flush` stores the next ones, and gives the number of all that are stored.
+/// The error is the reason why the run is stuck.
+pub(super) async fn drive(
+    pass: Arc<Mutex<Pass>>,
+    activation: Arc<Activation>,
+    flush: fn() -> ObjectRef<u64>,
+) -> Result<(), String> {
+    let ran = match Player::new(pass.clone()) {
+        Ok(player) => {
+            Driver { player, activation, flush, flushing: None, timer: None, first_attempt: None }.run().await
+        }
+        Err(reason) => Err(reason),
+    };
+    let count = {
+        let pass = &mut *pass.lock();
+        pass.is_closed = true;
+        if let Some(reason) = ran.clone().err().map(brief).filter(|reason| pass.run.stuck.as_ref() != Some(reason)) {
+            pass.record(Entry::Stuck(Some(reason)));
+        }
+        pass.writes.count
+    };
+    while flush().await.map_err(|error| error.to_string())? < count {}
+    ran
+}

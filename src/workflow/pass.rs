@@ -1,0 +1,338 @@
+//! `Pass`: one call of a workflow's function over its journal. It decides which steps begin, run and end.
+//!
+//! The life of a pass:
+//!
+//! 1. The function reaches steps, and each gets a *slot* while the function waits for it.
+//! 2. When the function rests, the pass *releases* one outcome: the earliest in the journal. So a replay sees the order of the first time.
+//! 3. When no outcome is left, the pass *settles*: it begins the new steps, ends one wait, or starts attempts.
+//! 4. When only waits are left, the pass ends, and the function is dropped. A reminder or a message starts the next pass.
+//!
+//! Invariants:
+//! - The pass applies its entries to a copy of the run at once, and they are stored later, in their order.
+//! - An attempt starts only when its begin is stored. So no effect depends on an outcome that a crash can take back.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    task::Waker,
+};
+
+use actinic_actors::entities::core::{
+    ledger::UnixMs,
+    run::{has_effects, kind_and_name, Entry, RunKey, RunState, StepOutcome, Watcher},
+};
+use bytes::Bytes;
+
+use super::rehearsal::Rehearsal;
+use crate::entity::Effects;
+
+/// Each pass replays all steps.
+pub(super) const STEPS_MAX: usize = 100_000;
+
+pub(super) enum Want {
+    Attempt,
+    Time,
+    /// With a check of a value, which gives the name of the wanted type if it does not fit.
+    Signal(fn(&[u8]) -> Result<(), &'static str>),
+    /// The end of another run. With an input, the step starts that run, and passes a cancel on.
+    Run(RunKey, Option<Bytes>),
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Stage {
+    Waits,
+    /// Its attempt starts when so many writes are stored.
+    Starts(u64),
+    Runs,
+    /// Its attempt has failed. The next one needs a new pass, since only the function can make it.
+    Spent,
+    Released(StepOutcome),
+}
+
+pub(super) struct Slot {
+    pub(super) step: String,
+    pub(super) want: Want,
+    /// The end of its wait, unless that is stored.
+    pub(super) until_ms: UnixMs,
+    pub(super) is_shielded: bool,
+    pub(super) stage: Stage,
+    pub(super) waker: Waker,
+}
+
+/// What a write sends.
+pub(super) enum Order {
+    None,
+    Messages(Effects),
+    Watch(RunKey, Option<Bytes>, Watcher),
+    Cancel(RunKey),
+    Warn(String),
+    /// The time of the next pass.
+    Wake(UnixMs),
+}
+
+/// The writes of a pass. The entry and the order of each are stored together.
+#[derive(Default)]
+pub(super) struct Writes {
+    pub(super) waiting: VecDeque<(Option<Entry>, Order, usize)>,
+    pub(super) count: u64,
+    pub(super) stored: u64,
+}
+
+/// The steps that the function has reached.
+#[derive(Default)]
+pub(super) struct Reached {
+    pub(super) count: usize,
+    /// How often each kind and name was used.
+    uses: BTreeMap<String, usize>,
+    /// The stored steps with effects that it has not reached.
+    pub(super) missing: BTreeSet<String>,
+    /// Whether rehearsals have shown that it still has those.
+    pub(super) is_rehearsed: bool,
+    /// Why a stored value does not fit its step.
+    pub(super) misfit: Option<String>,
+    /// The input with which it starts over.
+    pub(super) next_input: Option<Bytes>,
+}
+
+pub(super) enum Settled {
+    Progress,
+    /// Attempts or other futures run. A wait ends at this time.
+    Busy(UnixMs),
+    /// The pass has ended, and the next one is due at this time.
+    Rests(UnixMs),
+    /// This new step comes before stored ones.
+    Doubt(String),
+    /// A step has panicked in each of its attempts.
+    Halted(String),
+}
+
+pub(super) struct Pass {
+    pub(super) key: RunKey,
+    pub(super) run: RunState,
+    pub(super) slots: BTreeMap<usize, Slot>,
+    /// The slots with an outcome that is not released, by its place in the journal.
+    ended: BTreeSet<(u64, usize)>,
+    pub(super) reached: Reached,
+    pub(super) writes: Writes,
+    pub(super) epoch: u64,
+    /// Whether it starts no further attempt.
+    pub(super) is_yielding: bool,
+    /// Whether it acts on no further entry from outside.
+    pub(super) is_closed: bool,
+    /// Whether its run was deleted. Its running attempts still send their messages.
+    pub(super) is_orphan: bool,
+    pub(super) waker: Waker,
+    pub(super) rehearsal: Option<Rehearsal>,
+}
+
+impl Slot {
+    fn advance(&mut self, stage: Stage) {
+        self.stage = stage;
+        self.waker.wake_by_ref();
+    }
+}
+
+impl Pass {
+    pub(super) fn new(key: RunKey, run: RunState) -> Self {
+        let missing = run.steps.keys().filter(|step| has_effects(step)).cloned().collect();
+        Self {
+            key,
+            run,
+            slots: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            reached: Reached { missing, ..Reached::default() },
+            writes: Writes::default(),
+            epoch: 0,
+            is_yielding: false,
+            is_closed: false,
+            is_orphan: false,
+            waker: Waker::noop().clone(),
+            rehearsal: None,
+        }
+    }
+
+    /// `bytes` is the size of the values in both.
+    pub(super) fn write(&mut self, entry: Option<Entry>, order: Order, bytes: usize) {
+        entry.iter().for_each(|entry| self.run.apply(entry.clone()));
+        self.writes.waiting.push_back((entry, order, bytes));
+        self.writes.count += 1;
+    }
+
+    pub(super) fn record(&mut self, entry: Entry) {
+        self.write(Some(entry), Order::None, 0);
+    }
+
+    /// The function has reached a step. Returns the number of its slot, and its key.
+    pub(super) fn reach(&mut self, kind: &str, name: &str) -> (usize, String) {
+        let uses = self.reached.uses.entry(format!("{kind} {name}")).or_default();
+        *uses += 1;
+        let step = format!("{kind} {name} {uses}");
+        self.reached.missing.remove(&step);
+        self.reached.count += 1;
+        (self.reached.count, step)
+    }
+
+    pub(super) fn slot(&mut self, number: usize) -> &mut Slot {
+        self.slots.get_mut(&number).expect("invariant: a slot exists while its step is awaited")
+    }
+
+    /// Plans the release of a slot, if its step has an outcome.
+    pub(super) fn offer(&mut self, number: usize) {
+        let end = self.run.steps.get(&self.slots[&number].step).and_then(|step| step.end.as_ref());
+        self.ended.extend(end.map(|(place, ..)| (*place, number)));
+    }
+
+    /// The function has stopped waiting for a step.
+    pub(super) fn leave(&mut self, number: usize) {
+        let Some(Slot { step, .. }) = self.slots.remove(&number) else { return };
+        match self.run.steps.get(&step) {
+            Some(state) if state.is_open() && !self.is_closed && !std::thread::panicking() => {
+                self.record(Entry::Left { step })
+            }
+            state => {
+                _ = state.and_then(|state| state.end.as_ref()).map(|(place, ..)| self.ended.remove(&(*place, number)))
+            }
+        }
+    }
+
+    /// Gives the function the earliest outcome for which it waits. Returns the time of that outcome.
+    pub(super) fn release(&mut self) -> Option<UnixMs> {
+        let (_, number) = self.ended.pop_first()?;
+        let (_, at_ms, outcome) = self.run.steps[&self.slots[&number].step].end.clone()?;
+        self.slot(number).advance(Stage::Released(outcome));
+        Some(at_ms)
+    }
+
+    pub(super) fn end(&mut self, number: usize, at_ms: UnixMs, outcome: StepOutcome, (order, bytes): (Order, usize)) {
+        let step = self.slots[&number].step.clone();
+        let own = if let StepOutcome::Value(value) = &outcome { value.len() } else { 0 };
+        self.write(Some(Entry::Ended { step, at_ms, outcome }), order, bytes + own);
+        self.offer(number);
+    }
+
+    pub(super) fn has_attempts(&self) -> bool {
+        self.slots.values().any(|slot| slot.stage == Stage::Runs)
+    }
+
+    /// The function rests, and has all outcomes.
+    pub(super) fn settle(&mut self, now: UnixMs) -> Settled {
+        let open: Vec<usize> = self
+            .slots
+            .iter()
+            .filter(|(_, slot)| !matches!(slot.stage, Stage::Released(_) | Stage::Runs))
+            .map(|(number, _)| *number)
+            .collect();
+        if self.is_orphan {
+            return if self.has_attempts() { Settled::Busy(UnixMs::MAX) } else { Settled::Rests(UnixMs::MAX) };
+        }
+        if let Some(settled) = open.iter().find_map(|number| self.begin(*number, now)) {
+            return settled;
+        }
+        // One at a time, since the function may then stop waiting for the others.
+        if self.take_signal(&open, now) || open.iter().any(|number| self.end_wait(*number, now)) {
+            return Settled::Progress;
+        }
+        self.start_attempts(&open, now)
+    }
+
+    fn is_cancelled(&self, slot: &Slot) -> bool {
+        self.run.is_cancelled && !slot.is_shielded
+    }
+
+    fn begin(&mut self, number: usize, now: UnixMs) -> Option<Settled> {
+        let slot = &self.slots[&number];
+        let stored = self.run.steps.get(&slot.step);
+        if stored.is_some_and(|step| !step.is_left && step.halted_in.is_none_or(|epoch| epoch == self.epoch)) {
+            return None;
+        }
+        let step = slot.step.clone();
+        let is_added = !self.reached.missing.is_empty();
+        if is_added && stored.is_none() && has_effects(&step) && !self.reached.is_rehearsed {
+            return Some(Settled::Doubt(kind_and_name(&step).1.to_owned()));
+        }
+        let is_cancelled = self.is_cancelled(slot);
+        let (order, bytes) = match &slot.want {
+            Want::Run(other, input) if !is_cancelled => {
+                let watcher = Watcher { run: self.key.clone(), seed: self.run.seed.clone(), step: step.clone() };
+                (Order::Watch(other.clone(), input.clone(), watcher), input.as_ref().map_or(0, Bytes::len))
+            }
+            _ => (Order::None, 0),
+        };
+        self.write(Some(Entry::Began { step, at_ms: now, until_ms: slot.until_ms, is_added }), order, bytes);
+        is_cancelled
+            .then(|| self.end(number, now, StepOutcome::Cancelled, (Order::None, 0)))
+            .map(|()| Settled::Progress)
+    }
+
+    /// Takes the earliest signal for which a step waits. Runs user code.
+    fn take_signal(&mut self, open: &[usize], at_ms: UnixMs) -> bool {
+        let waits = open.iter().rev().filter_map(|number| match &self.slots[number] {
+            slot @ Slot { want: Want::Signal(fits), .. } => Some((kind_and_name(&slot.step).1, (*number, *fits))),
+            _ => None,
+        });
+        let waits: BTreeMap<_, _> = waits.collect();
+        let taken =
+            self.run.signals.iter().find_map(|(name, value)| {
+                waits.get(&name[..]).map(|(number, fits)| (name.clone(), *number, fits(value)))
+            });
+        let Some((name, number, fit)) = taken else { return false };
+        let order = fit
+            .err()
+            .map_or(Order::None, |wanted| Order::Warn(format!("drops a signal `{name}`, since it is no {wanted}")));
+        let step = fit.ok().map(|()| self.slots[&number].step.clone());
+        self.write(Some(Entry::Took { name, step, at_ms }), order, 0);
+        self.offer(number);
+        true
+    }
+
+    fn end_wait(&mut self, number: usize, now: UnixMs) -> bool {
+        let slot = &self.slots[&number];
+        let step = &self.run.steps[&slot.step];
+        let outcome = match (&slot.want, self.run.notices.get(&slot.step)) {
+            (_, Some(outcome)) => outcome.clone(),
+            (Want::Run(child, Some(_)), _) if self.is_cancelled(slot) => {
+                self.write(None, Order::Cancel(child.clone()), 0);
+                self.slot(number).is_shielded = true;
+                return false;
+            }
+            // Before a crash, its first attempt may have had an effect. The function needs the outcome to undo that.
+            (Want::Attempt, _) if step.failures == 0 => return false,
+            _ if self.is_cancelled(slot) => StepOutcome::Cancelled,
+            (Want::Time | Want::Signal(_), _) if step.until_ms <= now => StepOutcome::Empty,
+            _ => return false,
+        };
+        self.end(number, now, outcome, (Order::None, 0));
+        true
+    }
+
+    fn start_attempts(&mut self, open: &[usize], now: UnixMs) -> Settled {
+        let mut next = UnixMs::MAX;
+        let mut is_busy = open.is_empty() || self.has_attempts();
+        let mut is_due = false;
+        let mut halt = None;
+        for (_, slot) in self.slots.iter_mut().filter(|(number, _)| open.binary_search(number).is_ok()) {
+            let step = &self.run.steps[&slot.step];
+            if step.halted_in.is_some() {
+                halt = step.error.as_ref().map(|error| format!("step `{}`: {error}", kind_and_name(&slot.step).1));
+            } else if step.until_ms > now {
+                next = next.min(step.until_ms);
+            } else if slot.stage == Stage::Spent || (self.is_yielding && slot.stage == Stage::Waits) {
+                self.is_yielding = true;
+                is_due = true;
+            } else {
+                is_busy = true;
+                match if let Stage::Starts(after) = slot.stage { after } else { self.writes.count } {
+                    after if after <= self.writes.stored => slot.advance(Stage::Runs),
+                    after => slot.stage = Stage::Starts(after),
+                }
+            }
+        }
+        if halt.is_none() && self.run.stuck.is_some() {
+            self.record(Entry::Stuck(None));
+        }
+        match halt {
+            _ if is_busy => Settled::Busy(next),
+            Some(error) if !is_due => Settled::Halted(error),
+            _ => Settled::Rests(if is_due { now } else { next }),
+        }
+    }
+}

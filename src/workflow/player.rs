@@ -1,0 +1,138 @@
+//! `Player`: polls the function of a workflow, and gives it the outcomes of its [pass](super::pass) one by one.
+
+use std::{
+    cell::RefCell,
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc,
+    },
+    task::{Context, Poll, Wake, Waker},
+};
+
+use actinic_actors::{panics, runtime::context};
+use actinic_gcs::ids::TaskId;
+use bytes::Bytes;
+use futures::{future::BoxFuture, task::AtomicWaker};
+use parking_lot::Mutex;
+
+use super::{definition::Definition, pass::Pass, steps::Steps};
+use crate::entity::{
+    chance::{Script, SCRIPT},
+    identity::hash,
+    Effects,
+};
+
+/// A function that wakes itself this often counts as resting, so that a busy attempt delays no other step.
+const POLLS_MAX: usize = 16;
+
+/// The result of a function, or why it is stuck.
+pub(super) type Returned = Result<Result<Bytes, String>, String>;
+
+/// The workflow of which code runs on this thread.
+#[derive(Clone)]
+pub(super) struct Scope {
+    task: Option<TaskId>,
+    pub(super) pass: Arc<Mutex<Pass>>,
+    /// Within an attempt. It has a further clone for each run that the attempt awaits.
+    pub(super) attempt: Option<Arc<()>>,
+}
+
+thread_local! {
+    static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
+}
+
+fn current_task() -> Option<TaskId> {
+    context::current_task().map(|task| task.head().id)
+}
+
+impl Scope {
+    /// A blocked thread can run other tasks, which are outside of its scope.
+    pub(super) fn current() -> Option<Self> {
+        SCOPE.with_borrow(Clone::clone).filter(|scope| scope.task == current_task())
+    }
+
+    /// Runs user code, and collects its messages. The error is the text of its panic.
+    pub(super) fn run<R>(
+        pass: &Arc<Mutex<Pass>>,
+        attempt: Option<Arc<()>>,
+        script: &mut Option<Script>,
+        effects: &mut Effects,
+        code: impl FnOnce() -> R,
+    ) -> Result<R, String> {
+        let outer = SCOPE.replace(Some(Self { task: current_task(), pass: pass.clone(), attempt }));
+        let outer_script = SCRIPT.replace(*script);
+        let result = effects.collect(|| panics::catch(code));
+        *script = SCRIPT.replace(outer_script);
+        SCOPE.set(outer);
+        result.map_err(|panic| format!("it has panicked at {}: {}", panic.location, panic.message))
+    }
+}
+
+struct Woken(AtomicBool, AtomicWaker);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Release);
+        self.1.wake();
+    }
+}
+
+pub(super) struct Player {
+    pub(super) pass: Arc<Mutex<Pass>>,
+    function: BoxFuture<'static, Result<Bytes, String>>,
+    woken: Arc<Woken>,
+    script: Option<Script>,
+    /// The messages that the function has sent outside of steps.
+    pub(super) effects: Effects,
+}
+
+impl Player {
+    /// Fails if this build lacks the workflow, or its input does not fit.
+    pub(super) fn new(pass: Arc<Mutex<Pass>>) -> Result<Self, String> {
+        let own = pass.lock();
+        let function = Definition::named(&own.key.0)
+            .and_then(|workflow| (workflow.start)(Steps::new(pass.clone()), &own.run.input));
+        let script =
+            Script { task: current_task(), time_ms: own.run.started_ms, seed: hash(&[own.run.seed.as_bytes()]) };
+        drop(own);
+        let mut effects = Effects::default();
+        effects.id = Effects::of_call(|own| own.id).flatten();
+        Ok(Self {
+            function: function.map_err(|error| error.to_string())?,
+            pass,
+            woken: Arc::new(Woken(true.into(), AtomicWaker::new())),
+            script: Some(script),
+            effects,
+        })
+    }
+
+    /// Runs the function until it returns, or has all outcomes for which it waits.
+    pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Returned> {
+        let Self { pass, function, woken, script, effects } = self;
+        let waker = Waker::from(woken.clone());
+        woken.1.take();
+        loop {
+            for _ in (0..POLLS_MAX).take_while(|_| woken.0.swap(false, Ordering::AcqRel)) {
+                if let Poll::Ready(result) = Scope::run(pass, None, script, effects, || {
+                    function.as_mut().poll(&mut Context::from_waker(&waker))
+                })? {
+                    return Poll::Ready(Ok(result));
+                }
+            }
+            let Some(time_ms) = pass.lock().release() else { break };
+            script.iter_mut().for_each(|script| script.time_ms = script.time_ms.max(time_ms));
+        }
+        woken.1.register(cx.waker());
+        if woken.0.load(Ordering::Acquire) {
+            woken.1.wake();
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Player {
+    /// It precedes the drop of the function, so the open steps stay open.
+    fn drop(&mut self) {
+        self.pass.lock().is_closed = true;
+    }
+}

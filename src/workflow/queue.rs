@@ -1,0 +1,48 @@
+//! `RunQueue`: the entity that admits the runs of a workflow with `max_running`, in the order of their starts.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::entity::RunEntity;
+use crate::{remote, Entity};
+
+#[remote(durable, entity_name = "actinic.RunQueue")]
+#[derive(Serialize, Deserialize)]
+pub(super) struct RunQueue {
+    workflow: String,
+    /// Their tickets.
+    running: BTreeSet<String>,
+    /// The id and the ticket of each.
+    waiting: VecDeque<(String, String)>,
+}
+
+/// The limit is an argument, since another build can replay the events.
+#[remote]
+impl RunQueue {
+    fn new(workflow: String) -> Self {
+        Self { workflow, running: BTreeSet::new(), waiting: VecDeque::new() }
+    }
+
+    #[remote(event)]
+    fn enter(&mut self, id: String, ticket: String, limit: usize) {
+        self.waiting.push_back((id, ticket));
+        admit(self, limit);
+    }
+
+    #[remote(event)]
+    fn leave(&mut self, ticket: String, limit: usize) {
+        if !self.running.remove(&ticket) {
+            self.waiting.retain(|(_, other)| *other != ticket);
+        }
+        admit(self, limit);
+    }
+}
+
+fn admit(queue: &mut RunQueue, limit: usize) {
+    let free = limit.saturating_sub(queue.running.len()).min(queue.waiting.len());
+    for (id, ticket) in queue.waiting.drain(..free) {
+        RunEntity::of((queue.workflow.clone(), id)).tell().admit(ticket.clone());
+        queue.running.insert(ticket);
+    }
+}

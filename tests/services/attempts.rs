@@ -1,0 +1,174 @@
+//! What a failed attempt leaves behind, the keys of requests, and time and chance within events.
+
+use std::{path::PathBuf, time::SystemTime};
+
+use actinic::{entity::Store, prelude::*};
+use serde::{Deserialize, Serialize};
+
+use crate::{append, lines, modes::both, wait_until};
+
+macro_rules! purse {
+    ($name:ident, $($option:ident)?) => {
+        #[remote(durable, $($option)?)]
+        #[derive(Default, Serialize, Deserialize)]
+        pub(crate) struct $name {
+            cents: i64,
+            #[serde(skip)]
+            refusals: u32,
+        }
+
+        #[remote]
+        impl $name {
+            fn new(_key: u32) -> Self {
+                Self::default()
+            }
+
+            pub(crate) fn add(&mut self, cents: i64) -> i64 {
+                self.cents += cents;
+                self.cents
+            }
+
+            /// It fails twice for each log.
+            async fn send(&mut self, to: u32, log: PathBuf) -> Result<i64, String> {
+                self.cents -= 100;
+                Purse::of(to).tell().add(100);
+                append(&log, "attempt");
+                (lines(&log).len() > 2).then_some(self.cents).ok_or("busy".to_owned())
+            }
+
+            fn refuse(&mut self) -> Result<(), String> {
+                self.refusals += 1;
+                Err(format!("refusal {}", self.refusals))
+            }
+
+            fn add_at(&mut self, cents: i64, _time: SystemTime) -> i64 {
+                self.add(cents)
+            }
+
+            #[remote(event)]
+            fn draw(&mut self) -> i64 {
+                self.add(actinic::random(0..1 << 50) as i64)
+            }
+        }
+    };
+}
+
+purse!(Purse,);
+purse!(AtomicPurse, atomic);
+
+pub(crate) fn cents_when_quiet(rt: &Runtime, key: u32) -> i64 {
+    let store = Store::of(rt).unwrap();
+    wait_until("the messages have arrived", || store.messages().all(|message| message.unwrap().is_set_aside));
+    Purse::of(key).add(0).get().unwrap()
+}
+
+both! {
+    fn one_key_moves_its_amount_once(rt: Runtime) {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let sent = [(); 4].map(|()| Purse::of(1).idempotent("a").send(2, log.path().to_owned()));
+        assert_eq!(sent.map(|sent| sent.get().ok()), [None, None, Some(-100), Some(-100)]);
+        assert_eq!(cents_when_quiet(&rt, 2), 100);
+        // A refusal without a change restarts nothing.
+        let refusals = [(); 2].map(|()| Purse::of(1).idempotent("b").refuse().get().unwrap_err().to_string());
+        assert!(refusals[1].contains("refusal 2"), "{refusals:?}");
+    }
+
+    fn only_an_atomic_class_undoes_a_plain_error(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        assert!(Purse::of(1).send(2, logs.path().join("plain")).get().is_err());
+        assert!(AtomicPurse::of(1).send(3, logs.path().join("atomic")).get().is_err());
+        rt.get(AtomicPurse::of(1).tell().send(3, logs.path().join("atomic"))).unwrap();
+        assert_eq!([1, 2, 3].map(|key| cents_when_quiet(&rt, key)), [-100, 100, 0]);
+        assert_eq!(AtomicPurse::of(1).add(0).get(), Ok(0));
+        let refused = Store::of(&rt).unwrap().messages().next().unwrap().unwrap();
+        assert_eq!((refused.failures, actinic::entity::retry_message(&refused.id).get()), (1, Ok(true)));
+        wait_until("the retry arrives", || cents_when_quiet(&rt, 3) == 100);
+    }
+}
+
+#[test]
+fn an_event_keeps_its_random_numbers() {
+    let rt = crate::embedded();
+    let drawn = rt.get([(); 3].map(|()| Purse::of(1).draw())).unwrap();
+    assert_ne!(drawn[1], 2 * drawn[0]);
+    assert_eq!(Store::of(&rt).unwrap().states::<Purse>().next().unwrap().unwrap().1.cents, drawn[2]);
+    let id = actinic::new_id();
+    assert!(id != actinic::new_id() && id.len() == 36 && id.as_bytes()[14] == b'4', "{id}");
+}
+
+#[cfg(feature = "web")]
+#[actix_web::test]
+async fn a_key_identifies_its_request() {
+    use actinic::web::{Idempotent, Requests};
+    use actix_web::{
+        test,
+        web::{post, scope, Json},
+        App,
+    };
+
+    let rt = crate::embedded();
+    let twice = async |cents: Json<i64>, purse: Idempotent<PurseHandle>| {
+        purse.add_at(*cents, SystemTime::now()).await?;
+        purse.add_at(*cents, SystemTime::now()).await.map(Json)
+    };
+    let retrying = async |log: Json<PathBuf>, purse: Idempotent<PurseHandle>| loop {
+        if let Ok(cents) = purse.send(9, log.clone()).await {
+            break Json(cents);
+        }
+    };
+    let several = async |cents: Json<i64>| {
+        for _ in 0..2 {
+            Purse::of(3).tell().add_at(*cents, SystemTime::now()).await?;
+        }
+        Purse::of(4).add(*cents).await.map(Json)
+    };
+    let app = App::new()
+        .wrap(Requests::new(&rt))
+        .route("/twice/{key}", post().to(twice))
+        .route("/retrying/{key}", post().to(retrying));
+    let app = test::init_service(
+        app.service(scope("/all").wrap(Requests::new(&rt).idempotent()).route("/{user}", post().to(several))),
+    )
+    .await;
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let log = format!("{:?}", log.path());
+    for (path, key, body, expected) in [
+        ("/twice/1", "a", "5", "200 10"),
+        ("/twice/1", "a", "6", "422"),
+        ("/twice/1", "b", "5", "200 20"),
+        ("/retrying/2", "a", &log, "200 -100"),
+        ("/all/a", "a", "7", "200 7"),
+        ("/all/b", "a", "7", "200 14"),
+        ("/all/b", "", "7", "400"),
+    ] {
+        for _ in 0..2 {
+            let request = test::TestRequest::post().uri(path).insert_header(("idempotency-key", key));
+            let request = request.set_json(body.parse::<serde_json::Value>().unwrap());
+            let response = test::call_service(&app, request.to_request()).await;
+            let answer =
+                format!("{} {}", response.status().as_u16(), String::from_utf8_lossy(&test::read_body(response).await));
+            assert!(answer.starts_with(expected), "{path} {key} {body}: {answer}");
+        }
+    }
+    assert_eq!([1, 3, 9].map(|key| cents_when_quiet(&rt, key)), [20, 28, 100]);
+}
+
+#[cfg(feature = "calendar")]
+#[test]
+fn a_schedule_has_each_date_once_through_daylight_saving() {
+    use actinic::entity::Schedule;
+    let nightly = Schedule::new("30 2 * * *", "Europe/Berlin").unwrap();
+    // In minutes after midnight in UTC, from 30 March and 26 October 2030.
+    for (day, expected) in [(22_003, [90, 1_440 + 60, 2_880 + 30]), (22_213, [30, 1_440 + 30, 2_880 + 90])] {
+        let start = SystemTime::UNIX_EPOCH + Duration::from_secs(day * 86_400);
+        let dates = std::iter::successors(nightly.next_after(start), |date| nightly.next_after(*date));
+        assert_eq!(
+            dates.take(3).map(|date| date.duration_since(start).unwrap().as_secs() / 60).collect::<Vec<_>>(),
+            expected
+        );
+    }
+    for (pattern, zone) in [("", "UTC"), ("0 25 * * *", "UTC"), ("0 0 30 2 *", "UTC"), ("0 0 * * *", "Europe/Nowhere")]
+    {
+        assert!(Schedule::new(pattern, zone).is_err(), "{pattern} {zone}");
+    }
+}

@@ -1,0 +1,96 @@
+//! Runs of workflows beside their steps: status, cancel, delete, panics, children and lists. `tests/simulation` has their faults.
+
+use std::path::PathBuf;
+
+use actinic::{
+    entity::Store,
+    prelude::*,
+    state::{RunRow, StateQuery},
+    workflow::{Status, StepError, Steps},
+};
+use futures::{executor::block_on, future::join_all};
+
+use crate::{
+    append,
+    attempts::{cents_when_quiet, Purse},
+    lines,
+    modes::both,
+    wait_until,
+};
+
+/// Three parallel steps that wait for the line `go`, and each credit a cent.
+#[remote(workflow)]
+async fn gated(steps: Steps, log: PathBuf) -> Result<(), StepError> {
+    let credit = |_| async {
+        append(&log, "began");
+        while !lines(&log).contains(&"go".to_owned()) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Purse::of(1).tell().add(1).await
+    };
+    join_all((0..3).map(|_| steps.run("credit", credit))).await;
+    let shipped = steps.run("ship", |_| Purse::of(2).tell().add(1)).await;
+    if shipped.is_err() {
+        steps.shielded().run("undo", |_| Purse::of(1).tell().add(-3)).await?;
+    }
+    shipped
+}
+
+fn start_gated() -> tempfile::NamedTempFile {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    gated("a").start(log.path().to_owned());
+    wait_until("all three run", || lines(log.path()).len() == 3);
+    log
+}
+
+#[remote(workflow)]
+async fn fragile(mut steps: Steps, log: PathBuf) -> Result<(), StepError> {
+    let credit = |_| async {
+        Purse::of(1).tell().add(100);
+        append(&log, "attempt");
+        assert!(lines(&log).len() > 2, "on purpose");
+        (lines(&log).len() > 3).then_some(()).ok_or("busy")
+    };
+    steps.retries(2, Duration::ZERO).run("credit", credit).await
+}
+
+both! {
+    fn a_cancel_waits_for_attempts_and_compensates(rt: Runtime) {
+        let log = start_gated();
+        assert_eq!(block_on(gated("a").status()), Ok(Status::Running { step: "credit".to_owned(), error: None }));
+        let listed = |filter| rt.state().list::<RunRow>(&StateQuery::new().filter(filter)).unwrap().rows.len();
+        assert_eq!(["state=RUNNING", "state=DONE"].map(listed), [1, 0]);
+        rt.get(gated("a").cancel()).unwrap();
+        block_on(gated("a").status()).unwrap();
+        append(log.path(), "go");
+        assert!(block_on(gated("a").result()).unwrap_err().is_cancelled());
+        assert_eq!([1, 2].map(|key| cents_when_quiet(&rt, key)), [0, 0]);
+        let run = Store::of(&rt).unwrap().runs().next().unwrap().unwrap();
+        let steps: Vec<_> = run.steps.iter().map(|step| (&*step.name, step.status)).collect();
+        assert_eq!((run.status, &steps[2..]), ("CANCELLED", &[("credit", "DONE"), ("ship", "CANCELLED"), ("undo", "DONE")][..]));
+    }
+
+    fn a_delete_ends_a_run_after_its_attempts(rt: Runtime) {
+        let log = start_gated();
+        let run = gated("a");
+        let (result, _) = block_on(async { futures::join!(run.result(), async { run.status().await.map(|_| run.delete()) }) });
+        assert!(result.unwrap_err().to_string().contains("deleted"));
+        append(log.path(), "go");
+        wait_until("their messages arrive", || cents_when_quiet(&rt, 1) == 3);
+        assert_eq!((cents_when_quiet(&rt, 2), Store::of(&rt).unwrap().runs().count()), (0, 0));
+        assert!(run.retry().get().unwrap_err().to_string().contains("has not started"));
+    }
+
+    fn a_panicking_step_keeps_its_limit_and_sends_nothing(rt: Runtime) {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        fragile("a").start(log.path().to_owned());
+        let store = Store::of(&rt).unwrap();
+        wait_until("further passes have run", || store.messages().any(|message| message.unwrap().failures > 2));
+        let status = block_on(fragile("a").status()).unwrap();
+        assert!(matches!(&status, Status::Running { step, error: Some(error) } if step == "credit" && error.contains("on purpose")), "{status:?}");
+        assert_eq!(lines(log.path()).len(), 2);
+        rt.get(fragile("a").retry()).unwrap();
+        block_on(fragile("a").result()).unwrap();
+        assert_eq!((cents_when_quiet(&rt, 1), lines(log.path()).len()), (100, 4));
+    }
+}
