@@ -12,7 +12,6 @@ mod change;
 mod definition;
 mod driver;
 mod entity;
-mod made_up;
 mod pass;
 mod player;
 mod queue;

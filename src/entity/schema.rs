@@ -1,6 +1,6 @@
 //! Stores a description of the durable classes, and refuses a build that would misread their rows.
 
-pub(super) mod core;
+pub(super) use actinic_actors::entities::core::schema as core;
 pub(crate) mod trial_load;
 
 use std::sync::Arc;

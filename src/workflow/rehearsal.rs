@@ -15,10 +15,10 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::entities::core::run::has_effects;
+use actinic_actors::entities::core::run::{has_effects, made_up::Choices};
 use parking_lot::Mutex;
 
-use super::{attempt::Awaited, made_up::Choices, pass::Pass, player::Player, StepError};
+use super::{attempt::Awaited, pass::Pass, player::Player, StepError};
 use crate::Data;
 
 /// The most new steps of one rehearsal.

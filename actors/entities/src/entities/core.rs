@@ -12,6 +12,7 @@ pub mod policy;
 pub mod route;
 pub mod rows;
 pub mod run;
+pub mod schema;
 
 /// The number of partitions. It decides where rows are stored.
 pub const PARTITIONS: u16 = 128;

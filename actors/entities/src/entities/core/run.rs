@@ -5,6 +5,7 @@
 //! - The outcome of a step does not change once a later step has begun.
 //! - The entries from outside commute with those of the run's function, which works on a copy.
 
+pub mod made_up;
 pub mod released;
 
 use bytes::Bytes;

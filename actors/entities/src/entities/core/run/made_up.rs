@@ -1,4 +1,4 @@
-//! Makes up values of any type, for a [rehearsal](super::rehearsal). Each value follows from a list of choices.
+//! Makes up values of any type, for the rehearsal of a changed workflow. Each value follows from a list of choices.
 
 use serde::de::{self, value::Error, DeserializeSeed, IntoDeserializer, Visitor};
 
@@ -11,23 +11,23 @@ const NUMBERS: [u8; 3] = [1, 0, 200];
 
 /// The choices of one rehearsal.
 #[derive(Default)]
-pub(super) struct Choices {
+pub struct Choices {
     /// The first choices. All later ones are zero.
-    pub(super) given: Vec<usize>,
+    pub given: Vec<usize>,
     /// The number of alternatives at each choice so far.
-    pub(super) met: Vec<usize>,
+    pub met: Vec<usize>,
 }
 
 impl Choices {
     /// A number below `alternatives`.
-    pub(super) fn next(&mut self, alternatives: usize) -> usize {
+    pub fn next(&mut self, alternatives: usize) -> usize {
         let choice = self.given.get(self.met.len()).filter(|choice| **choice < alternatives);
         self.met.push(alternatives);
         choice.copied().unwrap_or(0)
     }
 
     /// `None` if the type refuses the value.
-    pub(super) fn value<T: de::DeserializeOwned>(&mut self) -> Option<T> {
+    pub fn value<T: de::DeserializeOwned>(&mut self) -> Option<T> {
         T::deserialize(&mut MadeUp { choices: self, parts: 0 }).ok()
     }
 }

@@ -1,6 +1,6 @@
 //! `Schema`: the stored description of the durable classes, and the changes that need a new `version`.
 
-use actinic_actors::sorted::{SortedMap, SortedSet};
+use crate::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -8,24 +8,24 @@ use xxhash_rust::xxh3::xxh3_64;
 const BUILDS_MAX: usize = 16;
 
 /// By their stored names.
-pub(crate) type Classes = SortedMap<String, ClassSchema>;
+pub type Classes = SortedMap<String, ClassSchema>;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClassSchema {
-    pub(crate) version: u32,
-    pub(crate) fields: SortedSet<String>,
-    pub(crate) methods: SortedMap<String, MethodSchema>,
+pub struct ClassSchema {
+    pub version: u32,
+    pub fields: SortedSet<String>,
+    pub methods: SortedMap<String, MethodSchema>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MethodSchema {
-    pub(crate) params: Vec<String>,
+pub struct MethodSchema {
+    pub params: Vec<String>,
     /// A hash of its body, if it is an event.
-    pub(crate) event_code: Option<u64>,
+    pub event_code: Option<u64>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Schema {
+pub struct Schema {
     /// Each as in the last build that had it.
     classes: Classes,
     /// The hashes of the classes of the last builds, the latest first.
@@ -35,18 +35,18 @@ pub(crate) struct Schema {
     executables: Vec<u64>,
 }
 
-pub(crate) enum Affects {
+pub enum Affects {
     States,
 
     Calls { method: String, in_events: bool, in_messages: bool },
 }
 
 /// A change that does harm if the storage has rows that it affects.
-pub(crate) struct Conflict {
-    pub(crate) class: String,
-    pub(crate) affects: Affects,
+pub struct Conflict {
+    pub class: String,
+    pub affects: Affects,
     /// The change, and what to do.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 fn hash(classes: &Classes) -> u64 {
@@ -54,16 +54,16 @@ fn hash(classes: &Classes) -> u64 {
 }
 
 impl Schema {
-    pub(crate) fn knows(&self, classes: &Classes) -> bool {
+    pub fn knows(&self, classes: &Classes) -> bool {
         self.builds.contains(&hash(classes))
     }
 
-    pub(crate) fn has_run(&self, executable: u64) -> bool {
+    pub fn has_run(&self, executable: u64) -> bool {
         self.executables.contains(&executable)
     }
 
     /// Returns whether it is new.
-    pub(crate) fn add_executable(&mut self, executable: u64) -> bool {
+    pub fn add_executable(&mut self, executable: u64) -> bool {
         let is_new = !self.has_run(executable);
         self.executables.splice(..0, is_new.then_some(executable));
         self.executables.truncate(BUILDS_MAX);
@@ -71,7 +71,7 @@ impl Schema {
     }
 
     /// A build with these classes has started. Returns whether that has changed the schema.
-    pub(crate) fn adopt(&mut self, classes: Classes) -> bool {
+    pub fn adopt(&mut self, classes: Classes) -> bool {
         let build = hash(&classes);
         if classes.is_empty() || self.builds.first() == Some(&build) {
             return false;
@@ -83,7 +83,7 @@ impl Schema {
         true
     }
 
-    pub(crate) fn conflicts(&self, classes: &Classes) -> Vec<Conflict> {
+    pub fn conflicts(&self, classes: &Classes) -> Vec<Conflict> {
         let mut conflicts = Vec::new();
         for (class, stored) in &self.classes {
             let mut add = |(affects, text)| conflicts.push(Conflict { class: class.clone(), affects, text });
