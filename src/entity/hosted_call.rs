@@ -269,7 +269,8 @@ impl<'a> Run<'a> {
         let is_suspect = hosted.delivery().is_some_and(|delivery| delivery.urgency.is_suspect);
         let name = method.info.name;
         let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt);
-        match attempt.and_then(|attempt| attempt.examine(is_suspect, name)?.identify(id, name)) {
+        let has_set = || panics::catch(|| super::identity::has_set(method, &params)).unwrap_or(false);
+        match attempt.and_then(|attempt| attempt.examine(is_suspect, name)?.identify(id, name, &has_set)) {
             Ok(attempt) => Ok((attempt, params, event)),
             Err(skipped) => {
                 panics::contain_drop(params);

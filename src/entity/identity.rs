@@ -21,7 +21,12 @@ use super::{
     tenure::Tenure,
     wire::Input,
 };
-use crate::storage::{ Row, Scan, StorageError};
+use crate::{
+    actor::method::MethodEntry,
+    storage::{Row, Scan, StorageError},
+    task::task_cell::AnyValue,
+};
+use serde_json::Value;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -34,6 +39,8 @@ pub(crate) struct CallId {
     arguments: [u8; 8],
     /// See [`CallKey::request`].
     request: Option<u64>,
+    /// If the arguments contain a list: their hash without the order of lists.
+    unordered: Option<u64>,
 }
 
 pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
@@ -45,9 +52,36 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
     hasher.digest128()
 }
 
+/// As JSON, the order within a map does not count.
+fn json_of(record: Option<Bytes>) -> Option<Value> {
+    let mut json = json(&record?)?;
+    json.sort_all_objects();
+    Some(json)
+}
+
+fn unordered_hash(seed: u64, value: &Value) -> u64 {
+    let inner = match value {
+        Value::Array(items) => items.iter().map(|item| unordered_hash(0, item)).fold(0, u64::wrapping_add),
+        Value::Object(fields) => {
+            fields.iter().fold(0, |hash, (name, value)| unordered_hash(hash ^ xxh3_64(name.as_bytes()), value))
+        }
+        plain => xxh3_64(plain.to_string().as_bytes()),
+    };
+    xxhash_rust::xxh3::xxh3_64_with_seed(&inner.to_be_bytes(), seed)
+}
+
+/// Whether parameters contain a `HashSet`. Serde shows it as a list, but each copy has an order of its own. Runs user code.
+pub(super) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
+    const COPIES: usize = 32;
+    let codec = method.codec();
+    let Ok(stored) = codec.store(params, Vec::new()) else { return false };
+    let own = json_of(codec.record(params));
+    (0..COPIES).any(|_| codec.load(&stored).is_ok_and(|copy| json_of(codec.record(&copy)) != own))
+}
+
 impl CallId {
     pub(crate) fn new(hash: u128) -> Self {
-        Self { hash, is_idempotent: false, arguments: [0; 8], request: None }
+        Self { hash, is_idempotent: false, arguments: [0; 8], request: None, unordered: None }
     }
 
     pub(super) fn of_key(to: &Address, method: &str, key: CallKey) -> Self {
@@ -66,19 +100,21 @@ impl CallId {
 
     /// Runs user code.
     pub(super) fn with_arguments(self, record: impl FnOnce() -> Option<Bytes>) -> Self {
-        // As JSON, the order within a map does not count.
-        let Some(mut json) = self.is_idempotent.then(|| json(&record()?)).flatten() else {
+        let Some(json) = self.is_idempotent.then(|| json_of(record())).flatten() else {
             return self;
         };
-        json.sort_all_objects();
-        Self { arguments: xxh3_64(json.to_string().as_bytes()).to_be_bytes(), ..self }
+        let text = json.to_string();
+        let unordered =
+            json.as_array().filter(|_| text[1..].contains('[')).map(|all| all.iter().fold(0, unordered_hash));
+        Self { arguments: xxh3_64(text.as_bytes()).to_be_bytes(), unordered, ..self }
     }
 
     /// `None` if the rows belong to another request with other arguments.
-    pub(super) fn answer_in(self, rows: &[Row]) -> Option<Bytes> {
+    pub(super) fn answer_in(self, rows: &[Row], has_set: &dyn Fn() -> bool) -> Option<Bytes> {
         let (arguments, answer) = rows.first()?.1.split_first_chunk()?;
-        let is_same_request = rows.get(1).is_some_and(|(key, _)| rows::number_of(key) == self.request);
-        (*arguments == self.arguments || is_same_request).then(|| Bytes::copy_from_slice(answer))
+        let is_same = |hash: Option<u64>| rows.get(1).is_some_and(|(key, _)| rows::number_of(key) == hash);
+        (*arguments == self.arguments || is_same(self.request) || (is_same(self.unordered) && has_set()))
+            .then(|| Bytes::copy_from_slice(answer))
     }
 
     fn row(self, day: u64) -> Vec<u8> {
@@ -100,7 +136,8 @@ impl CallId {
     pub(super) fn write_answer(self, answer: &[u8], now: UnixMs) -> Vec<Change> {
         let kept_from = [ANSWER, &(now / DAY_MS).saturating_sub(1).to_be_bytes()].concat();
         let row = self.row(now / DAY_MS);
-        let of_request = self.request.map(|request| Change::Put(rows::numbered(&row, &[], request), Vec::new()));
+        let of_request =
+            self.request.or(self.unordered).map(|request| Change::Put(rows::numbered(&row, &[], request), Vec::new()));
         let mut changes =
             vec![Change::Delete(ANSWER.to_vec()..kept_from), Change::Put(row, [&self.arguments, answer].concat())];
         changes.extend(of_request);

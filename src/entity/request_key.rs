@@ -110,8 +110,8 @@ impl RequestKey {
         results.truncate(number);
         results.push(None);
         drop(calls);
-        // After an `Err`, the handler may try other arguments. Their answer must not pass for that of the first ones.
-        let request = self.content.get().copied().filter(|_| !failure.is_some_and(|error| error.is_exception()));
+        // After a failure, the handler may try other arguments. Their answer must not pass for that of the first ones.
+        let request = self.content.get().copied().filter(|_| failure.is_none());
         let hash =
             if number == 0 { self.key } else { hash(&[&self.key.to_be_bytes(), &(number as u64).to_be_bytes()]) };
         let result = send(CallKey { hash, request });

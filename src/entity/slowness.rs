@@ -50,9 +50,9 @@ impl Host {
         if self.routed.iter().any(|(_, lease)| !lease.is_valid(time)) {
             return Some("this host has no lease");
         }
-        self.slowness
-            .writes_since
-            .lock()
+        let since = *self.slowness.writes_since.lock();
+        since
+            .filter(|_| !self.journal.is_idle() || self.needs_open())
             .filter(|since| pace::instant() - *since > time)
             .map(|_| "it completes no write")
     }

@@ -71,7 +71,8 @@ sql_values! {
     u64, usize => Integer, |number| i64::try_from(number).ok()?;
     f32, f64 => Real, |number| number;
     bool => Boolean, |flag| flag;
-    String, &'static str => Text, |text| without_nul(text.as_ref());
+    String => Text, |text| without_nul(&text);
+    &'static str => Text, |text| without_nul(text);
     SystemTime => Time, |time| signed_ms(time)?;
 }
 

@@ -13,10 +13,9 @@ mod scans;
 mod settings;
 mod tls;
 
-use std::{ ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
-use futures::future::{ };
-use tokio_postgres::{types::Type,  };
+use tokio_postgres::types::Type;
 
 use self::{
     database::{Database, Executor, Failure, BEGIN, TIMEOUT},

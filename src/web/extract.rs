@@ -20,7 +20,7 @@ use crate::{
     actor::Place,
     entity::{class::EntityClass, entity_of, request_key::HandleKey},
     task::arg::Arg,
-     Handle, Runtime,
+    Handle, Runtime,
 };
 
 /// How long a thread of the server keeps the handle of a named actor, and with it the actor.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{append, lines, modes::both, wait_until};
 
-macro_rules! purse {
+macro_rules! pouch {
     ($name:ident, $($option:ident)?) => {
         #[remote(durable, $($option)?)]
         #[derive(Default, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ macro_rules! purse {
             /// It fails twice for each log.
             async fn send(&mut self, to: u32, log: PathBuf) -> Result<i64, String> {
                 self.cents -= 100;
-                Purse::of(to).tell().add(100);
+                Pouch::of(to).tell().add(100);
                 append(&log, "attempt");
                 (lines(&log).len() > 2).then_some(self.cents).ok_or("busy".to_owned())
             }
@@ -45,6 +45,10 @@ macro_rules! purse {
                 self.add(cents)
             }
 
+            fn count(&mut self, _set: std::collections::HashSet<u8>, _list: Vec<u8>) -> i64 {
+                self.add(1)
+            }
+
             #[remote(event)]
             fn draw(&mut self) -> i64 {
                 self.add(actinic::random(0..1 << 50) as i64)
@@ -53,33 +57,33 @@ macro_rules! purse {
     };
 }
 
-purse!(Purse,);
-purse!(AtomicPurse, atomic);
+pouch!(Pouch,);
+pouch!(AtomicPouch, atomic);
 
 pub(crate) fn cents_when_quiet(rt: &Runtime, key: u32) -> i64 {
     let store = Store::of(rt).unwrap();
     wait_until("the messages have arrived", || store.messages().all(|message| message.unwrap().is_set_aside));
-    Purse::of(key).add(0).get().unwrap()
+    Pouch::of(key).add(0).get().unwrap()
 }
 
 both! {
     fn one_key_moves_its_amount_once(rt: Runtime) {
         let log = tempfile::NamedTempFile::new().unwrap();
-        let sent = [(); 4].map(|()| Purse::of(1).idempotent("a").send(2, log.path().to_owned()));
+        let sent = [(); 4].map(|()| Pouch::of(1).idempotent("a").send(2, log.path().to_owned()));
         assert_eq!(sent.map(|sent| sent.get().ok()), [None, None, Some(-100), Some(-100)]);
         assert_eq!(cents_when_quiet(&rt, 2), 100);
         // A refusal without a change restarts nothing.
-        let refusals = [(); 2].map(|()| Purse::of(1).idempotent("b").refuse().get().unwrap_err().to_string());
+        let refusals = [(); 2].map(|()| Pouch::of(1).idempotent("b").refuse().get().unwrap_err().to_string());
         assert!(refusals[1].contains("refusal 2"), "{refusals:?}");
     }
 
     fn only_an_atomic_class_undoes_a_plain_error(rt: Runtime) {
         let logs = tempfile::tempdir().unwrap();
-        assert!(Purse::of(1).send(2, logs.path().join("plain")).get().is_err());
-        assert!(AtomicPurse::of(1).send(3, logs.path().join("atomic")).get().is_err());
-        rt.get(AtomicPurse::of(1).tell().send(3, logs.path().join("atomic"))).unwrap();
+        assert!(Pouch::of(1).send(2, logs.path().join("plain")).get().is_err());
+        assert!(AtomicPouch::of(1).send(3, logs.path().join("atomic")).get().is_err());
+        rt.get(AtomicPouch::of(1).tell().send(3, logs.path().join("atomic"))).unwrap();
         assert_eq!([1, 2, 3].map(|key| cents_when_quiet(&rt, key)), [-100, 100, 0]);
-        assert_eq!(AtomicPurse::of(1).add(0).get(), Ok(0));
+        assert_eq!(AtomicPouch::of(1).add(0).get(), Ok(0));
         let refused = Store::of(&rt).unwrap().messages().next().unwrap().unwrap();
         assert_eq!((refused.failures, actinic::entity::retry_message(&refused.id).get()), (1, Ok(true)));
         wait_until("the retry arrives", || cents_when_quiet(&rt, 3) == 100);
@@ -89,9 +93,9 @@ both! {
 #[test]
 fn an_event_keeps_its_random_numbers() {
     let rt = crate::embedded();
-    let drawn = rt.get([(); 3].map(|()| Purse::of(1).draw())).unwrap();
+    let drawn = rt.get([(); 3].map(|()| Pouch::of(1).draw())).unwrap();
     assert_ne!(drawn[1], 2 * drawn[0]);
-    assert_eq!(Store::of(&rt).unwrap().states::<Purse>().next().unwrap().unwrap().1.cents, drawn[2]);
+    assert_eq!(Store::of(&rt).unwrap().states::<Pouch>().next().unwrap().unwrap().1.cents, drawn[2]);
     let id = actinic::new_id();
     assert!(id != actinic::new_id() && id.len() == 36 && id.as_bytes()[14] == b'4', "{id}");
 }
@@ -107,20 +111,20 @@ async fn a_key_identifies_its_request() {
     };
 
     let rt = crate::embedded();
-    let twice = async |cents: Json<i64>, purse: Idempotent<PurseHandle>| {
-        purse.add_at(*cents, SystemTime::now()).await?;
-        purse.add_at(*cents, SystemTime::now()).await.map(Json)
+    let twice = async |cents: Json<i64>, pouch: Idempotent<PouchHandle>| {
+        pouch.add_at(*cents, SystemTime::now()).await?;
+        pouch.add_at(*cents, SystemTime::now()).await.map(Json)
     };
-    let retrying = async |log: Json<PathBuf>, purse: Idempotent<PurseHandle>| loop {
-        if let Ok(cents) = purse.send(9, log.clone()).await {
+    let retrying = async |log: Json<PathBuf>, pouch: Idempotent<PouchHandle>| loop {
+        if let Ok(cents) = pouch.send(9, log.clone()).await {
             break Json(cents);
         }
     };
     let several = async |cents: Json<i64>| {
         for _ in 0..2 {
-            Purse::of(3).tell().add_at(*cents, SystemTime::now()).await?;
+            Pouch::of(3).tell().add_at(*cents, SystemTime::now()).await?;
         }
-        Purse::of(4).add(*cents).await.map(Json)
+        Pouch::of(4).add(*cents).await.map(Json)
     };
     let app = App::new()
         .wrap(Requests::new(&rt))
@@ -171,4 +175,14 @@ fn a_schedule_has_each_date_once_through_daylight_saving() {
     {
         assert!(Schedule::new(pattern, zone).is_err(), "{pattern} {zone}");
     }
+}
+
+#[test]
+fn the_order_of_a_list_counts_but_not_that_of_a_set() {
+    let _rt = crate::embedded();
+    let count = |key, len, list| {
+        Pouch::of(1).idempotent(key).count(std::collections::HashSet::from_iter(0..len), list).get().ok()
+    };
+    assert_eq!([20, 20, 21].map(|len| count("set", len, Vec::new())), [Some(1), Some(1), None]);
+    assert_eq!([vec![1, 2], vec![2, 1]].map(|list| count("list", 0, list)), [Some(2), None]);
 }

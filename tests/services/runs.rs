@@ -12,7 +12,7 @@ use futures::{executor::block_on, future::join_all};
 
 use crate::{
     append,
-    attempts::{cents_when_quiet, Purse},
+    attempts::{cents_when_quiet, Pouch},
     lines,
     modes::both,
     wait_until,
@@ -26,12 +26,12 @@ async fn gated(steps: Steps, log: PathBuf) -> Result<(), StepError> {
         while !lines(&log).contains(&"go".to_owned()) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        Purse::of(1).tell().add(1).await
+        Pouch::of(1).tell().add(1).await
     };
     join_all((0..3).map(|_| steps.run("credit", credit))).await;
-    let shipped = steps.run("ship", |_| Purse::of(2).tell().add(1)).await;
+    let shipped = steps.run("ship", |_| Pouch::of(2).tell().add(1)).await;
     if shipped.is_err() {
-        steps.shielded().run("undo", |_| Purse::of(1).tell().add(-3)).await?;
+        steps.shielded().run("undo", |_| Pouch::of(1).tell().add(-3)).await?;
     }
     shipped
 }
@@ -46,7 +46,7 @@ fn start_gated() -> tempfile::NamedTempFile {
 #[remote(workflow)]
 async fn fragile(mut steps: Steps, log: PathBuf) -> Result<(), StepError> {
     let credit = |_| async {
-        Purse::of(1).tell().add(100);
+        Pouch::of(1).tell().add(100);
         append(&log, "attempt");
         assert!(lines(&log).len() > 2, "on purpose");
         (lines(&log).len() > 3).then_some(()).ok_or("busy")

@@ -9,7 +9,7 @@ use actinic::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    attempts::{cents_when_quiet, Purse},
+    attempts::{cents_when_quiet, Pouch},
     folder_url,
     modes::both,
 };
@@ -42,7 +42,7 @@ impl Debtor {
         self.cents += cents;
         self.due = (cents > 0).then(|| UNIX_EPOCH + Duration::from_secs(86_400));
         DebtorHandle::current().unwrap().cancel_reminder("none");
-        Purse::of(0).tell().add(1);
+        Pouch::of(0).tell().add(1);
     }
 
     fn rename(&mut self, name: String) {
@@ -66,7 +66,7 @@ fn follows_the_states(url: &str, sql: impl Fn(&str) -> Option<i64>) {
         sql("SELECT sum(cents) FROM debtors WHERE owes AND due BETWEEN '1970-01-01' AND '1970-01-03' AND euros = cents / 100.0")
     };
     let rt = start();
-    [0, 1, 2].map(charge_all);
+    [0, 1, 2].into_iter().for_each(charge_all);
     rt.get([Debtor::of(format!("{TEXT}\0")).charge(0), Debtor::of("7").forget()]).unwrap();
     assert_eq!(owed(), Some(3 * 299));
     assert_eq!(
@@ -118,7 +118,7 @@ both! {
         // Its events span several pages.
         Debtor::of("0").rename("x".repeat(100_000));
         (0..600).for_each(|_| drop(Debtor::of("0").charge(0)));
-        [1, 2].map(charge_all);
+        [1, 2].into_iter().for_each(charge_all);
         let states: Vec<_> = Store::of(&rt).unwrap().states::<Debtor>().map(|found| found.unwrap().1.cents).collect();
         assert_eq!((states, cents_when_quiet(&rt, 0)), (vec![3; 300], 1_200));
     }

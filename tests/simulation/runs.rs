@@ -86,7 +86,7 @@ async fn booking(steps: Steps, id: i64) -> Result<i64, StepError> {
         credit(if open.len() > 2 { 1_000 } else { 1 })
     };
     steps.run("book", book).await?;
-    let stayed = steps.sleep("stay", HOUR).await;
+    let stayed = steps.sleep("stay", HOUR / 6).await;
     let leave = |_| {
         open.lock().unwrap().remove(&id);
         credit(-i64::from(stayed.is_err()))
@@ -115,7 +115,8 @@ async fn a_cancel_at_any_moment_undoes_all_children(sim: Simulation) {
 }
 
 #[remote(workflow)]
-async fn by_hand(steps: Steps, _input: ()) -> Result<i64, actinic::TaskError> {
+async fn by_hand(mut steps: Steps, _input: ()) -> Result<i64, actinic::TaskError> {
+    steps.retries(1, Duration::ZERO);
     let both = async |id: i64| {
         booking(id.to_string()).start(id).await?;
         booking(id.to_string()).result().await

@@ -124,7 +124,12 @@ impl Attempt {
     }
 
     /// Gives the call its id. An idempotent call that has taken effect before ends here. May block.
-    pub(in crate::entity) fn identify(self, id: Option<CallId>, method: &str) -> Result<Self, Skipped> {
+    pub(in crate::entity) fn identify(
+        self,
+        id: Option<CallId>,
+        method: &str,
+        has_set: &dyn Fn() -> bool,
+    ) -> Result<Self, Skipped> {
         let Some((mut id, tenure)) = id.zip(self.tenure.as_ref()) else { return Ok(self) };
         id.is_idempotent &= self.changes_state;
         let Activation { host, address, saved, .. } = &*self.activation;
@@ -137,7 +142,7 @@ impl Attempt {
                 let reused = || {
                     TaskError::failed(method, &host.name(), "this idempotency key was used with other arguments".into())
                 };
-                let (answer, tenure) = (id.answer_in(&row).ok_or_else(reused), tenure.clone());
+                let (answer, tenure) = (id.answer_in(&row, has_set).ok_or_else(reused), tenure.clone());
                 // Later messages wait for the receipt of this one.
                 let written =
                     self.commit(None, None, || answer.clone().unwrap_or_default()).map_err(Skipped::Failed)?;

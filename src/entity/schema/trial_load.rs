@@ -31,6 +31,9 @@ pub(crate) struct StateCheck(pub(crate) &'static str, pub(crate) fn(&dyn Any) ->
 
 inventory::collect!(StateCheck);
 
+/// The outer error is that of the storage.
+type Loads<'a> = Box<dyn Iterator<Item = crate::Result<Result<(), String>>> + 'a>;
+
 fn classes() -> impl Iterator<Item = &'static EntityType> {
     class::of_program().filter(|class| class.is_durable())
 }
@@ -103,7 +106,7 @@ fn load_reminder(row: &[u8]) -> Result<(), String> {
 pub(super) fn check(store: &Store) -> Result<(), String> {
     let seconds = variable(SECONDS_VARIABLE).map_or(Some(SECONDS_DEFAULT), |seconds| seconds.to_str()?.parse().ok());
     let limit = Duration::from_secs(seconds.ok_or(format!("`{SECONDS_VARIABLE}` must be a whole number"))?.into());
-    let mut lists: Vec<Box<dyn Iterator<Item = crate::Result<Result<(), String>>>>> = Vec::new();
+    let mut lists: Vec<Loads<'_>> = Vec::new();
     for class in classes() {
         lists.push(Box::new(
             store

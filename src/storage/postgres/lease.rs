@@ -9,7 +9,6 @@
 
 use std::{
     collections::BTreeMap,
-    
     hash::{BuildHasher, RandomState},
     sync::Arc,
     time::{Duration, Instant},
@@ -20,9 +19,9 @@ use tokio::{
     sync::{Mutex, MutexGuard},
     time::{sleep, timeout},
 };
-use tokio_postgres::{types::Type, };
+use tokio_postgres::types::Type;
 
-use super::database::{ Database, Failure, BEGIN, TIMEOUT};
+use super::database::{Database, Failure, BEGIN, TIMEOUT};
 use crate::storage::IN_USE;
 
 /// The time after its last write from which another runtime can take the namespace.

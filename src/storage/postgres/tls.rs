@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-
 use rustls::{
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -16,7 +15,7 @@ use rustls::{
 
 use tokio_postgres::{
     config::{ChannelBinding, SslMode},
-     Config, 
+    Config,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 

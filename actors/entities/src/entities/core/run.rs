@@ -159,7 +159,7 @@ pub struct RunState {
     pub notices: SortedMap<String, StepOutcome>,
     #[serde(skip_serializing_if = "is_default")]
     pub watchers: Vec<Watcher>,
-    /// The steps that have failed since the last begin of a step with effects. A retry opens them again.
+    /// The steps that have failed since the last begin of a step with effects, or a cancel. A retry opens them again.
     #[serde(skip_serializing_if = "is_default")]
     pub failed: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
@@ -213,7 +213,10 @@ impl RunState {
             Entry::Signal { name, value } => self.signals.push((name, value)),
             Entry::Notice { step, outcome } => _ = self.notices.insert(step, outcome),
             Entry::Watched(watcher) => self.watchers.push(watcher),
-            Entry::Cancel => self.is_cancelled = true,
+            Entry::Cancel => {
+                self.is_cancelled = true;
+                self.failed.clear();
+            }
             Entry::Retry => self.retry(),
             Entry::Began { step, at_ms, until_ms, is_added } => {
                 let number = self.steps.len() as u64;
