@@ -67,7 +67,7 @@ pub trait Storage: Send + Sync + 'static {
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError>;
 
     /// One page for each scan, read in their order or at one moment.
-    /// A store behind a network should answer all in one round trip: a host reads 128 when it starts.
+    /// A store behind a network should answer all in one round trip: a host makes hundreds when it starts.
     ///
     /// # Errors
     /// As [`Storage::scan`].

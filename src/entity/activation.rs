@@ -522,7 +522,7 @@ impl Activation {
     }
 
     /// The actor must load its rows again.
-    pub(super) fn reload(&self, reason: &str) {
+    pub(crate) fn reload(&self, reason: &str) {
         if self.class.is_durable() {
             self.cell.crash(reason.to_owned());
         }

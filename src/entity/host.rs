@@ -57,7 +57,7 @@ use super::{
 use crate::{
     object_ref::{opaque::Opaque, ObjectRef},
     runtime::running,
-    storage::{first_pages, Role, Storage, StorageError, StorageUrl},
+    storage::{Role, Scan, Storage, StorageError, StorageUrl},
 };
 
 /// The time for which a failure to open the storage is returned without a new attempt.
@@ -154,8 +154,7 @@ pub(crate) struct Host {
     pub(super) clock: Clock,
     pub(super) trials: Trials,
     pub(super) slowness: Slowness,
-    /// Whether the storage keeps the tables of the classes.
-    pub(super) has_tables: AtomicBool,
+    pub(super) tables: table::TableStatus,
     /// Among other hosts: the way to all, and the lease.
     pub(super) routed: Option<(Arc<Client>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
@@ -175,7 +174,7 @@ actinic_actors::thread_safe!(Host {
     clock,
     trials,
     slowness,
-    has_tables,
+    tables,
     routed,
     passivations,
     is_upgrading,
@@ -210,7 +209,7 @@ impl Host {
             clock: Clock::default(),
             trials: Trials::default(),
             slowness: Slowness::default(),
-            has_tables: AtomicBool::new(false),
+            tables: Default::default(),
             routed: client.map(|client| (client, Lease::default())),
             passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
@@ -560,7 +559,12 @@ impl Host {
         };
         let missing = self.without_tenure();
         if missing.is_empty() {
-            return Ok(());
+            // Before the first move, so that no call waits for it.
+            return if self.tables.are_prepared.load(Ordering::Acquire) {
+                Ok(())
+            } else {
+                self.prepare(&*storage, &store.url)
+            };
         }
         if !self.has_lease() {
             let source = if self.is_on_cluster() { " from the control store" } else { "" };
@@ -571,8 +575,16 @@ impl Host {
         if !self.is_routed() {
             schema::check(&storage, &store.url, false)?;
         }
-        self.has_tables.store(table::prepare(&*storage, &store.url)?, Ordering::Release);
+        if !self.tables.are_prepared.load(Ordering::Acquire) || store.failure.is_some() {
+            self.prepare(&*storage, &store.url)?;
+        }
         self.load(&storage, &store.url, &missing)
+    }
+
+    fn prepare(&self, storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
+        self.tables.exist.store(table::prepare(storage, url)?, Ordering::Release);
+        self.tables.are_prepared.store(true, Ordering::Release);
+        Ok(())
     }
 
     /// Claims and loads partitions. They share each request, so a slow storage delays all of them once.
@@ -585,13 +597,24 @@ impl Host {
         if let Some((0, epoch)) = claims.first() {
             schema::record(&**storage, url, *epoch)?;
         }
-        if self.has_tables.load(Ordering::Acquire) {
-            table::fill(storage, url, &claims)?;
+        let ranges = [
+            (rows::ledger(), LEDGER_PAGE_LEN),
+            (rows::starting_with(rows::CARRIED), 2),
+            (rows::starting_with(rows::TABLES_MARK), 1),
+        ];
+        let has_tables = self.tables.exist.load(Ordering::Acquire);
+        let needed = ranges.iter().zip([true, self.is_routed(), has_tables]).filter(|(_, is_needed)| *is_needed);
+        let scans: Vec<_> = needed
+            .flat_map(|((keys, limit), _)| {
+                missing.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit: *limit })
+            })
+            .collect();
+        let mut pages = storage.scan_many(&scans)?;
+        if has_tables {
+            table::fill(storage, url, &claims, pages.split_off(scans.len() - missing.len()))?;
         }
-        let ledgers = first_pages(&**storage, missing, &rows::ledger(), LEDGER_PAGE_LEN)?;
-        let moved = if self.is_routed() { missing } else { &[] };
-        let mut carried = first_pages(&**storage, moved, &rows::starting_with(rows::CARRIED), 2)?.into_iter();
-        for ((number, epoch), ledger) in claims.into_iter().zip(ledgers) {
+        let mut carried = pages.split_off(missing.len()).into_iter();
+        for ((number, epoch), ledger) in claims.into_iter().zip(pages) {
             let tenure = Tenure::load(storage, number, epoch, ledger)?;
             if let Some(first) = carried.next() {
                 partition(number).carried.load(self, &tenure, first)?;
@@ -623,6 +646,8 @@ impl Host {
             });
         }
         let partition = &self.partitions[usize::from(tenure.partition)];
+        // The cause may be a dropped table, or an older copy of the database.
+        self.tables.are_prepared.store(false, Ordering::Release);
         partition.tenure.write().take_if(|current| Arc::ptr_eq(current, tenure));
         partition.activations().iter().for_each(|activation| activation.reload(reason));
     }

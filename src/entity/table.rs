@@ -6,7 +6,10 @@
 use std::{
     any::Any,
     marker::PhantomData,
-    sync::{atomic::Ordering, Arc},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc,
+    },
     time::SystemTime,
 };
 
@@ -23,9 +26,8 @@ use super::{
 };
 use crate::{
     storage::{
-        first_pages,
         tables::{claim, RowAction, SqlType, TableShape, OWN_COLUMNS},
-        Storage, StorageError, StorageUrl,
+        Page, Storage, StorageError, StorageUrl,
     },
     TaskError, TaskErrorKind,
 };
@@ -95,6 +97,13 @@ fn signed_ms(time: SystemTime) -> Option<i64> {
         Err(before) => -i64::try_from(before.duration().as_millis()).ok()?,
     };
     (-62_135_596_800_000..253_402_300_800_000).contains(&ms).then_some(ms)
+}
+
+/// The tables in the storage of a host.
+#[derive(Default)]
+pub(super) struct TableStatus {
+    pub(super) are_prepared: AtomicBool,
+    pub(super) exist: AtomicBool,
 }
 
 type CellOf = Box<dyn Fn(&dyn Any) -> Option<Value> + Send + Sync>;
@@ -184,7 +193,7 @@ pub(super) fn row_change(
     // Also without tables, so that a call fails on each storage alike.
     let change = table.change(claim(tenure.partition, tenure.epoch), entity, state);
     Ok(Some(change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?)
-        .filter(|_| host.has_tables.load(Ordering::Acquire)))
+        .filter(|_| host.tables.exist.load(Ordering::Acquire)))
 }
 
 /// Creates the tables and their new columns. Returns whether the storage has any.
@@ -212,9 +221,12 @@ fn mark(epoch: u64) -> Vec<u8> {
 }
 
 /// Makes the tables current for partitions that were just claimed, before any of their entities runs. Runs user code.
-pub(super) fn fill(storage: &Arc<dyn Storage>, url: &StorageUrl, claims: &[(u16, u64)]) -> Result<(), StorageError> {
-    let partitions: Vec<u16> = claims.iter().map(|(partition, _)| *partition).collect();
-    let marks = first_pages(&**storage, &partitions, &rows::starting_with(TABLES_MARK), 1)?;
+pub(super) fn fill(
+    storage: &Arc<dyn Storage>,
+    url: &StorageUrl,
+    claims: &[(u16, u64)],
+    marks: Vec<Page>,
+) -> Result<(), StorageError> {
     let stale = claims
         .iter()
         .zip(marks)

@@ -34,6 +34,7 @@ enum Stop {
     Ended,
     Doubt(String),
     Stuck(String),
+    NotStored(crate::TaskError),
 }
 
 struct Driver {
@@ -113,7 +114,7 @@ impl Driver {
                     self.flushing = None;
                     continue;
                 }
-                Some(Poll::Ready(Err(error))) => return Poll::Ready(Stop::Stuck(error.to_string())),
+                Some(Poll::Ready(Err(error))) => return Poll::Ready(Stop::NotStored(error)),
                 _ if until == UnixMs::MAX => return Poll::Pending,
                 _ => {}
             }
@@ -130,7 +131,8 @@ impl Driver {
         loop {
             match poll_fn(|cx| self.poll(cx)).await {
                 Stop::Ended => return Ok(()),
-                Stop::Stuck(reason) => return Err(reason),
+                Stop::NotStored(error) => restart(&self.activation, error).await,
+Stop::Stuck(reason) => return Err(reason),
                 Stop::Doubt(step) => match missing_step(&self.player.pass).await {
                     Some(old) => return Err(format!("this build reaches `{step}`, and no path to the stored step `{old}` was found; keep the old steps where `Steps::has_run` is true")),
                     None => self.player.pass.lock().reached.is_rehearsed = true,
@@ -149,7 +151,9 @@ pub(super) async fn drive(
 ) -> Result<(), String> {
     let ran = match Player::new(pass.clone()) {
         Ok(player) => {
-            Driver { player, activation, flush, flushing: None, timer: None, first_attempt: None }.run().await
+            Driver { player, activation: activation.clone(), flush, flushing: None, timer: None, first_attempt: None }
+                .run()
+                .await
         }
         Err(reason) => Err(reason),
     };
@@ -161,6 +165,17 @@ pub(super) async fn drive(
         }
         pass.writes.count
     };
-    while flush().await.map_err(|error| error.to_string())? < count {}
-    ran
+    loop {
+        match flush().await {
+            Ok(stored) if stored < count => {}
+            Ok(_) => return ran,
+            Err(error) => restart(&activation, error).await,
+        }
+    }
+}
+
+/// After a failed write, the run loads its journal again. That interrupts the pass, so its message is sent again.
+async fn restart(activation: &Activation, error: crate::TaskError) {
+    activation.reload(&error.to_string());
+    std::future::pending().await
 }

@@ -104,7 +104,8 @@ fn stopped_service() -> (tempfile::TempDir, String) {
 
 fn rows_of(folder: &Path) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
     let database = rusqlite::Connection::open(folder.join("default.sqlite")).unwrap();
-    let mut select = database.prepare("SELECT * FROM rows ORDER BY partition, key").unwrap();
+    // An import leaves out the marks of SQL tables, so that the next start fills these.
+    let mut select = database.prepare("SELECT * FROM rows WHERE key <> x'09' ORDER BY partition, key").unwrap();
     select.query_map([], |row| row.try_into()).unwrap().map(Result::unwrap).collect()
 }
 

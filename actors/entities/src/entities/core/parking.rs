@@ -14,7 +14,8 @@
 //! | the third quarter | those from partitions that move |
 //! | the last quarter | none, since entities can call each other for ever |
 //!
-//! If the attempt fails, all requests run for as long as it has lasted. The next attempt has four times as long. Windows double after every two failures.
+//! If the attempt fails, all requests run for as long as it has lasted, or until the slow entities are idle.
+//! The next attempt has four times as long. Windows double after every two failures.
 
 use std::time::Duration;
 
@@ -85,7 +86,8 @@ impl<E: Ord> Parking<E> {
 
     /// Begins the next attempt if it is due. Returns whether it has done so.
     pub fn begin(&mut self, now: Duration, is_busy: impl Fn(&E) -> bool) -> bool {
-        let is_due = !self.is_active && now >= self.since;
+        let is_free = || !self.slow.is_empty() && !self.slow.iter().any(&is_busy);
+        let is_due = !self.is_active && (now >= self.since || is_free());
         if is_due {
             self.slow.retain(is_busy);
             (self.is_active, self.since, self.unblocked_at) = (true, now, now);
@@ -152,6 +154,14 @@ mod tests {
         fn step(&mut self, at_ms: u64, busy: &str) -> ParkingStep {
             self.on_busy(ms(at_ms), || vec!['a', 'b', 'c'], |entity| busy.contains(*entity))
         }
+    }
+
+    #[test]
+    fn a_pause_ends_with_the_long_call() {
+        let mut parking = Parking::default();
+        assert!(parking.begin(Duration::ZERO, |_| true));
+        assert_eq!(parking.on_busy(PATIENCE.0, || vec![1], |_| true), ParkingStep::GiveUp);
+        assert_eq!([true, false].map(|is_busy| parking.begin(PATIENCE.0, |_| is_busy)), [false, true]);
     }
 
     #[test]
