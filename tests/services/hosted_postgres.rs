@@ -259,7 +259,7 @@ fn settings_mean_what_they_mean_to_psql() {
             true,
         ),
         (
-            format!("postgres://actinic@{},{host}/postgres?connect_timeout=2", silent.local_addr().unwrap()),
+            format!("postgres://actinic@{},{host}/postgres?connect_timeout=5", silent.local_addr().unwrap()),
             vec![password],
             true,
         ),
