@@ -3,6 +3,7 @@
 //! An object exists as long as there is a reference to it: in variables, in other objects, in the state of actors, or in waiting
 //! tasks. A reference can be part of other values, and is sent with them.
 
+pub(crate) mod abandoned;
 pub(crate) mod as_completed;
 pub(crate) mod borrowed;
 mod future;

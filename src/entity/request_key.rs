@@ -1,7 +1,7 @@
 //! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request.
 //!
-//! The calls to one method of one entity are numbered in their order. A call after a failed one counts as its repetition, and gets
-//! its number. So a handler can retry a call, too.
+//! The calls to one method of one entity are numbered in their order. If one has failed, or the handler has stopped awaiting
+//! it, the next call counts as its repetition and gets its number. So a handler can retry a call, too.
 #![cfg_attr(not(feature = "web"), allow(dead_code))]
 
 use std::{
@@ -24,12 +24,15 @@ use super::{
     address::{Address, EntityRef},
     identity::hash,
 };
-use crate::actor::{
-    call::{
-        cell::{AnyCall, Draft},
-        Route,
+use crate::{
+    actor::{
+        call::{
+            cell::{AnyCall, Draft},
+            Route,
+        },
+        method::MethodEntry,
     },
-    method::MethodEntry,
+    object_ref::abandoned::ResultWatch,
 };
 use actinic_gcs::ActorId;
 
@@ -47,7 +50,7 @@ pub(crate) enum HandleKey {
 }
 
 /// The result of the latest call with each number. `None` until that call is made.
-type Results = Vec<Option<Arc<dyn Object>>>;
+type Results = Vec<Option<ResultWatch>>;
 
 pub(crate) struct RequestKey {
     key: u128,
@@ -105,17 +108,17 @@ impl RequestKey {
     ) {
         let mut calls = self.calls.lock();
         let results = calls.entry((to.clone(), method)).or_default();
-        let failure = results.last().and_then(|last| last.as_ref()?.error());
-        let number = results.len() - usize::from(failure.is_some());
-        results.truncate(number);
-        results.push(None);
+        let repeated = results.iter().position(|result| result.as_ref().is_some_and(ResultWatch::is_unanswered));
+        let number = repeated.unwrap_or(results.len());
+        results.resize_with(results.len().max(number + 1), || None);
+        results[number] = None;
         drop(calls);
         // After a failure, the handler may try other arguments. Their answer must not pass for that of the first ones.
-        let request = self.content.get().copied().filter(|_| failure.is_none());
+        let request = self.content.get().copied().filter(|_| repeated.is_none());
         let hash =
             if number == 0 { self.key } else { hash(&[&self.key.to_be_bytes(), &(number as u64).to_be_bytes()]) };
         let result = send(CallKey { hash, request });
-        self.calls.lock().entry((to.clone(), method)).or_default()[number] = result;
+        self.calls.lock().entry((to.clone(), method)).or_default()[number] = result.map(ResultWatch::new);
     }
 
     pub(super) fn call(

@@ -70,7 +70,16 @@ impl Wait {
 
     fn end(&mut self) {
         self.open = None;
+        self.waiting = None;
         self.awaited.end();
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        if let Some((registration, _)) = &self.waiting {
+            super::abandoned::on_dropped_wait(&registration.on);
+        }
     }
 }
 

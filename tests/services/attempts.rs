@@ -36,6 +36,11 @@ macro_rules! pouch {
                 (lines(&log).len() > 2).then_some(self.cents).ok_or("busy".to_owned())
             }
 
+            async fn add_after(&mut self, cents: i64, gate: PathBuf) -> i64 {
+                tokio::task::spawn_blocking(move || wait_until("the gate opens", || gate.exists())).await.unwrap();
+                self.add(cents)
+            }
+
             fn refuse(&mut self) -> Result<(), String> {
                 self.refusals += 1;
                 Err(format!("refusal {}", self.refusals))
@@ -185,4 +190,28 @@ fn the_order_of_a_list_counts_but_not_that_of_a_set() {
     };
     assert_eq!([20, 20, 21].map(|len| count("set", len, Vec::new())), [Some(1), Some(1), None]);
     assert_eq!([vec![1, 2], vec![2, 1]].map(|list| count("list", 0, list)), [Some(2), None]);
+}
+
+#[cfg(feature = "web")]
+both! {
+    fn a_retry_after_a_handlers_own_timeout_counts_once(rt: Runtime) {
+        use actinic::web::{Idempotent, Requests};
+        use actix_web::{test, web::{post, Json}, App};
+
+        let impatient = async |gate: Json<PathBuf>, pouch: Idempotent<PouchHandle>| {
+            let add = || pouch.add_after(5, gate.clone());
+            let twice = || futures::future::try_join(add(), add());
+            assert!(add().timeout(Duration::from_millis(1)).await.is_err());
+            assert!(tokio::time::timeout(Duration::from_millis(1), twice()).await.is_err());
+            append(&gate, "open");
+            twice().await.map(Json)
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let totals: (i64, i64) = actix_web::rt::System::new().block_on(async {
+            let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/{key}", post().to(impatient))).await;
+            let request = test::TestRequest::post().uri("/1").insert_header(("idempotency-key", "a"));
+            test::call_and_read_body_json(&app, request.set_json(folder.path().join("gate")).to_request()).await
+        });
+        assert_eq!((totals, cents_when_quiet(&rt, 1)), ((5, 10), 10));
+    }
 }
