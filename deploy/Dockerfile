@@ -17,8 +17,8 @@ COPY . .
 RUN CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked --bin actinic
 
 FROM debian:bookworm-slim
-# tini reaps the processes that tasks leave behind, and passes SIGTERM on.
-RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -rf /var/lib/apt/lists/* \
+# tini reaps the processes that tasks leave behind, and passes SIGTERM on. Object stores need the certificates.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tini && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 10001 --create-home --home-dir /var/lib/actinic actinic
 COPY --from=build /source/target/release/actinic /usr/local/bin/actinic
 USER 10001

@@ -1,7 +1,10 @@
 //! `Location`: a file or a folder, on the local file system or in an object store.
 
+mod aws_profile;
+mod client;
 mod local;
 mod remote;
+mod web;
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +41,27 @@ pub(crate) struct Stamp {
     version: String,
 }
 
+/// The version of an object that a conditional put replaces.
+#[derive(Clone)]
+pub(crate) struct Revision(object_store::UpdateVersion);
+
+impl Revision {
+    /// One that no object has. It is a number, as GCS demands.
+    pub(crate) fn unknown() -> Self {
+        Self(object_store::UpdateVersion { e_tag: Some("\"1\"".to_owned()), version: Some("1".to_owned()) })
+    }
+}
+
+/// The outcome of a conditional put.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Conditional {
+    Written,
+    Refused,
+    Unsupported,
+}
+
 /// A file below a folder.
+#[derive(Clone)]
 pub(crate) struct Entry {
     /// The path from that folder, with `/` between its parts.
     pub(crate) name: String,
@@ -88,6 +111,18 @@ impl Location {
         }
     }
 
+    /// The folder that contains it, and its name there.
+    pub(crate) fn split_name(&self) -> Option<(Self, &str)> {
+        match self {
+            Self::Local(path) => Some((Self::Local(path.parent()?.to_owned()), path.file_name()?.to_str()?)),
+            Self::Remote(object) if object.key.is_empty() => None,
+            Self::Remote(object) => {
+                let (folder, name) = object.key.rsplit_once('/').unwrap_or(("", &object.key));
+                Some((Self::Remote(object.with_key(folder)), name))
+            }
+        }
+    }
+
     /// The same location without links, as far as it exists.
     pub(crate) fn resolved(&self) -> Self {
         match self {
@@ -128,9 +163,24 @@ impl Location {
         }
     }
 
-    /// The content of a small file, if it exists.
+    /// The content of a file, if it exists. Another process may replace it meanwhile.
     pub(crate) fn read(&self) -> Result<Option<Bytes>> {
-        self.stamp()?.map(|stamp| stamp.read(0..stamp.bytes)).transpose()
+        Ok(self.read_latest()?.map(|(content, _)| content))
+    }
+
+    pub(crate) fn read_latest(&self) -> Result<Option<(Bytes, Revision)>> {
+        match self {
+            Self::Local(path) => Ok(local::read_all(path)?.map(|content| (content, Revision::unknown()))),
+            Self::Remote(object) => object.read_latest(),
+        }
+    }
+
+    /// Replaces this revision of an object, or creates one that does not exist. Local writers take a lock instead.
+    pub(crate) fn put_if(&self, content: Vec<u8>, expected: Option<&Revision>) -> Result<Conditional> {
+        match self {
+            Self::Local(_) => Ok(Conditional::Unsupported),
+            Self::Remote(object) => object.put_if(content.into(), expected),
+        }
     }
 
     /// Creates or replaces the file as a whole.

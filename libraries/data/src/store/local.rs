@@ -44,11 +44,16 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
     let mut seen = BTreeSet::new();
     let mut open = vec![(root.to_owned(), String::new())];
     while let Some((folder, prefix)) = open.pop() {
+        let (resolved, entries) = match folder.canonicalize().and_then(|to| Ok((to, fs::read_dir(&folder)?))) {
+            // An overwrite has removed it.
+            Err(error) if is_missing(&error) && folder != root => continue,
+            opened => opened.map_err(Error::of_file(&folder))?,
+        };
         // A link can lead back.
-        if !seen.insert(folder.canonicalize().map_err(Error::of_file(&folder))?) {
+        if !seen.insert(resolved) {
             continue;
         }
-        for entry in fs::read_dir(&folder).map_err(Error::of_file(&folder))? {
+        for entry in entries {
             let entry = entry.map_err(Error::of_file(&folder))?;
             let (path, name) = (entry.path(), entry.file_name());
             let name = name.to_string_lossy();
@@ -58,7 +63,7 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
                     files.push(Entry { name: format!("{prefix}{name}"), stamp: stamp_of(&path, &metadata) });
                 }
                 Ok(_) => open.push((path, format!("{prefix}{name}/"))),
-                Err(error) if is_hidden && is_missing(&error) => {}
+                Err(error) if is_missing(&error) && (is_hidden || !path.is_symlink()) => {}
                 Err(error) => return Err(Error::of_file(&path)(error)),
             }
         }
@@ -68,10 +73,22 @@ pub(super) fn list(root: &Path) -> Result<Vec<Entry>> {
 
 pub(super) fn open(stamp: &Stamp, path: &Path) -> Result<File> {
     let file = File::open(path);
-    let file = file.map_err(|error| stamp.error(format!("{error}; each node needs the files at the same path")))?;
+    let file = file.map_err(|error| {
+        stamp.error(format!(
+            "{error}; each node needs the files at the same path, and no write may replace them meanwhile"
+        ))
+    })?;
     match file.metadata().map_err(|error| stamp.error(error))?.len() == stamp.bytes {
         true => Ok(file),
         false => Err(stamp.changed()),
+    }
+}
+
+pub(super) fn read_all(path: &Path) -> Result<Option<Bytes>> {
+    match fs::read(path) {
+        Ok(content) => Ok(Some(content.into())),
+        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) => Err(Error::of_file(path)(error)),
     }
 }
 

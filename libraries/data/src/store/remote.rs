@@ -1,42 +1,40 @@
-//! S3, GCS, Azure and HTTP, through `object_store`. It repeats throttled and failed requests, and continues cut downloads.
+//! S3, GCS and Azure, through `object_store`. It repeats throttled and failed requests, and continues cut downloads.
 //!
 //! Each process takes credentials from its own environment. Only explicit options travel with tasks.
 
 use std::{
-    collections::HashMap,
     fmt,
     future::Future,
     io::{self, Read},
     ops::Range,
-    sync::{mpsc, Arc, LazyLock},
+    sync::Arc,
 };
 
+use actinic_actors::error::sentence;
 use bytes::{Buf, Bytes};
 use futures::{StreamExt, TryStreamExt};
-use object_store::{
-    aws::{AmazonS3Builder, AmazonS3ConfigKey},
-    azure::MicrosoftAzureBuilder,
-    gcp::GoogleCloudStorageBuilder,
-    http::HttpBuilder,
-    path::Path,
-    ClientConfigKey, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt,
-};
-use parking_lot::Mutex;
+use object_store::{path::Path, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
-use super::{Entry, Location, Stamp, StoreOptions};
+use super::{
+    client::{self, Store, Traffic},
+    web, Conditional, Entry, Location, Revision, Stamp, StoreOptions,
+};
 use crate::{Error, Result};
 
-/// The most that one request reads. The client allows it 30 seconds.
-const REQUEST_BYTES_MAX: u64 = 8 << 20;
-/// How often a listing continues after the same key, if its connection is cut.
-const LIST_RETRIES_MAX: u32 = 10;
+/// The most that one request reads, and the usual size of a part of an upload.
+pub(super) const REQUEST_BYTES_MAX: u64 = 8 << 20;
+/// The most parts that S3 allows in one upload.
+const PARTS_MAX: usize = 10_000;
+/// A put up to this size passes any link within the time of an ordinary request.
+const SMALL_PUT_BYTES: usize = 16 << 10;
+/// How often a request is repeated, or a listing continues after the same key, if its connection is cut.
+const CUTS_MAX: u32 = 10;
 
-type Store = Arc<dyn ObjectStore>;
 type StoreResult<T> = object_store::Result<T>;
 
-/// A bucket, or a web server.
+/// A bucket, or one file on a web server.
 #[derive(PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 struct Bucket {
     url: String,
@@ -49,49 +47,16 @@ pub(crate) struct Object {
     pub(super) key: String,
 }
 
-impl Bucket {
-    fn connect(&self) -> StoreResult<Store> {
-        // The HTTP client needs a default. One that the program has installed stays.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        macro_rules! configured {
-            ($builder:expr) => {{
-                let mut builder = $builder.with_url(&self.url);
-                for (name, value) in &self.options {
-                    builder = builder.with_config(name.to_ascii_lowercase().parse()?, value);
-                }
-                builder
-            }};
-        }
-        Ok(match self.url.split(':').next() {
-            Some("s3" | "s3a") => {
-                let builder = configured!(AmazonS3Builder::from_env());
-                let endpoints = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint];
-                let mut endpoints = endpoints.iter().filter_map(|key| builder.get_config_value(key));
-                match endpoints.any(|endpoint| endpoint.starts_with("http://")) {
-                    true => Arc::new(builder.with_allow_http(true).build()?),
-                    false => Arc::new(builder.build()?),
-                }
-            }
-            Some("gs") => Arc::new(configured!(GoogleCloudStorageBuilder::from_env()).build()?),
-            Some("http" | "https") => {
-                let allows_http = self.url.starts_with("http:").to_string();
-                Arc::new(configured!(HttpBuilder::new().with_config(ClientConfigKey::AllowHttp, allows_http)).build()?)
-            }
-            _ => Arc::new(configured!(MicrosoftAzureBuilder::from_env()).build()?),
-        })
-    }
-}
-
 impl Object {
     /// `rest` follows the colon of the scheme. As in the tools of the clouds, the key in a bucket has no escapes.
     pub(super) fn parse(scheme: &str, rest: &str, options: &StoreOptions) -> Result<Self, String> {
         let (url, key) = match scheme {
             "http" | "https" => {
                 let mut url = Url::parse(&format!("{scheme}:{rest}")).map_err(|error| error.to_string())?;
-                let key = Path::from_url_path(url.path()).map_err(|error| error.to_string())?;
-                url.set_path("");
+                let key = percent_encoding::percent_decode_str(url.path().trim_matches('/')).decode_utf8_lossy();
+                let key = key.into_owned();
                 url.set_fragment(None);
-                (url.into(), key.into())
+                (url.into(), key)
             }
             "s3" | "s3a" | "gs" | "az" | "adl" | "azure" | "abfs" | "abfss" => {
                 let rest = rest.trim_start_matches('/');
@@ -118,7 +83,11 @@ impl Object {
         self.with_key(&format!("{}/{name}", self.key))
     }
 
-    fn error(&self, reason: impl ToString) -> Error {
+    pub(super) fn url_and_options(&self) -> (&str, &StoreOptions) {
+        (&self.bucket.url, &self.bucket.options)
+    }
+
+    pub(super) fn error(&self, reason: impl ToString) -> Error {
         let mut reason = reason.to_string();
         // The client's errors have the whole URL, and its query can be a signature.
         if let Some((_, query)) = self.bucket.url.split_once('?').filter(|(_, query)| !query.is_empty()) {
@@ -127,26 +96,25 @@ impl Object {
         Error::File { path: self.to_string().into(), reason }
     }
 
-    /// Runs a request on the threads of the clients, and waits for it.
+    /// `object_store` does not repeat a request if the body of a refusal is cut, as for a missing object.
     fn request<T: Send + 'static, F: Future<Output = StoreResult<T>> + Send + 'static>(
         &self,
-        request: impl FnOnce(Store, Path) -> F,
+        traffic: Traffic,
+        request: impl FnOnce(Store, Path) -> F + Clone,
     ) -> Result<T> {
-        static STORES: LazyLock<Mutex<HashMap<Arc<Bucket>, Store>>> = LazyLock::new(Mutex::default);
-        static THREADS: LazyLock<io::Result<tokio::runtime::Runtime>> = LazyLock::new(|| {
-            tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("data-store").enable_all().build()
-        });
-        let threads = THREADS.as_ref().map_err(|error| self.error(error))?;
-        let store = match STORES.lock().entry(self.bucket.clone()) {
-            std::collections::hash_map::Entry::Occupied(known) => known.get().clone(),
-            std::collections::hash_map::Entry::Vacant(new) => {
-                new.insert(self.bucket.connect().map_err(|error| self.error(error))?).clone()
+        if self.is_http() {
+            return Err(self.error("HTTP has no folders, and cannot be written"));
+        }
+        let failed = |error: object_store::Error| self.error(sentence(&error));
+        let store = client::of_bucket(&self.bucket.url, &self.bucket.options, traffic).map_err(failed)?;
+        let path = Path::parse(&self.key).map_err(|error| self.error(error))?;
+        let mut cuts = 0;
+        loop {
+            match client::run(request.clone()(store.clone(), path.clone())).map_err(|reason| self.error(reason))? {
+                Err(error) if cuts < CUTS_MAX && is_cut(&error) => cuts += 1,
+                answer => return answer.map_err(failed),
             }
-        };
-        let answer = request(store, Path::parse(&self.key).map_err(|error| self.error(error))?);
-        let (sender, receiver) = mpsc::channel();
-        threads.spawn(async move { sender.send(answer.await) });
-        receiver.recv().map_err(|_| self.error("the client has panicked"))?.map_err(|error| self.error(error))
+        }
     }
 
     fn stamp_of(&self, meta: &ObjectMeta) -> Stamp {
@@ -155,19 +123,20 @@ impl Object {
     }
 
     pub(super) fn stamp(&self) -> Result<Option<Stamp>> {
+        if self.is_http() {
+            return web::stamp(self).map(Some);
+        }
         if self.key.is_empty() {
             return Ok(None);
         }
-        let meta = self.request(|store, path| async move { unless_missing(store.head(&path).await) })?;
+        let meta =
+            self.request(Traffic::Ordinary, |store, path| async move { unless_missing(store.head(&path).await) })?;
         Ok(meta.map(|meta| self.stamp_of(&meta)))
     }
 
     /// The three clouds list keys in their order, so a listing can continue after the last one.
     pub(super) fn list(&self) -> Result<Vec<Entry>> {
-        if self.is_http() {
-            return Err(self.error("the server has no such file; HTTP has no folders, and cannot be written"));
-        }
-        let all = self.request(|store, path| async move {
+        let all = self.request(Traffic::Ordinary, |store, path| async move {
             let mut all = Vec::<ObjectMeta>::new();
             let mut retries = 0;
             let mut listing = store.list(Some(&path));
@@ -178,7 +147,7 @@ impl Object {
                         all.push(meta);
                         retries = 0;
                     }
-                    Err(error) if retries < LIST_RETRIES_MAX && error.to_string().contains("response body") => {
+                    Err(error) if retries < CUTS_MAX && is_cut(&error) => {
                         retries += 1;
                         listing = match all.last() {
                             Some(last) => store.list_with_offset(Some(&path), &last.location),
@@ -197,8 +166,11 @@ impl Object {
     }
 
     pub(super) fn read_ranges(&self, stamp: &Stamp, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
+        if self.is_http() {
+            return super::concurrently(ranges, |range| web::read(self, stamp, range));
+        }
         let (ranges, expected) = (ranges.to_vec(), stamp.clone());
-        let read = self.request(|store, path| async move {
+        let read = self.request(Traffic::Ordinary, |store, path| async move {
             let fetch = |range| fetch(store.clone(), path.clone(), expected.clone(), range);
             match object_store::coalesce_ranges(&ranges, fetch, object_store::OBJECT_STORE_COALESCE_DEFAULT).await {
                 Err(object_store::Error::Precondition { .. }) => Ok(None),
@@ -208,13 +180,74 @@ impl Object {
         read?.ok_or_else(|| stamp.changed())
     }
 
+    pub(super) fn read_latest(&self) -> Result<Option<(Bytes, Revision)>> {
+        self.request(Traffic::Ordinary, |store, path| async move {
+            let Some(found) = unless_missing(store.get(&path).await)? else { return Ok(None) };
+            let version = UpdateVersion { e_tag: found.meta.e_tag.clone(), version: found.meta.version.clone() };
+            Ok(Some((found.bytes().await?, Revision(version))))
+        })
+    }
+
     pub(super) fn put(&self, content: Bytes) -> Result<()> {
-        self.request(|store, path| async move { store.put(&path, content.into()).await.map(drop) })
+        self.request(traffic_of(&content), |store, path| async move {
+            match content.len() as u64 > REQUEST_BYTES_MAX {
+                true => put_in_parts(&*store, &path, content).await,
+                false => store.put(&path, content.into()).await.map(drop),
+            }
+        })
+    }
+
+    pub(super) fn put_if(&self, content: Bytes, expected: Option<&Revision>) -> Result<Conditional> {
+        use object_store::Error::{AlreadyExists, NotImplemented, NotSupported, Precondition};
+        let mode = expected.map_or(PutMode::Create, |Revision(version)| PutMode::Update(version.clone()));
+        self.request(traffic_of(&content), |store, path| async move {
+            match store.put_opts(&path, content.into(), mode.into()).await {
+                Ok(_) => Ok(Conditional::Written),
+                Err(AlreadyExists { .. } | Precondition { .. }) => Ok(Conditional::Refused),
+                Err(NotImplemented { .. } | NotSupported { .. }) => Ok(Conditional::Unsupported),
+                // The client has no type for this status.
+                Err(error) if error.to_string().contains("501 Not Implemented") => Ok(Conditional::Unsupported),
+                Err(error) => Err(error),
+            }
+        })
     }
 
     pub(super) fn remove(&self) -> Result<()> {
-        self.request(|store, path| async move { unless_missing(store.delete(&path).await).map(drop) })
+        self.request(
+            Traffic::Ordinary,
+            |store, path| async move { unless_missing(store.delete(&path).await).map(drop) },
+        )
     }
+}
+
+/// The client has no type for this cause.
+fn is_cut(error: &object_store::Error) -> bool {
+    error.to_string().contains("response body")
+}
+
+fn traffic_of(content: &[u8]) -> Traffic {
+    match content.len() > SMALL_PUT_BYTES {
+        true => Traffic::Upload,
+        false => Traffic::Ordinary,
+    }
+}
+
+/// A failed request repeats only its own part.
+async fn put_in_parts(store: &dyn ObjectStore, path: &Path, content: Bytes) -> StoreResult<()> {
+    let part_bytes = (REQUEST_BYTES_MAX as usize).max(content.len().div_ceil(PARTS_MAX));
+    let mut upload = store.put_multipart(path).await?;
+    let starts = (0..content.len()).step_by(part_bytes);
+    let parts: Vec<_> =
+        starts.map(|at| upload.put_part(content.slice(at..content.len().min(at + part_bytes)).into())).collect();
+    let sent = match futures::stream::iter(parts).buffered(4).try_collect::<()>().await {
+        Ok(()) => upload.complete().await.map(drop),
+        Err(error) => Err(error),
+    };
+    if sent.is_err() {
+        // The store would keep the parts.
+        let _ = upload.abort().await;
+    }
+    sent
 }
 
 fn unless_missing<T>(result: StoreResult<T>) -> StoreResult<Option<T>> {
@@ -231,28 +264,20 @@ fn version_of(meta: &ObjectMeta) -> String {
 
 /// Fails with `Precondition` if the object has changed.
 async fn fetch(store: Store, path: Path, expected: Stamp, range: Range<u64>) -> StoreResult<Bytes> {
-    let get = |range: Option<Range<u64>>| {
+    let get = |start: u64| {
         let (store, path, expected) = (store.clone(), path.clone(), expected.clone());
+        let options = GetOptions::new().with_range(Some(start..range.end.min(start + REQUEST_BYTES_MAX)));
         async move {
-            let found = store.get_opts(&path, GetOptions::new().with_range(range)).await?;
+            let found = store.get_opts(&path, options).await?;
             if found.meta.size != expected.bytes || version_of(&found.meta) != expected.version {
                 return Err(object_store::Error::Precondition { path: path.into(), source: "it has changed".into() });
             }
             found.bytes().await
         }
     };
-    let starts = range.clone().step_by(REQUEST_BYTES_MAX as usize);
-    let parts: Vec<_> = starts.map(|start| get(Some(start..range.end.min(start + REQUEST_BYTES_MAX)))).collect();
-    match futures::stream::iter(parts).buffered(4).try_collect::<Vec<_>>().await {
-        Ok(mut parts) if parts.len() == 1 => Ok(parts.swap_remove(0)),
-        Ok(parts) => Ok(parts.concat().into()),
-        // A web server without ranges.
-        Err(object_store::Error::NotSupported { .. }) => {
-            let whole = get(None).await?;
-            Ok(Bytes::copy_from_slice(whole.get(range.start as usize..range.end as usize).unwrap_or_default()))
-        }
-        Err(error) => Err(error),
-    }
+    let parts: Vec<_> = range.clone().step_by(REQUEST_BYTES_MAX as usize).map(get).collect();
+    let mut parts: Vec<Bytes> = futures::stream::iter(parts).buffered(4).try_collect().await?;
+    Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
 }
 
 /// Without a password, a query and options.

@@ -1,0 +1,56 @@
+//! The keys, the region and the endpoint in the files of the AWS tools. `object_store` reads only variables.
+
+use std::{collections::BTreeMap, env, fs, path::PathBuf};
+
+use actinic_actors::report::warn_once;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+
+/// With one of these, the program or its platform has chosen the credentials.
+const OTHER_SOURCES: [Key; 4] = [
+    Key::AccessKeyId,
+    Key::WebIdentityTokenFile,
+    Key::ContainerCredentialsRelativeUri,
+    Key::ContainerCredentialsFullUri,
+];
+const SETTINGS: [(&str, Key); 5] = [
+    ("aws_access_key_id", Key::AccessKeyId),
+    ("aws_secret_access_key", Key::SecretAccessKey),
+    ("aws_session_token", Key::Token),
+    ("region", Key::Region),
+    ("endpoint_url", Key::Endpoint),
+];
+
+/// The settings in one section of a file. Indented lines belong to one service, and are left out.
+fn section(variable: &str, default: &str, title: &str) -> BTreeMap<String, String> {
+    let file = env::var_os(variable).map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".aws").join(default)));
+    let text = file.and_then(|file| fs::read_to_string(file).ok()).unwrap_or_default();
+    let lines = text.trim_start_matches('\u{feff}').lines().skip_while(|line| line.trim() != format!("[{title}]"));
+    let own = lines.skip(1).take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with([' ', '\t']));
+    let pairs = own.filter_map(|line| line.split_once('='));
+    pairs.map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim().to_owned())).collect()
+}
+
+/// Adds the settings of `AWS_PROFILE`, or of the default profile, unless the builder has credentials.
+pub(super) fn apply(mut builder: AmazonS3Builder) -> AmazonS3Builder {
+    if OTHER_SOURCES.iter().any(|key| builder.get_config_value(key).is_some()) {
+        return builder;
+    }
+    let chosen = env::var("AWS_PROFILE").ok().filter(|name| !name.is_empty());
+    let name = chosen.as_deref().unwrap_or("default");
+    let title = if name == "default" { name.to_owned() } else { format!("profile {name}") };
+    let mut profile = section("AWS_CONFIG_FILE", "config", &title);
+    profile.extend(section("AWS_SHARED_CREDENTIALS_FILE", "credentials", name));
+    // The keys in a profile with a role are not those of the role.
+    if !profile.contains_key("aws_access_key_id") || profile.contains_key("role_arn") {
+        if chosen.is_some() {
+            warn_once("`AWS_PROFILE` names no profile with keys; set the variables from `aws configure export-credentials --format env`");
+        }
+        return builder;
+    }
+    for (name, key) in SETTINGS {
+        if let Some(value) = profile.get(name).filter(|_| builder.get_config_value(&key).is_none()) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    builder
+}

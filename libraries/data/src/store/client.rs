@@ -1,0 +1,128 @@
+//! The clients of a process, and the threads on which their requests run.
+//!
+//! A request fails when it makes no progress, not when it takes long. The client sees no progress of an upload, so uploads have
+//! clients of their own, with a long time for each part.
+
+use std::{
+    collections::HashMap,
+    future::Future,
+    io,
+    sync::{mpsc, Arc, LazyLock},
+};
+
+use object_store::{
+    aws::{AmazonS3Builder, AmazonS3ConfigKey},
+    azure::MicrosoftAzureBuilder,
+    client::{HttpClient, HttpConnector, ReqwestConnector},
+    gcp::GoogleCloudStorageBuilder,
+    ClientConfigKey, ClientOptions, ObjectStore, Result,
+};
+use parking_lot::Mutex;
+
+use super::{aws_profile, StoreOptions};
+
+pub(super) type Store = Arc<dyn ObjectStore>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Traffic {
+    /// Downloads and small requests.
+    Ordinary,
+    Upload,
+}
+
+/// The options of the program, and the time limits that it has not set.
+fn with_timeouts(options: &StoreOptions, traffic: Traffic) -> StoreOptions {
+    let mut all: StoreOptions =
+        options.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
+    let has = |name: &str| {
+        ["", "aws_", "azure_", "google_"].map(|cloud| format!("{cloud}{name}")).iter().any(|name| {
+            all.contains_key(name) || (name.contains('_') && std::env::var_os(name.to_ascii_uppercase()).is_some())
+        })
+    };
+    let limits: &[_] = match traffic {
+        Traffic::Ordinary => &[("timeout", "1day"), ("read_timeout", "30s")],
+        Traffic::Upload => &[("timeout", "10m")],
+    };
+    let missing: Vec<_> = limits.iter().filter(|(name, _)| !has("timeout") && !has(name)).collect();
+    all.extend(missing.into_iter().map(|(name, limit)| ((*name).to_owned(), (*limit).to_owned())));
+    all
+}
+
+/// A machine without certificates can still use plain HTTP. `build` gets the value of `NoSystemCertificates`.
+fn with_or_without_roots<T>(is_plain: bool, build: impl Fn(Option<&str>) -> Result<T>) -> Result<T> {
+    // The HTTP client needs a default. One that the program has installed stays.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    build(None).or_else(|error| if is_plain { build(Some("true")) } else { Err(error) })
+}
+
+fn connect(url: &str, options: &StoreOptions) -> Result<Store> {
+    macro_rules! configured {
+        ($builder:expr) => {{
+            let mut builder = $builder.with_url(url);
+            for (name, value) in options {
+                builder = builder.with_config(name.parse()?, value);
+            }
+            builder
+        }};
+    }
+    match url.split(':').next() {
+        Some("s3" | "s3a") => {
+            let builder = aws_profile::apply(configured!(AmazonS3Builder::from_env()));
+            let endpoints = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint];
+            let is_plain =
+                endpoints.iter().filter_map(|key| builder.get_config_value(key)).any(|url| url.starts_with("http://"));
+            let builder = if is_plain { builder.with_allow_http(true) } else { builder };
+            let key = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
+            with_or_without_roots(is_plain, |no_roots| {
+                Ok(Arc::new(no_roots.into_iter().fold(builder.clone(), |of, no| of.with_config(key, no)).build()?) as _)
+            })
+        }
+        Some("gs") => with_or_without_roots(false, |_| {
+            Ok(Arc::new(configured!(GoogleCloudStorageBuilder::from_env()).build()?) as _)
+        }),
+        _ => {
+            with_or_without_roots(false, |_| Ok(Arc::new(configured!(MicrosoftAzureBuilder::from_env()).build()?) as _))
+        }
+    }
+}
+
+/// The client for the bucket with this URL.
+pub(super) fn of_bucket(url: &str, options: &StoreOptions, traffic: Traffic) -> Result<Store> {
+    type Key = (String, StoreOptions, Traffic);
+    static STORES: LazyLock<Mutex<HashMap<Key, Store>>> = LazyLock::new(Mutex::default);
+    let key = (url.to_owned(), options.clone(), traffic);
+    let mut stores = STORES.lock();
+    if !stores.contains_key(&key) {
+        stores.insert(key.clone(), connect(url, &with_timeouts(options, traffic))?);
+    }
+    Ok(stores[&key].clone())
+}
+
+/// The client for web servers. `is_plain`: their URLs begin with `http:`.
+pub(super) fn of_web(is_plain: bool, options: &StoreOptions) -> Result<HttpClient> {
+    static CLIENTS: LazyLock<Mutex<HashMap<(bool, StoreOptions), HttpClient>>> = LazyLock::new(Mutex::default);
+    let key = (is_plain, options.clone());
+    let mut clients = CLIENTS.lock();
+    if !clients.contains_key(&key) {
+        let mut settings = ClientOptions::new().with_allow_http(is_plain);
+        for (name, value) in with_timeouts(options, Traffic::Ordinary) {
+            settings = settings.with_config(name.parse()?, value);
+        }
+        let client = with_or_without_roots(is_plain, |no_roots| {
+            let without = |of: ClientOptions, no| of.with_config(ClientConfigKey::NoSystemCertificates, no);
+            ReqwestConnector::default().connect(&no_roots.into_iter().fold(settings.clone(), without))
+        });
+        clients.insert(key.clone(), client?);
+    }
+    Ok(clients[&key].clone())
+}
+
+/// Runs a request on the threads of the clients, and waits for it.
+pub(super) fn run<T: Send + 'static>(request: impl Future<Output = T> + Send + 'static) -> Result<T, String> {
+    static THREADS: LazyLock<io::Result<tokio::runtime::Runtime>> = LazyLock::new(|| {
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("data-store").enable_all().build()
+    });
+    let (sender, receiver) = mpsc::channel();
+    THREADS.as_ref().map_err(ToString::to_string)?.spawn(async move { drop(sender.send(request.await)) });
+    receiver.recv().map_err(|_| "the client has panicked".to_owned())
+}

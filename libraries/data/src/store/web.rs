@@ -1,0 +1,150 @@
+//! One file on a web server. Each request is a `GET` of the exact URL, since a signature can cover the method.
+//!
+//! If the server sends no ranges, each process that needs the file downloads it once, into a temporary file.
+
+use std::{collections::VecDeque, fs::File, io::Write, ops::Range, sync::Arc, time::Duration};
+
+use actinic_actors::error::sentence;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::client::{HttpClient, HttpError, HttpRequest, HttpRequestBody, HttpResponse};
+use parking_lot::Mutex;
+
+use super::{client, local, remote::REQUEST_BYTES_MAX, Location, Object, Stamp};
+use crate::{tasks::Hasher, Result};
+
+const ATTEMPTS_MAX: u32 = 8;
+/// The pause after the first failure. It doubles.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The downloads that a process keeps, and their size. The latest one always stays.
+const DOWNLOADS_MAX: usize = 64;
+const DOWNLOADS_BYTES_MAX: u64 = 4 << 30;
+/// Begins the version of a file that is downloaded whole. A hash of its content follows.
+const WHOLE: &str = "whole ";
+
+static DOWNLOADS: Mutex<VecDeque<(Stamp, Arc<File>)>> = Mutex::new(VecDeque::new());
+
+enum Body {
+    Range(Bytes),
+    Whole(Arc<File>),
+}
+
+struct Answer {
+    body: Body,
+    /// The size of the whole file.
+    bytes: u64,
+    version: String,
+}
+
+enum Failure {
+    Passing(String),
+    Lasting(String),
+    /// The server cannot send this range.
+    NoRange,
+    NoFile,
+}
+
+impl From<HttpError> for Failure {
+    fn from(error: HttpError) -> Self {
+        Self::Passing(sentence(&error))
+    }
+}
+
+async fn download(response: HttpResponse) -> Result<Answer, Failure> {
+    let lasting = |error| Failure::Lasting(format!("its download cannot be stored in a temporary file: {error}"));
+    let mut file = tempfile::tempfile().map_err(lasting)?;
+    let mut hasher = Hasher::default();
+    let mut bytes = 0;
+    let mut chunks = response.into_body().bytes_stream();
+    while let Some(chunk) = chunks.try_next().await? {
+        file.write_all(&chunk).and_then(|()| hasher.write_all(&chunk)).map_err(lasting)?;
+        bytes += chunk.len() as u64;
+    }
+    Ok(Answer { body: Body::Whole(Arc::new(file)), bytes, version: format!("{WHOLE}{:x}", hasher.digest()) })
+}
+
+async fn attempt(client: &HttpClient, url: &str, range: Option<&Range<u64>>) -> Result<Answer, Failure> {
+    let mut request = HttpRequest::new(HttpRequestBody::empty());
+    *request.uri_mut() = url.parse().map_err(|_| Failure::Lasting("it is no valid URL".to_owned()))?;
+    if let Some(value) = range.and_then(|range| format!("bytes={}-{}", range.start, range.end - 1).parse().ok()) {
+        request.headers_mut().insert("range", value);
+    }
+    let response = client.execute(request).await?;
+    let header = |name: &str| response.headers().get(name)?.to_str().ok();
+    let refusal = format!("the server answers {}", response.status());
+    match (response.status().as_u16(), range) {
+        (200 | 204, _) => download(response).await,
+        (206, Some(range)) => {
+            let sent = format!("bytes {}-{}/", range.start, range.end - 1);
+            let bytes = header("content-range").and_then(|of| of.strip_prefix(&sent)?.parse().ok());
+            let bytes = bytes.ok_or(Failure::NoRange)?;
+            let version = header("etag").or(header("last-modified")).unwrap_or_default().trim_matches('"').to_owned();
+            match response.into_body().bytes().await? {
+                body if body.len() as u64 == range.end - range.start => {
+                    Ok(Answer { body: Body::Range(body), bytes, version })
+                }
+                _ => Err(Failure::Passing("the server has sent only a part of a range".to_owned())),
+            }
+        }
+        (416, Some(_)) => Err(Failure::NoRange),
+        (404 | 410, _) => Err(Failure::NoFile),
+        (408 | 429 | 500.., _) => Err(Failure::Passing(refusal)),
+        _ => Err(Failure::Lasting(refusal)),
+    }
+}
+
+async fn get(client: HttpClient, url: String, mut range: Option<Range<u64>>) -> Result<Answer, String> {
+    let mut failures = 0;
+    loop {
+        match attempt(&client, &url, range.as_ref()).await {
+            Ok(answer) => return Ok(answer),
+            Err(Failure::NoRange) => range = None,
+            Err(Failure::NoFile) => return Err("the server has no such file".to_owned()),
+            Err(Failure::Passing(_)) if failures + 1 < ATTEMPTS_MAX => {
+                tokio::time::sleep(PAUSE * (1 << failures)).await;
+                failures += 1;
+            }
+            Err(Failure::Passing(reason) | Failure::Lasting(reason)) => return Err(reason),
+        }
+    }
+}
+
+fn request(object: &Object, range: Option<Range<u64>>) -> Result<(Stamp, Body)> {
+    let (url, options) = object.url_and_options();
+    let client = client::of_web(url.starts_with("http:"), options).map_err(|error| object.error(sentence(&error)))?;
+    let answer = client::run(get(client, url.to_owned(), range)).and_then(|answer| answer);
+    let Answer { body, bytes, version } = answer.map_err(|reason| object.error(reason))?;
+    let stamp = Stamp { location: Location::Remote(object.clone()), bytes, version };
+    if let Body::Whole(file) = &body {
+        let mut kept = DOWNLOADS.lock();
+        kept.retain(|(other, _)| *other != stamp);
+        let size = |kept: &VecDeque<(Stamp, _)>| kept.iter().map(|(stamp, _)| stamp.bytes).sum::<u64>();
+        while kept.len() >= DOWNLOADS_MAX || (!kept.is_empty() && size(&kept) + bytes > DOWNLOADS_BYTES_MAX) {
+            kept.pop_front();
+        }
+        kept.push_back((stamp.clone(), file.clone()));
+    }
+    Ok((stamp, body))
+}
+
+pub(super) fn stamp(object: &Object) -> Result<Stamp> {
+    Ok(request(object, Some(0..1))?.0)
+}
+
+pub(super) fn read(object: &Object, stamp: &Stamp, range: &Range<u64>) -> Result<Bytes> {
+    let of_file = |file: &File, range| local::read(file, &range).map_err(|error| stamp.error(error));
+    let kept = DOWNLOADS.lock().iter().find(|(other, _)| other == stamp).map(|(_, file)| file.clone());
+    if let Some(file) = kept {
+        return of_file(&file, range.clone());
+    }
+    let mut parts = Vec::new();
+    for start in range.clone().step_by(REQUEST_BYTES_MAX as usize) {
+        let part = start..range.end.min(start + REQUEST_BYTES_MAX);
+        match request(object, (!stamp.version.starts_with(WHOLE)).then_some(part))? {
+            (found, Body::Range(part)) if found == *stamp => parts.push(part),
+            (found, Body::Whole(file)) if found == *stamp => return of_file(&file, range.clone()),
+            _ => return Err(stamp.changed()),
+        }
+    }
+    Ok(parts.concat().into())
+}
