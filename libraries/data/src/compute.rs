@@ -4,9 +4,13 @@
 //! the same rows in the same order.
 
 mod aggregate;
+mod checked;
 mod expr;
 mod join;
+mod join_size;
+mod numbers;
 mod sort;
+mod untyped;
 
 use std::{
     future::Future,
@@ -25,6 +29,7 @@ use datafusion::{
         SessionState, SessionStateBuilder, SessionStateDefaults, TaskContext,
     },
     logical_expr::Volatility,
+    optimizer::Analyzer,
     physical_plan::{collect, ExecutionPlan},
     prelude::SessionConfig,
 };
@@ -32,8 +37,9 @@ use datafusion::{
 pub(crate) use self::{
     aggregate::{distinct, first_rows, merge, reduce},
     expr::{evaluate, evaluate_condition, predicate},
-    join::{comparable_keys, join},
-    sort::{sort, sort_columns},
+    join::{comparable_keys, join, JoinRows},
+    join_size::{encoded_keys, join_cuts, most_matches, JoinCut, Matches},
+    sort::{encoded, sort, sort_columns},
 };
 use crate::{computed, table::concat, Result, Table};
 
@@ -50,7 +56,6 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     options.optimizer.enable_join_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;
     options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
-    options.optimizer.enable_physical_uncorrelated_scalar_subquery = false;
     options.optimizer.enable_topk_aggregation = false;
     let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
     let mut memory = RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk);
@@ -59,12 +64,19 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     }
     let mut functions = SessionStateDefaults::default_scalar_functions();
     functions.retain(|function| function.signature().volatility != Volatility::Volatile);
+    functions.extend(checked::FUNCTIONS.iter().cloned());
+    let mut planners = SessionStateDefaults::default_expr_planners();
+    planners.insert(0, Arc::new(untyped::UntypedColumns));
+    let mut rules = Analyzer::new().rules;
+    let coercion = rules.iter().position(|rule| rule.name() == "type_coercion");
+    rules.insert(coercion.expect("invariant: DataFusion has this rule"), Arc::new(numbers::NumberRules));
     SessionStateBuilder::new()
+        .with_analyzer_rules(rules)
         .with_config(config)
         .with_runtime_env(
             memory.build_arc().expect("invariant: an environment without a disk needs nothing that can fail"),
         )
-        .with_expr_planners(SessionStateDefaults::default_expr_planners())
+        .with_expr_planners(planners)
         .with_scalar_functions(functions)
         .with_higher_order_functions(SessionStateDefaults::default_higher_order_functions())
         .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())

@@ -51,6 +51,8 @@ pub(crate) enum Stage {
     Map(Map),
     /// A later step has this filter.
     Hint(Condition),
+    /// A later step asks for all columns, so a further field in a file is an error.
+    NeedsAll,
 }
 
 /// Rows from a source, after some steps. It is a description: each read or write runs the pipeline again, in the runtime of its thread.
@@ -344,8 +346,8 @@ impl Dataset {
     /// Combines each row with the rows of `right` that have equal keys, in any order. A null key matches nothing. A right column with the
     /// name of a left one gets the ending `_right`; it is an error if that name is taken, too. Both keys must be integers, or have the same type.
     ///
-    /// Give the smaller dataset as `right`. If it fits into one block, the left rows stream past it in their order. All right rows of one key
-    /// must fit into memory. A right or a full join does not stream, and also needs the left rows of one key in memory.
+    /// Give the smaller dataset as `right`. If it fits into one block, the left rows stream past it in their order, except in
+    /// a right or a full join. A key can have any number of rows on both sides: a large result is divided into blocks.
     pub fn join(self, right: Self, keys: impl IntoIterator<Item = impl AsRef<str>>, kind: JoinKind) -> Self {
         self.beside(right, |sides| Source::Join(sides, owned(keys), kind))
     }

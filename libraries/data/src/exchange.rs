@@ -3,13 +3,16 @@
 //! The blocks wait in the object store, which spills to disk. A partition that is larger than a block is divided into at most [`FAN_OUT_MAX`],
 //! and these again. So the number of objects grows with the data and not with its square, and no task needs much more than a block.
 
+mod join;
+
 use std::collections::VecDeque;
 
 use actinic::{ObjectRef, Runtime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(crate) use self::join::Join;
 use crate::{
-    execute::{Block, BlockRef, Input, Limits, Step},
+    execute::{Block, BlockRef, Input, Inputs, Limits, Step},
     op::Op,
     progress::Progress,
     tasks::{measure, partition_rows, sort_keys, Rule, Stats},
@@ -26,8 +29,8 @@ const SAMPLES_PER_PART: u64 = 64;
 pub(crate) enum Purpose {
     Shuffle,
     Sort(Vec<SortKey>),
-    /// The keys or all columns, and the step that merges partial results.
-    Group(Option<Vec<String>>, Op),
+    /// The keys, or all columns.
+    Group(Option<Vec<String>>),
     Join(Vec<String>, JoinKind),
 }
 
@@ -44,7 +47,6 @@ pub(crate) struct Exchange {
     limits: Limits,
     /// The next one last.
     partitions: Vec<Partition>,
-    ready: VecDeque<Input>,
 }
 
 pub(crate) fn total(blocks: &[Block], of: impl Fn(&Stats) -> u64) -> u64 {
@@ -77,7 +79,7 @@ fn runs(blocks: Vec<Block>, block_bytes: u64) -> Vec<Vec<Block>> {
 
 impl Exchange {
     pub(crate) fn new(purpose: Purpose, (blocks, right): (Vec<Block>, Vec<Block>), seed: u64, limits: Limits) -> Self {
-        Self { purpose, limits, partitions: vec![Partition { blocks, right, seed, stalls: 0 }], ready: VecDeque::new() }
+        Self { purpose, limits, partitions: vec![Partition { blocks, right, seed, stalls: 0 }] }
     }
 
     /// The rows and the bytes that one task must have at once.
@@ -108,8 +110,8 @@ impl Exchange {
     fn rules(&self, runs: &[Vec<Block>], seed: u64, count: usize) -> Result<Vec<Rule>> {
         let keys = match &self.purpose {
             Purpose::Shuffle => return Ok((0..runs.len()).map(|number| Rule::Random(derive(!seed, number))).collect()),
-            Purpose::Group(keys, _) => return Ok(vec![Rule::Hash(keys.clone(), seed); runs.len()]),
-            Purpose::Join(keys, _) => return Ok(vec![Rule::Hash(Some(keys.clone()), seed); runs.len()]),
+            Purpose::Group(keys) => return Ok(vec![Rule::Hash(keys.clone(), seed); runs.len()]),
+            Purpose::Join(keys, _) => return Ok(vec![Rule::Join(keys.clone(), seed); runs.len()]),
             Purpose::Sort(keys) => keys,
         };
         let rows: Vec<u64> = runs.iter().map(|run| total(run, |stats| stats.rows)).collect();
@@ -159,35 +161,24 @@ impl Exchange {
         }
     }
 
-    fn emit(&mut self, Partition { blocks, right, seed, .. }: Partition) {
-        let right = references(right);
-        let (runs, step) = match &self.purpose {
-            Purpose::Shuffle => (vec![blocks], Step::Op(Op::Permute(seed))),
-            Purpose::Sort(keys) => (vec![blocks], Step::Op(Op::Sort(keys.clone(), None))),
-            Purpose::Group(_, merge) => (vec![blocks], Step::Op(merge.clone())),
-            Purpose::Join(keys, kind) => {
-                let runs = if kind.keeps_right() { vec![blocks] } else { runs(blocks, self.limits.block_bytes) };
-                (runs, Step::Join(Op::Join(keys.clone(), *kind), right))
-            }
-        };
-        self.ready.extend(runs.into_iter().map(|run| Input::of(references(run)).then(step.clone())));
-    }
-}
-
-impl Iterator for Exchange {
-    type Item = Result<Input>;
-
-    fn next(&mut self) -> Option<Result<Input>> {
-        while self.ready.is_empty() {
+    /// The next one that one task can take, or that no division makes smaller.
+    fn next_partition(&mut self) -> Option<Result<Partition>> {
+        loop {
             let next = self.partitions.pop()?;
             let (rows, bytes) = self.indivisible(&next);
-            let has_one_group = matches!(&self.purpose, Purpose::Group(Some(keys), _) if keys.is_empty());
+            let has_one_group = matches!(&self.purpose, Purpose::Group(Some(keys)) if keys.is_empty());
             if bytes <= self.limits.block_bytes || rows <= 1 || next.stalls >= STALLS_MAX || has_one_group {
-                self.emit(next);
-            } else if let Err(error) = self.divide(next) {
+                return Some(Ok(next));
+            }
+            if let Err(error) = self.divide(next) {
                 return Some(Err(error));
             }
         }
-        self.ready.pop_front().map(Ok)
+    }
+
+    /// One input for each partition. `last` gives its step, from the seed of the partition.
+    pub(crate) fn inputs(mut self, last: impl Fn(u64) -> Op + Send + 'static) -> Inputs {
+        let input = move |Partition { blocks, seed, .. }| Input::of(references(blocks)).then(Step::Op(last(seed)));
+        Box::new(std::iter::from_fn(move || Some(self.next_partition()?.map(&input))))
     }
 }

@@ -25,4 +25,13 @@ impl JoinKind {
     pub(crate) fn keeps_right(self) -> bool {
         matches!(self, Self::Right | Self::Full)
     }
+
+    pub(crate) fn keeps_left(self) -> bool {
+        matches!(self, Self::Left | Self::Full)
+    }
+
+    /// Whether it only chooses among the left rows.
+    pub(crate) fn is_filter(self) -> bool {
+        matches!(self, Self::Semi | Self::Anti)
+    }
 }

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     aggregate::Reduction,
-    compute,
-    table::{columns_of, conform, index_of, named, slice, table_of, take_rows, Needed},
-    types::unpack,
+    compute::{self, JoinRows},
+    table::{columns_of, conform, index_of, named, slice, table_of, take_rows, with_schema, Needed},
+    types::{unpack, with_positive_nans},
     Expr, JoinKind, RecordBatch, Result, SortKey, Table,
 };
 
@@ -40,6 +40,10 @@ pub(crate) enum Op {
     Share(u64, u64),
     /// An encoded plan of DataFusion.
     Plan(Bytes),
+    /// As `Join`, for some of its rows, and one of so many equal parts of those.
+    JoinPart(Vec<String>, JoinKind, JoinRows, (u64, u64)),
+    /// Arrow orders a NaN by its sign.
+    PositiveNans,
 }
 
 impl Op {
@@ -55,7 +59,7 @@ impl Op {
             Self::Reduce(keys, reductions) => {
                 Needed::only(keys.iter().chain(reductions.iter().flat_map(|reduction| &reduction.column)).cloned())
             }
-            Self::Join(keys, _) => {
+            Self::Join(keys, _) | Self::JoinPart(keys, ..) => {
                 // The name `x_right` depends on a column `x` on the left.
                 let with_stem = |name: String| {
                     std::iter::successors(Some(name), |name| name.strip_suffix("_right").map(str::to_owned))
@@ -68,7 +72,7 @@ impl Op {
                 }
             }
             Self::Sort(keys, _) => later.and(keys.iter().map(|key| key.column.clone())),
-            Self::Permute(_) | Self::Slice(_) | Self::Share(..) => later,
+            Self::Permute(_) | Self::Slice(_) | Self::Share(..) | Self::PositiveNans => later,
             Self::Merge(..) | Self::Distinct | Self::Plan(_) => Needed::All,
         }
     }
@@ -81,7 +85,7 @@ impl Op {
             Self::Reduce(..) => Some("reduce"),
             Self::Merge(..) => Some("group_by"),
             Self::Distinct | Self::DistinctOn(_) => Some("distinct"),
-            Self::Join(..) => Some("join"),
+            Self::Join(..) | Self::JoinPart(..) => Some("join"),
             Self::Permute(_) => Some("shuffle"),
             Self::Sort(..) => Some("sort"),
             Self::Plan(_) => Some("sql"),
@@ -121,7 +125,16 @@ impl Op {
             Self::Merge(keys, reductions) => compute::merge(table, keys.len(), reductions)?,
             Self::Distinct => compute::distinct(table)?,
             Self::DistinctOn(keys) => compute::first_rows(&unpack(table)?, keys)?,
-            Self::Join(keys, kind) => compute::join(&unpack(table)?, &unpack(right)?, keys, *kind)?,
+            Self::Join(keys, kind) => {
+                compute::join([&unpack(table)?, &unpack(right)?], keys, *kind, JoinRows::All, (0, 1))?
+            }
+            Self::JoinPart(keys, kind, rows, share) => {
+                compute::join([&unpack(table)?, &unpack(right)?], keys, *kind, *rows, *share)?
+            }
+            Self::PositiveNans => {
+                let columns = table.columns().iter().cloned().map(with_positive_nans).collect();
+                with_schema(table.schema(), columns, rows)?
+            }
             Self::Permute(seed) => {
                 let mut order: Vec<u32> = (0..rows as u32).collect();
                 fastrand::Rng::with_seed(*seed).shuffle(&mut order);

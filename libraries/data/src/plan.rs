@@ -3,6 +3,7 @@
 //! [Preparing](Dataset::prepare) opens the files, and applies each step to a table without rows. So a wrong name or type fails before any
 //! task starts, unless a function of the program precedes it. Starting then runs all that comes before a step on all rows.
 
+mod join;
 mod rows;
 
 use std::sync::Arc;
@@ -11,13 +12,13 @@ use arrow::datatypes::Schema;
 
 use crate::{
     dataset::{Source, Stage},
-    exchange::{references, total, Exchange, Purpose},
+    exchange::{total, Exchange, Purpose},
     execute::{Block, Blocks, Input, Inputs, Limits, Order, Plan, Step},
     op::Op,
     read::{Condition, Opened},
     table::Needed,
     types::{unpack, wider},
-    Dataset, Error, JoinKind, Result, Table,
+    Dataset, Error, Result, Table,
 };
 
 /// The batches that each actor of a pool gets at least, so that a fast one can take more.
@@ -91,7 +92,7 @@ fn conditions(stages: &[Stage]) -> Vec<Condition> {
     let condition = |stage: &Stage| match stage {
         Stage::Op(Op::Filter(condition)) => Some(Some(Condition::Expr(condition.clone()))),
         Stage::Hint(condition) => Some(Some(condition.clone())),
-        Stage::Op(Op::Select(_) | Op::Drop(_)) => Some(None),
+        Stage::Op(Op::Select(_) | Op::Drop(_)) | Stage::NeedsAll => Some(None),
         _ => None,
     };
     stages.iter().map_while(condition).flatten().collect()
@@ -107,47 +108,21 @@ fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, ne
     })
 }
 
+/// `last` gives the step on each partition, from its seed.
 fn exchange(
     all: Prepared,
-    empty: Option<Table>,
     demand: Demand,
-    purpose: Purpose,
-    seed: u64,
+    (purpose, seed): (Purpose, u64),
+    last: impl Fn(u64) -> Op + Send + 'static,
     name: String,
-) -> Prepared {
-    Prepared::new(empty, move || {
+) -> Result<Prepared> {
+    Ok(Prepared::new(all.checked(&last(0))?, move || {
         let (blocks, signature) = all.run(&demand)?;
         let count = total(&blocks, |stats| stats.bytes).div_ceil(demand.limits.block_bytes);
         // A function after a small group may rely on getting all of it.
         let count = (!matches!(purpose, Purpose::Group(..))).then_some(count);
-        let inputs = Box::new(Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits));
+        let inputs = Exchange::new(purpose, (blocks, Vec::new()), seed, demand.limits).inputs(last);
         Ok(Plan::new(inputs, demand.limits, &format!("{signature} {name}"), count))
-    })
-}
-
-fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind, demand: &Demand) -> Result<Prepared> {
-    if keys.is_empty() {
-        return Err(Error::Invalid("a join needs a key".to_owned()));
-    }
-    let (op, keys) = (Op::Join(keys.to_vec(), kind), keys.to_vec());
-    let demand = demand.of(op.needs(demand.needed.clone()));
-    let is_filter = matches!(kind, JoinKind::Semi | JoinKind::Anti);
-    let (left, right) = (
-        left.prepare(&demand)?,
-        right.prepare(&if is_filter { demand.of(Needed::only(keys.clone())) } else { demand.clone() })?,
-    );
-    let empty = left.empty.as_ref().zip(right.empty.as_ref()).map(|(left, right)| op.apply(left, right)).transpose()?;
-    Ok(Prepared::new(empty, move || {
-        let (right, of_right) = right.run(&demand)?;
-        if !kind.keeps_right() && total(&right, |stats| stats.bytes) <= demand.limits.block_bytes {
-            let mut plan = (left.start)()?.then(vec![Step::Join(op, references(right))]);
-            plan.signature += &format!(" {of_right}");
-            return Ok(plan);
-        }
-        let (left, of_left) = left.run(&demand)?;
-        let count = left.len() as u64;
-        let inputs = Box::new(Exchange::new(Purpose::Join(keys, kind), (left, right), 0, demand.limits));
-        Ok(Plan::new(inputs, demand.limits, &format!("{of_left} {op:?} {of_right}"), Some(count)))
     }))
 }
 
@@ -207,7 +182,7 @@ impl Dataset {
     pub(crate) fn prepare(&self, demand: &Demand) -> Result<Prepared> {
         let needed = self.stages.iter().rev().fold(demand.needed.clone(), |later, stage| match stage {
             Stage::Op(op) => op.needs(later),
-            Stage::Map(_) => Needed::All,
+            Stage::Map(_) | Stage::NeedsAll => Needed::All,
             Stage::Hint(_) => later,
         });
         let mut prepared = self.prepare_source(demand.of(needed))?;
@@ -215,7 +190,7 @@ impl Dataset {
             match stage {
                 Stage::Op(op) => prepared.empty = prepared.checked(op)?,
                 Stage::Map(_) => prepared.empty = None,
-                Stage::Hint(_) => {}
+                Stage::Hint(_) | Stage::NeedsAll => {}
             }
         }
         let (stages, limits) = (self.stages.clone(), demand.limits);
@@ -224,7 +199,7 @@ impl Dataset {
             let tasks = limits.blocks_max(&actinic::Runtime::current()?) as u64;
             let step = |stage| match stage {
                 Stage::Op(op) => Some(Step::Op(op)),
-                Stage::Hint(_) => None,
+                Stage::Hint(_) | Stage::NeedsAll => None,
                 Stage::Map(map) => {
                     let calls = map.actors.as_ref().map_or(tasks, |(actors, _)| match *actors as u64 {
                         1 => 1,
@@ -264,21 +239,20 @@ impl Dataset {
             Source::Shuffle(all, seed) => {
                 // With all columns, so that the order does not depend on later steps.
                 let all = all.prepare(&demand.of(Needed::All))?;
-                let empty = all.checked(&Op::Permute(0))?;
-                exchange(all, empty, demand, Purpose::Shuffle, *seed, format!("shuffle {seed}"))
+                exchange(all, demand, (Purpose::Shuffle, *seed), Op::Permute, format!("shuffle {seed}"))?
             }
             Source::Sort(all, keys) => {
                 let sort = Op::Sort(keys.clone(), None);
                 let all = all.prepare(&demand.of(sort.needs(demand.needed.clone())))?;
-                let empty = all.checked(&sort)?;
-                exchange(all, empty, demand, Purpose::Sort(keys.clone()), 0, format!("{sort:?}"))
+                let name = format!("{sort:?}");
+                exchange(all, demand, (Purpose::Sort(keys.clone()), 0), move |_| sort.clone(), name)?
             }
             Source::Group(partials, keys, merge) => {
                 let partials = partials.prepare(&demand.of(Needed::All))?;
-                let empty = partials.checked(merge)?;
-                exchange(partials, empty, demand, Purpose::Group(keys.clone(), merge.clone()), 0, format!("{merge:?}"))
+                let (name, merge) = (format!("{merge:?}"), merge.clone());
+                exchange(partials, demand, (Purpose::Group(keys.clone()), 0), move |_| merge.clone(), name)?
             }
-            Source::Join(sides, keys, kind) => join(sides, keys, *kind, &demand)?,
+            Source::Join(sides, keys, kind) => join::join(sides, keys, *kind, &demand)?,
             Source::Union(sides) => union(sides, &demand)?,
             Source::Sql(query) => query.prepare(demand)?,
             Source::Invalid(reason) => return Err(Error::Invalid(reason.clone())),

@@ -4,6 +4,8 @@
 //! the same order.
 
 mod scan;
+mod syntax;
+mod using;
 
 use std::sync::Arc;
 
@@ -20,7 +22,10 @@ use datafusion::{
 };
 use futures::TryStreamExt;
 
-use self::scan::{Provider, Scan};
+use self::{
+    scan::{Provider, Scan},
+    syntax::Syntax,
+};
 use crate::{
     compute::{block_on, session},
     computed,
@@ -43,8 +48,8 @@ const STACK_BYTES: usize = 256 << 20;
 /// Scans, their filters and computed columns, and the partial aggregates directly above them run as tasks. Joins, final aggregates, sorts
 /// and windows run in the process of the program, within half of its machine's memory. The methods of [`Dataset`] distribute those, too.
 ///
-/// Names of tables and columns are matched exactly, with their case. A number with a point is a decimal, and a division of integers is an
-/// integer. Pass the values of users through [`Dataset::filter`] or in a table, and not in the text.
+/// Names of tables and columns are matched exactly, with their case. A number with a point is a decimal, unless a float is beside it. A division
+/// of integers is an integer, any other one is a float, and an overflow is an error. Pass the values of users through [`Dataset::filter`] or in a table, and not in the text.
 ///
 /// ```
 /// use actinic_data::{sql, Dataset};
@@ -114,13 +119,18 @@ impl Query {
     fn plan(&self, demand: &Demand) -> Result<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)> {
         let context =
             SessionContext::new_with_state(session(Some(actinic_actors::node::machine_memory() as usize / 2)));
+        let mut statement = computed(context.state().sql_to_statement(&self.text, &Default::default()))?;
+        let Syntax { has_wildcard } = Syntax::of(&mut statement)?;
         for (name, table) in &self.tables {
             let name = datafusion::common::TableReference::bare(name.as_str());
-            computed(context.register_table(name, Arc::new(Provider::new(table, demand.limits)?)))?;
+            computed(context.register_table(name, Arc::new(Provider::new(table, demand.limits, has_wildcard)?)))?;
         }
         let only_queries = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
-        let plan =
-            block_on(async { context.sql_with_options(&self.text, only_queries).await?.create_physical_plan().await });
+        let plan = block_on(async {
+            let plan = context.state().statement_to_plan(statement).await?;
+            only_queries.verify_plan(&plan)?;
+            context.state().create_physical_plan(&plan).await
+        });
         Ok((computed(plan.and_then(scan::move_into_tasks))?, context.task_ctx()))
     }
 
@@ -129,12 +139,6 @@ impl Query {
             return Err(Error::Invalid(format!(
                 "the query has more than {TOKENS_MAX} words and signs; put its values into a table"
             )));
-        }
-        // DataFusion 56 plans them as semi and anti joins, which do not count the duplicates.
-        let keywords: Vec<_> = tokens(&self.text).map(|token| token.to_string().to_ascii_uppercase()).collect();
-        if keywords.windows(2).any(|pair| ["EXCEPT", "INTERSECT"].contains(&&*pair[0]) && pair[1] == "ALL") {
-            let reason = "`EXCEPT ALL` and `INTERSECT ALL` are not supported; omit `ALL`, or compare counts";
-            return Err(Error::Invalid(reason.to_owned()));
         }
         let (plan, context) = apart(|| self.plan(&demand))?;
         if let Some(scan) = plan.downcast_ref::<Scan>() {

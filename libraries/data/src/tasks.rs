@@ -3,18 +3,13 @@
 use std::{io, ops::Range};
 
 use actinic::remote;
-use arrow::{
-    array::{ArrayRef, UInt32Array},
-    compute::SortColumn,
-    ipc::writer::StreamWriter,
-    row::{RowConverter, Rows, SortField},
-};
+use arrow::{array::UInt32Array, ipc::writer::StreamWriter};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, Xxh3};
 
 use crate::{
-    compute::{comparable_keys, sort_columns},
+    compute::{encoded, encoded_keys, join_cuts, most_matches, sort_columns, JoinCut, Matches},
     op::Op,
     read::{Skipped, Split},
     table::{bytes_of, concat, concat_unpacked, slice, take_rows},
@@ -115,22 +110,31 @@ pub(crate) fn cut_rows(block: RecordBatch, ranges: Vec<Range<u64>>) -> Vec<Recor
     ranges.iter().map(|rows| slice(&block, rows).into()).collect()
 }
 
+#[remote]
+pub(crate) fn cut_join(
+    left: Vec<RecordBatch>,
+    right: Vec<RecordBatch>,
+    keys: Vec<String>,
+    block_bytes: u64,
+) -> Result<Vec<JoinCut>> {
+    join_cuts(&concat_unpacked(tables(&left))?, &concat_unpacked(tables(&right))?, &keys, block_bytes)
+}
+
+#[remote]
+pub(crate) fn measure_keys(right: Vec<RecordBatch>, keys: Vec<String>) -> Result<Matches> {
+    most_matches(&concat_unpacked(tables(&right))?, &keys)
+}
+
 /// How [`partition_rows`] chooses the part of a row.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Rule {
     Random(u64),
     /// With a seed. `None` means all columns.
     Hash(Option<Vec<String>>, u64),
+    /// As `Hash`. A row with a null key matches nothing, so those go to all parts in turn.
+    Join(Vec<String>, u64),
     /// With the number of the first row, and the first [sort key](sort_keys) of each further part.
     Range(Vec<SortKey>, u64, Vec<Bytes>),
-}
-
-/// Bytes that are equal, and ordered, as the rows are.
-fn encoded(columns: Vec<SortColumn>) -> Result<Rows> {
-    let field =
-        |of: &SortColumn| SortField::new_with_options(of.values.data_type().clone(), of.options.unwrap_or_default());
-    let converter = RowConverter::new(columns.iter().map(field).collect())?;
-    Ok(converter.convert_columns(&columns.into_iter().map(|column| column.values).collect::<Vec<ArrayRef>>())?)
 }
 
 /// The sort key of every `step`-th row. It ends with the row's number, so equal rows can be divided, too.
@@ -149,6 +153,7 @@ pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64
 #[remote]
 pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize) -> Result<Vec<RecordBatch>> {
     let table = concat_unpacked(tables(&blocks))?;
+    let part_of = |key: &[u8], seed: u64| (xxh3_64_with_seed(key, seed) % count as u64) as usize;
     let parts: Vec<usize> = match rule {
         Rule::Random(seed) => {
             let mut random = fastrand::Rng::with_seed(seed);
@@ -156,11 +161,13 @@ pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize)
         }
         Rule::Hash(keys, seed) => {
             let keys = keys.unwrap_or_else(|| table.schema_ref().fields().iter().map(|of| of.name().clone()).collect());
-            let keys = comparable_keys(&table, &keys)?.into_iter().map(|values| SortColumn { values, options: None });
-            encoded(keys.collect())?
-                .iter()
-                .map(|key| (xxh3_64_with_seed(key.data(), seed) % count as u64) as usize)
-                .collect()
+            encoded_keys(&table, &keys)?.0.iter().map(|key| part_of(key.data(), seed)).collect()
+        }
+        Rule::Join(keys, seed) => {
+            let (keys, nulls) = encoded_keys(&table, &keys)?;
+            let is_null = |row: usize| nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
+            let part = |row: usize| if is_null(row) { row % count } else { part_of(keys.row(row).data(), seed) };
+            (0..table.num_rows()).map(part).collect()
         }
         Rule::Range(keys, first, bounds) => {
             let keys = encoded(sort_columns(&table, &keys, first)?)?;

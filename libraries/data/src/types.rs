@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::{
     array::{make_array, new_null_array, Array, ArrayData, ArrayRef, AsArray, ListArray, OffsetSizeTrait, StructArray},
     compute::{cast_with_options, CastOptions},
-    datatypes::{DataType, Field, FieldRef, Float64Type, Schema},
+    datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema},
 };
 
 use crate::{table::with_schema, Error, Result, Table};
@@ -156,6 +156,22 @@ pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
     let numbers = cast(values, &DataType::Float64)?;
     let canonical = |number: f64| if number.is_nan() { f64::NAN } else { number + 0.0 };
     cast(&numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(canonical), values.data_type())
+}
+
+/// Replaces each NaN by the positive one. Most columns have none, and are not copied.
+pub(crate) fn with_positive_nans(values: ArrayRef) -> ArrayRef {
+    macro_rules! replace_in {
+        ($of:ty, $nan:expr) => {
+            if let Some(numbers) = values.as_primitive_opt::<$of>() {
+                if numbers.values().iter().fold(false, |any, number| any | number.is_nan()) {
+                    return Arc::new(numbers.unary::<_, $of>(|number| if number.is_nan() { $nan } else { number }));
+                }
+            }
+        };
+    }
+    replace_in!(Float64Type, f64::NAN);
+    replace_in!(Float32Type, f32::NAN);
+    values
 }
 
 /// Converts each column. An error names the column.

@@ -110,6 +110,7 @@ fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>
     }
     let columns = Arc::new(computed(DFSchema::try_from(schema.clone()))?);
     let simplifier = ExprSimplifier::new(SimplifyContext::builder().with_schema(columns.clone()).build());
+    let expr = computed(super::numbers::with_rules(expr, &columns))?;
     let expr = computed(simplifier.coerce(expr, &columns).and_then(|expr| simplifier.simplify(expr)))?;
     let checked = |part: Arc<dyn PhysicalExpr>| match part.downcast_ref::<BinaryExpr>() {
         Some(binary) => Ok(Transformed::yes(Arc::new(binary.clone().with_fail_on_overflow(true)) as _)),

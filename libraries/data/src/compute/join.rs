@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, UInt32Array},
-    compute::{is_not_null, kernels::zip::zip, take},
+    compute::{filter, is_not_null, is_null, kernels::zip::zip, take},
     datatypes::{DataType, UInt32Type},
 };
 use datafusion::{
@@ -12,6 +12,7 @@ use datafusion::{
     physical_expr::expressions::Column,
     physical_plan::joins::{HashJoinExec, PartitionMode},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{run, source};
 use crate::{
@@ -20,6 +21,19 @@ use crate::{
     types::{cast, value_type, wider, with_canonical_floats},
     Error, JoinKind, Result, Table,
 };
+
+/// The rows of a join that one task gives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum JoinRows {
+    All,
+    /// All but the right rows without a match.
+    OfLeft,
+    Pairs,
+    /// The left rows without a match.
+    OnlyLeft,
+    /// The right rows without a match.
+    OnlyRight,
+}
 
 /// The key columns in types that do not depend on their side of a join, for a hash.
 pub(crate) fn comparable_keys(table: &Table, keys: &[String]) -> Result<Vec<ArrayRef>> {
@@ -81,9 +95,33 @@ fn pairs(keys: &[[ArrayRef; 2]], kind: JoinKind) -> Result<[UInt32Array; 2]> {
     Ok([sorted.iter().map(|pair| number(pair.0)).collect(), sorted.iter().map(|pair| number(pair.1)).collect()])
 }
 
-pub(crate) fn join(left: &Table, right: &Table, names: &[String], kind: JoinKind) -> Result<Table> {
+fn wanted_pairs(keys: &[[ArrayRef; 2]], kind: JoinKind, rows: JoinRows) -> Result<[UInt32Array; 2]> {
+    let (kind, absent) = match rows {
+        JoinRows::All => (kind, None),
+        JoinRows::OfLeft if kind.keeps_left() => (JoinKind::Left, None),
+        JoinRows::OfLeft | JoinRows::Pairs => (JoinKind::Inner, None),
+        JoinRows::OnlyLeft => (JoinKind::Left, Some(1)),
+        JoinRows::OnlyRight => (JoinKind::Right, Some(0)),
+    };
+    let pairs = pairs(keys, kind)?;
+    let Some(is_wanted) = absent.map(|side| is_null(&pairs[side])).transpose()? else { return Ok(pairs) };
+    let wanted = |side: usize| filter(&pairs[side], &is_wanted).map(|rows| rows.as_primitive::<UInt32Type>().clone());
+    Ok([wanted(0)?, wanted(1)?])
+}
+
+/// Of these `rows`, it gives one of `count` equal shares. The columns depend only on `kind`.
+pub(crate) fn join(
+    [left, right]: [&Table; 2],
+    names: &[String],
+    kind: JoinKind,
+    rows: JoinRows,
+    (index, count): (u64, u64),
+) -> Result<Table> {
     let keys = names.iter().map(|name| key_pair(left, right, name)).collect::<Result<Vec<_>>>()?;
-    let [from_left, from_right] = pairs(&keys, kind)?;
+    let [from_left, from_right] = wanted_pairs(&keys, kind, rows)?.map(|side| {
+        let [start, end] = [index, index + 1].map(|index| (side.len() as u64 * index / count) as usize);
+        side.slice(start, end - start)
+    });
     let mut columns = columns_of(left);
     if !from_left.iter().eq((0..left.num_rows() as u32).map(Some)) {
         for (_, values) in &mut columns {
@@ -97,7 +135,7 @@ pub(crate) fn join(left: &Table, right: &Table, names: &[String], kind: JoinKind
             columns[index_of(left.schema_ref(), name)?] = named(name, both);
         }
     }
-    let has_right = !matches!(kind, JoinKind::Semi | JoinKind::Anti);
+    let has_right = !kind.is_filter();
     for (field, values) in columns_of(right).into_iter().filter(|(field, _)| has_right && !names.contains(field.name()))
     {
         let suffix = if left.column_by_name(field.name()).is_some() { "_right" } else { "" };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::{
     array::{ArrayRef, UInt64Array},
     compute::{lexsort_to_indices, SortColumn, SortOptions},
+    row::{RowConverter, Rows, SortField},
 };
 
 use crate::{
@@ -34,4 +35,12 @@ pub(crate) fn sort_columns(table: &Table, keys: &[SortKey], first: u64) -> Resul
 /// With `limit`, only so many first rows.
 pub(crate) fn sort(table: &Table, keys: &[SortKey], limit: Option<usize>) -> Result<Table> {
     take_rows(table, &lexsort_to_indices(&sort_columns(table, keys, 0)?, limit)?)
+}
+
+/// Bytes that are equal, and ordered, as the rows are.
+pub(crate) fn encoded(columns: Vec<SortColumn>) -> Result<Rows> {
+    let field =
+        |of: &SortColumn| SortField::new_with_options(of.values.data_type().clone(), of.options.unwrap_or_default());
+    let converter = RowConverter::new(columns.iter().map(field).collect())?;
+    Ok(converter.convert_columns(&columns.into_iter().map(|column| column.values).collect::<Vec<ArrayRef>>())?)
 }

@@ -14,7 +14,7 @@ use datafusion::{
     error::{DataFusionError, Result},
     execution::{SendableRecordBatchStream, TaskContext},
     logical_expr::{Expr, TableType},
-    physical_expr::{EquivalenceProperties, PhysicalExpr},
+    physical_expr::{scalar_subquery::ScalarSubqueryExpr, EquivalenceProperties, PhysicalExpr},
     physical_plan::{
         aggregates::{AggregateExec, AggregateMode},
         empty::EmptyExec,
@@ -49,10 +49,12 @@ pub(super) struct Provider {
     schema: SchemaRef,
     /// An estimate, by which the planner chooses the smaller side of a join.
     rows: Option<u64>,
+    /// Whether the query selects `*`.
+    has_wildcard: bool,
 }
 
 impl Provider {
-    pub(super) fn new(dataset: &Dataset, limits: Limits) -> crate::Result<Self> {
+    pub(super) fn new(dataset: &Dataset, limits: Limits, has_wildcard: bool) -> crate::Result<Self> {
         let mut dataset = Dataset { limits, ..dataset.clone() };
         let mut rows = None;
         if let Source::Files(files) = &*dataset.source {
@@ -67,7 +69,7 @@ impl Provider {
         }
         let fields: Vec<_> =
             columns_of(&unpack(&Table::new_empty(dataset.schema()?))?).into_iter().map(|of| of.0).collect();
-        Ok(Self { dataset, schema: Arc::new(Schema::new(fields)), rows })
+        Ok(Self { dataset, schema: Arc::new(Schema::new(fields)), rows, has_wildcard })
     }
 }
 
@@ -91,7 +93,11 @@ impl TableProvider for Provider {
         let schema =
             columns.map_or_else(|| Ok(self.schema.clone()), |columns| self.schema.project(columns).map(Arc::new))?;
         let leaf = Arc::new(EmptyExec::new(schema.clone()));
-        Ok(Arc::new(Scan::new(self.dataset.clone(), schema, leaf, self.rows)))
+        let mut dataset = self.dataset.clone();
+        if self.has_wildcard && schema.fields().len() == self.schema.fields().len() {
+            dataset.stages.push(Stage::NeedsAll);
+        }
+        Ok(Arc::new(Scan::new(dataset, schema, leaf, self.rows)))
     }
 }
 
@@ -130,7 +136,10 @@ impl Scan {
     }
 
     pub(super) fn dataset(&self) -> Result<Dataset> {
-        let dataset = self.source.clone().then(Op::Conform(Table::new_empty(self.columns.clone()).into()));
+        let mut dataset = self.source.clone().then(Op::Conform(Table::new_empty(self.columns.clone()).into()));
+        if self.columns.fields().iter().any(|field| field.data_type().is_floating()) {
+            dataset = dataset.then(Op::PositiveNans);
+        }
         if self.operators.children().is_empty() {
             return Ok(dataset);
         }
@@ -138,13 +147,22 @@ impl Scan {
     }
 }
 
+/// The value of a subquery exists only in the driver.
+fn uses_subquery(operator: &Operator) -> bool {
+    let mut is_found = false;
+    let visited = operator.apply_expressions(&mut |expr| {
+        is_found |= expr.exists(|part| Ok(part.is::<ScalarSubqueryExpr>()))?;
+        Ok(TreeNodeRecursion::Continue)
+    });
+    is_found || visited.is_err()
+}
+
 /// Moves each operator that needs only one block at a time into the scan below it. An aggregation is divided for that.
 pub(super) fn move_into_tasks(plan: Operator) -> Result<Operator> {
     let moved = |operator: Operator| {
         let children = operator.children();
-        let Some(scan) =
-            children.first().and_then(|child| child.downcast_ref::<Scan>()).filter(|_| operator.fetch().is_none())
-        else {
+        let scan = children.first().and_then(|child| child.downcast_ref::<Scan>());
+        let Some(scan) = scan.filter(|_| operator.fetch().is_none() && !uses_subquery(&operator)) else {
             return Ok(Transformed::no(operator));
         };
         let aggregation = operator.downcast_ref::<AggregateExec>();

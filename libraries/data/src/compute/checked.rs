@@ -1,0 +1,72 @@
+//! Arithmetic for SQL that fails at an overflow of integers, and gives only the positive NaN. Arrow orders a NaN by its sign.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::{compute::kernels::numeric, datatypes::DataType};
+use datafusion::{
+    error::{DataFusionError, Result},
+    logical_expr::{
+        ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    },
+    physical_expr_common::datum::apply,
+};
+
+use crate::types::with_positive_nans;
+
+/// Tasks find them by these names.
+const NAMES: [(Operator, &str); 5] = [
+    (Operator::Plus, "checked_add"),
+    (Operator::Minus, "checked_sub"),
+    (Operator::Multiply, "checked_mul"),
+    (Operator::Divide, "checked_div"),
+    (Operator::Modulo, "checked_rem"),
+];
+
+pub(super) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 5]> = LazyLock::new(|| {
+    NAMES.map(|(sign, name)| {
+        Arc::new(Checked { sign, name, signature: Signature::any(2, Volatility::Immutable) }.into())
+    })
+});
+
+/// Both operands have the same type. `None` if the sign is no arithmetic.
+pub(super) fn checked(sign: Operator, left: &Expr, right: &Expr) -> Option<Expr> {
+    let at = NAMES.iter().position(|(other, _)| *other == sign)?;
+    Some(FUNCTIONS[at].call(vec![left.clone(), right.clone()]))
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Checked {
+    sign: Operator,
+    name: &'static str,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for Checked {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, operands: &[DataType]) -> Result<DataType> {
+        Ok(operands[0].clone())
+    }
+
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let kernel = match self.sign {
+            Operator::Plus => numeric::add,
+            Operator::Minus => numeric::sub,
+            Operator::Multiply => numeric::mul,
+            Operator::Divide => numeric::div,
+            _ => numeric::rem,
+        };
+        apply(&call.args[0], &call.args[1], |left, right| Ok(with_positive_nans(kernel(left, right)?)))
+            .map_err(|error| DataFusionError::Context(format!("the operator {}", self.sign), error.into()))
+    }
+}

@@ -1,0 +1,117 @@
+//! The size of the join of two blocks, without its rows.
+
+use std::{collections::HashMap, ops::Range};
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray},
+    buffer::NullBuffer,
+    compute::SortColumn,
+    datatypes::DataType,
+    row::Rows,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{comparable_keys, sort::encoded};
+use crate::{types::used_bytes, Result, Table};
+
+/// The numbers of its two rows, while a pair is joined.
+const PAIR_BYTES: u64 = 8;
+
+/// Left rows of which the result is about one block, or `shares` blocks for a single row.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct JoinCut {
+    pub(crate) rows: Range<u64>,
+    pub(crate) shares: u64,
+}
+
+/// The right rows of one key.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Matches {
+    rows: u64,
+    bytes: u64,
+}
+
+impl Matches {
+    /// The size of the result for one left row of this size.
+    pub(crate) fn result_bytes(self, left_bytes: u64) -> u64 {
+        self.rows.max(1) * (left_bytes + PAIR_BYTES) + self.bytes
+    }
+}
+
+/// The keys as bytes, and the rows in which a key is null.
+pub(crate) fn encoded_keys(table: &Table, keys: &[String]) -> Result<(Rows, Option<NullBuffer>)> {
+    let keys = comparable_keys(table, keys)?;
+    let nulls = keys.iter().fold(None, |all, key| NullBuffer::union(all.as_ref(), key.logical_nulls().as_ref()));
+    Ok((encoded(keys.into_iter().map(|values| SortColumn { values, options: None }).collect())?, nulls))
+}
+
+/// Texts count with their own lengths, and other values with the mean of their column.
+fn row_bytes<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize) -> Vec<u64> {
+    let mut bytes = vec![0; rows];
+    for values in columns {
+        let offsets = match values.data_type() {
+            DataType::Utf8 => Some(values.as_string::<i32>().offsets()),
+            DataType::Binary => Some(values.as_binary::<i32>().offsets()),
+            _ => None,
+        };
+        let mean = used_bytes(values).div_ceil(rows.max(1));
+        let length = |row: usize| offsets.map_or(mean, |offsets| 4 + (offsets[row + 1] - offsets[row]) as usize);
+        bytes.iter_mut().enumerate().for_each(|(row, bytes)| *bytes += length(row) as u64);
+    }
+    bytes
+}
+
+fn with_matches<T>(right: &Table, keys: &[String], read: impl FnOnce(&HashMap<&[u8], Matches>) -> T) -> Result<T> {
+    let (encoded, nulls) = encoded_keys(right, keys)?;
+    let columns = right.schema_ref().fields().iter().zip(right.columns()).filter(|of| !keys.contains(of.0.name()));
+    let mut matches = HashMap::<&[u8], Matches>::new();
+    for (row, bytes) in row_bytes(columns.map(|of| of.1), right.num_rows()).into_iter().enumerate() {
+        if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
+            let of_key = matches.entry(encoded.row(row).data()).or_default();
+            *of_key = Matches { rows: of_key.rows + 1, bytes: of_key.bytes + bytes };
+        }
+    }
+    Ok(read(&matches))
+}
+
+fn largest(matches: &HashMap<&[u8], Matches>) -> Matches {
+    let larger = |a: Matches, b: &Matches| Matches { rows: a.rows.max(b.rows), bytes: a.bytes.max(b.bytes) };
+    matches.values().fold(Matches::default(), larger)
+}
+
+/// No key has more rows, or more bytes.
+pub(crate) fn most_matches(right: &Table, keys: &[String]) -> Result<Matches> {
+    with_matches(right, keys, largest)
+}
+
+/// None if the result has up to twice `block_bytes`.
+pub(crate) fn join_cuts(left: &Table, right: &Table, keys: &[String], block_bytes: u64) -> Result<Vec<JoinCut>> {
+    let mut sizes = row_bytes(left.columns().iter(), left.num_rows());
+    with_matches(right, keys, |matches| {
+        let most = largest(matches);
+        if sizes.iter().map(|bytes| most.result_bytes(*bytes)).sum::<u64>() <= 2 * block_bytes {
+            return Ok(());
+        }
+        let (encoded, _) = encoded_keys(left, keys)?;
+        for (key, bytes) in encoded.iter().zip(&mut sizes) {
+            *bytes = matches.get(key.data()).copied().unwrap_or_default().result_bytes(*bytes);
+        }
+        Ok::<_, crate::Error>(())
+    })??;
+    let mut cuts = Vec::<JoinCut>::new();
+    if sizes.iter().sum::<u64>() <= 2 * block_bytes {
+        return Ok(cuts);
+    }
+    let mut open = u64::MAX;
+    for (row, bytes) in (0..).zip(sizes) {
+        open = open.saturating_add(bytes);
+        match cuts.last_mut().filter(|_| open <= block_bytes) {
+            Some(cut) => cut.rows.end += 1,
+            None => {
+                open = bytes;
+                cuts.push(JoinCut { rows: row..row + 1, shares: bytes.div_ceil(block_bytes).max(1) });
+            }
+        }
+    }
+    Ok(cuts)
+}

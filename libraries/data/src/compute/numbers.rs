@@ -1,0 +1,225 @@
+//! The rules for numbers in SQL where DataFusion's own would change a value. They are those of [`Expr`](crate::Expr).
+//!
+//! - A decimal beside a float becomes a float. DataFusion would round the float to 15 places.
+//! - A division with a decimal gives a float. DataFusion would cut it after four more places.
+//! - An overflow of integers is an error, also in a sum.
+//! - A date with an interval of hours becomes a time.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, TimeUnit};
+use datafusion::{
+    common::{
+        config::ConfigOptions,
+        tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRewriter},
+        DFSchema, ScalarValue,
+    },
+    error::Result,
+    logical_expr::{
+        cast,
+        expr::{InSubquery, SetComparison},
+        expr_rewriter::NamePreserver,
+        lit,
+        utils::merge_schema,
+        Aggregate, BinaryExpr, Case, Expr, ExprSchemable, LogicalPlan, Operator, Projection, Subquery, Union, Window,
+    },
+    optimizer::{analyzer::type_coercion::TypeCoercionRewriter, AnalyzerRule},
+};
+
+use super::{checked::checked, untyped::marked};
+
+/// It holds each sum of 64-bit integers.
+const WIDE_INTEGERS: DataType = DataType::Decimal128(20, 0);
+
+fn convert(expr: &mut Expr, to: &DataType) {
+    *expr = cast(std::mem::take(expr), to.clone());
+}
+
+/// The type for the decimals among these, if one is a float.
+fn float_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<DataType> {
+    types.into_iter().filter(|of| of.is_floating()).max_by_key(|of| of.primitive_width()).cloned()
+}
+
+/// Converts the decimals among operands that get one type. A constant float of a method means its digits, and converts none.
+fn align(operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
+    let types = operands.iter().map(|operand| operand.get_type(schema)).collect::<Result<Vec<_>>>()?;
+    let computed = operands.iter().zip(&types).filter(|(operand, _)| !matches!(operand, Expr::Literal(..)));
+    if let Some(float) = float_among(computed.map(|(_, of)| of)) {
+        operands.into_iter().zip(&types).filter(|(_, of)| of.is_decimal()).for_each(|of| convert(of.0, &float));
+    }
+    Ok(())
+}
+
+/// The plan with `change` applied to each column. `None` keeps a column.
+fn projected(plan: Arc<LogicalPlan>, change: impl Fn(usize, Expr) -> Option<Expr>) -> Result<Arc<LogicalPlan>> {
+    let column = |(at, column): (usize, datafusion::common::Column)| match change(at, Expr::Column(column.clone())) {
+        Some(changed) => changed.alias_qualified(column.relation, column.name),
+        None => Expr::Column(column),
+    };
+    let columns: Vec<Expr> = plan.schema().columns().into_iter().enumerate().map(column).collect();
+    match columns.iter().all(|column| matches!(column, Expr::Column(_))) {
+        true => Ok(plan),
+        false => Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(columns, plan)?))),
+    }
+}
+
+/// The plan with these floats in place of its decimals.
+fn with_floats(plan: Arc<LogicalPlan>, floats: &[Option<DataType>]) -> Result<Arc<LogicalPlan>> {
+    let schema = plan.schema().clone();
+    projected(plan, |at, column| {
+        Some(cast(column, floats.get(at)?.clone().filter(|_| schema.field(at).data_type().is_decimal())?))
+    })
+}
+
+fn align_with_query(value: &mut Expr, query: &mut Subquery, schema: &DFSchema) -> Result<()> {
+    let own = value.get_type(schema)?;
+    let float = float_among([&own].into_iter().chain(query.subquery.schema().fields().iter().map(|of| of.data_type())));
+    float.iter().filter(|_| own.is_decimal()).for_each(|float| convert(value, float));
+    query.subquery = with_floats(query.subquery.clone(), &[float])?;
+    Ok(())
+}
+
+fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSchema) -> Result<()> {
+    let types = [left.get_type(schema)?, right.get_type(schema)?];
+    if *op == Operator::Divide && types.iter().any(DataType::is_decimal) && float_among(&types).is_none() {
+        [&mut **left, &mut **right].into_iter().for_each(|operand| convert(operand, &DataType::Float64));
+    }
+    let has_hours = |of: &Expr| matches!(of, Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds != 0);
+    if has_hours(left) || has_hours(right) {
+        let dates = [&mut **left, &mut **right].into_iter().zip(&types).filter(|(_, of)| **of == DataType::Date32);
+        dates.for_each(|(date, _)| convert(date, &DataType::Timestamp(TimeUnit::Microsecond, None)));
+    }
+    align(vec![left, right], schema)
+}
+
+/// Precedes DataFusion's choice of types for one operation.
+fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
+    match expr {
+        Expr::BinaryExpr(binary) => align_binary(binary, schema),
+        Expr::Between(between) => align(vec![&mut between.expr, &mut between.low, &mut between.high], schema),
+        Expr::InList(list) => align([&mut *list.expr].into_iter().chain(&mut list.list).collect(), schema),
+        Expr::ScalarFunction(call) => align(call.args.iter_mut().collect(), schema),
+        Expr::InSubquery(InSubquery { expr, subquery, .. })
+        | Expr::SetComparison(SetComparison { expr, subquery, .. }) => align_with_query(expr, subquery, schema),
+        Expr::Case(Case { expr, when_then_expr, else_expr }) => {
+            let (whens, thens): (Vec<_>, Vec<_>) = when_then_expr.iter_mut().map(|of| (&mut *of.0, &mut *of.1)).unzip();
+            align(whens.into_iter().chain(expr.as_deref_mut()).collect(), schema)?;
+            align(thens.into_iter().chain(else_expr.as_deref_mut()).collect(), schema)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Follows DataFusion's choice of types for one operation.
+fn with_checks(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let is_plain = |of: &DataType| of.is_integer() || of.is_floating();
+    if let Some(argument) = marked(&expr) {
+        return argument.clone().cast_to(&expr.get_type(schema)?, schema);
+    }
+    Ok(match &expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_numerical_operators() => {
+            let of = left.get_type(schema)?;
+            (is_plain(&of) && of == right.get_type(schema)?).then(|| checked(*op, left, right)).flatten()
+        }
+        Expr::Negative(value) => match value.get_type(schema)? {
+            of if is_plain(&of) => checked(Operator::Multiply, value, &lit(ScalarValue::new_negative_one(&of)?)),
+            _ => None,
+        },
+        _ => None,
+    }
+    .unwrap_or(expr))
+}
+
+/// The expression with its types chosen by these rules.
+pub(super) fn with_rules(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    // The parameters of a lambda have no types yet.
+    if expr.exists(|part| Ok(matches!(part, Expr::HigherOrderFunction(_))))? {
+        return Ok(expr);
+    }
+    let mut coercion = TypeCoercionRewriter::new(schema);
+    let apply = |mut part: Expr| {
+        align_operands(&mut part, schema)?;
+        Ok(Transformed::yes(with_checks(coercion.f_up(part)?.data, schema)?))
+    };
+    expr.transform_up(apply).data()
+}
+
+/// The arguments of an aggregate, with the name of its function.
+fn aggregated(expr: &mut Expr) -> Option<(String, &mut Vec<Expr>)> {
+    match expr {
+        Expr::Alias(alias) => aggregated(&mut alias.expr),
+        Expr::AggregateFunction(call) => Some((call.func.name().to_owned(), &mut call.params.args)),
+        Expr::WindowFunction(call) => Some((call.fun.name().to_owned(), &mut call.params.args)),
+        _ => None,
+    }
+}
+
+/// Lets the sums of integers add decimals, and converts the results back. The aggregates are the last columns of `plan`.
+fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<LogicalPlan> {
+    let results = plan.schema().clone();
+    let (LogicalPlan::Aggregate(Aggregate { aggr_expr: calls, .. })
+    | LogicalPlan::Window(Window { window_expr: calls, .. })) = &mut plan
+    else {
+        return Ok(plan);
+    };
+    let first = results.fields().len() - calls.len();
+    let mut is_sum = vec![false; results.fields().len()];
+    for (at, call) in (first..).zip(calls) {
+        let Some((name, values)) = aggregated(call).filter(|(_, values)| values.len() == 1) else { continue };
+        is_sum[at] = name == "sum" || (name == "avg" && results.field(at).data_type().is_floating());
+        if name == "sum" && values[0].get_type(schema)?.is_integer() {
+            convert(&mut values[0], &WIDE_INTEGERS);
+            *call = std::mem::take(call).unalias().alias(results.field(at).name());
+        }
+    }
+    let result = |at: usize, column: Expr| match results.field(at).data_type() {
+        of if is_sum[at] && of.is_integer() => Some(cast(column, of.clone())),
+        // Infinities of both signs give a NaN.
+        DataType::Float64 if is_sum[at] => checked(Operator::Plus, &column, &lit(0.0)),
+        _ => None,
+    };
+    projected(Arc::new(plan.recompute_schema()?), result).map(Arc::unwrap_or_clone)
+}
+
+fn aligned_union(Union { inputs, .. }: Union) -> Result<Union> {
+    let float_at = |at: usize| float_among(inputs.iter().map(|input| input.schema().field(at).data_type()));
+    let floats: Vec<_> = (0..inputs[0].schema().fields().len()).map(float_at).collect();
+    Union::try_new_with_loose_types(inputs.iter().map(|of| with_floats(of.clone(), &floats)).collect::<Result<_>>()?)
+}
+
+fn apply_to(plan: LogicalPlan) -> Result<LogicalPlan> {
+    // The columns of such a list have their types already.
+    if matches!(plan, LogicalPlan::Values(_)) {
+        return Ok(plan);
+    }
+    let schema = merge_schema(&plan.inputs());
+    let names = NamePreserver::new(&plan);
+    let keeping_name = |expr: Expr| Ok(Transformed::yes(names.save(&expr).restore(with_rules(expr, &schema)?)));
+    let plan = plan.map_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.map_children(keeping_name),
+        _ => keeping_name(expr),
+    });
+    let plan = match plan?.data {
+        LogicalPlan::Union(union) => LogicalPlan::Union(aligned_union(union)?),
+        LogicalPlan::Join(mut join) => {
+            join.on.iter_mut().try_for_each(|(left, right)| align(vec![left, right], &schema))?;
+            LogicalPlan::Join(join)
+        }
+        other => other,
+    };
+    with_checked_sums(TypeCoercionRewriter::new(&schema).coerce_plan(plan)?.recompute_schema()?, &schema)
+}
+
+/// Applies the rules to a query. It must precede DataFusion's `TypeCoercion`.
+#[derive(Debug)]
+pub(super) struct NumberRules;
+
+impl AnalyzerRule for NumberRules {
+    fn name(&self) -> &'static str {
+        "number_rules"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        plan.transform_up_with_subqueries(|plan| apply_to(plan).map(Transformed::yes)).data()
+    }
+}

@@ -1,0 +1,71 @@
+//! Lets aggregates of numbers take a column without a type, as that of a text file without rows. DataFusion's planner refuses it.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::datatypes::DataType;
+use datafusion::{
+    common::internal_err,
+    error::Result,
+    logical_expr::{
+        planner::{ExprPlanner, PlannerResult, RawAggregateExpr, RawWindowExpr},
+        ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    },
+};
+
+const OF_NUMBERS: [&str; 7] = ["sum", "avg", "median", "stddev", "stddev_pop", "var", "var_pop"];
+
+static MARK: LazyLock<Arc<ScalarUDF>> =
+    LazyLock::new(|| Arc::new(AsNumber(Signature::any(1, Volatility::Immutable)).into()));
+
+/// Marks an argument while a query is planned, since the planner of aggregates sees no types.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct AsNumber(Signature);
+
+impl ScalarUDFImpl for AsNumber {
+    fn name(&self) -> &'static str {
+        "as_number"
+    }
+
+    fn schema_name(&self, arguments: &[Expr]) -> Result<String> {
+        Ok(arguments[0].schema_name().to_string())
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        Ok(if types[0].is_null() { DataType::Int64 } else { types[0].clone() })
+    }
+
+    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("the mark of an argument was not removed")
+    }
+}
+
+/// The argument within a mark. A cast to the type of the mark must replace it.
+pub(super) fn marked(expr: &Expr) -> Option<&Expr> {
+    let Expr::ScalarFunction(call) = expr else { return None };
+    call.args.first().filter(|_| call.func == *MARK)
+}
+
+fn mark(function: &str, arguments: &mut [Expr]) {
+    if let ([only], true) = (arguments, OF_NUMBERS.contains(&function)) {
+        *only = MARK.call(vec![std::mem::take(only)]);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct UntypedColumns;
+
+impl ExprPlanner for UntypedColumns {
+    fn plan_aggregate(&self, mut call: RawAggregateExpr) -> Result<PlannerResult<RawAggregateExpr>> {
+        mark(call.func.name(), &mut call.args);
+        Ok(PlannerResult::Original(call))
+    }
+
+    fn plan_window(&self, mut call: RawWindowExpr) -> Result<PlannerResult<RawWindowExpr>> {
+        mark(call.func_def.name(), &mut call.args);
+        Ok(PlannerResult::Original(call))
+    }
+}
