@@ -28,6 +28,7 @@ mod exchange;
 mod execute;
 mod expr;
 mod join;
+mod manifest;
 mod metrics;
 mod op;
 mod plan;

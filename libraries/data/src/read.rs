@@ -7,12 +7,14 @@ mod cells;
 mod csv;
 mod guess;
 mod json;
+mod json_array;
 mod json_types;
 mod layout;
 mod list;
 mod parquet;
 mod prune;
 mod sample;
+mod snapshot;
 mod source;
 mod split;
 mod text;
@@ -27,7 +29,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
-    list::partitions, parquet::columns as parquet_columns, prune::Condition, source::Opened, split::Split,
+    parquet::columns as parquet_columns, prune::Condition, sample::partition_columns, source::Opened, split::Split,
 };
 use crate::store::{Location, StoreOptions};
 
@@ -108,6 +110,8 @@ pub struct Files {
     store_options: StoreOptions,
     settings: Settings,
     hints: Hints,
+    /// The text after the sampled rows that can still widen a type.
+    look_ahead_bytes: usize,
     bad_rows: Option<BadRows>,
 }
 
@@ -133,7 +137,14 @@ impl Files {
             schema: None,
             types: Vec::new(),
         };
-        Self { paths: vec![path.to_owned()], store_options: StoreOptions::new(), settings, hints, bad_rows: None }
+        Self {
+            paths: vec![path.to_owned()],
+            store_options: StoreOptions::new(),
+            settings,
+            hints,
+            look_ahead_bytes: 32 << 20,
+            bad_rows: None,
+        }
     }
 
     /// CSV. The delimiter and the title rows are found for each file, and the types from the [first rows](Self::sample_rows).
@@ -141,7 +152,9 @@ impl Files {
         Self::of(Format::Csv, path.as_ref())
     }
 
-    /// One JSON object on each line. A field with values of different kinds becomes their text.
+    /// One JSON object on each line, or one array of objects. In an array, the line of an error is the number of its item.
+    ///
+    /// A field with values of different kinds becomes their text. Objects with over 256 rare keys, such as ids, become a map.
     pub fn json_lines(path: impl AsRef<Path>) -> Self {
         Self::of(Format::JsonLines, path.as_ref())
     }
@@ -194,11 +207,13 @@ impl Files {
         self
     }
 
-    /// The number of rows from which the types of text files are found. The default is 10,000; `usize::MAX` reads all.
+    /// The number of rows from which the types of text files are found. `usize::MAX` reads all.
     ///
+    /// The default is 10,000 rows, and the first 32 MiB can still widen integers to floats and dates to times, or add fields of JSON.
     /// A column without a value in those rows gets the type of its first values, if they come within 256 MiB.
     pub fn sample_rows(mut self, rows: usize) -> Self {
         self.hints.sampled_rows = rows.max(1);
+        self.look_ahead_bytes = 0;
         self
     }
 

@@ -27,7 +27,7 @@ pub(crate) struct Stats {
     /// A hash of its contents, if requested.
     pub(crate) digest: u64,
     /// The files that it was written to.
-    pub(crate) files: u64,
+    pub(crate) files: Vec<String>,
     pub(crate) skipped: Skipped,
 }
 

@@ -1,28 +1,46 @@
 //! `Output`, and the run of a write.
 //!
 //! A file appears only as a whole, and has the same name in each attempt. So a write that resumes computes only the blocks with
-//! missing [files](part). The [folder] has the marks that identify the write, and commit it.
+//! missing [files](part). It then commits them in the [manifest](crate::manifest) of its [folder].
 
 mod encode;
 mod folder;
 mod part;
+mod presence;
+mod survey;
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    sync::LazyLock,
+};
 
+use arrow::datatypes::Schema;
 use serde::{Deserialize, Serialize};
 
 use self::folder::Folder;
-pub(crate) use self::{
-    folder::check_complete,
-    part::{Part, NULL_PARTITION},
-};
+pub(crate) use self::part::Part;
 use crate::{
-    execute::{Blocks, Input, Inputs, Order, Plan},
+    execute::{Block, Blocks, Input, Inputs, Order, Plan},
+    manifest::TableColumns,
     plan::Demand,
-    store::{Location, StoreOptions},
+    store::StoreOptions,
     table::Needed,
+    tasks::Hasher,
     Dataset, Result,
 };
+
+/// A hash of this executable. It is empty if the file cannot be read.
+static EXECUTABLE: LazyLock<String> = LazyLock::new(|| {
+    let digest_of = |path: &Path| {
+        let mut hasher = Hasher::default();
+        io::copy(&mut io::BufReader::with_capacity(1 << 20, File::open(path)?), &mut hasher)?;
+        io::Result::Ok(hasher.digest())
+    };
+    let digest = digest_of(Path::new("/proc/self/exe")).or_else(|_| digest_of(&std::env::current_exe()?));
+    digest.map(|digest| format!("{digest:016x}")).unwrap_or_default()
+});
 
 /// What a run has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +73,17 @@ enum Format {
     Csv,
     JsonLines,
     Parquet,
+}
+
+impl Format {
+    /// The ending of its files, without that of a compression.
+    fn ending(self) -> &'static str {
+        match self {
+            Self::Csv => ".csv",
+            Self::JsonLines => ".json",
+            Self::Parquet => ".parquet",
+        }
+    }
 }
 
 /// The options that decide about the files of a block.
@@ -93,6 +122,7 @@ pub struct Output {
     format: Format,
     shape: Shape,
     mode: Mode,
+    is_sole_writer: bool,
 }
 
 impl Output {
@@ -103,6 +133,7 @@ impl Output {
             format,
             shape: Shape::default(),
             mode: Mode::Create,
+            is_sole_writer: false,
         }
     }
 
@@ -153,7 +184,7 @@ impl Output {
         self
     }
 
-    /// Adds the files to those that the folder has. Each call that completes adds its rows once.
+    /// Adds the files to those that the folder has. Each call that returns `Ok` adds its rows once, also beside other writes.
     ///
     /// It needs the same partitions. In Parquet, it can add columns and widen their types, but not change them otherwise.
     pub fn append(mut self) -> Self {
@@ -161,9 +192,16 @@ impl Output {
         self
     }
 
-    /// Removes the files of earlier writes, once the new ones are complete. A folder with any other file is still refused.
+    /// Replaces the files of earlier writes, once the new ones are complete. A folder with any other file is still refused.
     pub fn overwrite(mut self) -> Self {
         self.mode = Mode::Overwrite;
+        self
+    }
+
+    /// Promises that no other run writes to the folder meanwhile. Without it, an append or an overwrite is refused by a store without
+    /// conditional puts, and by a file system without locks.
+    pub fn sole_writer(mut self) -> Self {
+        self.is_sole_writer = true;
         self
     }
 
@@ -177,50 +215,53 @@ impl Output {
 }
 
 pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
-    let location = Location::parse(&output.path, &output.store_options)?;
-    let mut folder = Folder::open(location, output.mode, &dataset.locations()?)?;
+    let mut folder = Folder::open(output, &dataset.locations()?)?;
     let prepared = dataset.prepare(&Demand { is_signed: true, ..dataset.demand(Needed::All) })?;
-    let first = Part::new(folder.location().clone(), output.format, output.shape.clone())?;
-    let first = first.beside(&folder.kept_files()?)?;
+    let first = Part::new(folder.location.clone(), output.format, output.shape.clone(), folder.kept_columns())?;
     prepared.empty.iter().try_for_each(|empty| first.check(empty))?;
     let mut plan = (prepared.start)()?;
-    let (first, done) = folder.adopt(first, &output.signature(&plan))?;
-    let mut written = Written { resumed_files: done.values().sum(), ..Written::default() };
-    let is_checked = plan.has_functions && dataset.limits.checks_functions && !done.is_empty();
-    if plan.has_functions {
-        folder.adopt_program(is_checked)?;
-    }
+    let hash = xxhash_rust::xxh3::xxh3_128(output.signature(&plan).as_bytes());
+    let program = if plan.has_functions { &EXECUTABLE[..] } else { "" };
+    let is_checked = plan.has_functions && dataset.limits.checks_functions;
+    let (prefix, done) = folder.begin(&format!("{} {hash:032x}", first.ending()), program, is_checked)?;
+    let first = first.with_prefix(&prefix);
+    let mut files: Vec<String> = done.values().flatten().cloned().collect();
+    let mut written = Written { resumed_files: files.len() as u64, ..Written::default() };
     let of_blocks = first.clone();
     let mut inputs =
         std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty())).zip(0..).map(move |(input, index)| {
             (index, input.map(|input| Input { part: Some(of_blocks.of_block(index)), ..input }))
         });
     let run = |inputs: Inputs| {
-        Blocks::new(Plan { inputs, signature: String::new(), ..plan }, dataset.limits, Order::AsCompleted, false)
+        let plan = Plan { inputs, signature: String::new(), ..plan };
+        let with_columns = |block: Block| Ok((block.batch.get()?.into_inner(), block.stats));
+        Blocks::new(plan, dataset.limits, Order::AsCompleted, false)?.all(with_columns)
     };
 
     // The first written block is computed again, before any other file is written.
     let mut before = Vec::new();
+    let mut empty = prepared.empty;
     if let Some(compared) = done.keys().next().filter(|_| is_checked) {
         before.extend(inputs.by_ref().take(*compared as usize));
         let again =
             inputs.next().map(|(_, input)| input.map(|input| Input { part: input.part.map(Part::compared), ..input }));
-        run(Box::new(again.into_iter()))?.all(|_| Ok(()))?;
+        empty = run(Box::new(again.into_iter()))?.pop().map(|(columns, _)| columns);
     }
     let missing =
         before.into_iter().chain(inputs).filter(move |(index, input)| input.is_err() || !done.contains_key(index));
-    let mut last = None;
-    for block in run(Box::new(missing.map(|(_, input)| input)))? {
-        let block = block?;
-        written.rows += block.stats.rows;
-        written.files += block.stats.files;
-        last = Some(block.batch);
+    for (columns, stats) in run(Box::new(missing.map(|(_, input)| input)))? {
+        written.rows += stats.rows;
+        written.files += stats.files.len() as u64;
+        files.extend(stats.files);
+        empty = Some(columns);
     }
     // Readers need a file for the columns.
-    if let Some(empty) = last.filter(|_| written.files + written.resumed_files == 0 && !folder.keeps_files()) {
-        first.write_columns(&empty.get()?.into_inner())?;
+    let is_empty = files.is_empty();
+    if let Some(empty) = empty.as_ref().filter(|_| is_empty && !folder.keeps_files()) {
+        files.push(first.write_columns(empty)?);
         written.files = 1;
     }
-    folder.commit()?;
+    let schema = empty.map_or_else(|| Schema::empty().into(), |empty| empty.schema());
+    folder.commit(files, is_empty, &TableColumns::of_write(&schema, &output.shape.partitions))?;
     Ok(written)
 }

@@ -130,7 +130,8 @@ impl Dataset {
         self.clone().select([""; 0]).blocks(Order::AsCompleted)?.map(|block| Ok(block?.stats.rows)).sum()
     }
 
-    /// Writes each block that has rows to a file `part-…` in a folder, and then the file `_SUCCESS`.
+    /// Writes each block that has rows to a file `part-…` in a folder, and commits them all at once. Readers see the last committed
+    /// write. Other tools should wait for the file `_SUCCESS`, which exists while no write is unfinished.
     ///
     /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files, the
     /// built-in steps or the block size have changed, it starts again.
@@ -140,7 +141,7 @@ impl Dataset {
     ///
     /// # Errors
     /// As [`Dataset::materialize`]. If the folder has other files, or a complete output that it shall not extend or replace. If another run
-    /// writes to it, the dataset reads it, or a function may have changed.
+    /// writes to the same local folder, the dataset reads it, or a function may have changed.
     pub fn write(&self, output: Output) -> Result<Written> {
         write(self, &output)
     }

@@ -1,6 +1,6 @@
 //! `Guess`: the types and spellings that all texts of a column have fitted so far.
 //!
-//! A column with two different readings stays text.
+//! Only the values of a column choose between its readings. With two different ones left, it is [ambiguous](Ambiguous).
 
 use std::sync::LazyLock;
 
@@ -9,10 +9,7 @@ use arrow::{
     datatypes::{DataType, TimeUnit},
 };
 
-use super::{
-    cells::{is_null_text, Marks, Spelling},
-    Hints,
-};
+use super::cells::{is_null_text, Marks, Spelling};
 
 /// Besides ISO 8601. `%B` also takes the short names of months.
 const DATES: [&str; 11] = [
@@ -31,12 +28,36 @@ const DATES: [&str; 11] = [
 
 pub(super) type Reading = (DataType, Spelling);
 
+/// With the option of `Files` that chooses a reading.
+pub(super) struct Ambiguous(pub(super) &'static str);
+
+/// What else is known about the marks in the numbers of a file.
+#[derive(Clone, Copy)]
+pub(super) struct Doubts {
+    /// The option `decimal_comma`.
+    pub(super) has_comma: Option<bool>,
+    pub(super) delimiter: u8,
+    /// Whether `1.234` may be a thousand here.
+    pub(super) doubts_point: bool,
+}
+
+/// The digits after the last comma of each text.
+#[derive(Clone, Default)]
+struct Fractions {
+    length: Option<usize>,
+    lengths_differ: bool,
+    has_last_zero: bool,
+}
+
 #[derive(Clone)]
 pub(super) struct Guess {
-    /// The narrowest first.
-    readings: Vec<Reading>,
-    has_value: bool,
+    /// The narrowest first, each with the number of texts that it has not fitted.
+    readings: Vec<(Reading, usize)>,
+    /// The type that the program has chosen. Stray texts then rule out no reading.
+    given: Option<DataType>,
+    values: usize,
     has_null_text: bool,
+    fractions: Fractions,
 }
 
 /// Whether the text is a number or a date.
@@ -59,8 +80,8 @@ fn fits((of, spelling): &Reading, text: &str) -> bool {
 }
 
 impl Guess {
-    pub(super) fn new(hints: &Hints) -> Self {
-        let number = |of, marks| (of, Spelling { marks, ..Spelling::default() });
+    pub(super) fn new(date_format: Option<&str>, given: Option<DataType>) -> Self {
+        let number = |of, marks| (of, Spelling { marks, date: None, is_given: given.is_some() });
         let mut readings = vec![
             number(DataType::Boolean, Marks::Plain),
             number(DataType::Int64, Marks::Plain),
@@ -70,9 +91,8 @@ impl Guess {
         for marks in [Marks::Grouped, Marks::Comma] {
             readings.extend([DataType::Int64, DataType::Float64].map(|of| number(of, marks)));
         }
-        let given = hints.date_format.as_deref();
-        let others = DATES.iter().filter(|_| given.is_none()).map(|format| Some(*format));
-        for date in given.map(Some).into_iter().chain([None]).chain(others) {
+        let others = DATES.iter().filter(|_| date_format.is_none()).map(|format| Some(*format));
+        for date in date_format.map(Some).into_iter().chain([None]).chain(others) {
             let spelling = Spelling { date: date.map(str::to_owned), ..Spelling::default() };
             let times = [TimeUnit::Microsecond, TimeUnit::Nanosecond].map(|unit| DataType::Timestamp(unit, None));
             readings.extend([DataType::Date32].into_iter().chain(times).map(|of| (of, spelling.clone())));
@@ -81,66 +101,111 @@ impl Guess {
             [TimeUnit::Microsecond, TimeUnit::Nanosecond].map(|unit| DataType::Timestamp(unit, Some("UTC".into())));
         readings.extend(instants.map(|of| (of, Spelling::default())));
         // A given format of dates can look like a number.
-        readings.sort_by_key(|(_, spelling)| given.is_none() || spelling.date.is_none());
-        Self { readings, has_value: false, has_null_text: false }
+        readings.sort_by_key(|(_, spelling)| date_format.is_none() || spelling.date.is_none());
+        if let Some(given) = &given {
+            readings
+                .retain(|(of, _)| (of.is_numeric() && given.is_numeric()) || (of.is_temporal() && given.is_temporal()));
+        }
+        let readings = readings.into_iter().map(|reading| (reading, 0)).collect();
+        Self { readings, given, values: 0, has_null_text: false, fractions: Fractions::default() }
     }
 
     pub(super) fn add(&mut self, text: &str) {
         let text = text.trim();
         if is_null_text(text) {
             self.has_null_text = true;
-        } else {
-            self.has_value = true;
-            self.readings.retain(|reading| fits(reading, text));
+            return;
+        }
+        self.values += 1;
+        self.readings.retain_mut(|(reading, misses)| {
+            *misses += usize::from(!fits(reading, text));
+            *misses == 0 || self.given.is_some()
+        });
+        if let Some((_, fraction)) = text.rsplit_once(',') {
+            self.fractions.lengths_differ |= *self.fractions.length.get_or_insert(fraction.len()) != fraction.len();
+            self.fractions.has_last_zero |= fraction.ends_with('0');
+        }
+    }
+
+    /// The readings that have fitted most texts.
+    fn best(&self) -> impl Iterator<Item = &Reading> {
+        let fewest = self.readings.iter().map(|(_, misses)| *misses).min().filter(|misses| *misses < self.values);
+        self.readings.iter().filter(move |(_, misses)| Some(*misses) == fewest).map(|(reading, _)| reading)
+    }
+
+    /// Whether later texts may need a wider type.
+    pub(super) fn is_narrow(&self) -> bool {
+        matches!(self.best().next(), Some((DataType::Int64 | DataType::Date32, _)))
+    }
+
+    /// Adds the texts that only a wider reading fits. The tasks report those that none fits.
+    pub(super) fn widen<'a>(&mut self, texts: impl Iterator<Item = &'a str>) {
+        let Some(first) = self.best().next().cloned() else { return };
+        for text in texts.map(str::trim).filter(|text| !fits(&first, text) && !is_null_text(text)) {
+            if self.best().any(|reading| fits(reading, text)) {
+                self.add(text);
+            }
         }
     }
 
     pub(super) fn has_value(&self) -> bool {
-        self.has_value
+        self.values > 0
+    }
+
+    pub(super) fn is_given(&self) -> bool {
+        self.given.is_some()
     }
 
     /// The narrowest reading as a number with, or without, a decimal comma.
     fn number(&self, has_comma: bool) -> Option<&Reading> {
-        self.readings.iter().find(|(of, spelling)| of.is_numeric() && (spelling.marks == Marks::Comma) == has_comma)
+        self.best().find(|(of, spelling)| of.is_numeric() && (spelling.marks == Marks::Comma) == has_comma)
+    }
+
+    /// Whether texts such as `1,2` are rather lists. A program writes numbers with equally many decimals, or without a last zero.
+    fn may_be_lists(&self, delimiter: u8) -> bool {
+        let is_uneven = self.fractions.lengths_differ && self.fractions.has_last_zero;
+        self.given.is_none() && (delimiter == b',' || (delimiter != b';' && is_uneven))
     }
 
     /// Whether the numbers have a decimal comma, if only one answer fits.
-    pub(super) fn shows_comma(&self) -> Option<bool> {
-        let has_comma = self.number(true).is_some();
-        (has_comma != self.number(false).is_some()).then_some(has_comma)
+    pub(super) fn shows_comma(&self, delimiter: u8) -> Option<bool> {
+        match (self.number(false), self.number(true)) {
+            (Some(_), None) => Some(false),
+            (None, Some(_)) if !self.may_be_lists(delimiter) => Some(true),
+            _ => None,
+        }
     }
 
-    /// `has_comma` is what the options or all columns show. Without it, the delimiter tells which marks are likely.
-    pub(super) fn reading(&self, name: &str, has_comma: Option<bool>, delimiter: u8) -> Reading {
-        let text = (DataType::Utf8, Spelling::default());
-        let ambiguous = |option: &str| {
-            tracing::warn!(
-                column = name,
-                "a column has two readings, and stays text; choose one with `Files::{option}`"
-            );
-            text.clone()
-        };
-        match self.readings.first() {
-            _ if !self.has_value && !self.has_null_text => (DataType::Null, Spelling::default()),
-            None => text,
-            Some(_) if !self.has_value => text,
-            Some(first @ (DataType::Int64 | DataType::UInt64, Spelling { marks: Marks::Plain, .. })) => first.clone(),
-            Some((of, _)) if of.is_numeric() => match (self.number(false), self.number(true), has_comma) {
-                (_, Some(comma), Some(true)) => comma.clone(),
-                // Where commas divide fields, `"1,2"` is rather a list.
-                (None, Some(comma), None) if delimiter != b',' => comma.clone(),
-                (Some(point), None, _) | (Some(point), _, Some(false)) => point.clone(),
-                (Some(point), _, _) if point.1.marks == Marks::Plain && delimiter != b';' => point.clone(),
-                _ => ambiguous("decimal_comma"),
-            },
+    fn reading_of_numbers(&self, doubts: Doubts) -> Option<&Reading> {
+        let must_be_whole = self.given.as_ref().is_some_and(DataType::is_integer);
+        match (self.number(false), self.number(true), doubts.has_comma) {
+            (_, Some(comma), Some(true)) => Some(comma),
+            (None, Some(comma), None) if !self.may_be_lists(doubts.delimiter) => Some(comma),
+            (Some(point), None, _) | (Some(point), _, Some(false)) => Some(point),
+            (Some(point), _, _) if point.1.marks == Marks::Plain && !doubts.doubts_point => Some(point),
+            (Some(point), Some(comma), _) if must_be_whole => [point, comma].into_iter().find(|of| of.0.is_integer()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn reading(&self, doubts: Doubts) -> Result<Reading, Ambiguous> {
+        match self.best().next() {
+            _ if !self.has_value() && !self.has_null_text => Ok((DataType::Null, Spelling::default())),
+            None => Ok((DataType::Utf8, Spelling::default())),
+            Some(first @ (DataType::Int64 | DataType::UInt64, Spelling { marks: Marks::Plain, .. })) => {
+                Ok(first.clone())
+            }
+            Some((of, _)) if of.is_numeric() => {
+                self.reading_of_numbers(doubts).cloned().ok_or(Ambiguous("decimal_comma"))
+            }
             Some(first) => {
                 let is_month_first = |format: &String| format.starts_with("%m");
                 let is_other = |(_, other): &Reading| {
                     other.date != first.1.date && other.date.as_ref().is_some_and(is_month_first)
                 };
-                match self.readings.iter().any(is_other) {
-                    true => ambiguous("date_format"),
-                    false => first.clone(),
+                match self.best().any(is_other) {
+                    true => Err(Ambiguous("date_format")),
+                    false => Ok(first.clone()),
                 }
             }
         }

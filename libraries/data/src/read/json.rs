@@ -5,7 +5,7 @@
 use std::{borrow::Cow, collections::HashMap, fmt, sync::Arc};
 
 use arrow::{
-    array::{new_null_array, ArrayRef, ListArray, StructArray},
+    array::{new_null_array, ArrayRef, ListArray, MapArray, StringArray, StructArray},
     buffer::{NullBuffer, OffsetBuffer},
     datatypes::{DataType, Field, FieldRef, Fields},
 };
@@ -159,6 +159,7 @@ pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) ->
     match to {
         DataType::Struct(fields) => of_objects(values, fields, spelling, misfit),
         DataType::List(item) => of_lists(values, field.name(), item, spelling, misfit),
+        DataType::Map(entry, false) if !spelling.is_given => of_maps(values, field.name(), entry, spelling, misfit),
         _ if to.is_nested() || to.is_binary() || (to.is_temporal() && *to != DataType::Date32) => {
             let bad: Vec<usize> = match by_arrow(values, field) {
                 Ok(all) => return Ok((all, Vec::new())),
@@ -236,4 +237,26 @@ fn of_lists(
     let nulls = lists.iter().map(Option::is_some).collect();
     let lists = ListArray::try_new(item.clone(), offsets, all, Some(nulls))?;
     Ok((Arc::new(lists), misfits))
+}
+
+fn of_maps(
+    values: &[Raw<'_>],
+    name: &str,
+    entry: &FieldRef,
+    spelling: &Spelling,
+    misfit: impl Fn(usize) -> Fault,
+) -> Result<(ArrayRef, Misfits)> {
+    let DataType::Struct(fields) = entry.data_type() else { unreachable!("invariant: a map has structs") };
+    let maps: Vec<_> = values.iter().map(|value| object((*value)?)).collect();
+    let offsets = OffsetBuffer::<i32>::from_lengths(maps.iter().map(|map| map.as_ref().map_or(0, |map| map.0.len())));
+    let entries = || maps.iter().flatten().flat_map(|map| &map.0);
+    let keys = Arc::new(entries().map(|(key, _)| Some(key)).collect::<StringArray>());
+    let all: Vec<Raw<'_>> = entries().map(|(_, value)| *value).collect();
+    let (all, bad) = convert(&all, &Field::clone(&fields[1]).with_name(name), spelling)?;
+    let row_of = |at: usize| offsets.partition_point(|start| *start as usize <= at) - 1;
+    let no_maps = (0..values.len()).filter(|row| values[*row].is_some() && maps[*row].is_none()).map(misfit);
+    let misfits = bad.into_iter().map(|fault| Fault { at: row_of(fault.at), ..fault }).chain(no_maps).collect();
+    let entries = StructArray::try_new(fields.clone(), vec![keys, all], None)?;
+    let nulls = maps.iter().map(Option::is_some).collect();
+    Ok((Arc::new(MapArray::try_new(entry.clone(), offsets, entries, Some(nulls), false)?), misfits))
 }

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, collections::HashSet};
 
+use actinic_actors::report::warn;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -75,7 +76,14 @@ impl<'a> Reading<'a> {
         let usual = widths().max_by_key(|width| (widths().filter(|other| other == width).count(), *width));
         let Some(width) = usual else { return 0 };
         let is_comment = |row: &Row| self.text[row.start] == b'#' && row.fields.len() != width;
-        let is_title = |row: &&'a Row| is_comment(row) || self.values(row).count() <= 1.max((width.max(1) - 1) / 2);
+        // The header above an index without a name.
+        let lacks_only_first = |row: &'a Row| {
+            row.fields.len() == width
+                && self.values(row).count() + 1 == width
+                && row.fields.first().is_some_and(|first| first.start == first.end)
+        };
+        let is_sparse = |row: &'a Row| self.values(row).count() <= 1.max((width.max(1) - 1) / 2);
+        let is_title = |row: &&'a Row| is_comment(row) || (is_sparse(row) && !lacks_only_first(row));
         let count = self.rows.iter().take_while(is_title).count();
         let (titles, [header, rows @ ..]) = self.rows.split_at(count) else { return 0 };
         let is_padded = width > 2 && titles.iter().all(|title| title.fields.len() == width);
@@ -183,7 +191,8 @@ impl Layout {
             return Err(fault(reason));
         }
         if titles > 0 {
-            tracing::warn!(file = ?stamp.location, titles, "rows before the header are left out; see `Files::skip_lines`");
+            let file = &stamp.location;
+            warn(&format!("{titles} rows before the header of {file:?} are left out; see `Files::skip_lines`"));
         }
         let mut names: Vec<String> = match (&hints.schema, hints.has_header) {
             (_, true) => {

@@ -111,6 +111,10 @@ pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Res
     Ok((fields, summaries.iter().map(|(_, rows)| rows).sum()))
 }
 
+pub(super) fn has_column(file: &Stamp, name: &str) -> Result<bool> {
+    Ok(footer(file)?.schema().index_of(name).is_ok())
+}
+
 /// The position in the file of each field that it has.
 fn roots(footer: &ArrowReaderMetadata, fields: &Fields) -> Vec<usize> {
     fields.iter().filter_map(|field| footer.schema().index_of(field.name()).ok()).collect()

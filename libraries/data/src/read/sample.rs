@@ -4,17 +4,19 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use arrow::datatypes::DataType;
+use actinic_actors::report::warn;
+use arrow::datatypes::{DataType, Field};
 
 use super::{
-    cells::{Marks, Spelling},
-    guess::{Guess, Reading},
+    cells::{is_null_text, Spelling},
+    guess::{Ambiguous, Doubts, Guess, Reading},
     json,
     json_types::Shape,
+    layout::Layout,
     source::File,
     Files,
 };
-use crate::Result;
+use crate::{manifest::Partition, types::wider, Result};
 
 /// The text that is searched for the first values of a column.
 const SEARCHED_BYTES_MAX: usize = 256 << 20;
@@ -22,135 +24,239 @@ const CHUNK_BYTES: u64 = 256 << 10;
 /// After the sample, a column takes its type from so many rows around its first value.
 const ROWS: usize = 1_024;
 
-/// The columns, and the marks of numbers for those with a given type.
+/// The most columns that JSON with rare fields may have.
+const RARE_FIELDS_MAX: usize = 10_000;
+
+/// How far the files are read.
+struct Progress {
+    rows_left: usize,
+    /// Of the text that can still widen a type.
+    bytes_left: usize,
+    /// The text that was searched for first values.
+    searched: usize,
+}
+
+impl Progress {
+    fn new(options: &Files) -> Self {
+        Self { rows_left: options.hints.sampled_rows, bytes_left: options.look_ahead_bytes, searched: 0 }
+    }
+
+    fn on_chunk(&mut self, bytes: usize) {
+        self.searched += bytes;
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+    }
+}
+
+struct Column {
+    name: String,
+    guess: Guess,
+    is_needed: bool,
+}
+
+impl Column {
+    /// Whether each of the next texts counts for its type.
+    fn is_open(&self, progress: &Progress) -> bool {
+        let lacks_type = self.is_needed && !self.guess.has_value() && !self.guess.is_given();
+        progress.rows_left > 0 || (lacks_type && progress.searched < SEARCHED_BYTES_MAX)
+    }
+
+    fn reads_on(&self, progress: &Progress) -> bool {
+        self.is_open(progress) || (self.is_needed && progress.bytes_left > 0 && self.guess.is_narrow())
+    }
+}
+
+/// `own` has the column for each field of the file.
+fn sample_csv(
+    options: &Files,
+    (file, layout): (&File, &Layout),
+    (columns, own): (&mut [Column], &[usize]),
+    progress: &mut Progress,
+) -> Result<()> {
+    let mut chunks = None;
+    loop {
+        let positions: Vec<usize> = (0..own.len()).filter(|at| columns[own[*at]].reads_on(progress)).collect();
+        if positions.is_empty() {
+            return Ok(());
+        }
+        if chunks.is_none() {
+            chunks = Some(file.chunks(&options.settings, CHUNK_BYTES)?);
+        }
+        let Some(chunk) = chunks.as_mut().and_then(Iterator::next).transpose()? else { return Ok(()) };
+        let mut cells = layout.cells(&chunk, &positions, &options.settings);
+        let rows = |progress: &Progress| if progress.rows_left > 0 { progress.rows_left.min(ROWS) } else { ROWS };
+        // Tasks report the bad rows.
+        while let Some(batch) = cells.next(rows(progress), &mut Vec::new()) {
+            for (texts, position) in batch.columns.iter().zip(&positions) {
+                let (column, texts) = (&mut columns[own[*position]], texts.iter().flatten());
+                if column.is_open(progress) {
+                    texts.for_each(|text| column.guess.add(text));
+                } else if column.reads_on(progress) {
+                    column.guess.widen(texts.map(|text| &**text));
+                }
+            }
+            progress.rows_left = progress.rows_left.saturating_sub(batch.starts.len());
+        }
+        progress.on_chunk(chunk.text.len());
+    }
+}
+
+/// The columns in the order of their first files. `is_needed` includes those with a given type.
 pub(super) fn of_csv(
     options: &Files,
     files: &[File],
     is_needed: &dyn Fn(&str) -> bool,
-) -> Result<(Vec<(String, Reading)>, Marks)> {
-    let mut columns = Vec::<(String, Guess)>::new();
+) -> Result<Vec<(String, Reading)>> {
+    let mut columns = Vec::<Column>::new();
     let mut known = HashMap::new();
-    let mut rows_left = options.hints.sampled_rows;
-    let mut searched = 0;
-    for (file, layout) in files.iter().filter_map(|file| Some((file, file.layout.as_ref()?))) {
-        let count = columns.len();
-        let mut column_of = |name: &String| {
+    let mut progress = Progress::new(options);
+    for (file, layout) in files.iter().filter_map(|file| Some((file, &**file.layout.as_ref()?))) {
+        let column_of = |name: &String| {
             *known.entry(name.clone()).or_insert_with(|| {
-                columns.push((name.clone(), Guess::new(&options.hints)));
+                let guess = Guess::new(options.hints.date_format.as_deref(), options.given_type(name));
+                columns.push(Column { name: name.clone(), guess, is_needed: is_needed(name) });
+                // A column that a later file adds has a search of its own.
+                progress.searched = 0;
                 columns.len() - 1
             })
         };
-        let own: Vec<usize> = layout.names.iter().map(&mut column_of).collect();
-        // A column that a later file adds has a search of its own.
-        searched = if columns.len() > count { 0 } else { searched };
-        let lacks_type = |(name, guess): &(String, Guess)| is_needed(name) && !guess.has_value();
-        let open = |columns: &[(String, Guess)], rows_left: usize, searched: usize| -> Vec<usize> {
-            let is_open =
-                |at: &usize| rows_left > 0 || (searched < SEARCHED_BYTES_MAX && lacks_type(&columns[own[*at]]));
-            (0..own.len()).filter(is_open).collect()
-        };
-        if open(&columns, rows_left, searched).is_empty() {
-            continue;
-        }
-        for chunk in file.chunks(&options.settings, CHUNK_BYTES)? {
-            let chunk = chunk?;
-            let positions = open(&columns, rows_left, searched);
-            if positions.is_empty() {
-                break;
-            }
-            let mut cells = layout.cells(&chunk, &positions, &options.settings);
-            let mut is_open = vec![true; positions.len()];
-            // Tasks report the bad rows.
-            while let Some(batch) = cells.next(if rows_left > 0 { rows_left.min(ROWS) } else { ROWS }, &mut Vec::new())
-            {
-                rows_left = rows_left.saturating_sub(batch.starts.len());
-                for ((texts, position), is_open) in batch.columns.iter().zip(&positions).zip(&mut is_open) {
-                    let column = &mut columns[own[*position]];
-                    texts.iter().flatten().filter(|_| *is_open).for_each(|text| column.1.add(text));
-                    *is_open = rows_left > 0 || lacks_type(column);
-                }
-                if !is_open.contains(&true) {
-                    break;
-                }
-            }
-            searched += chunk.text.len();
-        }
+        let own: Vec<usize> = layout.names.iter().map(column_of).collect();
+        sample_csv(options, (file, layout), (&mut columns, &own), &mut progress)?;
     }
     let mut delimiters = files.iter().filter_map(|file| Some(file.layout.as_ref()?.dialect.delimiter));
     let delimiter = delimiters.find(|delimiter| *delimiter != b',').unwrap_or(b',');
-    let shows = |has_comma| columns.iter().any(|(_, guess)| guess.shows_comma() == Some(has_comma));
-    let shown = (delimiter != b',' && shows(true), shows(false));
-    let has_comma = options.hints.has_decimal_comma.or((shown.0 != shown.1).then_some(shown.0));
-    let reading = |(name, guess): (String, Guess)| {
-        let reading = guess.reading(&name, has_comma, delimiter);
-        (name, reading)
+    // Other columns can raise a doubt, but never turn a point into a mark of thousands.
+    let shows = |has_comma| columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(has_comma));
+    let (shows_comma, may_have_comma) = (shows(true), delimiter == b';' && !shows(false));
+    let reading = |Column { name, guess, is_needed }: &Column| {
+        let doubts_point = shows_comma || (may_have_comma && !guess.is_given());
+        let reading =
+            match guess.reading(Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point }) {
+                Ok(reading) => reading,
+                Err(Ambiguous(option)) => {
+                    let reason = format!(
+                        "the values of the column `{name}` have two readings; choose one with `Files::{option}`"
+                    );
+                    match (is_needed, guess.is_given()) {
+                        (true, true) => return Err(files[0].stamp.error(reason)),
+                        (true, false) => warn(&format!("{reason}. Until then, they are texts")),
+                        (false, _) => {}
+                    }
+                    (DataType::Utf8, Spelling::default())
+                }
+            };
+        Ok((name.clone(), reading))
     };
-    let marks = has_comma.map_or(Marks::Plain, |has_comma| if has_comma { Marks::Comma } else { Marks::Grouped });
-    Ok((columns.into_iter().map(reading).collect(), marks))
+    columns.iter().map(reading).collect()
+}
+
+/// The fields of the objects that have been read.
+#[derive(Default)]
+struct Fields {
+    shapes: BTreeMap<String, Shape>,
+    rows: u64,
+    values: u64,
+    bytes: u64,
+}
+
+impl Fields {
+    /// The needed ones that still lack a type.
+    fn lacking(&self, is_needed: &dyn Fn(&str) -> bool) -> Vec<String> {
+        self.shapes.iter().filter(|(name, shape)| is_needed(name) && !shape.is_known()).map(|of| of.0.clone()).collect()
+    }
 }
 
 /// The columns in the order of their names. Those that are not needed have no type.
+///
+/// The number tells how many times larger than their text the columns are, since a missing field takes memory, too.
 pub(super) fn of_json(
     options: &Files,
     files: &[File],
     is_needed: &dyn Fn(&str) -> bool,
-) -> Result<Vec<(String, Reading)>> {
-    let mut shapes = BTreeMap::<String, Shape>::new();
-    let mut rows_left = options.hints.sampled_rows;
-    let mut searched = 0;
-    let lacking = |shapes: &BTreeMap<String, Shape>| -> Vec<String> {
-        shapes.iter().filter(|(name, shape)| is_needed(name) && !shape.is_known()).map(|of| of.0.clone()).collect()
-    };
+) -> Result<(Vec<(String, Reading)>, u64)> {
+    let mut fields = Fields::default();
+    let mut progress = Progress::new(options);
     'files: for file in files {
         for chunk in file.chunks(&options.settings, CHUNK_BYTES)? {
             let chunk = json::without_float_words(chunk?);
-            let mut open = lacking(&shapes);
+            let mut open = fields.lacking(is_needed);
             for object in json::objects(&chunk) {
+                let is_late = progress.rows_left == 0;
                 let object = match object {
                     Ok((_, object)) => object,
-                    Err(_) if options.settings.skips_bad_rows => continue,
-                    Err(fault) => return chunk.report(&file.stamp, vec![fault], None).map(|()| Vec::new()),
+                    Err(_) if options.settings.skips_bad_rows || is_late => continue,
+                    Err(fault) => return chunk.report(&file.stamp, vec![fault], None).map(|()| Default::default()),
                 };
-                for (name, value) in
-                    object.0.into_iter().filter(|(name, _)| rows_left > 0 || open.iter().any(|of| of == name))
-                {
+                let reads_all = !is_late || progress.bytes_left > 0;
+                fields.rows += u64::from(reads_all);
+                for (name, value) in object.0 {
+                    let only_widens = is_late && !open.iter().any(|of| *of == name);
+                    if only_widens && !(reads_all && value.is_some()) {
+                        continue;
+                    }
+                    fields.values += 1;
+                    fields.bytes += (name.len() + value.map_or(0, str::len) + 4) as u64;
                     let value = value.filter(|_| is_needed(&name));
-                    let shape = shapes.entry(name.into_owned()).or_default();
-                    value.into_iter().for_each(|value| shape.add(value, 0));
+                    let shape = fields.shapes.entry(name.into_owned()).or_default();
+                    value.into_iter().for_each(|value| shape.add(value, 0, only_widens));
                 }
-                if rows_left == 1 {
-                    open = lacking(&shapes);
+                if progress.rows_left == 1 {
+                    open = fields.lacking(is_needed);
                 }
-                rows_left = rows_left.saturating_sub(1);
+                progress.rows_left = progress.rows_left.saturating_sub(1);
             }
-            searched += chunk.text.len();
-            if rows_left == 0 && (searched >= SEARCHED_BYTES_MAX || lacking(&shapes).is_empty()) {
+            if fields.shapes.len() > RARE_FIELDS_MAX && 100 * fields.values < fields.rows * fields.shapes.len() as u64 {
+                return Err(file.stamp.error(format!(
+                    "its objects have over {RARE_FIELDS_MAX} rare fields, which are too many columns; \
+                     name those that you need with `Files::schema`, or read `Files::lines`"
+                )));
+            }
+            progress.on_chunk(chunk.text.len());
+            let has_types = progress.searched >= SEARCHED_BYTES_MAX || fields.lacking(is_needed).is_empty();
+            if progress.rows_left == 0 && progress.bytes_left == 0 && has_types {
                 break 'files;
             }
         }
     }
-    Ok(shapes.into_iter().map(|(name, shape)| (name, (shape.data_type(), Spelling::default()))).collect())
+    let Fields { shapes, rows, bytes, .. } = fields;
+    let cells: u64 = shapes.iter().filter(|(name, _)| is_needed(name)).map(|(_, shape)| rows + shape.cells()).sum();
+    let columns = shapes.into_iter().map(|(name, shape)| (name, (shape.data_type(), Spelling::default())));
+    Ok((columns.collect(), 8 * cells / bytes.max(1)))
 }
 
-/// The columns in the names of folders. They are integers, dates or texts.
-pub(super) fn of_partitions(options: &Files, files: &[File]) -> Vec<(String, Reading)> {
-    let mut columns = Vec::<(&String, Guess, bool)>::new();
-    for (name, value) in files.iter().flat_map(|file| &file.partitions) {
+/// The columns in the names of folders, from each value with the type that its write has recorded.
+/// Other values are integers, dates or texts.
+pub(super) fn of_partitions<'a>(
+    date_format: Option<&str>,
+    values: impl Iterator<Item = (&'a Partition, Option<&'a DataType>)>,
+) -> Vec<(String, Reading)> {
+    let mut columns = Vec::<(&String, Guess, DataType)>::new();
+    for ((name, value), recorded) in values {
         let at = columns.iter().position(|column| column.0 == name).unwrap_or_else(|| {
-            columns.push((name, Guess::new(&options.hints), false));
+            columns.push((name, Guess::new(date_format, None), DataType::Null));
             columns.len() - 1
         });
-        if let Some(value) = value {
-            columns[at].1.add(value);
+        let (_, guess, known) = &mut columns[at];
+        match (value, recorded) {
+            (_, Some(recorded)) => *known = wider(known, recorded).unwrap_or(DataType::Utf8),
             // Null has a name of its own.
-            columns[at].2 |= super::cells::is_null_text(value) || value.trim() != value;
+            (Some(value), None) if is_null_text(value) || value.trim() != value => *known = DataType::Utf8,
+            (value, None) => value.iter().for_each(|value| guess.add(value)),
         }
     }
-    let reading = |(name, guess, is_text): (&String, Guess, bool)| match guess.reading(name, None, b',') {
-        (of @ (DataType::Int64 | DataType::Date32), spelling) if !is_text && spelling == Spelling::default() => {
-            (name.clone(), (of, spelling))
-        }
-        _ => (name.clone(), (DataType::Utf8, Spelling::default())),
+    let reading = |(name, guess, known): (&String, Guess, DataType)| {
+        let guessed = match guess.reading(Doubts { has_comma: None, delimiter: b',', doubts_point: false }) {
+            Ok((of @ (DataType::Int64 | DataType::Date32), spelling)) if spelling == Spelling::default() => of,
+            Ok((DataType::Null, _)) => DataType::Null,
+            _ => DataType::Utf8,
+        };
+        let of = wider(&known, &guessed).filter(|of| !of.is_null()).unwrap_or(DataType::Utf8);
+        (name.clone(), (of, Spelling { is_given: !known.is_null(), ..Spelling::default() }))
     };
     columns.into_iter().map(reading).collect()
+}
+
+/// The columns in the names of the folders of files that no manifest lists.
+pub(crate) fn partition_columns(files: &[Vec<Partition>]) -> Vec<Field> {
+    let columns = of_partitions(None, files.iter().flatten().map(|partition| (partition, None)));
+    columns.into_iter().map(|(name, (of, _))| Field::new(name, of, true)).collect()
 }

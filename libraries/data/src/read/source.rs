@@ -9,7 +9,7 @@ use super::{
     cells::{Marks, Spelling},
     guess::Reading,
     layout::Layout,
-    list::{self, Partition},
+    list::{self, Listed},
     parquet,
     prune::{Condition, Pruner},
     sample,
@@ -18,9 +18,10 @@ use super::{
     BadRows, Files, Format, Settings,
 };
 use crate::{
+    manifest::Partition,
     store::{concurrently, Location, Stamp},
     table::{index_of, Needed},
-    types::plain_type,
+    types::{plain_type, wider},
     Error, Result, Table,
 };
 
@@ -28,6 +29,8 @@ use crate::{
 const FILES_MAX: u64 = 64;
 /// The usual ratio of text to its compressed size.
 const COMPRESSION: u64 = 8;
+/// A block may be so many times larger than its text.
+const GROWTH_MAX: u64 = 4;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct File {
@@ -61,6 +64,8 @@ pub(crate) struct Opened {
     spellings: Vec<Spelling>,
     /// An estimate.
     pub(crate) rows: u64,
+    /// Divides the text of a block, if its columns are much larger.
+    divisor: u64,
 }
 
 type Pieces = Box<dyn Iterator<Item = Result<(Piece, u64)>> + Send>;
@@ -70,28 +75,69 @@ fn named((name, (of, spelling)): (String, Reading)) -> (Field, Spelling) {
 }
 
 impl Files {
+    pub(super) fn given_type(&self, name: &str) -> Option<DataType> {
+        let of_schema = || Some(self.hints.schema.as_ref()?.field_with_name(name).ok()?.data_type());
+        self.hints.types.iter().rfind(|of| of.0 == name).map(|of| &of.1).or_else(of_schema).cloned()
+    }
+
+    /// Adds the columns in the names of folders. A file's own column precedes one in its path.
+    fn add_partitions(
+        &self,
+        listed: &[Listed],
+        files: &mut [File],
+        columns: &mut Vec<(Field, Spelling)>,
+    ) -> Result<()> {
+        let position = |columns: &[(Field, Spelling)], name: &str| columns.iter().position(|of| of.0.name() == name);
+        let mut values = Vec::new();
+        for (listed, file) in listed.iter().zip(files) {
+            for (partition, recorded) in listed.partitions.iter().zip(&listed.types) {
+                let is_stored = position(columns, &partition.0).is_some()
+                    && match (&file.layout, self.settings.format) {
+                        (Some(layout), _) => layout.names.contains(&partition.0),
+                        (None, Format::Parquet) => parquet::has_column(&file.stamp, &partition.0)?,
+                        (None, _) => true,
+                    };
+                if !is_stored {
+                    file.partitions.push(partition.clone());
+                    values.push((partition, recorded.as_ref()));
+                }
+            }
+        }
+        for (name, (of, spelling)) in sample::of_partitions(self.hints.date_format.as_deref(), values.into_iter()) {
+            match position(columns, &name).map(|at| &mut columns[at]) {
+                Some(stored) if stored.0.data_type().is_null() => *stored = named((name, (of, spelling))),
+                Some((stored, _)) => wider(stored.data_type(), &of).into_iter().for_each(|of| stored.set_data_type(of)),
+                None => columns.push(named((name, (of, spelling)))),
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the files, and finds their columns.
     pub(crate) fn open(&self, needed: &Needed) -> Result<Opened> {
         let format = self.settings.format;
         let listed = concurrently(&self.locations()?, |location| list::files(location, format))?;
         let listed: Vec<_> = listed.into_iter().flatten().collect();
-        let mut files = concurrently(&listed, |(stamp, partitions)| {
+        let mut files = concurrently(&listed, |Listed { stamp, .. }| {
             let layout =
                 (format == Format::Csv).then(|| Layout::find(stamp, &self.settings, &self.hints)).transpose()?;
-            Ok(File { stamp: stamp.clone(), partitions: partitions.clone(), layout: layout.map(Arc::new) })
+            Ok(File { stamp: stamp.clone(), partitions: Vec::new(), layout: layout.map(Arc::new) })
         })?;
-        let is_given = |name: &str| self.hints.schema.is_some() || self.hints.types.iter().any(|of| of.0 == name);
-        let is_needed = |name: &str| (self.settings.skips_bad_rows || needed.has(name)) && !is_given(name);
+        let is_read = |name: &str| {
+            let is_known = self.hints.schema.is_none() || self.given_type(name).is_some();
+            is_known && (self.settings.skips_bad_rows || needed.has(name))
+        };
+        let is_needed = |name: &str| is_read(name) && self.given_type(name).is_none();
         let mut rows = files.iter().map(File::unpacked_bytes).sum::<u64>() / 100;
-        let mut marks = Marks::Plain;
+        let mut growth = 1;
         let mut columns: Vec<(Field, Spelling)> = match format {
-            Format::Csv => {
+            Format::Csv => sample::of_csv(self, &files, &is_read)?.into_iter().map(named).collect(),
+            Format::JsonLines if self.hints.schema.is_some() => Vec::new(),
+            Format::JsonLines => {
                 let found;
-                (found, marks) = sample::of_csv(self, &files, &is_needed)?;
+                (found, growth) = sample::of_json(self, &files, &is_needed)?;
                 found.into_iter().map(named).collect()
             }
-            Format::JsonLines if self.hints.schema.is_some() => Vec::new(),
-            Format::JsonLines => sample::of_json(self, &files, &is_needed)?.into_iter().map(named).collect(),
             Format::Parquet => {
                 let fields;
                 (fields, rows) =
@@ -101,13 +147,10 @@ impl Files {
             Format::Lines => vec![(Field::new("text", DataType::Utf8, true), Spelling::default())],
             Format::Binary => vec![(Field::new("bytes", DataType::Binary, true), Spelling::default())],
         };
-        let has = |columns: &[(Field, Spelling)], name: &str| columns.iter().any(|(field, _)| field.name() == name);
-        // A column in the files precedes one in the names of their folders.
-        files.iter_mut().for_each(|file| file.partitions.retain(|(name, _)| !has(&columns, name)));
-        columns.extend(sample::of_partitions(self, &files).into_iter().map(named));
-        let mut columns = self.with_given_types(columns, marks, &files[0].stamp)?;
+        self.add_partitions(&listed, &mut files, &mut columns)?;
+        let mut columns = self.with_given_types(columns, &files[0].stamp)?;
         if let Some(name) = &self.settings.path_column {
-            if has(&columns, name) {
+            if columns.iter().any(|(field, _)| field.name() == name) {
                 return Err(Error::Invalid(format!("the files have a column `{name}`; choose another `path_column`")));
             }
             columns.push((Field::new(name, DataType::Utf8, false), Spelling::default()));
@@ -119,15 +162,11 @@ impl Files {
             empty: Table::new_empty(Arc::new(Schema::new(fields))),
             spellings,
             rows,
+            divisor: (growth / GROWTH_MAX).max(1),
         })
     }
 
-    fn with_given_types(
-        &self,
-        found: Vec<(Field, Spelling)>,
-        marks: Marks,
-        first: &Stamp,
-    ) -> Result<Vec<(Field, Spelling)>> {
+    fn with_given_types(&self, found: Vec<(Field, Spelling)>, first: &Stamp) -> Result<Vec<(Field, Spelling)>> {
         let schema = Schema::new(found.iter().map(|(field, _)| field.clone()).collect::<Vec<_>>());
         let spellings: HashMap<_, _> = found.iter().map(|(field, spelling)| (field.name(), spelling)).collect();
         let given = |field: Field| {
@@ -137,10 +176,9 @@ impl Files {
             }
             let shown = spellings.get(field.name()).map_or_else(Spelling::default, |shown| (*shown).clone());
             let spelling = Spelling {
-                marks: if shown.marks == Marks::Plain && self.hints.has_decimal_comma == Some(true) {
-                    marks
-                } else {
-                    shown.marks
+                marks: match (shown.marks, self.hints.has_decimal_comma) {
+                    (Marks::Plain, Some(true)) => Marks::Comma,
+                    (marks, _) => marks,
                 },
                 date: self.hints.date_format.clone().or(shown.date),
                 is_given: true,
@@ -167,7 +205,8 @@ impl Opened {
     /// Equal for two runs only if the files and the options are.
     pub(crate) fn signature(&self) -> String {
         let stamps: Vec<_> = self.files.iter().map(|file| &file.stamp).collect();
-        format!("{:?} {:?} {stamps:?}", self.options.settings, self.options.hints)
+        let divisor = if self.divisor > 1 { format!(" / {}", self.divisor) } else { String::new() };
+        format!("{:?} {:?} {stamps:?}{divisor}", self.options.settings, self.options.hints)
     }
 
     pub(crate) fn bad_rows(&self) -> Option<BadRows> {
@@ -176,6 +215,7 @@ impl Opened {
 
     /// An estimate of the number of splits.
     pub(crate) fn blocks(&self, block_bytes: u64) -> u64 {
+        let block_bytes = block_bytes.div_ceil(self.divisor);
         let bytes = self.files.iter().map(|file| file.unpacked_bytes().max(block_bytes / FILES_MAX));
         bytes.sum::<u64>().div_ceil(block_bytes)
     }
@@ -187,6 +227,7 @@ impl Opened {
         conditions: &[Condition],
         block_bytes: u64,
     ) -> Result<impl Iterator<Item = Result<Split>> + Send + use<>> {
+        let block_bytes = block_bytes.div_ceil(self.divisor);
         let settings = self.options.settings.clone();
         let is_read = |at: &usize| settings.skips_bad_rows || needed.has(self.empty.schema_ref().field(*at).name());
         let read: Vec<usize> = (0..self.empty.num_columns()).filter(is_read).collect();

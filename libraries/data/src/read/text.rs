@@ -9,7 +9,7 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use super::{csv::Dialect, Settings, Skipped};
+use super::{csv::Dialect, json_array::ArrayLines, Format, Settings, Skipped};
 use crate::{store::Stamp, Result};
 
 /// The longest record, unless a block is larger.
@@ -58,17 +58,20 @@ impl Text {
         let is_utf8 = !valid.is_ascii() && (valid.len() == start.len() || valid.len() >= (1 << 16) - 3);
         let given = given.transpose()?.filter(|given| !(is_utf8 && given.is_single_byte()));
         let encoding = Encoding::for_bom(start).map(|(marked, _)| marked).or(given);
-        let stamp = stamp.clone();
-        match encoding.filter(|encoding| *encoding != encoding_rs::UTF_8) {
+        let (reader, is_plain): (Box<dyn Read + Send>, _) = match encoding.filter(|of| *of != encoding_rs::UTF_8) {
             None if matches!(start, [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..]) => {
-                Err(stamp.error("it seems to be UTF-16; use `Files::encoding(\"utf-16le\")`, or `utf-16be`"))
+                return Err(stamp.error("it seems to be UTF-16; use `Files::encoding(\"utf-16le\")`, or `utf-16be`"));
             }
-            None => Ok(Self { stamp, reader: Box::new(unpacked), is_plain: !is_packed }),
-            encoding => {
-                let reader = DecodeReaderBytesBuilder::new().encoding(encoding).build(unpacked);
-                Ok(Self { stamp, reader: Box::new(reader), is_plain: false })
-            }
-        }
+            None => (Box::new(unpacked), !is_packed),
+            encoding => (Box::new(DecodeReaderBytesBuilder::new().encoding(encoding).build(unpacked)), false),
+        };
+        let mut reader = BufReader::new(reader);
+        let start = reader.fill_buf().map_err(failed)?;
+        let first = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).trim_ascii_start().first();
+        Ok(match settings.format == Format::JsonLines && first == Some(&b'[') {
+            true => Self { stamp: stamp.clone(), reader: Box::new(ArrayLines::new(reader)), is_plain: false },
+            false => Self { stamp: stamp.clone(), reader: Box::new(reader), is_plain },
+        })
     }
 
     /// Reads until `buffer` has this length. False at the end of the file.

@@ -1,249 +1,320 @@
-//! The folder of a write, and its marks. It needs no rename, so it works in an object store.
+//! `Folder`: carries the steps of a write out on the [manifest](crate::manifest) of its table, and removes the garbage.
 //!
-//! | file | content |
-//! |---|---|
-//! | `_plan` | the ending of the files, a hash of the inputs and steps, and the number of earlier writes if there were any |
-//! | `_program` | a hash of the executable, if the pipeline has functions |
-//! | `_SUCCESS` | nothing; the write is complete |
-//! | `_lock` | nothing; locked while a local write runs |
-//!
-//! Invariants:
-//! - `_plan` is written before any file of its write, and `_SUCCESS` after all of them.
-//! - The files of a complete write are removed only after those of an overwrite are complete.
-//! - Without a lock, the names of the files have the hash. So a second writer cannot replace them, and the first fails at its commit.
+//! Invariant: once the commit is stored, the write succeeds. A failed removal only leaves garbage for the next write.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
-    io,
-    path::Path,
-    sync::LazyLock,
+    collections::{BTreeMap, BTreeSet, HashSet},
+    fs,
+    time::Duration,
 };
 
-use actinic::util::{FileLock, FormatVersion};
+use actinic_actors::report::{warn, warn_once};
 
 use super::{
-    part::{Name, Part, REMEDY},
-    Mode,
+    part::REMEDY,
+    presence::{sign_of, Guard, Presence},
+    survey::{is_temporary, own_paths, Survey},
+    Format, Mode, Output,
 };
 use crate::{
-    store::{concurrently, Entry, Location, TEMPORARY_PREFIX},
-    tasks::Hasher,
+    manifest::{
+        check_format, parents,
+        released::{self, PLAN, PROGRAM, SUCCESS},
+        Commit, Manifest, Name, OpenWrite, TableColumns, FOLDER_FORMAT, FORMAT, MANIFEST,
+    },
+    store::{concurrently, Conditional, Location},
     Error, Result,
 };
 
-/// The version of the names and the marks in an output folder.
-const FOLDER_FORMAT: FormatVersion = FormatVersion(1);
-const FORMAT: &str = "_format";
-const PLAN: &str = "_plan";
-const PROGRAM: &str = "_program";
-const LOCK: &str = "_lock";
-const SUCCESS: &str = "_SUCCESS";
+/// How often a change of the manifest is tried: after the changes of other runs, and after failed requests.
+const CONFLICTS_MAX: u64 = 200;
+const FAILURES_MAX: u32 = 5;
 
-/// A hash of this executable. It is empty if the file cannot be read.
-static EXECUTABLE: LazyLock<String> = LazyLock::new(|| {
-    let digest_of = |path: &Path| {
-        let mut hasher = Hasher::default();
-        io::copy(&mut io::BufReader::with_capacity(1 << 20, File::open(path)?), &mut hasher)?;
-        io::Result::Ok(hasher.digest())
+/// The files of each complete block of an earlier run.
+pub(super) type Done = BTreeMap<u64, Vec<String>>;
+
+pub(super) struct Folder {
+    pub(super) location: Location,
+    mode: Mode,
+    format: Format,
+    survey: Survey,
+    presence: Presence,
+    /// Whether an earlier run has left files of incomplete blocks.
+    has_strays: bool,
+}
+
+fn check_inputs(folder: &Location, inputs: &[Location]) -> Result<()> {
+    let overlaps = |input: &Location| {
+        let input = input.split_pattern().map_or_else(|| input.clone(), |(folder, _)| folder).resolved();
+        input.to_path().starts_with(folder.to_path())
     };
-    let digest = digest_of(Path::new("/proc/self/exe")).or_else(|_| digest_of(&std::env::current_exe()?));
-    digest.map(|digest| format!("{digest:016x}\n")).unwrap_or_default()
-});
-
-fn text_of(folder: &Location, name: &str) -> Result<Option<String>> {
-    Ok(folder.join(name).read()?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
-}
-
-fn check_format(folder: &Location) -> Result<()> {
-    let mark = folder.join(FORMAT).read()?;
-    mark.map_or(Ok(()), |mark| FOLDER_FORMAT.check_mark(&mark).map_err(|error| folder.error(error)))
-}
-
-/// Refuses the output of a run that has not ended, since rows would be missing. `has` tells whether the folder has a file.
-pub(crate) fn check_complete(folder: &Location, has: impl Fn(&str) -> bool) -> Result<()> {
-    if has(PLAN) && has(FORMAT) {
-        check_format(folder)?;
-    }
-    match has(PLAN) && !has(SUCCESS) {
-        true => Err(folder.error("it is an incomplete output; run its pipeline again to complete it, and keep it outside of that pipeline's input")),
+    match inputs.iter().any(overlaps) {
+        true => Err(folder.error("the pipeline reads it; write to another folder, or `materialize` the dataset first")),
         false => Ok(()),
     }
 }
 
-fn file_name(entry: &Entry) -> &str {
-    entry.name.rsplit('/').next().unwrap_or_default()
-}
-
-pub(super) struct Folder {
-    location: Location,
-    mode: Mode,
-    /// The number of complete writes before this one.
-    earlier: u64,
-    /// The content of `_plan`.
-    plan: String,
-    /// Begins the names of this write's files.
-    prefix: String,
-    _lock: Option<FileLock>,
+fn check_guard(folder: &Location, guard: Guard, output: &Output) -> Result<()> {
+    let lack = if matches!(folder, Location::Local(_)) { "locks" } else { "conditional puts" };
+    match output.mode {
+        _ if guard != Guard::None || output.is_sole_writer => {}
+        Mode::Create => warn_once(&format!("a store has no {lack}, so two writes to one new folder can both succeed")),
+        Mode::Append | Mode::Overwrite => {
+            return Err(folder.error(format!(
+                "its store has no {lack}, so overlapping writes could lose rows; \
+                 if only one run writes at a time, say so with `Output::sole_writer`"
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl Folder {
     /// `inputs` are the paths that the pipeline reads.
-    pub(super) fn open(location: Location, mode: Mode, inputs: &[Location]) -> Result<Self> {
+    pub(super) fn open(output: &Output, inputs: &[Location]) -> Result<Self> {
+        let location = Location::parse(&output.path, &output.store_options)?;
         if let Location::Local(path) = &location {
             fs::create_dir_all(path).map_err(|error| location.error(error))?;
         }
         let location = location.resolved();
         check_format(&location)?;
-        let entries = location.list()?;
-        let has = |name: &str| entries.iter().any(|entry| entry.name == name);
-        let is_mark = |entry: &Entry| entry.name == LOCK || file_name(entry).starts_with(TEMPORARY_PREFIX);
-        let is_own =
-            |entry: &Entry| file_name(entry).starts_with(['.', '_']) || Name::parse(file_name(entry)).is_some();
-        let has_others = match mode {
-            Mode::Create => !has(PLAN) && !entries.iter().all(is_mark),
-            Mode::Overwrite => !entries.iter().all(|entry| is_mark(entry) || (has(PLAN) && is_own(entry))),
-            Mode::Append => false,
-        };
-        if has_others {
-            return Err(location.error("it has other files; choose an empty folder"));
-        }
-        let lock = Self::lock(&location)?;
-        let is_complete = location.join(SUCCESS).stamp()?.is_some();
-        let plan = text_of(&location, PLAN)?;
-        let earlier = match plan
-            .as_ref()
-            .map(|plan| plan.split_whitespace().nth(2).and_then(|count| count.parse::<u64>().ok()))
-        {
-            Some(before) => before.unwrap_or(0) + u64::from(is_complete),
-            None => u64::from(!entries.iter().all(is_mark)),
-        };
-        if mode == Mode::Create && earlier > 0 {
+        let mode = output.mode;
+        let mut survey = Survey::of(&location, mode)?;
+        if mode == Mode::Create && !survey.manifest.commits.is_empty() && survey.is_finished() {
             return Err(Error::Complete(location.to_path()));
         }
-        let overlaps = |input: &Location| {
-            let input = input.split_pattern().map_or_else(|| input.clone(), |(folder, _)| folder).resolved();
-            input.to_path().starts_with(location.to_path())
-        };
-        if inputs.iter().any(overlaps) {
-            return Err(
-                location.error("the pipeline reads it; write to another folder, or `materialize` the dataset first")
-            );
+        check_inputs(&location, inputs)?;
+        let presence = Presence::begin(&location)?;
+        check_guard(&location, presence.guard, output)?;
+        if mode == Mode::Append {
+            survey.read_columns(output.format)?;
         }
-        Ok(Self { location, mode, earlier, plan: plan.unwrap_or_default(), prefix: String::new(), _lock: lock })
+        let folder = Self { location, mode, format: output.format, survey, presence, has_strays: false };
+        if let Err(complete) = folder.check_mode(&folder.survey.manifest) {
+            // Its run may have been killed after the commit.
+            folder.tidy();
+            return Err(complete);
+        }
+        Ok(folder)
     }
 
-    fn lock(folder: &Location) -> Result<Option<FileLock>> {
-        let Location::Local(path) = folder.join(LOCK) else { return Ok(None) };
-        let lock =
-            FileLock::from(File::options().create(true).append(true).open(path).map_err(|error| folder.error(error))?);
-        match lock.try_lock() {
-            Err(fs::TryLockError::WouldBlock) => Err(folder.error("another run writes to it")),
-            _ => Ok(Some(lock)),
+    fn check_mode(&self, manifest: &Manifest) -> Result<()> {
+        match self.mode == Mode::Create && !manifest.commits.is_empty() {
+            true => Err(Error::Complete(self.location.to_path())),
+            false => Ok(()),
         }
     }
 
-    pub(super) fn location(&self) -> &Location {
-        &self.location
+    /// The columns that the new files must fit.
+    pub(super) fn kept_columns(&self) -> TableColumns {
+        self.columns_kept_of(&self.survey.manifest)
     }
 
-    /// The files of earlier writes that stay.
-    pub(super) fn kept_files(&self) -> Result<Vec<Entry>> {
-        let mut files = if self.keeps_files() { self.location.list()? } else { Vec::new() };
-        files.retain(|entry| {
-            let is_visible = !entry.name.split('/').any(|part| part.starts_with(['.', '_']));
-            is_visible && Name::parse(file_name(entry)).is_none_or(|name| name.write < self.earlier)
-        });
-        Ok(files)
+    fn columns_kept_of(&self, manifest: &Manifest) -> TableColumns {
+        match self.mode == Mode::Append && manifest.has_rows() {
+            true => manifest.columns.clone(),
+            false => TableColumns::default(),
+        }
     }
 
-    /// Whether it has the files of an earlier write, and keeps them.
+    /// Whether the table keeps files of earlier writes.
     pub(super) fn keeps_files(&self) -> bool {
-        self.mode == Mode::Append && self.earlier > 0
+        self.mode == Mode::Append && self.survey.manifest.has_rows()
     }
 
-    /// Writes a file after all earlier changes of the folder are on disk.
-    fn mark(&self, name: &str, text: &str) -> Result<()> {
-        self.location.sync()?;
-        self.location.join(name).put(text.into())?;
-        self.location.sync()
-    }
-
-    /// Removes the files that are chosen by their parsed names, and unfinished ones. Returns the others of this write.
-    fn sweep(&self, is_removed: impl Fn(&Name<'_>) -> bool) -> Result<Vec<Entry>> {
-        let is_removed = |entry: &Entry| match Name::parse(file_name(entry)) {
-            Some(name) => is_removed(&name),
-            None => file_name(entry).starts_with(TEMPORARY_PREFIX),
+    /// Applies `change` to the latest manifest, and stores the result. `change` may see its own earlier result.
+    fn update<T>(&self, change: impl Fn(&mut Manifest) -> Result<T>) -> Result<T> {
+        let file = self.location.join(MANIFEST);
+        let mut failures = 0;
+        let in_doubt = |error: Error, failures: u32| match error {
+            Error::File { path, reason } if failures > 0 => Error::File {
+                path,
+                reason: format!("{reason}; if this was the commit, it may be stored, so read the table before a retry"),
+            },
+            other => other,
         };
-        let (removed, mut kept): (Vec<_>, Vec<_>) = self.location.list()?.into_iter().partition(is_removed);
-        concurrently(&removed, |entry| entry.stamp.location.remove())?;
-        let partitions = removed
-            .iter()
-            .chain(&kept)
-            .flat_map(|entry| entry.name.match_indices('/').map(|(at, _)| &entry.name[..at]));
-        for partition in partitions.collect::<BTreeSet<_>>().into_iter().rev() {
-            let partition = self.location.join(partition);
-            partition.sync()?;
-            if let Location::Local(path) = partition {
+        for conflicts in 0..CONFLICTS_MAX {
+            let stored = Manifest::load(&self.location).map_err(|error| in_doubt(error, failures))?;
+            let mut manifest = stored.as_ref().map_or(&self.survey.manifest, |(stored, _)| stored).clone();
+            let result = change(&mut manifest)?;
+            let put = match (self.presence.guard, &stored) {
+                (_, Some((stored, _))) if *stored == manifest => return Ok(result),
+                (Guard::ConditionalPut, _) => file.put_if(manifest.encode(), stored.as_ref().map(|of| &of.1)),
+                _ => file.put(manifest.encode()).and_then(|()| self.location.sync()).map(|()| Conditional::Written),
+            };
+            match put {
+                Ok(Conditional::Written) => return Ok(result),
+                Ok(_) => std::thread::sleep(Duration::from_millis(fastrand::u64(..=10 * conflicts))),
+                Err(_) if failures < FAILURES_MAX => failures += 1,
+                Err(error) => return Err(in_doubt(error, failures)),
+            }
+        }
+        Err(file.error(format!("the store has refused {CONFLICTS_MAX} conditional puts; use fewer writers at a time")))
+    }
+
+    /// The other runs with open writes that have ended.
+    fn ended_runs(&self) -> Result<Vec<String>> {
+        let stored = Manifest::load(&self.location)?;
+        let open = &stored.as_ref().map_or(&self.survey.manifest, |(stored, _)| stored).open;
+        let others: Vec<_> = open.iter().map(|of| of.token.clone()).filter(|of| *of != self.presence.token).collect();
+        let ended = self.presence.ended(&others)?;
+        concurrently(&ended, |token| sign_of(&self.location, token).remove())?;
+        Ok(ended)
+    }
+
+    /// Without `_SUCCESS`, a folder of an earlier release does not tell whether its last write was complete.
+    fn check_released(&self, manifest: &Manifest, plan: &str) -> Result<()> {
+        let in_doubt = manifest.open.iter().find(|of| of.token == released::TOKEN && of.plan != plan);
+        let names = || self.survey.entries.iter().filter_map(|entry| Name::parse(&entry.name));
+        match in_doubt.filter(|write| self.mode == Mode::Append && names().any(|name| name.prefix == write.prefix)) {
+            Some(OpenWrite { prefix, .. }) => Err(self.location.error(format!(
+                "its last write has no `{SUCCESS}`; if that write was complete, create this empty file, \
+                 and otherwise remove its files `{prefix}0*`"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Continues a write with this plan that has ended, or else begins one. Returns the prefix of its files.
+    /// With `checks_program`, it refuses to continue the write of another `program`.
+    pub(super) fn begin(&mut self, plan: &str, program: &str, checks_program: bool) -> Result<(String, Done)> {
+        let own = OpenWrite {
+            token: self.presence.token.clone(),
+            prefix: String::new(),
+            plan: plan.to_owned(),
+            program: program.to_owned(),
+        };
+        let ended = self.ended_runs()?;
+        self.check_released(&self.survey.manifest, plan)?;
+        self.location.join(FORMAT).put(format!("{}\n", FOLDER_FORMAT.0).into())?;
+        let mut done = Done::new();
+        let mut resumed = None;
+        if !ended.is_empty() {
+            resumed = self.update(|manifest| self.take_over(manifest, &own, &ended, checks_program))?;
+            if resumed.is_none() {
+                tracing::warn!(folder = ?self.location, "an unfinished write had other inputs or steps, and is removed");
+            }
+            let paths = self.sweep()?.0;
+            (done, self.has_strays) =
+                resumed.as_ref().map(|prefix| complete_blocks(&paths, prefix)).unwrap_or_default();
+        }
+        let begin = |manifest: &mut Manifest| {
+            self.check_mode(manifest)?;
+            manifest.forget_discarded(&self.survey.swept);
+            let is_alone = self.presence.guard == Guard::Lock && (!ended.is_empty() || manifest.discarded().is_empty());
+            Ok(manifest.begin(own.clone(), is_alone))
+        };
+        let prefix = resumed.map_or_else(|| self.update(begin), Ok)?;
+        self.location.join(SUCCESS).remove()?;
+        Ok((prefix, done))
+    }
+
+    /// Drops the writes of ended runs, apart from one with the same plan. Returns the prefix of that one.
+    fn take_over(
+        &self,
+        manifest: &mut Manifest,
+        own: &OpenWrite,
+        ended: &[String],
+        checks_program: bool,
+    ) -> Result<Option<String>> {
+        self.check_mode(manifest)?;
+        let is_same = |write: &OpenWrite| ended.contains(&write.token) && write.plan == own.plan;
+        let at = manifest.open.iter().position(|write| write.token == own.token);
+        let same = at.or_else(|| manifest.open.iter().position(is_same)).map(|at| &mut manifest.open[at]);
+        let prefix = same.as_ref().map(|write| write.prefix.clone());
+        if let Some(write) = same {
+            let names = || self.survey.entries.iter().filter_map(|entry| Name::parse(&entry.name));
+            if checks_program && write.program != own.program && names().any(|name| name.prefix == write.prefix) {
+                return Err(self.location.error(format!("another build of the program has begun it; {REMEDY}")));
+            }
+            *write = OpenWrite { prefix: write.prefix.clone(), ..own.clone() };
+        }
+        manifest.drop_open(ended);
+        Ok(prefix)
+    }
+
+    pub(super) fn commit(self, files: Vec<String>, is_empty: bool, columns: &TableColumns) -> Result<()> {
+        let folders: BTreeSet<&str> = files.iter().flat_map(|file| parents(file)).chain([""]).collect();
+        folders.into_iter().try_for_each(|folder| self.location.join(folder).sync())?;
+        let ended = self.ended_runs()?;
+        let token = &self.presence.token;
+        let commit = Commit { token: token.clone(), files, is_empty };
+        // The inner error ends the write for good.
+        let refusal = self.update(|manifest| {
+            if manifest.has_committed(token) {
+                return Ok(Ok(()));
+            }
+            let Some(prefix) = manifest.open.iter().find(|of| of.token == *token).map(|of| of.prefix.clone()) else {
+                let reason = "another run has dropped this write, since it seemed to have ended; run it again";
+                return Ok(self.check_mode(manifest).and(Err(self.location.error(reason))));
+            };
+            manifest.drop_open(&ended);
+            let fit = self.columns_kept_of(manifest).with(columns, self.format == Format::Parquet);
+            match self.check_mode(manifest).and_then(|()| fit.map_err(|reason| self.location.error(reason))) {
+                Ok(all) => manifest.columns = all,
+                Err(refusal) => {
+                    manifest.drop_open(std::slice::from_ref(token));
+                    return Ok(Err(refusal));
+                }
+            }
+            for earlier in &mut manifest.commits {
+                earlier.files.retain(|file| !self.survey.removed.contains(file));
+            }
+            manifest.commit(commit.clone(), self.mode == Mode::Overwrite);
+            if self.has_strays {
+                manifest.discard(&prefix);
+            }
+            Ok(Ok(()))
+        })?;
+        self.tidy();
+        refusal
+    }
+
+    /// Removes the garbage. Returns the other paths of the table, and its manifest.
+    fn sweep(&self) -> Result<(Vec<String>, Option<Manifest>)> {
+        let entries = self.location.list()?;
+        let Some((manifest, _)) = Manifest::load(&self.location)? else { return Ok(Default::default()) };
+        let listed: HashSet<&str> = manifest.files().collect();
+        let is_garbage = |path: &&str| {
+            [PLAN, PROGRAM].contains(path)
+                || (is_temporary(path) && self.presence.guard == Guard::Lock)
+                || (!listed.contains(path) && manifest.is_garbage(path))
+        };
+        let (garbage, kept): (Vec<_>, Vec<_>) = own_paths(&entries).into_iter().partition(is_garbage);
+        concurrently(&garbage, |path| self.location.join(path).remove())?;
+        for folder in garbage.iter().flat_map(|path| parents(path)).collect::<BTreeSet<_>>().into_iter().rev() {
+            if let Location::Local(path) = self.location.join(folder) {
                 // Only if it is empty.
                 let _ = fs::remove_dir(path);
             }
         }
-        kept.retain(|entry| Name::parse(file_name(entry)).is_some_and(|name| name.prefix == self.prefix));
-        Ok(kept)
+        Ok((kept.into_iter().map(str::to_owned).collect(), Some(manifest)))
     }
 
-    /// Whether the file is of an attempt of this write that had another plan.
-    fn is_abandoned(&self, name: &Name<'_>) -> bool {
-        name.write == self.earlier && name.prefix != self.prefix
-    }
-
-    /// Begins the write, or resumes it if it had the same plan. Returns its first part, and the number of files of each complete block.
-    pub(super) fn adopt(&mut self, part: Part, signature: &str) -> Result<(Part, BTreeMap<u64, u64>)> {
-        let hash = xxhash_rust::xxh3::xxh3_128(signature.as_bytes());
-        let count = if self.earlier > 0 { format!(" {}", self.earlier) } else { String::new() };
-        let plan = format!("{} {hash:032x}{count}\n", part.ending());
-        self.prefix = Name::prefix(self.earlier, (self.earlier > 0 || self._lock.is_none()).then_some(hash));
-        if self.plan != plan {
-            if !self.plan.is_empty() && self.location.join(SUCCESS).stamp()?.is_none() {
-                tracing::warn!(folder = ?self.location, "the inputs or the steps have changed, so the write starts again");
+    /// Lets the folder show the table to other tools, unless another write is open.
+    fn tidy(&self) {
+        let tidied = self.sweep().and_then(|(_, manifest)| {
+            match manifest.is_some_and(|manifest| manifest.open.is_empty() && !manifest.commits.is_empty()) {
+                true => self.location.join(SUCCESS).put(Vec::new()),
+                false => Ok(()),
             }
-            self.sweep(|name| name.write == self.earlier)?;
-            self.mark(PLAN, &plan)?;
-            self.plan = plan;
+        });
+        if let Err(error) = tidied {
+            warn(&format!("until its next write, other tools may see old files in a table: {error}"));
         }
-        self.location.join(SUCCESS).remove()?;
-        self.location.sync()?;
-        let mut blocks = BTreeMap::<u64, (u64, BTreeSet<u64>)>::new();
-        for entry in self.sweep(|name| self.is_abandoned(name))? {
-            let Some(name) = Name::parse(file_name(&entry)) else { continue };
-            let (found, expected) = blocks.entry(name.block).or_default();
-            *found += 1;
-            expected.insert(name.files);
-        }
-        let is_complete = |(found, expected): &(u64, BTreeSet<u64>)| expected.iter().all(|files| files == found);
-        let done: BTreeMap<u64, u64> =
-            blocks.iter().filter(|of| is_complete(of.1)).map(|(block, of)| (*block, of.0)).collect();
-        if done.len() < blocks.len() {
-            self.sweep(|name| name.prefix == self.prefix && !done.contains_key(&name.block))?;
-        }
-        Ok((part.with_prefix(&self.prefix), done))
     }
+}
 
-    /// Records this executable. With `must_match`, it refuses the files of another one.
-    pub(super) fn adopt_program(&self, must_match: bool) -> Result<()> {
-        match text_of(&self.location, PROGRAM)? {
-            Some(earlier) if earlier == *EXECUTABLE => Ok(()),
-            _ if must_match => Err(self.location.error(format!("another build of the program has begun it; {REMEDY}"))),
-            _ => self.mark(PROGRAM, &EXECUTABLE),
+/// The complete blocks with this prefix, and whether there are others.
+fn complete_blocks(paths: &[String], prefix: &str) -> (Done, bool) {
+    let mut blocks = Done::new();
+    for (path, name) in paths.iter().filter_map(|path| Some((path, Name::parse(path)?))) {
+        if name.prefix == prefix {
+            blocks.entry(name.block).or_default().push(path.clone());
         }
     }
-
-    pub(super) fn commit(self) -> Result<()> {
-        if text_of(&self.location, PLAN)?.as_ref() != Some(&self.plan) {
-            return Err(self.location.error("another run has begun to write to it"));
-        }
-        self.sweep(|name| self.is_abandoned(name) || (self.mode == Mode::Overwrite && name.write < self.earlier))?;
-        self.mark(SUCCESS, "")
-    }
+    let count = blocks.len();
+    blocks.retain(|_, files| files.iter().filter_map(|of| Name::parse(of)).all(|of| of.files == files.len() as u64));
+    let has_strays = blocks.len() < count;
+    (blocks, has_strays)
 }

@@ -1,0 +1,190 @@
+//! `Manifest`: says which files a table has, and their columns. It is the file `_manifest` in the table's folder, in JSON.
+//!
+//! The life of a write:
+//!
+//! 1. It [begins](Manifest::begin): the manifest lists it as *open*, with a prefix for the names of its files.
+//! 2. Its tasks put the files. Readers ignore them, since the manifest does not list them.
+//! 3. It [commits](Manifest::commit): one put replaces the open write by the list of its files.
+//!
+//! Each change is a conditional put of the whole manifest, and can be applied twice, since the answer to a put can be lost.
+//! A write that has ended without a commit is continued by the next one with the same plan, or else [dropped](Manifest::drop_open).
+//!
+//! Invariants:
+//! - Only an open write can commit, and a dropped one never opens again. So a listed file that a later manifest
+//!   [calls garbage](Manifest::is_garbage) can be removed at any time.
+//! - A file that no write of this table has made is a part of the table, and is never removed.
+
+mod columns;
+mod name;
+pub(crate) mod released;
+
+use std::collections::BTreeSet;
+
+use actinic::util::FormatVersion;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::{
+    columns::TableColumns,
+    name::{parents, partitions, root_of, Name, Partition, NULL_PARTITION},
+};
+use crate::{
+    store::{Location, Revision},
+    Result,
+};
+
+pub(crate) const MANIFEST: &str = "_manifest";
+/// The file with the version of the folder. Earlier releases refuse to write to a newer one.
+pub(crate) const FORMAT: &str = "_format";
+pub(crate) const FOLDER_FORMAT: FormatVersion = FormatVersion(2);
+
+/// A write that counts.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Commit {
+    /// Of the run that has committed it.
+    pub(crate) token: String,
+    /// Paths below the folder.
+    pub(crate) files: Vec<String>,
+    /// Whether it has no rows. Its file only shows the columns, and goes when the table gets another one.
+    pub(crate) is_empty: bool,
+}
+
+/// A write that has begun.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OpenWrite {
+    /// Of the only run that may commit it.
+    pub(crate) token: String,
+    /// Begins the names of its files.
+    pub(crate) prefix: String,
+    /// The ending of its files, and a hash of its inputs and steps.
+    pub(crate) plan: String,
+    /// A hash of the executable, if the pipeline has functions.
+    pub(crate) program: String,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    /// Random. It is in the names of the files, and tells them from copies of other tables' files.
+    id: u32,
+    /// The number of the next write. It orders the names of the files.
+    next_write: u64,
+    pub(crate) columns: TableColumns,
+    pub(crate) commits: Vec<Commit>,
+    pub(crate) open: Vec<OpenWrite>,
+    /// The prefixes without the id that have garbage.
+    discarded: BTreeSet<String>,
+}
+
+pub(crate) fn check_format(folder: &Location) -> Result<()> {
+    let mark = folder.join(FORMAT).read()?;
+    mark.map_or(Ok(()), |mark| FOLDER_FORMAT.check_mark(&mark).map_err(|error| folder.error(error)))
+}
+
+impl Manifest {
+    /// `has_others`: the folder has files of other tools. They count as a first write.
+    pub(crate) fn new(has_others: bool) -> Self {
+        let commits = if has_others { vec![Commit::default()] } else { Vec::new() };
+        Self { id: fastrand::u32(..), next_write: commits.len() as u64, commits, ..Self::default() }
+    }
+
+    pub(crate) fn load(folder: &Location) -> Result<Option<(Self, Revision)>> {
+        let file = folder.join(MANIFEST);
+        let Some((content, revision)) = file.read_latest()? else { return Ok(None) };
+        let damaged = |error| file.error(format!("it is damaged ({error}); remove it to read the files as they are"));
+        Ok(Some((serde_json::from_slice(&content).map_err(damaged)?, revision)))
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("invariant: a manifest is plain data")
+    }
+
+    pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
+        self.commits.iter().flat_map(|commit| &commit.files).map(String::as_str)
+    }
+
+    /// Whether readers find more than a file for the columns.
+    pub(crate) fn has_rows(&self) -> bool {
+        self.commits.iter().any(|commit| !commit.is_empty)
+    }
+
+    fn has_id(&self, prefix: &str) -> bool {
+        prefix.ends_with(&Name::ending_of_prefix(self.id))
+    }
+
+    fn is_open(&self, prefix: &str) -> bool {
+        self.open.iter().any(|write| write.prefix == prefix)
+    }
+
+    /// For a file that is not among [`Manifest::files`]: whether a write of this table has made it.
+    pub(crate) fn has_made(&self, path: &str) -> bool {
+        Name::parse(path).is_some_and(|Name { prefix, .. }| {
+            self.has_id(prefix) || self.is_open(prefix) || self.discarded.contains(prefix)
+        })
+    }
+
+    /// For a file that is not among [`Manifest::files`]: whether it can never count.
+    pub(crate) fn is_garbage(&self, path: &str) -> bool {
+        self.has_made(path) && Name::parse(path).is_some_and(|name| !self.is_open(name.prefix))
+    }
+
+    /// Makes garbage of the files with this prefix that no commit lists.
+    pub(crate) fn discard(&mut self, prefix: &str) {
+        if !self.has_id(prefix) {
+            self.discarded.insert(prefix.to_owned());
+        }
+    }
+
+    /// Forgets the discarded prefixes that are gone from a listing.
+    pub(crate) fn forget_discarded(&mut self, gone: &BTreeSet<String>) {
+        self.discarded.retain(|prefix| !gone.contains(prefix));
+    }
+
+    pub(crate) fn discarded(&self) -> &BTreeSet<String> {
+        &self.discarded
+    }
+
+    /// Drops the open writes of these runs.
+    pub(crate) fn drop_open(&mut self, tokens: &[String]) {
+        let dropped: Vec<_> = self.open.extract_if(.., |write| tokens.contains(&write.token)).collect();
+        dropped.iter().for_each(|write| self.discard(&write.prefix));
+    }
+
+    /// Opens a write, and returns its prefix. `is_alone`: no other write runs, and the folder has no garbage.
+    pub(crate) fn begin(&mut self, write: OpenWrite, is_alone: bool) -> String {
+        if let Some(own) = self.open.iter().find(|other| other.token == write.token) {
+            return own.prefix.clone();
+        }
+        let is_first = is_alone && self.commits.is_empty();
+        let prefix = Name::prefix(self.next_write, (!is_first).then_some(self.id));
+        self.next_write += 1;
+        self.discarded.remove(&prefix);
+        self.open.push(OpenWrite { prefix: prefix.clone(), ..write });
+        prefix
+    }
+
+    pub(crate) fn has_committed(&self, token: &str) -> bool {
+        self.commits.iter().any(|commit| commit.token == token)
+    }
+
+    /// Ends the open write of the commit's run. `replaces`: the earlier commits go.
+    pub(crate) fn commit(&mut self, commit: Commit, replaces: bool) {
+        self.open.retain(|write| write.token != commit.token);
+        let goes = |earlier: &mut Commit| replaces || (earlier.is_empty && earlier.files.len() <= commit.files.len());
+        let mut dropped: Vec<_> = self.commits.extract_if(.., goes).collect();
+        match commit.is_empty && !self.commits.is_empty() {
+            true => {
+                self.commits.push(Commit { files: Vec::new(), ..commit.clone() });
+                dropped.push(commit);
+            }
+            false => self.commits.push(commit),
+        }
+        let names = dropped.iter().flat_map(|commit| &commit.files).filter_map(|file| Name::parse(file));
+        names.for_each(|name| self.discard(name.prefix));
+    }
+
+    /// The files that are missing, as `exists` tells. First those of partitions that a person has removed as a whole, then the others.
+    pub(crate) fn missing(&self, exists: impl Fn(&str) -> bool) -> (Vec<&str>, Vec<&str>) {
+        let (present, missing): (Vec<_>, Vec<_>) = self.files().partition(|file| exists(file));
+        let present: BTreeSet<_> = present.into_iter().map(|file| parents(file).last()).chain([None]).collect();
+        missing.into_iter().partition(|file| !present.contains(&parents(file).last()))
+    }
+}

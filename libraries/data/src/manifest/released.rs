@@ -1,0 +1,62 @@
+//! Version 1 of a table's folder, which has marks in place of a manifest. The next write gives it one.
+//!
+//! | file | content |
+//! |---|---|
+//! | `_plan` | the ending of the last write's files, a hash of its inputs and steps, and the number of earlier writes if there were any |
+//! | `_program` | a hash of the executable, if the pipeline has functions |
+//! | `_SUCCESS` | nothing; the last write is complete |
+
+use super::{Commit, Manifest, Name, OpenWrite};
+use crate::{store::Location, Result};
+
+pub(crate) const PLAN: &str = "_plan";
+pub(crate) const PROGRAM: &str = "_program";
+/// Other tools wait for it, so each version writes it.
+pub(crate) const SUCCESS: &str = "_SUCCESS";
+/// Stands for the run of an earlier release.
+pub(crate) const TOKEN: &str = "released";
+
+pub(crate) struct Marks {
+    plan: String,
+    pub(crate) is_complete: bool,
+}
+
+fn text_of(folder: &Location, name: &str) -> Result<Option<String>> {
+    Ok(folder.join(name).read()?.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned()))
+}
+
+impl Marks {
+    /// Read them before the manifest: they are removed after it is written.
+    pub(crate) fn load(folder: &Location) -> Result<Option<Self>> {
+        let Some(plan) = text_of(folder, PLAN)? else { return Ok(None) };
+        Ok(Some(Self { plan, is_complete: folder.join(SUCCESS).read()?.is_some() }))
+    }
+
+    /// `paths` are the files of this table, and not those of tables within it.
+    pub(crate) fn manifest(&self, folder: &Location, paths: &[&str]) -> Result<Manifest> {
+        let mut words = self.plan.split_whitespace();
+        let [ending, hash, count] = [(); 3].map(|()| words.next().unwrap_or_default());
+        let last: u64 = count.parse().unwrap_or(0);
+        let complete = last + u64::from(self.is_complete);
+        let names = || paths.iter().filter_map(|path| Some((*path, Name::parse(path)?)));
+        let mut manifest = Manifest { next_write: last + 1, ..Manifest::new(false) };
+        if complete > 0 {
+            let files = names().filter(|(_, name)| name.write < complete).map(|(path, _)| path.to_owned()).collect();
+            manifest.commits.push(Commit { files, ..Commit::default() });
+        }
+        if !self.is_complete {
+            let has_hash = last > 0 || !names().any(|(_, name)| name.prefix == Name::prefix(0, None));
+            let prefix = Name::prefix(last, has_hash.then(|| u128::from_str_radix(hash, 16).unwrap_or(0) as u32));
+            let abandoned = names().filter(|(_, name)| name.write == last && name.prefix != prefix);
+            abandoned.for_each(|(_, name)| manifest.discard(name.prefix));
+            let program = text_of(folder, PROGRAM)?.unwrap_or_default();
+            manifest.open.push(OpenWrite {
+                token: TOKEN.to_owned(),
+                prefix,
+                plan: format!("{ending} {hash}"),
+                program,
+            });
+        }
+        Ok(manifest)
+    }
+}

@@ -1,0 +1,48 @@
+//! Turns JSON that is one array into one item on each line, while it is read.
+
+use std::io::{self, Read};
+
+pub(super) struct ArrayLines<R> {
+    inner: R,
+    /// The open brackets and braces.
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl<R> ArrayLines<R> {
+    pub(super) fn new(inner: R) -> Self {
+        Self { inner, depth: 0, is_in_string: false, is_escaped: false }
+    }
+
+    fn replace(&mut self, byte: u8) -> u8 {
+        if self.is_in_string {
+            self.is_in_string = self.is_escaped || byte != b'"';
+            self.is_escaped = !self.is_escaped && byte == b'\\';
+            return byte;
+        }
+        let depth = self.depth;
+        match byte {
+            b'"' => self.is_in_string = true,
+            b'[' | b'{' => self.depth += 1,
+            b']' | b'}' => self.depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        match (byte, depth) {
+            (b',' | b']', 1) => b'\n',
+            (b'[', 0) | (b'\n' | b'\r', _) => b' ',
+            _ => byte,
+        }
+    }
+}
+
+impl<R: Read> Read for ArrayLines<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.inner.read(buffer)?;
+        if count == 0 && !buffer.is_empty() && self.depth > 0 {
+            return Err(io::Error::other("its array of JSON has no end; is the file cut off?"));
+        }
+        buffer[..count].iter_mut().for_each(|byte| *byte = self.replace(*byte));
+        Ok(count)
+    }
+}

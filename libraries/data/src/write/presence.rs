@@ -1,0 +1,116 @@
+//! `Presence`: shows other writers that a run is alive, so that they leave its files alone.
+//!
+//! In a local folder, a run holds a lock, and is the only writer. In an object store, it rewrites the object `_running-TOKEN` at an
+//! interval. A run that wrongly counts as ended fails at its commit, so no row depends on these times.
+
+use std::{
+    fs::{self, File},
+    sync::mpsc,
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use actinic::util::FileLock;
+
+use crate::{
+    store::{concurrently, Conditional, Location, Revision},
+    Result,
+};
+
+pub(super) const LOCK: &str = "_lock";
+pub(super) const RUNNING: &str = "_running-";
+/// GCS takes one write a second for each name.
+const BEAT: Duration = Duration::from_secs(2);
+/// A run that has not rewritten its object for this time has ended.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(200);
+
+/// How the store orders the changes of a manifest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Guard {
+    Lock,
+    ConditionalPut,
+    None,
+}
+
+pub(super) struct Presence {
+    folder: Location,
+    pub(super) token: String,
+    pub(super) guard: Guard,
+    _lock: Option<FileLock>,
+    /// The thread ends when the sender is dropped.
+    beats: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+}
+
+pub(super) fn sign_of(folder: &Location, token: &str) -> Location {
+    folder.join(&format!("{RUNNING}{token}"))
+}
+
+/// Some servers accept a condition, and ignore it. `sign` exists.
+fn checks_conditions(sign: &Location) -> Result<bool> {
+    let is_refused = |expected| Ok::<_, crate::Error>(sign.put_if(b"0".into(), expected)? == Conditional::Refused);
+    // MinIO closes its connection after a refusal, and the client repeats no conditional put that meets a closed one.
+    let patiently = |expected| (0..3).fold(is_refused(expected), |last, _| last.or_else(|_| is_refused(expected)));
+    Ok(patiently(None)? && patiently(Some(&Revision::unknown()))?)
+}
+
+impl Presence {
+    pub(super) fn begin(folder: &Location) -> Result<Self> {
+        let token = actinic::new_id();
+        let mut presence = Self { folder: folder.clone(), token, guard: Guard::None, _lock: None, beats: None };
+        if let Location::Local(path) = folder.join(LOCK) {
+            let file = File::options().create(true).append(true).open(path).map_err(|error| folder.error(error))?;
+            match presence._lock.insert(FileLock::from(file)).try_lock() {
+                Ok(()) => presence.guard = Guard::Lock,
+                Err(fs::TryLockError::WouldBlock) => return Err(folder.error("another run writes to it")),
+                Err(fs::TryLockError::Error(_)) => {}
+            }
+            return Ok(presence);
+        }
+        let sign = sign_of(folder, &presence.token);
+        sign.put(b"0".into())?;
+        let (stop, stopped) = mpsc::channel();
+        let own = sign.clone();
+        let beat = move || {
+            for count in (1_u64..).take_while(|_| stopped.recv_timeout(BEAT) == Err(mpsc::RecvTimeoutError::Timeout)) {
+                // The commit reports a store that stays out of reach.
+                let _ = own.put(count.to_string().into());
+            }
+            let _ = own.remove();
+        };
+        let thread = std::thread::Builder::new().name("data-write".to_owned()).spawn(beat);
+        presence.beats = Some((stop, thread.map_err(|error| folder.error(error))?));
+        if checks_conditions(&sign)? {
+            presence.guard = Guard::ConditionalPut;
+        }
+        Ok(presence)
+    }
+
+    /// Those of these runs that have ended. It waits for a sign of each other one.
+    pub(super) fn ended(&self, tokens: &[String]) -> Result<Vec<String>> {
+        let has_ended = |token: &String| {
+            let sign = sign_of(&self.folder, token);
+            let Some(first) = sign.read()?.filter(|_| self.beats.is_some()) else { return Ok(true) };
+            let began = Instant::now();
+            while began.elapsed() < SILENCE_MAX {
+                std::thread::sleep(POLL);
+                match sign.read()? {
+                    Some(latest) if latest == first => {}
+                    latest => return Ok(latest.is_none()),
+                }
+            }
+            Ok(true)
+        };
+        let answers = concurrently(tokens, has_ended)?;
+        Ok(tokens.iter().zip(answers).filter(|(_, has_ended)| *has_ended).map(|(token, _)| token.clone()).collect())
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.beats.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! What a write finds in its folder before it begins.
+
+use std::collections::{BTreeSet, HashSet};
+
+use arrow::datatypes::Field;
+
+use super::{
+    presence::{LOCK, RUNNING},
+    Format, Mode,
+};
+use crate::{
+    manifest::{
+        partitions,
+        released::{Marks, PLAN, SUCCESS},
+        root_of, Manifest, Name, TableColumns, FORMAT, MANIFEST,
+    },
+    read::{parquet_columns, partition_columns},
+    store::{Entry, Location, TEMPORARY_PREFIX},
+    Result,
+};
+
+pub(super) fn is_temporary(path: &str) -> bool {
+    path.rsplit('/').next().is_some_and(|name| name.starts_with(TEMPORARY_PREFIX))
+}
+
+fn is_hidden(path: &str) -> bool {
+    path.split('/').any(|part| part.starts_with(['.', '_']))
+}
+
+/// The paths in a listing that belong to the table at its top, and not to another one within it.
+pub(super) fn own_paths(entries: &[Entry]) -> Vec<&str> {
+    let marked = entries.iter().filter_map(|entry| entry.name.strip_suffix(MANIFEST).or(entry.name.strip_suffix(PLAN)));
+    let tables: HashSet<&str> = marked.collect();
+    let paths = entries.iter().map(|entry| entry.name.as_str());
+    paths.filter(|path| root_of(path, |folder| tables.contains(folder)).is_empty()).collect()
+}
+
+pub(super) struct Survey {
+    /// The stored one, or else the one with which the table begins.
+    pub(super) manifest: Manifest,
+    /// The files of partitions that a person has removed.
+    pub(super) removed: HashSet<String>,
+    /// The discarded prefixes without garbage.
+    pub(super) swept: BTreeSet<String>,
+    pub(super) entries: Vec<Entry>,
+    is_stored: bool,
+}
+
+impl Survey {
+    /// Fails if the folder has files that this mode must not mix with its own.
+    pub(super) fn of(folder: &Location, mode: Mode) -> Result<Self> {
+        let marks = Marks::load(folder)?;
+        let stored = Manifest::load(folder)?.map(|(manifest, _)| manifest);
+        let entries = folder.list()?;
+        let own = own_paths(&entries);
+        let is_mark = |path: &str| [LOCK, FORMAT].contains(&path) || path.starts_with(RUNNING) || is_temporary(path);
+        let is_empty = entries.iter().all(|entry| is_mark(&entry.name));
+        // Another run may have begun the table during the listing.
+        let stored = match stored {
+            None if !is_empty => Manifest::load(folder)?.map(|(manifest, _)| manifest),
+            stored => stored,
+        };
+        let is_table = stored.is_some() || marks.is_some();
+        let is_stored = stored.is_some();
+        let manifest = match (stored, marks) {
+            (Some(manifest), _) => manifest,
+            (None, Some(marks)) => marks.manifest(folder, &own)?,
+            (None, None) => Manifest::new(!is_empty),
+        };
+        let listed: HashSet<&str> = manifest.files().collect();
+        let made: HashSet<&str> =
+            own.into_iter().filter(|path| listed.contains(path) || manifest.has_made(path)).collect();
+        let has_others = match mode {
+            Mode::Append => false,
+            Mode::Overwrite if is_table => entries.iter().any(|of| !is_hidden(&of.name) && !made.contains(&*of.name)),
+            _ => !is_table && !is_empty,
+        };
+        if has_others {
+            return Err(folder.error("it has other files; choose an empty folder"));
+        }
+        let removed = manifest.missing(|path| made.contains(path)).0.into_iter().map(str::to_owned).collect();
+        let garbage = made.difference(&listed).filter_map(|path| Name::parse(path));
+        let mut swept = manifest.discarded().clone();
+        garbage.for_each(|name| _ = swept.remove(name.prefix));
+        Ok(Self { manifest, removed, swept, entries, is_stored })
+    }
+
+    /// Whether the last write has also removed its garbage.
+    pub(super) fn is_finished(&self) -> bool {
+        !self.is_stored || self.entries.iter().any(|entry| entry.name == SUCCESS)
+    }
+
+    /// Gives a first manifest the columns of the files that an append keeps.
+    pub(super) fn read_columns(&mut self, format: Format) -> Result<()> {
+        if self.is_stored {
+            return Ok(());
+        }
+        let listed: HashSet<&str> = self.manifest.files().collect();
+        let counts = |path: &str| listed.contains(path) || !self.manifest.has_made(path);
+        let is_kept = |path: &str| !is_hidden(path) && path.contains(format.ending()) && counts(path);
+        let files: Vec<&Entry> = self.entries.iter().filter(|entry| is_kept(&entry.name)).collect();
+        let stored: Vec<Field> = match format {
+            Format::Parquet => parquet_columns(&files.iter().map(|of| &of.stamp).collect::<Vec<_>>(), &|_| false)?.0,
+            _ => Vec::new(),
+        };
+        let keys = partition_columns(&files.iter().map(|file| partitions(&file.name)).collect::<Vec<_>>());
+        // A write without rows has one file outside of the partitions.
+        let is_known = !keys.is_empty() || files.len() > 1;
+        self.manifest.columns = TableColumns::new(&stored, is_known.then_some(&keys));
+        Ok(())
+    }
+}
