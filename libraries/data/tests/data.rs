@@ -17,7 +17,7 @@ use actinic_data::{
         array::{ArrayRef, AsArray, Int64Array},
         datatypes::{DataType, Int64Type},
     },
-    asc, col, desc, lit, sql, Aggregate, Dataset, Error, JoinKind, RecordBatch,
+    asc, col, desc, lit, sql, Aggregate, Dataset, Error, Files, JoinKind, RecordBatch,
 };
 
 const MODES: modes::Modes = modes::Modes::TWO_CPUS;
@@ -26,12 +26,18 @@ const MODES: modes::Modes = modes::Modes::TWO_CPUS;
 #[path = "../../../tests/support/modes.rs"]
 mod modes;
 
+#[path = "data/commits.rs"]
+mod commits;
 #[path = "data/files.rs"]
 mod files;
 #[path = "../../../tests/support/minio.rs"]
 mod minio;
 #[path = "data/pools.rs"]
 mod pools;
+#[path = "data/queries.rs"]
+mod queries;
+#[path = "data/skew.rs"]
+mod skew;
 #[path = "../../../tests/support/skips.rs"]
 mod skips;
 #[path = "data/steps.rs"]
@@ -117,6 +123,29 @@ fn random_rows(random: &mut fastrand::Rng, most: usize) -> Vec<Row> {
     (0..random.usize(..most)).map(|_| [keys, 50].map(|end| (random.u8(..10) > 0).then(|| random.i64(0..end)))).collect()
 }
 
+/// The keys with the right values, or the left rows for a filter.
+fn join_with_model(dataset: Dataset, rows: Vec<Row>, right: &[Row], kind: JoinKind) -> (Dataset, Vec<Row>) {
+    use JoinKind::{Anti, Full, Left, Right, Semi};
+    let has_match = |[key, _]: &Row, others: &[Row]| key.is_some() && others.iter().any(|other| other[0] == *key);
+    if matches!(kind, Semi | Anti) {
+        let kept = rows.into_iter().filter(|row| has_match(row, right) == (kind == Semi)).collect();
+        return (dataset.join(from_rows(right), ["key"], kind), kept);
+    }
+    let unmatched = right.iter().filter(|row| matches!(kind, Right | Full) && !has_match(row, &rows)).copied();
+    let joined = rows.iter().flat_map(|[key, _]| {
+        let matches: Vec<Row> = right.iter().filter(|other| key.is_some() && other[0] == *key).copied().collect();
+        if matches.is_empty() && matches!(kind, Left | Full) {
+            vec![[*key, None]]
+        } else {
+            matches
+        }
+    });
+    (
+        dataset.join(from_rows(right), ["key"], kind).with_column("value", col("value_right")).select(["key", "value"]),
+        joined.chain(unmatched).collect(),
+    )
+}
+
 /// Applies one random step to the dataset and to its model.
 fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> (Dataset, Vec<Row>) {
     let bound = random.i64(0..50);
@@ -174,29 +203,7 @@ fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> 
                 random,
                 (20_000 / (rows.len() + 1)).clamp(2, 600).max(if rows.len() < 300 { 400 } else { 0 }),
             );
-            let has_match =
-                |[key, _]: &Row, others: &[Row]| key.is_some() && others.iter().any(|other| other[0] == *key);
-            if matches!(kind, Semi | Anti) {
-                let kept = rows.into_iter().filter(|row| has_match(row, &right) == (kind == Semi)).collect();
-                return (dataset.join(from_rows(&right), ["key"], kind), kept);
-            }
-            let unmatched = right.iter().filter(|row| matches!(kind, Right | Full) && !has_match(row, &rows)).copied();
-            let joined = rows.iter().flat_map(|[key, _]| {
-                let matches: Vec<Row> =
-                    right.iter().filter(|other| key.is_some() && other[0] == *key).copied().collect();
-                if matches.is_empty() && matches!(kind, Left | Full) {
-                    vec![[*key, None]]
-                } else {
-                    matches
-                }
-            });
-            (
-                dataset
-                    .join(from_rows(&right), ["key"], kind)
-                    .with_column("value", col("value_right"))
-                    .select(["key", "value"]),
-                joined.chain(unmatched).collect(),
-            )
+            join_with_model(dataset, rows, &right, kind)
         }
     }
 }
@@ -284,7 +291,8 @@ both! {
         fails(1, "on purpose");
         drop(fault);
         fails(2, "gives other rows");
-        fs::write(out.path().join("_program"), "0").unwrap();
+        let manifest = fs::read_to_string(out.path().join("_manifest")).unwrap();
+        fs::write(out.path().join("_manifest"), manifest.replace(r#""program":""#, r#""program":"0"#)).unwrap();
         fails(1, "another build");
         assert_eq!(dataset(1).resume_unchecked().write_csv(&out).unwrap().rows, 100);
         assert_eq!(rows_of(&Dataset::read_csv(&out).collect().unwrap()), numbers(1_000));
@@ -395,7 +403,8 @@ fn columns_of_other_tools_behave_alike() {
     assert_eq!(all.clone().group_by(["zero"], [Aggregate::count()]).count().unwrap(), 1);
     assert_eq!(all.clone().shard(5, 9).aggregate([Aggregate::count(), Aggregate::max("text")]).count().unwrap(), 1);
     assert_eq!(all.write_csv(tempfile::tempdir().unwrap()).unwrap().rows, 200);
-    fs::remove_file(folder.path().join("day/_SUCCESS")).unwrap();
+    let unfinished = from_rows(&numbers(300)).map_batches(|block| fail_at.remote(block, 299, PathBuf::from("/")));
+    unfinished.write_parquet(folder.path().join("next day")).unwrap_err();
     assert!(all.count().unwrap_err().to_string().contains("incomplete"));
 }
 
@@ -505,26 +514,26 @@ fn a_reader_gets_the_blocks_of_an_actor_on_a_lost_node() {
 #[test]
 fn later_rows_are_never_cut_to_the_inferred_types() {
     let _rt = Runtime::init().unwrap();
-    let read = |read: fn(PathBuf) -> Dataset, texts: [&str; 2]| {
+    let read = |files: fn(PathBuf) -> Files, texts: [&str; 2]| {
         let folder = tempfile::tempdir().unwrap();
         texts.iter().zip(["a", "b"]).for_each(|(text, name)| fs::write(folder.path().join(name), text).unwrap());
-        let greatest = read(folder.path().to_owned()).aggregate([Aggregate::max("x")]).collect();
+        let greatest = Dataset::read(files(folder.path().to_owned()).sample_rows(10_000))
+            .aggregate([Aggregate::max("x")])
+            .collect();
         greatest.map(|table| arrow::util::display::array_value_to_string(&table["max_x"], 0).unwrap()).ok()
     };
     // Within the sampled rows the type widens, and after them the value is an error.
     for (rows, is_sampled) in [(1, true), (10_000, false)] {
-        let number = read(Dataset::read_json_lines, [&"{\"x\":1}\n".repeat(rows), r#"{"x":19.99}"#]);
+        let number = read(Files::json_lines, [&"{\"x\":1}\n".repeat(rows), r#"{"x":19.99}"#]);
         assert_eq!(number.as_deref(), is_sampled.then_some("19.99"));
-        let code = read(Dataset::read_json_lines, [&"{\"x\":0}\n".repeat(rows), r#"{"x":"007"}"#]);
+        let code = read(Files::json_lines, [&"{\"x\":0}\n".repeat(rows), r#"{"x":"007"}"#]);
         assert_eq!(code.as_deref(), is_sampled.then_some("007"));
-        let time = read(Dataset::read_csv, [&format!("x{}", "\n2024-01-01".repeat(rows)), "x\n2024-01-02 13:45:00"]);
+        let time = read(Files::csv, [&format!("x{}", "\n2024-01-01".repeat(rows)), "x\n2024-01-02 13:45:00"]);
         assert_eq!(time.as_deref(), is_sampled.then_some("2024-01-02T13:45:00"));
     }
-    assert_eq!(read(Dataset::read_csv, ["x\n2024-01-01", "x\n2024-01-02"]).unwrap(), "2024-01-02");
-    assert!(read(Dataset::read_csv, ["x\n2024-01-01 10:00:00", "x\n2024-01-01 10:00:00.75"])
-        .unwrap()
-        .ends_with(".750"));
-    assert_eq!(read(Dataset::read_csv, ["x\n", "x\n9\n10\n"]).unwrap(), "10");
+    assert_eq!(read(Files::csv, ["x\n2024-01-01", "x\n2024-01-02"]).unwrap(), "2024-01-02");
+    assert!(read(Files::csv, ["x\n2024-01-01 10:00:00", "x\n2024-01-01 10:00:00.75"]).unwrap().ends_with(".750"));
+    assert_eq!(read(Files::csv, ["x\n", "x\n9\n10\n"]).unwrap(), "10");
 }
 
 /// Runs the calling test again in a process of its own, where [`child_folder`] gives this folder.

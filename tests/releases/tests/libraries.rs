@@ -66,6 +66,19 @@ fn each_file_of_a_library_has_its_released_bytes() {
         assert_eq!(fs::read(&file).unwrap(), content, "{CHANGED}");
         fs::remove_file(file).unwrap();
     }
+    // Version 2 of an output has a manifest in place of its plan.
+    assert_eq!(fs::read(today.path().join("data/_format")).unwrap(), b"2\n", "{CHANGED}");
+    let manifest: serde_json::Value =
+        serde_json::from_slice(&fs::read(today.path().join("data/_manifest")).unwrap()).unwrap();
+    assert_eq!(
+        field_names(&manifest),
+        "(columns(partitions stored) commits discarded id next_write open)",
+        "{CHANGED}"
+    );
+    for mark in [today.path().join("data/_format"), today.path().join("data/_manifest"), data.path().join("data/_plan")]
+    {
+        fs::remove_file(mark).unwrap();
+    }
     for name in ["tune", "data"] {
         assert_eq!(files(&today.path().join(name)), files(&data.path().join(name)), "{name}: {CHANGED}");
     }
@@ -147,4 +160,16 @@ fn appended_and_partitioned_outputs_resume() {
     assert_eq!(pipeline().write(Output::csv(&parts).partition_by(["n"])).unwrap().resumed_files, 6);
     let right_rows = |folder| Dataset::read_csv(folder).filter(col("twice").eq(col("n") * lit(2))).count().unwrap();
     assert_eq!([&appended, &parts].map(right_rows), [12, 6]);
+}
+
+#[test]
+fn a_complete_output_takes_an_append() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(THIRD);
+    for (name, partitions, rows) in [("appended", &[][..], 18), ("parts", &["n"], 12)] {
+        let folder = data.path().join(name);
+        fs::write(folder.join("_SUCCESS"), "").unwrap();
+        assert_eq!(pipeline().write(Output::csv(&folder).partition_by(partitions).append()).unwrap().resumed_files, 0);
+        assert_eq!(Dataset::read_csv(&folder).filter(col("twice").eq(col("n") * lit(2))).count().unwrap(), rows);
+    }
 }

@@ -81,16 +81,19 @@ fn partitions_keep_any_text_and_resume_by_blocks() {
         "a.jsonl",
         "{\"k\":\"../a b%\",\"n\":1}\n{\"n\":2}\n{\"k\":\"\",\"n\":3}\n{\"k\":\"NA\",\"n\":4}\n",
     )]);
-    let write =
-        || Dataset::read_json_lines(&folder).repartition(2).write(Output::parquet(&out).partition_by(["k"])).unwrap();
+    let try_write =
+        || Dataset::read_json_lines(&folder).repartition(2).write(Output::parquet(&out).partition_by(["k"]));
+    let write = || try_write().unwrap();
     let read = Dataset::read_parquet(&out).sort(["n"]);
     assert_eq!(write().files, 4);
     assert_eq!(names(out.path())[1], "k=..%2Fa%20b%25/part-00000000-00001-of-2.parquet");
     let expected = "n:Int64 k:Utf8 | 1 ../a b% | 2 null | 3  | 4 NA";
     assert_eq!(shown(&read), expected);
-    for lost in ["_SUCCESS", "k=NA/part-00000001-00002-of-2.parquet"] {
-        fs::remove_file(out.path().join(lost)).unwrap();
-    }
+    // A folder in the place of its last file fails a write half-way.
+    let obstacle = out.path().join("k=NA/part-00000001-00002-of-2.parquet");
+    fs::remove_dir_all(&out).and_then(|()| fs::create_dir_all(&obstacle)).unwrap();
+    try_write().unwrap_err();
+    fs::remove_dir(obstacle).unwrap();
     let resumed = write();
     assert_eq!((resumed.rows, resumed.resumed_files, shown(&read)), (2, 2, expected.to_owned()));
     assert_eq!(shown(&Dataset::read_parquet(&out).filter(col("k").is_null())), "n:Int64 k:Utf8 | 2 null");

@@ -138,3 +138,47 @@ fn sql_sorts_nulls_last_and_refuses_what_it_would_miscount() {
     );
     assert_fails(&table("SELECT x FROM (VALUES (1), (1)) AS t(x) EXCEPT ALL SELECT 1"), &["not supported"]);
 }
+
+#[test]
+fn sql_has_the_guards_of_the_methods() {
+    let files = [
+        ("prices.csv", "id,p,q\n1,69.99,20000.5\n2,NaN,\n"),
+        ("orders.csv", "k,v\n1,1\n"),
+        ("customers.csv", "k,w\n2,2\n"),
+        ("none.csv", "v\n"),
+        ("late.jsonl", "{\"a\":1}\n{\"a\":2,\"b\":3}\n"),
+    ];
+    let (_rt, folder) = (Runtime::init().unwrap(), folder_of(files));
+    let csv = |name| (name, Dataset::read_csv(folder.path().join(format!("{name}.csv"))));
+    let late = ("late", Dataset::read(Files::json_lines(folder.path().join("late.jsonl")).sample_rows(1)));
+    let query =
+        |text: &str| sql(text, ["prices", "orders", "customers", "none"].map(csv).into_iter().chain([late.clone()]));
+    let answers = [
+        ("SELECT id FROM prices WHERE p = 69.99 AND p >= 69.99 OR p < 0.5", "id:Int64 | 1"),
+        ("SELECT coalesce(q, 0.0) * coalesce(q, 0.0) AS x FROM prices", "x:Float64 | 400020000.25 | 0.0"),
+        ("SELECT 1.0 * 9 / 1000000 AS x", "x:Float64 | 9e-6"),
+        (
+            "SELECT id * 2, sum(id) FROM prices GROUP BY 1 ORDER BY 1 LIMIT 1",
+            "prices.id * Int64(2):Int64 sum(prices.id):Int64 | 2 1",
+        ),
+        ("SELECT * FROM orders LEFT JOIN customers USING (k)", "k:Int64 v:Int64 w:Int64 | 1 1 null"),
+        ("SELECT k FROM orders FULL JOIN customers USING (k) ORDER BY k", "k:Int64 | 1 | 2"),
+        ("SELECT v FROM orders FULL JOIN customers USING (k) ORDER BY k DESC", "v:Int64 | null | 1"),
+        ("SELECT sum(id * (SELECT max(id) FROM prices)) AS x FROM prices", "x:Int64 | 6"),
+        ("SELECT sum(v) AS x, count(v) AS n, avg(v) AS m FROM none", "x:Int64 n:Int64 m:Float64 | null 0 null"),
+        ("SELECT a FROM late", "a:Int64 | 1 | 2"),
+    ];
+    for (text, expected) in answers {
+        assert_eq!(shown(&query(text)), expected, "{text}");
+    }
+    assert_eq!(csv("prices").1.filter(Expr::sql("p = 69.99")).count().unwrap(), 1);
+    let refusals = [
+        ("SELECT k, (SELECT id FROM prices) FROM orders", "more than one row"),
+        ("SELECT * FROM late", "`b`"),
+        ("SELECT CAST(50000 * v AS INT) * CAST(50000 AS INT) FROM orders", "verflow"),
+        ("SELECT sum(9223372036854775805 + id) FROM prices", "out of range"),
+        ("SELECT * FROM prices TABLESAMPLE (10 PERCENT)", "`Dataset::shuffle`"),
+        ("SELECT * FROM orders NATURAL FULL JOIN customers", "`ON`"),
+    ];
+    refusals.into_iter().for_each(|(text, reason)| assert_fails(&query(text), &[reason]));
+}

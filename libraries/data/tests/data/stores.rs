@@ -10,16 +10,16 @@ use actinic_data::{Compression, Files, Output};
 
 use super::{minio::Minio, *};
 
-fn read(files: Files, address: &str) -> Dataset {
+pub(super) fn read(files: Files, address: &str) -> Dataset {
     Dataset::read(minio::options(address).iter().fold(files, |files, (name, value)| files.store_option(name, value)))
 }
 
-fn at(output: Output, address: &str) -> Output {
+pub(super) fn at(output: Output, address: &str) -> Output {
     minio::options(address).iter().fold(output, |output, (name, value)| output.store_option(name, value))
 }
 
 /// Serves one request on each connection. `answer` gets its head without the last line, and its body. Returns the address.
-fn serve(answer: impl Fn(&str, &[u8]) -> Vec<u8> + Send + Sync + 'static) -> String {
+pub(super) fn serve(answer: impl Fn(&str, &[u8]) -> Vec<u8> + Send + Sync + 'static) -> String {
     let (listener, answer) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(answer));
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
@@ -40,6 +40,13 @@ fn serve(answer: impl Fn(&str, &[u8]) -> Vec<u8> + Send + Sync + 'static) -> Str
     address
 }
 
+pub(super) fn forward(target: &str, head: &str, body: &[u8]) -> Vec<u8> {
+    let (mut socket, mut response) = (TcpStream::connect(target).unwrap(), Vec::new());
+    socket.write_all(&[head.as_bytes(), b"\r\nconnection: close\r\n\r\n", body].concat()).unwrap();
+    socket.read_to_end(&mut response).unwrap();
+    response
+}
+
 /// The requests that were throttled, and the responses that were cut.
 type Faults = Arc<[AtomicU64; 2]>;
 
@@ -54,9 +61,7 @@ fn unreliable(server: &Minio) -> (String, Faults) {
             counted[0].fetch_add(1, SeqCst);
             return b"HTTP/1.1 503 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_vec();
         }
-        let (mut socket, mut response) = (TcpStream::connect(&target).unwrap(), Vec::new());
-        socket.write_all(&[head.as_bytes(), b"\r\nconnection: close\r\n\r\n", body].concat()).unwrap();
-        socket.read_to_end(&mut response).unwrap();
+        let mut response = forward(&target, head, body);
         let is_long_listing = head.contains("list-type") && response.len() > 100_000;
         if number % 11 == 10 || (is_long_listing && listings.fetch_add(1, SeqCst) == 0) {
             counted[1].fetch_add(1, SeqCst);
@@ -129,4 +134,78 @@ fn a_web_server_needs_no_ranges() {
     );
     let error = Dataset::read_parquet(format!("http://{address}/other?key=secret")).count().unwrap_err().to_string();
     assert!(error.contains("no such file") && !error.contains("secret"), "{error}");
+}
+
+#[test]
+fn a_large_file_goes_in_parts_and_repeats_only_one() {
+    let Some(server) = Minio::start("a_large_file_goes_in_parts_and_repeats_only_one") else { return };
+    let (_rt, target, parts) = (Runtime::init().unwrap(), server.address.clone(), Arc::new(AtomicU64::new(0)));
+    let counted = parts.clone();
+    let proxy = serve(move |head, body| match head.contains("partNumber=").then(|| counted.fetch_add(1, SeqCst)) {
+        Some(0) => b"HTTP/1.1 503 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_vec(),
+        _ => forward(&target, head, body),
+    });
+    let rows =
+        from_rows(&numbers(20)).with_column("text", actinic_data::Expr::sql("concat(value, repeat('x', 1000000))"));
+    let output = Output::parquet("s3://test/large").compression(Compression::None);
+    assert_eq!(rows.write(at(output, &proxy)).unwrap().files, 1);
+    assert_eq!(parts.load(SeqCst), 4, "three parts, of which one is sent twice");
+    assert_eq!(rows_of(&read(Files::parquet("s3://test/large"), &server.address).collect().unwrap()), numbers(20));
+}
+
+both! {
+    fn presigned_and_chunked_urls_give_their_rows(_rt: Runtime) {
+        use object_store::{aws::AmazonS3Builder, signer::Signer};
+        let chunked = serve(|_, _| {
+            b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n3\r\nn\n1\r\n3\r\n2\n3\r\n0\r\n\r\n".to_vec()
+        });
+        assert_eq!(shown(&Dataset::read_csv(format!("http://{chunked}/?format=csv"))), "n:Int64 | 12 | 3");
+
+        let Some(server) = Minio::start("presigned_and_chunked_urls_give_their_rows") else { return };
+        from_rows(&numbers(50)).write(at(Output::parquet("s3://test/a b"), &server.address)).unwrap();
+        let path: (String,) = read(Files::binary("s3://test/a b"), &server.address).select(["path"]).rows().unwrap().next().unwrap().unwrap();
+        let options = minio::options(&server.address).into_iter();
+        let store = options.fold(AmazonS3Builder::new(), |store, (name, value)| store.with_config(name.parse().unwrap(), value));
+        let store = store.with_bucket_name("test").with_allow_http(true).build().unwrap();
+        let key = path.0.strip_prefix("s3://test/").unwrap().into();
+        let url = futures::executor::block_on(store.signed_url(reqwest::Method::GET, &key, Duration::from_secs(600))).unwrap();
+        assert_eq!(rows_of(&Dataset::read_parquet(url.as_str()).collect().unwrap()), numbers(50));
+        let error = Dataset::read_parquet(format!("{url}0")).count().unwrap_err().to_string();
+        assert!(error.contains("403") && !error.contains("Signature"), "{error}");
+    }
+}
+
+#[test]
+fn a_profile_and_plain_http_need_no_variables_and_no_certificates() {
+    if child_folder().is_some() {
+        let _rt = Runtime::init().unwrap();
+        from_rows(&numbers(3)).write_csv("s3://test/out").unwrap();
+        assert_eq!(Dataset::read_csv("s3://test/out").count().unwrap(), 3);
+        let secure = std::env::var("AWS_ENDPOINT").unwrap().replace("http:", "https:");
+        return assert_fails(&Dataset::read_csv(secure + "/a.csv"), &["certificates"]);
+    }
+    let Some(server) = Minio::start("a_profile_and_plain_http_need_no_variables_and_no_certificates") else { return };
+    let keys = format!(
+        "[default]\naws_access_key_id = no\n\n[work]\r\naws_access_key_id={}\naws_secret_access_key = {}\n",
+        minio::KEY,
+        minio::SECRET
+    );
+    let home = folder_of([
+        (".aws/credentials", &*keys),
+        (".aws/config", "[profile work]\nregion = us-east-1\n"),
+        ("roots/none", ""),
+    ]);
+    let (endpoint, roots) = (format!("http://{}", server.address), home.path().join("roots"));
+    let mut command = child(home.path());
+    std::env::vars().filter(|(name, _)| name.starts_with("AWS_")).for_each(|(name, _)| _ = command.env_remove(name));
+    command
+        .env("HOME", home.path())
+        .env("AWS_PROFILE", "work")
+        .env("SSL_CERT_DIR", &roots)
+        .env("SSL_CERT_FILE", roots.join("none"));
+    assert!(command
+        .envs([("AWS_ENDPOINT", &endpoint), ("AWS_METADATA_ENDPOINT", &endpoint)])
+        .status()
+        .unwrap()
+        .success());
 }

@@ -71,7 +71,7 @@ fn values_with_two_readings_stay_text() {
         csv("ids,tel,v,land\n\"1,2\",+4712,1.2.3,NA\n3,7,1.2.4,DE\n"),
         "ids:Utf8 tel:Utf8 v:Utf8 land:Utf8 | 1,2 +4712 1.2.3 NA | 3 7 1.2.4 DE"
     );
-    assert_eq!(csv("n;x\n1.234;0,5\n"), "n:Int64 x:Float64 | 1234 0.5");
+    assert_eq!(csv("n;x\n1.234;0,5\n"), "n:Utf8 x:Float64 | 1.234 0.5");
     assert_eq!(csv("id;n\n1;1.200\n2;950\n"), "id:Int64 n:Utf8 | 1 1.200 | 2 950");
     assert_eq!(csv("tags\na;b\nc;d\n"), "tags:Utf8 | a;b | c;d");
     assert_eq!(csv("n\n9007199254740993\n0.5\n"), "n:Utf8 | 9007199254740993 | 0.5");
@@ -81,6 +81,64 @@ fn values_with_two_readings_stay_text() {
     assert_eq!(shown(&chosen), "day:Timestamp(µs) n:Float64 x:Utf8 | 2024-02-01T13:05:00 1.234 null | null null a");
     let (money, _folder) = read("a.csv", "a;b\n0,10;1\n", |files| files.column_type("a", DataType::Decimal128(9, 2)));
     assert_eq!(shown(&money), "a:Decimal128(9, 2) b:Int64 | 0.10 1");
+}
+
+#[test]
+fn no_column_decides_the_marks_of_another() {
+    let _rt = Runtime::init().unwrap();
+    assert_eq!(csv("lat;price\n48.137;1,50\n"), "lat:Utf8 price:Float64 | 48.137 1.5");
+    assert_eq!(csv("lat;price\n48.137;1,50\n48.1;2\n"), "lat:Float64 price:Float64 | 48.137 1.5 | 48.1 2.0");
+    assert_eq!(csv("score\ttags\n1.250\t1,2\n3.125\t3,10\n"), "score:Float64 tags:Utf8 | 1.25 1,2 | 3.125 3,10");
+    assert_eq!(csv("n\tx\n1.250\t0,50\n"), "n:Utf8 x:Float64 | 1.250 0.5");
+
+    let bad = BadRows::default();
+    let money =
+        |name: &'static str| |files: Files| files.column_type(name, DataType::Decimal128(9, 2)).skip_bad_rows(&bad);
+    let (stray, _folder) = read("a.csv", "id;p\n1;1,50\n2;2,75\n3;open\n", money("p"));
+    assert_eq!((shown(&stray), bad.count()), ("id:Int64 p:Decimal128(9, 2) | 1 1.50 | 2 2.75".to_owned(), 1));
+    let text = "q;price\n1.234;1,50\nn.a.;2,75\n";
+    assert_fails(&read("a.csv", text, money("q")).0, &["`q`", "decimal_comma"]);
+    let (chosen, _folder) = read("a.csv", text, |files| money("q")(files).decimal_comma(true));
+    assert_eq!(shown(&chosen.select(["q"])), "q:Decimal128(9, 2) | 1234.00");
+    let (days, _folder) =
+        read("a.csv", "t\n15.03.2024\nopen\n", |files| files.column_type("t", DataType::Date32).skip_bad_rows(&bad));
+    assert_eq!(shown(&days), "t:Date32 | 2024-03-15");
+}
+
+#[test]
+fn ordinary_files_need_no_option() {
+    let _rt = Runtime::init().unwrap();
+    assert_eq!(csv(",text\na,hello\nb,world\nc,42\n"), ":Utf8 text:Utf8 | a hello | b world | c 42");
+    let last = |name: &str, text: String| shown(&read(name, text, |files| files).0.skip(10_500));
+    let late = format!("n,t\n{}2.5,2024-01-02 13:45\n", "1,2024-01-01\n".repeat(10_500));
+    assert_eq!(last("a.csv", late), "n:Float64 t:Timestamp(µs) | 2.5 2024-01-02T13:45:00");
+    let late = "{\"n\":1}\n".repeat(10_500) + r#"{"n":2.5,"new":true}"#;
+    assert_eq!(last("a.jsonl", late), "n:Float64 new:Boolean | 2.5 true");
+
+    let item = "{\r\n  \"a\": [1,\n2],\n  \"s\": \"], \\\"{\\\\\"\n}";
+    let array = format!("\u{feff} [\n{}\n]\n", vec![item; 200].join(",\n"));
+    let (items, _folder) = read("a.jsonl", &array, |files| files);
+    let items = items.block_bytes(1_024);
+    assert_eq!(
+        (items.count().unwrap(), shown(&items.skip(199))),
+        (200, "a:List(Int64) s:Utf8 | [1, 2] ], \"{\\".to_owned())
+    );
+    assert_fails(&read("a.jsonl", array.trim_end().trim_end_matches(']'), |files| files).0, &["cut off"]);
+    assert_eq!(read("a.jsonl", "[]", |files| files).0.count().unwrap(), 0);
+}
+
+#[test]
+fn ids_as_keys_become_a_map() {
+    let (_rt, out) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let text: String =
+        (0..3_000).map(|id| format!("{{\"id\":{id},\"scores\":{{\"u{id}\":{}}}}}\n", id as f64 / 2.0)).collect();
+    let (rows, _folder) = read("a.jsonl", text, |files| files);
+    rows.write_parquet(&out).unwrap();
+    let score =
+        Dataset::read_parquet(&out).with_column("score", col("scores").field("u7")).filter(!col("score").is_null());
+    assert_eq!(shown(&score.drop(["scores"])), "id:Int64 score:Float64 | 7 3.5");
+    let at_top: String = (0..11_000).map(|id| format!("{{\"u{id}\":1}}\n")).collect();
+    assert_fails(&read("a.jsonl", at_top, |files| files).0, &["rare fields", "Files::schema"]);
 }
 
 #[test]
