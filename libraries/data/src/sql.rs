@@ -11,8 +11,10 @@ use std::sync::Arc;
 
 use actinic::Runtime;
 use datafusion::{
+    common::tree_node::TreeNodeRecursion,
     error::DataFusionError,
     execution::{context::SQLOptions, TaskContext},
+    logical_expr::LogicalPlan,
     physical_plan::{execute_stream, ExecutionPlan},
     prelude::SessionContext,
     sql::sqlparser::{
@@ -111,6 +113,19 @@ fn apart<T: Send>(f: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     })
 }
 
+/// DataFusion runs a correlated subquery only if it can turn that into a join.
+fn with_way_around(error: DataFusionError, plan: &LogicalPlan) -> DataFusionError {
+    let find = |part: &LogicalPlan| {
+        Ok(if part.contains_outer_reference() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    };
+    match (error.find_root(), plan.apply_with_subqueries(find)) {
+        (DataFusionError::NotImplemented(_) | DataFusionError::Plan(_), Ok(TreeNodeRecursion::Stop)) => {
+            error.context("if the cause is a correlated subquery, write it as a join with a grouped table")
+        }
+        _ => error,
+    }
+}
+
 impl Query {
     pub(crate) fn tables(&self) -> impl Iterator<Item = &Dataset> {
         self.tables.iter().map(|(_, table)| table)
@@ -129,7 +144,7 @@ impl Query {
         let plan = block_on(async {
             let plan = context.state().statement_to_plan(statement).await?;
             only_queries.verify_plan(&plan)?;
-            context.state().create_physical_plan(&plan).await
+            context.state().create_physical_plan(&plan).await.map_err(|error| with_way_around(error, &plan))
         });
         Ok((computed(plan.and_then(scan::move_into_tasks))?, context.task_ctx()))
     }

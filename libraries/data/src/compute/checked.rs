@@ -4,9 +4,14 @@ use std::sync::{Arc, LazyLock};
 
 use arrow::{compute::kernels::numeric, datatypes::DataType};
 use datafusion::{
+    common::{
+        tree_node::{Transformed, TransformedResult, TreeNode},
+        DFSchema, ScalarValue,
+    },
     error::{DataFusionError, Result},
     logical_expr::{
-        ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+        lit, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+        Volatility,
     },
     physical_expr_common::datum::apply,
 };
@@ -32,6 +37,17 @@ pub(super) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 5]> = LazyLock::new(|| {
 pub(super) fn checked(sign: Operator, left: &Expr, right: &Expr) -> Option<Expr> {
     let at = NAMES.iter().position(|(other, _)| *other == sign)?;
     Some(FUNCTIONS[at].call(vec![left.clone(), right.clone()]))
+}
+
+/// The expression with each of its columns of floats multiplied by one.
+pub(super) fn reading_positive_nans(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let read = |part: Expr| match matches!(part, Expr::Column(_)).then(|| part.get_type(schema)).transpose()? {
+        Some(of) if of.is_floating() => {
+            Ok(Transformed::yes(checked(Operator::Multiply, &part, &lit(ScalarValue::new_one(&of)?)).unwrap_or(part)))
+        }
+        _ => Ok(Transformed::no(part)),
+    };
+    expr.transform_up(read).data()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

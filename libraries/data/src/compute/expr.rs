@@ -23,7 +23,7 @@ use datafusion::{
     },
 };
 
-use super::SESSION;
+use super::{checked::reading_positive_nans, numbers::with_rules, SESSION};
 use crate::{
     computed,
     expr::{Node, Operator},
@@ -84,13 +84,12 @@ impl Operand {
         }
     }
 
-    /// Arrow orders a NaN by its sign.
     fn with_positive_nan(self) -> Result<Self> {
         if !self.of.is_floating() || self.constant().is_some() {
             return Ok(self);
         }
-        let nan = literal(f64::NAN.into()).cast(&self.of)?;
-        call("nanvl", vec![self, nan])
+        let depth = self.depth + 1;
+        Ok(Self { depth, ..of_operands(vec![self], |mut parts| parts.remove(0))? })
     }
 
     fn wrap(self, wrap: impl FnOnce(Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr>) -> Self {
@@ -98,7 +97,7 @@ impl Operand {
     }
 }
 
-/// Plans with DataFusion's rules, and with errors for overflows.
+/// Plans with DataFusion's rules, with errors for overflows, and with only the positive NaN. Arrow orders a NaN by its sign.
 fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>, DataType)> {
     let is_unstable = |part: &logical::Expr| {
         Ok(
@@ -110,7 +109,7 @@ fn planned(expr: logical::Expr, schema: Schema) -> Result<(Arc<dyn PhysicalExpr>
     }
     let columns = Arc::new(computed(DFSchema::try_from(schema.clone()))?);
     let simplifier = ExprSimplifier::new(SimplifyContext::builder().with_schema(columns.clone()).build());
-    let expr = computed(super::numbers::with_rules(expr, &columns))?;
+    let expr = computed(with_rules(expr, &columns).and_then(|expr| reading_positive_nans(expr, &columns)))?;
     let expr = computed(simplifier.coerce(expr, &columns).and_then(|expr| simplifier.simplify(expr)))?;
     let checked = |part: Arc<dyn PhysicalExpr>| match part.downcast_ref::<BinaryExpr>() {
         Some(binary) => Ok(Transformed::yes(Arc::new(binary.clone().with_fail_on_overflow(true)) as _)),

@@ -1,8 +1,9 @@
-//! The key of an outer join with `USING`. DataFusion takes it from one side, even for rows that only the other side has.
+//! The key of an outer join with `USING`. DataFusion takes it from one side, even for rows that only the other side has. After two inner
+//! joins with the same key, it has that key twice.
 //!
 //! So the query is rewritten before it is planned: the name of such a key, and `*`, name their sides.
 
-use std::ops::ControlFlow;
+use std::{collections::HashSet, ops::ControlFlow};
 
 use datafusion::sql::sqlparser::{
     ast::{
@@ -60,6 +61,11 @@ fn has_outer_key(from: &TableWithJoins) -> bool {
         .any(|(kept, on)| kept != Kept::Matches && matches!(on, JoinConstraint::Using(_) | JoinConstraint::Natural))
 }
 
+fn repeats_key(from: &TableWithJoins) -> bool {
+    let mut seen = HashSet::new();
+    !from.joins.iter().flat_map(|join| shared_names(&join.join_operator)).all(|name| seen.insert(&name.value))
+}
+
 pub(super) fn check_nested(from: &TableWithJoins) -> Result<(), String> {
     match has_outer_key(from) {
         true => Err(refusal("an outer join with `USING` or `NATURAL` in parentheses")),
@@ -73,7 +79,7 @@ fn name_of(table: &TableFactor) -> Result<String, String> {
             Ok(alias.name.to_string())
         }
         TableFactor::Table { name, .. } => Ok(name.to_string()),
-        _ => Err("each table beside an outer join with `USING` needs a name; give it one with `AS`".to_owned()),
+        _ => Err("each table beside this join with `USING` needs a name; give it one with `AS`".to_owned()),
     }
 }
 
@@ -113,7 +119,7 @@ fn has_wildcard(select: &Select) -> bool {
 /// `None` if the query needs no change.
 fn all_keys(select: &Select) -> Result<Option<Vec<Key>>, String> {
     let mut keys = None;
-    for from in select.from.iter().filter(|from| has_outer_key(from)) {
+    for from in select.from.iter().filter(|from| has_outer_key(from) || repeats_key(from)) {
         keys.get_or_insert_with(Vec::new).extend(keys_of(from, has_wildcard(select))?);
     }
     Ok(keys)
@@ -207,7 +213,7 @@ pub(super) fn rewrite_select(select: &mut Select) -> Result<(), String> {
     for item in std::mem::take(&mut select.projection) {
         let items = match &item {
             SelectItem::Wildcard(options) if options.to_string().is_empty() => expand_wildcard(select, &keys)?,
-            SelectItem::Wildcard(_) => return Err(refusal("`*` with options beside an outer join with `USING`")),
+            SelectItem::Wildcard(_) => return Err(refusal("`*` with options beside this join with `USING`")),
             _ => vec![item],
         };
         select.projection.extend(items);

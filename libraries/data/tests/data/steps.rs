@@ -167,12 +167,19 @@ fn sql_has_the_guards_of_the_methods() {
         ("SELECT sum(id * (SELECT max(id) FROM prices)) AS x FROM prices", "x:Int64 | 6"),
         ("SELECT sum(v) AS x, count(v) AS n, avg(v) AS m FROM none", "x:Int64 n:Int64 m:Float64 | null 0 null"),
         ("SELECT a FROM late", "a:Int64 | 1 | 2"),
+        ("SELECT k FROM orders c JOIN orders b USING (k) JOIN orders a USING (k)", "k:Int64 | 1"),
     ];
     for (text, expected) in answers {
         assert_eq!(shown(&query(text)), expected, "{text}");
     }
     assert_eq!(csv("prices").1.filter(Expr::sql("p = 69.99")).count().unwrap(), 1);
+    // On some processors, this NaN has a sign.
+    let undefined = csv("orders").1.with_column("nan", (col("v") - 1) / 0.0);
+    for is_greatest in [Expr::sql("nan > 1"), call("least", [col("nan"), col("v")]).eq(1)] {
+        assert_eq!(undefined.clone().filter(is_greatest).count().unwrap(), 1);
+    }
     let refusals = [
+        ("SELECT (SELECT id FROM prices WHERE id > k LIMIT 1) FROM orders", "write it as a join"),
         ("SELECT k, (SELECT id FROM prices) FROM orders", "more than one row"),
         ("SELECT * FROM late", "`b`"),
         ("SELECT CAST(50000 * v AS INT) * CAST(50000 AS INT) FROM orders", "verflow"),

@@ -30,7 +30,7 @@ fn join(terms: &mut Terms<'_>) -> String {
         format!("SELECT k, o_id {using} WHERE {right}.k IS NULL"),
         format!("SELECT k, {} AS v {using} GROUP BY k", terms.aggregate()),
         format!("SELECT k, o_id, c_id, i_id {using} {next} items USING (k)"),
-        format!("SELECT * FROM {left} LEFT JOIN {right} USING (k) {next} items USING (k)"),
+        format!("SELECT * FROM {left} {} {right} USING (k) {next} items USING (k)", terms.pick(&JOINS[..2])),
     ];
     terms.random.choice(all).unwrap()
 }
