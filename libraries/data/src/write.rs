@@ -4,6 +4,7 @@
 //! missing [files](part). It then commits them in the [manifest](crate::manifest) of its [folder].
 
 mod encode;
+mod fit;
 mod folder;
 mod part;
 mod presence;
@@ -186,7 +187,8 @@ impl Output {
 
     /// Adds the files to those that the folder has. Each call that returns `Ok` adds its rows once, also beside other writes.
     ///
-    /// It needs the same partitions. In Parquet, it can add columns and widen their types, but not change them otherwise.
+    /// It needs the same partitions. In Parquet, its values take the types of the table where they fit. With a warning, it can add columns
+    /// and widen their types, but not change them otherwise.
     pub fn append(mut self) -> Self {
         self.mode = Mode::Append;
         self
@@ -261,6 +263,7 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         files.push(first.write_columns(empty)?);
         written.files = 1;
     }
+    let empty = empty.map(|empty| first.fitted(&empty)).transpose()?;
     let schema = empty.map_or_else(|| Schema::empty().into(), |empty| empty.schema());
     folder.commit(files, is_empty, &TableColumns::of_write(&schema, &output.shape.partitions))?;
     Ok(written)

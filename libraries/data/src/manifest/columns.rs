@@ -1,5 +1,7 @@
 //! `TableColumns`: the columns in the files of a table, and those in the names of its folders.
 
+use std::collections::HashMap;
+
 use arrow::datatypes::{DataType, Field, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +59,24 @@ impl TableColumns {
         };
         let stored: Vec<_> = stored.map(|field| Field::clone(field)).collect();
         Self::new(&stored, Some(&keys.iter().map(key).collect::<Vec<_>>()))
+    }
+
+    /// Each column with its type, and whether it is a partition.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, DataType, bool)> {
+        let stored = self.stored.iter().map(|column| (column, false));
+        let all = stored.chain(self.partitions.iter().flatten().map(|column| (column, true)));
+        all.map(|(column, is_partition)| (&column.name[..], column.data_type(), is_partition))
+    }
+
+    /// Describes the columns that `later` adds or changes. `is_typed`: the files keep their types.
+    pub(crate) fn changes(&self, later: &Self, is_typed: bool) -> Vec<String> {
+        let earlier: HashMap<_, _> = self.all().map(|(name, of, _)| (name, of)).collect();
+        let change = |(name, to, is_partition): (&str, DataType, bool)| match earlier.get(name) {
+            None => (is_typed && !is_partition).then(|| format!("`{name}` is new")),
+            Some(from) if *from == to || (is_partition && from.is_null()) => None,
+            Some(from) => (is_typed || is_partition).then(|| format!("`{name}` turns from {from} into {to}")),
+        };
+        later.all().filter_map(change).collect()
     }
 
     pub(crate) fn partition_type(&self, name: &str) -> Option<DataType> {

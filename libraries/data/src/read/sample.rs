@@ -110,6 +110,9 @@ pub(super) fn of_csv(
     let mut known = HashMap::new();
     let mut progress = Progress::new(options);
     for (file, layout) in files.iter().filter_map(|file| Some((file, &**file.layout.as_ref()?))) {
+        if !known.is_empty() && !layout.names.is_empty() && !layout.names.iter().any(|name| known.contains_key(name)) {
+            warn(&format!("{} shares no column with the files before it", file.stamp.location.to_path().display()));
+        }
         let column_of = |name: &String| {
             *known.entry(name.clone()).or_insert_with(|| {
                 let guess = Guess::new(options.hints.date_format.as_deref(), options.given_type(name));
@@ -128,22 +131,27 @@ pub(super) fn of_csv(
     let shows = |has_comma| columns.iter().any(|column| column.guess.shows_comma(delimiter) == Some(has_comma));
     let (shows_comma, may_have_comma) = (shows(true), delimiter == b';' && !shows(false));
     let reading = |Column { name, guess, is_needed }: &Column| {
-        let doubts_point = shows_comma || (may_have_comma && !guess.is_given());
-        let reading =
-            match guess.reading(Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point }) {
-                Ok(reading) => reading,
-                Err(Ambiguous(option)) => {
-                    let reason = format!(
-                        "the values of the column `{name}` have two readings; choose one with `Files::{option}`"
-                    );
-                    match (is_needed, guess.is_given()) {
-                        (true, true) => return Err(files[0].stamp.error(reason)),
-                        (true, false) => warn(&format!("{reason}. Until then, they are texts")),
-                        (false, _) => {}
-                    }
-                    (DataType::Utf8, Spelling::default())
+        let read = |doubts_point| {
+            guess.reading(Doubts { has_comma: options.hints.has_decimal_comma, delimiter, doubts_point })
+        };
+        let reading = match read(shows_comma || (may_have_comma && !guess.is_given())) {
+            Ok(reading) => {
+                if *is_needed && may_have_comma && read(true).is_err() {
+                    warn(&format!("the points in the column `{name}` count as decimal points; if they mark thousands, use `Files::decimal_comma`"));
                 }
-            };
+                reading
+            }
+            Err(Ambiguous(option)) => {
+                let reason =
+                    format!("the values of the column `{name}` have two readings; choose one with `Files::{option}`");
+                match (is_needed, guess.is_given()) {
+                    (true, true) => return Err(files[0].stamp.error(reason)),
+                    (true, false) => warn(&format!("{reason}. Until then, they are texts")),
+                    (false, _) => {}
+                }
+                (DataType::Utf8, Spelling::default())
+            }
+        };
         Ok((name.clone(), reading))
     };
     columns.iter().map(reading).collect()

@@ -239,6 +239,7 @@ impl Folder {
         let ended = self.ended_runs()?;
         let token = &self.presence.token;
         let commit = Commit { token: token.clone(), files, is_empty };
+        let (earlier, is_typed) = (self.kept_columns(), self.format == Format::Parquet);
         // The inner error ends the write for good.
         let refusal = self.update(|manifest| {
             if manifest.has_committed(token) {
@@ -249,7 +250,7 @@ impl Folder {
                 return Ok(self.check_mode(manifest).and(Err(self.location.error(reason))));
             };
             manifest.drop_open(&ended);
-            let fit = self.columns_kept_of(manifest).with(columns, self.format == Format::Parquet);
+            let fit = self.columns_kept_of(manifest).with(columns, is_typed);
             match self.check_mode(manifest).and_then(|()| fit.map_err(|reason| self.location.error(reason))) {
                 Ok(all) => manifest.columns = all,
                 Err(refusal) => {
@@ -267,6 +268,16 @@ impl Folder {
             Ok(Ok(()))
         })?;
         self.tidy();
+        let changes =
+            earlier.with(columns, is_typed).map(|later| earlier.changes(&later, is_typed)).unwrap_or_default();
+        if refusal.is_ok() && !is_empty && earlier.all().next().is_some() && !changes.is_empty() {
+            warn(&format!(
+                "an append has changed the columns of {}: {}. Other tools must unite its files by name, as DuckDB does with \
+                 `union_by_name`; `Files::column_type` keeps a type from the first write on",
+                self.location.to_path().display(),
+                changes.join(", ")
+            ));
+        }
         refusal
     }
 

@@ -9,7 +9,7 @@ use arrow::{
 use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use serde::{Deserialize, Serialize};
 
-use super::{encode::encode, Compression, Format, Shape};
+use super::{encode::encode, fit::fitted, Compression, Format, Shape};
 use crate::{
     manifest::{TableColumns, NULL_PARTITION},
     op::Op,
@@ -81,6 +81,16 @@ impl Part {
         }
     }
 
+    /// The rows with the columns of the table that they are appended to.
+    pub(super) fn fitted(&self, table: &Table) -> Result<Table> {
+        match self.earlier.all().next() {
+            Some(_) => {
+                fitted(table, &self.earlier, self.format == Format::Parquet).map_err(|error| self.folder.error(error))
+            }
+            None => Ok(table.clone()),
+        }
+    }
+
     /// The columns that stay in the files.
     fn stored(&self, table: &Table) -> Result<Table> {
         let stored = Op::Drop(self.shape.partitions.clone()).apply(table, table)?;
@@ -93,7 +103,7 @@ impl Part {
 
     /// Fails if files with these columns cannot be written.
     pub(super) fn check(&self, empty: &Table) -> Result<()> {
-        encode(&self.stored(empty)?, self.format, &self.shape).map(drop)
+        encode(&self.stored(&self.fitted(empty)?)?, self.format, &self.shape).map(drop)
     }
 
     /// The rows of each folder, by its path with the last slash.
@@ -148,7 +158,7 @@ impl Part {
 
     /// Returns the paths of the files.
     pub(crate) fn write(&self, table: &Table) -> Result<Vec<String>> {
-        let size = self.shape.file_rows.unwrap_or(usize::MAX);
+        let (size, table) = (self.shape.file_rows.unwrap_or(usize::MAX), &self.fitted(table)?);
         let partitions = self.partitions(table)?;
         let files = partitions.iter().flat_map(|(path, table)| {
             (0..table.num_rows()).step_by(size).map(move |at| (path, table.slice(at, size.min(table.num_rows() - at))))

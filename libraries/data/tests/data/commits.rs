@@ -322,3 +322,34 @@ fn partitions_come_back_with_their_types() {
     let released = folder_of([("a.csv", "day,v\n"), ("day=2/b.csv", "v\n20\n")]);
     assert_eq!(shown(&Dataset::read_csv(&released).filter(col("day").eq(2))), "day:Int64 v:Int64 | 2 20");
 }
+
+#[test]
+fn an_append_takes_the_types_of_its_table() {
+    let _rt = Runtime::init().unwrap();
+    let folder = folder_of([
+        ("first.csv", "day,price,kg,note\n2024-03-02,0.10,2.4,a\n"),
+        ("whole.csv", "day,price,kg\n2024-03-01,3,3\n"),
+        ("api.json", r#"[{"day": "2024-03-03", "price": 0.2, "kg": null, "note": "b"}]"#),
+        ("none.json", "[]"),
+        ("short.csv", "day,price\n15.03.24,1\n"),
+        ("fine.csv", "day,price\n2024-03-04,0.125\n"),
+    ]);
+    let path = |name| folder.path().join(name);
+    let append =
+        |files: Files| Dataset::read(files).write(Output::parquet(path("table")).partition_by(["day"]).append());
+    append(Files::csv(path("first.csv")).column_type("price", DataType::Decimal128(12, 2))).unwrap();
+    append(Files::csv(path("whole.csv"))).unwrap();
+    append(Files::json_lines(path("api.json"))).unwrap();
+    assert_eq!(append(Files::json_lines(path("none.json"))).unwrap().rows, 0);
+    let refusal = append(Files::csv(path("short.csv"))).unwrap_err().to_string();
+    assert!(refusal.contains("`day` has the type Date32"), "{refusal}");
+    let types = "price:Decimal128(12, 2) kg:Float64 note:Utf8";
+    assert_eq!(shown(&Dataset::read_parquet(path("table/day=2024-03-01"))), format!("{types} | 3.00 3.0 null"));
+    let rows = "3.00 3.0 null 2024-03-01 | 0.10 2.4 a 2024-03-02 | 0.20 null b 2024-03-03";
+    assert_eq!(shown(&Dataset::read_parquet(path("table"))), format!("{types} day:Date32 | {rows}"));
+    append(Files::csv(path("fine.csv"))).unwrap();
+    assert_eq!(
+        shown(&Dataset::read_parquet(path("table")).select(["price"])),
+        "price:Float64 | 3.0 | 0.1 | 0.2 | 0.125"
+    );
+}

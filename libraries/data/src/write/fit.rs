@@ -1,0 +1,66 @@
+//! Gives appended rows the columns of their table. Other tools take the types of all files from the first one.
+
+use actinic_actors::report::warn_once;
+use arrow::{
+    array::{new_null_array, ArrayRef},
+    datatypes::DataType,
+};
+
+use crate::{
+    manifest::TableColumns,
+    table::{columns_of, named, table_of},
+    types::{cast, convert, plain_type, wider},
+    Error, Result, Table,
+};
+
+/// The values in the type that the table has. `None` if the table must take theirs.
+fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
+    let from = plain_type(values.data_type());
+    let exactly = || {
+        let (values, converted) = (cast(values, &from)?, cast(values, to)?);
+        match cast(&converted, &from)? == values {
+            true => Ok(converted),
+            false => Err(Error::Invalid("a value would change".to_owned())),
+        }
+    };
+    match (&from, to) {
+        _ if from == *to => None,
+        (DataType::Utf8, DataType::Timestamp(..)) => Some(cast(values, to)),
+        (DataType::Utf8, DataType::Date32) => Some(exactly()),
+        _ if from.is_floating() && to.is_decimal() => Some(exactly()),
+        // A guessed `i64` is wider than most decimals, but its values fit.
+        _ if from.is_integer() && to.is_decimal() => Some(cast(values, to)),
+        _ => (wider(&from, to).as_ref() == Some(to)).then(|| cast(values, &from).and_then(|of| convert(&of, to))),
+    }
+}
+
+/// `is_typed`: the files keep their types. They then get nulls for the columns that the rows lack.
+pub(super) fn fitted(table: &Table, earlier: &TableColumns, is_typed: bool) -> Result<Table> {
+    let mut columns = columns_of(table);
+    // An empty file of JSON has no columns.
+    let takes_all = table.num_columns() == 0 && table.num_rows() == 0;
+    for (name, to, is_partition) in earlier.all() {
+        match table.schema_ref().index_of(name) {
+            Ok(at) if is_typed || is_partition => {
+                let own = plain_type(table.column(at).data_type());
+                match converted(table.column(at), &to) {
+                    None => {}
+                    Some(Ok(values)) => columns[at] = named(name, values),
+                    Some(Err(_)) if !is_partition && wider(&own, &to).is_some() => warn_once(&format!(
+                        "an append widens the column `{name}`, since its values of {own} do not fit {to}; round them, or `cast` them"
+                    )),
+                    Some(Err(error)) => {
+                        return Err(Error::Invalid(format!(
+                            "its column `{name}` has the type {to}, and not {own} ({error}); use `Files::column_type`, or `cast` it"
+                        )))
+                    }
+                }
+            }
+            Err(_) if takes_all || (is_typed && !is_partition) => {
+                columns.push(named(name, new_null_array(&to, table.num_rows())));
+            }
+            _ => {}
+        }
+    }
+    table_of(columns, table.num_rows())
+}
