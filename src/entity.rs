@@ -312,7 +312,7 @@ impl Dispatch {
     fn send(self, method: &MethodEntry, args: &dyn AnyArgs) -> ObjectRef<()> {
         if let Some((request, to)) = self.request.as_ref().zip(self.to.as_ref().ok()) {
             let mut sent = None;
-            request.number(to, method.own_name(), &mut |key| {
+            request.number(to, method, &mut |key| {
                 Some(sent.insert(Self { key: Some(key), request: None, ..self.clone() }.send(method, args)).as_object())
             });
             return sent.expect("invariant: `number` calls its function");

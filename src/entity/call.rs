@@ -37,8 +37,11 @@ impl EntityRef {
         if offline::is_active() {
             return Err(offline::refusal());
         }
-        if let Some(request) = self.request().filter(|_| draft.method().info.exclusive && !self.class.is_built_in()) {
-            return request.call(thread, self, draft);
+        if self.class.is_durable() && !self.class.is_built_in() {
+            match self.request().filter(|request| request.covers(draft.method())) {
+                Some(request) => return request.call(thread, self, draft),
+                None => self.warn_if_repeated(draft.method()),
+            }
         }
         let Some(to) = self.target.get().filter(|to| to.client.calls_from_outside(&thread.node)) else {
             return self.call_uncached(thread, draft);

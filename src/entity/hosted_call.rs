@@ -319,7 +319,7 @@ impl<'a> Run<'a> {
 
     /// Encodes the result if the call is a message or idempotent. Runs user code.
     fn ended(&self, given: Given<AnyValue>) -> Ended {
-        let is_kept = self.method.is_change() && given.is_ok() && self.hosted.id.is_some_and(|id| id.is_idempotent);
+        let is_kept = given.is_ok() && self.hosted.id.is_some_and(|id| id.keeps_answer_of(self.method));
         if self.hosted.delivery().is_none() && !is_kept {
             return Ended::Given(given);
         }

@@ -117,6 +117,16 @@ impl CallId {
             .then(|| Bytes::copy_from_slice(answer))
     }
 
+    /// Whether the answer of a successful call is stored.
+    pub(super) fn keeps_answer_of(self, method: &MethodEntry) -> bool {
+        self.is_idempotent && (method.is_change() || self.request.is_some())
+    }
+
+    /// False for an answer that was too large to be stored, or had references.
+    pub(super) fn has_answer(self, rows: &[Row]) -> bool {
+        rows.first().is_some_and(|(_, value)| value.len() > self.arguments.len())
+    }
+
     fn row(self, day: u64) -> Vec<u8> {
         [ANSWER, &day.to_be_bytes(), &self.hash.to_be_bytes()].concat()
     }

@@ -2,6 +2,8 @@
 //!
 //! The calls to one method of one entity are numbered in their order. If one has failed, or the handler has stopped awaiting
 //! it, the next call counts as its repetition and gets its number. So a handler can retry a call, too.
+//!
+//! The answers of reads are stored as well, so that a repeated handler decides as it did the first time.
 #![cfg_attr(not(feature = "web"), allow(dead_code))]
 
 use std::{
@@ -10,7 +12,9 @@ use std::{
 };
 
 use actinic_actors::{
+    entities::core::run,
     error::TaskError,
+    report::warn_once_for,
     runtime::{
         context,
         context::{NewCall, ThreadState},
@@ -21,6 +25,7 @@ use actinic_actors::{
 use parking_lot::Mutex;
 
 use super::{
+    activation::Activation,
     address::{Address, EntityRef},
     identity::hash,
 };
@@ -41,6 +46,7 @@ use actinic_gcs::ActorId;
 pub(crate) struct CallKey {
     pub(crate) hash: u128,
     /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
+    /// With it, the answer of a read is stored, too.
     pub(crate) request: Option<u64>,
 }
 
@@ -56,6 +62,8 @@ pub(crate) struct RequestKey {
     key: u128,
     /// A hash of the request, once its body has been read.
     content: Arc<OnceLock<u64>>,
+    /// False for a request such as GET, which a client repeats in order to get fresh answers.
+    keeps_reads: bool,
     calls: Mutex<SortedMap<(Address, &'static str), Results>>,
 }
 
@@ -84,8 +92,13 @@ impl Draft for Observed<'_> {
 }
 
 impl RequestKey {
-    pub(crate) fn new(key: u128, content: Arc<OnceLock<u64>>) -> Arc<Self> {
-        Arc::new(Self { key, content, calls: Mutex::default() })
+    pub(crate) fn new(key: u128, content: Arc<OnceLock<u64>>, keeps_reads: bool) -> Arc<Self> {
+        Arc::new(Self { key, content, keeps_reads, calls: Mutex::default() })
+    }
+
+    /// Whether the calls of this method get keys.
+    pub(super) fn covers(&self, method: &MethodEntry) -> bool {
+        method.info.exclusive || (self.keeps_reads && self.content.get().is_some())
     }
 
     /// While the result exists, it applies to each handle without a key of its own.
@@ -103,9 +116,10 @@ impl RequestKey {
     pub(super) fn number(
         &self,
         to: &Address,
-        method: &'static str,
+        entry: &MethodEntry,
         send: &mut dyn FnMut(CallKey) -> Option<Arc<dyn Object>>,
     ) {
+        let method = entry.own_name();
         let mut calls = self.calls.lock();
         let results = calls.entry((to.clone(), method)).or_default();
         let repeated = results.iter().position(|result| result.as_ref().is_some_and(ResultWatch::is_unanswered));
@@ -115,8 +129,13 @@ impl RequestKey {
         drop(calls);
         // After a failure, the handler may try other arguments. Their answer must not pass for that of the first ones.
         let request = self.content.get().copied().filter(|_| repeated.is_none());
-        let hash =
-            if number == 0 { self.key } else { hash(&[&self.key.to_be_bytes(), &(number as u64).to_be_bytes()]) };
+        let (key, ordinal) = (self.key.to_be_bytes(), (number as u64).to_be_bytes());
+        let hash = match request.filter(|_| !entry.is_change()) {
+            // Another request with this key reads afresh.
+            Some(request) => hash(&[&key, &ordinal, &request.to_be_bytes()]),
+            None if number == 0 => self.key,
+            None => hash(&[&key, &ordinal]),
+        };
         let result = send(CallKey { hash, request });
         self.calls.lock().entry((to.clone(), method)).or_default()[number] = result.map(ResultWatch::new);
     }
@@ -128,7 +147,7 @@ impl RequestKey {
         draft: &mut dyn Draft,
     ) -> Result<(), TaskError> {
         let mut submitted = Ok(());
-        self.number(&entity.address, draft.method().own_name(), &mut |key| {
+        self.number(&entity.address, draft.method(), &mut |key| {
             let mut draft = Observed(draft, None);
             submitted =
                 entity.with_idempotency_key(HandleKey::Call(key)).and_then(|keyed| keyed.submit(thread, &mut draft));
@@ -142,6 +161,20 @@ impl EntityRef {
     pub(super) fn call_key(&self) -> Option<CallKey> {
         let HandleKey::Call(key) = self.idempotency_key.as_deref()? else { return None };
         Some(*key)
+    }
+
+    /// A workflow repeats the calls of a failed attempt. They get no key by default, since a step may poll by them.
+    pub(super) fn warn_if_repeated(&self, method: &MethodEntry) {
+        let is_in_run = || Activation::current().is_some_and(|(own, _)| own.address.class_name() == run::CLASS);
+        if method.info.exclusive && self.idempotency_key.is_none() && is_in_run() {
+            let name = method.info.name;
+            warn_once_for(&format!("workflow {name}"), || {
+                format!(
+                    "a workflow calls `{name}` without a key, so a retry or a crash repeats that change; \
+                     call it through `idempotent(key)` with the key of its step, or use `tell`"
+                )
+            });
+        }
     }
 
     /// The request that gives keys to the calls of this handle.

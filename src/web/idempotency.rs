@@ -28,9 +28,10 @@ pub(super) fn keys(request: &HttpRequest, payload: &mut Payload) -> actix_web::R
     let keys = known.unwrap_or_else(|| {
         let content = content_hash(request, payload);
         let with_path = hash(&[key.as_bytes(), request.method().as_str().as_bytes(), request.path().as_bytes()]);
+        let keeps_reads = !request.method().is_safe();
         Keys {
-            of_entity: RequestKey::new(xxh3_128(key.as_bytes()), content.clone()),
-            of_path: RequestKey::new(with_path, content),
+            of_entity: RequestKey::new(xxh3_128(key.as_bytes()), content.clone(), keeps_reads),
+            of_path: RequestKey::new(with_path, content, keeps_reads),
         }
     });
     request.extensions_mut().insert(keys.clone());

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
-    pass::{Order, Pass, Stage},
+    pass::{Order, Pass, Stage, Want},
     player::Scope,
 };
 use crate::{
@@ -83,6 +83,16 @@ impl Awaited {
     pub(super) fn key(&self) -> u128 {
         let pass = self.0.lock();
         hash(&[pass.run.seed.as_bytes(), pass.slots[&self.1].step.as_bytes()])
+    }
+
+    /// For a step that has ended without a value.
+    pub(super) fn attempted_key(&self) -> Option<String> {
+        let pass = self.0.lock();
+        let slot = &pass.slots[&self.1];
+        let has_run =
+            matches!(slot.want, Want::Attempt) && pass.run.steps.get(&slot.step).is_some_and(|of| of.failures > 0);
+        drop(pass);
+        has_run.then(|| format!("{:032x}", self.key()))
     }
 
     /// Its messages are stored with its value, and dropped after a failure.

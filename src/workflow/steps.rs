@@ -34,11 +34,13 @@ pub struct StepError {
     pub message: String,
     /// Whether the cause is a [cancel](Run::cancel) of this run, or of the child.
     pub is_cancelled: bool,
+    /// The idempotency key of the step, if an attempt has run. That attempt may have had its effect, as when its answer was lost.
+    pub attempted_key: Option<String>,
 }
 
 impl StepError {
     pub(super) fn new(step: &str, message: impl Display) -> Self {
-        Self { step: step.to_owned(), message: message.to_string(), is_cancelled: false }
+        Self { step: step.to_owned(), message: message.to_string(), is_cancelled: false, attempted_key: None }
     }
 
     fn cancelled(step: &str) -> Self {
@@ -84,7 +86,8 @@ impl Steps {
     /// Runs `attempt` until it returns `Ok`, and stores that value. For a refusal that needs no retry, return `Ok(Err(..))`.
     ///
     /// A crash can repeat an attempt. So `attempt` gets an idempotency key, which is the same each time. Its messages to entities are
-    /// stored together with its value. Those of a failed attempt are dropped.
+    /// stored together with its value. Those of a failed attempt are dropped. A call takes effect at once, so give it the key with
+    /// [`idempotent`](crate::Entity::idempotent).
     ///
     /// # Errors
     /// See [`StepError`].
@@ -231,7 +234,9 @@ impl Steps {
     }
 
     async fn result<T: Data>(&self, name: &str, step: Awaited) -> Result<T, StepError> {
-        let value = value_of(name, step.next().await)?.unwrap_or_default();
+        let value = value_of(name, step.next().await);
+        let value =
+            value.map_err(|error| StepError { attempted_key: step.attempted_key(), ..error })?.unwrap_or_default();
         // An error would let the function undo a step that has succeeded.
         Ok(self.decode(name, &value).unwrap_or_else(|error| panic!("{error}")))
     }

@@ -41,12 +41,16 @@ macro_rules! pouch {
                 self.add(cents)
             }
 
+            fn copies(&self, count: usize) -> Vec<i64> {
+                vec![self.cents; count]
+            }
+
             fn refuse(&mut self) -> Result<(), String> {
                 self.refusals += 1;
                 Err(format!("refusal {}", self.refusals))
             }
 
-            fn add_at(&mut self, cents: i64, _time: SystemTime) -> i64 {
+            pub(crate) fn add_at(&mut self, cents: i64, _time: SystemTime) -> i64 {
                 self.add(cents)
             }
 
@@ -194,6 +198,35 @@ fn the_order_of_a_list_counts_but_not_that_of_a_set() {
 
 #[cfg(feature = "web")]
 both! {
+    fn a_repeated_request_reads_what_it_read_first(rt: Runtime) {
+        use actinic::web::Requests;
+        use actix_web::{http::Method, test, web::{get, post, Json, Path}, App};
+
+        let settle = async || {
+            let owed = Pouch::of(1).copies(1).await?[0];
+            Pouch::of(1).add(-owed).await.map(|_| Json(owed))
+        };
+        let show = async |count: Path<usize>| Pouch::of(1).copies(*count).await.map(|owed| Json(owed[0]));
+        actix_web::rt::System::new().block_on(async {
+            let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/settle", post().to(settle));
+            let app = test::init_service(app.route("/{count}", get().to(show)).route("/{count}", post().to(show))).await;
+            for (billed, method, path, key, expected) in [
+                (1_200, Method::POST, "/settle", "a", 1_200),
+                (0, Method::POST, "/settle", "a", 1_200),
+                (700, Method::POST, "/settle", "a", 1_200),
+                (0, Method::POST, "/settle", "b", 700),
+                (1, Method::GET, "/1", "a", 1),
+                (1, Method::GET, "/1", "a", 2),
+                (1, Method::POST, "/70000", "a", 3),
+                (1, Method::POST, "/70000", "a", 4),
+            ] {
+                Pouch::of(1).add(billed).await.unwrap();
+                let request = test::TestRequest::with_uri(path).method(method).insert_header(("idempotency-key", key));
+                assert_eq!(test::call_and_read_body_json::<_, _, i64>(&app, request.to_request()).await, expected, "{path} {key}");
+            }
+        });
+    }
+
     fn a_retry_after_a_handlers_own_timeout_counts_once(rt: Runtime) {
         use actinic::web::{Idempotent, Requests};
         use actix_web::{test, web::{post, Json}, App};

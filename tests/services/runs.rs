@@ -54,7 +54,51 @@ async fn fragile(mut steps: Steps, log: PathBuf) -> Result<(), StepError> {
     steps.retries(2, Duration::ZERO).run("credit", credit).await
 }
 
+/// Each attempt credits the pouch, and loses the answer. Returns the attempted keys of this step and of the next one.
+#[remote(workflow)]
+async fn unanswered(mut steps: Steps, log: PathBuf) -> Result<[Option<String>; 2], StepError> {
+    let credit = |key: String| async {
+        append(&log, &key);
+        Pouch::of(1).idempotent(key).add(500).await.unwrap();
+        Err::<(), _>("connection reset")
+    };
+    let credited = steps.retries(20, Duration::from_millis(20)).run("credit", credit).await;
+    let shipped = steps.run("ship", |_| Pouch::of(2).add(1)).await;
+    // The replay after it must see the same errors.
+    steps.shielded().sleep("pause", Duration::from_millis(20)).await?;
+    Ok([credited.unwrap_err().attempted_key, shipped.unwrap_err().attempted_key])
+}
+
+#[remote(workflow)]
+async fn keyless(steps: Steps, cents: i64) -> Result<i64, StepError> {
+    steps.run("keyed", |key| Pouch::of(1).idempotent(key).add_at(cents, std::time::UNIX_EPOCH)).await?;
+    steps.run("keyless", |_| Pouch::of(1).add(cents)).await
+}
+
+#[test]
+fn a_change_without_a_key_within_a_step_is_reported() {
+    const IS_CHILD: &str = "KEYLESS_CHILD";
+    if std::env::var_os(IS_CHILD).is_some() {
+        let _rt = crate::embedded();
+        keyless("a").start(5);
+        return assert_eq!(block_on(keyless("a").result()), Ok(10));
+    }
+    let mut program = std::process::Command::new(std::env::current_exe().unwrap());
+    program.args(["--exact", "runs::a_change_without_a_key_within_a_step_is_reported", "--nocapture"]);
+    let printed = String::from_utf8(program.env(IS_CHILD, "yes").output().unwrap().stderr).unwrap();
+    assert!(printed.contains("add` without a key") && !printed.contains("add_at"), "{printed}");
+}
+
 both! {
+    fn a_cancelled_step_tells_whether_it_was_attempted(rt: Runtime) {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        unanswered("a").start(log.path().to_owned());
+        wait_until("it is tried again", || lines(log.path()).len() > 1);
+        unanswered("a").cancel();
+        assert_eq!(block_on(unanswered("a").result()), Ok([lines(log.path()).pop(), None]));
+        assert_eq!(cents_when_quiet(&rt, 1), 500);
+    }
+
     fn a_cancel_waits_for_attempts_and_compensates(rt: Runtime) {
         let log = start_gated();
         assert_eq!(block_on(gated("a").status()), Ok(Status::Running { step: "credit".to_owned(), error: None }));

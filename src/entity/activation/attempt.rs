@@ -131,14 +131,18 @@ impl Attempt {
         has_set: &dyn Fn() -> bool,
     ) -> Result<Self, Skipped> {
         let Some((mut id, tenure)) = id.zip(self.tenure.as_ref()) else { return Ok(self) };
-        id.is_idempotent &= self.changes_state;
+        id.is_idempotent = self.activation.class.is_durable() && id.keeps_answer_of(self.method);
         let Activation { host, address, saved, .. } = &*self.activation;
         if id.is_idempotent {
             let ticket = saved.lock().ticket;
             let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
             host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
             let read = host.patiently(|| id.read_answer(tenure, now_ms()));
-            if let Some(row) = read.map_err(|error| Skipped::Failed(address.not_run(method, error)))? {
+            let read = read.map_err(|error| Skipped::Failed(address.not_run(method, error)))?;
+            // A read can run again.
+            if let Some(row) =
+                read.filter(|rows| self.changes_state || (id.has_answer(rows) && id.answer_in(rows, has_set).is_some()))
+            {
                 let reused = || {
                     TaskError::failed(method, &host.name(), "this idempotency key was used with other arguments".into())
                 };
