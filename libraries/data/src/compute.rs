@@ -8,8 +8,10 @@ mod checked;
 mod expr;
 mod join;
 mod join_size;
+mod moving;
 mod numbers;
 mod sort;
+mod times;
 mod untyped;
 
 use std::{
@@ -77,6 +79,7 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
             memory.build_arc().expect("invariant: an environment without a disk needs nothing that can fail"),
         )
         .with_expr_planners(planners)
+        .with_type_planner(Arc::new(times::ZonedTimes))
         .with_scalar_functions(functions)
         .with_higher_order_functions(SessionStateDefaults::default_higher_order_functions())
         .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())

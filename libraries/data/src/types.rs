@@ -1,5 +1,7 @@
 //! Conversions that make the columns of different tools behave alike.
 
+mod maps;
+
 use std::sync::Arc;
 
 use arrow::{
@@ -8,6 +10,8 @@ use arrow::{
     datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema},
 };
 
+pub(crate) use self::maps::map_of;
+use self::maps::{as_maps, key_and_value};
 use crate::{table::with_schema, Error, Result, Table};
 
 /// A cast that fails for a value that does not fit.
@@ -71,7 +75,7 @@ pub(crate) fn check_printable(values: &ArrayData) -> Result<()> {
 
 /// A type that holds the values of two plain ones.
 pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
-    use DataType::{Date32, Float64, LargeList, List, Null, Struct, Timestamp};
+    use DataType::{Date32, Float64, LargeList, List, Map, Null, Struct, Timestamp, Utf8};
     let of_fields =
         |a: &Field, b: &Field| Some(a.clone().with_data_type(wider(a.data_type(), b.data_type())?).with_nullable(true));
     Some(match (a, b) {
@@ -90,6 +94,15 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
             let new = b.iter().filter(|field| a.find(field.name()).is_none());
             let both = a.iter().chain(new).map(|field| of_fields(field, b.find(field.name()).map_or(field, |of| of.1)));
             Struct(both.collect::<Option<Vec<_>>>()?.into())
+        }
+        (Map(a, false), Map(b, false)) => {
+            let ([key, a], [other_key, b]) = (key_and_value(a)?, key_and_value(b)?);
+            map_of(wider(key, other_key)?, wider(a, b)?)
+        }
+        // Objects of JSON with ids as keys are structs in a small file, and maps in a large one.
+        (Map(entry, false), Struct(fields)) | (Struct(fields), Map(entry, false)) => {
+            let [_, value] = key_and_value(entry).filter(|[key, _]| **key == Utf8)?;
+            map_of(Utf8, fields.iter().try_fold(value.clone(), |all, field| wider(&all, field.data_type()))?)
         }
         _ => return None,
     })
@@ -117,6 +130,7 @@ pub(crate) fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
             let items = convert(lists.values(), item.data_type())?;
             Ok(Arc::new(ListArray::try_new(item.clone(), lists.offsets().clone(), items, lists.nulls().cloned())?))
         }
+        (DataType::Struct(_), DataType::Map(entry, false)) => as_maps(values.as_struct(), entry),
         (from, _) => {
             let converted = cast(values, to)?;
             match from.is_integer() && to.is_floating() && cast(&converted, from)? != values.clone() {

@@ -3,11 +3,12 @@
 //! - A decimal beside a float becomes a float. DataFusion would round the float to 15 places.
 //! - A division with a decimal gives a float. DataFusion would cut it after four more places.
 //! - An overflow of integers is an error, also in a sum.
-//! - A date with an interval of hours becomes a time.
+//!
+//! It also applies the rules for [times](super::times) and [windows](super::moving).
 
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, TimeUnit};
+use arrow::datatypes::DataType;
 use datafusion::{
     common::{
         config::ConfigOptions,
@@ -17,7 +18,7 @@ use datafusion::{
     error::Result,
     logical_expr::{
         cast,
-        expr::{InSubquery, SetComparison},
+        expr::{InSubquery, SetComparison, WindowFunction, WindowFunctionParams},
         expr_rewriter::NamePreserver,
         lit,
         utils::merge_schema,
@@ -26,7 +27,7 @@ use datafusion::{
     optimizer::{analyzer::type_coercion::TypeCoercionRewriter, AnalyzerRule},
 };
 
-use super::{checked::checked, untyped::marked};
+use super::{checked::checked, moving::moving, times, untyped::marked};
 
 /// It holds each sum of 64-bit integers.
 const WIDE_INTEGERS: DataType = DataType::Decimal128(20, 0);
@@ -41,8 +42,9 @@ fn float_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<Data
 }
 
 /// Converts the decimals among operands that get one type. A constant float of a method means its digits, and converts none.
-fn align(operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
+fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     let types = operands.iter().map(|operand| operand.get_type(schema)).collect::<Result<Vec<_>>>()?;
+    times::align_durations(&mut operands, &types);
     let computed = operands.iter().zip(&types).filter(|(operand, _)| !matches!(operand, Expr::Literal(..)));
     if let Some(float) = float_among(computed.map(|(_, of)| of)) {
         operands.into_iter().zip(&types).filter(|(_, of)| of.is_decimal()).for_each(|of| convert(of.0, &float));
@@ -84,11 +86,7 @@ fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSche
     if *op == Operator::Divide && types.iter().any(DataType::is_decimal) && float_among(&types).is_none() {
         [&mut **left, &mut **right].into_iter().for_each(|operand| convert(operand, &DataType::Float64));
     }
-    let has_hours = |of: &Expr| matches!(of, Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds != 0);
-    if has_hours(left) || has_hours(right) {
-        let dates = [&mut **left, &mut **right].into_iter().zip(&types).filter(|(_, of)| **of == DataType::Date32);
-        dates.for_each(|(date, _)| convert(date, &DataType::Timestamp(TimeUnit::Microsecond, None)));
-    }
+    times::align_dates([left, right], &types);
     align(vec![left, right], schema)
 }
 
@@ -98,7 +96,10 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
         Expr::BinaryExpr(binary) => align_binary(binary, schema),
         Expr::Between(between) => align(vec![&mut between.expr, &mut between.low, &mut between.high], schema),
         Expr::InList(list) => align([&mut *list.expr].into_iter().chain(&mut list.list).collect(), schema),
-        Expr::ScalarFunction(call) => align(call.args.iter_mut().collect(), schema),
+        Expr::ScalarFunction(call) => {
+            times::check_format(call, schema)?;
+            align(call.args.iter_mut().collect(), schema)
+        }
         Expr::InSubquery(InSubquery { expr, subquery, .. })
         | Expr::SetComparison(SetComparison { expr, subquery, .. }) => align_with_query(expr, subquery, schema),
         Expr::Case(Case { expr, when_then_expr, else_expr }) => {
@@ -121,6 +122,20 @@ fn with_checks(expr: Expr, schema: &DFSchema) -> Result<Expr> {
             let of = left.get_type(schema)?;
             (is_plain(&of) && of == right.get_type(schema)?).then(|| checked(*op, left, right)).flatten()
         }
+        Expr::WindowFunction(call) => match (&call.params.args[..], moving(call.fun.name())) {
+            ([value], Some(function))
+                if !call.params.distinct
+                    && value.get_type(schema)?.is_numeric()
+                    && expr.get_type(schema)?.is_floating() =>
+            {
+                let params = WindowFunctionParams {
+                    args: vec![value.clone().cast_to(&DataType::Float64, schema)?],
+                    ..call.params.clone()
+                };
+                Some(WindowFunction { fun: function.into(), params }.into())
+            }
+            _ => None,
+        },
         Expr::Negative(value) => match value.get_type(schema)? {
             of if is_plain(&of) => checked(Operator::Multiply, value, &lit(ScalarValue::new_negative_one(&of)?)),
             _ => None,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use arrow::datatypes::{DataType, Field};
 
 use super::{cells::Spelling, json};
+use crate::types::map_of;
 
 /// Deeper values stay JSON texts. Arrow's format for blocks allows 64 levels.
 const LEVELS_MAX: usize = 50;
@@ -132,10 +133,7 @@ impl Shape {
             Self::Number([_, true, _]) => DataType::UInt64,
             Self::Number([.., true]) => DataType::Float64,
             Self::List(item) => DataType::new_list(item.data_type(), true),
-            Self::Map(item) => {
-                let entry = [Field::new("key", DataType::Utf8, false), Field::new("value", item.data_type(), true)];
-                DataType::Map(Field::new_struct("entries", entry.to_vec(), false).into(), false)
-            }
+            Self::Map(item) => map_of(DataType::Utf8, item.data_type()),
             // Parquet cannot store a struct without fields.
             Self::Object(Keys { shapes: fields, .. }) if !fields.is_empty() => {
                 DataType::Struct(fields.iter().map(|(name, of)| Field::new(name, of.data_type(), true)).collect())

@@ -29,7 +29,8 @@ fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
         (DataType::Utf8, DataType::Date32) => Some(exactly()),
         _ if from.is_floating() && to.is_decimal() => Some(exactly()),
         // A guessed `i64` is wider than most decimals, but its values fit.
-        _ if from.is_integer() && to.is_decimal() => Some(cast(values, to)),
+        // Postal codes are guessed as integers, unless one begins with a zero.
+        _ if from.is_integer() && (to.is_decimal() || *to == DataType::Utf8) => Some(cast(values, to)),
         _ => (wider(&from, to).as_ref() == Some(to)).then(|| cast(values, &from).and_then(|of| convert(&of, to))),
     }
 }

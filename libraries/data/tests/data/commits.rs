@@ -353,3 +353,21 @@ fn an_append_takes_the_types_of_its_table() {
         "price:Float64 | 3.0 | 0.1 | 0.2 | 0.125"
     );
 }
+
+#[test]
+fn days_with_few_and_with_many_ids_as_keys_share_a_table() {
+    let _rt = Runtime::init().unwrap();
+    let day = |(ids, score, zip): (u32, &str, &str)| -> String {
+        (0..ids).map(|id| format!("{{\"zip\": {zip}, \"scores\": {{\"u{id}\": {score}}}}}\n")).collect()
+    };
+    let days = [(20, "1", "\"01067\""), (400, "2", "10115"), (400, "2.5", "10115"), (9, "3", "10115")];
+    let table = tempfile::tempdir().unwrap();
+    for folder in days.map(|of| folder_of([("day.jsonl", day(of))])) {
+        Dataset::read_json_lines(&folder).write(Output::parquet(&table).append()).unwrap();
+    }
+    let of_one = Dataset::read_parquet(&table).with_column("u7", col("scores").field("u7")).filter(col("u7").gt(0));
+    assert_eq!(
+        shown(&of_one.select(["zip", "u7"])),
+        "zip:Utf8 u7:Float64 | 01067 1.0 | 10115 2.0 | 10115 2.5 | 10115 3.0"
+    );
+}

@@ -189,3 +189,30 @@ fn sql_has_the_guards_of_the_methods() {
     ];
     refusals.into_iter().for_each(|(text, reason)| assert_fails(&query(text), &[reason]));
 }
+
+#[test]
+fn sql_compares_spans_of_time_and_keeps_zones() {
+    let _rt = Runtime::init().unwrap();
+    let stay = "(SELECT TIMESTAMP '2024-03-04 09:30:00' - TIMESTAMP '2024-03-01 08:00:00' AS d)";
+    let tests = "d > INTERVAL '1 day' AS a, d < INTERVAL '2 days' AS b, d BETWEEN INTERVAL '73 hours' AND INTERVAL '1 month' AS c";
+    assert_eq!(
+        shown(&table(&format!("SELECT {tests} FROM {stay}"))),
+        "a:Boolean b:Boolean c:Boolean | true false true"
+    );
+    let in_berlin = "SELECT to_char('2024-03-27T00:00:00Z'::timestamptz AT TIME ZONE 'Europe/Berlin', '%R') AS t";
+    assert_eq!(shown(&table(in_berlin)), "t:Utf8 | 01:00");
+    assert_fails(&table("SELECT to_char(DATE '2024-03-01', 'YYYY-MM')"), &["`%Y-%m`"]);
+}
+
+#[test]
+fn a_moving_window_forgets_the_values_that_have_left_it() {
+    let _rt = Runtime::init().unwrap();
+    let folder = folder_of([("a.csv", "i,x\n1,1.5\n2,NaN\n3,3.4e38\n4,2.5\n5,3.5\n6,\n7,\n8,0.5\n")]);
+    let query = "SELECT * FROM (SELECT i, sum(x) OVER w AS s, avg(x) OVER w AS m, var_pop(x) OVER w AS v, stddev(x) OVER w > 0 AS d \
+                 FROM t WINDOW w AS (ORDER BY i ROWS 1 PRECEDING)) WHERE i <> 4";
+    let rows =
+        "1 1.5 1.5 0.0 null | 2 NaN NaN NaN true | 3 NaN NaN NaN true | 5 6.0 3.0 0.25 true | 6 3.5 3.5 0.0 null | \
+                7 null null null null | 8 0.5 0.5 0.0 null";
+    let found = shown(&sql(query, [("t", Dataset::read_csv(&folder))]));
+    assert_eq!(found, format!("i:Int64 s:Float64 m:Float64 v:Float64 d:Boolean | {rows}"));
+}

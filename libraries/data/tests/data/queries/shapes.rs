@@ -64,7 +64,7 @@ fn window(terms: &mut Terms<'_>) -> String {
         format!("{}() OVER (PARTITION BY {key} ORDER BY {by} {direction})", terms.pick(&["rank", "dense_rank"])),
         format!("row_number() OVER (ORDER BY {by} {direction}, o_id)"),
         format!("{}({number}) OVER (PARTITION BY {key} ORDER BY o_id)", terms.pick(&["sum", "lag", "lead", "max"])),
-        format!("{}({number}) OVER (ORDER BY o_id ROWS 2 PRECEDING)", terms.pick(&["sum", "min", "count"])),
+        format!("{}({number}) OVER (ORDER BY o_id ROWS 2 PRECEDING)", terms.pick(&["sum", "avg", "min", "count"])),
         format!("{number} * 1.0 / sum({number}) OVER (PARTITION BY k)"),
     ];
     format!("SELECT o_id, {} AS v FROM orders", terms.random.choice(all).unwrap())

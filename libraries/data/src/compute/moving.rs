@@ -1,0 +1,140 @@
+//! Sums, means and deviations of floats over a moving window.
+//!
+//! DataFusion subtracts a value that leaves the window. So a NaN would stay, and a large value would round away the small ones after it.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray},
+    datatypes::{DataType, Float64Type},
+};
+use datafusion::{
+    common::{internal_err, ScalarValue},
+    error::Result,
+    logical_expr::{function::AccumulatorArgs, Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility},
+};
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Moments {
+    count: f64,
+    sum: f64,
+    /// Of the distances from the mean.
+    squares: f64,
+}
+
+impl Moments {
+    fn of(value: f64) -> Self {
+        Self { count: 1.0, sum: value, squares: if value.is_finite() { 0.0 } else { f64::NAN } }
+    }
+
+    fn and(self, other: Self) -> Self {
+        if self.count == 0.0 || other.count == 0.0 {
+            return if self.count == 0.0 { other } else { self };
+        }
+        let (count, distance) = (self.count + other.count, self.sum / self.count - other.sum / other.count);
+        let between = distance * distance * self.count * other.count / count;
+        Self { count, sum: self.sum + other.sum, squares: self.squares + other.squares + between }
+    }
+
+    /// `lost` degrees of freedom.
+    fn variance(self, lost: f64) -> Option<f64> {
+        (self.count > lost).then(|| self.squares / (self.count - lost))
+    }
+}
+
+/// The name of a function of DataFusion, and its value for some rows.
+type Function = (&'static str, fn(Moments) -> Option<f64>);
+
+const FUNCTIONS: [Function; 6] = [
+    ("sum", |of| Some(of.sum)),
+    ("avg", |of| Some(of.sum / of.count)),
+    ("var", |of| of.variance(1.0)),
+    ("var_pop", |of| of.variance(0.0)),
+    ("stddev", |of| of.variance(1.0).map(f64::sqrt)),
+    ("stddev_pop", |of| of.variance(0.0).map(f64::sqrt)),
+];
+
+/// Replaces the function with this name in a window over `f64`.
+pub(super) fn moving(name: &str) -> Option<Arc<AggregateUDF>> {
+    let function = FUNCTIONS.iter().position(|(own, _)| *own == name)?;
+    Some(Arc::new(Moving { function, signature: Signature::any(1, Volatility::Immutable) }.into()))
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Moving {
+    function: usize,
+    signature: Signature,
+}
+
+impl AggregateUDFImpl for Moving {
+    fn name(&self) -> &str {
+        FUNCTIONS[self.function].0
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Float64)
+    }
+
+    fn accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        Ok(Box::new(Window { function: self.function, ..Window::default() }))
+    }
+}
+
+/// A queue of two stacks. Each value is added twice, and never subtracted.
+#[derive(Debug, Default)]
+struct Window {
+    function: usize,
+    newer: Vec<f64>,
+    of_newer: Moments,
+    /// For each older value, with the oldest last: the moments from it up to the newer ones.
+    older: Vec<Moments>,
+}
+
+impl Accumulator for Window {
+    fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        for value in columns[0].as_primitive::<Float64Type>().iter().flatten() {
+            self.newer.push(value);
+            self.of_newer = self.of_newer.and(Moments::of(value));
+        }
+        Ok(())
+    }
+
+    fn retract_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        for _ in columns[0].null_count()..columns[0].len() {
+            if self.older.is_empty() {
+                self.of_newer = Moments::default();
+                for value in self.newer.drain(..).rev() {
+                    self.older.push(Moments::of(value).and(self.older.last().copied().unwrap_or_default()));
+                }
+            }
+            self.older.pop();
+        }
+        Ok(())
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let all = Some(self.older.last().copied().unwrap_or_default().and(self.of_newer));
+        let value = all.filter(|all| all.count > 0.0).and_then(FUNCTIONS[self.function].1);
+        Ok(value.map(|value| if value.is_nan() { f64::NAN } else { value }).into())
+    }
+
+    fn size(&self) -> usize {
+        size_of::<Self>() + size_of_val(&self.newer[..]) + size_of_val(&self.older[..])
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        internal_err!("a window has no partial results")
+    }
+
+    fn merge_batch(&mut self, _: &[ArrayRef]) -> Result<()> {
+        internal_err!("a window has no partial results")
+    }
+}
