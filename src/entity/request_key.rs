@@ -14,7 +14,7 @@ use std::{
 use actinic_actors::{
     entities::core::run,
     error::TaskError,
-    report::warn_once_for,
+    report::{warn_once, warn_once_for},
     runtime::{
         context,
         context::{NewCall, ThreadState},
@@ -54,6 +54,9 @@ pub(crate) enum HandleKey {
     Call(CallKey),
     Request(Arc<RequestKey>),
 }
+
+/// So many methods are searched for a failure at each call.
+const CHECKED_MAX: usize = 64;
 
 /// The result of the latest call with each number. `None` until that call is made.
 type Results = Vec<Option<ResultWatch>>;
@@ -121,12 +124,22 @@ impl RequestKey {
     ) {
         let method = entry.own_name();
         let mut calls = self.calls.lock();
+        let failed = calls.iter().take(CHECKED_MAX).find(|((of, name), results)| {
+            (of, *name) != (to, method) && results.iter().flatten().any(ResultWatch::is_unanswered)
+        });
+        let failed = failed.filter(|_| entry.is_change()).map(|((_, name), _)| *name);
         let results = calls.entry((to.clone(), method)).or_default();
         let repeated = results.iter().position(|result| result.as_ref().is_some_and(ResultWatch::is_unanswered));
         let number = repeated.unwrap_or(results.len());
         results.resize_with(results.len().max(number + 1), || None);
         results[number] = None;
         drop(calls);
+        if let Some(failed) = failed {
+            warn_once(&format!(
+                "a handler with an Idempotency-Key calls `{method}` after `{failed}` has failed. A repeated request tries `{failed}` again, \
+                 but repeats no call that has succeeded; to undo earlier calls, use a workflow"
+            ));
+        }
         // After a failure, the handler may try other arguments. Their answer must not pass for that of the first ones.
         let request = self.content.get().copied().filter(|_| repeated.is_none());
         let (key, ordinal) = (self.key.to_be_bytes(), (number as u64).to_be_bytes());

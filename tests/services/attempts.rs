@@ -75,6 +75,37 @@ pub(crate) fn cents_when_quiet(rt: &Runtime, key: u32) -> i64 {
     Pouch::of(key).add(0).get().unwrap()
 }
 
+/// Runs a test in a child process. `None` within that child.
+#[cfg(any(feature = "web", feature = "workflows"))]
+pub(crate) fn stderr_of(test: &str) -> Option<String> {
+    const IS_CHILD: &str = "ATTEMPTS_CHILD";
+    std::env::var_os(IS_CHILD).is_none().then(|| {
+        let mut program = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = program.args(["--exact", test, "--nocapture"]).env(IS_CHILD, "yes").output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    })
+}
+
+#[cfg(feature = "web")]
+#[actix_web::test]
+async fn a_handler_that_undoes_its_calls_is_reported() {
+    use actix_web::{test, web::post, App};
+
+    let Some(printed) = stderr_of("attempts::a_handler_that_undoes_its_calls_is_reported") else {
+        let rt = crate::embedded();
+        let order = async || {
+            Pouch::of(1).add_at(-5, SystemTime::now()).await.unwrap();
+            Pouch::of(2).refuse().await.unwrap_err();
+            Pouch::of(1).add(5).await.unwrap().to_string()
+        };
+        let app = App::new().wrap(actinic::web::Requests::new(&rt).idempotent()).route("/", post().to(order));
+        let request = test::TestRequest::post().insert_header(("idempotency-key", "a")).to_request();
+        return assert_eq!(test::call_and_read_body(&test::init_service(app).await, request).await, "0");
+    };
+    assert!(printed.contains("calls `add` after `refuse` has failed") && !printed.contains("add_at"), "{printed}");
+}
+
 both! {
     fn one_key_moves_its_amount_once(rt: Runtime) {
         let log = tempfile::NamedTempFile::new().unwrap();

@@ -12,7 +12,7 @@ use futures::{executor::block_on, future::join_all};
 
 use crate::{
     append,
-    attempts::{cents_when_quiet, Pouch},
+    attempts::{cents_when_quiet, stderr_of, Pouch},
     lines,
     modes::both,
     wait_until,
@@ -77,15 +77,11 @@ async fn keyless(steps: Steps, cents: i64) -> Result<i64, StepError> {
 
 #[test]
 fn a_change_without_a_key_within_a_step_is_reported() {
-    const IS_CHILD: &str = "KEYLESS_CHILD";
-    if std::env::var_os(IS_CHILD).is_some() {
+    let Some(printed) = stderr_of("runs::a_change_without_a_key_within_a_step_is_reported") else {
         let _rt = crate::embedded();
         keyless("a").start(5);
         return assert_eq!(block_on(keyless("a").result()), Ok(10));
-    }
-    let mut program = std::process::Command::new(std::env::current_exe().unwrap());
-    program.args(["--exact", "runs::a_change_without_a_key_within_a_step_is_reported", "--nocapture"]);
-    let printed = String::from_utf8(program.env(IS_CHILD, "yes").output().unwrap().stderr).unwrap();
+    };
     assert!(printed.contains("add` without a key") && !printed.contains("add_at"), "{printed}");
 }
 
