@@ -22,7 +22,8 @@ use datafusion::{
         expr_rewriter::NamePreserver,
         lit,
         utils::merge_schema,
-        Aggregate, BinaryExpr, Case, Expr, ExprSchemable, LogicalPlan, Operator, Projection, Subquery, Union, Window,
+        Aggregate, BinaryExpr, Case, Expr, ExprSchemable, LogicalPlan, Operator, Projection, SortExpr, Subquery, Union,
+        Window,
     },
     optimizer::{analyzer::type_coercion::TypeCoercionRewriter, AnalyzerRule},
 };
@@ -102,6 +103,7 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
         }
         Expr::InSubquery(InSubquery { expr, subquery, .. })
         | Expr::SetComparison(SetComparison { expr, subquery, .. }) => align_with_query(expr, subquery, schema),
+        Expr::WindowFunction(call) => with_equal_zeros(&mut call.params.order_by, schema),
         Expr::Case(Case { expr, when_then_expr, else_expr }) => {
             let (whens, thens): (Vec<_>, Vec<_>) = when_then_expr.iter_mut().map(|of| (&mut *of.0, &mut *of.1)).unzip();
             align(whens.into_iter().chain(expr.as_deref_mut()).collect(), schema)?;
@@ -109,6 +111,17 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Arrow would sort `-0.0` before `0.0`.
+fn with_equal_zeros(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
+    for SortExpr { expr, .. } in keys {
+        let of = expr.get_type(schema)?;
+        if of.is_floating() {
+            *expr = checked(Operator::Plus, expr, &lit(ScalarValue::new_zero(&of)?)).unwrap_or_default();
+        }
+    }
+    Ok(())
 }
 
 /// Follows DataFusion's choice of types for one operation.
@@ -216,6 +229,10 @@ fn apply_to(plan: LogicalPlan) -> Result<LogicalPlan> {
     });
     let plan = match plan?.data {
         LogicalPlan::Union(union) => LogicalPlan::Union(aligned_union(union)?),
+        LogicalPlan::Sort(mut sort) => {
+            with_equal_zeros(&mut sort.expr, &schema)?;
+            LogicalPlan::Sort(sort)
+        }
         LogicalPlan::Join(mut join) => {
             join.on.iter_mut().try_for_each(|(left, right)| align(vec![left, right], &schema))?;
             LogicalPlan::Join(join)

@@ -43,6 +43,13 @@ pub(super) fn line_end(text: &[u8], at: usize) -> Option<usize> {
     Some(end + if text[end..].starts_with(b"\r\n") { 2 } else { 1 })
 }
 
+/// A bit for each byte that is `wanted`.
+fn places_of(wanted: u8, bytes: &[u8; 64]) -> u64 {
+    // The product has the lowest bit of each byte in its highest byte.
+    let gathered = |word: &[u8; 8]| u64::from_le_bytes(*word).wrapping_mul(0x0102_0408_1020_4080) >> 56;
+    bytes.map(|byte| u8::from(byte == wanted)).as_chunks().0.iter().rfold(0, |bits, word| (bits << 8) | gathered(word))
+}
+
 impl Dialect {
     /// Reads the record at `start` into `fields`. `is_last`: no text follows.
     pub(super) fn record(&self, text: &[u8], start: usize, is_last: bool, fields: &mut Vec<Span>) -> Record {
@@ -53,7 +60,7 @@ impl Dialect {
         let after_spaces =
             |at: usize| at + text[at..].iter().take_while(|of| **of == b' ' && **of != self.delimiter).count();
         fields.clear();
-        let mut at = start;
+        let mut at = if self.has_spaces { start } else { self.plain_fields(text, start, fields) };
         loop {
             if self.has_spaces {
                 at = after_spaces(at);
@@ -81,6 +88,22 @@ impl Dialect {
                 Some(_) => return broken(),
             }
         }
+    }
+
+    /// Reads the fields that end with a delimiter before the first quote or end of a line. Returns the start of the next one.
+    fn plain_fields(&self, text: &[u8], mut start: usize, fields: &mut Vec<Span>) -> usize {
+        let plain = memchr::memchr3(b'\n', b'\r', self.quote.unwrap_or(b'\n'), &text[start..]);
+        let stop = plain.map_or(text.len(), |plain| start + plain);
+        for block in (start..stop).step_by(64) {
+            let Some(bytes) = text[block..].first_chunk() else { break };
+            let mut delimiters = places_of(self.delimiter, bytes) & (u64::MAX >> (block + 64).saturating_sub(stop));
+            fields.extend((0..delimiters.count_ones()).map(|_| {
+                let end = block + delimiters.trailing_zeros() as usize;
+                delimiters &= delimiters.wrapping_sub(1);
+                Span { start: std::mem::replace(&mut start, end + 1), end, is_quoted: false, has_escapes: false }
+            }));
+        }
+        start
     }
 
     /// The field with its content at `start`. `None` if it is not closed.

@@ -136,6 +136,8 @@ fn sql_sorts_nulls_last_and_refuses_what_it_would_miscount() {
         shown(&table("SELECT x FROM (VALUES (1), (NULL), (2)) AS t(x) ORDER BY x DESC")),
         "x:Int64 | 2 | 1 | null"
     );
+    let zeros = "SELECT n, rank() OVER (ORDER BY x) AS r FROM (VALUES (1, '0'::DOUBLE), (2, '-0'::DOUBLE)) AS t(n, x)";
+    assert_eq!(shown(&table(&format!("{zeros} ORDER BY x, n"))), "n:Int64 r:UInt64 | 1 1 | 2 1");
     assert_fails(&table("SELECT x FROM (VALUES (1), (1)) AS t(x) EXCEPT ALL SELECT 1"), &["not supported"]);
 }
 
