@@ -1,5 +1,5 @@
 //! The key of an outer join with `USING`. DataFusion takes it from one side, even for rows that only the other side has. After two inner
-//! joins with the same key, it has that key twice.
+//! joins with the same key, it has that key twice, and in `WHERE` it finds each key ambiguous.
 //!
 //! So the query is rewritten before it is planned: the name of such a key, and `*`, name their sides.
 
@@ -201,7 +201,10 @@ pub(super) fn rewrite_order(query: &mut Query) -> Result<(), String> {
 }
 
 pub(super) fn rewrite_select(select: &mut Select) -> Result<(), String> {
-    let Some(keys) = all_keys(select)? else { return Ok(()) };
+    let Some(keys) = all_keys(select)? else {
+        let keys: Vec<Key> = select.from.iter().flat_map(|from| keys_of(from, false).unwrap_or_default()).collect();
+        return name_sides(&mut select.selection, &keys);
+    };
     for item in &mut select.projection {
         if let SelectItem::UnnamedExpr(expr) = item {
             if let Some(key) = key_named(&keys, expr).filter(|key| key.is_merged) {

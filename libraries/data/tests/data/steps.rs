@@ -169,6 +169,7 @@ fn sql_has_the_guards_of_the_methods() {
         ("SELECT sum(id * (SELECT max(id) FROM prices)) AS x FROM prices", "x:Int64 | 6"),
         ("SELECT sum(v) AS x, count(v) AS n, avg(v) AS m FROM none", "x:Int64 n:Int64 m:Float64 | null 0 null"),
         ("SELECT a FROM late", "a:Int64 | 1 | 2"),
+        ("SELECT k FROM orders b JOIN orders a USING (k) WHERE k > 0", "k:Int64 | 1"),
         ("SELECT k FROM orders c JOIN orders b USING (k) JOIN orders a USING (k)", "k:Int64 | 1"),
     ];
     for (text, expected) in answers {

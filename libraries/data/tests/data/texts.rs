@@ -225,3 +225,14 @@ fn an_endless_line_and_a_workbook_are_refused() {
     assert_fails(&Dataset::read(Files::lines(folder.path())), &["line 2", "64 MiB"]);
     assert_fails(&read("a.csv", b"PK\x03\x04...", |files| files).0, &["workbook"]);
 }
+
+#[test]
+fn fields_of_each_length_end_at_their_delimiters() {
+    let _rt = Runtime::init().unwrap();
+    let row = |length: usize| ["a".repeat(length + 1), format!("b,{length}"), "c".repeat(140 - length)];
+    let lines = (0..140).map(row).map(|[a, b, c]| format!("{a},\"{b}\",,{c}\r\n{a},b,,{c}\n"));
+    let folder = folder_of([("a.csv", "a,b,none,c\n".to_owned() + &lines.collect::<String>())]);
+    let read = Dataset::read_csv(&folder).select(["a", "b", "c"]).rows::<(String, String, String)>().unwrap();
+    let expected = (0..140).map(row).flat_map(|[a, b, c]| [(a.clone(), b, c.clone()), (a, "b".to_owned(), c)]);
+    assert_eq!(read.map(Result::unwrap).collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+}
