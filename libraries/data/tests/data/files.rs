@@ -128,7 +128,10 @@ fn an_append_that_would_break_the_table_is_refused_before_it_writes() {
         Dataset::read_csv(&folder).write(Output::parquet(&out).partition_by(keys).append())
     };
     append("1,01234,5", &["day"]).unwrap();
-    assert!(append("2,99084,5", &["day"]).unwrap_err().to_string().contains("`zip` has the type Utf8, and not Int64"));
+    assert!(append("2,01235,open", &["day"])
+        .unwrap_err()
+        .to_string()
+        .contains("`price` has the type Int64, and not Utf8"));
     assert!(append("2,01235,5", &[]).unwrap_err().to_string().contains("partition_by"));
     append("3,,5.5", &["day"]).unwrap();
     assert_eq!(shown(&Dataset::read_parquet(&out)), "zip:Utf8 price:Float64 day:Int64 | 01234 5.0 1 | null 5.5 3");
