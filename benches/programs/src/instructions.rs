@@ -9,7 +9,7 @@ use actinic::prelude::*;
 use crate::Outcome;
 
 /// For x86-64 with glibc. A deliberate change of speed, or a new compiler, needs new figures.
-const STORED: [(&str, f64); 2] = [("task", 3_080.0), ("call", 3_450.0)];
+const STORED: [(&str, f64); 2] = [("task", 2_790.0), ("call", 3_200.0)];
 const TOLERANCE: f64 = 0.05;
 const REPETITIONS: u64 = 50_000;
 
@@ -44,7 +44,8 @@ fn counted_loop(step: &dyn Fn(u64) -> ObjectRef<u64>) -> Result<u64, TaskError> 
 }
 
 pub(crate) fn repeat(operation: Operation) -> Outcome<()> {
-    let _rt = Runtime::builder().num_cpus(2).init()?;
+    // Events have a budget for each second, so a slower run would record more of them.
+    let _rt = Runtime::builder().num_cpus(2).task_events(0).init()?;
     let counter = Counter::remote();
     counter.after(0).get()?;
     let counted = match operation {
