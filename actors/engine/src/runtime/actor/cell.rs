@@ -297,7 +297,6 @@ impl Inner {
     }
 
     fn on_constructed(&mut self, failure: Option<&str>) {
-        self.life_end.iter_mut().for_each(|life_end| life_end.admission.refused = None);
         let before = self
             .life_end
             .as_mut()

@@ -51,7 +51,9 @@ impl ActorCell {
     pub(super) fn create(self: &Arc<Self>) {
         self.drop_state();
         {
-            let inner = self.inner.lock();
+            let mut inner = self.inner.lock();
+            // Before the constructor, since a caller may see its effects before it has returned.
+            inner.life_end.iter_mut().for_each(|life_end| life_end.admission.refused = None);
             self.signals.is_restarted.store(false, Ordering::SeqCst);
             // The supervisor may have stopped the actor again.
             self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating || inner.core.is_killed());
