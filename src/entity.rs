@@ -76,6 +76,7 @@ pub(crate) mod describe;
 pub(crate) mod direct;
 pub(crate) mod directory;
 mod gauges;
+mod held_calls;
 mod host;
 mod host_actor;
 pub(crate) mod hosted_call;
@@ -197,7 +198,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
     /// `ActorUnavailable`. The key applies in this process: an encoded handle has none.
     #[must_use]
     fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
-        with_key(self, HandleKey::Call(CallKey { hash: xxhash_rust::xxh3::xxh3_128(key.as_ref()), request: None }))
+        with_key(self, HandleKey::Call(CallKey::new(xxhash_rust::xxh3::xxh3_128(key.as_ref()), None)))
     }
 
     /// A sender for a message that is delivered as soon as it is stored.
@@ -301,7 +302,7 @@ impl Dispatch {
             if_absent: false,
             schedule: None,
             key: entity.and_then(EntityRef::call_key),
-            request: entity.and_then(EntityRef::request),
+            request: entity.and_then(EntityRef::request_of_messages),
         }
     }
 
@@ -310,14 +311,23 @@ impl Dispatch {
     }
 
     fn send(self, method: &MethodEntry, args: &dyn AnyArgs) -> ObjectRef<()> {
-        if let Some((request, to)) = self.request.as_ref().zip(self.to.as_ref().ok()) {
-            let mut sent = None;
-            request.number(to, method, &mut |key| {
-                Some(sent.insert(Self { key: Some(key), request: None, ..self.clone() }.send(method, args)).as_object())
-            });
-            return sent.expect("invariant: `number` calls its function");
-        }
-        let message = self.to.and_then(|to| {
+        let Some((request, to)) = self.request.as_ref().zip(self.to.as_ref().ok()) else {
+            return self.message(method, args).map_or_else(fail_message, post);
+        };
+        let mut sent = None;
+        request.number(to, method, &mut |key, held| {
+            let message = Self { key: Some(key), ..self.clone() }.message(method, args);
+            let send = |message| match held {
+                Some(held) => held.add_message(message),
+                None => post(message),
+            };
+            Some(sent.insert(message.map_or_else(fail_message, send)).as_object())
+        });
+        sent.expect("invariant: `number` calls its function")
+    }
+
+    fn message(self, method: &MethodEntry, args: &dyn AnyArgs) -> Result<Message, TaskError> {
+        self.to.and_then(|to| {
             // The trace of a periodic reminder would never end.
             let is_once = matches!(self.reminder, None | Some((_, _, 0)));
             let action = Action::Call {
@@ -329,6 +339,7 @@ impl Dispatch {
                 trace: crate::task::trace::current().filter(|_| is_once),
                 key: self.key.filter(|_| is_once).map(|key| key.hash),
                 request: self.key.and_then(|key| key.request),
+                first_key: None,
                 schedule: self.schedule,
             };
             let message = wire::stored_record(&Message { to: to.clone(), action })?;
@@ -344,8 +355,7 @@ impl Dispatch {
                 None => Action::Post(message),
             };
             Ok(Message { to, action })
-        });
-        message.map_or_else(fail_message, post)
+        })
     }
 }
 

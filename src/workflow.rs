@@ -115,8 +115,7 @@ impl<I: Data, T: Data> Run<I, T> {
     /// Sends a value to [`Steps::signal`]. It is kept until the run waits for it. If the run ends first or has ended, a warning names it.
     pub fn signal<S: Data>(&self, name: &str, value: S) -> ObjectRef<()> {
         // A repetition may have other bytes, as by a time or a `HashMap`.
-        let key =
-            self.signal_key.map(|key| CallKey { hash: hash(&[&key.to_be_bytes(), name.as_bytes()]), request: Some(0) });
+        let key = self.signal_key.map(|key| CallKey::new(hash(&[&key.to_be_bytes(), name.as_bytes()]), Some(0)));
         let entity = key.map_or_else(|| self.entity.clone(), |key| with_key(&self.entity, HandleKey::Call(key)));
         stored(&value).map_or_else(fail_message, |value| entity.tell().signal(name, value))
     }

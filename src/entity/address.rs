@@ -358,6 +358,7 @@ impl AnyEntity for EntityRef {
             trace: None,
             key: None,
             request: None,
+            first_key: None,
             schedule: None,
         };
         let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);

@@ -52,7 +52,7 @@ use super::{
     table,
     tenure::{warn, Tenure, Transaction, EARLY},
     trial::Trials,
-    wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, WATCH},
+    wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
 };
 use crate::{
     object_ref::{opaque::Opaque, ObjectRef},
@@ -372,8 +372,10 @@ impl Host {
                 delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
                 Ok(())
             }
-            Action::Call { method, input, version, trace, key, request, .. } => {
-                let key = key.map(|hash| CallKey { hash, request });
+            Action::Call { method, input, version, trace, key, request, first_key, .. } => {
+                let key = key.map(|hash| CallKey { hash, request, first: first_key });
+                let is_failure = method == STORE_FAILURE;
+                let method = if is_failure { input.decode::<(String, Bytes)>()?.0 } else { method };
                 let unknown = || {
                     TaskErrorKind::codec(
                         &format!("{}.{method}", message.to),
@@ -383,7 +385,7 @@ impl Host {
                 let class = class::named(message.to.class_name()).ok_or_else(unknown)?;
                 let of_receipt = || Some(CallId::of_receipt(&message.to, &method, &input, delivery.receipt.as_ref()?));
                 if let Some(id) = key.map(|key| CallId::of_key(&message.to, &method, key)).or_else(of_receipt) {
-                    delivery.id.get_or_init(|| id);
+                    delivery.id.get_or_init(|| if is_failure { id.of_failure() } else { id });
                 }
                 let (method, input) = class.delivery_of(&message.to, &method, input, version)?;
                 self.with_activation(thread, class, &message.to, |activation| {

@@ -41,7 +41,7 @@ use crate::{
 use futures::future::BoxFuture;
 
 /// Larger answers are not stored in receipts.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+pub(super) const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The content of [`Route::Attempt`].
 pub(crate) struct Hosted {
@@ -257,6 +257,13 @@ impl<'a> Run<'a> {
     fn try_begin(&self) -> Result<Begun, Skipped> {
         let Self { method, hosted, .. } = self;
         let head = self.call.head();
+        let receipt = hosted.delivery().and_then(|delivery| delivery.receipt.clone());
+        if let (Some(id), Source::Message(input, _)) = (hosted.id.filter(|id| id.is_of_failure()), &hosted.source) {
+            let input = input.lock().take().ok_or_else(|| head.cancelled_error());
+            let (_, failure): (String, Bytes) = input.and_then(|input| input.decode()).map_err(Skipped::Failed)?;
+            let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt)?;
+            match attempt.store_failure(id, &failure)? {}
+        }
         let prepared = self.guarded(|| {
             let params = self.params().ok_or_else(|| head.cancelled_error())??;
             let header = method.of_entity().is_event.then(|| hosted.activation.event_header(method.own_name()));
@@ -265,7 +272,6 @@ impl<'a> Run<'a> {
             Ok((params, event, id))
         });
         let (params, event, id) = prepared.map_err(Skipped::Failed)?;
-        let receipt = hosted.delivery().and_then(|delivery| delivery.receipt.clone());
         let is_suspect = hosted.delivery().is_some_and(|delivery| delivery.urgency.is_suspect);
         let name = method.info.name;
         let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt);

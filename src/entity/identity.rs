@@ -30,9 +30,14 @@ use serde_json::Value;
 
 const DAY_MS: u64 = 86_400_000;
 
+/// Stands for the hash of the arguments before a [stored failure](super::held_calls), which answers any arguments.
+const FAILURE: [u8; 8] = [0xff; 8];
+
 #[derive(Clone, Copy)]
 pub(crate) struct CallId {
     pub(super) hash: u128,
+    /// What [`call_id`] is derived from.
+    shown: u128,
     /// Whether its caller has given a key, so that its answer is stored.
     pub(super) is_idempotent: bool,
     /// A hash of the arguments of an idempotent call. It precedes the stored answer.
@@ -81,12 +86,26 @@ pub(super) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
 
 impl CallId {
     pub(crate) fn new(hash: u128) -> Self {
-        Self { hash, is_idempotent: false, arguments: [0; 8], request: None, unordered: None }
+        Self { hash, shown: hash, is_idempotent: false, arguments: [0; 8], request: None, unordered: None }
     }
 
     pub(super) fn of_key(to: &Address, method: &str, key: CallKey) -> Self {
-        let hash = hash(&[to.as_bytes(), method.as_bytes(), &key.hash.to_be_bytes()]);
-        Self { is_idempotent: true, request: key.request, ..Self::new(hash) }
+        let of = |key: u128| hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]);
+        let own = Self::new(of(key.hash));
+        Self { is_idempotent: true, request: key.request, shown: key.first.map_or(own.hash, of), ..own }
+    }
+
+    /// The id of a request that stores a failure for this call, instead of running it.
+    pub(super) fn of_failure(self) -> Self {
+        Self { arguments: FAILURE, request: None, ..self }
+    }
+
+    pub(super) fn is_of_failure(self) -> bool {
+        self.arguments == FAILURE
+    }
+
+    pub(super) fn is_failure(rows: &[Row]) -> bool {
+        rows.first().is_some_and(|(_, value)| value.starts_with(&FAILURE))
     }
 
     /// The numbers of messages repeat in a restored storage, so their content counts, too.
@@ -113,8 +132,10 @@ impl CallId {
     pub(super) fn answer_in(self, rows: &[Row], has_set: &dyn Fn() -> bool) -> Option<Bytes> {
         let (arguments, answer) = rows.first()?.1.split_first_chunk()?;
         let is_same = |hash: Option<u64>| rows.get(1).is_some_and(|(key, _)| rows::number_of(key) == hash);
-        (*arguments == self.arguments || is_same(self.request) || (is_same(self.unordered) && has_set()))
-            .then(|| Bytes::copy_from_slice(answer))
+        ([self.arguments, FAILURE].contains(arguments)
+            || is_same(self.request)
+            || (is_same(self.unordered) && has_set()))
+        .then(|| Bytes::copy_from_slice(answer))
     }
 
     /// Whether the answer of a successful call is stored.
@@ -165,7 +186,7 @@ pub fn call_id() -> Option<String> {
     let (activation, call) = Activation::current()?;
     let (id, engine) = (activation.with_effects(call, |effects| effects.id)?, activation.host.engine()?);
     let local = || hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]);
-    let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.hash.to_be_bytes()]));
+    let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]));
     Some(format!("{id:032x}"))
 }
 

@@ -230,7 +230,7 @@ impl StalledCall for Stalled {
 }
 
 /// Runs user code. `None` after a shutdown.
-fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
+pub(super) fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
     Some(call.cell().resolved_params(false)?.and_then(|params| {
         let encoded = panics::catch(move || call.envelope().method.codec().encode(params));
         encoded.unwrap_or_else(|panic| Err(call.cell().panicked(panic))).map(DirectArgs::from)

@@ -1,9 +1,11 @@
-//! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request.
+//! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request. The attempt of an idempotent
+//! step is such a request, too.
 //!
-//! The calls to one method of one entity are numbered in their order. If one has failed, or the handler has stopped awaiting
+//! The calls to one method of one entity are numbered in their order. If a change has failed, or the handler has stopped awaiting
 //! it, the next call counts as its repetition and gets its number. So a handler can retry a call, too.
 //!
-//! The answers of reads are stored as well, so that a repeated handler decides as it did the first time.
+//! A repeated handler must decide as it did the first time. So the answers of reads are stored as well, and so is
+//! [a failure that another change follows](super::held_calls).
 #![cfg_attr(not(feature = "web"), allow(dead_code))]
 
 use std::{
@@ -27,6 +29,7 @@ use parking_lot::Mutex;
 use super::{
     activation::Activation,
     address::{Address, EntityRef},
+    held_calls::{FailedCall, HeldCalls},
     identity::hash,
 };
 use crate::{
@@ -39,7 +42,7 @@ use crate::{
     },
     object_ref::abandoned::ResultWatch,
 };
-use actinic_gcs::ActorId;
+use actinic_gcs::{ActorId, TaskId};
 
 /// The idempotency key of one call.
 #[derive(Clone, Copy)]
@@ -48,6 +51,14 @@ pub(crate) struct CallKey {
     /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
     /// With it, the answer of a read is stored, too.
     pub(crate) request: Option<u64>,
+    /// For the retry of a call with a stored failure: the key of the first try, whose `call_id` it keeps.
+    pub(crate) first: Option<u128>,
+}
+
+impl CallKey {
+    pub(crate) fn new(hash: u128, request: Option<u64>) -> Self {
+        Self { hash, request, first: None }
+    }
 }
 
 pub(crate) enum HandleKey {
@@ -55,24 +66,52 @@ pub(crate) enum HandleKey {
     Request(Arc<RequestKey>),
 }
 
-/// So many methods are searched for a failure at each call.
-const CHECKED_MAX: usize = 64;
+/// An entity, and the name of one of its methods.
+type Target = (Address, &'static str);
 
-/// The result of the latest call with each number. `None` until that call is made.
-type Results = Vec<Option<ResultWatch>>;
+/// Makes a call with this key, and returns its result. The call must join the held calls, if there are any.
+type Submit<'a> = &'a mut dyn FnMut(CallKey, Option<Arc<HeldCalls>>) -> Option<Arc<dyn Object>>;
 
-pub(crate) struct RequestKey {
-    key: u128,
+/// The latest call with one number.
+struct Numbered {
+    key: CallKey,
+    /// `None` until the call is made.
+    result: Option<ResultWatch>,
+    is_failure_stored: bool,
+}
+
+#[derive(Default)]
+struct Calls {
+    numbered: SortedMap<Target, Vec<Numbered>>,
+    /// The targets and numbers of the calls that are not known to have succeeded.
+    open: Vec<(Target, usize)>,
+    /// False if only an extractor gives the keys. A repetition then runs each failed call again.
+    stores_failures: bool,
+    /// Set from the first stored failure on.
+    held: Option<Arc<HeldCalls>>,
+}
+
+/// What all keys of one request share.
+pub(crate) struct Request {
     /// A hash of the request, once its body has been read.
     content: Arc<OnceLock<u64>>,
     /// False for a request such as GET, which a client repeats in order to get fresh answers.
     keeps_reads: bool,
-    calls: Mutex<SortedMap<(Address, &'static str), Results>>,
+    calls: Mutex<Calls>,
+}
+
+pub(crate) struct RequestKey {
+    key: u128,
+    request: Arc<Request>,
 }
 
 thread_local! {
-    /// The request of which all calls are idempotent, while its handler runs on this thread.
-    static CURRENT: RefCell<Option<Arc<RequestKey>>> = const { RefCell::new(None) };
+    /// The request of which all calls are idempotent, while its code runs on this thread. A step runs within a task.
+    static CURRENT: RefCell<Option<(Arc<RequestKey>, Option<TaskId>)>> = const { RefCell::new(None) };
+}
+
+fn current_task() -> Option<TaskId> {
+    context::current_task().map(|task| task.head().id)
 }
 
 /// Keeps the first result of the call that it creates.
@@ -94,63 +133,107 @@ impl Draft for Observed<'_> {
     }
 }
 
+impl Calls {
+    /// The request makes a new change by the method `next`. Returns the failures that must be stored before it.
+    fn go_on(&mut self, next: &str) -> Vec<FailedCall> {
+        let mut failed = Vec::new();
+        self.open.retain(|(target @ (to, method), number)| {
+            let call = &mut self.numbered.get_mut(target).expect("invariant: an open call has a number")[*number];
+            let Some(result) = call.result.as_ref().filter(|_| !call.is_failure_stored) else {
+                return call.result.is_none();
+            };
+            if let Some(error) = result.read_error().filter(|_| self.stores_failures) {
+                call.is_failure_stored = true;
+                failed.push(FailedCall { to: to.clone(), method, key: call.key, error });
+            } else if result.is_unanswered() {
+                warn_once(&format!(
+                    "a request with an idempotency key calls `{next}` although it has no answer of `{method}`. A repetition may get \
+                     that answer, but repeats no call that has succeeded; to undo earlier calls, use a workflow"
+                ));
+            }
+            !call.is_failure_stored && !result.has_succeeded()
+        });
+        failed
+    }
+}
+
+impl Request {
+    pub(crate) fn new(content: Arc<OnceLock<u64>>, keeps_reads: bool) -> Arc<Self> {
+        Arc::new(Self { content, keeps_reads, calls: Mutex::default() })
+    }
+
+    pub(crate) fn key(self: &Arc<Self>, key: u128) -> Arc<RequestKey> {
+        Arc::new(RequestKey { key, request: self.clone() })
+    }
+}
+
 impl RequestKey {
-    pub(crate) fn new(key: u128, content: Arc<OnceLock<u64>>, keeps_reads: bool) -> Arc<Self> {
-        Arc::new(Self { key, content, keeps_reads, calls: Mutex::default() })
+    /// The key for all calls of a request.
+    pub(crate) fn for_all_calls(self: Arc<Self>) -> Arc<Self> {
+        self.request.calls.lock().stores_failures = true;
+        self
+    }
+
+    /// For one attempt of the step with this key.
+    #[cfg(feature = "workflows")]
+    pub(crate) fn of_step(key: u128) -> Arc<Self> {
+        Request::new(Arc::new(OnceLock::from(0)), true).key(key).for_all_calls()
     }
 
     /// Whether the calls of this method get keys.
     pub(super) fn covers(&self, method: &MethodEntry) -> bool {
-        method.info.exclusive || (self.keeps_reads && self.content.get().is_some())
+        method.info.exclusive || (self.request.keeps_reads && self.request.content.get().is_some())
     }
 
     /// While the result exists, it applies to each handle without a key of its own.
     pub(crate) fn enter(self: &Arc<Self>) -> impl Drop + use<> {
-        struct Leave(Option<Arc<RequestKey>>);
+        struct Leave(Option<(Arc<RequestKey>, Option<TaskId>)>);
         impl Drop for Leave {
             fn drop(&mut self) {
                 CURRENT.set(self.0.take());
             }
         }
-        Leave(CURRENT.replace(Some(self.clone())))
+        Leave(CURRENT.replace(Some((self.clone(), current_task()))))
     }
 
-    /// `send` makes the next call to this method with its key, and returns its result.
-    pub(super) fn number(
-        &self,
-        to: &Address,
-        entry: &MethodEntry,
-        send: &mut dyn FnMut(CallKey) -> Option<Arc<dyn Object>>,
-    ) {
-        let method = entry.own_name();
-        let mut calls = self.calls.lock();
-        let failed = calls.iter().take(CHECKED_MAX).find(|((of, name), results)| {
-            (of, *name) != (to, method) && results.iter().flatten().any(ResultWatch::is_unanswered)
-        });
-        let failed = failed.filter(|_| entry.is_change()).map(|((_, name), _)| *name);
-        let results = calls.entry((to.clone(), method)).or_default();
-        let repeated = results.iter().position(|result| result.as_ref().is_some_and(ResultWatch::is_unanswered));
-        let number = repeated.unwrap_or(results.len());
-        results.resize_with(results.len().max(number + 1), || None);
-        results[number] = None;
-        drop(calls);
-        if let Some(failed) = failed {
-            warn_once(&format!(
-                "a handler with an Idempotency-Key calls `{method}` after `{failed}` has failed. A repeated request tries `{failed}` again, \
-                 but repeats no call that has succeeded; to undo earlier calls, use a workflow"
-            ));
-        }
-        // After a failure, the handler may try other arguments. Their answer must not pass for that of the first ones.
-        let request = self.content.get().copied().filter(|_| repeated.is_none());
+    fn first_key(&self, number: usize, is_change: bool) -> CallKey {
+        let request = self.request.content.get().copied();
         let (key, ordinal) = (self.key.to_be_bytes(), (number as u64).to_be_bytes());
-        let hash = match request.filter(|_| !entry.is_change()) {
+        let hash = match request.filter(|_| !is_change) {
             // Another request with this key reads afresh.
             Some(request) => hash(&[&key, &ordinal, &request.to_be_bytes()]),
             None if number == 0 => self.key,
             None => hash(&[&key, &ordinal]),
         };
-        let result = send(CallKey { hash, request });
-        self.calls.lock().entry((to.clone(), method)).or_default()[number] = result.map(ResultWatch::new);
+        CallKey::new(hash, request)
+    }
+
+    /// Gives the next call to this method its key.
+    pub(super) fn number(&self, to: &Address, entry: &MethodEntry, submit: Submit<'_>) {
+        let (target, is_change) = ((to.clone(), entry.own_name()), entry.is_change());
+        let mut calls = self.request.calls.lock();
+        let earlier = calls.numbered.entry(target.clone()).or_default();
+        let is_repeated = |call: &Numbered| is_change && call.result.as_ref().is_some_and(ResultWatch::is_unanswered);
+        let repeated = earlier.iter().position(is_repeated);
+        let number = repeated.unwrap_or(earlier.len());
+        let key = earlier.get(number).map_or_else(|| self.first_key(number, is_change), Numbered::key_of_retry);
+        let call = Numbered { key, result: None, is_failure_stored: false };
+        match earlier.get_mut(number) {
+            Some(former) => *former = call,
+            None => earlier.push(call),
+        }
+        let failed = if is_change && repeated.is_none() { calls.go_on(target.1) } else { Vec::new() };
+        calls.open.push((target.clone(), number));
+        if calls.held.is_none() && !failed.is_empty() {
+            calls.held = context::with_thread(|thread| HeldCalls::new(thread, to)).ok();
+        }
+        let held = calls.held.clone();
+        drop(calls);
+        if let Some(held) = &held {
+            failed.into_iter().for_each(|failed| held.add_failure(failed));
+        }
+        let result = submit(key, held).map(ResultWatch::new);
+        self.request.calls.lock().numbered.entry(target).or_default()[number].result = result;
     }
 
     pub(super) fn call(
@@ -160,13 +243,29 @@ impl RequestKey {
         draft: &mut dyn Draft,
     ) -> Result<(), TaskError> {
         let mut submitted = Ok(());
-        self.number(&entity.address, draft.method(), &mut |key| {
+        self.number(&entity.address, draft.method(), &mut |key, held| {
             let mut draft = Observed(draft, None);
-            submitted =
-                entity.with_idempotency_key(HandleKey::Call(key)).and_then(|keyed| keyed.submit(thread, &mut draft));
+            match held {
+                Some(held) => held.add_call(thread, &entity.address, key, &mut draft),
+                None => {
+                    let keyed = entity.with_idempotency_key(HandleKey::Call(key));
+                    submitted = keyed.and_then(|keyed| keyed.submit(thread, &mut draft));
+                }
+            }
             draft.1
         });
         submitted
+    }
+}
+
+impl Numbered {
+    /// The retry may have other arguments. Their answer must not pass for that of the first ones, so its key names no request.
+    fn key_of_retry(&self) -> CallKey {
+        let CallKey { hash: own, first, .. } = self.key;
+        match self.is_failure_stored {
+            true => CallKey { hash: hash(&[&own.to_be_bytes()]), request: None, first: first.or(Some(own)) },
+            false => CallKey { request: None, ..self.key },
+        }
     }
 }
 
@@ -184,7 +283,7 @@ impl EntityRef {
             warn_once_for(&format!("workflow {name}"), || {
                 format!(
                     "a workflow calls `{name}` without a key, so a retry or a crash repeats that change; \
-                     call it through `idempotent(key)` with the key of its step, or use `tell`"
+                     call it in a step of `steps.idempotent()`, or use `tell`"
                 )
             });
         }
@@ -194,11 +293,17 @@ impl EntityRef {
     pub(super) fn request(&self) -> Option<Arc<RequestKey>> {
         match self.idempotency_key.as_deref() {
             Some(HandleKey::Request(request)) => Some(request.clone()),
-            // A method can run on the thread of its caller.
             None if self.class.is_durable() => {
-                CURRENT.try_with(|current| current.borrow().clone()).ok()?.filter(|_| context::current_task().is_none())
+                let (request, task) = CURRENT.try_with(|current| current.borrow().clone()).ok()??;
+                // A method can run on the thread of its caller.
+                (task == current_task()).then_some(request)
             }
             _ => None,
         }
+    }
+
+    /// As [`EntityRef::request`], for messages. Those of a step are stored with its result, and need no key.
+    pub(super) fn request_of_messages(&self) -> Option<Arc<RequestKey>> {
+        self.request().filter(|_| Activation::current().is_none())
     }
 }

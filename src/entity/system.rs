@@ -204,6 +204,15 @@ pub(super) fn request_with<T: Data>(
     requested.and_then(|requested| requested).unwrap_or_else(ObjectRef::failed)
 }
 
+/// Passes a message to the host of its entity, without regard to the calls of this thread.
+pub(super) fn send(node: &Arc<Engine>, message: Message, delivery: Arc<Delivery>) {
+    match access(node) {
+        Ok(Access::Embedded(host)) => host.accept(message, delivery),
+        Ok(Access::Routed(client)) => drop(client.submit(message, delivery, true)),
+        Err(error) => delivery.end(Outcome::Failed(error)),
+    }
+}
+
 /// Warns if no node of the cluster keeps the control store on a disk.
 fn warn_if_in_memory(node: &Engine) {
     let Ok(nodes) = node.gcs.nodes() else { return };

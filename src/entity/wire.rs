@@ -27,6 +27,10 @@ use crate::object_ref::opaque::Opaque;
 /// The method of an [`Action::Call`] that watches an activation. A host of an older build answers that it has no such method.
 pub(super) const WATCH: &str = "(watch)";
 
+/// The method of an [`Action::Call`] that [stores a failure](super::held_calls) under its key, unless that key has an answer. Its arguments are
+/// the name of the failed method and the stored form of the failure. It answers whether the stored answer is a failure.
+pub(super) const STORE_FAILURE: &str = "(store failure)";
+
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Action {
     Call {
@@ -42,6 +46,9 @@ pub(crate) enum Action {
         /// See [`CallKey::request`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         request: Option<u64>,
+        /// See [`CallKey::first`]. A stored message has none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        first_key: Option<u128>,
         /// The pattern and the time zone of a reminder that follows a calendar.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         schedule: Option<Box<str>>,
@@ -78,23 +85,31 @@ pub(crate) struct Message {
     pub(crate) action: Action,
 }
 
-impl Message {
+impl Action {
     /// The call of a caller that waits.
-    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead, key: Option<CallKey>) -> Self {
-        let version = class::named(to.class_name()).map_or(0, EntityType::version);
-        let trace = call.trace_context().cloned().map(Box::new);
-        Self {
-            to,
-            action: Action::Call {
-                method: method.to_owned(),
-                input: Input::Live(args),
-                version,
-                trace,
-                key: key.map(|key| key.hash),
-                request: key.and_then(|key| key.request),
-                schedule: None,
-            },
+    pub(super) fn live(
+        to: &Address,
+        method: &str,
+        args: Opaque,
+        trace: Option<&TraceContext>,
+        key: Option<CallKey>,
+    ) -> Self {
+        Self::Call {
+            method: method.to_owned(),
+            input: Input::Live(args),
+            version: class::named(to.class_name()).map_or(0, EntityType::version),
+            trace: trace.cloned().map(Box::new),
+            key: key.map(|key| key.hash),
+            request: key.and_then(|key| key.request),
+            first_key: key.and_then(|key| key.first),
+            schedule: None,
         }
+    }
+}
+
+impl Message {
+    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead, key: Option<CallKey>) -> Self {
+        Self { action: Action::live(&to, method, args, call.trace_context(), key), to }
     }
 }
 

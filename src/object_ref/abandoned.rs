@@ -5,6 +5,8 @@ use std::sync::Arc;
 use actinic_actors::{runtime::task::Object, sorted::SortedMap};
 use parking_lot::Mutex;
 
+use crate::TaskError;
+
 /// By the address of each watched object: whether an `await` of it was dropped.
 static WATCHED: Mutex<SortedMap<usize, bool>> = Mutex::new(SortedMap::new());
 
@@ -28,9 +30,18 @@ impl ResultWatch {
         Self(object)
     }
 
-    /// Whether the call has failed, or its caller has stopped awaiting it.
+    /// The error of the call, once its caller has seen it.
+    pub(crate) fn read_error(&self) -> Option<TaskError> {
+        self.0.peek_error().filter(|error| !error.is_unread())
+    }
+
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.0.is_ready() && self.0.peek_error().is_none()
+    }
+
+    /// Whether the caller has seen the call fail, or has stopped awaiting it.
     pub(crate) fn is_unanswered(&self) -> bool {
-        self.0.error().is_some() || WATCHED.lock().get(&address(&self.0)) == Some(&true)
+        self.read_error().is_some() || WATCHED.lock().get(&address(&self.0)) == Some(&true)
     }
 }
 

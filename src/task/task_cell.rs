@@ -189,6 +189,10 @@ where
         self.out.0.error()
     }
 
+    fn peek_error(&self) -> Option<TaskError> {
+        self.out.0.peek_error()
+    }
+
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
         self.head.mark_watched();
         self.out.0.register(waiter)

@@ -6,34 +6,51 @@ use actix_web::{dev::Payload, error::ErrorBadRequest, http::header, HttpMessage,
 use futures::{stream, StreamExt};
 use xxhash_rust::xxh3::{xxh3_128, Xxh3};
 
-use crate::entity::{identity::hash, request_key::RequestKey};
+use crate::entity::{
+    identity::hash,
+    request_key::{Request, RequestKey},
+};
 
 pub(super) static HEADER: header::HeaderName = header::HeaderName::from_static("idempotency-key");
 
+/// Names the user of a request.
+pub(super) type UserOf = fn(&HttpRequest) -> String;
+
 #[derive(Clone)]
 pub(super) struct Keys {
+    shared: Arc<Request>,
     /// For the entity that the path names.
     pub(super) of_entity: Arc<RequestKey>,
     /// For all others. Requests to other paths reach them, too, so it includes the path.
     pub(super) of_path: Arc<RequestKey>,
 }
 
-/// `None` if the request has no key.
-pub(super) fn keys(request: &HttpRequest, payload: &mut Payload) -> actix_web::Result<Option<Keys>> {
+impl Keys {
+    fn new(shared: Arc<Request>, request: &HttpRequest, key: &[u8]) -> Self {
+        let with_path = hash(&[key, request.method().as_str().as_bytes(), request.path().as_bytes()]);
+        Self { of_entity: shared.key(xxh3_128(key)), of_path: shared.key(with_path), shared }
+    }
+}
+
+/// `None` if the request has no key. With `user`, the key belongs to the user that this function names.
+pub(super) fn keys(
+    request: &HttpRequest,
+    payload: &mut Payload,
+    user: Option<UserOf>,
+) -> actix_web::Result<Option<Keys>> {
     let Some(key) = request.headers().get(&HEADER) else { return Ok(None) };
     if !(1..=255).contains(&key.len()) {
         return Err(ErrorBadRequest("an Idempotency-Key has 1 to 255 bytes"));
     }
     let known = request.extensions().get::<Keys>().cloned();
-    let keys = known.unwrap_or_else(|| {
-        let content = content_hash(request, payload);
-        let with_path = hash(&[key.as_bytes(), request.method().as_str().as_bytes(), request.path().as_bytes()]);
-        let keeps_reads = !request.method().is_safe();
-        Keys {
-            of_entity: RequestKey::new(xxh3_128(key.as_bytes()), content.clone(), keeps_reads),
-            of_path: RequestKey::new(with_path, content, keeps_reads),
-        }
+    let mut keys = known.unwrap_or_else(|| {
+        let shared = Request::new(content_hash(request, payload), !request.method().is_safe());
+        Keys::new(shared, request, key.as_bytes())
     });
+    if let Some(user) = user {
+        // No header contains a zero byte, so no key without a user equals this one.
+        keys = Keys::new(keys.shared, request, &[key.as_bytes(), &[0], user(request).as_bytes()].concat());
+    }
     request.extensions_mut().insert(keys.clone());
     Ok(Some(keys))
 }

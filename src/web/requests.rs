@@ -24,6 +24,7 @@ use actix_web::{
     body::MessageBody,
     dev::{Service, ServiceRequest, ServiceResponse, Transform},
     http::header::HeaderName,
+    HttpRequest,
 };
 use tokio::time::{sleep, Instant, Sleep};
 
@@ -66,20 +67,29 @@ pub struct Requests {
     node: Arc<Engine>,
     timeout: Option<Duration>,
     is_idempotent: bool,
+    user: Option<idempotency::UserOf>,
 }
 
 impl Requests {
     /// The middleware for this runtime, without a timeout. It does not keep the runtime running.
     #[must_use]
     pub fn new(rt: &Runtime) -> Self {
-        Self { node: rt.node.clone(), timeout: None, is_idempotent: false }
+        Self { node: rt.node.clone(), timeout: None, is_idempotent: false, user: None }
     }
 
     /// The header `Idempotency-Key` applies to all that a handler sends to durable entities: calls, messages, signals and publications.
     /// A repeated request runs its handler again, and the calls that have succeeded give their first answers.
+    /// A failed call runs again, unless its handler has gone on with another change, such as a refund.
     #[must_use]
     pub fn idempotent(self) -> Self {
         Self { is_idempotent: true, ..self }
+    }
+
+    /// Each user has idempotency keys of their own, also in [`Idempotent`](super::Idempotent). `user` names the user of a request.
+    /// Without it, two users who send the same key and body can get the same answer.
+    #[must_use]
+    pub fn keys_per_user(self, user: fn(&HttpRequest) -> String) -> Self {
+        Self { user: Some(user), ..self }
     }
 
     /// The longest time for a handler.
@@ -183,9 +193,9 @@ impl<S> OpenRequest<S> {
     fn read_key(&mut self, request: &mut ServiceRequest) -> actix_web::Result<()> {
         if request.headers().keys().any(|name| *name == idempotency::HEADER) {
             let (request, payload) = request.parts_mut();
-            let keys = idempotency::keys(request, payload);
+            let keys = idempotency::keys(request, payload, self.thread.settings.user);
             if self.thread.settings.is_idempotent {
-                self.key = keys?.map(|keys| keys.of_path);
+                self.key = keys?.map(|keys| keys.of_path.for_all_calls());
             }
         }
         Ok(())

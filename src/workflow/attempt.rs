@@ -21,6 +21,7 @@ use crate::{
         identity::{hash, CallId},
         now_ms,
         policy::CallPolicy,
+        request_key::RequestKey,
         Activation, Effects,
     },
     TaskError,
@@ -96,8 +97,13 @@ impl Awaited {
     }
 
     /// Its messages are stored with its value, and dropped after a failure.
-    pub(super) async fn attempt(&self, policy: CallPolicy, mut code: Pin<&mut impl Future<Output = Attempted>>) {
-        let mut attempt = StepAttempt::new(self);
+    pub(super) async fn attempt(
+        &self,
+        policy: CallPolicy,
+        is_idempotent: bool,
+        mut code: Pin<&mut impl Future<Output = Attempted>>,
+    ) {
+        let mut attempt = StepAttempt::new(self, is_idempotent);
         let limit = policy.time_limit.unwrap_or(TIME_LIMIT_DEFAULT);
         let mut timer = pin!(tokio::time::sleep(limit));
         let ended = poll_fn(|cx| match attempt.poll(&mut || code.as_mut().poll(cx)) {
@@ -115,16 +121,20 @@ struct StepAttempt<'a> {
     /// See [`Scope::attempt`].
     awaited_runs: Arc<()>,
     has_panicked: bool,
+    /// Set if it applies to all calls.
+    key: Option<Arc<RequestKey>>,
 }
 
 impl<'a> StepAttempt<'a> {
-    fn new(step: &'a Awaited) -> Self {
+    fn new(step: &'a Awaited, is_idempotent: bool) -> Self {
         let mut effects = Effects::default();
         effects.id = Some(CallId::new(step.key()));
-        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false }
+        let key = is_idempotent.then(|| RequestKey::of_step(step.key()));
+        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, key }
     }
 
     fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
+        let _with_key = self.key.as_ref().map(RequestKey::enter);
         let polled = Scope::run(&self.step.0, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
         self.has_panicked = polled.is_err();
         polled?

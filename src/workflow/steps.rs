@@ -57,11 +57,12 @@ pub struct Steps {
     pass: Arc<Mutex<Pass>>,
     policy: CallPolicy,
     is_shielded: bool,
+    is_idempotent: bool,
 }
 
 impl Steps {
     pub(super) fn new(pass: Arc<Mutex<Pass>>) -> Self {
-        Self { pass, policy: CallPolicy::default(), is_shielded: false }
+        Self { pass, policy: CallPolicy::default(), is_shielded: false, is_idempotent: false }
     }
 
     /// The attempts of each later step, and the pause after its first failure, which doubles ten times at most.
@@ -83,11 +84,20 @@ impl Steps {
         Self { is_shielded: true, ..self.clone() }
     }
 
+    /// Steps in which each call to a durable entity takes effect once, however many attempts they need.
+    ///
+    /// A later attempt gets the first answers of the calls that have succeeded, also of reads. So poll an entity in an ordinary step.
+    /// A failed call runs again, unless its attempt has gone on with another change, such as a refund.
+    #[must_use]
+    pub fn idempotent(&self) -> Self {
+        Self { is_idempotent: true, ..self.clone() }
+    }
+
     /// Runs `attempt` until it returns `Ok`, and stores that value. For a refusal that needs no retry, return `Ok(Err(..))`.
     ///
     /// A crash can repeat an attempt. So `attempt` gets an idempotency key, which is the same each time. Its messages to entities are
-    /// stored together with its value. Those of a failed attempt are dropped. A call takes effect at once, so give it the key with
-    /// [`idempotent`](crate::Entity::idempotent).
+    /// stored together with its value. Those of a failed attempt are dropped. A call takes effect at once, so make it in an
+    /// [idempotent](Steps::idempotent) step.
     ///
     /// # Errors
     /// See [`StepError`].
@@ -111,7 +121,7 @@ impl Steps {
                     .map(|value| stored(&value))
                     .map_err(|error| error.to_string())
             };
-            step.attempt(self.policy, pin!(code)).await;
+            step.attempt(self.policy, self.is_idempotent, pin!(code)).await;
         }
         self.result(name, step).await
     }

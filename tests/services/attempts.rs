@@ -41,7 +41,7 @@ macro_rules! pouch {
                 self.add(cents)
             }
 
-            fn copies(&self, count: usize) -> Vec<i64> {
+            pub(crate) fn copies(&self, count: usize) -> Vec<i64> {
                 vec![self.cents; count]
             }
 
@@ -89,21 +89,29 @@ pub(crate) fn stderr_of(test: &str) -> Option<String> {
 
 #[cfg(feature = "web")]
 #[actix_web::test]
-async fn a_handler_that_undoes_its_calls_is_reported() {
+async fn a_failure_that_an_extractor_cannot_keep_is_reported() {
+    use actinic::web::{Idempotent, Requests};
     use actix_web::{test, web::post, App};
 
-    let Some(printed) = stderr_of("attempts::a_handler_that_undoes_its_calls_is_reported") else {
+    let Some(printed) = stderr_of("attempts::a_failure_that_an_extractor_cannot_keep_is_reported") else {
         let rt = crate::embedded();
-        let order = async || {
-            Pouch::of(1).add_at(-5, SystemTime::now()).await.unwrap();
-            Pouch::of(2).refuse().await.unwrap_err();
-            Pouch::of(1).add(5).await.unwrap().to_string()
+        let order = async |pouch: Idempotent<PouchHandle>| {
+            pouch.add_at(-5, SystemTime::now()).await.unwrap();
+            let refusal = pouch.refuse().await.unwrap_err();
+            format!("{} {refusal}", pouch.add(5).await.unwrap())
         };
-        let app = App::new().wrap(actinic::web::Requests::new(&rt).idempotent()).route("/", post().to(order));
-        let request = test::TestRequest::post().insert_header(("idempotency-key", "a")).to_request();
-        return assert_eq!(test::call_and_read_body(&test::init_service(app).await, request).await, "0");
+        let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/{key}", post().to(order))).await;
+        for refusal in ["refusal 1", "refusal 2"] {
+            let request = test::TestRequest::post().uri("/1").insert_header(("idempotency-key", "a")).to_request();
+            let body = test::call_and_read_body(&app, request).await;
+            assert!(body.starts_with(b"0 ") && body.ends_with(refusal.as_bytes()), "{body:?}");
+        }
+        return;
     };
-    assert!(printed.contains("calls `add` after `refuse` has failed") && !printed.contains("add_at"), "{printed}");
+    assert!(
+        printed.contains("calls `add` although it has no answer of `refuse`") && !printed.contains("add_at"),
+        "{printed}"
+    );
 }
 
 both! {

@@ -52,6 +52,8 @@ mod postgres;
 #[path = "../support/processes.rs"]
 mod processes;
 mod reminders;
+#[cfg(feature = "web")]
+mod repeated_requests;
 #[cfg(feature = "workflows")]
 mod runs;
 mod shapes;

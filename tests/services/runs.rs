@@ -85,7 +85,25 @@ fn a_change_without_a_key_within_a_step_is_reported() {
     assert!(printed.contains("add` without a key") && !printed.contains("add_at"), "{printed}");
 }
 
+/// Its step makes two equal calls and sends a message, and then fails twice.
+#[remote(workflow)]
+async fn stubborn(steps: Steps, log: PathBuf) -> Result<[i64; 2], StepError> {
+    let credit = async |_| {
+        let totals = [Pouch::of(1).add(100).await?, Pouch::of(1).add(100).await?];
+        Pouch::of(2).tell().add(1);
+        Pouch::of(3).send(2, log.clone()).await.map(|_| totals)
+    };
+    steps.idempotent().run("credit", credit).await
+}
+
 both! {
+    fn an_idempotent_step_makes_each_call_once(rt: Runtime) {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        stubborn("a").start(log.path().to_owned());
+        assert_eq!(block_on(stubborn("a").result()), Ok([100, 200]));
+        assert_eq!(([1, 2, 3].map(|key| cents_when_quiet(&rt, key)), lines(log.path()).len()), ([200, 101, -100], 3));
+    }
+
     fn a_cancelled_step_tells_whether_it_was_attempted(rt: Runtime) {
         let log = tempfile::NamedTempFile::new().unwrap();
         unanswered("a").start(log.path().to_owned());

@@ -145,3 +145,37 @@ async fn a_loop_passes_a_thousand_steps(sim: Simulation) {
     sleep(360 * DAY).await;
     assert_eq!(after_a_day(&sim, || monthly("a")).await, (Status::Done(()), 1_200));
 }
+
+/// Debits account 0 and pays for account 1. The first payment fails, and is then refunded by chance. Attempts also fail at their end.
+#[remote(workflow)]
+async fn purchase(mut steps: Steps, number: u64) -> Result<bool, StepError> {
+    let refunds = actinic::random(0..2) == 0;
+    let buy = async |_| {
+        Account::of(0_u64).deposit(-1).await.map_err(|error| error.to_string())?;
+        let is_paid = match Account::of(1_u64).pay(format!("purchase {number}")).await {
+            Err(error) if !refunds => return Err(error.to_string()),
+            paid => paid.is_ok(),
+        };
+        if !is_paid {
+            Account::of(0_u64).deposit(1).await.map_err(|error| error.to_string())?;
+        }
+        (actinic::random(0..2) == 0).then_some(is_paid).ok_or("busy".to_owned())
+    };
+    steps.retries(100, Duration::from_millis(50)).idempotent().run("buy", buy).await
+}
+
+#[actinic::test(seeds = 20)]
+async fn an_idempotent_step_pays_or_refunds(sim: Simulation) {
+    for number in 0..8 {
+        sim.until_ok(|| async { purchase(number.to_string()).start(number).await }).await;
+    }
+    let (_, balance) = after_a_day(&sim, || purchase("0")).await;
+    let mut paid = 0;
+    for number in 0..8 {
+        let status = sim.until_ok(|| async { purchase(number.to_string()).status().await }).await;
+        assert!(matches!(status, Status::Done(_)), "{status:?}");
+        paid += u32::from(status == Status::Done(true));
+    }
+    let payments = sim.until_ok(|| async { Account::of(1_u64).state().await }).await.payments;
+    assert_eq!((payments, balance), (paid, -i64::from(paid)));
+}

@@ -43,7 +43,7 @@ pub fn events() -> DurableTopic<Event> {
     DurableTopic::new("orders")
 }
 
-/// A crash can repeat a step. So a step either passes its key on, or only sends messages, which are stored with its result.
+/// A crash can repeat a step. So a step is idempotent, passes its key on, or only sends messages, which are stored with its result.
 #[remote(workflow)]
 pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> {
     // This outlasts four hours without the provider. After that, the run fails, and waits for `retry()`.
@@ -52,8 +52,7 @@ pub async fn fulfil(mut steps: Steps, order: Order) -> Result<Stage, StepError> 
     let cancellable = steps.clone();
     let steps = steps.shielded();
 
-    let reserve = async |key: String| Stock::of(&order.product).idempotent(key).reserve(order.count).await;
-    if !steps.run("reserve", reserve).await? {
+    if !steps.idempotent().run("reserve", |_| Stock::of(&order.product).reserve(order.count)).await? {
         return steps.run("sold out", |_| record(&order, Stage::SoldOut)).await;
     }
 

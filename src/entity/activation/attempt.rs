@@ -1,6 +1,6 @@
 //! `Attempt`: one call of an activation, as a transaction.
 
-use std::{any::Any, cell::LazyCell, sync::Arc};
+use std::{any::Any, cell::LazyCell, convert::Infallible, sync::Arc};
 
 use actinic_actors::{
     error::TaskError,
@@ -18,7 +18,10 @@ use crate::{
         rows::{self, Change, STATE},
         tenure::{now_ms, Tenure, Transaction, EARLY},
         trial::{is_verdict, Trial},
+        wire::stored_record,
     },
+    object_ref::opaque::Opaque,
+    storage::Row,
 };
 
 /// Why a call does not run.
@@ -132,13 +135,10 @@ impl Attempt {
     ) -> Result<Self, Skipped> {
         let Some((mut id, tenure)) = id.zip(self.tenure.as_ref()) else { return Ok(self) };
         id.is_idempotent = self.activation.class.is_durable() && id.keeps_answer_of(self.method);
-        let Activation { host, address, saved, .. } = &*self.activation;
+        let Activation { host, saved, .. } = &*self.activation;
         if id.is_idempotent {
             let ticket = saved.lock().ticket;
-            let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
-            host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
-            let read = host.patiently(|| id.read_answer(tenure, now_ms()));
-            let read = read.map_err(|error| Skipped::Failed(address.not_run(method, error)))?;
+            let read = self.stored_answer(tenure, id)?;
             // A read can run again.
             if let Some(row) =
                 read.filter(|rows| self.changes_state || (id.has_answer(rows) && id.answer_in(rows, has_set).is_some()))
@@ -159,6 +159,32 @@ impl Attempt {
         }
         self.activation.with_effects(self.call, |effects| effects.id = Some(id));
         Ok(self)
+    }
+
+    /// May block.
+    fn stored_answer(&self, tenure: &Tenure, id: CallId) -> Result<Option<Vec<Row>>, Skipped> {
+        let Activation { host, address, saved, .. } = &*self.activation;
+        let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
+        host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
+        let read = host.patiently(|| id.read_answer(tenure, now_ms()));
+        read.map_err(|error| Skipped::Failed(address.not_run(self.method.info.name, error)))
+    }
+
+    /// Carries out [`STORE_FAILURE`](crate::entity::wire::STORE_FAILURE), in which the method does not run. May block.
+    pub(in crate::entity) fn store_failure(self, id: CallId, failure: &[u8]) -> Result<Infallible, Skipped> {
+        let activation = self.activation.clone();
+        let not_durable = || Skipped::Failed(activation.address.not_run(self.method.info.name, "it is not durable"));
+        let tenure = self.tenure.clone().ok_or_else(not_durable)?;
+        let stored = self.stored_answer(&tenure, id)?;
+        let has_failed = Opaque::of(&stored.as_deref().is_none_or(CallId::is_failure));
+        let answer = stored_record(&has_failed.map(|has_failed| vec![has_failed])).map_err(Skipped::Failed)?;
+        if stored.is_none() {
+            activation.with_effects(self.call, |effects| effects.changes = id.write_answer(failure, now_ms()));
+        }
+        let written = self.commit(None, None, || answer.clone()).map_err(Skipped::Failed)?;
+        let ticket = written.map_or(0, |(_, ticket)| ticket);
+        activation.saved.lock().unwritten.push((id.hash, ticket));
+        Err(Skipped::Repeated(answer, tenure, ticket))
     }
 
     /// Runs user code.

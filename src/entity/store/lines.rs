@@ -155,7 +155,7 @@ fn head(kind: &str, address: &Address) -> Entries {
 }
 
 fn call_entries(to: &Address, action: Action) -> Option<Entries> {
-    let Action::Call { method, input: Input::Stored(arguments), version, trace, key, request, schedule } = action
+    let Action::Call { method, input: Input::Stored(arguments), version, trace, key, request, schedule, .. } = action
     else {
         return None;
     };
@@ -179,6 +179,7 @@ fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
         trace: line.optional("trace", trace)?,
         key: line.optional("idempotency_key", key)?,
         request: line.optional("request", to_u64)?,
+        first_key: None,
         schedule: line.optional("schedule", Json::as_text)?.map(Into::into),
     };
     stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string())

@@ -31,6 +31,12 @@ impl TaskError {
         self.0.is_unread.store(false, Ordering::Relaxed);
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unread(&self) -> bool {
+        self.0.is_unread.load(Ordering::Relaxed)
+    }
+
     /// A copy for a reader.
     #[doc(hidden)]
     #[must_use]

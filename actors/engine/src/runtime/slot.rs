@@ -169,6 +169,12 @@ impl<T> ResultSlot<T> {
         self.outcome()?.as_ref().err().map(TaskError::read)
     }
 
+    /// As [`ResultSlot::error`], but the error does not count as read.
+    #[must_use]
+    pub fn peek_error(&self) -> Option<TaskError> {
+        self.outcome()?.as_ref().err().cloned()
+    }
+
     /// Fills the slot and wakes all waiters. If it is filled already, drops `outcome` and returns `false`.
     pub fn fill(&self, outcome: Outcome<T>) -> bool {
         let error = if let Err(error) = &outcome { Some(error.clone()) } else { None };

@@ -231,6 +231,10 @@ pub trait Object: Send + Sync {
     fn is_ready(&self) -> bool;
     /// The error, if the object has one.
     fn error(&self) -> Option<TaskError>;
+    /// As [`Object::error`]. For the result of a call, the error does not count as read.
+    fn peek_error(&self) -> Option<TaskError> {
+        self.error()
+    }
     /// Registers a waiter. `None` if the object is ready.
     fn register(&self, waiter: Waiter) -> Option<WaiterKey>;
     /// Removes a waiter.

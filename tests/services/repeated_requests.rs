@@ -1,0 +1,160 @@
+//! A repeated HTTP request takes the way of the first one, also after a failure.
+
+use std::{path::PathBuf, time::SystemTime};
+
+use actinic::{
+    entity::call_id,
+    prelude::*,
+    web::{Idempotent, Requests},
+};
+use actix_web::{
+    dev::ServiceResponse,
+    rt::System,
+    test::{self, TestRequest},
+    web::{post, scope, Json, Path},
+    App, HttpRequest,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    append,
+    attempts::{cents_when_quiet, Pouch, PouchHandle},
+    lines,
+    modes::both,
+    wait_until,
+};
+
+/// Each method fails until its log has more than `refusals` lines.
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Seller {
+    orders: i64,
+}
+
+#[remote]
+impl Seller {
+    fn new(_key: u32) -> Self {
+        Self { orders: 0 }
+    }
+
+    async fn order(&mut self, log: PathBuf, refusals: usize) -> Result<i64, String> {
+        self.orders += 1;
+        self.quote(log, refusals)
+    }
+
+    fn quote(&self, log: PathBuf, refusals: usize) -> Result<i64, String> {
+        append(&log, &call_id().unwrap());
+        (lines(&log).len() > refusals).then_some(self.orders).ok_or("sold out".to_owned())
+    }
+}
+
+#[remote]
+fn five() -> i64 {
+    5
+}
+
+fn keyed(path: &str, key: &str, log: &std::path::Path) -> TestRequest {
+    TestRequest::post().uri(path).insert_header(("idempotency-key", key)).set_json(log)
+}
+
+async fn shown(response: ServiceResponse) -> String {
+    format!("{} {}", response.status().as_u16(), String::from_utf8_lossy(&test::read_body(response).await))
+}
+
+const SOLD_OUT: &str = r#"422 {"error":"sold out"}"#;
+
+both! {
+    fn a_failure_that_was_refunded_stays(rt: Runtime) {
+        let buy = async |way: Path<String>, log: Json<PathBuf>| {
+            let (pouch, seller) = (Pouch::of(1), Seller::of(1));
+            pouch.add(-5).await?;
+            let ordered = if *way == "read" { seller.quote(log.0, 1) } else { seller.order(log.0, 1) }.await;
+            match &**way {
+                _ if ordered.is_ok() => {}
+                "message" => pouch.tell().add_at(5, SystemTime::now()).await?,
+                "reference" => assert_eq!(futures::join!(pouch.add(five.remote()), pouch.copies(1)), (Ok(0), Ok(vec![0]))),
+                "none" => {}
+                _ => assert_eq!(pouch.add(5).await?, 0),
+            }
+            ordered.map(Json)
+        };
+        let logs = tempfile::tempdir().unwrap();
+        let system = System::new();
+        let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/{way}", post().to(buy));
+        let app = system.block_on(test::init_service(app));
+        let send = |way: &str, key| {
+            let request = keyed(&format!("/{way}"), key, &logs.path().join(way)).to_request();
+            system.block_on(async { shown(test::call_service(&app, request).await).await })
+        };
+        for way in ["call", "message", "read", "reference"] {
+            assert_eq!([(); 3].map(|()| send(way, "a")), [SOLD_OUT; 3], "{way}");
+            assert_eq!((cents_when_quiet(&rt, 1), lines(&logs.path().join(way)).len()), (0, 1), "{way}");
+        }
+        assert_eq!([(); 3].map(|()| send("none", "a")), [SOLD_OUT, "200 1", "200 1"]);
+        assert_eq!((send("call", "b"), cents_when_quiet(&rt, 1)), ("200 2".to_owned(), -10));
+    }
+
+    fn a_retry_after_another_change_keeps_its_call_id(rt: Runtime) {
+        let insist = async |log: Json<PathBuf>, failures: Idempotent<PouchHandle>| loop {
+            match Seller::of(1).order(log.clone(), 2).await {
+                Ok(orders) => break failures.add(0).await.map(|failures| Json((orders, failures))),
+                Err(_) => failures.add(1).await?,
+            };
+        };
+        let log = tempfile::NamedTempFile::new().unwrap();
+        System::new().block_on(async {
+            let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/{key}", post().to(insist));
+            let app = test::init_service(app).await;
+            for _ in 0..2 {
+                let response = test::call_service(&app, keyed("/1", "a", log.path()).to_request()).await;
+                assert_eq!(shown(response).await, "200 [1,2]");
+            }
+        });
+        let ids = lines(log.path());
+        assert_eq!(ids, [(); 3].map(|()| ids[0].clone()));
+    }
+
+    fn no_refund_follows_an_order_that_a_twin_request_has_placed(rt: Runtime) {
+        let buy = async |log: Json<PathBuf>| {
+            Pouch::of(1).add(-5).await?;
+            let ordered = Seller::of(1).order(log.clone(), 1).await;
+            if ordered.is_err() {
+                let twin = move || wait_until("the twin has ordered", || lines(&log).len() > 1);
+                tokio::task::spawn_blocking(twin).await.unwrap();
+                Pouch::of(1).add(5).await?;
+            }
+            ordered.map(Json)
+        };
+        let log = tempfile::NamedTempFile::new().unwrap();
+        System::new().block_on(async {
+            let app = App::new().wrap(Requests::new(&rt).idempotent()).route("/", post().to(buy));
+            let app = test::init_service(app).await;
+            let send = async || shown(test::call_service(&app, keyed("/", "a", log.path()).to_request()).await).await;
+            let (one, other) = futures::join!(send(), send());
+            let mut statuses = [&one[..3], &other[..3]];
+            statuses.sort_unstable();
+            assert_eq!((statuses, send().await), (["200", "503"], "200 1".to_owned()));
+        });
+        assert_eq!(cents_when_quiet(&rt, 1), -5);
+    }
+}
+
+#[actix_web::test]
+async fn each_user_can_have_own_keys() {
+    let rt = crate::embedded();
+    let user = |request: &HttpRequest| request.headers().get("x-user").unwrap().to_str().unwrap().to_owned();
+    let app = App::new().wrap(Requests::new(&rt)).service(
+        scope("")
+            .wrap(Requests::new(&rt).idempotent().keys_per_user(user))
+            .route("/", post().to(async || Pouch::of(1).add(1).await.map(Json)))
+            .route("/{key}", post().to(async |pouch: Idempotent<PouchHandle>| pouch.add(1).await.map(Json))),
+    );
+    let app = test::init_service(app).await;
+    for path in ["/", "/2"] {
+        for (user, expected) in [("a", 1), ("b", 2), ("a", 1), ("b", 2)] {
+            let request = TestRequest::post().uri(path).insert_header(("idempotency-key", "1"));
+            let request = request.insert_header(("x-user", user)).to_request();
+            assert_eq!(test::call_and_read_body_json::<_, _, i64>(&app, request).await, expected, "{path} {user}");
+        }
+    }
+}
