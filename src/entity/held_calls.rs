@@ -44,7 +44,7 @@ use crate::{
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
 };
 
-/// A call that has failed, and whose caller has read the error.
+/// A call that has failed. Its caller has read the error.
 pub(super) struct FailedCall {
     pub(super) to: Address,
     pub(super) method: &'static str,

@@ -51,7 +51,7 @@ pub(crate) struct CallKey {
     /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
     /// With it, the answer of a read is stored, too.
     pub(crate) request: Option<u64>,
-    /// For the retry of a call with a stored failure: the key of the first try, whose `call_id` it keeps.
+    /// For the retry of a call with a stored failure: the key of the first try. The retry keeps its `call_id`.
     pub(crate) first: Option<u128>,
 }
 

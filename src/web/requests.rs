@@ -86,7 +86,7 @@ impl Requests {
     }
 
     /// Each user has idempotency keys of their own, also in [`Idempotent`](super::Idempotent). `user` names the user of a request.
-    /// Without it, two users who send the same key and body can get the same answer.
+    /// Without it, two users with the same key and body can get the same answer.
     #[must_use]
     pub fn keys_per_user(self, user: fn(&HttpRequest) -> String) -> Self {
         Self { user: Some(user), ..self }
