@@ -31,6 +31,8 @@ struct Ready {
     indices: VecDeque<usize>,
     signal: Option<Arc<Latch>>,
     waker: Option<Waker>,
+    /// Whether a [bell](Completions::bell) has rung since the last wait.
+    has_rung: bool,
 }
 
 /// Adds one reference to those that are ready.
@@ -118,6 +120,9 @@ impl<T: Data, W> Completions<T, W> {
         if !ready.indices.is_empty() {
             return true;
         }
+        if std::mem::take(&mut ready.has_rung) {
+            return false;
+        }
         let signal = ready.signal.insert(Latch::after(1)).clone();
         drop(ready);
         // A list of all would make a loop over them quadratic. So the wait has one, and is left out of the search for deadlocks.
@@ -152,6 +157,18 @@ impl<T: Data, W> Completions<T, W> {
 }
 
 impl<T, W> Completions<T, W> {
+    /// A function that ends the current or the next [`Completions::wait`], from any thread.
+    pub(crate) fn bell(&self) -> Box<dyn Fn() + Send> {
+        let ready = self.ready.clone();
+        Box::new(move || {
+            let mut ready = ready.lock();
+            ready.has_rung = true;
+            let signal = ready.signal.take();
+            drop(ready);
+            signal.iter().for_each(|signal| signal.notify());
+        })
+    }
+
     /// Removes all references. Returns the values of the caller.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = W> + '_ {
         self.refs.drain().map(|(_, with, _)| with)

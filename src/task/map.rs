@@ -4,6 +4,8 @@
 
 pub(crate) mod chunk;
 mod core;
+mod feed;
+mod shared;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,12 +17,16 @@ use std::{
 
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
-    options::{RunSettings, TaskOptions},
+    options::{RunSettings, TaskOptions, MAX_RETRIES_DEFAULT},
 };
 use actinic_gcs::{resources::CPU, FunctionId};
 use rustix::time::{clock_gettime, ClockId};
 
-use self::chunk::{ChunkResult, Errors, Packed};
+use self::{
+    chunk::{ChunkResult, Errors, Packed},
+    core::Ahead,
+    feed::Feed,
+};
 use super::{
     arg::Arg,
     function::{submit, RegisteredFunction},
@@ -31,13 +37,9 @@ use crate::{
     runtime::{Cancel, Runtime},
 };
 
-/// The submitted chunks for each one that can run.
-const CHUNKS_PER_SLOT: usize = 4;
-/// The ended chunks that can wait for an earlier one, for each that can run.
-const ENDED_PER_SLOT: usize = 32;
 /// Tasks without a demand for CPUs count as having this one.
 const CPUS_MIN: f64 = 1.0 / 64.0;
-/// A cluster can grow, so its CPUs are counted again after this time.
+/// A cluster can grow, so its CPUs are counted again after this time. If no chunk has ended meanwhile, the map has stalled.
 const SLOTS_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Exact to a few milliseconds, and cheap enough to read after each input.
@@ -54,8 +56,10 @@ fn coarse_time() -> Duration {
 struct Span {
     start: usize,
     len: usize,
-    /// On a cluster, the inputs are kept in case of a crash.
-    encoded: Option<Packed>,
+    /// The size of its inputs, if that is known.
+    bytes: usize,
+    /// On a cluster, several inputs are kept in case that their chunk fails.
+    kept: Option<Packed>,
 }
 
 /// The chunks that have not ended. Dropping it cancels them.
@@ -63,28 +67,73 @@ struct Running {
     function: FunctionId,
     shared: Option<Result<Packed, TaskError>>,
     options: Arc<TaskOptions>,
+    /// The options for several inputs on a cluster, and for one input of such a chunk after its failure.
+    divided: [Arc<TaskOptions>; 2],
     chunks: Completions<ChunkResult, Span>,
     /// The number of chunks that can run at once, and when that was found.
     slots: Option<(usize, Instant)>,
+    /// The size of the known inputs of the running chunks, and of the results that wait for an earlier chunk.
+    bytes: usize,
+    /// The size of the latest known results of a chunk.
+    result_bytes: usize,
+    /// See [`Ahead::stalled`].
+    stalled: usize,
 }
 
 impl Running {
-    fn slots(&mut self) -> usize {
+    fn new(function: &RegisteredFunction, mut options: TaskOptions) -> Self {
+        options.name.get_or_insert_with(|| function.name.into());
+        let retries: [u32; 2] = core::retries(options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)).into();
+        Self {
+            function: (function.id)(),
+            shared: None,
+            divided: retries.map(|retries| TaskOptions { max_retries: Some(retries), ..options.clone() }.into()),
+            options: options.into(),
+            chunks: Completions::new(),
+            slots: None,
+            bytes: 0,
+            result_bytes: 0,
+            stalled: 0,
+        }
+    }
+
+    fn count_slots(&mut self) {
         self.slots.take_if(|(_, found)| found.elapsed() > SLOTS_AGE_MAX);
         let count = || {
             let cpus = Runtime::current().map_or(1.0, |runtime| runtime.cluster_resources().of(CPU).units().max(1.0));
             ((cpus / self.options.resources().of(CPU).units().max(CPUS_MIN)).ceil() as usize, Instant::now())
         };
-        self.slots.get_or_insert_with(count).0
+        self.slots.get_or_insert_with(count);
     }
 
-    fn submit(&mut self, start: usize, len: usize, inputs: Result<Packed, TaskError>) {
-        let encoded = inputs.as_ref().ok().filter(|inputs| inputs.encoded_bytes() > 0).cloned();
+    fn ahead(&self, ended: usize) -> Ahead {
+        let (running, slots) = (self.chunks.len(), self.slots.map_or(1, |(slots, _)| slots));
+        Ahead { slots, running, ended, bytes: self.bytes + running * self.result_bytes, stalled: self.stalled }
+    }
+
+    fn submit(&mut self, span: Span, inputs: Result<Packed, TaskError>, is_retry: bool) {
+        let options = match &self.divided {
+            [_, of_retry] if is_retry => of_retry,
+            [of_several, _] if span.kept.is_some() => of_several,
+            _ => &self.options,
+        };
         let args = inputs.and_then(|inputs| {
             Ok((Arg::Value(self.function), Arg::Value(self.shared.clone().transpose()?), Arg::Value(inputs)))
         });
-        let task = args.map_or_else(ObjectRef::failed, |args| submit::<chunk::chunk>(args, Some(self.options.clone())));
-        self.chunks.push(task, Span { start, len, encoded });
+        let task = args.map_or_else(ObjectRef::failed, |args| submit::<chunk::chunk>(args, Some(options.clone())));
+        self.bytes += span.bytes;
+        self.chunks.push(task, span);
+    }
+
+    /// Waits for the end of a chunk. `None` if the map may be able to submit more first.
+    fn wait(&mut self) -> Option<(ObjectRef<ChunkResult>, Span)> {
+        let deadline = Instant::now() + SLOTS_AGE_MAX;
+        if !self.chunks.wait(Some(deadline)) {
+            self.stalled = if Instant::now() < deadline { self.stalled } else { self.chunks.len() };
+            return None;
+        }
+        self.stalled = 0;
+        self.chunks.next().inspect(|(_, span)| self.bytes -= span.bytes)
     }
 
     /// Whether an option counts or limits single calls.
@@ -107,9 +156,9 @@ impl Drop for Running {
 /// `f.map_with(&object, inputs)` and `f.map_unordered_with` pass a clone of one object as the first argument of each call.
 ///
 /// One task handles as many inputs as take about 5 ms. The iterator reads inputs and starts tasks only within `next`, and only a few
-/// tasks for each CPU ahead, so the inputs can be endless. Dropping it cancels the rest.
+/// tasks for each CPU ahead while tasks end, so the inputs can be endless. Dropping it cancels the rest.
 ///
-/// An `Err`, a panic or a crash is the result of its own input.
+/// An `Err`, a panic, a crash, or a value that cannot be encoded is the result of its own input.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -125,11 +174,14 @@ impl Drop for Running {
 pub struct Map<I: Iterator, O> {
     inputs: Fuse<I>,
     read: usize,
-    /// Inputs that chunks have not begun, by the position of the first.
-    returned: BTreeMap<usize, VecDeque<I::Item>>,
+    /// Whether the inputs are a [`Feed`].
+    is_fed: bool,
+    /// Inputs that chunks have not begun, by the position of the first. With `true`, their chunk has failed, and each runs alone.
+    returned: BTreeMap<usize, (VecDeque<I::Item>, bool)>,
     running: Running,
     chunk_len: usize,
-    ended: BTreeMap<usize, Vec<Result<O, TaskError>>>,
+    /// The results of chunks, with their size.
+    ended: BTreeMap<usize, (Vec<Result<O, TaskError>>, usize)>,
     /// The position of the next chunk to hand out. `None` for any order.
     due: Option<usize>,
     current: vec::IntoIter<Result<O, TaskError>>,
@@ -138,19 +190,13 @@ pub struct Map<I: Iterator, O> {
 impl<I: Iterator, O> Map<I, O> {
     /// For generated code only.
     #[doc(hidden)]
-    pub fn new(function: &RegisteredFunction, mut options: TaskOptions, inputs: I, is_ordered: bool) -> Self {
-        options.name.get_or_insert_with(|| function.name.into());
+    pub fn new(function: &RegisteredFunction, options: TaskOptions, inputs: I, is_ordered: bool) -> Self {
         Self {
             inputs: inputs.fuse(),
             read: 0,
+            is_fed: false,
             returned: BTreeMap::new(),
-            running: Running {
-                function: (function.id)(),
-                shared: None,
-                options: options.into(),
-                chunks: Completions::new(),
-                slots: None,
-            },
+            running: Running::new(function, options),
             chunk_len: 1,
             ended: BTreeMap::new(),
             due: is_ordered.then_some(0),
@@ -164,84 +210,125 @@ impl<I: Iterator, O> Map<I, O> {
         self.running.shared = Some(Packed::of(shared.clone()));
         self
     }
+
+    /// Reads the inputs on a thread of their own. Use it for inputs that block, such as a channel: the map then returns its results
+    /// while it waits for the next input. A panic of the inputs continues in `next`.
+    ///
+    /// # Panics
+    /// If the system cannot start a thread.
+    pub fn read_in_thread(self) -> Map<impl Iterator<Item = I::Item>, O>
+    where
+        I: Iterator<Item: Send> + Send + 'static,
+    {
+        let Self { inputs, read, returned, running, chunk_len, ended, due, current, .. } = self;
+        let inputs = Feed::start(inputs, running.chunks.bell()).fuse();
+        Map { inputs, read, is_fed: true, returned, running, chunk_len, ended, due, current }
+    }
+}
+
+/// The encoded size of values that an embedded runtime keeps as they are. It is measured only if a map is far ahead.
+fn measured<T: Data>(values: &T, ahead: Ahead) -> Option<usize> {
+    ahead.is_far().then(|| Packed::encoded(values).map_or(0, |encoded| encoded.encoded_bytes()))
 }
 
 impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
-    fn take_returned(&mut self) -> Option<(usize, Vec<I::Item>)> {
-        let (start, mut rest) = self.returned.pop_first()?;
-        let inputs: Vec<_> = rest.drain(..self.chunk_len.min(rest.len())).collect();
+    fn ahead(&self) -> Ahead {
+        self.running.ahead(self.ended.len())
+    }
+
+    fn take_returned(&mut self) -> Option<(usize, Vec<I::Item>, bool)> {
+        let (start, (mut rest, is_retry)) = self.returned.pop_first()?;
+        let inputs: Vec<_> = rest.drain(..if is_retry { 1 } else { self.chunk_len.min(rest.len()) }).collect();
         if !rest.is_empty() {
-            self.returned.insert(start + inputs.len(), rest);
+            self.returned.insert(start + inputs.len(), (rest, is_retry));
         }
-        Some((start, inputs))
+        Some((start, inputs, is_retry))
     }
 
     /// Inputs that are slow to read are large, or come from far away. So a chunk also ends after a time.
-    fn read_inputs(&mut self) -> Option<(usize, Vec<I::Item>)> {
+    fn read_inputs(&mut self) -> Option<(usize, Vec<I::Item>, bool)> {
         let deadline = coarse_time() + core::DURATION;
         let mut inputs = Vec::with_capacity(self.chunk_len);
-        for input in self.inputs.by_ref().take(self.chunk_len) {
+        while inputs.len() < self.chunk_len {
+            let has_work = || !inputs.is_empty() || self.running.chunks.len() > 0;
+            if self.is_fed && has_work() && feed::is_empty(self.inputs.size_hint()) {
+                break;
+            }
+            let Some(input) = self.inputs.next() else { break };
             inputs.push(input);
             if coarse_time() > deadline {
                 break;
             }
         }
         self.read += inputs.len();
-        (!inputs.is_empty()).then(|| (self.read - inputs.len(), inputs))
+        (!inputs.is_empty()).then(|| (self.read - inputs.len(), inputs, false))
+    }
+
+    fn submit(&mut self, start: usize, mut inputs: Vec<I::Item>, is_retry: bool) {
+        let len = inputs.len();
+        let (bytes, packed, kept) = match Packed::on_cluster(&inputs) {
+            Ok(Some(encoded)) => (encoded.encoded_bytes(), Ok(encoded), (len > 1).then(|| Packed::live(inputs))),
+            Ok(None) => (measured(&inputs, self.ahead()).unwrap_or(0), Ok(Packed::live(inputs)), None),
+            // The halves isolate the inputs that cannot be encoded.
+            Err(_) if len > 1 => {
+                let later = inputs.split_off(len / 2);
+                self.submit(start, inputs, is_retry);
+                return self.submit(start + len / 2, later, is_retry);
+            }
+            Err(error) => (0, Err(error), None),
+        };
+        self.running.submit(Span { start, len, bytes, kept }, packed, is_retry);
     }
 
     fn submit_chunks(&mut self) {
-        let slots = self.running.slots();
+        self.running.count_slots();
         let began = Instant::now();
-        // Before the first result, further chunks would have a single input.
-        let chunks_max = if self.read == 0 { slots } else { CHUNKS_PER_SLOT * slots };
-        while self.running.chunks.len() < chunks_max {
-            let has_room = self.ended.len() < ENDED_PER_SLOT * slots;
-            let Some((start, inputs)) = self.take_returned().or_else(|| has_room.then(|| self.read_inputs())?) else {
-                return;
-            };
-            self.running.submit(start, inputs.len(), Packed::of(inputs));
+        while self.ahead().may_submit() {
+            let next = self.take_returned().or_else(|| self.ahead().may_read().then(|| self.read_inputs())?);
+            let Some((start, inputs, is_retry)) = next else { return };
+            self.submit(start, inputs, is_retry);
             if self.running.chunks.has_next() && began.elapsed() > core::DURATION {
                 return;
             }
         }
     }
 
+    /// Returns the results, and their size.
     fn results_of(
         &mut self,
         ended: ObjectRef<ChunkResult>,
         span: &Span,
-    ) -> Result<Vec<Result<O, TaskError>>, TaskError> {
+    ) -> Result<(Vec<Result<O, TaskError>>, usize), TaskError> {
         let ChunkResult { values, errors, rest, setup, took } = ended.get()?;
         // Otherwise the values would be cloned.
         drop(ended);
-        let bytes = (span.encoded.as_ref().map_or(0, Packed::encoded_bytes) + values.encoded_bytes())
-            .saturating_sub(rest.encoded_bytes());
-        let mut values = values.unpack::<Vec<O>>()?.into_iter().map(Ok);
+        let sent_bytes = values.encoded_bytes();
+        let (values, errors) = (values.unpack::<Vec<O>>()?, errors.unpack::<Errors>()?);
+        let known = if sent_bytes > 0 { Some(sent_bytes) } else { measured(&values, self.ahead()) };
+        self.running.result_bytes = known.unwrap_or(self.running.result_bytes);
+        let bytes = if sent_bytes > 0 { (span.bytes + sent_bytes).saturating_sub(rest.encoded_bytes()) } else { 0 };
+        let mut values = values.into_iter().map(Ok);
         let mut results = Vec::with_capacity(values.len());
-        for (at, error) in errors.unpack::<Errors>()? {
+        for (at, error) in errors {
             results.extend(values.by_ref().take(at - results.len()));
             results.push(Err(error));
         }
         results.extend(values);
         if results.len() < span.len {
-            self.returned.insert(span.start + results.len(), rest.unpack::<Vec<I::Item>>()?.into());
+            self.returned.insert(span.start + results.len(), (rest.unpack::<Vec<I::Item>>()?.into(), false));
         }
         if !self.running.needs_single_inputs() {
             self.chunk_len = core::next_len(results.len(), setup, took, bytes);
         }
-        Ok(results)
+        Ok((results, self.running.result_bytes))
     }
 
+    /// Any input of a chunk may have caused its failure, so each runs again alone.
     fn on_failed(&mut self, span: Span, error: TaskError) {
-        let is_divided = span.len > 1 && matches!(error.kind(), TaskErrorKind::WorkerLost { .. });
-        let Some(Ok(inputs)) = span.encoded.filter(|_| is_divided).map(Packed::unpack::<Vec<I::Item>>) else {
-            self.ended.insert(span.start, vec![Err(error); span.len]);
-            return;
-        };
-        let part_len = span.len.div_ceil(core::PARTS_AFTER_CRASH);
-        for (number, part) in inputs.chunks(part_len).enumerate() {
-            self.running.submit(span.start + number * part_len, part.len(), Packed::of(part.to_vec()));
+        let is_final = error.is_cancelled() || matches!(error.kind(), TaskErrorKind::NoRuntime { .. });
+        match span.kept.filter(|_| !is_final).map(Packed::unpack::<Vec<I::Item>>) {
+            Some(Ok(inputs)) => drop(self.returned.insert(span.start, (inputs.into(), true))),
+            _ => drop(self.ended.insert(span.start, (vec![Err(error); span.len], 0))),
         }
     }
 
@@ -249,13 +336,21 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
         loop {
             if let Some(first) = self.ended.first_entry().filter(|first| self.due.is_none_or(|due| due == *first.key()))
             {
-                self.due = self.due.map(|due| due + first.get().len());
-                return Some(first.remove());
+                let (results, bytes) = first.remove();
+                self.due = self.due.map(|due| due + results.len());
+                self.running.bytes -= bytes;
+                return Some(results);
             }
             self.submit_chunks();
-            let (ended, span) = self.running.chunks.next()?;
+            if self.running.chunks.len() == 0 {
+                return None;
+            }
+            let Some((ended, span)) = self.running.wait() else { continue };
             match self.results_of(ended, &span) {
-                Ok(results) => drop(self.ended.insert(span.start, results)),
+                Ok((results, bytes)) => {
+                    self.running.bytes += bytes;
+                    self.ended.insert(span.start, (results, bytes));
+                }
                 Err(error) => self.on_failed(span, error),
             }
         }

@@ -18,7 +18,7 @@ use actinic_gcs::FunctionId;
 use actinic_macros::remote;
 use serde::{Deserialize, Serialize};
 
-use super::{coarse_time, core::duration_max};
+use super::{coarse_time, core::duration_max, shared};
 use crate::{
     data::{local::Local, Data},
     object_ref::{opaque::Opaque, ObjectRef},
@@ -42,10 +42,26 @@ enum Form {
 
 impl Packed {
     pub(super) fn of<T: Data>(value: T) -> Result<Self, TaskError> {
-        Ok(Self(match context::with_thread(|thread| thread.node.config.cluster.is_some())? {
-            true => Form::Encoded(Opaque::of(&value)?),
-            false => Form::Live((Arc::new(value) as Arc<dyn Any + Send + Sync>).into()),
-        }))
+        Ok(match Self::on_cluster(&value)? {
+            Some(encoded) => encoded,
+            None => Self::live(value),
+        })
+    }
+
+    pub(super) fn live<T: Data>(value: T) -> Self {
+        Self(Form::Live((Arc::new(value) as Arc<dyn Any + Send + Sync>).into()))
+    }
+
+    pub(super) fn encoded<T: Data>(value: &T) -> Result<Self, TaskError> {
+        encode(type_name::<T>(), &|| Opaque::of(value))
+    }
+
+    /// The encoded value. `None` in an embedded runtime.
+    pub(super) fn on_cluster<T: Data>(value: &T) -> Result<Option<Self>, TaskError> {
+        match context::with_thread(|thread| thread.node.config.cluster.is_some())? {
+            true => Self::encoded(value).map(Some),
+            false => Ok(None),
+        }
     }
 
     pub(super) fn unpack<T: Data>(self) -> Result<T, TaskError> {
@@ -62,6 +78,11 @@ impl Packed {
             Form::Encoded(value) => value.size_bytes(),
         }
     }
+}
+
+fn encode(type_name: &str, encode: &dyn Fn() -> Result<Opaque, TaskError>) -> Result<Packed, TaskError> {
+    let encoded = panics::catch(encode).unwrap_or_else(|panic| Err(TaskErrorKind::codec(type_name, panic.message)));
+    Ok(Packed(Form::Encoded(encoded?)))
 }
 
 /// The errors of a chunk, with their positions in it.
@@ -121,7 +142,7 @@ pub fn run_chunk<I: Data, O: Data>(inputs: Packed, function: fn(I) -> Given<O>) 
     run(inputs, Duration::ZERO, &function)
 }
 
-/// As [`run_chunk`]. Each call gets a clone of the shared argument, which is read once.
+/// As [`run_chunk`]. Each call gets a clone of the shared argument, which a process reads once.
 ///
 /// # Errors
 /// As [`run_chunk`], or the error of that argument.
@@ -131,7 +152,9 @@ pub fn run_chunk_with<S: Data, I: Data, O: Data>(
     function: fn(S, I) -> Given<O>,
 ) -> Given<ChunkResult> {
     let began = Instant::now();
-    let shared = shared.unpack::<ObjectRef<S>>()?.get()?;
+    let object = shared.unpack::<ObjectRef<S>>()?;
+    let shared = shared::value_of(object.id(), &|| Ok(Arc::new(object.get()?)))?;
+    let shared: &S = shared.downcast_ref().ok_or("the shared argument of the map has another type")?;
     run(inputs, began.elapsed(), &|input| function(shared.clone(), input))
 }
 
@@ -153,13 +176,31 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
         }
     }
     let took = began.elapsed();
-    Ok(ChunkResult {
-        values: Packed::of(values)?,
-        errors: Packed::of(errors)?,
-        rest: Packed::of(Vec::from_iter(inputs))?,
-        setup,
-        took,
-    })
+    let values = match Packed::on_cluster(&values) {
+        Ok(Some(encoded)) => encoded,
+        Ok(None) => Packed::live(values),
+        Err(_) => without_unencodable(values, &mut errors)?,
+    };
+    Ok(ChunkResult { values, errors: Packed::of(errors)?, rest: Packed::of(Vec::from_iter(inputs))?, setup, took })
+}
+
+/// Replaces each value that cannot be encoded by an error.
+#[cold]
+fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<Packed, TaskError> {
+    let (mut kept, mut earlier) = (Vec::new(), std::mem::take(errors).into_iter().peekable());
+    for value in values {
+        while let Some(error) = earlier.next_if(|(at, _)| *at == kept.len() + errors.len()) {
+            errors.push(error);
+        }
+        // As a list, for which the code exists already.
+        let mut alone = vec![value];
+        match Packed::encoded(&alone) {
+            Ok(_) => kept.append(&mut alone),
+            Err(error) => errors.push((kept.len() + errors.len(), error)),
+        }
+    }
+    errors.extend(earlier);
+    Packed::of(kept)
 }
 
 /// The error that a task of its own would have.

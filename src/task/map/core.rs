@@ -1,4 +1,4 @@
-//! Chooses the number of inputs in a chunk, from the chunks that have ended. A core.
+//! Chooses the number of inputs in a chunk, and how far a map reads ahead. A core.
 
 use std::time::Duration;
 
@@ -9,8 +9,51 @@ const LEN_MAX: usize = 1 << 16;
 /// A few inputs say little about the next thousand. But with a slow setup, each cautious step would repeat it.
 const GROWTH_MAX: usize = 8;
 
-/// The parts into which a chunk is divided after it has crashed its workers, to find the input that does so.
-pub(super) const PARTS_AFTER_CRASH: usize = 16;
+/// The submitted chunks for each one that can run.
+const CHUNKS_PER_SLOT: usize = 4;
+/// The ended chunks that can wait for an earlier one, for each that can run.
+const ENDED_PER_SLOT: usize = 32;
+/// The most chunks that a map submits because none ends.
+const STALLED_MAX: usize = 1_024;
+/// A map reads no further if its chunks have so many bytes, unless it has only one or two for each slot.
+const AHEAD_BYTES_MAX: usize = 128 << 20;
+
+/// How far a map has read ahead.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Ahead {
+    /// The number of chunks that can run at once.
+    pub(super) slots: usize,
+    pub(super) running: usize,
+    /// The chunks that wait for an earlier one.
+    pub(super) ended: usize,
+    /// The size of the inputs of the running chunks, of their expected results, and of the results of the ended ones.
+    pub(super) bytes: usize,
+    /// The number of running chunks when none had ended for a while. Zero once one has.
+    pub(super) stalled: usize,
+}
+
+impl Ahead {
+    /// Calls may wait for each other, or for nodes that only their demand brings. So each stall doubles the chunks.
+    pub(super) fn may_submit(self) -> bool {
+        self.running < (CHUNKS_PER_SLOT * self.slots).max(STALLED_MAX.min(2 * self.stalled))
+    }
+
+    pub(super) fn may_read(self) -> bool {
+        let is_short = self.running + self.ended < 2 * self.slots;
+        is_short || (self.ended < ENDED_PER_SLOT * self.slots && self.bytes < AHEAD_BYTES_MAX)
+    }
+
+    /// Whether it is further ahead than in a steady flow.
+    pub(super) fn is_far(self) -> bool {
+        self.running > CHUNKS_PER_SLOT * self.slots || self.ended > 2 * self.slots
+    }
+}
+
+/// Divides the retries of a call: those of a chunk with several inputs, and those of each input after that chunk has failed.
+pub(super) fn retries(max_retries: u32) -> (u32, u32) {
+    let of_chunk = u32::from(max_retries >= 3);
+    (of_chunk, max_retries.saturating_sub(of_chunk + 1))
+}
 
 /// The intended duration of a chunk that first needs `setup` to read its shared argument.
 fn duration(setup: Duration) -> Duration {
@@ -32,6 +75,17 @@ pub(super) fn next_len(len: usize, setup: Duration, took: Duration, bytes: usize
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_input_has_no_more_attempts_than_its_call() {
+        assert_eq!([1, 2, 3, 10].map(retries), [(0, 0), (0, 1), (1, 1), (1, 8)]);
+    }
+
+    #[test]
+    fn large_chunks_still_fill_all_slots() {
+        let large = |running, ended| Ahead { slots: 8, running, ended, bytes: 1 << 30, stalled: 0 }.may_read();
+        assert_eq!([large(15, 0), large(16, 0), large(1, 15)], [true, false, false]);
+    }
 
     #[test]
     fn the_length_follows_duration_and_size() {

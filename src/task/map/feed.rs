@@ -1,0 +1,72 @@
+//! `Feed`: inputs of a map that a thread of their own reads, so that they can block.
+
+use std::{
+    cell::RefCell,
+    panic,
+    sync::mpsc::{self, Receiver, TryRecvError},
+    thread::{self, JoinHandle},
+};
+
+/// The inputs that the thread reads ahead of the map.
+const AHEAD_MAX: usize = 64;
+
+/// The inputs of a map after [`Map::read_in_thread`](super::Map::read_in_thread).
+pub(super) struct Feed<T> {
+    inputs: Receiver<T>,
+    /// An input that `size_hint` has received.
+    first: RefCell<Option<T>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// Tells the map about an input, and by its drop about the end of the inputs.
+struct Bell(Box<dyn Fn() + Send>);
+
+impl Drop for Bell {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}
+
+impl<T: Send + 'static> Feed<T> {
+    /// After the drop of the feed, the thread ends with its next input.
+    pub(super) fn start(inputs: impl Iterator<Item = T> + Send + 'static, ring: Box<dyn Fn() + Send>) -> Self {
+        let (sender, receiver) = mpsc::sync_channel(AHEAD_MAX);
+        let read = move || {
+            // In this order, so that the channel is closed before the last ring, also after a panic.
+            let bell = Bell(ring);
+            let sender = sender;
+            inputs.map_while(|input| sender.send(input).ok()).for_each(|()| (bell.0)());
+        };
+        Self { inputs: receiver, first: RefCell::default(), thread: Some(thread::spawn(read)) }
+    }
+}
+
+/// Whether this `size_hint` of a feed says that its `next` would wait.
+pub(super) fn is_empty(size_hint: (usize, Option<usize>)) -> bool {
+    size_hint == (0, None)
+}
+
+impl<T> Iterator for Feed<T> {
+    type Item = T;
+
+    fn next(&mut self) -> Option<T> {
+        let input = self.first.take().or_else(|| self.inputs.recv().ok());
+        // Otherwise a panic of the inputs would look like their end.
+        if let Some(Err(payload)) = self.thread.take_if(|_| input.is_none()).map(JoinHandle::join) {
+            panic::resume_unwind(payload);
+        }
+        input
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let mut first = self.first.borrow_mut();
+        match first.take().map_or_else(|| self.inputs.try_recv(), Ok) {
+            Ok(input) => {
+                *first = Some(input);
+                (1, None)
+            }
+            Err(TryRecvError::Empty) => (0, None),
+            Err(TryRecvError::Disconnected) => (0, Some(0)),
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The shared arguments of maps that a worker has decoded. Its next chunks use them again.
+
+use std::{any::Any, sync::Arc, time::Duration};
+
+use actinic_actors::{
+    error::TaskError,
+    runtime::{context, engine::Engine},
+    sorted::SortedMap,
+};
+use actinic_gcs::ObjectId;
+use parking_lot::Mutex;
+
+/// A worker does not learn of the end of a map. It drops a value when no chunk has used it between two checks at this interval.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) type AnyShared = Arc<dyn Any + Send + Sync>;
+
+/// Each value, and whether a chunk has taken it since the last check.
+static DECODED: Mutex<SortedMap<ObjectId, (AnyShared, bool)>> = Mutex::new(SortedMap::new());
+
+/// The value of an object, which `read` gives. An embedded runtime decodes nothing, and keeps nothing.
+pub(super) fn value_of(
+    object: ObjectId,
+    read: &dyn Fn() -> Result<AnyShared, TaskError>,
+) -> Result<AnyShared, TaskError> {
+    let node = context::with_thread(|thread| thread.node.clone())?;
+    if node.config.cluster.is_none() {
+        return read();
+    }
+    let known = DECODED.lock().get_mut(&object).map(|(value, is_used)| {
+        *is_used = true;
+        value.clone()
+    });
+    if let Some(value) = known {
+        return Ok(value);
+    }
+    let value = read()?;
+    let former = DECODED.lock().insert(object, (value.clone(), true));
+    if former.is_none() {
+        check_later(&node, object);
+    }
+    Ok(value)
+}
+
+fn check_later(node: &Arc<Engine>, object: ObjectId) {
+    node.call_back_after(CHECK_EVERY, "the shared argument of a map", move |node| {
+        let mut decoded = DECODED.lock();
+        let Some((value, is_used)) = decoded.get_mut(&object) else { return };
+        let is_in_use = Arc::strong_count(value) > 1;
+        if std::mem::replace(is_used, is_in_use) || is_in_use {
+            return check_later(node, object);
+        }
+        let unused = decoded.remove(&object);
+        // The drop of the value is user code.
+        drop((decoded, unused));
+    });
+}
