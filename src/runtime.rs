@@ -4,6 +4,7 @@ pub(crate) mod accepted_work;
 pub(crate) mod cancel_on_drop;
 mod control_store;
 pub(crate) mod group;
+mod last_calls;
 mod refs;
 pub(crate) mod services;
 
@@ -69,6 +70,7 @@ struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
+        last_calls::deliver(self.running.node());
         self.running.shut_down();
     }
 }
@@ -471,7 +473,8 @@ impl Runtime {
         self.node.is_down() || CoreWorker::of(&self.node).is_some_and(|core| core.link.is_gone())
     }
 
-    /// Ends the runtime now. Dropping the last clone has the same effect.
+    /// Ends the runtime now. Dropping the last clone does the same, but on a cluster it first waits up to ten seconds for the calls to
+    /// detached actors, and reports those that have not ended.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
     /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started
