@@ -68,7 +68,7 @@ impl Drop for TraceExport {
 }
 
 /// Installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, over HTTP or HTTPS. Does nothing if that
-/// variable is not set, or if `OTEL_SDK_DISABLED` is `true`.
+/// variable is not set, if `OTEL_SDK_DISABLED` is `true`, or if `OTEL_TRACES_EXPORTER` is `none`.
 ///
 /// It also reads `OTEL_EXPORTER_OTLP_` with `HEADERS`, `CERTIFICATE`, `TIMEOUT`, `COMPRESSION` (`none` or `gzip`) and `PROTOCOL`
 /// (`http/json`, the default, or `http/protobuf`). The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.

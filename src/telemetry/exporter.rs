@@ -16,9 +16,10 @@ use ureq::{
     Agent,
 };
 
-/// The exporter that the variables describe. `None` without an endpoint, or if the SDK is disabled.
+/// The exporter that the variables describe. `None` without an endpoint, or if the SDK or its traces are disabled.
 pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
-    if variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+    let is = |name, expected| variable(name).is_some_and(|value| value.eq_ignore_ascii_case(expected));
+    if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
         return Ok(None);
     }
     let Some(is_https) = setting("ENDPOINT", is_https)? else { return Ok(None) };

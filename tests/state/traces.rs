@@ -138,6 +138,7 @@ fn variables_select_protobuf_and_gzip() {
 fn a_disabled_sdk_exports_nothing() {
     let collector = Collector::http(&[]);
     export_a_span(&collector, &[("OTEL_SDK_DISABLED", "True")]).succeeds_with(&["1 passed"]);
+    export_a_span(&collector, &[("OTEL_TRACES_EXPORTER", "none")]).succeeds_with(&["1 passed"]);
     assert!(collector.is_empty());
 }
 
