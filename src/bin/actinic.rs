@@ -259,17 +259,15 @@ const LIST_EXAMPLES: &str = "Examples:
   actinic list actors --filter 'restarts>3' --expect none
   actinic list nodes --format json";
 
+fn is_broken_pipe(error: &(dyn std::error::Error + 'static)) -> bool {
+    error.downcast_ref().is_some_and(|error: &std::io::Error| error.kind() == std::io::ErrorKind::BrokenPipe)
+}
+
 fn main() -> ExitCode {
     actinic::cluster::play_role();
     match dispatch(Command::parse().what) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error)
-            if error
-                .downcast_ref()
-                .is_some_and(|error: &std::io::Error| error.kind() == std::io::ErrorKind::BrokenPipe) =>
-        {
-            ExitCode::SUCCESS
-        }
+        Err(error) if is_broken_pipe(&*error) => ExitCode::SUCCESS,
         Err(error) => match error.downcast_ref() {
             Some(Exit(code)) => ExitCode::from(*code),
             None => {

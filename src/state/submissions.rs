@@ -114,7 +114,8 @@ impl NewSubmission {
         Self { folder: Some(folder.into()), ..self }
     }
 
-    /// Leaves out the files and folders with this name, or this path within the working folder.
+    /// Leaves out the files and folders with this name or this path. Both can be patterns, such as `*.csv` or `data/**/*.bin`.
+    /// A path begins in the working folder or in the current one. If nothing matches, a warning says so.
     pub fn exclude(mut self, path: impl Into<PathBuf>) -> Self {
         self.excluded.push(path.into());
         self

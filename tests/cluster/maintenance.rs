@@ -151,6 +151,21 @@ fn the_check_fails_for_a_drained_voter_and_a_missing_folder() {
 }
 
 #[test]
+fn the_check_fails_without_the_run_directory() {
+    let machine = Machine::new();
+    let head = machine.start("--head --gcs-replicas 1");
+    let check = || machine.run(&format!("status --check --address {}", head.address));
+    let mut remote = machine.actinic(&format!("status --check --address {}", head.address));
+    remote.env("ACTINIC_TOKEN", machine.token());
+    wait_until("the check passes", || check().succeeded);
+    fs::rename(machine.run_folder(), machine.path("gone")).unwrap();
+    let checked = remote.output().unwrap();
+    signal("-KILL", head.pid);
+    assert_eq!(checked.status.code(), Some(3), "{checked:?}");
+    assert!(String::from_utf8_lossy(&checked.stderr).contains("run directory"), "{checked:?}");
+}
+
+#[test]
 fn a_head_starts_although_its_advertised_address_leads_nowhere() {
     let machine = Machine::new();
     let busy = TcpListener::bind("127.0.0.1:0").unwrap();

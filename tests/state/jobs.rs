@@ -1,6 +1,7 @@
 //! Submissions from a machine without a node, and nodes that start in any order, are replaced, and change their token.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -63,6 +64,14 @@ fn a_driver() {
                 || Tally::options().name("tally").lifetime(Lifetime::Detached).max_restarts(-1).checkpoint_every(1);
             let tally = rt.get_actor::<TallyHandle>("tally").unwrap_or_else(|_| kept().remote());
             println!("count {}", rt.get(tally.add(vec![1])).unwrap());
+        }
+        "leaves" | "leaves too much" => {
+            let kept = || Tally::options().name("tally").lifetime(Lifetime::Detached).remote();
+            let tally = rt.get_actor::<TallyHandle>("tally").unwrap_or_else(|_| kept());
+            let first =
+                if program == "leaves" { ones.remote(1) } else { ones.options().resource("none", 1.0).remote(1) };
+            tally.add(first);
+            (1..20).for_each(|_| drop(tally.add(vec![1])));
         }
         // Large results of tasks go to an actor without restarts, until the test creates a file.
         folder => {
@@ -233,6 +242,74 @@ fn workers_find_the_libraries_of_a_driver_on_their_machine() {
     long.args(["--", "seq", "300000"]);
     let lines: String = (1..=300_000).map(|line| format!("{line}\n")).collect();
     assert!(long.output().unwrap().stdout == lines.as_bytes(), "the output has changed");
+}
+
+#[test]
+fn a_driver_that_returns_delivers_its_calls_to_detached_actors() {
+    let machine = Machine::new();
+    machine.start("--head --num-cpus 1 --gcs-replicas 1");
+    let run = |program| {
+        let mut submit = machine.actinic("job submit");
+        submit.arg("--").arg(std::env::current_exe().unwrap()).args(DRIVER).env(PROGRAM, program);
+        output_of(submit)
+    };
+    for _ in 0..3 {
+        let left = run("leaves");
+        assert!(left.succeeded && !left.text.contains("ends before"), "{left:?}");
+    }
+    run("leaves too much").succeeds_with(&["ends before 20 of its calls", "Tally.add"]);
+    run("counts").succeeds_with(&["count 61"]);
+}
+
+#[test]
+fn a_node_that_ends_lets_its_submissions_save_their_work() {
+    let machine = Machine::new();
+    let head = machine.start("--head --gcs-replicas 1");
+    let join = |grace| machine.start(&format!("--join {} --label role=driver --grace {grace}", head.address));
+    let script = r#"trap 'sleep 0.2; echo saved $ACTINIC_ATTEMPT | tee "$0"; exit 0' TERM; echo runs $ACTINIC_ATTEMPT; sleep 1000 & wait"#;
+    let mut submit = machine.actinic("job submit --no-wait --label role=driver");
+    submit.args(["--", "sh", "-c", script]).arg(machine.path("saved"));
+    output_of(submit).succeeds_with(&["s1"]);
+    let shows = |text| wait_until(text, || machine.run("job logs s1").text.contains(text));
+    let first = join(8);
+    shows("runs 1");
+    signal_and_wait(first.pid);
+    let second = join(100);
+    ["saved 1", "runs 2"].into_iter().for_each(shows);
+    // A node that has nothing else to wait for ends before its grace time.
+    processes::signal("-TERM", second.pid);
+    signal_and_wait(head.pid);
+    wait_until("the second node has ended", || processes::has_ended(second.pid));
+    assert_eq!(fs::read_to_string(machine.path("saved")).unwrap(), "saved 2\n");
+}
+
+fn signal_and_wait(node: u32) {
+    processes::signal("-TERM", node);
+    wait_until("the node has ended", || processes::has_ended(node));
+}
+
+#[test]
+fn a_submission_excludes_patterns_and_keeps_its_status_in_a_pipe() {
+    let machine = Machine::new();
+    machine.start("--head --gcs-replicas 1");
+    fs::create_dir_all(machine.path("app/data/raw")).unwrap();
+    for file in ["a.csv", "data/b.csv", "data/raw/c.bin", "d.bin", ".env", "e[1]", "e1.txt"] {
+        fs::write(machine.path("app").join(file), "").unwrap();
+    }
+    let mut submit = machine.actinic("job submit --working-dir app");
+    for excluded in ["*.csv", "data/**/*.bin", "app/.env", "e[1]", "*.tsv"] {
+        submit.args(["--exclude", excluded]);
+    }
+    submit.args(["--", "find", ".", "-type", "f", "!", "-path", "./.actinic*"]).current_dir(machine.path(""));
+    let output = submit.output().unwrap();
+    let [listed, warned] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    assert_eq!(listed.lines().collect::<BTreeSet<_>>(), ["./d.bin", "./e1.txt"].into());
+    assert!(warned.contains("`*.tsv` matches nothing") && warned.matches("matches nothing").count() == 1, "{warned}");
+
+    let mut piped = machine.actinic("job submit");
+    let mut piped = piped.args(["--", "sh", "-c", "seq 100000; exit 7"]).stdout(Stdio::piped()).spawn().unwrap();
+    drop(piped.stdout.take());
+    assert_eq!(piped.wait().unwrap().code(), Some(7));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use crate::{
-    exit_with,
+    exit_with, is_broken_pipe,
     output::{self, Format},
     status::plain,
     Fallible, Outcome, Which, CHECK_FAILED,
@@ -79,7 +79,7 @@ pub(crate) struct Submit {
     /// Uploads this folder, except .git and caches such as target. The driver and its workers run in a copy
     #[arg(long, value_name = "FOLDER")]
     working_dir: Option<PathBuf>,
-    /// Leaves a name, or a path within the working folder, out of the upload. Can be given several times
+    /// Leaves a name, a path, or a pattern such as '*.csv' out of the upload. Can be given several times
     #[arg(long, value_name = "PATH", requires = "working_dir")]
     exclude: Vec<PathBuf>,
     /// A variable of the driver and its workers; without a value, that of this process. Can be given several times
@@ -127,10 +127,23 @@ fn submit(submit: Submit) -> Outcome {
 }
 
 fn wait(state: &State, id: &str) -> Outcome {
-    let row = print_log(state, id, true)?;
+    let row = match print_log(state, id, true) {
+        // The reader of the output has left, but the exit status is still that of the program.
+        Err(error) if is_broken_pipe(&*error) => await_end(state, id)?,
+        printed => printed?,
+    };
     let why =
         || plain(format!("submission {id} is {}: {}", row.state, row.detail.as_deref().unwrap_or("it has not run")));
     exit_with(row.exit_code.ok_or_else(why)?)
+}
+
+fn await_end(state: &State, id: &str) -> Fallible<SubmissionRow> {
+    loop {
+        match patiently(|| state.submission(id))? {
+            row if row.has_ended() => return Ok(row),
+            _ => thread::sleep(POLL),
+        }
+    }
 }
 
 /// Repeats a request while the nodes of the cluster restart.

@@ -13,22 +13,27 @@ mod core;
 mod observers;
 
 use std::{
+    pin::pin,
     sync::{atomic::Ordering, Arc},
     time::Duration,
 };
 
 use actinic_gcs::NodeId;
 use actix::prelude::*;
+use futures::future::{FusedFuture, FutureExt};
+use tokio::time::{timeout_at, Instant};
 
 use self::core::{DrainEffect, DrainerCore};
 pub(super) use self::{core::Survey, observers::DrainObservers};
 use super::{
     actor_manager::ActorManagerEvent, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
-    worker_pool::WorkerPoolEvent, NodeShared,
+    submissions::STOP_GRACE, worker_pool::WorkerPoolEvent, NodeShared,
 };
 use crate::protocol::{objects::ObjectMessage, DrainMessage, NodeToNode};
 
 const TICK: Duration = Duration::from_millis(100);
+/// A longer grace time could overflow the clock.
+const GRACE_MAX: Duration = Duration::from_secs(1 << 30);
 
 /// A message of another node, or of this one.
 #[derive(Message)]
@@ -50,7 +55,7 @@ impl NodeShared {
     }
 }
 
-/// Drains this node until it is empty, or for its grace time.
+/// Drains this node until it is empty, or for its grace time. Submissions that still run get SIGTERM before that ends.
 pub(super) async fn drain_for_grace(shared: &NodeShared) {
     let grace = shared.lifecycle.options.grace;
     if grace.is_zero() {
@@ -59,7 +64,12 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     crate::log!(info, "draining for up to {} s (--grace); another signal ends the node at once", grace.as_secs());
     shared.lifecycle.is_terminating.store(true, Ordering::Release);
     shared.to_drainer(shared.spec.id, DrainMessage::Request(true));
-    if tokio::time::timeout(grace, shared.lifecycle.stopped()).await.is_err() {
+    let (end, mut stopped) = (Instant::now() + grace.min(GRACE_MAX), pin!(shared.lifecycle.stopped().fuse()));
+    let _ = timeout_at(end - STOP_GRACE.min(grace / 2), &mut stopped).await;
+    if shared.lifecycle.fenced().is_none() && !shared.submissions.running().is_empty() {
+        let _ = timeout_at(end, shared.submissions.evict()).await;
+    }
+    if !stopped.is_terminated() && timeout_at(end, stopped).await.is_err() {
         let own = shared.addresses.status().await.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
         let left = own.and_then(|node| node.load.draining).unwrap_or_default().join("; ");
         crate::log!(warn, left, "the grace time is over before the drain is complete");

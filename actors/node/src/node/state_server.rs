@@ -440,6 +440,12 @@ impl ServerState {
             if shared.replicas.kept().is_some_and(|kept| !super::restart::has_saved_node(kept.path())) {
                 report.warnings.push(format!("the --gcs-folder of node {} is gone; replace the node", node.short()));
             }
+            if !shared.folder.socket().exists() {
+                let (node, folder) = (node.short(), shared.folder.path().display());
+                report.warnings.push(format!(
+                    "the run directory {folder} of node {node} is gone, so it can start no program; restart the node"
+                ));
+            }
             report.metrics.extend(self.history.borrow().counters(node));
             for (resource, waiting) in self.demand().await.map(|demand| demand.total()).unwrap_or_default().iter() {
                 let help = "Resources that tasks, actors and placement groups wait for.";

@@ -26,6 +26,7 @@ use actix::prelude::*;
 use parking_lot::Mutex;
 use rustix::process::{kill_process_group, Pid, Signal};
 
+pub(super) use self::attempt::STOP_GRACE;
 use self::core::RunnerView;
 use super::{worker_pool::WorkerPoolEvent, NodeShared};
 use crate::{
@@ -53,6 +54,7 @@ struct Run {
     package: ExecutableHash,
     group: OnceLock<Pid>,
     must_stop: AtomicBool,
+    has_ended: AtomicBool,
 }
 
 /// What other components of the node share with the runner.
@@ -106,7 +108,8 @@ impl Submissions {
 
     /// The submissions that run here.
     pub(super) fn running(&self) -> Vec<u64> {
-        self.runs.lock().keys().copied().collect()
+        let is_evicted = |run: &Run| self.is_closed() && run.has_ended.load(SeqCst);
+        self.runs.lock().iter().filter(|(_, run)| !is_evicted(run)).map(|(id, _)| *id).collect()
     }
 
     /// The demand for further nodes.
@@ -129,6 +132,16 @@ impl Submissions {
     /// The node ends: no attempt starts, and none is recorded as ended.
     pub(super) fn close(&self) {
         self.is_closed.store(true, SeqCst);
+    }
+
+    /// The node is about to end. Stops its programs as `actinic job stop` does, and waits for them. They count as lost with the node.
+    pub(super) async fn evict(&self) {
+        self.close();
+        let runs: Vec<Arc<Run>> = self.runs.lock().values().cloned().collect();
+        runs.iter().for_each(|run| run.must_stop.store(true, SeqCst));
+        while !runs.iter().all(|run| run.has_ended.load(SeqCst)) {
+            actix_rt::time::sleep(attempt::POLL).await;
+        }
     }
 
     fn is_closed(&self) -> bool {
@@ -242,8 +255,8 @@ impl SubmissionRunner {
         if submissions.is_closed() || submissions.runs.lock().contains_key(&record.id) {
             return Ok(());
         }
-        let run =
-            Arc::new(Run { package: record.spec.package, group: OnceLock::new(), must_stop: AtomicBool::new(false) });
+        let (group, must_stop, has_ended) = Default::default();
+        let run = Arc::new(Run { package: record.spec.package, group, must_stop, has_ended });
         submissions.runs.lock().insert(record.id, run.clone());
         let (shared, own) = (self.shared.clone(), record.clone());
         let thread = std::thread::Builder::new().name("actinic-attempt".to_owned());

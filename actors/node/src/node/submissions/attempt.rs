@@ -11,7 +11,7 @@ use std::{
     path::Path,
     process::{Child, Command, Stdio},
     sync::{
-        atomic::Ordering::Acquire,
+        atomic::Ordering::{Acquire, Release},
         mpsc::{self, Receiver},
     },
     thread,
@@ -35,11 +35,11 @@ use crate::{
 };
 
 /// The interval between two writes to the log, and between checks of the process.
-const POLL: Duration = Duration::from_millis(50);
+pub(super) const POLL: Duration = Duration::from_millis(50);
 /// With [`POLL`], it bounds the load of a log on the control store. A faster program waits.
 const WRITE_BYTES_MAX: usize = 512 << 10;
 /// The time between SIGTERM and SIGKILL.
-const STOP_GRACE: Duration = Duration::from_secs(5);
+pub(in crate::node) const STOP_GRACE: Duration = Duration::from_secs(5);
 /// How long a process that has left the group can delay the end by keeping the output open.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 
@@ -48,9 +48,13 @@ const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
 
 pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
     let code = attend(shared, record, run).map_err(|error| error.to_string());
-    if shared.submissions.is_closed() {
-        return;
+    if !shared.submissions.is_closed() {
+        record_end(shared, record, &code);
     }
+    run.has_ended.store(true, Release);
+}
+
+fn record_end(shared: &NodeShared, record: &Submission, code: &Result<u8, String>) {
     let exited = |stored: &Submission| (stored.node == record.node).then(|| stored.exited(code.clone(), now_us()));
     // First, so that a tool finds the job failed once the submission is.
     let stored = table::list(&shared.gcs, Some(record.id)).ok().and_then(|mut all| exited(&all.pop()?));
@@ -127,7 +131,9 @@ fn attend(shared: &NodeShared, record: &Submission, run: &Run) -> io::Result<u8>
     let status = loop {
         copy();
         if stopped_at.is_none() && run.must_stop.load(Acquire) {
-            stop_jobs(shared, record.id);
+            if !shared.submissions.is_closed() {
+                stop_jobs(shared, record.id);
+            }
             let _ = kill_process_group(group, Signal::TERM);
             stopped_at = Some(Instant::now());
         }

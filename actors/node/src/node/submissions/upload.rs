@@ -23,8 +23,39 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
     move |error| io::Error::new(error.kind(), format!("cannot upload {}: {error}", path.display()))
 }
 
+/// A name, a path or a pattern to leave out.
+struct Exclusion<'a> {
+    given: &'a Path,
+    pattern: Option<glob::Pattern>,
+    /// Its place, if it is a path from the current folder.
+    real: Option<PathBuf>,
+    has_matched: bool,
+}
+
+impl<'a> Exclusion<'a> {
+    fn new(given: &'a Path) -> Self {
+        let relative = given.strip_prefix(".").unwrap_or(given);
+        let pattern = relative.to_str().and_then(|text| glob::Pattern::new(text.trim_end_matches('/')).ok());
+        let real =
+            given.parent().zip(given.file_name()).and_then(|(up, name)| Some(up.canonicalize().ok()?.join(name)));
+        Self { given, pattern, real, has_matched: false }
+    }
+
+    /// `path` is that in the archive, and `source` that on this machine.
+    fn matches(&mut self, path: &Path, source: &Path) -> bool {
+        let name = Path::new(path.file_name().unwrap_or_default());
+        let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
+        let fits = |other: &Path| self.pattern.as_ref().is_some_and(|own| own.matches_path_with(other, options));
+        let is_path = self.given.strip_prefix(".").unwrap_or(self.given) == path || fits(path);
+        let is_name = self.given == name || (!self.given.starts_with(".") && fits(name));
+        let matches = is_path || is_name || self.real.as_deref() == Some(source);
+        self.has_matched |= matches;
+        matches
+    }
+}
+
 impl Upload {
-    /// Lists `folder` without the names and paths in `excluded`. If `program` is the path of a file, it is added, and changed to its
+    /// Lists `folder` without the names, paths and patterns in `excluded`. If `program` is the path of a file, it is added, and changed to its
     /// path on the cluster.
     ///
     /// # Errors
@@ -33,7 +64,12 @@ impl Upload {
         let mut upload = Self::default();
         let folder = folder.map(|folder| folder.canonicalize().map_err(unreadable(folder))).transpose()?;
         if let Some(folder) = &folder {
-            upload.add_folder(Path::new(""), folder, excluded, &mut Vec::new())?;
+            let mut excluded: Vec<Exclusion<'_>> = excluded.iter().map(|given| Exclusion::new(given)).collect();
+            upload.add_folder(Path::new(""), folder, &mut excluded, &mut Vec::new())?;
+            for unused in excluded.iter().filter(|exclusion| !exclusion.has_matched) {
+                let (given, folder) = (unused.given.display(), folder.display());
+                actinic_actors_base::report::warn(&format!("the exclusion `{given}` matches nothing in {folder}"));
+            }
         }
         let given = PathBuf::from(&*program);
         // A name alone is looked up on the node, as is an absolute path that this machine lacks.
@@ -75,17 +111,17 @@ impl Upload {
         &mut self,
         path: &Path,
         source: &Path,
-        excluded: &[PathBuf],
+        excluded: &mut [Exclusion<'_>],
         above: &mut Vec<PathBuf>,
     ) -> io::Result<()> {
         above.push(source.canonicalize()?);
         for entry in fs::read_dir(source).map_err(unreadable(source))? {
             let name = entry?.file_name();
             let (path, source) = (path.join(&name), source.join(&name));
-            let is_meant =
-                |other: &PathBuf| *other == Path::new(&name) || other.strip_prefix(".").unwrap_or(other) == path;
+            let mut is_excluded = false;
+            excluded.iter_mut().for_each(|exclusion| is_excluded |= exclusion.matches(&path, &source));
             // Cargo marks its folder `target` as a cache.
-            if name == ".git" || excluded.iter().any(is_meant) || source.join("CACHEDIR.TAG").exists() {
+            if name == ".git" || is_excluded || source.join("CACHEDIR.TAG").exists() {
                 continue;
             }
             if source.is_symlink() && !source.exists() {
