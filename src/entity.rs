@@ -63,7 +63,6 @@
 //! `docs/guide/services.md` is the guide, and `docs/reference/entities.md` has the rules.
 
 mod activation;
-mod actor_cache;
 pub(crate) mod address;
 mod call;
 pub(crate) mod carried;

@@ -21,7 +21,6 @@
 //! A topic is an [entity](crate::entity) with its name as the key. All subscribers see its messages in the same order, and those of one
 //! publisher in their order. Within a method of a durable entity, `publish` and `ack` are part of that method's write.
 
-mod core;
 mod entities;
 
 use std::{
@@ -34,14 +33,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors::entities::core::ring::SILENCE_MS_MAX;
 use actinic_actors::runtime::{blocking, context, engine::Engine};
 use futures::Stream;
 use serde::{Deserialize, Serialize};
 
-use self::{
-    core::SILENCE_MS_MAX,
-    entities::{Batch, LiveTopic, LiveTopicHandle, StoredTopic, StoredTopicHandle},
-};
+use self::entities::{Batch, LiveTopic, LiveTopicHandle, StoredTopic, StoredTopicHandle};
 pub use crate::error::families::TopicError;
 use crate::{
     entity::{self, Activation, Input},

@@ -9,6 +9,7 @@ use std::{
 };
 
 use actinic_actors::{
+    entities::actor_cache::ActorCache,
     error::{TaskError, TaskErrorKind},
     runtime::{
         actor::{
@@ -28,7 +29,6 @@ use xxhash_rust::xxh3::{xxh3_128, xxh3_64};
 
 use super::{
     activation::Activation,
-    actor_cache::ActorCache,
     class::{self, EntityType},
     direct, own_timer,
     remote_call::Target,

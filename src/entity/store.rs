@@ -5,16 +5,15 @@
 mod copy;
 mod export;
 mod import;
-mod json;
 mod lines;
 mod records;
 mod repair;
 mod runs;
 mod states;
-mod values;
 
 use std::{ops::Range, sync::Arc};
 
+use actinic_actors::entities::export::{json::Parser, values};
 use actinic_actors::{error::TaskError, runtime::engine::Engine, sorted::SortedMap};
 use serde::Serialize;
 use serde_json::Value;
@@ -231,8 +230,7 @@ impl Store {
     /// If the storage cannot be read.
     pub fn find(&self, class: &str, key: &str) -> Result<Option<StoredAddress>> {
         let listed = serde_json::from_str::<Value>(key).ok();
-        let exported =
-            listed.as_ref().and_then(|_| values::to_stored(&json::Parser::new(key).ok()?.value(0).ok()?).ok());
+        let exported = listed.as_ref().and_then(|_| values::to_stored(&Parser::new(key).ok()?.value(0).ok()?).ok());
         let exported = exported.and_then(|key| address_of(class, &key).ok()).map(StoredAddress);
         for entity in StoredAddress::new(class, &key).into_iter().chain(exported) {
             if self.has_rows(&entity)? {

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::core::{Ring, RingCore, BATCH_MAX, SILENCE_MS_MAX};
 use crate::{
     entity::{pace, rows::Change, Activation, Input},
     object_ref::opaque::Opaque,
     remote, Reply, TaskError, TaskErrorKind,
 };
+use actinic_actors::entities::core::ring::{Ring, RingCore, BATCH_MAX, SILENCE_MS_MAX};
 
 /// The number of messages that a durable topic also keeps in memory.
 const TAIL_LEN: usize = 1_024;

@@ -5,9 +5,10 @@ use std::{
     ops::Range,
 };
 
+use actinic_actors::entities::export::json::Json;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{all_keys, json::Json, lines::Record, of_class, Store, StoredAddress, TABLES_OF_ENTITIES};
+use super::{all_keys, lines::Record, of_class, Store, StoredAddress, TABLES_OF_ENTITIES};
 use crate::{
     entity::rows::{self, FORMAT_MARK, PARTITIONS, STATE},
     error::Result,

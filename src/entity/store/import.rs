@@ -4,12 +4,12 @@
 
 use std::io::Read;
 
+use actinic_actors::entities::export::json::{Json, Parser};
 use actinic_actors::sorted::SortedMap;
 
 use super::{
     copy::Target,
     export::FORMAT,
-    json::{Json, Parser},
     lines::{Fields, Record},
     Store, TABLES_OF_ENTITIES,
 };

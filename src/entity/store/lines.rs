@@ -2,13 +2,13 @@
 //!
 //! Invariant: rows get a readable record only if that reads back as the same bytes. Otherwise each gets a record of the kind `row`.
 
-use bytes::Bytes;
-
-use super::{
+use actinic_actors::entities::export::{
     json::Json,
-    records::nests_values,
     values::{self, within, Form},
 };
+use bytes::Bytes;
+
+use super::records::nests_values;
 use crate::{
     entity::{
         address::Address,

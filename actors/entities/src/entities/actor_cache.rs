@@ -7,11 +7,11 @@ use std::sync::{
     Arc, OnceLock,
 };
 
-use actinic_actors::runtime::actor::ActorCell;
+use crate::runtime::actor::ActorCell;
 use parking_lot::Mutex;
 
 #[derive(Default)]
-pub(super) struct ActorCache {
+pub struct ActorCache {
     /// It is read without a lock, so it stays until the handle is dropped.
     first: OnceLock<Arc<ActorCell>>,
     /// Whether `later` has replaced `first`.
@@ -22,7 +22,7 @@ pub(super) struct ActorCache {
 impl ActorCache {
     /// The actor for a call. `clone` keeps the result alive if the cache cannot.
     #[inline(always)] // Otherwise each call drops `clone`.
-    pub(super) fn get<'a>(&'a self, clone: &'a mut Option<Arc<ActorCell>>) -> Option<&'a Arc<ActorCell>> {
+    pub fn get<'a>(&'a self, clone: &'a mut Option<Arc<ActorCell>>) -> Option<&'a Arc<ActorCell>> {
         if !self.has_later.load(Ordering::Relaxed) {
             return self.first.get();
         }
@@ -31,7 +31,7 @@ impl ActorCache {
     }
 
     #[inline]
-    pub(super) fn set(&self, actor: Arc<ActorCell>) {
+    pub fn set(&self, actor: Arc<ActorCell>) {
         let Err(actor) = self.first.set(actor) else { return };
         // Two threads can find the first actor at the same time.
         let is_later = self.first.get().is_some_and(|first| !Arc::ptr_eq(first, &actor));

@@ -9,6 +9,7 @@ pub mod parking;
 pub mod passivation;
 pub mod patience;
 pub mod policy;
+pub mod ring;
 pub mod route;
 pub mod rows;
 pub mod run;

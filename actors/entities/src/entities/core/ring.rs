@@ -5,17 +5,17 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::VecDeque;
 
-use actinic_actors::sorted::{SortedMap, SortedSet};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// The time after which a silent subscriber is removed.
-pub(super) const SILENCE_MS_MAX: u64 = 30_000;
+pub const SILENCE_MS_MAX: u64 = 30_000;
 /// The total size of the messages in a ring.
 const RING_BYTES_MAX: usize = 64 << 20;
 /// The number of messages, and the size after which a batch ends.
-pub(super) const BATCH_MAX: (usize, usize) = (256, 64 << 10);
+pub const BATCH_MAX: (usize, usize) = (256, 64 << 10);
 
 /// Messages with consecutive offsets and their sizes.
-pub(super) struct Ring<V> {
+pub struct Ring<V> {
     first: u64,
     messages: VecDeque<(V, usize)>,
     bytes: usize,
@@ -28,16 +28,16 @@ impl<V> Default for Ring<V> {
 }
 
 impl<V: Clone> Ring<V> {
-    pub(super) fn end(&self) -> u64 {
+    pub fn end(&self) -> u64 {
         self.first + self.messages.len() as u64
     }
 
-    pub(super) fn contains(&self, offset: u64) -> bool {
+    pub fn contains(&self, offset: u64) -> bool {
         (self.first..self.end()).contains(&offset)
     }
 
     /// Adds the message with this offset, and drops the oldest ones beyond `capacity`.
-    pub(super) fn push(&mut self, offset: u64, message: V, bytes: usize, capacity: usize) {
+    pub fn push(&mut self, offset: u64, message: V, bytes: usize, capacity: usize) {
         if offset != self.end() {
             *self = Self { first: offset, ..Self::default() };
         }
@@ -50,7 +50,7 @@ impl<V: Clone> Ring<V> {
     }
 
     /// A batch from `offset` on, or from the oldest message, with the offset of its first one.
-    pub(super) fn read(&self, offset: u64) -> (u64, Vec<V>) {
+    pub fn read(&self, offset: u64) -> (u64, Vec<V>) {
         let (first, mut bytes) = (offset.clamp(self.first, self.end()), 0);
         let fits = |(_, size): &&(V, usize)| {
             let fits = bytes < BATCH_MAX.1;
@@ -62,7 +62,7 @@ impl<V: Clone> Ring<V> {
     }
 }
 
-pub(super) struct RingCore<V> {
+pub struct RingCore<V> {
     ring: Ring<V>,
     /// The offset of each subscriber's next message, and the time of its last request.
     subscribers: SortedMap<u128, (u64, u64)>,
@@ -105,16 +105,16 @@ impl<V> Default for RingCore<V> {
 }
 
 impl<V: Clone> RingCore<V> {
-    pub(super) fn end(&self) -> u64 {
+    pub fn end(&self) -> u64 {
         self.ring.end()
     }
 
-    pub(super) fn subscribers(&self) -> usize {
+    pub fn subscribers(&self) -> usize {
         self.subscribers.len()
     }
 
     /// Returns the offset of the subscriber's first message.
-    pub(super) fn subscribe(&mut self, id: u128, now_ms: u64) -> u64 {
+    pub fn subscribe(&mut self, id: u128, now_ms: u64) -> u64 {
         self.place(id, self.ring.end(), now_ms);
         self.ring.end()
     }
@@ -133,21 +133,21 @@ impl<V: Clone> RingCore<V> {
         }
     }
 
-    pub(super) fn unsubscribe(&mut self, id: u128) {
+    pub fn unsubscribe(&mut self, id: u128) {
         self.remove(id);
         if self.subscribers.is_empty() {
             self.ring = Ring { first: self.ring.end(), ..Ring::default() };
         }
     }
 
-    pub(super) fn renew(&mut self, id: u128, now_ms: u64) {
+    pub fn renew(&mut self, id: u128, now_ms: u64) {
         if let Some((offset, _)) = self.subscribers.get(&id) {
             self.place(id, *offset, now_ms);
         }
     }
 
     /// Removes the silent subscribers, and returns them.
-    pub(super) fn expire(&mut self, now_ms: u64) -> Vec<u128> {
+    pub fn expire(&mut self, now_ms: u64) -> Vec<u128> {
         let silent = self.by_time.iter().take_while(|(seen_ms, _)| seen_ms + SILENCE_MS_MAX < now_ms);
         let silent: Vec<u128> = silent.map(|(_, id)| *id).collect();
         silent.iter().for_each(|id| self.unsubscribe(*id));
@@ -155,7 +155,7 @@ impl<V: Clone> RingCore<V> {
     }
 
     /// Whether a further message would displace one that a subscriber has not read.
-    pub(super) fn is_full(&self, bytes: usize, capacity: usize) -> bool {
+    pub fn is_full(&self, bytes: usize, capacity: usize) -> bool {
         let Some((slowest, _)) = self.by_offset.first().filter(|(offset, _)| *offset < self.ring.end()) else {
             return false;
         };
@@ -167,14 +167,14 @@ impl<V: Clone> RingCore<V> {
         unread.len() >= capacity || exceeds_bytes()
     }
 
-    pub(super) fn publish(&mut self, message: V, bytes: usize, capacity: usize) {
+    pub fn publish(&mut self, message: V, bytes: usize, capacity: usize) {
         if !self.subscribers.is_empty() {
             self.ring.push(self.ring.end(), message, bytes, capacity);
         }
     }
 
     /// The next batch of a subscriber, with its first offset. It may be empty. `None` if the subscriber is unknown.
-    pub(super) fn read(&mut self, id: u128, now_ms: u64) -> Option<(u64, Vec<V>)> {
+    pub fn read(&mut self, id: u128, now_ms: u64) -> Option<(u64, Vec<V>)> {
         let (first, messages) = self.ring.read(self.subscribers.get(&id)?.0);
         self.place(id, first + messages.len() as u64, now_ms);
         Some((first, messages))

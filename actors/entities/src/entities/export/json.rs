@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 const DEPTH_MAX: usize = 1_600;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Json {
+pub enum Json {
     Null,
     Bool(bool),
     Number(String),
@@ -20,44 +20,44 @@ pub(super) enum Json {
 }
 
 impl Json {
-    pub(super) fn text(text: impl Into<String>) -> Self {
+    pub fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
     }
 
-    pub(super) fn number(number: impl Into<i128>) -> Self {
+    pub fn number(number: impl Into<i128>) -> Self {
         Self::Number(number.into().to_string())
     }
 
-    pub(super) fn hex(bytes: &[u8]) -> Self {
+    pub fn hex(bytes: &[u8]) -> Self {
         let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
         Self::Text(digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect())
     }
 
-    pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
+    pub fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
         Self::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
 
     /// An error for a value of the wrong form.
-    pub(super) fn is_not(&self, expected: &str) -> String {
+    pub fn is_not(&self, expected: &str) -> String {
         format!("expected {expected}, found {:.40}", self.to_string())
     }
 
-    pub(super) fn as_text(&self) -> Result<&str, String> {
+    pub fn as_text(&self) -> Result<&str, String> {
         let Self::Text(text) = self else { return Err(self.is_not("a text")) };
         Ok(text)
     }
 
-    pub(super) fn as_list(&self) -> Result<&[Self], String> {
+    pub fn as_list(&self) -> Result<&[Self], String> {
         let Self::List(items) = self else { return Err(self.is_not("an array")) };
         Ok(items)
     }
 
-    pub(super) fn to_integer<N: std::str::FromStr>(&self) -> Result<N, String> {
+    pub fn to_integer<N: std::str::FromStr>(&self) -> Result<N, String> {
         let parsed = if let Self::Number(digits) = self { digits.parse().ok() } else { None };
         parsed.ok_or_else(|| self.is_not(&format!("a whole number that fits {}", std::any::type_name::<N>())))
     }
 
-    pub(super) fn to_bytes(&self) -> Result<Vec<u8>, String> {
+    pub fn to_bytes(&self) -> Result<Vec<u8>, String> {
         let digit = |digit: u8| char::from(digit).to_digit(16);
         let byte = |pair: &[u8]| u8::try_from((digit(pair[0])? << 4) | digit(*pair.get(1)?)?).ok();
         let bytes: Option<_> = self.as_text().ok().and_then(|text| text.as_bytes().chunks(2).map(byte).collect());
@@ -115,7 +115,7 @@ impl fmt::Display for Json {
 }
 
 /// Reads values from a text of which `serde_json` has checked the syntax. So separators carry no information.
-pub(super) struct Parser<'a> {
+pub struct Parser<'a> {
     rest: &'a str,
     line: usize,
 }
@@ -123,7 +123,7 @@ pub(super) struct Parser<'a> {
 impl<'a> Parser<'a> {
     /// # Errors
     /// The line and the cause of the first fault in the syntax.
-    pub(super) fn new(text: &'a str) -> Result<Self, (usize, String)> {
+    pub fn new(text: &'a str) -> Result<Self, (usize, String)> {
         let Some(error) = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().find_map(Result::err)
         else {
             return Ok(Self { rest: text, line: 1 });
@@ -150,7 +150,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The next object or other value with its first line. The items of an outer array count as values.
-    pub(super) fn next_record(&mut self) -> Option<(usize, Result<Json, String>)> {
+    pub fn next_record(&mut self) -> Option<(usize, Result<Json, String>)> {
         while matches!(self.peek()?, '[' | ']') {
             self.take(1);
         }
@@ -191,7 +191,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    pub(super) fn value(&mut self, depth: usize) -> Result<Json, String> {
+    pub fn value(&mut self, depth: usize) -> Result<Json, String> {
         if depth > DEPTH_MAX || self.peek().is_none() {
             return Err("a value is missing, or nested too deeply".to_owned());
         }

@@ -2,7 +2,7 @@
 //!
 //! What JSON lacks is a *tag*: an object with one field that begins with `$`. `docs/reference/export.md` lists the tags.
 
-use actinic_actors::sorted::SortedSet;
+use crate::sorted::SortedSet;
 use rmp::{decode, encode, Marker};
 
 use super::json::Json;
@@ -22,7 +22,7 @@ fn tag(name: &str, content: Json) -> Json {
 
 /// How a stored value is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub enum Form {
     Plain,
     /// Bytes within it are stored values themselves.
     Nested,
@@ -30,18 +30,18 @@ pub(super) enum Form {
     Key,
 }
 
-pub(super) fn to_json(stored: &[u8], form: Form) -> Json {
+pub fn to_json(stored: &[u8], form: Form) -> Json {
     Decoder::whole(stored, form, 0).unwrap_or_else(|| tag("$raw", Json::hex(stored)))
 }
 
 /// # Errors
 /// The path to the faulty part, and the cause.
-pub(super) fn to_stored(json: &Json) -> Result<Vec<u8>, String> {
+pub fn to_stored(json: &Json) -> Result<Vec<u8>, String> {
     let mut stored = Vec::new();
     write_whole(json, &mut stored, 0).map(|()| stored)
 }
 
-pub(super) fn of_integer(number: i128) -> Json {
+pub fn of_integer(number: i128) -> Json {
     match number.unsigned_abs() > EXACT_MAX {
         true => tag("$int", Json::Text(number.to_string())),
         false => Json::number(number),
@@ -150,7 +150,7 @@ fn of_map(items: Vec<Json>, form: Form) -> Json {
 }
 
 /// Puts a step in front of the path of an error.
-pub(super) fn within(step: impl std::fmt::Display, error: String) -> String {
+pub fn within(step: impl std::fmt::Display, error: String) -> String {
     let step = step.to_string().escape_debug().to_string();
     match error.strip_prefix("in `") {
         Some(rest) if rest.len() < 400 => format!("in `{step}.{rest}"),
@@ -296,11 +296,17 @@ fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Re
 #[cfg(test)]
 mod tests {
 
-    use actinic_actors::sorted::SortedMap;
+    use crate::sorted::SortedMap;
     use bytes::Bytes;
 
     use super::{super::json::Parser, *};
-    use crate::entity::wire::stored;
+    use crate::data::codec;
+
+    fn stored<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> Result<Bytes, String> {
+        let mut bytes = Vec::new();
+        codec::stored::write(value, &mut bytes).map_err(|error| error.to_string())?;
+        Ok(bytes.into())
+    }
 
     fn parsed(text: &str) -> Result<Vec<u8>, String> {
         to_stored(&Parser::new(text).unwrap().value(0)?)
