@@ -95,9 +95,13 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         sort_latest_first(&mut tasks);
         let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
         let needless = needless(&views);
-        for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
-            end_if_unstarted(&**task, Some(node));
-        }
+        // All end before the first gets its error. That error can fail the argument of a call, which would let the later calls start.
+        let (unstarted, others): (Vec<_>, Vec<_>) = tasks
+            .iter()
+            .filter(|task| needless.contains(&task.head().id))
+            .partition(|task| task.head().end_unstarted());
+        unstarted.into_iter().for_each(|task| task.fail(not_run()));
+        others.into_iter().for_each(|task| end_if_unstarted(&**task, Some(node)));
         if running.is_none() {
             // The unsent calls have ended, so none can follow the withdrawal.
             node.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
