@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use actinic::{message::AskError, prelude::*, spawn_actor, spawn_actor_with, ActorRef, SpawnOptions};
+use actinic::{
+    message::AskError, prelude::*, spawn_actor, spawn_actor_with, supervision::Backoff, ActorRef, SpawnOptions,
+};
 use actix::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -188,10 +190,11 @@ fn an_actor_that_always_fails_at_its_start_is_slowed() {
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();
     let gate = Gate::new();
     let began = std::time::Instant::now();
-    let actor = spawn_actor(move || Frail { gate, fails_at_start: true }).unwrap();
-    gate.wait_for_log(2 * 8);
-    // 1, 2, 4 .. 64 ms, with a jitter of a tenth.
-    assert!(began.elapsed() >= Duration::from_millis(114));
+    let options = SpawnOptions::new().backoff(Backoff { first: Duration::from_millis(20), ..Backoff::default() });
+    let actor = spawn_actor_with(options, move || Frail { gate, fails_at_start: true }).unwrap();
+    gate.wait_for_log(2 * 4);
+    // 20, 40 and 80 ms, with a jitter of a tenth. A life that is slow enough to reset the back-off takes longer than these.
+    assert!(began.elapsed() >= Duration::from_millis(126));
     // No call can reach it, so it does not restart.
     drop(actor);
 }
