@@ -149,6 +149,9 @@ enum What {
         /// Exits with 3 if a node or process does not answer, or a replica of the control store is lost, drained or not yet in a folder.
         #[arg(long)]
         check: bool,
+        /// Exits with 3 while the control store has no majority, or lacks a replica that the answering node could have.
+        #[arg(long)]
+        ready: bool,
     },
     /// Prints the token with which nodes of other machines join the cluster.
     Token {
@@ -294,7 +297,9 @@ fn dispatch(what: What) -> Outcome {
         What::Drain { node, which, timeout, cancel } => {
             drain::drain(&node, &which, Duration::from_secs(timeout), cancel)
         }
-        What::Status { which, format, json, check } => status(&which, if json { Format::Json } else { format }, check),
+        What::Status { which, format, json, check, ready } => {
+            status(&which, if json { Format::Json } else { format }, check, ready)
+        }
         What::Token { new: true, .. } => Ok(writeln!(std::io::stdout(), "{}", new_token()?)?),
         What::Token { which, http, .. } => token(&which, http.as_deref()),
         What::Run(run) => run::run(&run),
@@ -420,7 +425,7 @@ fn stop_elsewhere(here: &[Found]) -> Outcome {
     Ok(())
 }
 
-fn status(which: &Which, format: Format, check: bool) -> Outcome {
+fn status(which: &Which, format: Format, check: bool, ready: bool) -> Outcome {
     let report = |state: State, status: ClusterStatus, others: &[Vec<Found>]| {
         let cluster = state.cluster_id().unwrap_or_default();
         format.print(&status::to_json(&cluster, &status), || {
@@ -430,7 +435,8 @@ fn status(which: &Which, format: Format, check: bool) -> Outcome {
                 say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
             }
         });
-        let faults = if check { state.snapshot()?.faults() } else { Vec::new() };
+        let mut faults = if check { state.snapshot()?.faults() } else { Vec::new() };
+        faults.extend(status::unreadiness(&status).filter(|_| ready).map(str::to_owned));
         faults.iter().for_each(|fault| eprintln!("actinic: {}", status::plain(fault)));
         exit_with(if faults.is_empty() { 0 } else { CHECK_FAILED })
     };

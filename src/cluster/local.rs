@@ -145,6 +145,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// The number of shards of the control store, from 1 to 16. The default is 1.
+    #[must_use]
+    pub fn gcs_shards(mut self, shards: u32) -> Self {
+        self.options.gcs_shards = shards;
+        self
+    }
+
     /// Up to this number of nodes, all stay connected to each other; 64 by default. With 0, a small cluster connects like a large one.
     #[must_use]
     pub fn mesh_nodes_max(mut self, nodes: u32) -> Self {
@@ -329,7 +336,7 @@ impl Cluster {
             let status = node_of(self.address()).and_then(|found| ask(&found, Caller::Status));
             status.is_ok_and(|status| {
                 status.nodes.len() >= self.nodes.len()
-                    && (wanted <= 1 || status.gcs.shards.iter().any(|voters| voters.len() >= wanted))
+                    && (wanted <= 1 || status.gcs.shards.iter().map(Vec::len).min() >= Some(wanted))
             })
         };
         let until = Instant::now() + COMPLETE_WAIT_MAX;

@@ -151,6 +151,11 @@ impl NodeBuilder {
         self.with(|launch| launch.settings.cluster.gcs_replicas = replicas)
     }
 
+    /// The number of shards of a new cluster's control store, from 1 to 16; 1 by default.
+    pub fn gcs_shards(self, shards: u32) -> Self {
+        self.with(|launch| launch.options.gcs_shards = shards)
+    }
+
     /// Up to this number, all nodes of a new cluster stay connected to each other; 64 by default.
     pub fn mesh_nodes_max(self, nodes: u32) -> Self {
         self.with(|launch| launch.settings.cluster.mesh_nodes_max = nodes)

@@ -128,8 +128,8 @@ impl StateSnapshot {
     pub fn faults(&self) -> Vec<String> {
         let silent = self.nodes.iter().filter(|node| node.state == "UNRESPONSIVE");
         let silent = silent.map(|node| format!("node {} is not connected", node.id.short()));
-        let lost = self.shards.iter().filter(|replica| replica.role == "LOST");
-        let lost = lost.map(|replica| format!("the replica of the control store at {} is lost", replica.address));
+        let lost: SortedSet<_> = self.shards.iter().filter(|row| row.role == "LOST").map(|row| &row.address).collect();
+        let lost = lost.into_iter().map(|address| format!("the replica of the control store at {address} is lost"));
         let mut faults: Vec<String> = self.warnings.iter().cloned().chain(silent).chain(lost).collect();
         let has_replica = |node: &&NodeRow| self.shards.iter().any(|replica| replica.node == Some(node.id));
         let drained = self.nodes.iter().filter(|node| node.state == "DRAINING").filter(has_replica);
@@ -138,9 +138,12 @@ impl StateSnapshot {
                 format!("node {} has a replica of the control store, and is being drained", node.id.short())
             }),
         );
-        if !self.shards.is_empty() && self.shards.iter().all(|replica| replica.role != "LEADER") {
-            faults.push("the control store has no leader".to_owned());
-        }
+        let shards = self.shards.iter().map(|replica| replica.shard + 1).max().unwrap_or(0);
+        let has_leader = |shard: &u64| self.shards.iter().any(|row| row.shard == *shard && row.role == "LEADER");
+        faults.extend((0..shards).filter(|shard| !has_leader(shard)).map(|shard| match shards {
+            1 => "the control store has no leader".to_owned(),
+            _ => format!("shard {shard} of the control store has no leader"),
+        }));
         faults
     }
 }

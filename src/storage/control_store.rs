@@ -8,7 +8,7 @@ use std::{
 use actinic_actors::{gcs::client::GcsError, runtime::engine::Engine};
 use actinic_gcs::{
     shard::Request,
-    tables::{limits, KeyValueRead, KeyValueWrite, Reply},
+    tables::{keys::STORAGE_PREFIX, limits, KeyValueRead, KeyValueWrite, Reply},
 };
 use bytes::Bytes;
 
@@ -39,7 +39,7 @@ impl ControlStore {
     }
 
     fn namespace(&self, partition: u16) -> Arc<str> {
-        format!("actinic.storage/{}/{partition}", self.namespace).into()
+        format!("{STORAGE_PREFIX}{}/{partition}", self.namespace).into()
     }
 
     /// Sends all requests before it waits for the first answer, so that they share the writes of the Raft log.

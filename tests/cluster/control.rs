@@ -35,10 +35,11 @@ pub(crate) fn status(address: &str) -> ClusterStatus {
     ask(&node_of(address).unwrap(), Caller::Status).unwrap()
 }
 
-/// Whether the control store has this number of replicas on living nodes.
+/// Whether each shard of the control store has this number of replicas on living nodes.
 pub(crate) fn has_replicas(address: &str, count: usize) -> bool {
     let gcs = status(address).gcs;
-    gcs.shards.len() == 1 && gcs.shards[0].len() == count && gcs.shards[0].iter().all(|(_, lives)| *lives)
+    let is_whole = |voters: &Vec<(String, bool)>| voters.len() == count && voters.iter().all(|(_, lives)| *lives);
+    !gcs.shards.is_empty() && gcs.shards.iter().all(is_whole)
 }
 
 #[test]

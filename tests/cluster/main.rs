@@ -28,6 +28,8 @@ mod output;
 mod processes;
 #[cfg(feature = "rocksdb")]
 mod restart;
+#[cfg(all(feature = "cli", feature = "rocksdb"))]
+mod shards;
 #[path = "../support/skips.rs"]
 mod skips;
 mod takeover;

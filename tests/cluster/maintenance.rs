@@ -116,6 +116,7 @@ fn a_head_with_a_new_disk_joins_and_a_lost_majority_shows() {
     wait_until("all vote", is_whole);
     signal("-KILL", first.pid);
     wait_until("its loss shows", || has_ended(first.pid) && shows("2 of 3 replicas"));
+    machine.run("status --ready").succeeds_with(&[]);
     let all = [&first, &second, &third].map(|node| node.address.as_str()).join(",");
     let first = machine.start(&format!("--head --join {all} --listen {} {}", first.address, folder("new")));
     wait_until("it replaces its old replica", is_whole);
@@ -127,6 +128,7 @@ fn a_head_with_a_new_disk_joins_and_a_lost_majority_shows() {
     assert_eq!(health(), 200);
     [first.pid, second.pid].into_iter().for_each(|node| signal("-KILL", node));
     wait_until("the status is true", || shows("1 of 3 replicas") && shows("no majority") && health() == 503);
+    machine.run("status --ready").fails_with(PATIENCE, &["has no majority"]);
     machine.run("status --json").succeeds_with(&["\"has_majority\":false"]);
     machine.run("stop").succeeds_with(&["all nodes have ended"]);
     wait_until("its process has ended", || machine.processes().is_empty());

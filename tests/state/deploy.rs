@@ -79,6 +79,9 @@ fn the_helm_chart_is_valid() {
     helm("lint --strict").succeeds_with(&[]);
     let manifests = helm("template test");
     manifests.succeeds_with(&["kind: StatefulSet", "kind: PodTemplate"]);
+    let chosen = helm("template test --set pods.serviceAccount=reader,autoscaler.startSeconds=900,heads.shards=4");
+    chosen.succeeds_with(&["serviceAccountName: \"reader\"", "serviceAccountName: \"test-autoscaler\""]);
+    chosen.succeeds_with(&["start_seconds: 900", "- \"--gcs-shards\"\n            - \"4\"", "--ready"]);
     // All pods have the checksum of the one generated token.
     let checksums = manifests.text.lines().filter_map(|line| line.split_once("checksum/token"));
     assert_eq!(checksums.map(|(_, sum)| sum).collect::<BTreeSet<_>>().len(), 1);

@@ -428,6 +428,16 @@ fn a_client_is_refused_by_the_successor_of_its_cluster() {
 
 #[test]
 fn the_runbook_of_the_guide_works() {
+    follow_the_runbook("");
+}
+
+#[test]
+fn the_runbook_works_with_four_shards() {
+    follow_the_runbook("--gcs-shards 4");
+}
+
+/// `options` are added to the command of each head.
+fn follow_the_runbook(options: &str) {
     let machine = Machine::new();
     let app = machine.path("app");
     fs::create_dir(&app).unwrap();
@@ -439,6 +449,8 @@ fn the_runbook_of_the_guide_works() {
     }
     let page = fs::read_to_string(crate::program::project_file("docs/guide/runbook.md")).unwrap();
     let blocks: String = page.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap()).collect();
+    assert!(blocks.contains(" --heads "));
+    let blocks = blocks.replace(" --heads ", &format!(" {options} --heads "));
     let commands = Path::new(env!("CARGO_BIN_EXE_actinic")).parent().unwrap();
     let mut shell = machine.program("timeout");
     let script = format!("trap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{blocks}");

@@ -21,7 +21,7 @@ mod request_map;
 pub mod server;
 mod shard;
 
-pub use self::shard::TakeView;
+pub use self::shard::{HoldAnswers, TakeView};
 pub use self::{
     client::Pending,
     leader_link::{LeaderUpdate, LinkSetup, LinkUpdate, ShardLink},

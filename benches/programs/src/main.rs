@@ -4,6 +4,7 @@ mod actors;
 mod idle;
 mod instructions;
 mod map;
+mod shards;
 
 use clap::{Parser, Subcommand};
 
@@ -37,6 +38,8 @@ enum Section {
     Map,
     /// The processor time of nodes without work
     Idle,
+    /// The share of the control store's writes that the busiest node handles, by the number of shards
+    Shards,
     /// Counts the instructions of a task and of a call with callgrind, and fails if they differ from the stored figures
     Instructions,
     #[command(hide = true)]
@@ -67,6 +70,7 @@ fn main() -> Outcome<()> {
         Some(Section::Actors { only, work_us, alone }) => actors::run(effort, &only, &work_us, alone),
         Some(Section::Map) => map::run(effort),
         Some(Section::Idle) => idle::run(effort),
+        Some(Section::Shards) => shards::run(effort),
         Some(Section::Instructions) => instructions::compare(),
         Some(Section::Counted { operation }) => instructions::repeat(operation),
         None => actors::run(effort, "", &actors::WORK_US, false)

@@ -25,10 +25,14 @@ pods:
   annotations: {}
   nodeSelector: {}
   tolerations: []
+  # An existing service account, such as one with access to a cloud's storage. The autoscaler has its own.
+  serviceAccount: ""
 
 # They hold the control store, and run submitted drivers, but no tasks.
 heads:
   replicas: 3
+  # The shards of a new control store. A restore can change the number.
+  shards: 1
   cpus: 1
   storage: 10Gi
   storageClass: ""
@@ -45,6 +49,8 @@ workers: {}
 
 autoscaler:
   idleSeconds: 60
+  # A pod that has not joined by then is deleted. Raise it for large images, and for machines that start on demand.
+  startSeconds: 300
 
 # Your program as a driver, with a node beside it. Without a command, there is no web service.
 web:

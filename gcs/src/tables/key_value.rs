@@ -81,7 +81,7 @@ impl KeyValueWrite {
 
     pub(super) fn key_hash(&self) -> u64 {
         let (namespace, key) = self.address();
-        keys::hash_scoped(namespace, if matches!(self, Self::Batch { .. }) { &[] } else { key })
+        keys::hash_value(namespace, if matches!(self, Self::Batch { .. }) { &[] } else { key })
     }
 
     pub(super) fn apply(&self, txn: &mut Txn<'_>) -> Applied {
@@ -175,9 +175,9 @@ fn scan(txn: &Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> Applied {
 impl KeyValueRead {
     pub(super) fn route(&self) -> Route {
         match self {
-            Self::Get { namespace, key } => Route::Key(keys::hash_scoped(namespace, key)),
+            Self::Get { namespace, key } => Route::Key(keys::hash_value(namespace, key)),
             Self::List { .. } => Route::Every,
-            Self::Scan { namespace, .. } => Route::Key(keys::hash_scoped(namespace, &[])),
+            Self::Scan { namespace, .. } => Route::Key(keys::hash_value(namespace, &[])),
         }
     }
 

@@ -6,10 +6,18 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{ActorId, JobId, ObjectId, TaskId};
+use crate::{store::Column, ActorId, JobId, ObjectId, TaskId};
 
 /// The key hash of all tables that must be consistent as a whole: nodes, jobs, the actor directory and placement groups.
 pub const DIRECTORY: u64 = 0;
+
+/// The namespace of the values that describe the cluster. They are in the [`DIRECTORY`], so that a node can read them before it has
+/// learned the number of shards.
+pub const CLUSTER_NAMESPACE: &str = "_actinic";
+/// The namespace of submissions. Those that begin with it are in the same shard.
+pub const SUBMISSIONS_NAMESPACE: &str = "actinic.submissions";
+/// The beginning of the namespace of each partition of entities.
+pub const STORAGE_PREFIX: &str = "actinic.storage/";
 
 /// The row key of a 128-bit id: a node, function, actor, task or placement group.
 #[must_use]
@@ -80,6 +88,36 @@ pub fn hash_scoped(namespace: &str, key: &[u8]) -> u64 {
     xxh3_64(&scoped(namespace, key))
 }
 
+/// The key hash of a value. The namespaces that the runtime writes in batches are not divided.
+#[must_use]
+pub fn hash_value(namespace: &str, key: &[u8]) -> u64 {
+    match namespace {
+        CLUSTER_NAMESPACE => DIRECTORY,
+        _ if namespace.starts_with(SUBMISSIONS_NAMESPACE) => hash_scoped(SUBMISSIONS_NAMESPACE, &[]),
+        _ if namespace.starts_with(STORAGE_PREFIX) => hash_scoped(namespace, &[]),
+        _ => hash_scoped(namespace, key),
+    }
+}
+
+/// The key hash of a stored row of a distributed table. `None` for a row of the [`DIRECTORY`], and for one that concerns only its shard.
+#[must_use]
+pub fn hash_row(column: Column, key: &[u8]) -> Option<u64> {
+    match column {
+        Column::Functions
+        | Column::Checkpoints
+        | Column::CallLogHeads
+        | Column::CallLog
+        | Column::Tasks
+        | Column::Objects => key.first_chunk().map(|id| hash_wide(u128::from_be_bytes(*id))),
+        Column::KeyValue => {
+            let (len, rest) = key.split_first_chunk()?;
+            let (namespace, key) = rest.split_at_checked(u16::from_be_bytes(*len).into())?;
+            Some(hash_value(std::str::from_utf8(namespace).ok()?, key))
+        }
+        _ => None,
+    }
+}
+
 fn join(first: &[u8], second: &[u8]) -> Bytes {
     Bytes::from([first, second].concat())
 }
@@ -110,6 +148,37 @@ mod tests {
     fn an_object_lives_with_its_task() {
         let task = TaskId(77);
         assert!(object(ObjectId::of_put(task, 3)).starts_with(&wide(task.0)));
+    }
+
+    #[test]
+    fn a_stored_row_has_the_hash_of_the_write_that_made_it() {
+        use crate::{
+            spec::CheckpointState,
+            store::Store,
+            tables::{HistoryWrite, KeyValueWrite, Write},
+            testing::Bench,
+        };
+        let (key, value) = (Bytes::from("key"), Bytes::from("value"));
+        let put = |namespace: &str| {
+            let namespace = namespace.into();
+            Write::from(KeyValueWrite::Put { namespace, key: key.clone(), value: value.clone(), overwrite: true })
+        };
+        let batch = |namespace: &str| {
+            let (namespace, puts) = (namespace.into(), vec![(key.clone(), value.clone())]);
+            Write::from(KeyValueWrite::Batch { namespace, guard: "g".into(), expected: None, deletes: vec![], puts })
+        };
+        let state = CheckpointState::Inline(value.clone());
+        let checkpoint = HistoryWrite::Checkpoint { actor: ActorId(9), incarnation: 0, through: 0, state }.into();
+        let batches = ["actinic.storage/shop/7", SUBMISSIONS_NAMESPACE].map(batch);
+        for write in ["shop", "", CLUSTER_NAMESPACE].map(put).into_iter().chain(batches).chain([checkpoint]) {
+            let mut bench = Bench::new();
+            bench.apply(write.clone()).unwrap();
+            let rows = bench.store.view().unwrap().rows(None, usize::MAX).unwrap();
+            let is_routed =
+                |(column, key, _): &(Column, Bytes, Bytes)| hash_row(*column, key) == Some(write.key_hash());
+            assert!(!rows.is_empty() && rows.iter().all(is_routed), "{write:?}");
+        }
+        assert!((1..100).all(|shards| crate::shard::shard_of(DIRECTORY, shards) == 0));
     }
 
     #[test]

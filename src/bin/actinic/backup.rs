@@ -84,6 +84,7 @@ pub(crate) fn restore(restore: &Restore) -> Outcome {
         "start the new cluster without the old token: actinic start --head --listen IP:PORT --gcs-folder {}",
         restore.gcs_folder.display()
     );
+    say!("it has one shard, unless you add --gcs-shards");
     say!("other nodes join it with empty folders, and with its new `actinic token` or your own certificates");
     say!("with --heads, keep the command and the token, and empty the folders of the other heads");
     Ok(())

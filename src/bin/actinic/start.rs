@@ -88,6 +88,9 @@ struct NewCluster {
     /// any one node, five that of any two. The default is 3.
     #[arg(long, value_name = "N", value_parser = odd)]
     gcs_replicas: Option<u32>,
+    /// The number of shards of the control store, from 1 to 16. Each has its own leader and replicas. The default is 1.
+    #[arg(long, value_name = "N")]
+    gcs_shards: Option<u32>,
     /// Up to this number, all nodes of a new cluster stay connected to each other; beyond it, most connect on demand. The default is 64.
     #[arg(long, value_name = "N")]
     mesh_nodes_max: Option<u32>,
@@ -229,8 +232,9 @@ fn part(text: &str) -> Result<f64, String> {
 }
 
 pub(crate) fn begin(start: Start) -> Outcome {
-    if start.join.is_some() && !start.head && start.cluster.gcs_replicas.or(start.cluster.mesh_nodes_max).is_some() {
-        let why = "--gcs-replicas and --mesh-nodes-max cannot be used with --join alone: they are settings of a new cluster\n";
+    let NewCluster { gcs_replicas, gcs_shards, mesh_nodes_max } = start.cluster;
+    if start.join.is_some() && !start.head && gcs_replicas.or(gcs_shards).or(mesh_nodes_max).is_some() {
+        let why = "--gcs-replicas, --gcs-shards and --mesh-nodes-max cannot be used with --join alone: they are settings of a new cluster\n";
         clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, why).exit();
     }
     let is_restart = start.gcs_folder.as_deref().is_some_and(has_saved_node);
@@ -261,8 +265,8 @@ pub(crate) fn begin(start: Start) -> Outcome {
         history_folder: Some(start.observation.history_folder.map_or_else(run_folder, absolute)?),
         dashboard: start.observation.dashboard,
         cluster: ClusterSettings {
-            gcs_replicas: start.cluster.gcs_replicas.unwrap_or(3),
-            mesh_nodes_max: start.cluster.mesh_nodes_max.unwrap_or(ClusterSettings::default().mesh_nodes_max),
+            gcs_replicas: gcs_replicas.unwrap_or(3),
+            mesh_nodes_max: mesh_nodes_max.unwrap_or(ClusterSettings::default().mesh_nodes_max),
         },
         limits: WorkerLimits {
             memory_threshold: start.limits.memory_threshold,
@@ -274,6 +278,7 @@ pub(crate) fn begin(start: Start) -> Outcome {
     };
     let node = start.limits.timing.apply(NodeBuilder::from(settings).or_found(start.head).rejoin(true));
     let node = if start.listen.is_some() { node } else { node.listen_by_default() };
+    let node = gcs_shards.into_iter().fold(node, NodeBuilder::gcs_shards);
     let node = start.heads.into_iter().fold(node, NodeBuilder::heads);
     let node = start.previous_token.into_iter().fold(node, NodeBuilder::previous_token);
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();

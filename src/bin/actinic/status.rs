@@ -93,16 +93,30 @@ fn is_durable(status: &ClusterStatus) -> bool {
     status.gcs.shards.iter().all(|replicas| replicas.iter().filter(is_in_folder).count() > replicas.len() / 2)
 }
 
+/// Why the next node must not be stopped on account of the answering one, which is listed first.
+pub(crate) fn unreadiness(status: &ClusterStatus) -> Option<&'static str> {
+    let own = status.nodes.first().map(|node| &node.spec.address);
+    let is_served = |voters: &Vec<(String, bool)>| {
+        let living: Vec<_> = voters.iter().filter(|(_, lives)| *lives).map(|(address, _)| Some(address)).collect();
+        living.contains(&own) || living.len() >= status.gcs.wanted as usize
+    };
+    if status.gcs.shards.is_empty() || !status.gcs.has_majority() {
+        return Some("the control store has no majority");
+    }
+    (!status.gcs.shards.iter().all(is_served)).then_some("this node's replica of the control store does not vote yet")
+}
+
 fn show_gcs(status: &ClusterStatus) {
     let gcs = &status.gcs;
     say!();
-    for replicas in &gcs.shards {
+    for (shard, replicas) in gcs.shards.iter().enumerate() {
         let all: Vec<String> = replicas
             .iter()
             .map(|(address, lives)| format!("{}{}", plain(address), if *lives { "" } else { " (lost)" }))
             .collect();
         let living = replicas.iter().filter(|(_, lives)| *lives).count();
-        say!("control store: {living} of {} replicas: {}", gcs.wanted, all.join(", "));
+        let shard = if gcs.shards.len() > 1 { format!(", shard {shard}") } else { String::new() };
+        say!("control store{shard}: {living} of {} replicas: {}", gcs.wanted, all.join(", "));
     }
     if !gcs.has_majority() {
         return say!(
@@ -121,6 +135,9 @@ fn show_gcs(status: &ClusterStatus) {
             "the loss of any one node would be survived, but not that of this machine: most replicas are on \
                           one; add nodes elsewhere"
                 .to_owned()
+        }
+        (false, false) if gcs.wanted == 1 && gcs.shards.len() > 1 => {
+            "the loss of a node with a shard would not be survived; `--gcs-replicas 3` changes that".to_owned()
         }
         (false, false) if gcs.wanted == 1 => {
             "the loss of the head would not be survived; start it with `--gcs-replicas 3` to change that".to_owned()

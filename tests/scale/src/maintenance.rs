@@ -1,7 +1,7 @@
 //! Simulates the maintenance of a cluster: drains, stops, crashes, restarts, new disks and losses of power, in any order.
 //!
 //! Raft, the tables and the placement of replicas are the production cores, on disks that lose what was not synced. The starts and
-//! ends of nodes are models of their shells. A client writes all the time. The [`operator`] destroys a copy of the control store
+//! ends of nodes are models of their shells. A client writes to each shard all the time. The [`operator`] destroys a copy of the control store
 //! only if the cluster reports that it survives this.
 //!
 //! At the end, all machines lose power, and only those with a folder return. A cluster without folders keeps running. It must have
@@ -17,11 +17,14 @@ mod rng;
 mod store;
 
 use actinic_actors::{
-    node::replica_placement::{replica_of, voters_for, MembershipStep, Roster},
+    node::replica_placement::{replica_of, voters_for, MembershipStep, Roster, Spread},
     sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{
-    replica::{can_spare, salvage, Bootstrap, MembershipChange, PeerMessage, ReplicaEffect, ReplicaId, ReplicaStatus},
+    replica::{
+        can_spare, salvage, Addresses, Bootstrap, MembershipChange, PeerMessage, ReplicaEffect, ReplicaId,
+        ReplicaStatus,
+    },
     shard::{ClientId, Effect, RequestId},
     store::{Column, Store, View},
     tables::KeyValueWrite,
@@ -53,21 +56,22 @@ pub(crate) enum WrongRule {
     NoHandOver,
 }
 
-/// A write. The lists of nodes and of voters change only with a majority, too.
+/// A write. The lists of nodes and of voters change only with a majority of the first shard, too.
 enum Fact {
-    Value,
+    Value(usize),
     Registered(NodeId),
     Dead(NodeId),
-    Voters(Vec<ReplicaId>),
+    Voters(usize, Addresses),
 }
 
 /// The acknowledged writes.
 #[derive(Default)]
 struct Acknowledged {
-    values: Vec<u64>,
+    /// By shard, like the voters.
+    values: Vec<Vec<u64>>,
     nodes: Vec<(NodeId, String)>,
     dead: SortedSet<NodeId>,
-    voters: Vec<ReplicaId>,
+    voters: Vec<Addresses>,
 }
 
 struct Site {
@@ -75,9 +79,10 @@ struct Site {
     wrong: Option<WrongRule>,
     now: u64,
     wanted: usize,
+    shards: usize,
     machines: Vec<Machine>,
-    /// With the time of arrival, the sender and the receiver.
-    messages: Vec<(u64, ReplicaId, ReplicaId, PeerMessage)>,
+    /// With the time of arrival, the shard, the sender and the receiver.
+    messages: Vec<(u64, usize, ReplicaId, ReplicaId, PeerMessage)>,
     requests: u64,
     unanswered: SortedMap<u64, Fact>,
     known: Acknowledged,
@@ -86,11 +91,17 @@ struct Site {
     history: Vec<String>,
 }
 
+/// The number of shards for a seed. Half of the clusters have one.
+pub(crate) fn shards_of(seed: u64) -> usize {
+    [1, 1, 1, 2, 3, 4][Rng::new(!seed).index(6)]
+}
+
 /// Runs one seed. Returns the number of the operator's steps, and of the acknowledged writes.
-pub(crate) fn run(seed: u64, wrong: Option<WrongRule>) -> Result<(usize, usize), String> {
+pub(crate) fn run(seed: u64, shards: usize, wrong: Option<WrongRule>) -> Result<(usize, usize), String> {
     let mut rng = Rng::new(seed);
     let mut site = Site {
         wanted: [1, 3, 3, 3, 5][rng.index(5)],
+        shards,
         rng,
         wrong,
         now: 0,
@@ -103,11 +114,11 @@ pub(crate) fn run(seed: u64, wrong: Option<WrongRule>) -> Result<(usize, usize),
         history: Vec::new(),
     };
     match site.live() {
-        Ok(()) => Ok((site.history.len(), site.known.values.len())),
+        Ok(()) => Ok((site.history.len(), site.known.values.concat().len())),
         Err(error) => {
             let machines: Vec<String> = site.machines.iter().map(Machine::describe).collect();
             Err(format!(
-                "{error}\n{} replicas wanted; {}\n{}",
+                "{error}\n{shards} shards, {} replicas wanted; {}\n{}",
                 site.wanted,
                 site.history.join(", "),
                 machines.join("\n")
@@ -122,9 +133,10 @@ impl Site {
         for _ in 0..self.rng.range(1, 6) {
             self.add_machine(folders_per_mille)?;
         }
-        let founder = self.machines[0].id();
-        self.machines[0].open(&Bootstrap::Found([(founder, String::new())].into()))?;
-        self.known.voters = vec![founder];
+        let founder = Addresses::from([(self.machines[0].id(), String::new())]);
+        (0..self.shards).try_for_each(|shard| self.machines[0].open(shard, &Bootstrap::Found(founder.clone())))?;
+        self.known.voters = vec![founder; self.shards];
+        self.known.values = vec![Vec::new(); self.shards];
         self.until("the head does not start", |site| site.is_registered(0))?;
         for _ in 0..STEPS {
             let pause_max = [3, 30, 150][self.rng.index(3)];
@@ -139,9 +151,11 @@ impl Site {
             self.lose_power();
             self.restart_folders()?;
         }
-        let before = self.known.values.len();
-        self.until("the cluster does not come back", |site| site.known.values.len() > before)?;
-        self.until("the voters are not where they belong", Self::is_settled)?;
+        for shard in 0..self.shards {
+            let before = self.known.values[shard].len();
+            self.until("the cluster does not come back", |site| site.known.values[shard].len() > before)?;
+        }
+        self.until("the voters are not where they belong", |site| (0..site.shards).all(|at| site.is_settled(at)))?;
         self.check_restore()
     }
 
@@ -155,8 +169,9 @@ impl Site {
         Err(failure.into())
     }
 
-    fn leader(&self) -> Option<(usize, ReplicaStatus)> {
-        let all = self.machines.iter().enumerate().filter_map(|(at, machine)| Some((at, machine.status()?)));
+    fn leader(&self, shard: usize) -> Option<(usize, ReplicaStatus)> {
+        let all =
+            self.machines.iter().enumerate().filter_map(|(at, machine)| Some((at, machine.shards[shard].status()?)));
         all.filter(|(_, status)| status.leads).max_by_key(|(_, status)| status.term)
     }
 
@@ -167,55 +182,68 @@ impl Site {
 
     /// Whether the users can count on the folders: the head had one, or the cluster reports all its voters in folders.
     fn is_promised(&self) -> bool {
-        self.machines[0].has_folder || self.known.voters.iter().all(|voter| self.in_folders.contains(voter))
+        self.machines[0].has_folder
+            || self.known.voters.iter().flatten().all(|(voter, _)| self.in_folders.contains(voter))
     }
 
-    fn is_settled(&self) -> bool {
+    fn is_settled(&self, shard: usize) -> bool {
         let running: Vec<ReplicaId> =
             self.machines.iter().filter(|machine| machine.phase != Phase::Off).map(Machine::id).collect();
-        self.leader().is_some_and(|(_, status)| {
+        let folders = self.machines.iter().filter(|machine| machine.has_folder && machine.phase != Phase::Off);
+        let votes = |machine: &Machine| self.known.voters.iter().filter(|of| of.contains_key(&machine.id())).count();
+        let votes: SortedSet<usize> = folders.map(votes).collect();
+        let is_whole = self.known.voters[shard].len() == self.wanted;
+        let is_spread = !is_whole || votes.last().zip(votes.first()).is_none_or(|(most, least)| most - least <= 1);
+        self.leader(shard).is_some_and(|(_, status)| {
             let voting = status.voters.iter().filter(|voter| running.contains(voter)).count();
             voting >= voters_for(self.wanted, running.len())
                 && status.voters.len() <= self.wanted
                 && status.applied == status.last
+                && is_spread
         })
     }
 
-    fn check_values(&self, whereabouts: &str, view: &dyn View) -> Checked {
+    fn check_values(&self, shard: usize, whereabouts: &str, view: &dyn View) -> Checked {
         let rows = view.rows(None, usize::MAX)?;
         let keys = rows.iter().filter(|(column, ..)| *column == Column::KeyValue);
         let found: SortedSet<u64> =
             keys.filter_map(|(_, key, _)| key.last_chunk().copied().map(u64::from_be_bytes)).collect();
-        match self.known.values.iter().find(|value| !found.contains(value)) {
+        match self.known.values[shard].iter().find(|value| !found.contains(value)) {
             Some(lost) => Err(format!("the acknowledged write {lost} is not in {whereabouts}").into()),
             None => Ok(()),
         }
     }
 
     fn check_restore(&mut self) -> Checked {
-        let (leader, ReplicaStatus { mut voters, .. }) = self.leader().ok_or("there is no leader")?;
-        self.check_values("the leader's tables", &*SimStore(self.machines[leader].device.clone()).view()?)?;
-        if !self.machines[leader].has_folder {
+        let leaders: Option<Vec<_>> = (0..self.shards).map(|shard| self.leader(shard)).collect();
+        let leaders = leaders.ok_or("there is no leader")?;
+        let store = |machine: &Machine, shard: usize| SimStore(machine.shards[shard].device.clone());
+        for (shard, (leader, _)) in leaders.iter().enumerate() {
+            self.check_values(shard, "the leader's tables", &*store(&self.machines[*leader], shard).view()?)?;
+        }
+        if !leaders.iter().all(|(leader, _)| self.machines[*leader].has_folder) {
             return Ok(());
         }
         self.lose_power();
-        for _ in 0..(voters.len() - 1) / 2 {
-            voters.swap_remove(self.rng.index(voters.len()));
+        for (shard, (_, ReplicaStatus { mut voters, .. })) in leaders.into_iter().enumerate() {
+            for _ in 0..(voters.len() - 1) / 2 {
+                voters.swap_remove(self.rng.index(voters.len()));
+            }
+            let survivors = self.machines.iter().filter(|machine| voters.contains(&machine.id()));
+            let replicas: Vec<_> = survivors.map(|machine| salvage(store(machine, shard))).collect::<Result<_, _>>()?;
+            let latest =
+                replicas.into_iter().flatten().max_by_key(|replica| replica.last).ok_or("no folder has a replica")?;
+            self.check_values(shard, "the restore", &*latest.rows)?;
         }
-        let survivors = self.machines.iter().filter(|machine| voters.contains(&machine.id()));
-        let replicas: Vec<_> =
-            survivors.map(|machine| salvage(SimStore(machine.device.clone()))).collect::<Result<_, _>>()?;
-        let latest =
-            replicas.into_iter().flatten().max_by_key(|replica| replica.last).ok_or("no folder has a replica")?;
-        self.check_values("the restore", &*latest.rows)
+        Ok(())
     }
 
     fn tick(&mut self) -> Checked {
         self.now += 1;
         let now = self.now;
-        for (_, from, to, message) in self.messages.extract_if(.., |(at, ..)| *at <= now) {
+        for (_, shard, from, to, message) in self.messages.extract_if(.., |(at, ..)| *at <= now) {
             let receiver = self.machines.iter_mut().find(|machine| machine.id() == to);
-            if let Some(replica) = receiver.and_then(|machine| machine.replica.as_mut()) {
+            if let Some(replica) = receiver.and_then(|machine| machine.shards[shard].replica.as_mut()) {
                 replica.core.on_message(from, message, &mut replica.effects);
             }
         }
@@ -223,21 +251,29 @@ impl Site {
             self.round()?;
         }
         for at in 0..self.machines.len() {
-            for effect in self.machines[at].tick(Millis(now * 10))? {
-                match effect {
-                    ReplicaEffect::Send { to, message } if !self.rng.chance(10) => {
-                        self.messages.push((now + self.rng.range(1, 2), self.machines[at].id(), to, message));
-                    }
-                    ReplicaEffect::Client(Effect::Reply { request, outcome: Ok(_), .. }) => self.on_answer(request.0),
-                    _ => {}
+            (0..self.shards).try_for_each(|shard| self.run_replica(at, shard))?;
+        }
+        Ok(())
+    }
+
+    fn run_replica(&mut self, at: usize, shard: usize) -> Checked {
+        for effect in self.machines[at].shards[shard].tick(Millis(self.now * 10))? {
+            match effect {
+                ReplicaEffect::Send { to, message } if !self.rng.chance(10) => {
+                    self.messages.push((self.now + self.rng.range(1, 2), shard, self.machines[at].id(), to, message));
                 }
+                ReplicaEffect::Client(Effect::Reply { request, outcome: Ok(_), .. }) => self.on_answer(request.0),
+                _ => {}
             }
         }
         Ok(())
     }
 
-    fn write(&mut self, leader: usize, fact: Fact) {
-        let Some(replica) = &mut self.machines[leader].replica else { return };
+    /// Sends a write to the leader of its shard, if there is one.
+    fn write(&mut self, fact: Fact) {
+        let shard = if let Fact::Value(shard) = fact { shard } else { 0 };
+        let Some((leader, _)) = self.leader(shard) else { return };
+        let Some(replica) = &mut self.machines[leader].shards[shard].replica else { return };
         self.requests += 1;
         self.unanswered.insert(self.requests, fact);
         let key = Bytes::copy_from_slice(&self.requests.to_be_bytes());
@@ -254,12 +290,12 @@ impl Site {
     fn on_answer(&mut self, request: u64) {
         let known = &mut self.known;
         match self.unanswered.remove(&request) {
-            Some(Fact::Value) => known.values.push(request),
+            Some(Fact::Value(shard)) => known.values[shard].push(request),
             Some(Fact::Registered(node)) if known.nodes.iter().all(|(other, _)| *other != node) => {
                 known.nodes.push((node, String::new()))
             }
             Some(Fact::Dead(node)) => drop(known.dead.insert(node)),
-            Some(Fact::Voters(voters)) => known.voters = voters,
+            Some(Fact::Voters(shard, voters)) => known.voters[shard] = voters,
             _ => {}
         }
         known.nodes.retain(|(node, _)| !known.dead.contains(node));
@@ -267,71 +303,87 @@ impl Site {
 
     /// The work of the client and of the nodes.
     fn round(&mut self) -> Checked {
-        let Some((leader, status)) = self.leader() else { return Ok(()) };
-        self.write(leader, Fact::Value);
-        if status.voters != self.known.voters {
-            self.write(leader, Fact::Voters(status.voters.clone()));
+        let leaders: Vec<_> = (0..self.shards).map(|shard| self.leader(shard)).collect();
+        if leaders.iter().all(Option::is_none) {
+            return Ok(());
+        }
+        for (shard, leader) in leaders.iter().enumerate() {
+            let Some((_, status)) = leader else { continue };
+            self.write(Fact::Value(shard));
+            let voters: Addresses = status.voters.iter().map(|voter| (*voter, String::new())).collect();
+            if voters != self.known.voters[shard] {
+                self.write(Fact::Voters(shard, voters));
+            }
         }
         for (node, _) in self.known.nodes.clone() {
             let phase =
                 self.machines.iter().find(|machine| machine.node == node).map_or(Phase::Off, |machine| machine.phase);
             if phase == Phase::Leaving || (phase == Phase::Off && self.rng.chance(300)) {
-                self.write(leader, Fact::Dead(node));
+                self.write(Fact::Dead(node));
             }
         }
         for at in 0..self.machines.len() {
             if self.machines[at].phase == Phase::Running && !self.is_registered(at) && self.rng.chance(600) {
-                self.write(leader, Fact::Registered(self.machines[at].node));
+                self.write(Fact::Registered(self.machines[at].node));
             }
-            if self.rng.chance(700) {
+            if self.rng.chance(700) && leaders[0].is_some() {
                 self.machines[at].view = self.known.nodes.clone();
+                self.machines[at].listed = self.known.voters.clone();
             }
-            self.tend(at)?;
-            self.advance_end(at, leader, &status);
+            (0..self.shards).try_for_each(|shard| self.tend(at, shard))?;
+            self.advance_end(at, &leaders);
         }
         Ok(())
     }
 
     /// The model of the thread that places the replicas.
-    fn tend(&mut self, at: usize) -> Checked {
+    fn tend(&mut self, at: usize, shard: usize) -> Checked {
         let machine = &mut self.machines[at];
-        let Some(status) = machine.status().filter(|status| status.leads && machine.phase != Phase::Leaving) else {
-            machine.membership.on_lost();
+        let part = &mut machine.shards[shard];
+        let Some(status) = part.status().filter(|status| status.leads && machine.phase != Phase::Leaving) else {
+            part.membership.on_lost();
             return Ok(());
         };
         let in_folders =
             if self.wrong == Some(WrongRule::FoldersIgnored) { &SortedSet::new() } else { &self.in_folders };
         let is_ending = machine.phase == Phase::HandingOver;
-        let roster = Roster { wanted: self.wanted, nodes: &machine.view, in_folders, is_ending };
-        for step in machine.membership.next(&status, &roster) {
+        let spread = Spread { shard, voters: &machine.listed };
+        let roster = Roster { wanted: self.wanted, nodes: &machine.view, in_folders, is_ending, spread };
+        for step in part.membership.next(&status, &roster) {
             match step {
-                MembershipStep::Change(change) => self.machines[at].change_members(&change),
-                MembershipStep::Transfer(to) => self.machines[at].transfer_leadership(Some(to)),
+                MembershipStep::Change(change) => self.machines[at].shards[shard].change_members(&change),
+                MembershipStep::Transfer(to) => self.machines[at].shards[shard].transfer_leadership(Some(to)),
                 MembershipStep::Hold(node) => {
                     let host = self.machines.iter_mut().find(|host| host.node == node && host.phase == Phase::Running);
-                    host.filter(|host| host.replica.is_none()).map_or(Ok(()), |host| host.open(&Bootstrap::Join))?;
+                    let host = host.filter(|host| host.shards[shard].replica.is_none());
+                    host.map_or(Ok(()), |host| host.open(shard, &Bootstrap::Join))?;
                 }
             }
         }
         Ok(())
     }
 
-    /// The model of the orderly end of a node without a folder.
-    fn advance_end(&mut self, at: usize, leader: usize, group: &ReplicaStatus) {
+    /// The model of the orderly end of a node without a folder. `leaders` has the machine and the status of each shard's leader.
+    fn advance_end(&mut self, at: usize, leaders: &[Option<(usize, ReplicaStatus)>]) {
         let machine = &mut self.machines[at];
         let id = replica_of(machine.node);
-        let is_only_voter = machine.status().is_some_and(|own| own.voters == [id]);
+        let is_only_voter = |shard: usize| machine.shards[shard].status().is_some_and(|own| own.voters == [id]);
+        let has_left = |shard: usize| {
+            let is_member = |group: &ReplicaStatus| group.voters.contains(&id) || group.learners.contains(&id);
+            is_only_voter(shard) || leaders[shard].as_ref().is_some_and(|(_, group)| !is_member(group))
+        };
         match machine.phase {
-            Phase::HandingOver if !is_only_voter || self.wrong == Some(WrongRule::NoHandOver) => {
+            Phase::HandingOver if !(0..self.shards).any(is_only_voter) || self.wrong == Some(WrongRule::NoHandOver) => {
                 machine.phase = Phase::Leaving
             }
-            Phase::Leaving if is_only_voter || !(group.voters.contains(&id) || group.learners.contains(&id)) => {
-                machine.end(&mut self.rng);
-            }
+            Phase::Leaving if (0..self.shards).all(has_left) => machine.end(&mut self.rng),
             Phase::Leaving => {
-                machine.transfer_leadership(None);
-                if can_spare(id, &group.voters, &group.matched, group.committed) {
-                    self.machines[leader].change_members(&MembershipChange::Remove(id));
+                machine.hand_leaderships_over();
+                for (shard, leader) in leaders.iter().enumerate() {
+                    let Some((leader, group)) = leader else { continue };
+                    if can_spare(id, &group.voters, &group.matched, group.committed) {
+                        self.machines[*leader].shards[shard].change_members(&MembershipChange::Remove(id));
+                    }
                 }
             }
             _ => {}

@@ -113,6 +113,12 @@ impl Assembly {
             let lacks_token = settings.token.is_none() && !run_dir::starting().is_empty();
             let is_final = why == reported && !may_pass(&obstacle) && !lacks_token;
             if is_final || began.elapsed() >= self.wait {
+                if is_restored(settings) && place.is_some() {
+                    return Err(NodeError::Refused(format!(
+                        "this head has a restored backup, and needs all other heads to wait with empty folders. Restore on \
+                         only one head, and start all. The last error: {why}"
+                    )));
+                }
                 return Err(obstacle);
             }
             if why != reported && may_pass(&obstacle) {

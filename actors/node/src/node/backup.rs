@@ -1,14 +1,16 @@
 //! Backups of a cluster, and new clusters from them.
 //!
-//! A backup has the rows of the control store at one point of its log, and the executables of the detached actors. It has no token
-//! and no key. `file` is its format. The node that leads the control store writes it (`source`), and a tool receives it (`fetch`).
-//! [`restore()`] puts it into a folder, and the first node with that folder unpacks it.
+//! A backup has the rows of the control store at one moment (`cut`), and the executables of the detached actors. It has no token
+//! and no key. `file` is its format, which is the same for any number of shards. The node that leads the first shard writes it
+//! (`source`), and a tool receives it (`fetch`). [`restore()`] puts it into a folder, and the first node with that folder divides
+//! its rows among the new shards.
 //!
 //! Invariants:
 //! - A backup has every write that was acknowledged before it was requested.
 //! - A backup gets its name only after its checksum is verified and it is on disk.
 //! - A restore changes none of its sources.
 
+mod cut;
 mod fetch;
 mod file;
 #[cfg(feature = "rocksdb")]
@@ -22,8 +24,8 @@ use std::{
     time::SystemTime,
 };
 
+pub(super) use self::{cut::serve_shard, restore::unpack, source::serve};
 pub use self::{fetch::Backup, restore::restore};
-pub(super) use self::{restore::unpack, source::serve};
 
 /// The contents of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -199,10 +199,12 @@ impl NodeShared {
         self.addresses.takeover(TakeoverEvent::NodesChanged);
         self.submissions.on_nodes_changed(self.voters().contains(&self.spec.id));
         if let Some(server) = self.replicas.server() {
-            let shards = self.gcs_addresses().into_iter().enumerate();
+            let shards = self.cluster_view().row.addresses().into_iter().enumerate();
             shards.for_each(|(shard, addresses)| server.set_known(shard, addresses));
         }
-        if let Some(Err(error)) = self.replicas.kept().map(|kept| kept.save_replicas(self.gcs_addresses().concat())) {
+        if let Some(Err(error)) =
+            self.replicas.kept().map(|kept| kept.save_replicas(self.gcs_addresses().swap_remove(0)))
+        {
             crate::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
         }
         if let Err(error) = self.folder.publish(|| self.card_now()) {

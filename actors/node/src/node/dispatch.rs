@@ -297,6 +297,9 @@ impl Callers {
                 InboundConnection::Backup => {
                     return shared.upgrade().map_or((), |shared| super::backup::serve(shared, stream))
                 }
+                InboundConnection::BackupShard(shard) => {
+                    return shared.upgrade().map_or((), |shared| super::backup::serve_shard(shared, shard, stream))
+                }
                 InboundConnection::Tool => {
                     return shared.upgrade().map_or((), |shared| super::tools::serve_remote(shared, stream))
                 }

@@ -1,5 +1,7 @@
 //! How a starting node enters its cluster: it founds one, joins one, or returns to that of its [predecessor](super::restart).
 //!
+//! It connects to the first shard of the control store, which lists the others.
+//!
 //! Invariant: a start that fails or is killed can be repeated.
 
 use std::{
@@ -9,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::NodeId;
+use actinic_gcs::{replica::Addresses, NodeId};
 
 use super::{
     address, backup,
@@ -82,40 +84,50 @@ pub(super) fn connect(
     if options.may_found && predecessor.as_ref().is_some_and(|before| before.is_head) {
         settings.join = None;
     }
-    let (membership, token, given) = &trusted;
+    let (membership, token, given) = &mut trusted;
     address::check_reach(settings, given.iter().flatten().map(String::as_str))?;
     let cluster = membership.cluster;
     let is_head = settings.join.is_none();
     let is_founder = is_head && restart.is_none();
     let gcs_folder = settings.gcs_folder.clone().unwrap_or_else(|| folder.path().join("gcs"));
     let home = ReplicaHome { folder: gcs_folder, cluster, node: id, election_timeout: options.election_timeout };
-    let shards = home.at_start(is_founder.then_some(&address));
+    let founder = Addresses::from([(replica_of(id), address.clone())]);
+    let shard_count = options.gcs_shards as usize;
+    let shards = if is_founder { home.founded(&founder, shard_count) } else { home.kept() };
     if let Some(kept) = kept.as_ref().filter(|_| is_founder) {
         kept.begin_founding()?;
         if kept.is_restored() {
-            backup::unpack(kept.path(), &shards[0].store).map_err(|error| kept.unusable(error.to_string()))?;
+            backup::unpack(kept.path(), &shards).map_err(|error| kept.unusable(error.to_string()))?;
         }
     }
-    let mut contacts = given.clone();
     // The advertised name may not resolve yet. A certificate of the operator is valid only for that name.
-    if !shards.is_empty() && settings.advertise.is_some() && settings.tls.files.is_none() {
-        contacts.iter_mut().for_each(|addresses| addresses.insert(0, local_address(bound).to_string()));
-    }
+    let is_own_first = !shards.is_empty() && settings.advertise.is_some() && settings.tls.files.is_none();
     let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
     let server = Arc::new(GcsServer::start_with(listener, config, callers.connection_sink())?);
-    // Other nodes may join through this one before it has read the control store.
-    given.iter().enumerate().for_each(|(shard, addresses)| server.set_known(shard, addresses.clone()));
-    let gcs = match restart {
-        Some(_) => reconnect(membership, &contacts, options.gcs_wait(true))?,
-        None => find_leader(membership, &contacts, LEADER_WAIT_MAX)?,
+    let reach = |shards: &[Vec<String>]| {
+        let mut contacts = shards.to_vec();
+        for (shard, addresses) in contacts.iter_mut().enumerate() {
+            // Other nodes may join through this one before it has read the control store.
+            server.set_known(shard, addresses.clone());
+            addresses.splice(..0, is_own_first.then(|| local_address(bound).to_string()));
+        }
+        match restart {
+            Some(_) => reconnect(membership, &contacts, options.gcs_wait(true)),
+            None => Ok(find_leader(membership, &contacts, LEADER_WAIT_MAX)?),
+        }
     };
-    match is_founder {
-        true => members::found(&gcs, settings.cluster, [(replica_of(id), address.clone())].into())?,
+    let mut gcs = reach(given)?;
+    let row = match is_founder {
+        true => members::found(&gcs, settings.cluster, vec![founder; shard_count])?,
         false => await_founding(&gcs, cluster)?,
+    };
+    if row.voters.len() > 1 {
+        *given = row.addresses();
+        gcs = reach(given)?;
     }
     if let Some(kept) = &kept {
         let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());
-        let replicas = given.concat();
+        let replicas = given[0].clone();
         kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
     }
     let replicas = LocalReplicas::new(&server, home, kept, predecessor.map(|before| NodeId(before.node)));
@@ -146,13 +158,17 @@ fn choose_way(
 
 /// Waits a moment for a founder that still prepares the control store, and would declare this node dead. The cluster has
 /// the id of its founder, which registers after that.
-fn await_founding(gcs: &RemoteGcs, cluster: u128) -> Result<(), NodeError> {
+fn await_founding(gcs: &RemoteGcs, cluster: u128) -> Result<GcsMembers, NodeError> {
     let began = Instant::now();
-    GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()))?;
     while matches!(gcs.node_info(NodeId(cluster)), Ok(None)) && began.elapsed() < LEADER_WAIT_MAX {
         std::thread::sleep(AGAIN / 10);
     }
-    Ok(())
+    match GcsMembers::read(gcs).map_err(|error| NodeError::Refused(error.to_string()))? {
+        row if row.voters.is_empty() => {
+            Err(NodeError::Refused("the first node has not finished founding the cluster; see its log".to_owned()))
+        }
+        row => Ok(row),
+    }
 }
 
 /// Whether no process listens at an address. Silence proves nothing.

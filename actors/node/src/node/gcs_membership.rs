@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - The group of a shard changes by one replica at a time.
-//! - Only leaders write the row of voters.
+//! - Only leaders write the row of voters, each the part of its shard. The row is in the first shard, and has the number of shards.
 
 pub mod core;
 
@@ -23,14 +23,14 @@ use std::{
 use actinic_gcs::{
     replica::{Addresses, Bootstrap, ReplicaConfig, ReplicaId, ReplicaStatus},
     shard::Filter,
-    tables::{KeyValueRead, KeyValueWrite, Reply},
+    tables::keys::{self, CLUSTER_NAMESPACE as NAMESPACE},
     NodeId,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::core::{replica_of, GcsMembershipCore, MembershipStep, Roster};
+use self::core::{replica_of, GcsMembershipCore, MembershipStep, Roster, Spread};
 use super::{lifecycle::Fenced, restart::NodeFolder, state_server::StateEvent, NodeShared};
 use crate::{
     error::sentence,
@@ -50,8 +50,12 @@ use crate::{
 /// Interval between checks of the groups that this node leads.
 const LOOK: Duration = Duration::from_millis(200);
 /// The row's key in the key-value table, next to values of users.
-const NAMESPACE: &str = "_actinic";
 const KEY: &[u8] = b"gcs";
+/// The version of a row with several shards. A build that would use only the first shard refuses it.
+const SHARDED: u8 = 2;
+
+/// The largest number of shards.
+pub const SHARDS_MAX: u32 = 16;
 
 /// Interval of the warnings about a replica that does not catch up.
 const SLOW_LEARNER: Duration = Duration::from_secs(30);
@@ -84,16 +88,33 @@ pub struct GcsMembers {
 impl GcsMembers {
     /// Reads the row; empty if it does not exist.
     pub(super) fn read(gcs: &RemoteGcs) -> Result<Self, VotersError> {
-        let asked = KeyValueRead::Get { namespace: NAMESPACE.into(), key: Bytes::from_static(KEY) };
-        match gcs.read(asked)? {
-            Reply::Value(Some(row)) => Self::decode(&row),
-            _ => Ok(Self::default()),
-        }
+        gcs.kv_get(NAMESPACE, KEY)?.map_or_else(|| Ok(Self::default()), |row| Self::decode(&row))
     }
 
-    fn decode(row: &[u8]) -> Result<Self, VotersError> {
-        let (_, body) = FormatVersion(1).split(row)?;
+    /// The key of the row in its column.
+    pub(super) fn row_key() -> Bytes {
+        keys::scoped(NAMESPACE, KEY)
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Result<Self, VotersError> {
+        let (_, body) = FormatVersion(SHARDED).split(row)?;
         actinic_gcs::msgpack::from_slice(body).map_err(VotersError::Damaged)
+    }
+
+    fn encode(&self) -> Bytes {
+        let mark = Vec::from_iter((self.voters.len() > 1).then_some(SHARDED));
+        [mark, actinic_gcs::msgpack::to_vec(self).expect("invariant: numbers and texts can be encoded")].concat().into()
+    }
+
+    /// Replaces the voters of one shard, unless another leader has changed the row meanwhile.
+    fn replace_voters(gcs: &RemoteGcs, shard: usize, voters: Addresses) -> Result<(), VotersError> {
+        let Some(stored) = gcs.kv_get(NAMESPACE, KEY)? else { return Ok(()) };
+        let mut row = Self::decode(&stored)?;
+        if let Some(listed) = row.voters.get_mut(shard).filter(|listed| **listed != voters) {
+            *listed = voters;
+            gcs.kv_compare_and_swap(NAMESPACE, KEY, Some(stored), Some(row.encode()))?;
+        }
+        Ok(())
     }
 
     /// A subscription to changes of the row.
@@ -102,9 +123,7 @@ impl GcsMembers {
     }
 
     pub(super) fn write(&self, gcs: &RemoteGcs) -> Result<(), GcsError> {
-        let Ok(value) = actinic_gcs::msgpack::to_vec(self) else { return Ok(()) };
-        let (namespace, key) = (NAMESPACE.into(), Bytes::from_static(KEY));
-        gcs.write(KeyValueWrite::Put { namespace, key, value: value.into(), overwrite: true }).map(drop)
+        gcs.kv_put(NAMESPACE, KEY, self.encode(), true).map(drop)
     }
 
     /// The addresses of the voting replicas, by shard.
@@ -118,6 +137,11 @@ pub(super) fn shard_folder(folder: &Path, shard: usize) -> PathBuf {
     folder.join(format!("shard-{shard}"))
 }
 
+/// The shards of which a node's folder has a replica.
+pub(super) fn shards_in(folder: &Path) -> impl Iterator<Item = usize> + '_ {
+    (0..SHARDS_MAX as usize).filter(|shard| shard_folder(folder, *shard).exists())
+}
+
 /// The place and the settings of a node's replicas.
 pub(super) struct ReplicaHome {
     /// Holds a folder for each replica.
@@ -128,14 +152,15 @@ pub(super) struct ReplicaHome {
 }
 
 impl ReplicaHome {
-    /// The replicas with which a node starts: the first one of a new cluster at `founder`, or those of its predecessor.
-    pub(super) fn at_start(&self, founder: Option<&String>) -> Vec<ShardSpec> {
-        let Some(address) = founder else {
-            let kept = (0..).take_while(|shard| shard_folder(&self.folder, *shard).exists());
-            return kept.map(|shard| self.shard_spec(shard)).collect();
-        };
-        let bootstrap = Bootstrap::Found(Addresses::from([(replica_of(self.node), address.clone())]));
-        vec![ShardSpec { bootstrap, ..self.shard_spec(0) }]
+    /// The replicas of the node's predecessor.
+    pub(super) fn kept(&self) -> Vec<ShardSpec> {
+        shards_in(&self.folder).map(|shard| self.shard_spec(shard)).collect()
+    }
+
+    /// The first replica of each shard of a new cluster.
+    pub(super) fn founded(&self, founder: &Addresses, shards: usize) -> Vec<ShardSpec> {
+        let first = |shard| ShardSpec { bootstrap: Bootstrap::Found(founder.clone()), ..self.shard_spec(shard) };
+        (0..shards).map(first).collect()
     }
 
     fn shard_spec(&self, shard: usize) -> ShardSpec {
@@ -174,8 +199,8 @@ pub(super) struct LocalReplicas {
     kept: Option<NodeFolder>,
     /// The node that has had this folder before.
     predecessor: Option<NodeId>,
-    /// Held while a replica is being started.
-    opening: Mutex<()>,
+    /// By shard: held while its replica is being started.
+    opening: [Mutex<()>; SHARDS_MAX as usize],
     /// The leader repeats its request several times a second.
     failures: LogRateLimit,
     is_ending: AtomicBool,
@@ -194,7 +219,7 @@ impl LocalReplicas {
             home,
             kept,
             predecessor,
-            opening: Mutex::new(()),
+            opening: Default::default(),
             failures,
             is_ending: AtomicBool::new(false),
         }
@@ -213,9 +238,9 @@ impl LocalReplicas {
         self.server.upgrade()
     }
 
-    /// Starts an empty replica, unless there is one. Does nothing while another one is being started.
+    /// Starts an empty replica, unless there is one, or one is being started.
     fn open(&self, server: &GcsServer, shard: usize) {
-        let Some(_alone) = self.opening.try_lock() else { return };
+        let Some(_alone) = self.opening.get(shard).and_then(Mutex::try_lock) else { return };
         if server.shard(shard).is_some() {
             return;
         }
@@ -238,15 +263,15 @@ pub(super) fn hold(shared: &Arc<NodeShared>, shard: usize) {
     });
 }
 
-/// If the only vote of the control store would end with this node, waits until another node has one.
+/// If the only vote of a shard would end with this node, waits until another node has one.
 pub(super) async fn hand_over(shared: &NodeShared) {
     if shared.replicas.kept.is_some() {
         return;
     }
     shared.replicas.is_ending.store(true, Ordering::Release);
     let is_only_voter = || {
-        let status = shared.replicas.server().and_then(|server| server.replica(0));
-        status.is_some_and(|status| status.voters == [status.id])
+        let replicas = shared.replicas.server().map(|server| server.status().replicas).unwrap_or_default();
+        replicas.into_values().flatten().any(|status| status.voters == [status.id])
     };
     let began = Instant::now();
     while !shared.sessions.connected().is_empty() && is_only_voter() {
@@ -313,6 +338,7 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
         nodes: &nodes,
         in_folders: &shared.cluster.in_folders(),
         is_ending: shared.replicas.is_ending.load(Ordering::Acquire),
+        spread: Spread { shard, voters: &cluster_view.row.voters },
     };
     for step in group.core.next(&status, &roster) {
         match step {
@@ -356,20 +382,10 @@ fn record_election(
 fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) {
     let Some(status) = server.replica(shard).filter(|status| status.leads) else { return };
     let voters = voters_of(&status, server.members(shard));
-    let written = |row: &GcsMembers| row.voters.get(shard) == Some(&voters);
-    if written(&shared.cluster_view().row) {
+    if shared.cluster_view().row.voters.get(shard) == Some(&voters) {
         return;
     }
-    let done = GcsMembers::read(&shared.gcs).and_then(|mut row| {
-        if row.wanted == 0 || written(&row) {
-            return Ok(());
-        }
-        let shards = row.voters.len().max(shard + 1);
-        row.voters.resize_with(shards, Addresses::new);
-        row.voters[shard] = voters.clone();
-        Ok(row.write(&shared.gcs)?)
-    });
-    if let Err(error) = done {
+    if let Err(error) = GcsMembers::replace_voters(&shared.gcs, shard, voters) {
         crate::log!(warn, %error, "cannot write the voters to the control store");
     }
 }
@@ -388,9 +404,12 @@ mod tests {
         let voters = vec![Addresses::from([(ReplicaId(7), "a:1".to_owned())])];
         let row = GcsMembers { wanted: 3, voters, mesh_nodes_max: Some(64) };
         let bytes = b"\x93\x03\x91\x81\x07\xa3a:1\x40";
-        assert_eq!(rmp_serde::to_vec(&row).unwrap(), bytes);
+        assert_eq!(row.encode(), bytes[..]);
         assert_eq!(GcsMembers::decode(bytes).unwrap(), row);
-        assert!(matches!(GcsMembers::decode(b"\x02\x90"), Err(VotersError::Newer(_))));
+        assert!(matches!(GcsMembers::decode(b"\x03\x90"), Err(VotersError::Newer(_))));
         assert!(matches!(GcsMembers::decode(&bytes[..5]), Err(VotersError::Damaged(_))));
+        let sharded = GcsMembers { voters: vec![row.voters[0].clone(); 2], ..row };
+        assert_eq!(sharded.encode(), b"\x02\x93\x03\x92\x81\x07\xa3a:1\x81\x07\xa3a:1\x40"[..]);
+        assert_eq!(GcsMembers::decode(&sharded.encode()).unwrap(), sharded);
     }
 }

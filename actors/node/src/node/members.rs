@@ -3,7 +3,7 @@
 //! A thread registers the node in the control store, renews its lease every second, and follows the list of nodes ([`core`]). Of
 //! two nodes that stay connected, the one with the smaller id connects to the other.
 //!
-//! A node is declared dead when its lease has expired. The node that leads the control store declares it dead
+//! A node is declared dead when its lease has expired. The node that leads the first shard declares it dead
 //! earlier, if it has not been connected there for [`UNCONNECTED_MAX`] and its process has provably ended.
 //!
 //! Invariant: a node that was declared dead ends itself.
@@ -93,7 +93,7 @@ struct Unconnected {
     checked: Option<NodeId>,
 }
 
-/// Asks these nodes (separated by commas) in turn for the id of their cluster and the addresses of each shard of its control store.
+/// Asks these nodes (separated by commas) in turn for the id of their cluster and the addresses of the first shard of its control store.
 /// Without the join token, a node reveals only the cluster id.
 pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<String>>), NodeError> {
     let mut failed = None;
@@ -135,15 +135,20 @@ fn discover_at(node: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<St
     }
 }
 
-/// Prepares the control store of a new cluster, with `founder` as its only voter. A restored one has the nodes of its old cluster,
-/// which are declared dead.
-pub(super) fn found(gcs: &RemoteGcs, settings: ClusterSettings, founder: Addresses) -> Result<(), NodeError> {
+/// Prepares the control store of a new cluster, with these voters. A restored one has the nodes of its old cluster, which are
+/// declared dead.
+pub(super) fn found(
+    gcs: &RemoteGcs,
+    settings: ClusterSettings,
+    voters: Vec<Addresses>,
+) -> Result<GcsMembers, NodeError> {
     let begin = || {
         for info in gcs.nodes()?.into_iter().filter(NodeInfo::is_alive) {
             gcs.write(NodeWrite::MarkDead { node: info.spec.id, cause: NodeDeath::Left, lease_until: None })?;
         }
         let mesh_nodes_max = Some(settings.mesh_nodes_max);
-        GcsMembers { wanted: settings.gcs_replicas.max(1), voters: vec![founder], mesh_nodes_max }.write(gcs)
+        let row = GcsMembers { wanted: settings.gcs_replicas.max(1), voters, mesh_nodes_max };
+        row.write(gcs).map(|()| row)
     };
     begin().map_err(|error| NodeError::Refused(error.to_string()))
 }
@@ -351,7 +356,7 @@ fn declare_ended(shared: &NodeShared, silent: Vec<&NodeInfo>, checked: &mut Opti
     }
 }
 
-/// Whether this node leads the control store.
+/// Whether this node leads the first shard, which has the leases.
 fn leads(shared: &NodeShared) -> bool {
     let status = shared.replicas.server().and_then(|server| server.replica(0));
     status.is_some_and(|status| status.leads)

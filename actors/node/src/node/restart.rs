@@ -35,7 +35,10 @@ use actinic_gcs::{store::Unusable, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{gcs_membership::shard_folder, NodeError, NodeSettings};
+use super::{
+    gcs_membership::{shard_folder, shards_in},
+    NodeError, NodeSettings,
+};
 use crate::{gcs::client::fresh_id, net::tls::JoinToken, store::files};
 
 /// How long a restarted node waits for a majority of the replicas.
@@ -79,7 +82,7 @@ pub(super) struct SavedNode {
     /// The address under which the other replicas reach this one.
     pub(super) address: String,
     pub(super) token: String,
-    /// The last known addresses of the replicas.
+    /// The last known addresses of the first shard's replicas.
     pub(super) replicas: Vec<String>,
 }
 
@@ -151,10 +154,10 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The folder of the replica in a node's folder, if it has one. In release 61661cfb, they are the same.
-pub(super) fn replica_folder(folder: &Path) -> Option<PathBuf> {
-    let itself = || folder.join("CURRENT").exists().then(|| folder.to_owned());
-    Some(shard_folder(folder, 0)).filter(|shard| shard.exists()).or_else(itself)
+/// The folders of the replicas in a node's folder. In release 61661cfb, that folder itself is the replica.
+pub(super) fn replica_folders(folder: &Path) -> Vec<PathBuf> {
+    let itself = folder.join("CURRENT").exists().then(|| folder.to_owned());
+    shards_in(folder).map(|shard| shard_folder(folder, shard)).chain(itself).collect()
 }
 
 /// The lock of a node's folder. Closing it would not suffice while another thread starts a process.
@@ -217,12 +220,12 @@ impl NodeFolder {
             return Err(io::Error::other("a restore into it has not succeeded; run `actinic restore` again"));
         }
         if self.path.join(FOUNDING).exists() {
-            remove(&shard_folder(&self.path, 0))?;
+            shards_in(&self.path).try_for_each(|shard| remove(&shard_folder(&self.path, shard)))?;
             remove(&self.path.join(EXECUTABLES))?;
         }
         match entry_besides(&self.path, &[DRAFT, FOUNDING, IDENTITY, "identity.draft", RESTORED])? {
             None => Ok(None),
-            Some(_) if replica_folder(&self.path).is_some() => {
+            Some(_) if !replica_folders(&self.path).is_empty() => {
                 Err(io::Error::other(format!("it has a replica, but no {SAVED}; {RESTORE_ADVICE}")))
             }
             Some(name) => {
@@ -258,7 +261,7 @@ impl NodeFolder {
 
     /// The id of a successor. Its lower half is the replica id, which it inherits with the replica.
     pub(super) fn successor_id(&self, predecessor: &SavedNode) -> NodeId {
-        let inherited = if shard_folder(&self.path, 0).exists() { u128::from(u64::MAX) } else { 0 };
+        let inherited = if shards_in(&self.path).next().is_some() { u128::from(u64::MAX) } else { 0 };
         NodeId((fresh_id().0 & !inherited) | (predecessor.node & inherited))
     }
 
@@ -327,7 +330,7 @@ mod tests {
         assert!(refusal(&path).contains("another process uses it"));
         assert_eq!((none, folder.read().unwrap()), (None, Some(saved())));
         assert_ne!(replica_of(folder.successor_id(&saved())).0, 6);
-        fs::create_dir(shard_folder(&path, 0)).unwrap();
+        fs::create_dir(shard_folder(&path, 2)).unwrap();
         let successor = folder.successor_id(&saved());
         assert!(replica_of(successor).0 == 6 && successor.0 != saved().node);
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeTls;
+use super::{gcs_membership::SHARDS_MAX, NodeTls};
 
 /// The settings of a node. This struct gets no further field; `actinic::cluster::NodeBuilder` has these and all later settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -66,6 +66,8 @@ pub struct NodeOptions {
     pub previous_token: Option<String>,
     /// How many uploaded submissions the node runs at a time.
     pub submissions: usize,
+    /// The number of shards of a new cluster's control store.
+    pub gcs_shards: u32,
 }
 
 impl Default for NodeOptions {
@@ -82,6 +84,7 @@ impl Default for NodeOptions {
             grace: Duration::ZERO,
             previous_token: None,
             submissions: 16,
+            gcs_shards: 1,
         }
     }
 }
@@ -103,6 +106,9 @@ impl NodeOptions {
             true => Ok(()),
             false => Err(format!("{name} cannot be {value:?}: give a time from {min:?} to {max:?}")),
         };
+        if !(1..=SHARDS_MAX).contains(&self.gcs_shards) {
+            return Err(format!("--gcs-shards cannot be {}: give a number from 1 to {SHARDS_MAX}", self.gcs_shards));
+        }
         within("--lease", self.lease, Duration::from_secs(4), Duration::from_secs(3_600))?;
         within("--grace", self.grace, Duration::ZERO, Duration::from_secs(7 * 86_400))?;
         within("--gcs-wait", self.gcs_wait(true), Duration::from_secs(1), Duration::from_secs(7 * 86_400))?;

@@ -546,7 +546,9 @@ fn shard_row(shared: &NodeShared, shard: usize, status: &ReplicaStatus) -> Optio
     let role = match shared.cluster_view().row.voters.get(shard).is_some_and(|voters| voters.contains_key(&status.id)) {
         _ if status.leads => "LEADER",
         true => "FOLLOWER",
-        false if status.voters.is_empty() || status.learners.contains(&status.id) => "LEARNER",
+        false if (status.voters.is_empty() && status.leader.is_some()) || status.learners.contains(&status.id) => {
+            "LEARNER"
+        }
         false => return None,
     };
     Some(ShardRow {

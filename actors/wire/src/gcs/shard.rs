@@ -120,6 +120,9 @@ pub struct GcsShard {
     failure: Option<String>,
     /// The index of the client that received the latest expired lease.
     judge: usize,
+    /// The number of [`HoldAnswers`] that last, and the answers that wait for their end.
+    holds: usize,
+    held: Vec<(ClientId, Vec<AnswerFrame>)>,
 }
 
 /// The answers of one activation, by client.
@@ -142,6 +145,8 @@ impl GcsShard {
             opening: 0,
             failure: None,
             judge: 0,
+            holds: 0,
+            held: Vec::new(),
         }
     }
 
@@ -368,14 +373,18 @@ impl GcsShard {
         AnswerFrame::NotLeader { leader }
     }
 
-    fn send(&self, client: ClientId, frames: Vec<AnswerFrame>) {
-        if let Some(recipient) = self.clients.get(&client) {
+    fn send(&mut self, client: ClientId, frames: Vec<AnswerFrame>) {
+        if self.holds > 0 {
+            self.held.push((client, frames));
+        } else if let Some(recipient) = self.clients.get(&client) {
             recipient.do_send(Answers { shard: self.setup.index, frames });
         }
     }
 
-    fn send_all(&self, frame: &AnswerFrame) {
-        self.clients.keys().for_each(|client| self.send(*client, vec![frame.clone()]));
+    fn send_all(&mut self, frame: &AnswerFrame) {
+        for client in self.clients.keys().copied().collect::<Vec<_>>() {
+            self.send(client, vec![frame.clone()]);
+        }
     }
 
     fn status(&self) -> Option<ReplicaStatus> {
@@ -541,6 +550,25 @@ impl Handler<TakeView> for GcsShard {
         if let Some(disk) = &self.disk {
             disk.take_view(request);
         }
+    }
+}
+
+/// Delays all answers to clients until the sender of this channel is dropped. The replica goes on applying writes.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct HoldAnswers(pub oneshot::Receiver<()>);
+
+impl Handler<HoldAnswers> for GcsShard {
+    type Result = ();
+
+    fn handle(&mut self, HoldAnswers(end): HoldAnswers, ctx: &mut Context<Self>) {
+        self.holds += 1;
+        ctx.spawn(end.into_actor(self).map(|_, this, _| {
+            this.holds -= 1;
+            for (client, frames) in std::mem::take(&mut this.held) {
+                this.send(client, frames);
+            }
+        }));
     }
 }
 

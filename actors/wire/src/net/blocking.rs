@@ -42,6 +42,11 @@ impl BlockingStream {
     pub fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
+
+    /// As [`BlockingStream::with_patience`], for the following reads and writes.
+    pub fn set_patience(&mut self, patience: Duration) {
+        self.patience = patience;
+    }
 }
 
 fn wait<T>(runtime: &Runtime, patience: Duration, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -147,6 +147,8 @@ pub enum Purpose {
     Tool,
     /// A rank of a collective group connects to the next one, which listens on this address.
     Ring(String),
+    /// The node that writes a backup requests the rows of this shard from its leader. Only clusters with several shards use it.
+    BackupShard(usize),
 }
 
 /// Names a session between two nodes.

@@ -47,6 +47,9 @@ annotations: {{ toJson $annotations }}
 
 {{- define "actinic.pod" -}}
 automountServiceAccountToken: {{ eq .component "autoscaler" }}
+{{- with .own.serviceAccount }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 enableServiceLinks: false
 imagePullSecrets: {{ toJson .root.Values.imagePullSecrets }}
 nodeSelector: {{ toJson .own.nodeSelector }}

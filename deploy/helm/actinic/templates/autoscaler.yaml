@@ -10,8 +10,8 @@
 {{- end }}
 {{- if $kinds }}
 {{- $name := print .Release.Name "-autoscaler" }}
-{{- $config := dict "provider" (dict "kubernetes" dict) "idle_seconds" .Values.autoscaler.idleSeconds "kinds" $kinds | toYaml }}
-{{- $own := mergeOverwrite (deepCopy .Values.pods) (dict "cpus" "100m" "memory" "256Mi") }}
+{{- $config := dict "provider" (dict "kubernetes" dict) "idle_seconds" .Values.autoscaler.idleSeconds "start_seconds" (.Values.autoscaler.startSeconds | default 300) "kinds" $kinds | toYaml }}
+{{- $own := mergeOverwrite (deepCopy .Values.pods) (dict "cpus" "100m" "memory" "256Mi" "serviceAccount" $name) }}
 {{- $_ := set $own.annotations "checksum/config" (sha256sum $config) }}
 {{- $pod := dict "root" . "component" "autoscaler" "own" $own "configMap" $name }}
 apiVersion: apps/v1
@@ -28,7 +28,6 @@ spec:
     metadata: {{- include "actinic.metadata" $pod | nindent 6 }}
     spec:
       {{- include "actinic.pod" $pod | nindent 6 }}
-      serviceAccountName: {{ $name }}
       containers:
         - name: autoscaler
           {{- include "actinic.container" $pod | nindent 10 }}

@@ -4,14 +4,15 @@
 {{- $any := .Values.anyAddress }}
 {{- $args := list "--advertise" (print "$(POD)." $domain ":7000") "--listen" (print $any ":7000") "--dashboard" (print $any ":8265") }}
 {{- $args = concat $args (list "--gcs-folder" "/data/gcs" "--history-folder" "/data/history" "--gcs-replicas" $own.replicas) }}
+{{- $args = concat $args (list "--gcs-shards" ($own.shards | default 1)) }}
 {{- $args = concat $args (list "--num-cpus" 0 "--num-gpus" 0) }}
 {{- $hosts := list }}
 {{- range list $name (print $name "." .Release.Namespace) (print $name "." .Release.Namespace ".svc") $domain }}
 {{- $hosts = concat $hosts (list . (print "$(POD)." .)) }}
 {{- end }}
 {{- $env := list (dict "name" "ACTINIC_DASHBOARD_HOSTS" "value" (join "," $hosts)) }}
-{{- /* A new pod is not ready until the control store has all its replicas again, so a rollout waits for that. */}}
-{{- $started := list "actinic" "status" "--check" }}
+{{- /* A new pod is not ready until its replica votes, so a rollout waits for that. */}}
+{{- $started := list "actinic" "status" "--ready" }}
 {{- $pod := dict "root" . "component" "head" "own" $own "args" $args "env" $env "started" $started }}
 apiVersion: apps/v1
 kind: StatefulSet

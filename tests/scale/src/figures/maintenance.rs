@@ -4,7 +4,7 @@ use std::error::Error;
 
 use super::Options;
 use crate::{
-    maintenance::{run, WrongRule},
+    maintenance::{run, shards_of, WrongRule},
     show,
 };
 
@@ -17,7 +17,7 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     let mut counts = Vec::new();
     let mut failures = Vec::new();
     for seed in options.seed..options.seed + options.seeds {
-        match run(seed, None) {
+        match run(seed, shards_of(seed), None) {
             Ok(count) => counts.push(count),
             Err(error) => failures.push(format!("seed {seed}: {error}")),
         }
@@ -31,8 +31,10 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     }
     let mut rows = Vec::new();
     for rule in [WrongRule::FoldersIgnored, WrongRule::NoHandOver] {
-        let loses =
-            |seed: &u64| run(*seed, Some(rule)).is_err_and(|error| error.starts_with("the cluster does not come back"));
+        let loses = |seed: &u64| {
+            run(*seed, shards_of(*seed), Some(rule))
+                .is_err_and(|error| error.starts_with("the cluster does not come back"))
+        };
         let seed = (1..=RULE_SEEDS_MAX)
             .find(loses)
             .ok_or_else(|| format!("{rule:?} is not found in {RULE_SEEDS_MAX} seeds"))?;
@@ -54,6 +56,6 @@ mod tests {
 
     #[test]
     fn a_late_answer_gives_no_vote_to_a_node_that_has_left() {
-        assert_eq!(run(5_623, None).err(), None);
+        assert_eq!(run(5_623, 1, None).err(), None);
     }
 }

@@ -1,11 +1,12 @@
-//! A machine with its disk, its node and its replica.
+//! A machine with its disk, its node and its replicas.
 
 use std::{cell::RefCell, rc::Rc};
 
 use actinic_actors::node::replica_placement::{replica_of, GcsMembershipCore};
 use actinic_gcs::{
     replica::{
-        Bootstrap, DiskCore, MembershipChange, ReplicaConfig, ReplicaCore, ReplicaEffect, ReplicaId, ReplicaStatus,
+        Addresses, Bootstrap, DiskCore, MembershipChange, ReplicaConfig, ReplicaCore, ReplicaEffect, ReplicaId,
+        ReplicaStatus,
     },
     shard::ShardLimits,
     Millis, NodeId,
@@ -33,13 +34,8 @@ pub(super) struct OpenReplica {
     disk: DiskCore<SimStore>,
 }
 
-pub(super) struct Machine {
-    pub(super) has_folder: bool,
-    pub(super) phase: Phase,
-    /// The latest node.
-    pub(super) node: NodeId,
-    /// Its copy of the list of nodes.
-    pub(super) view: Vec<(NodeId, String)>,
+/// What a machine has of one shard.
+pub(super) struct ShardPart {
     pub(super) membership: GcsMembershipCore,
     pub(super) replica: Option<OpenReplica>,
     pub(super) device: Rc<RefCell<Device>>,
@@ -47,66 +43,86 @@ pub(super) struct Machine {
     is_written: bool,
 }
 
+pub(super) struct Machine {
+    pub(super) has_folder: bool,
+    pub(super) phase: Phase,
+    /// The latest node.
+    pub(super) node: NodeId,
+    /// Its copies of the lists of nodes and of voters.
+    pub(super) view: Vec<(NodeId, String)>,
+    pub(super) listed: Vec<Addresses>,
+    pub(super) shards: Vec<ShardPart>,
+}
+
 impl Machine {
     /// A machine with an empty disk.
-    pub(super) fn new(has_folder: bool) -> Self {
-        Self {
-            has_folder,
-            phase: Phase::Off,
-            node: NodeId(0),
-            view: Vec::new(),
+    pub(super) fn new(has_folder: bool, shards: usize) -> Self {
+        let empty = |_| ShardPart {
             membership: GcsMembershipCore::default(),
             replica: None,
             device: Device::new(),
             is_written: false,
-        }
+        };
+        let shards = (0..shards).map(empty).collect();
+        Self { has_folder, phase: Phase::Off, node: NodeId(0), view: Vec::new(), listed: Vec::new(), shards }
     }
 
     pub(super) fn id(&self) -> ReplicaId {
         replica_of(self.node)
     }
 
-    pub(super) fn status(&self) -> Option<ReplicaStatus> {
-        self.replica.as_ref().map(|replica| replica.core.status())
+    pub(super) fn has_replica(&self) -> bool {
+        self.shards.iter().any(|part| part.replica.is_some())
     }
 
     pub(super) fn describe(&self) -> String {
-        format!("{}, folder: {}, {:?}, {:?}", self.id(), self.has_folder, self.phase, self.status())
+        let replicas: Vec<_> = self.shards.iter().map(ShardPart::status).collect();
+        format!("{}, folder: {}, {:?}, {replicas:?}", self.id(), self.has_folder, self.phase)
     }
 
-    /// Starts a node. It inherits the id of a replica in its folder.
+    /// Starts a node. It inherits the id of the replicas in its folder.
     pub(super) fn start(&mut self, rng: &mut Rng) -> Checked {
-        let replica = if self.is_written { self.id().0 } else { rng.next() >> 32 };
+        let written: Vec<usize> = (0..self.shards.len()).filter(|shard| self.shards[*shard].is_written).collect();
+        let replica = if written.is_empty() { rng.next() >> 32 } else { self.id().0 };
         self.node = NodeId(u128::from(rng.next()) << 64 | u128::from(replica));
         self.phase = Phase::Running;
-        if self.is_written {
-            self.open(&Bootstrap::Join)?;
-        }
-        Ok(())
+        written.into_iter().try_for_each(|shard| self.open(shard, &Bootstrap::Join))
     }
 
-    pub(super) fn open(&mut self, bootstrap: &Bootstrap) -> Checked {
+    pub(super) fn open(&mut self, shard: usize, bootstrap: &Bootstrap) -> Checked {
         let config = ReplicaConfig {
             election_ticks: 10,
             read_lease_ms: 0,
             log_entries_max: 24,
             may_return: true,
-            ..ReplicaConfig::new(self.id(), (self.node.0 >> 64) as u64)
+            ..ReplicaConfig::new(self.id(), (self.node.0 >> 64) as u64 ^ shard as u64)
         };
-        let (disk, recovered) = DiskCore::open(SimStore(self.device.clone()), bootstrap, ShardLimits::default())?;
-        self.replica = Some(OpenReplica { core: ReplicaCore::open(config, recovered)?, effects: Vec::new(), disk });
-        self.is_written = true;
+        let part = &mut self.shards[shard];
+        let (disk, recovered) = DiskCore::open(SimStore(part.device.clone()), bootstrap, ShardLimits::default())?;
+        part.replica = Some(OpenReplica { core: ReplicaCore::open(config, recovered)?, effects: Vec::new(), disk });
+        part.is_written = true;
         Ok(())
     }
 
-    /// Ends the node at once. Without a folder, its replica is lost.
+    /// Ends the node at once. Without a folder, its replicas are lost.
     pub(super) fn end(&mut self, rng: &mut Rng) {
-        let before = std::mem::replace(self, Self { node: self.node, ..Self::new(self.has_folder) });
-        if self.has_folder {
-            self.device = before.device;
-            self.is_written = before.is_written;
-            self.device.borrow_mut().crash(rng);
+        let empty = Self { node: self.node, ..Self::new(self.has_folder, self.shards.len()) };
+        let before = std::mem::replace(self, empty);
+        for (part, kept) in self.shards.iter_mut().zip(before.shards).filter(|_| before.has_folder) {
+            part.device = kept.device;
+            part.is_written = kept.is_written;
+            part.device.borrow_mut().crash(rng);
         }
+    }
+
+    pub(super) fn hand_leaderships_over(&mut self) {
+        self.shards.iter_mut().for_each(|part| part.transfer_leadership(None));
+    }
+}
+
+impl ShardPart {
+    pub(super) fn status(&self) -> Option<ReplicaStatus> {
+        self.replica.as_ref().map(|replica| replica.core.status())
     }
 
     /// After a refusal, the next round tries again.

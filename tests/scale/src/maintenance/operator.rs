@@ -1,5 +1,7 @@
 //! The random steps of an operator, within what the manual allows.
 
+use actinic_gcs::replica::Addresses;
+
 use super::{
     machine::{Machine, Phase},
     Checked, Site, WrongRule,
@@ -9,7 +11,7 @@ const MACHINES_MAX: usize = 8;
 
 impl Site {
     pub(super) fn add_machine(&mut self, folders_per_mille: u64) -> Checked {
-        self.machines.push(Machine::new(self.rng.chance(folders_per_mille)));
+        self.machines.push(Machine::new(self.rng.chance(folders_per_mille), self.shards));
         self.start(self.machines.len() - 1)
     }
 
@@ -41,25 +43,31 @@ impl Site {
     }
 
     /// The number of listed voters on running nodes other than this one.
-    fn other_voters(&self, at: usize) -> usize {
+    fn other_voters(&self, at: usize, voters: &Addresses) -> usize {
         let others = (0..self.machines.len()).filter(|other| *other != at && self.is_registered(*other));
-        others.filter(|other| self.known.voters.contains(&self.machines[*other].id())).count()
+        others.filter(|other| voters.contains_key(&self.machines[*other].id())).count()
     }
 
     /// Whether `status --check` passes, and `status` says that the loss of any one node would be survived.
     fn survives_a_loss(&self) -> bool {
-        let voters = self.known.voters.len();
-        let is_placed = self.is_promised() || self.in_folders.is_empty();
-        is_placed && voters >= 3 && self.other_voters(usize::MAX) == voters && self.leader().is_some()
+        let is_whole = |(shard, voters): (usize, &Addresses)| {
+            voters.len() >= 3 && self.other_voters(usize::MAX, voters) == voters.len() && self.leader(shard).is_some()
+        };
+        (self.is_promised() || self.in_folders.is_empty()) && self.known.voters.iter().enumerate().all(is_whole)
+    }
+
+    /// Whether the drain of this node can complete.
+    fn can_spare(&self, at: usize) -> bool {
+        self.known.voters.iter().all(|voters| self.other_voters(at, voters) > voters.len() / 2)
     }
 
     fn stop(&mut self, step: &str, at: usize) -> Checked {
         self.note(step, at);
         let keeps_vote = self.machines[at].has_folder && self.wrong != Some(WrongRule::FoldersIgnored);
         if keeps_vote {
-            self.machines[at].transfer_leadership(None);
+            self.machines[at].hand_leaderships_over();
             self.tick()?;
-        } else if self.machines[at].replica.is_some() {
+        } else if self.machines[at].has_replica() {
             self.machines[at].phase = Phase::HandingOver;
             // The node ends after its time limit, too.
             let limit = self.now + 1_000;
@@ -87,7 +95,7 @@ impl Site {
             }
             2 | 3 if self.survives_a_loss() => {
                 self.note("new disk", at);
-                self.machines[at] = Machine::new(self.machines[at].has_folder);
+                self.machines[at] = Machine::new(self.machines[at].has_folder, self.shards);
                 self.start(at)?;
             }
             _ if is_off => self.start(at)?,
@@ -96,7 +104,7 @@ impl Site {
                 self.machines[at].end(&mut self.rng);
             }
             5 | 6 if may_stop => self.stop("stop", at)?,
-            7..=9 if may_stop && self.other_voters(at) > self.known.voters.len() / 2 => {
+            7..=9 if may_stop && self.can_spare(at) => {
                 self.stop("drain", at)?;
                 (0..self.rng.below(80)).try_for_each(|_| self.tick())?;
                 self.start(at)?;

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use actinic_gcs::{msgpack, store::View, Millis};
+use actinic_gcs::{msgpack, store::View, tables::keys, Millis};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -76,15 +76,9 @@ impl<W: Write> BackupWriter<W> {
         self.frame(&msgpack::to_vec(part).map_err(io::Error::other)?)
     }
 
-    pub(super) fn rows(&mut self, view: &dyn View) -> io::Result<()> {
-        let mut after = None;
-        loop {
-            let rows = view.rows(after.as_ref(), CHUNK_BYTES).map_err(|error| io::Error::other(sentence(&error)))?;
-            let Some((column, key, _)) = rows.last() else { return Ok(()) };
-            after = Some((*column, key.clone()));
-            let named = rows.into_iter().map(|(column, key, value)| (column.name().to_owned(), key, value));
-            self.part(&BackupPart::Rows(named.collect()))?;
-        }
+    /// Adds the rows of a shard.
+    pub(super) fn rows(&mut self, shard: usize, view: &dyn View) -> io::Result<()> {
+        rows_of(shard, view, &mut |part| self.part(&part))
     }
 
     /// Adds an executable. A missing or damaged one gives a warning, since the rows are still worth a backup.
@@ -109,6 +103,23 @@ impl<W: Write> BackupWriter<W> {
 
     pub(super) fn finish(&mut self) -> io::Result<()> {
         self.frame(&[])
+    }
+}
+
+/// Passes on the rows of a shard. Of the rows that concern only their shard, a backup has those of the first one.
+pub(super) fn rows_of(
+    shard: usize,
+    view: &dyn View,
+    on_part: &mut dyn FnMut(BackupPart) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut after = None;
+    loop {
+        let mut rows = view.rows(after.as_ref(), CHUNK_BYTES).map_err(|error| io::Error::other(sentence(&error)))?;
+        let Some((column, key, _)) = rows.last() else { return Ok(()) };
+        after = Some((*column, key.clone()));
+        rows.retain(|(column, key, _)| shard == 0 || keys::hash_row(*column, key).is_some());
+        let named = rows.into_iter().map(|(column, key, value)| (column.name().to_owned(), key, value));
+        on_part(BackupPart::Rows(named.collect()))?;
     }
 }
 

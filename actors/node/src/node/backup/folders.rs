@@ -8,7 +8,7 @@ use std::{
 
 use actinic_gcs::{
     replica::{salvage, ReplicaId, Salvaged},
-    store::{RocksOptions, RocksStore, StoreIdentity},
+    store::{Column, RocksOptions, RocksStore, StoreIdentity, View},
 };
 use rustix::{
     fs::{fcntl_lock, FlockOperation},
@@ -21,61 +21,106 @@ use super::{
 };
 use crate::{
     error::sentence,
-    node::restart::{replica_folder, EXECUTABLES},
+    node::{
+        restart::{replica_folders, EXECUTABLES},
+        GcsMembers,
+    },
     protocol::ExecutableHash,
     sorted::{SortedMap, SortedSet},
     store::files,
 };
 
-/// A backup with the most recent replica among these folders, and the executables of all.
+/// The replicas of one shard in the folders.
+struct FoundShard {
+    latest: Salvaged,
+    replicas: SortedSet<ReplicaId>,
+}
+
+/// A backup with the most recent replica of each shard among these folders, and the executables of all.
 pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, BackupError> {
-    let mut replicas: Vec<(StoreIdentity, Salvaged)> = Vec::new();
+    let mut cluster = None;
+    let mut shards: SortedMap<usize, FoundShard> = SortedMap::new();
     let mut exes = SortedMap::new();
     for (number, folder) in folders.iter().enumerate() {
-        let replica = replica_in(folder, &scratch.join(number.to_string()));
-        replicas.extend(replica.map_err(|error| unusable(folder, sentence(&*error)))?);
-        if replicas.windows(2).any(|pair| pair[0].0.cluster != pair[1].0.cluster) {
-            return Err(unusable(folder, "it belongs to another cluster than the folders before it"));
+        let replicas = replicas_in(folder, &scratch.join(number.to_string()));
+        for (identity, mut latest) in replicas.map_err(|error| unusable(folder, sentence(&*error)))? {
+            if *cluster.get_or_insert(identity.cluster) != identity.cluster {
+                return Err(unusable(folder, "it belongs to another cluster than the folders before it"));
+            }
+            let mut replicas = SortedSet::from_iter([ReplicaId(identity.replica)]);
+            if let Some(earlier) = shards.remove(&(identity.shard as usize)) {
+                replicas.extend(earlier.replicas);
+                latest = std::cmp::max_by_key(earlier.latest, latest, |replica| replica.last);
+            }
+            shards.insert(identity.shard as usize, FoundShard { latest, replicas });
         }
         for entry in fs::read_dir(folder.join(EXECUTABLES)).into_iter().flatten().flatten() {
             let hash = blake3::Hash::from_hex(entry.file_name().as_encoded_bytes());
             exes.extend(hash.map(|hash| (ExecutableHash(hash.into()), entry.path())));
         }
     }
-    let Some((identity, latest)) = replicas.iter().max_by_key(|(_, replica)| replica.last) else {
+    let first_folder = folders.first().unwrap_or(&scratch);
+    let Some(cluster) = cluster else {
         let why = "it has no replica of a control store; name the `--gcs-folder` of a node that had one";
-        return Err(unusable(folders.first().unwrap_or(&scratch), why));
+        return Err(unusable(first_folder, why));
     };
+    let count = shards.get(&0).map_or(Ok(1), |first| shard_count(&*first.latest.rows));
+    let count = count.map_err(|error| unusable(first_folder, sentence(&*error)))?;
+    if let Some(missing) = (0..count).find(|shard| !shards.contains_key(shard)) {
+        let why = format!("no given folder has a replica of shard {missing}; add a folder with `shard-{missing}`");
+        return Err(unusable(first_folder, why));
+    }
     let mut file = files::create_private(&scratch.join("backup"))?;
     let mut writer = BackupWriter::new(&file)?;
-    writer.part(&BackupPart::Origin { cluster: format!("{:032x}", identity.cluster), taken_at: latest.written_at })?;
-    let given: SortedSet<ReplicaId> = replicas.iter().map(|(identity, _)| ReplicaId(identity.replica)).collect();
-    let voters = latest.voters.len();
-    let found = latest.voters.iter().filter(|voter| given.contains(voter)).count();
-    if found <= voters / 2 {
-        let warning = format!(
-            "these folders have {found} of {voters} replicas, so writes that reached only the others are missing"
-        );
-        writer.part(&BackupPart::Warning(warning))?;
+    let taken_at = shards.values().filter_map(|shard| shard.latest.written_at).max();
+    writer.part(&BackupPart::Origin { cluster: format!("{cluster:032x}"), taken_at })?;
+    for (shard, FoundShard { latest, replicas }) in &shards {
+        let voters = latest.voters.len();
+        let found = latest.voters.iter().filter(|voter| replicas.contains(voter)).count();
+        if found <= voters / 2 {
+            let of_shard = if count > 1 { format!(" of shard {shard}") } else { String::new() };
+            writer.part(&BackupPart::Warning(format!(
+                "these folders have {found} of {voters} replicas{of_shard}, so writes that reached only the others are missing"
+            )))?;
+        }
+        writer.rows(*shard, &*latest.rows)?;
     }
-    writer.rows(&*latest.rows)?;
     exes.iter().try_for_each(|(exe, path)| writer.executable(*exe, path))?;
     writer.finish()?;
     file.rewind()?;
     Ok(file)
 }
 
-/// Opens a copy of the replica in a node's folder, if it has one.
-fn replica_in(folder: &Path, copy: &Path) -> Result<Option<(StoreIdentity, Salvaged)>, Box<dyn std::error::Error>> {
+/// The number of shards, by the rows of the first one.
+fn shard_count(first: &dyn View) -> Result<usize, Box<dyn std::error::Error>> {
+    let wanted = GcsMembers::row_key();
+    let mut after = (Column::KeyValue, wanted.slice(..wanted.len() - 1));
+    loop {
+        match first.rows(Some(&after), 1)?.into_iter().next() {
+            Some((Column::KeyValue, key, row)) if key == wanted => return Ok(GcsMembers::decode(&row)?.voters.len()),
+            Some((Column::KeyValue, key, _)) if key < wanted => after.1 = key,
+            _ => return Ok(1),
+        }
+    }
+}
+
+/// Opens copies of the replicas in a node's folder.
+fn replicas_in(folder: &Path, copies: &Path) -> Result<Vec<(StoreIdentity, Salvaged)>, Box<dyn std::error::Error>> {
     if !folder.metadata()?.is_dir() {
         return Err("a restore reads one backup, or folders of nodes".into());
     }
     // Fails for a folder of another user, which would look empty.
     fs::read_dir(folder)?;
-    let Some(replica) = replica_folder(folder) else { return Ok(None) };
-    copy_store(&replica, copy)?;
-    let identity = RocksStore::identity_of(copy)?;
-    Ok(salvage(RocksStore::open(copy, identity, RocksOptions::default())?)?.map(|replica| (identity, replica)))
+    fs::create_dir(copies)?;
+    let mut replicas = Vec::new();
+    for (number, replica) in replica_folders(folder).iter().enumerate() {
+        let copy = copies.join(number.to_string());
+        copy_store(replica, &copy)?;
+        let identity = RocksStore::identity_of(&copy)?;
+        let salvaged = salvage(RocksStore::open(&copy, identity, RocksOptions::default())?)?;
+        replicas.extend(salvaged.map(|replica| (identity, replica)));
+    }
+    Ok(replicas)
 }
 
 fn copy_store(from: &Path, to: &Path) -> io::Result<()> {

@@ -1,13 +1,17 @@
 //! Prepares the folder of a new cluster's head from a backup, and unpacks it when that node starts.
 //!
-//! The new cluster's id, address and token are chosen at that start, as for any head.
+//! The new cluster's id, address, token and number of shards are chosen at that start, as for any head.
 
 use std::{
     fs::{self, File},
     path::Path,
 };
 
-use actinic_gcs::store::{Batch, Column, Store, StoreError};
+use actinic_gcs::{
+    shard::shard_of,
+    store::{Batch, Column, Store, StoreError},
+    tables::{keys, DIRECTORY},
+};
 
 use super::{
     file::{self, BackupPart},
@@ -15,17 +19,18 @@ use super::{
 };
 use crate::{
     error::sentence,
-    gcs::ShardStore,
+    gcs::{ShardSpec, ShardStore},
     net::tls::Identity,
     node::{
         executables::ExecutableStore,
+        gcs_membership::GcsMembers,
         restart::{self, EXECUTABLES, IDENTITY, RESTORED, RESTORING},
     },
 };
 
 /// Prepares `folder`, which must be new or empty, as the `gcs_folder` of a new cluster's head.
 ///
-/// `sources` is one backup, or folders of nodes of one cluster that do not run. Of those, the most recent replica is taken. With the
+/// `sources` is one backup, or folders of nodes of one cluster that do not run. Of those, the most recent replica of each shard is taken. With the
 /// folders of most voters, it has every acknowledged write. The sources do not change.
 ///
 /// # Errors
@@ -62,24 +67,37 @@ fn copy(sources: &[&Path], scratch: &Path, to: &File) -> Result<BackupSummary, B
     file::read(from, to, |_| Ok(()))
 }
 
-/// Fills the empty replica and the executables of a restored folder.
-pub(in crate::node) fn unpack(folder: &Path, store: &ShardStore) -> Result<(), BackupError> {
-    let failed = |error: StoreError| unusable(folder, sentence(&error));
-    let opened: Option<Box<dyn Store>> = match store {
-        ShardStore::Memory => None,
+/// Opens the empty store of a replica.
+fn open(folder: &Path, store: &ShardStore) -> Result<Box<dyn Store>, BackupError> {
+    match store {
+        ShardStore::Memory => Err(unusable(folder, "this program was built without the feature `rocksdb`")),
         #[cfg(feature = "rocksdb")]
         ShardStore::Rocks { path, identity, options } => {
-            Some(Box::new(actinic_gcs::store::RocksStore::open(path, *identity, options.clone()).map_err(failed)?))
+            let store = actinic_gcs::store::RocksStore::open(path, *identity, options.clone());
+            Ok(Box::new(store.map_err(|error| unusable(folder, sentence(&error)))?))
         }
-    };
-    let mut store = opened.ok_or_else(|| unusable(folder, "this program was built without the feature `rocksdb`"))?;
+    }
+}
+
+/// Fills the empty replicas and the executables of a restored folder.
+pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(), BackupError> {
+    let failed = |error: StoreError| unusable(folder, sentence(&error));
+    let mut stores = shards.iter().map(|shard| open(folder, &shard.store)).collect::<Result<Vec<_>, _>>()?;
     let exes = ExecutableStore::open_durable(&folder.join(EXECUTABLES))?;
     let mut incoming = None;
-    store.clear_stage().map_err(failed)?;
+    stores.iter_mut().try_for_each(|store| store.clear_stage()).map_err(failed)?;
+    let old_voters = GcsMembers::row_key();
     let summary = file::read(file::open(&folder.join(RESTORED))?, std::io::sink(), |part| match part {
         BackupPart::Rows(rows) => {
-            let rows = rows.into_iter().map(|(name, key, value)| Some((Column::named(&name)?, key, value)));
-            store.stage(&rows.collect::<Option<Vec<_>>>().ok_or(BackupError::NoBackup)?).map_err(failed)
+            let mut by_shard = vec![Vec::new(); stores.len()];
+            for (name, key, value) in rows {
+                let column = Column::named(&name).ok_or(BackupError::NoBackup)?;
+                let shard = shard_of(keys::hash_row(column, &key).unwrap_or(DIRECTORY), stores.len());
+                if (column, &key) != (Column::KeyValue, &old_voters) {
+                    by_shard[shard].push((column, key, value));
+                }
+            }
+            stores.iter_mut().zip(by_shard).try_for_each(|(store, rows)| store.stage(&rows)).map_err(failed)
         }
         BackupPart::Executable(exe, chunk) => {
             let mut file = incoming.take().map_or_else(|| exes.arriving(exe), Ok)?;
@@ -90,6 +108,6 @@ pub(in crate::node) fn unpack(folder: &Path, store: &ShardStore) -> Result<(), B
         _ => Ok(()),
     })?;
     crate::log!(info, cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
-    store.install(Batch::new()).map_err(failed)?;
+    stores.iter_mut().try_for_each(|store| store.install(Batch::new())).map_err(failed)?;
     Ok(File::open(folder.join(EXECUTABLES))?.sync_all()?)
 }

@@ -8,8 +8,10 @@
 //! 1. A voter is removed if its node has ended without a folder.
 //! 2. A learner is removed if it is not fit or not needed. It becomes a voter once it has caught up. If it never answers, another
 //!    node takes its place.
-//! 3. If there are too few fit voters, the oldest fit node without a replica starts one, which is added as a learner.
-//! 4. A voter on a node that is not fit is removed. So is an absent one that was replaced.
+//! 3. If there are too few fit voters, or if it is the shard's turn to [move one](spread), a fit node without a replica starts one,
+//!    which is added as a learner. It is the oldest among the nodes with the fewest votes.
+//! 4. A voter on a node that is not fit is removed. So is an absent one that was replaced, and a surplus one on a node with the most votes.
+//! 5. The leadership goes to the voter that should have it.
 //!
 //! The intended number of voters is odd. Two replicas would be less available than one.
 //!
@@ -20,12 +22,15 @@
 //! - A voter is removed only if most of the others have all committed entries.
 //! - Without a list of nodes, nothing changes.
 
+mod spread;
+
 use actinic_gcs::{
     replica::{can_spare, MembershipChange, ReplicaId, ReplicaStatus},
     NodeId,
 };
 
-use crate::sorted::SortedSet;
+pub use self::spread::Spread;
+use crate::sorted::{OrderBy, SortedSet};
 
 /// Entries that a learner may lack when it becomes a voter.
 const BEHIND_MAX: u64 = 64;
@@ -33,6 +38,9 @@ const BEHIND_MAX: u64 = 64;
 /// Rounds without an answer after which a learner without entries is removed: 30 s. A replica does not answer while it installs a
 /// snapshot, either.
 const SILENT_ROUNDS_MAX: u32 = 150;
+
+/// Rounds without another step before a leader passes its role on: 2 s. A node that hands its shards over has ended by then.
+const CALM_ROUNDS: u32 = 10;
 
 /// The replica id of a node, the same for all shards. A restarted node has that of its predecessor, with its replica.
 pub fn replica_of(node: NodeId) -> ReplicaId {
@@ -56,6 +64,8 @@ pub struct Roster<'a> {
     pub in_folders: &'a SortedSet<ReplicaId>,
     /// Whether the leader's node waits to end.
     pub is_ending: bool,
+    /// The shard among the others.
+    pub spread: Spread<'a>,
 }
 
 /// A step towards the intended group.
@@ -78,6 +88,8 @@ pub struct GcsMembershipCore {
     added_after: u64,
     /// Nodes that could not start a replica.
     refused: SortedSet<NodeId>,
+    /// The number of rounds since the last step.
+    calm_rounds: u32,
 }
 
 impl GcsMembershipCore {
@@ -101,23 +113,32 @@ impl GcsMembershipCore {
         if roster.wanted == 0 || !group.lives(status.id) {
             return Vec::new();
         }
+        let steps = self.change_members(&group);
+        self.calm_rounds = if steps.is_empty() { self.calm_rounds + 1 } else { 0 };
+        if self.calm_rounds < CALM_ROUNDS {
+            return steps;
+        }
+        self.calm_rounds = 0;
+        group.intended_leader().map(MembershipStep::Transfer).into_iter().collect()
+    }
+
+    fn change_members(&mut self, group: &RaftGroup<'_>) -> Vec<MembershipStep> {
         let is_gone = |voter: &ReplicaId| !group.lives(*voter) && !group.is_absent(*voter);
         if let Some(step) = group.voters().filter(is_gone).find_map(|voter| group.removal(voter)) {
             return vec![step];
         }
-        match status.learners.first() {
-            Some(learner) => vec![self.tend_learner(&group, *learner)],
-            None if group.lacks_voters() && group.free().next().is_some() => self.add_learner(&group),
+        match group.status.learners.first() {
+            Some(learner) => vec![self.tend_learner(group, *learner)],
+            None if group.lacks_voters() && group.free().next().is_some() => self.add_learner(group),
             None => group.surplus().into_iter().find_map(|voter| group.removal(voter)).into_iter().collect(),
         }
     }
 
     fn tend_learner(&mut self, group: &RaftGroup<'_>, learner: ReplicaId) -> MembershipStep {
-        let status = group.status;
         let removal = MembershipStep::Change(MembershipChange::Remove(learner));
         let Some((node, address)) = group.fit_node(learner).filter(|_| group.lacks_voters()) else { return removal };
-        let matched = status.matched.iter().find(|(id, _)| *id == learner).map_or(0, |(_, matched)| *matched);
-        if group.answers(learner) && matched > self.added_after && matched + BEHIND_MAX >= status.last {
+        let matched = group.matched(learner);
+        if group.keeps_up(learner) && matched > self.added_after {
             return MembershipStep::Change(MembershipChange::AddVoter(learner, address.clone()));
         }
         if self.is_lost(learner, matched == 0 && !group.answers(learner)) && group.free().next().is_some() {
@@ -151,7 +172,8 @@ struct RaftGroup<'a> {
     status: &'a ReplicaStatus,
     roster: &'a Roster<'a>,
     has_folders: bool,
-    /// One node for each replica: a restarted node is listed beside its predecessor for a moment.
+    /// One node for each replica: a restarted node is listed beside its predecessor for a moment. The nodes with the fewest votes in
+    /// other shards come first, and among them the oldest.
     fit: Vec<&'a (NodeId, String)>,
 }
 
@@ -164,7 +186,9 @@ impl<'a> RaftGroup<'a> {
         };
         let mut seen = SortedSet::new();
         let fit = roster.nodes.iter().filter(|(node, _)| is_fit(replica_of(*node)) && seen.insert(replica_of(*node)));
-        Self { status, roster, has_folders, fit: fit.collect() }
+        let mut fit: Vec<_> = fit.collect();
+        fit.order_by_key(|(node, _)| roster.spread.other_votes(replica_of(*node)));
+        Self { status, roster, has_folders, fit }
     }
 
     fn voters(&self) -> impl Iterator<Item = ReplicaId> + '_ {
@@ -179,6 +203,27 @@ impl<'a> RaftGroup<'a> {
         !self.status.silent.contains(&replica)
     }
 
+    fn matched(&self, replica: ReplicaId) -> u64 {
+        self.status.matched.iter().find(|(id, _)| *id == replica).map_or(0, |(_, matched)| *matched)
+    }
+
+    fn keeps_up(&self, replica: ReplicaId) -> bool {
+        self.answers(replica) && self.matched(replica) + BEHIND_MAX >= self.status.last
+    }
+
+    /// The other voter that should lead, if it can.
+    fn intended_leader(&self) -> Option<ReplicaId> {
+        let leader = self.roster.spread.leader().filter(|_| self.roster.spread.lists(&self.status.voters))?;
+        (leader != self.status.id && self.fit_node(leader).is_some() && self.keeps_up(leader)).then_some(leader)
+    }
+
+    /// Whether one of the voters should move to another node. Only votes in folders move, since an ending node loses the others.
+    fn moves_a_voter(&self) -> bool {
+        let fit: Vec<ReplicaId> = self.fit.iter().map(|(node, _)| replica_of(*node)).collect();
+        let Roster { spread, wanted, .. } = self.roster;
+        self.has_folders && spread.lists(&self.status.voters) && spread.is_next_to_move(&fit, *wanted)
+    }
+
     fn is_absent(&self, replica: ReplicaId) -> bool {
         self.has_folders && self.roster.in_folders.contains(&replica) && !self.lives(replica)
     }
@@ -187,7 +232,7 @@ impl<'a> RaftGroup<'a> {
         self.fit.iter().copied().find(|(node, _)| replica_of(*node) == replica)
     }
 
-    /// The fit nodes without a member, the oldest first.
+    /// The fit nodes without a member, in the order of preference.
     fn free(&self) -> impl Iterator<Item = &'a (NodeId, String)> + '_ {
         let is_member = |replica| self.status.voters.contains(&replica) || self.status.learners.contains(&replica);
         self.fit.iter().copied().filter(move |(node, _)| !is_member(replica_of(*node)))
@@ -198,7 +243,7 @@ impl<'a> RaftGroup<'a> {
     }
 
     fn lacks_voters(&self) -> bool {
-        self.voters().filter(|voter| self.fit_node(*voter).is_some()).count() < self.aim()
+        self.voters().filter(|voter| self.fit_node(*voter).is_some()).count() < self.aim() || self.moves_a_voter()
     }
 
     /// The voters of which one should be removed, in the order of preference.
@@ -211,9 +256,14 @@ impl<'a> RaftGroup<'a> {
             surplus.extend(self.voters().filter(|voter| self.is_absent(*voter)));
         }
         if others > self.roster.wanted {
-            let youngest = self.fit.iter().rev().map(|(node, _)| replica_of(*node));
-            surplus
-                .extend(youngest.filter(|replica| *replica != self.status.id && self.status.voters.contains(replica)));
+            let fit = self.fit.iter().rev().map(|(node, _)| replica_of(*node));
+            let mut busiest: Vec<ReplicaId> = fit.filter(|replica| self.status.voters.contains(replica)).collect();
+            let other_votes = |replica: &ReplicaId| self.roster.spread.other_votes(*replica);
+            let most = busiest.first().map(other_votes);
+            busiest.retain(|replica| Some(other_votes(replica)) == most);
+            // The leader leaves only if no other voter is as busy, and never before an absent one.
+            let is_alone = busiest.len() == 1 && surplus.is_empty();
+            surplus.extend(busiest.into_iter().filter(|replica| *replica != self.status.id || is_alone));
         }
         surplus
     }
@@ -222,7 +272,8 @@ impl<'a> RaftGroup<'a> {
     fn removal(&self, voter: ReplicaId) -> Option<MembershipStep> {
         let status = self.status;
         if voter == status.id {
-            let is_heir = |other: &ReplicaId| self.fit_node(*other).is_some() && self.answers(*other);
+            let is_heir =
+                |other: &ReplicaId| *other != voter && self.fit_node(*other).is_some() && self.answers(*other);
             return self.voters().find(is_heir).map(MembershipStep::Transfer);
         }
         let keeps_majority = can_spare(voter, &status.voters, &status.matched, status.committed);

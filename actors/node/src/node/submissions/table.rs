@@ -13,7 +13,7 @@ use std::{io, ops::Range};
 
 use actinic_gcs::{
     shard::Filter,
-    tables::{KeyValueRead, KeyValueWrite, Reply},
+    tables::{keys::SUBMISSIONS_NAMESPACE as NAMESPACE, KeyValueRead, KeyValueWrite, Reply},
 };
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ use crate::{
     state::submission::{LogPart, LogStart, Submission},
 };
 
-const NAMESPACE: &str = "actinic.submissions";
+/// It is in the shard of the records, so a subscription begins before any later read of them.
 const SIGNAL_NAMESPACE: &str = "actinic.submissions.changed";
 const SIGNAL: &[u8] = b"id";
 const FORMAT: u8 = 1;

@@ -1,8 +1,7 @@
 //! The addresses of the replicas in each shard's group, as far as this process knows them.
 //!
-//! A local replica records the members of its group. The listener records the addresses of replicas that connect. The node of a
-//! process without a replica provides the addresses that it has. The information of a local replica has priority. All lists have
-//! limits.
+//! A local replica records the members of its group. The listener records the addresses of replicas that connect. The node adds
+//! the addresses that it has, since a replica that was removed learns no further change. All lists have limits.
 
 use actinic_gcs::replica::{Addresses, ReplicaId};
 use parking_lot::Mutex;
@@ -39,28 +38,19 @@ impl ReplicaAddresses {
     pub(crate) fn addresses(&self, shard: usize) -> Vec<String> {
         let lists = self.0.lock();
         let members = lists.members.get(&shard).into_iter().flatten();
-        let known: Vec<String> =
-            members.map(|(_, address)| address.clone()).filter(|address| !address.is_empty()).take(TOLD_MAX).collect();
-        let received = || lists.received.get(&shard).into_iter().flatten().take(TOLD_MAX).cloned().collect();
-        if known.is_empty() {
-            received()
-        } else {
-            known
+        let received = lists.received.get(&shard).into_iter().flatten();
+        let mut known: Vec<String> = Vec::new();
+        for address in members.map(|(_, address)| address).chain(received) {
+            if !address.is_empty() && !known.contains(address) && known.len() < TOLD_MAX {
+                known.push(address.clone());
+            }
         }
+        known
     }
 
     /// Records the addresses of a shard's replicas, as the node has them.
     pub(crate) fn set_known(&self, shard: usize, addresses: Vec<String>) {
         self.0.lock().received.insert(shard, addresses);
-    }
-
-    /// The addresses of each shard's replicas.
-    pub(crate) fn contacts(&self) -> Vec<Vec<String>> {
-        let shards = {
-            let lists = self.0.lock();
-            lists.members.keys().chain(lists.received.keys()).max().map_or(0, |last| last + 1)
-        };
-        (0..shards).map(|shard| self.addresses(shard)).collect()
     }
 
     /// Records the address of a replica that has connected.

@@ -43,7 +43,7 @@ pub enum AdminRequest {
         shard: usize,
         change: MembershipChange,
     },
-    /// The addresses of each shard's replicas, as far as this process knows them. For nodes and drivers that join.
+    /// The addresses of the first shard's replicas, as far as this process knows them. That shard lists the others.
     Contacts,
 }
 
@@ -53,7 +53,7 @@ pub enum AdminReply {
     Status(Vec<ReplicaSummary>),
     /// The request is done. A transfer of the leadership may still be in progress.
     Done,
-    /// The addresses of each shard's replicas.
+    /// The addresses of the first shard's replicas, as the only item.
     Contacts(Vec<Vec<String>>),
     /// The request was refused, with the reason.
     Refused(String),
@@ -188,7 +188,7 @@ async fn answer(ask: AdminRequest, routes: &SortedMap<usize, ShardRoute>, roster
             }
             AdminReply::Status(all)
         }
-        AdminRequest::Contacts => AdminReply::Contacts(roster.contacts()),
+        AdminRequest::Contacts => AdminReply::Contacts(vec![roster.addresses(0)]),
         AdminRequest::Transfer { shard, to } => match routes.get(&shard) {
             None => absent(shard),
             Some(route) => {

@@ -67,9 +67,10 @@ impl GcsServer {
         let mut shards = self.common.shards();
         let leaving = routes.into_iter().filter_map(|(shard, route)| {
             let own = shards.remove(&shard)?;
-            let members =
-                self.members(shard).into_iter().filter(|(id, address)| *id != route.replica && !address.is_empty());
-            Some(Leaving { shard, replica: route.replica, own, others: members.map(|(_, address)| address).collect() })
+            let own_address = self.members(shard).remove(&route.replica);
+            let mut others = self.common.replica_addresses.addresses(shard);
+            others.retain(|address| Some(address) != own_address.as_ref());
+            Some(Leaving { shard, replica: route.replica, own, others })
         });
         let leaving: Vec<Leaving> = leaving.filter(|leaving| !leaving.others.is_empty()).collect();
         if leaving.is_empty() {
@@ -99,7 +100,8 @@ impl Leaving {
                 let status = ask_admin(address, membership, &AdminRequest::Status);
                 let Ok(AdminReply::Status(replicas)) = status else { continue };
                 is_alone = false;
-                if replicas.iter().any(|other| other.leader.is_some() && other.voters.contains(&other.id)) {
+                let is_led = |other: &ReplicaSummary| other.leader.is_some() && other.voters.contains(&other.id);
+                if replicas.iter().any(|other| other.shard == self.shard && is_led(other)) {
                     led_at = Instant::now();
                 }
                 let is_done = match next_step(&replicas, self.shard, self.replica) {

@@ -67,6 +67,8 @@ pub enum InboundConnection {
     Backup,
     /// For one request of a tool.
     Tool,
+    /// For the rows of one shard in a backup.
+    BackupShard(usize),
 }
 
 /// Receives the connections of other nodes.
@@ -213,6 +215,9 @@ impl Admission {
             }
             Purpose::Objects(node) => Destination::Inbound(self.connection_sink()?, InboundConnection::Objects(*node)),
             Purpose::Backup => Destination::Inbound(self.connection_sink()?, InboundConnection::Backup),
+            Purpose::BackupShard(shard) => {
+                Destination::Inbound(self.connection_sink()?, InboundConnection::BackupShard(*shard))
+            }
             Purpose::Tool => Destination::Inbound(self.connection_sink()?, InboundConnection::Tool),
             Purpose::Client { shard, client } => Destination::Shard(*shard, PeerKind::Client(*client), route(*shard)?),
             Purpose::Peer { shard, from, to, address } => {

@@ -56,7 +56,7 @@ impl GcsServer {
         }
     }
 
-    /// Sets the addresses that callers receive for a shard without a replica in this process.
+    /// Sets the addresses that callers receive for a shard, after those of a replica in this process.
     pub fn set_known(&self, index: usize, addresses: Vec<String>) {
         self.common.replica_addresses.set_known(index, addresses);
     }

@@ -1,6 +1,6 @@
 //! Tests of the placement of replicas.
 
-use actinic_gcs::replica::ReplicaWork;
+use actinic_gcs::replica::{Addresses, ReplicaWork};
 
 use super::*;
 use crate::sorted::SortedSet;
@@ -40,13 +40,25 @@ fn group(voters: &[u64], learners: &[(u64, u64)]) -> ReplicaStatus {
 }
 
 fn next(core: &mut GcsMembershipCore, wanted: usize, status: &ReplicaStatus, alive: &[u64]) -> Vec<MembershipStep> {
-    core.next(status, &Roster { wanted, nodes: &nodes(alive), in_folders: &SortedSet::new(), is_ending: false })
+    core.next(
+        status,
+        &Roster {
+            wanted,
+            nodes: &nodes(alive),
+            in_folders: &SortedSet::new(),
+            is_ending: false,
+            spread: Spread::default(),
+        },
+    )
 }
 
 /// The first steps towards three voters, if the nodes in `folders` have one.
 fn with_folders(status: &ReplicaStatus, alive: &[u64], folders: &[u64]) -> Vec<MembershipStep> {
     let in_folders = &folders.iter().copied().map(ReplicaId).collect();
-    GcsMembershipCore::default().next(status, &Roster { wanted: 3, nodes: &nodes(alive), in_folders, is_ending: false })
+    GcsMembershipCore::default().next(
+        status,
+        &Roster { wanted: 3, nodes: &nodes(alive), in_folders, is_ending: false, spread: Spread::default() },
+    )
 }
 
 fn removal(replica: u64) -> MembershipStep {
@@ -147,4 +159,77 @@ fn without_a_replacement_the_other_replicas_stay() {
 fn without_a_node_list_the_membership_stays() {
     assert_eq!(next(&mut GcsMembershipCore::default(), 3, &group(&[1, 2, 3], &[]), &[]), []);
     assert_eq!(next(&mut GcsMembershipCore::default(), 3, &group(&[1, 2, 3], &[]), &[2, 3, 4]), []);
+}
+
+/// Runs the leaders of shards that began on node 1 until they rest. Returns the groups, and the number of voters that were added.
+fn spread_over(node_count: u64, shards: usize, wanted: usize) -> (Vec<ReplicaStatus>, usize) {
+    let numbers: Vec<u64> = (1..=node_count).collect();
+    let (nodes, in_folders) = (&nodes(&numbers), &numbers.iter().copied().map(ReplicaId).collect());
+    let mut groups: Vec<_> = (0..shards).map(|_| (GcsMembershipCore::default(), group(&[1], &[]))).collect();
+    let (mut added, mut calm_rounds) = (0, 0);
+    for _ in 0..2_000 {
+        let listed = |status: &ReplicaStatus| status.voters.iter().map(|voter| (*voter, String::new())).collect();
+        let voters: &Vec<Addresses> = &groups.iter().map(|(_, status)| listed(status)).collect();
+        calm_rounds += 1;
+        for (shard, (core, status)) in groups.iter_mut().enumerate() {
+            status.last += 1;
+            status.matched = numbers.iter().map(|id| (ReplicaId(*id), status.last)).collect();
+            let roster = Roster { wanted, nodes, in_folders, is_ending: false, spread: Spread { shard, voters } };
+            for step in core.next(status, &roster) {
+                calm_rounds = 0;
+                match step {
+                    MembershipStep::Hold(_) => {}
+                    MembershipStep::Transfer(to) => (status.id, *core) = (to, GcsMembershipCore::default()),
+                    MembershipStep::Change(MembershipChange::AddLearner(id, _)) => status.learners.push(id),
+                    MembershipStep::Change(MembershipChange::AddVoter(id, _)) => {
+                        status.learners.clear();
+                        status.voters.push(id);
+                        added += 1;
+                    }
+                    MembershipStep::Change(MembershipChange::Remove(id)) => {
+                        status.learners.retain(|learner| *learner != id);
+                        status.voters.retain(|voter| *voter != id);
+                    }
+                }
+            }
+        }
+        if calm_rounds > 2 * CALM_ROUNDS {
+            return (groups.into_iter().map(|(_, status)| status).collect(), added);
+        }
+    }
+    panic!("{shards} shards with {wanted} replicas on {node_count} nodes do not come to rest");
+}
+
+#[test]
+fn votes_and_leaders_are_spread_over_the_folders() {
+    for (wanted, shards) in [1, 3, 5].into_iter().flat_map(|wanted| [1, 2, 3, 4, 8].map(|shards| (wanted, shards))) {
+        for nodes in wanted as u64..=12 {
+            let (groups, added) = spread_over(nodes, shards, wanted);
+            let count = |has: &dyn Fn(&ReplicaStatus, ReplicaId) -> bool| -> Vec<usize> {
+                (1..=nodes).map(|node| groups.iter().filter(|group| has(group, ReplicaId(node))).count()).collect()
+            };
+            let (votes, led) = (count(&|group, id| group.voters.contains(&id)), count(&|group, id| group.id == id));
+            let case = format!("{shards} × {wanted} on {nodes}: votes {votes:?}, leaders {led:?}, {added} added");
+            assert!(groups.iter().all(|group| group.voters.len() == wanted), "{case}");
+            assert!(votes.iter().max().unwrap() - votes.iter().min().unwrap() <= 1, "{case}");
+            let slack = usize::from(shards > 4);
+            assert!(*led.iter().max().unwrap() <= shards.div_ceil(nodes as usize) + slack, "{case}");
+            assert!(added <= (2 * wanted - 1) * shards && (shards > 1 || added == wanted - 1), "{case}");
+        }
+    }
+}
+
+#[test]
+fn no_vote_moves_without_folders_or_while_a_voter_is_absent() {
+    let all: Addresses = [1, 2, 3].map(|id| (ReplicaId(id), String::new())).into();
+    let with_fifth: Addresses = [1, 2, 5].map(|id| (ReplicaId(id), String::new())).into();
+    let steps = |voters: &[Addresses], folders: &[u64]| {
+        let in_folders = &folders.iter().copied().map(ReplicaId).collect();
+        let (nodes, spread) = (&nodes(&[1, 2, 3, 4]), Spread { shard: 1, voters });
+        let roster = Roster { wanted: 3, nodes, in_folders, is_ending: false, spread };
+        GcsMembershipCore::default().next(&group(&[1, 2, 3], &[]), &roster)
+    };
+    assert_eq!(steps(&[all.clone(), all.clone()], &[1, 2, 3, 4]), [MembershipStep::Hold(node(4))]);
+    assert_eq!(steps(&[all.clone(), all.clone()], &[]), []);
+    assert_eq!(steps(&[with_fifth, all], &[1, 2, 3, 4, 5]), []);
 }

@@ -1,0 +1,208 @@
+//! Views of all shards that together show one moment.
+//!
+//! The shards have no common log. Views that were taken one after another could have a write without an earlier one in another
+//! shard, on which it depends. So the leader of each further shard holds its answers back from before its own view until after the
+//! view of the first shard, which is the last to be taken. Whatever a client has seen by then is in the views. The first shard, with
+//! the leases, is never held.
+//!
+//! The node that leads the first shard has a connection to each other leader. They exchange the three [`Step`]s, each as one byte
+//! and its echo, and then the leader sends its rows in the format of a backup. After a failure the leader closes the connection.
+//!
+//! Invariant: a shard is held for less than twice [`HOLD_MAX`], whatever happens to the other nodes.
+
+use std::{
+    io::{self, Read, Write},
+    sync::{mpsc, Arc},
+    thread,
+    time::{Duration, Instant},
+};
+
+use actinic_gcs::{
+    replica::ReplicaStatus,
+    shard::shard_of,
+    store::View,
+    tables::{self, HistoryWrite},
+    ActorId,
+};
+use actix::Addr;
+use futures::channel::oneshot;
+use parking_lot::Mutex;
+
+use super::file::{self, BackupPart, BackupWriter};
+use crate::{
+    error::sentence,
+    gcs::{GcsShard, HoldAnswers, TakeView},
+    net::{
+        blocking::{BlockingStream, STALL_MAX},
+        frame::Purpose,
+        stream::Stream,
+    },
+    node::NodeShared,
+};
+
+/// How long a shard is held for its own view, and then for the others. Its clients wait for ten seconds.
+const HOLD_MAX: Duration = Duration::from_secs(3);
+const LOOK: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy)]
+enum Step {
+    /// The replica leads, and has every write that was acknowledged before.
+    Lead,
+    /// It holds its answers back, and has taken its view.
+    Hold,
+    /// It answers again, and no other replica has led meanwhile.
+    Release,
+}
+
+impl Step {
+    fn send(self, stream: &mut BlockingStream) -> io::Result<()> {
+        stream.write_all(&[self as u8]).and_then(|()| stream.flush())
+    }
+
+    fn expect(self, stream: &mut BlockingStream) -> io::Result<()> {
+        let mut byte = [0];
+        stream.read_exact(&mut byte)?;
+        (byte == [self as u8]).then_some(()).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+}
+
+fn not_leading() -> io::Error {
+    io::Error::other("it does not lead")
+}
+
+/// A replica of this node, for the term in which it leads.
+pub(super) struct LedShard<'a> {
+    shared: &'a NodeShared,
+    shard: usize,
+    term: u64,
+}
+
+impl<'a> LedShard<'a> {
+    pub(super) fn of(shared: &'a NodeShared, shard: usize) -> io::Result<Self> {
+        let status = shared.replicas.server().and_then(|server| server.replica(shard)).filter(|status| status.leads);
+        Ok(Self { shared, shard, term: status.ok_or_else(not_leading)?.term })
+    }
+
+    fn status(&self) -> io::Result<ReplicaStatus> {
+        let status = self.shared.replicas.server().and_then(|server| server.replica(self.shard));
+        status.filter(|status| status.leads && status.term == self.term).ok_or_else(not_leading)
+    }
+
+    fn actor(&self) -> io::Result<Addr<GcsShard>> {
+        self.shared.replicas.server().and_then(|server| server.shard(self.shard)).ok_or_else(not_leading)
+    }
+
+    /// Shows that no other replica has led since the term began, and that this one has applied all earlier writes. A leader that
+    /// applies a new entry in its term was not replaced before it appended that entry.
+    fn confirm(&self) -> io::Result<()> {
+        let last = self.status()?.last;
+        let shards = self.shared.gcs_addresses().len();
+        // No actor has such an id, so these writes change nothing.
+        let mut writes = (0..1_000).map(|id| tables::Write::from(HistoryWrite::Drop(ActorId(id))));
+        let entry = writes.find(|write| shard_of(write.key_hash(), shards) == self.shard).ok_or_else(not_leading)?;
+        self.shared.gcs.write(entry).map_err(io::Error::other)?;
+        (self.status()?.applied > last).then_some(()).ok_or_else(not_leading)
+    }
+
+    /// A view with every write of which a client can have learned.
+    fn view(&self, within: Duration) -> io::Result<Box<dyn View>> {
+        let too_slow = || io::Error::other(format!("it has not read its store within {within:?}"));
+        let (began, committed) = (Instant::now(), self.status()?.committed);
+        while self.status()?.applied < committed {
+            thread::sleep(within.checked_sub(began.elapsed()).map(|_| LOOK).ok_or_else(too_slow)?);
+        }
+        let (answer, view) = mpsc::channel();
+        self.actor()?.do_send(TakeView(answer));
+        let view = view.recv_timeout(within.saturating_sub(began.elapsed())).map_err(|_| too_slow())?;
+        view.map_err(|error| io::Error::other(sentence(&error)))
+    }
+
+    fn send_rows(&self, mut stream: BlockingStream) -> io::Result<()> {
+        self.confirm()?;
+        Step::Lead.send(&mut stream)?;
+        Step::Hold.expect(&mut stream)?;
+        let (hold, end) = oneshot::channel();
+        self.actor()?.do_send(HoldAnswers(end));
+        let view = self.view(HOLD_MAX)?;
+        stream.set_patience(HOLD_MAX);
+        Step::Hold.send(&mut stream)?;
+        Step::Release.expect(&mut stream)?;
+        drop(hold);
+        stream.set_patience(STALL_MAX);
+        self.confirm()?;
+        Step::Release.send(&mut stream)?;
+        let mut writer = BackupWriter::new(stream)?;
+        writer.part(&BackupPart::Origin { cluster: self.shared.card.cluster.clone(), taken_at: None })?;
+        writer.rows(self.shard, &*view)?;
+        writer.finish()
+    }
+}
+
+/// Answers the node that writes a backup.
+pub(in crate::node) fn serve_shard(shared: Arc<NodeShared>, shard: usize, stream: Stream) {
+    let answer = move || {
+        let Ok(led) = LedShard::of(&shared, shard) else { return };
+        if let Err(error) = BlockingStream::accept(stream).and_then(|stream| led.send_rows(stream)) {
+            crate::log!(warn, shard, %error, "cannot send the rows of a shard for a backup");
+        }
+    };
+    if let Err(error) = thread::Builder::new().name("actinic-backup".to_owned()).spawn(answer) {
+        crate::log!(warn, %error, "cannot start the thread of a backup");
+    }
+}
+
+/// The view of the first shard, and connections to the nodes that have the others.
+pub(super) struct Cut {
+    first: Box<dyn View>,
+    others: Vec<(usize, BlockingStream)>,
+}
+
+fn of_shard(shard: usize, error: &dyn std::fmt::Display) -> io::Error {
+    io::Error::other(format!("the leader of shard {shard} has not sent its rows ({error}); its log says why"))
+}
+
+impl Cut {
+    pub(super) fn take(shared: &NodeShared, first: &LedShard<'_>) -> io::Result<Self> {
+        let shards = shared.gcs_addresses().into_iter().enumerate().skip(1);
+        let others = shards.map(|(shard, addresses)| Ok((shard, connect_to_leader(shared, shard, &addresses)?)));
+        let mut others = others.collect::<io::Result<Vec<_>>>()?;
+        let mut exchange = |step: Step| {
+            others.iter_mut().try_for_each(|(shard, to)| step.send(to).map_err(|error| of_shard(*shard, &error)))?;
+            others.iter_mut().try_for_each(|(shard, from)| step.expect(from).map_err(|error| of_shard(*shard, &error)))
+        };
+        exchange(Step::Hold)?;
+        first.confirm()?;
+        let view = first.view(STALL_MAX)?;
+        exchange(Step::Release)?;
+        first.confirm()?;
+        Ok(Self { first: view, others })
+    }
+
+    /// Writes the rows of all shards. They take turns, so that no connection is idle for long.
+    pub(super) fn write(self, writer: &mut BackupWriter<BlockingStream>) -> io::Result<()> {
+        let writer = Mutex::new(writer);
+        let copy = |shard: usize, from: BlockingStream| {
+            let on_part = |part: BackupPart| match part {
+                BackupPart::Rows(_) => Ok(writer.lock().part(&part)?),
+                _ => Ok(()),
+            };
+            file::read(from, io::sink(), on_part).map(drop).map_err(|error| of_shard(shard, &error))
+        };
+        thread::scope(|scope| {
+            let start = |(shard, from)| thread::Builder::new().spawn_scoped(scope, move || copy(shard, from));
+            let copies = self.others.into_iter().map(start).collect::<io::Result<Vec<_>>>()?;
+            file::rows_of(0, &*self.first, &mut |part| writer.lock().part(&part))?;
+            copies
+                .into_iter()
+                .try_for_each(|copy| copy.join().map_err(|_| io::Error::other("a thread has panicked"))?)
+        })
+    }
+}
+
+fn connect_to_leader(shared: &NodeShared, shard: usize, addresses: &[String]) -> io::Result<BlockingStream> {
+    let connect = |address: &String| {
+        let mut stream = BlockingStream::call(address, &shared.membership, Purpose::BackupShard(shard)).ok()?;
+        Step::Lead.expect(&mut stream).ok().map(|()| stream)
+    };
+    addresses.iter().find_map(connect).ok_or_else(|| io::Error::other(format!("shard {shard} has no leader")))
+}

@@ -1,0 +1,66 @@
+//! Spreads the voters and the leaders of several shards over the nodes.
+//!
+//! The leader of each shard decides alone, from the same list of all voters. So they agree without a message.
+//!
+//! Invariants:
+//! - A vote moves only while all shards have all their voters, and only one at a time.
+//! - A vote moves only to a node with at least two fewer. So the moves come to an end, and the only shard of a cluster has none.
+//! - The intended leaders follow from the voters alone, so a restart of a node changes none.
+
+use std::cmp::Reverse;
+
+use actinic_gcs::replica::{Addresses, ReplicaId};
+
+/// One shard beside the voters of all.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Spread<'a> {
+    pub shard: usize,
+    /// By shard, as the control store lists them.
+    pub voters: &'a [Addresses],
+}
+
+fn votes(replica: ReplicaId, shards: &[Addresses]) -> usize {
+    shards.iter().filter(|voters| voters.contains_key(&replica)).count()
+}
+
+impl Spread<'_> {
+    /// Whether the list is current for this shard.
+    pub(super) fn lists(&self, voters: &[ReplicaId]) -> bool {
+        let is_same =
+            |listed: &Addresses| listed.len() == voters.len() && voters.iter().all(|id| listed.contains_key(id));
+        self.voters.get(self.shard).is_some_and(is_same)
+    }
+
+    /// The number of other shards in which a node votes.
+    pub(super) fn other_votes(&self, replica: ReplicaId) -> usize {
+        let own = self.voters.get(self.shard..=self.shard).unwrap_or_default();
+        votes(replica, self.voters) - votes(replica, own)
+    }
+
+    /// Whether this shard evens out the most by moving a vote to another of the `fit` nodes.
+    pub(super) fn is_next_to_move(&self, fit: &[ReplicaId], wanted: usize) -> bool {
+        let is_whole = |voters: &Addresses| voters.len() == wanted && voters.keys().all(|voter| fit.contains(voter));
+        let gap = |(shard, voters): (usize, &Addresses)| {
+            let most = voters.keys().map(|voter| votes(*voter, self.voters)).max()?;
+            let free = fit.iter().filter(|node| !voters.contains_key(node));
+            let least = free.map(|node| votes(*node, self.voters)).min()?;
+            (most >= least + 2).then(|| (most - least, shard))
+        };
+        self.voters.iter().all(is_whole)
+            && self.voters.iter().enumerate().filter_map(gap).max().is_some_and(|(_, shard)| shard == self.shard)
+    }
+
+    /// The voter that should lead this shard. `None` if it is the only one, which any voter may lead.
+    pub(super) fn leader(&self) -> Option<ReplicaId> {
+        let mut leaders: Vec<ReplicaId> = Vec::new();
+        for (shard, voters) in self.voters.iter().enumerate().take(self.shard + 1) {
+            let rank = |voter: &ReplicaId| {
+                let led = leaders.iter().filter(|leader| *leader == voter).count();
+                // The first shard has the leases and the actors, too. A node that votes in later shards can lead one of those.
+                (led, leaders.first() == Some(voter), votes(*voter, &self.voters[shard + 1..]), Reverse(*voter))
+            };
+            leaders.push(voters.keys().copied().min_by_key(rank)?);
+        }
+        leaders.get(self.shard).copied().filter(|_| self.voters.len() > 1)
+    }
+}
