@@ -109,7 +109,9 @@ pub(super) fn is_dead(node: &Engine, member: &Member) -> Result<bool, GcsError> 
 }
 
 pub(crate) fn has_ended(node: &Engine, job: JobId) -> Result<bool, GcsError> {
-    Ok(matches!(node.gcs.read(JobRead::Get(job))?, Reply::Job(Some(job)) if job.state != JobState::Running))
+    let Reply::Job(row) = node.gcs.read(JobRead::Get(job))? else { return Ok(false) };
+    // The row of an ended job expires, and the job of detached actors never has one.
+    Ok(row.map_or(job == job.origin(), |row| row.state != JobState::Running))
 }
 
 /// A handle to a host. `None` if it has ended or cannot be reached.

@@ -14,6 +14,11 @@ mod collector;
 #[cfg(feature = "web")]
 mod connections;
 mod deploy;
+#[allow(dead_code)]
+#[path = "../cluster/hosts/disk.rs"]
+mod disk;
+#[cfg(feature = "rocksdb")]
+mod disk_room;
 mod http;
 mod jobs;
 #[allow(dead_code)]

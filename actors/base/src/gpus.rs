@@ -1,16 +1,19 @@
 //! The NVIDIA GPUs that this process may use.
 
-use std::{path::Path, sync::LazyLock};
+use std::{path::Path, process::Command, sync::LazyLock};
 
 /// The variable by which CUDA hides GPUs from a process. It is read once, when CUDA starts.
 pub const VISIBLE_DEVICES: &str = "CUDA_VISIBLE_DEVICES";
 
 /// Their names for [`VISIBLE_DEVICES`], in the order of their indices.
 pub static DEVICES: LazyLock<Vec<String>> =
-    LazyLock::new(|| detect(std::env::var(VISIBLE_DEVICES).ok().as_deref(), Path::new("/dev")));
+    LazyLock::new(|| detect(std::env::var(VISIBLE_DEVICES).ok().as_deref(), "/dev".as_ref(), WSL_LISTER.as_ref()));
+
+/// The program with which WSL 2 lists its GPUs. There, the one file `dxg` stands for all of them.
+const WSL_LISTER: &str = "/usr/lib/wsl/lib/nvidia-smi";
 
 /// Without the variable, there is a file `nvidiaN` for each GPU. A container has only those of its own, and CUDA numbers them from 0.
-fn detect(visible: Option<&str>, folder: &Path) -> Vec<String> {
+fn detect(visible: Option<&str>, folder: &Path, wsl_lister: &Path) -> Vec<String> {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
     if let Some(visible) = visible {
         // CUDA ignores the list from its first invalid entry on, such as -1.
@@ -19,7 +22,10 @@ fn detect(visible: Option<&str>, folder: &Path) -> Vec<String> {
     }
     let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let gpus = files.filter(|file| file.file_name().to_string_lossy().strip_prefix("nvidia").is_some_and(is_number));
-    (0..gpus.count()).map(|index| index.to_string()).collect()
+    let listed = folder.join("dxg").exists().then(|| Command::new(wsl_lister).arg("-L").output().ok()).flatten();
+    let listed = listed.map(|output| output.stdout).unwrap_or_default();
+    let of_wsl = listed.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"GPU "));
+    (0..gpus.count().max(of_wsl.count())).map(|index| index.to_string()).collect()
 }
 
 /// The value of [`VISIBLE_DEVICES`] for these indices. `None` if there are none, or if they are only logical.
@@ -39,9 +45,24 @@ mod tests {
         for name in ["nvidia3", "nvidia5", "nvidiactl", "nvidia-uvm"] {
             std::fs::write(folder.path().join(name), "").unwrap();
         }
+        let detect = |visible, folder| detect(visible, folder, WSL_LISTER.as_ref());
         assert_eq!(detect(None, folder.path()), ["0", "1"]);
         assert_eq!(detect(Some("2, GPU-8f,-1,0"), folder.path()), ["2", "GPU-8f"]);
         assert!(detect(Some(""), folder.path()).is_empty());
         assert!(detect(Some("NoDevFiles"), folder.path()).is_empty());
+    }
+
+    #[test]
+    fn the_gpus_of_wsl_are_those_that_its_program_lists() {
+        let folder = tempfile::tempdir().unwrap();
+        let lister = folder.path().join("nvidia-smi");
+        // Written by another process, since a file that this one has open for writing cannot be run.
+        let write =
+            r#"printf '#!/bin/sh\necho "GPU 0: A (UUID: GPU-1)"; echo "GPU 1: B (UUID: GPU-2)"' >"$0"; chmod +x "$0""#;
+        assert!(Command::new("sh").args(["-c", write]).arg(&lister).status().unwrap().success());
+        assert!(detect(None, folder.path(), &lister).is_empty());
+        std::fs::write(folder.path().join("dxg"), "").unwrap();
+        assert_eq!(detect(None, folder.path(), &lister), ["0", "1"]);
+        assert!(detect(None, folder.path(), &folder.path().join("missing")).is_empty());
     }
 }

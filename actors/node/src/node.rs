@@ -12,6 +12,7 @@
 //! | `members` | the node's lease in the control store, and the list of nodes |
 //! | `takeover` | continues detached actors after the loss of their managing node |
 //! | `drainer` | moves actors and objects away before the node ends |
+//! | `disk_room` | keeps room for the control store |
 //! | `state_server` | the node's task events and output; requests of the state API |
 //! | `gcs_membership` | the node's replica of the control store |
 //! | [`submissions`] | runs submitted programs as drivers |
@@ -40,6 +41,7 @@ mod cgroups;
 mod cluster_view;
 pub mod credentials;
 mod detect;
+mod disk_room;
 mod dispatch;
 mod drainer;
 mod entry;
@@ -441,6 +443,7 @@ async fn serve(
     let groups = gcs_membership::start(shared.clone())?;
     let fence = spawn::local(fence::keep(shared.clone()));
     let memory = spawn::local(memory_monitor::keep(shared.clone(), settings.limits.memory_threshold));
+    let disk = spawn::local(disk_room::keep(shared.clone()));
     members::acquainted(&shared).await;
     tools::open(shared.clone())?;
     let submitting = submissions::start(&shared);
@@ -480,6 +483,7 @@ async fn serve(
     observing.stop();
     fence.abort();
     memory.abort();
+    disk.abort();
     drop((members, groups));
     // No worker may run once the node has left. Dropping the pool kills them.
     fence::signal_workers(&shared, rustix::process::Signal::STOP).await;

@@ -3,6 +3,7 @@
 mod actors;
 mod idle;
 mod instructions;
+mod jobs;
 mod map;
 mod shards;
 
@@ -38,6 +39,13 @@ enum Section {
     Map,
     /// The processor time of nodes without work
     Idle,
+    /// The disk, memory and open files of a node over many short jobs, each with another executable
+    Jobs {
+        #[arg(default_value_t = 5_000)]
+        count: u32,
+    },
+    #[command(hide = true)]
+    OneJob { address: String },
     /// The share of the control store's writes that the busiest node handles, by the number of shards
     Shards,
     /// Counts the instructions of a task and of a call with callgrind, and fails if they differ from the stored figures
@@ -70,6 +78,8 @@ fn main() -> Outcome<()> {
         Some(Section::Actors { only, work_us, alone }) => actors::run(effort, &only, &work_us, alone),
         Some(Section::Map) => map::run(effort),
         Some(Section::Idle) => idle::run(effort),
+        Some(Section::Jobs { count }) => jobs::run(count / effort.divisor),
+        Some(Section::OneJob { address }) => jobs::run_one(&address),
         Some(Section::Shards) => shards::run(effort),
         Some(Section::Instructions) => instructions::compare(),
         Some(Section::Counted { operation }) => instructions::repeat(operation),

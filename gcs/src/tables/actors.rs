@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     record,
-    spec::{ActorDeath, ActorInfo, ActorLocation, ActorSpec, ActorState, JobInfo, JobState, Lifetime, NodeInfo},
+    spec::{ActorDeath, ActorInfo, ActorLocation, ActorSpec, ActorState, Lifetime, NodeInfo},
     store::Column,
     ActorId, Millis, NodeId,
 };
@@ -187,8 +187,7 @@ fn is_lost(info: &ActorInfo, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     let Some(owner) = info.spec.owner else { return Ok(false) };
     if let (ActorState::DependenciesUnready, Lifetime::Job(job)) = (info.state, info.spec.lifetime) {
         // The creator of a named actor registers it before it sends it to the managing node, and can end in between.
-        let job = txn.record::<JobInfo>(Column::Jobs, &keys::job(job))?;
-        if job.is_some_and(|job| job.state != JobState::Running) {
+        if super::jobs::has_ended(job, txn)? {
             return Ok(true);
         }
     }

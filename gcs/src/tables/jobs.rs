@@ -1,4 +1,6 @@
 //! Jobs. Each job id is assigned once. A job ends with the node of its driver at the latest.
+//!
+//! Each new job deletes the rows that have [expired](limits::JOBS_KEPT).
 
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +61,7 @@ impl JobWrite {
                 }
                 let info = JobInfo { spec: (**spec).clone(), started_at: now, state: JobState::Running };
                 txn.put_row(Table::Jobs, key, &info)?;
+                expire(spec.id, txn)?;
                 Ok(Reply::Done)
             }
             Self::Finish { job, outcome } => {
@@ -78,6 +81,36 @@ impl JobWrite {
             }
         }
     }
+}
+
+/// Deletes the jobs that had ended when the last [`limits::JOBS_KEPT`] began. The work has a bound, and later jobs do the rest.
+fn expire(newest: JobId, txn: &mut Txn<'_>) -> Result<(), ApplyError> {
+    const CHUNK_LEN: usize = 8;
+    let Some(first_kept) = newest.0.checked_sub(limits::JOBS_KEPT - 1) else { return Ok(()) };
+    let Some((end, row)) = txn.scan(Column::Jobs, b"", &keys::job(JobId(first_kept)), 1)?.pop() else { return Ok(()) };
+    let JobInfo { started_at, .. } = record::decode(&row)?;
+    let mut from = Vec::new();
+    for _ in 0..limits::PAGE_LEN_MAX / CHUNK_LEN {
+        for (key, row) in txn.scan(Column::Jobs, b"", &from, CHUNK_LEN)? {
+            if key >= end {
+                return Ok(());
+            }
+            from = [&key[..], &[0]].concat();
+            if matches!(current(record::decode(&row)?, txn)?.state, JobState::Finished { at, .. } if at <= started_at) {
+                txn.delete(Column::Jobs, key);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether the row of a job shows its end, or has expired.
+pub(super) fn has_ended(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
+    if let Some(info) = txn.record::<JobInfo>(Column::Jobs, &keys::job(job))? {
+        return Ok(info.state != JobState::Running);
+    }
+    let LastJob(last) = txn.record(Column::Meta, &bytes::Bytes::from_static(LAST_JOB))?.unwrap_or_default();
+    Ok(last.saturating_sub(job.0) >= limits::JOBS_KEPT)
 }
 
 /// The current state of a job: finished if the node of its driver is dead, even if the row has another state.
@@ -133,6 +166,27 @@ mod tests {
         let Ok(Reply::Job(Some(info))) = bench.read(JobRead::Get(JobId(1))) else { panic!("no job") };
         assert_eq!(info.started_at, Millis(5));
         assert_eq!(info.state, JobState::Finished { at: Millis(9), outcome: JobOutcome::Succeeded });
+    }
+
+    #[test]
+    fn a_job_expires_a_thousand_jobs_after_its_end() {
+        let mut bench = Bench::new();
+        let finish = |id| JobWrite::Finish { job: JobId(id), outcome: JobOutcome::Succeeded };
+        let kept = limits::JOBS_KEPT;
+        // The first 20 run for long, and the first of all ends half-way.
+        for id in 1..=3 * kept {
+            bench.now = Millis(id.into());
+            bench.apply(JobWrite::NextId).unwrap();
+            bench.apply(JobWrite::Add(Box::new(job(id)))).unwrap();
+            for ended in [(id > 20).then_some(id), (id == 2 * kept + 5).then_some(1)].into_iter().flatten() {
+                bench.apply(finish(ended)).unwrap();
+            }
+        }
+        assert_eq!(bench.store.rows(Column::Jobs), kept as usize + 20);
+        let is_listed = |id| matches!(bench.read(JobRead::Get(JobId(id))), Ok(Reply::Job(Some(_))));
+        assert_eq!([1, 20, 21, 2 * kept, 2 * kept + 1].map(is_listed), [true, true, false, false, true]);
+        let has_ended = |id| has_ended(JobId(id), &Txn::new(&bench.store)).unwrap();
+        assert_eq!([1, 2, 21, 3 * kept + 1].map(has_ended), [true, false, true, false]);
     }
 
     #[test]

@@ -21,6 +21,8 @@ pub const BUNDLES_MAX: usize = 1_024;
 pub const CALL_LOG_LEN_MAX: u64 = 1 << 20;
 /// Call log entries that one write drops.
 pub const TRIM_LEN_MAX: u64 = 4_096;
+/// The row of a job stays until so many others have started after its end.
+pub const JOBS_KEPT: u32 = 1_000;
 /// Events of one shard. The oldest are dropped first.
 pub const EVENTS_MAX: u64 = 16_384;
 /// One encoded event.

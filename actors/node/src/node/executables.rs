@@ -6,6 +6,7 @@
 //! Invariants:
 //! - The content of a file matches its name; incomplete files have other names.
 //! - Only the user can write the files.
+//! - No write uses the [room](super::disk_room) of the control store.
 
 use std::{
     collections::VecDeque,
@@ -19,8 +20,16 @@ use blake3::Hasher;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{executable_cache::ExecutableCache, restart, submissions::package};
-use crate::{protocol::ExecutableHash, sorted::SortedMap};
+use super::{
+    disk_room::{bytes_in, DiskRoom},
+    executable_cache::ExecutableCache,
+    restart,
+    submissions::package,
+};
+use crate::{
+    protocol::ExecutableHash,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Bytes per chunk.
 pub const PART_BYTES: usize = 4 << 20;
@@ -44,8 +53,25 @@ pub struct ExecutableStore {
     adopting: Mutex<()>,
     /// Held while a package is unpacked.
     unpacking: Mutex<()>,
-    /// Executables that no job needs, the oldest first.
-    unused: Mutex<VecDeque<ExecutableHash>>,
+    unused: Mutex<Unused>,
+    /// The size of each folder when its package was unpacked.
+    unpacked_bytes: Mutex<SortedMap<ExecutableHash, u64>>,
+}
+
+/// The executables that no job has taken up.
+#[derive(Default)]
+struct Unused {
+    /// The oldest first, each with its size and that of its folder.
+    released: VecDeque<(ExecutableHash, u64)>,
+    /// Those of an earlier node. They stay until this one has learned which of them are still needed.
+    inherited: SortedSet<ExecutableHash>,
+}
+
+impl Unused {
+    fn remove(&mut self, exe: ExecutableHash) {
+        self.released.retain(|(other, _)| *other != exe);
+        self.inherited.remove(&exe);
+    }
 }
 
 /// A partially received executable. Dropping it deletes the file.
@@ -68,7 +94,7 @@ struct Draft<'a> {
 
 impl Write for Draft<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write_all(bytes).map_err(|error| self.store.not_written(&error))?;
+        self.store.append(&mut self.file, bytes)?;
         self.hasher.update(bytes);
         Ok(bytes.len())
     }
@@ -104,10 +130,11 @@ impl ExecutableStore {
             adopting: Mutex::default(),
             unpacking: Mutex::default(),
             unused: Mutex::default(),
+            unpacked_bytes: Mutex::default(),
         })
     }
 
-    /// Opens a store that outlives its node. The executables of earlier nodes count as unused; incomplete files are deleted.
+    /// Opens a store that outlives its node. The executables of earlier nodes stay; incomplete files are deleted.
     ///
     /// # Errors
     /// An I/O error.
@@ -117,7 +144,7 @@ impl ExecutableStore {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             match entry.file_name().to_str().and_then(hash_named) {
-                Some(exe) => store.unused.get_mut().push_back(exe),
+                Some(exe) => _ = store.unused.get_mut().inherited.insert(exe),
                 None => restart::remove(&entry.path())?,
             }
         }
@@ -162,20 +189,85 @@ impl ExecutableStore {
     #[must_use = "it may have to be fetched"]
     pub fn take_up(&self, exe: ExecutableHash) -> bool {
         let mut unused = self.unused.lock();
-        unused.retain(|other| *other != exe);
+        unused.remove(exe);
         self.has(exe) || self.link_from_cache(exe)
     }
 
-    /// Marks an executable as unneeded. The last [`UNUSED_MAX`] of these remain, because programs are often started again.
+    /// Marks an executable as unneeded. The latest one remains, because programs are often started again. So do up to [`UNUSED_MAX`],
+    /// within a budget of bytes.
     pub fn unused(&self, exe: ExecutableHash) {
+        let bytes = bytes_in(&self.path(exe)) + bytes_in(&self.folder_of(exe));
+        let bytes_max = DiskRoom::of(&self.folder).map_or(u64::MAX, DiskRoom::unused_bytes_max);
         let mut unused = self.unused.lock();
-        unused.retain(|other| *other != exe);
-        unused.push_back(exe);
-        while unused.len() > UNUSED_MAX {
-            let Some(oldest) = unused.pop_front() else { return };
-            if let Err(error) = fs::remove_file(self.path(oldest)).and(restart::remove(&self.folder_of(oldest))) {
-                crate::log!(debug, %error, exe = %oldest, "cannot delete an unused executable");
+        unused.remove(exe);
+        unused.released.push_back((exe, bytes));
+        let is_over = |all: &VecDeque<(ExecutableHash, u64)>| {
+            all.len() > UNUSED_MAX || (all.len() > 1 && all.iter().map(|(_, bytes)| bytes).sum::<u64>() > bytes_max)
+        };
+        while is_over(&unused.released) && self.delete_oldest(&mut unused) {}
+    }
+
+    /// Returns whether there was an unused executable.
+    fn delete_oldest(&self, unused: &mut Unused) -> bool {
+        let Some((oldest, _)) = unused.released.pop_front() else { return false };
+        self.known.lock().retain(|_, exe| *exe != oldest);
+        self.unpacked_bytes.lock().remove(&oldest);
+        if let Err(error) = fs::remove_file(self.path(oldest)).and(restart::remove(&self.folder_of(oldest))) {
+            crate::log!(debug, %error, exe = %oldest, "cannot delete an unused executable");
+        }
+        true
+    }
+
+    pub(super) fn has_inherited(&self) -> bool {
+        !self.unused.lock().inherited.is_empty()
+    }
+
+    /// Of the executables of earlier nodes, only these are needed.
+    pub(super) fn release_inherited(&self, needed: &SortedSet<ExecutableHash>) {
+        let mut unused = self.unused.lock();
+        for exe in std::mem::take(&mut unused.inherited).into_iter().filter(|exe| !needed.contains(exe)) {
+            unused.released.push_front((exe, bytes_in(&self.path(exe))));
+        }
+    }
+
+    /// Deletes unused executables until the disk can take these bytes. The error has the room that is left otherwise.
+    pub(super) fn make_room(&self, bytes: u64) -> Result<(), DiskRoom> {
+        while let Some(room) = DiskRoom::of(&self.folder).filter(|room| !room.can_take(bytes)) {
+            if !self.delete_oldest(&mut self.unused.lock()) {
+                return Err(room);
             }
+        }
+        Ok(())
+    }
+
+    fn require_room(&self, bytes: u64) -> io::Result<()> {
+        self.make_room(bytes).map_err(|room| {
+            let why =
+                format!("the last {} MB of its disk are kept for the control store", room.reserve_bytes() / 1_000_000);
+            self.not_written(&io::Error::new(io::ErrorKind::StorageFull, why))
+        })
+    }
+
+    fn append(&self, file: &mut File, bytes: &[u8]) -> io::Result<()> {
+        self.require_room(bytes.len() as u64)?;
+        file.write_all(bytes).map_err(|error| self.not_written(&error))
+    }
+
+    /// The package with the folder to which its programs have added most bytes, and that number.
+    pub(super) fn most_grown(&self) -> Option<(u64, ExecutableHash)> {
+        let unpacked = self.unpacked_bytes.lock().clone();
+        let growth = |(package, bytes)| (bytes_in(&self.folder_of(package)).saturating_sub(bytes), package);
+        unpacked.into_iter().map(growth).max()
+    }
+
+    /// Deletes the folder of a package, with all that its programs have written.
+    pub(super) fn remove_folder(&self, package: ExecutableHash) {
+        let _alone = self.unpacking.lock();
+        // Renamed first, so that no worker starts in a part of it.
+        let doomed = self.folder.join("removing");
+        let removed = restart::remove(&doomed).and_then(|()| fs::rename(self.folder_of(package), &doomed));
+        if let Err(error) = removed.and_then(|()| restart::remove(&doomed)) {
+            crate::log!(warn, %error, %package, "cannot delete a working folder");
         }
     }
 
@@ -189,7 +281,8 @@ impl ExecutableStore {
         let state = (meta.dev(), meta.ino(), meta.size(), meta.mtime(), meta.mtime_nsec());
         // Several drivers of one program may connect at the same time. One copy serves all of them.
         let _alone = self.adopting.lock();
-        let known = self.known.lock().get(&state).copied().or_else(|| self.cache.as_ref()?.hash_of(&meta));
+        let known = self.known.lock().get(&state).copied();
+        let known = known.or_else(|| self.cache.as_ref()?.hash_of(&meta));
         if let Some(exe) = known.filter(|exe| self.take_up(*exe)) {
             return Ok((exe, meta.size()));
         }
@@ -236,9 +329,11 @@ impl ExecutableStore {
         let folder = self.folder_of(package);
         let _alone = (!folder.exists()).then(|| self.unpacking.lock());
         if !folder.exists() {
+            self.require_room(fs::metadata(self.path(package))?.len())?;
             let draft = self.folder.join("unpacking");
             let unpacked = package::unpack(&self.path(package), &draft).and_then(|()| fs::rename(&draft, &folder));
             unpacked.inspect_err(|_| drop(restart::remove(&draft)))?;
+            self.unpacked_bytes.lock().insert(package, bytes_in(&folder));
         }
         Ok(folder)
     }
@@ -247,7 +342,7 @@ impl ExecutableStore {
         let why = format!(
             "the node cannot copy it to {}: {error}; free some space there, or set another folder in {}",
             self.folder.display(),
-            crate::protocol::run_dir::RUN_FOLDER
+            if self.is_durable { "--gcs-folder" } else { crate::protocol::run_dir::RUN_FOLDER }
         );
         io::Error::new(error.kind(), why)
     }
@@ -296,7 +391,7 @@ impl ExecutableStore {
             self.complete(&arriving.path, arriving.exe)?;
             return Ok(true);
         }
-        arriving.file.write_all(bytes).map_err(|error| self.not_written(&error))?;
+        self.append(&mut arriving.file, bytes)?;
         arriving.hasher.update(bytes);
         arriving.offset += bytes.len() as u64;
         if arriving.offset > EXE_BYTES_MAX {
@@ -370,6 +465,21 @@ mod tests {
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
         // There is space for the next one.
         assert!(store.adopt(file.path()).is_ok());
+    }
+
+    #[test]
+    fn executables_of_an_earlier_node_stay_while_they_may_be_needed() {
+        let folder = tempfile::tempdir().unwrap();
+        let create = |store: &ExecutableStore, byte: u8| store.create(&mut |to| to.write_all(&[byte])).unwrap().0;
+        let earlier = ExecutableStore::open_durable(folder.path()).unwrap();
+        let [needed, unneeded] = [1, 2].map(|byte| create(&earlier, byte));
+        let store = ExecutableStore::open_durable(folder.path()).unwrap();
+        assert!(store.make_room(u64::MAX).is_err() && store.has(needed) && store.has(unneeded));
+        store.release_inherited(&SortedSet::from([needed]));
+        let later: Vec<_> = (10..20).map(|byte| create(&store, byte)).inspect(|exe| store.unused(*exe)).collect();
+        assert_eq!(later.iter().filter(|exe| store.has(**exe)).count(), UNUSED_MAX);
+        assert!(store.make_room(u64::MAX).is_err() && store.has(needed));
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
     #[test]

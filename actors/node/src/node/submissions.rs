@@ -55,6 +55,8 @@ struct Run {
     group: OnceLock<Pid>,
     must_stop: AtomicBool,
     has_ended: AtomicBool,
+    /// Why the node has killed it.
+    failure: OnceLock<String>,
 }
 
 /// What other components of the node share with the runner.
@@ -129,6 +131,14 @@ impl Submissions {
         }
     }
 
+    /// Kills the attempts of a package. They fail for this reason.
+    pub(super) fn fail_runs_of(&self, package: ExecutableHash, why: &str) {
+        for run in self.runs.lock().values().filter(|run| run.package == package) {
+            run.failure.get_or_init(|| why.to_owned());
+            let _ = run.group.get().map(|group| kill_process_group(*group, Signal::KILL));
+        }
+    }
+
     /// The node ends: no attempt starts, and none is recorded as ended.
     pub(super) fn close(&self) {
         self.is_closed.store(true, SeqCst);
@@ -153,6 +163,11 @@ struct SubmissionRunner {
     shared: Arc<NodeShared>,
     /// The packages that the worker pool keeps for this runner.
     kept: SortedSet<ExecutableHash>,
+}
+
+/// The packages of the unfinished submissions. It blocks.
+pub(super) fn open_packages(shared: &NodeShared) -> io::Result<Vec<ExecutableHash>> {
+    Ok(table::open(&shared.gcs)?.into_iter().map(|record| record.spec.package).collect())
 }
 
 /// Starts the runner, and returns its thread.
@@ -255,8 +270,8 @@ impl SubmissionRunner {
         if submissions.is_closed() || submissions.runs.lock().contains_key(&record.id) {
             return Ok(());
         }
-        let (group, must_stop, has_ended) = Default::default();
-        let run = Arc::new(Run { package: record.spec.package, group, must_stop, has_ended });
+        let (group, must_stop, has_ended, failure) = Default::default();
+        let run = Arc::new(Run { package: record.spec.package, group, must_stop, has_ended, failure });
         submissions.runs.lock().insert(record.id, run.clone());
         let (shared, own) = (self.shared.clone(), record.clone());
         let thread = std::thread::Builder::new().name("actinic-attempt".to_owned());

@@ -48,6 +48,7 @@ const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
 
 pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
     let code = attend(shared, record, run).map_err(|error| error.to_string());
+    let code = run.failure.get().cloned().map_or(code, Err);
     if !shared.submissions.is_closed() {
         record_end(shared, record, &code);
     }

@@ -83,7 +83,8 @@ impl Writer {
     }
 
     fn forward(&self, stderr: bool, Written { name, bytes }: Written<'_>) {
-        let text = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(bytes)).into_owned();
+        let line = bytes.strip_suffix(b"\n").or_else(|| bytes.strip_suffix(b"\r")).unwrap_or(bytes);
+        let text = String::from_utf8_lossy(line.strip_prefix(b"\r").unwrap_or(line)).into_owned();
         let output = WorkerOutput { worker: self.worker, name, stderr, text };
         self.shared.addresses.state(StateEvent::Output(self.job, output.clone()));
         self.shared.router.to_process(self.driver, NodeToWorker::Output(Box::new(output)));
@@ -120,7 +121,10 @@ impl LineBuffer {
         }
         self.name = name;
         self.begun.extend_from_slice(bytes);
-        let whole = self.begun.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        // A progress line ends with a carriage return. One at the very end may be followed by a newline.
+        let last = self.begun.len() - 1;
+        let ends_line = |(at, byte): (usize, &u8)| *byte == b'\n' || (*byte == b'\r' && at > 0 && at < last);
+        let whole = self.begun.iter().enumerate().rposition(ends_line).map_or(0, |at| at + 1);
         let whole = if whole == 0 && self.begun.len() >= OUTPUT_BYTES_MAX { self.begun.len() } else { whole };
         if whole > 0 {
             forward(Written { name: self.name.clone(), bytes: &self.begun[..whole] });
@@ -164,6 +168,12 @@ mod tests {
     #[test]
     fn the_last_line_needs_no_newline() {
         assert_eq!(forwarded(&[("f", "a\nb")]), [r#"f: "a\n""#, r#"f: "b""#]);
+    }
+
+    #[test]
+    fn a_progress_line_is_forwarded_when_the_next_one_begins() {
+        let progress = forwarded(&[("f", "\r1 %"), ("f", "\r2 %"), ("f", "\r"), ("f", "\n")]);
+        assert_eq!(progress, [r#"f: "\r1 %\r""#, r#"f: "2 %\r\n""#]);
     }
 
     #[test]

@@ -1,0 +1,120 @@
+//! Keeps room for the control store on the disk that it shares with executables and working folders.
+//!
+//! The node refuses its own writes that would use the [reserve](DiskRoom::reserve_bytes). The writes of programs cannot be refused. So
+//! while less than the reserve is free, it deletes unused executables, and then ends the programs in the working folder that has
+//! grown most.
+//!
+//! Invariant: no program is ended unless its folder has grown by a quarter of the reserve, so others can fill the disk unnoticed.
+
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
+
+use super::{submissions, takeover, worker_pool::WorkerPoolEvent, NodeShared};
+use crate::{protocol::ExecutableHash, sorted::SortedSet, spawn};
+
+/// Interval between measurements.
+const LOOK: Duration = Duration::from_millis(250);
+const RESERVE_BYTES_MAX: u64 = 512 << 20;
+const UNUSED_BYTES_MAX: u64 = 2 << 30;
+/// The folders are measured again only after so much more was written to the disk.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// The size of a file system, and its free bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DiskRoom {
+    pub(super) free_bytes: u64,
+    total_bytes: u64,
+}
+
+impl DiskRoom {
+    /// `None` if it is not known.
+    pub(super) fn of(folder: &Path) -> Option<Self> {
+        let found = rustix::fs::statvfs(folder).ok().filter(|found| found.f_blocks > 0)?;
+        let [free_bytes, total_bytes] =
+            [found.f_bavail, found.f_blocks].map(|blocks| blocks.saturating_mul(found.f_frsize));
+        Some(Self { free_bytes, total_bytes })
+    }
+
+    /// What stays free for the control store.
+    pub(super) fn reserve_bytes(self) -> u64 {
+        RESERVE_BYTES_MAX.min(self.total_bytes / 5)
+    }
+
+    /// The budget of the executables and uploads that no job needs.
+    pub(super) fn unused_bytes_max(self) -> u64 {
+        UNUSED_BYTES_MAX.min(self.total_bytes / 10)
+    }
+
+    pub(super) fn can_take(self, bytes: u64) -> bool {
+        self.free_bytes >= self.reserve_bytes().saturating_add(bytes)
+    }
+}
+
+/// The bytes that a file or a folder takes on its disk. Links are not followed.
+pub(super) fn bytes_in(path: &Path) -> u64 {
+    let (mut bytes, mut open) = (0, vec![path.to_owned()]);
+    while let Some(path) = open.pop() {
+        let Ok(meta) = fs::symlink_metadata(&path) else { continue };
+        // stat(2) counts in these units on every file system.
+        bytes += meta.blocks() * 512;
+        if meta.is_dir() {
+            open.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
+        }
+    }
+    bytes
+}
+
+/// Runs as long as the node.
+pub(super) async fn keep(shared: Arc<NodeShared>) {
+    let mut measured_at = u64::MAX;
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let ours = shared.clone();
+        let looked = spawn::blocking(move || {
+            // After an error, the next look tries again.
+            let _ = release_inherited(&ours);
+            let room = ours.exes.make_room(0).err()?;
+            let has_shrunk = room.free_bytes + STEP_BYTES <= measured_at;
+            Some((room, has_shrunk.then(|| ours.exes.most_grown())))
+        });
+        let Ok(Some((room, grown))) = looked.await else {
+            measured_at = u64::MAX;
+            continue;
+        };
+        let Some(grown) = grown else { continue };
+        measured_at = room.free_bytes;
+        if let Some((bytes, package)) = grown.filter(|(bytes, _)| *bytes >= room.reserve_bytes() / 4) {
+            end_users(&shared, package, bytes).await;
+            measured_at = u64::MAX;
+        }
+    }
+}
+
+/// Marks the files of the node's predecessor as unused, except those of detached actors and unfinished submissions.
+fn release_inherited(shared: &NodeShared) -> io::Result<()> {
+    if shared.exes.has_inherited() {
+        let actors = takeover::list(shared).map_err(io::Error::other)?;
+        let mut needed: SortedSet<ExecutableHash> = actors.into_iter().map(|actor| actor.code.exe).collect();
+        needed.extend(submissions::open_packages(shared)?);
+        shared.exes.release_inherited(&needed);
+    }
+    Ok(())
+}
+
+/// Ends the driver and the workers that run in the folder of a package, and deletes it. A later worker gets it unpacked again.
+async fn end_users(shared: &Arc<NodeShared>, package: ExecutableHash, grown_bytes: u64) {
+    let why = format!(
+        "its job has written {} MB to its working folder, and node {} needs that room for its control store; write large files \
+         to another disk",
+        grown_bytes / 1_000_000,
+        shared.spec.id.short()
+    );
+    crate::log!(warn, %package, "ending the programs in a working folder: {why}");
+    shared.submissions.fail_runs_of(package, &why);
+    for (worker, _) in shared.addresses.workers().await.unwrap_or_default().1 {
+        if shared.processes.code_of(worker).is_some_and(|code| code.exe == package) {
+            shared.pool(WorkerPoolEvent::Kill(worker, why.clone()));
+        }
+    }
+    let shared = shared.clone();
+    let _ = spawn::blocking(move || shared.exes.remove_folder(package)).await;
+}
