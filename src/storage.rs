@@ -169,6 +169,9 @@ const IN_USE: &str =
     "another runtime uses it; end that one. Copies of one service each need `ACTINIC_LISTEN`, and another \
     service needs its own `namespace`";
 
+/// The replicas of a service share a namespace like the processes of a cluster with this id.
+const REPLICAS: u128 = 1;
+
 /// The folder of an embedded runtime without a setting.
 pub(crate) const DEFAULT_FOLDER: &str = "actinic-data";
 
@@ -209,6 +212,9 @@ impl StorageUrl {
                 format!("enable the feature `{feature}` of actinic, or set another `storage`"),
             ))
         };
+        #[allow(unused_variables)]
+        let cluster = (node.and_then(|node| node.config.cluster.as_ref()).map(|cluster| cluster.cluster_id()))
+            .or((role != Role::Embedded).then_some(REPLICAS));
         match scheme {
             "control-store" => {
                 let node =
@@ -216,17 +222,11 @@ impl StorageUrl {
                 Ok(Box::new(control_store::ControlStore::new(node)))
             }
             #[cfg(feature = "sqlite")]
-            "folder" => Ok(Box::new(folder::Folder::open(location)?)),
+            "folder" => Ok(Box::new(folder::Folder::open(location, cluster)?)),
             #[cfg(not(feature = "sqlite"))]
             "folder" => needs("sqlite"),
             #[cfg(feature = "postgres")]
-            "postgres" | "postgresql" => {
-                let cluster = node
-                    .and_then(|node| actinic_actors::core_worker::CoreWorker::of(node))
-                    .map(|core| core.link.hello.cluster)
-                    .or((role != Role::Embedded).then_some(postgres::REPLICAS));
-                Ok(Box::new(postgres::Postgres::open(location, self.to_string(), cluster)?))
-            }
+            "postgres" | "postgresql" => Ok(Box::new(postgres::Postgres::open(location, self.to_string(), cluster)?)),
             #[cfg(not(feature = "postgres"))]
             "postgres" | "postgresql" => needs("postgres"),
             _ => Err(StorageError::new(self, "unknown scheme; use `folder:PATH`, `control-store` or `postgres://…`")),

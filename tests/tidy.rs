@@ -60,6 +60,7 @@ impl File {
         let whole = [
             "actors/base/src/placement",
             "actors/base/src/supervision",
+            "actors/engine/src/runtime/chunking",
             "gcs/src/shard",
             "gcs/src/tables",
             "gcs/src/spec",

@@ -203,6 +203,9 @@ impl dyn AnyCall {
                 }
             },
         };
+        if actor.has_checkpoints() && !envelope.method.is_stop {
+            return self.run_and_save(actor, this, state, params);
+        }
         match panics::catch(
             #[inline(always)]
             || self.cell().observed(|| envelope.method.run(state, params)),
@@ -211,6 +214,28 @@ impl dyn AnyCall {
             Ok(body) => self.end_with(actor.node(), this, body),
             Err(panic) => Ran::Crashed(panic.into()),
         }
+    }
+
+    /// Runs a synchronous method. Its call fails if the state cannot be saved afterwards.
+    #[inline(never)]
+    fn run_and_save(
+        &self,
+        actor: &ActorCell,
+        this: &Arc<dyn Call>,
+        mut state: StateRef<'_>,
+        params: Params<'_>,
+    ) -> Ran {
+        let body = match panics::catch(|| self.cell().observed(|| self.envelope().method.run(state.reborrow(), params)))
+        {
+            Ok(body) => body,
+            Err(panic) => return Ran::Crashed(panic.into()),
+        };
+        let Err(error) = actor.prepare_save(self.head(), Some(state.shared())) else {
+            return self.end_with(actor.node(), this, body);
+        };
+        panics::contain_drop(body);
+        self.end(actor.node(), Err(error));
+        Ran::Done
     }
 
     /// Ends the call of a synchronous method, unless it has a `Reply`. After a crash, the results are still empty.
@@ -241,7 +266,13 @@ impl dyn AnyCall {
         let started = params.map(|params| Ok(self.cell().observed_later(envelope.method.start(state, params?))));
         // The call keeps its future until it ends, so it may end only once it has one.
         Box::pin(async move {
+            let saving = self.envelope().actor().filter(|actor| actor.has_checkpoints() && self.stream().is_none());
             match started {
+                Some(Ok(future)) if saving.is_some() => {
+                    let given = future.await;
+                    let saved = saving.map_or(Ok(()), |actor| actor.prepare_save(self.head(), None));
+                    self.end(&node, saved.and_then(|()| self.cell().fill(&node, given)));
+                }
                 Some(Ok(future)) => self.end(&node, self.cell().fill_later(&node, future).await),
                 Some(Err(error)) => self.end(&node, Err(error)),
                 None => let_go_of_future(self.head()),

@@ -17,6 +17,11 @@ const PIECE_BYTES: usize = 256 << 10;
 /// The pieces of a segment that go around the ring together, so that one is added while the others travel.
 const LANES: usize = 2;
 
+/// The most bytes that a rank can have sent beyond those that the next one has received: each rank is less than a hop ahead.
+pub(super) fn ahead_bytes_max(size: usize) -> usize {
+    (size + 1) * (LANES + 1) * PIECE_BYTES
+}
+
 pub(super) struct Ring<'a> {
     pub(super) neighbours: &'a mut Neighbours,
     pub(super) member: &'a mut Member,
@@ -34,16 +39,15 @@ impl Ring<'_> {
     /// it waits until those that were sent have left this process.
     fn transfer(&mut self, outgoing: &[u8], incoming: &mut [u8]) -> Outcome<(usize, usize)> {
         let previous = self.behind(1);
-        let next = self.behind(self.member.group.size - 1);
         let Self { neighbours, member, operation } = self;
         let mut moved = (0, 0);
         let mut is_sending = true;
         loop {
-            let broken = |rank, error| member.on_broken(rank, format_args!("the connection to it has ended ({error})"));
+            let broken = |error| member.on_broken(previous, format_args!("the connection to it has ended ({error})"));
             let has_moved = spin(&mut || {
-                moved.0 = neighbours.send(outgoing).map_err(|error| broken(next, error))?;
-                is_sending = !neighbours.flush().map_err(|error| broken(next, error))? || !outgoing.is_empty();
-                moved.1 = neighbours.receive(incoming).map_err(|error| broken(previous, error))?;
+                moved.0 = neighbours.send(outgoing);
+                is_sending = !neighbours.flush() || !outgoing.is_empty();
+                moved.1 = neighbours.receive(incoming).map_err(broken)?;
                 Ok(moved != (0, 0) || (!is_sending && incoming.is_empty()))
             })?;
             if has_moved {

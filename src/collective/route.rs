@@ -70,13 +70,15 @@ fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> 
     let addresses =
         member.gather::<u8>(operation, &listener.iter().flat_map(|listener| listener.address.bytes()).collect())?;
     let Some(listener) = listener.filter(|_| !addresses.iter().any(Tensor::is_empty)) else { return Ok(None) };
-    let next = String::from_utf8_lossy(addresses[(member.rank + 1) % addresses.len()].as_slice()).into_owned();
+    let size = addresses.len();
+    let previous = String::from_utf8_lossy(addresses[(member.rank + size - 1) % size].as_slice()).into_owned();
     let signal = Presence::<()>::new();
     let ready = signal.object();
     let neighbours = Arc::new(Mutex::new(None));
     let filled = neighbours.clone();
     listener.connect(
-        next,
+        previous,
+        super::ring::ahead_bytes_max(size),
         Box::new(move |connected| {
             match connected {
                 Ok(connected) => *filled.lock() = Some(connected),

@@ -141,8 +141,9 @@ fn typed<T>(large: Outcome<Infallible>) -> Outcome<T> {
 /// Creates an object of `value`: unencoded if it is small, otherwise in the store.
 #[inline]
 pub(crate) fn seal<T: Data>(node: &Arc<Engine>, id: ObjectId, mut value: T) -> Outcome<T> {
-    fn take_if_large(node: &Engine, value: &mut dyn Encodable) -> Result<Option<Encoded>, TaskError> {
-        match codec::take_if_larger(value, node.config.inline_bytes_max) {
+    fn take_if_large(node: &Engine, id: ObjectId, value: &mut dyn Encodable) -> Result<Option<Encoded>, TaskError> {
+        let is_hashed = id.is_put() && actinic_actors::core_worker::FingerprintHasher::is_needed(node);
+        match codec::in_key_order(is_hashed, || codec::take_if_larger(value, node.config.inline_bytes_max)) {
             Ok(Measured::Large(encoded)) => return Ok(Some(encoded)),
             Ok(Measured::Small(size_bytes)) => count_object(size_bytes),
             Err(error) => return Err(TaskErrorKind::codec((*value).name_of_type(), sentence(&error))),
@@ -151,7 +152,7 @@ pub(crate) fn seal<T: Data>(node: &Arc<Engine>, id: ObjectId, mut value: T) -> O
     }
     if is_small::<T>(node) {
         count_object(size_of::<T>());
-    } else if let Some(encoded) = take_if_large(node, &mut value)? {
+    } else if let Some(encoded) = take_if_large(node, id, &mut value)? {
         // It may be a view of an object, which the store must be able to evict.
         drop(value);
         return typed(store(node, id, encoded));

@@ -4,6 +4,7 @@
 
 use std::{
     fs::{self, File, TryLockError},
+    io::Write,
     ops::Range,
     path::{Path, PathBuf},
     time::Duration,
@@ -17,10 +18,15 @@ use super::{
     Batch, Location, Page, Role, Storage, StorageError,
 };
 use crate::util::FileLock;
-use actinic_actors::entities::core::rows::TABLES_MARK;
+use actinic_actors::{
+    entities::core::rows::TABLES_MARK,
+    runtime::{blocking::deadline_after, shutdown::wait_until},
+};
 
 /// The longest wait for the write lock, which other processes of a cluster may hold.
 const BUSY_MAX: Duration = Duration::from_secs(10);
+/// The longest wait for the end of another cluster that uses the folder.
+const ENDING_MAX: Duration = Duration::from_secs(3);
 /// The number of connections for reads.
 const READERS_MAX: usize = 8;
 /// The size after which a page of a scan ends.
@@ -96,8 +102,23 @@ fn connect(database: &Path) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
+/// Takes the shared lock, unless processes of another cluster have it. The file `.cluster` has the id of the cluster that uses it.
+fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockError> {
+    let path = database.with_extension("cluster");
+    let mut user = private_file(&path).map(FileLock::from).map_err(TryLockError::Error)?;
+    user.lock().map_err(TryLockError::Error)?;
+    let (own, found) = (format!("{cluster:032x}"), fs::read_to_string(&path).map_err(TryLockError::Error)?);
+    if found != own {
+        // The processes of earlier releases write no id.
+        lock.try_lock().or_else(|error| if found.is_empty() { Ok(()) } else { Err(error) })?;
+        user.set_len(0).and_then(|()| user.write_all(own.as_bytes())).map_err(TryLockError::Error)?;
+    }
+    lock.try_lock_shared()
+}
+
 impl Folder {
-    pub(super) fn open(location: Location<'_>) -> Result<Self, StorageError> {
+    /// The processes of one `cluster` share the namespace.
+    pub(super) fn open(location: Location<'_>, cluster: Option<u128>) -> Result<Self, StorageError> {
         let folder = Path::new(location.url.strip_prefix("folder:").unwrap_or_default());
         let database = folder.join(format!("{}.sqlite", file_name(location.namespace)));
         let failed = |error: &dyn std::fmt::Display| failed(&database, error);
@@ -113,12 +134,15 @@ impl Folder {
         create_folder(folder).map_err(|error| failed(&error))?;
         let lock =
             private_file(&database.with_extension("lock")).map(FileLock::from).map_err(|error| failed(&error))?;
-        let locked = match location.role {
+        let try_lock = || match location.role {
             Role::Embedded => lock.try_lock(),
             Role::Reader => Ok(()),
-            Role::Driver | Role::Host => lock.try_lock_shared(),
+            Role::Driver | Role::Host => share(&lock, &database, cluster.unwrap_or_default()),
         };
-        match locked {
+        // The workers of a cluster that has just ended may still have it.
+        let patience = if location.role == Role::Driver { ENDING_MAX } else { Duration::ZERO };
+        wait_until(deadline_after(patience), || !matches!(try_lock(), Err(TryLockError::WouldBlock)));
+        match try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 return Err(failed(&super::IN_USE));

@@ -28,9 +28,6 @@ use super::{
     Batch, Location, Page, Role, Scan, Storage, StorageError,
 };
 
-/// The replicas of a service share a namespace like the processes of a cluster with this id.
-pub(super) const REPLICAS: u128 = 1;
-
 /// The time in which a store that closes tries to give up its lease.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
 

@@ -10,6 +10,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{FingerprintHasher, Importer, ReceivedArgs, ReceivedTask},
+    data::codec::in_key_order,
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, RunSettings, SchedulingStrategy, TaskOptions},
     panics,
@@ -193,16 +194,17 @@ fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options:
 /// Completes a task before other threads can reach it.
 fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, has_refs: bool) {
     let is_on_cluster = thread.node.config.cluster.is_some();
+    let is_hashed = FingerprintHasher::is_needed(&thread.node);
     if is_on_cluster {
-        cell.args().promote(thread);
+        in_key_order(is_hashed, || cell.args().promote(thread));
     }
     cell.on_created(has_refs || is_on_cluster);
     let head = cell.head();
-    if FingerprintHasher::is_needed(&thread.node) {
+    if is_hashed {
         let mut hasher = FingerprintHasher::default();
         ((function.id)(), head.options.as_ref().and_then(|options| options.num_returns)).hash(&mut hasher);
         // If the encoding fails or panics, the task gets the error when it is sent.
-        if panics::catch(|| cell.args().add_to(&mut hasher)) == Ok(Some(())) {
+        if panics::catch(|| in_key_order(true, || cell.args().add_to(&mut hasher))) == Ok(Some(())) {
             head.set_call_hash(hasher.into_hash().get());
         }
     }

@@ -3,7 +3,6 @@
 //! Invariant: each input that was read is in one place: returned by a chunk, in a running one, or among the results.
 
 pub(crate) mod chunk;
-mod core;
 mod feed;
 mod shared;
 
@@ -22,9 +21,10 @@ use actinic_actors::{
 use actinic_gcs::{resources::CPU, FunctionId};
 use rustix::time::{clock_gettime, ClockId};
 
+use actinic_actors::runtime::chunking::{self, Ahead};
+
 use self::{
     chunk::{ChunkResult, Errors, Packed},
-    core::Ahead,
     feed::Feed,
 };
 use super::{
@@ -83,7 +83,7 @@ struct Running {
 impl Running {
     fn new(function: &RegisteredFunction, mut options: TaskOptions) -> Self {
         options.name.get_or_insert_with(|| function.name.into());
-        let retries: [u32; 2] = core::retries(options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)).into();
+        let retries: [u32; 2] = chunking::retries(options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)).into();
         Self {
             function: (function.id)(),
             shared: None,
@@ -247,7 +247,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
 
     /// Inputs that are slow to read are large, or come from far away. So a chunk also ends after a time.
     fn read_inputs(&mut self) -> Option<(usize, Vec<I::Item>, bool)> {
-        let deadline = coarse_time() + core::DURATION;
+        let deadline = coarse_time() + chunking::DURATION;
         let mut inputs = Vec::with_capacity(self.chunk_len);
         while inputs.len() < self.chunk_len {
             let has_work = || !inputs.is_empty() || self.running.chunks.len() > 0;
@@ -287,7 +287,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             let next = self.take_returned().or_else(|| self.ahead().may_read().then(|| self.read_inputs())?);
             let Some((start, inputs, is_retry)) = next else { return };
             self.submit(start, inputs, is_retry);
-            if self.running.chunks.has_next() && began.elapsed() > core::DURATION {
+            if self.running.chunks.has_next() && began.elapsed() > chunking::DURATION {
                 return;
             }
         }
@@ -318,7 +318,7 @@ impl<I: Iterator<Item: Data>, O: Data> Map<I, O> {
             self.returned.insert(span.start + results.len(), (rest.unpack::<Vec<I::Item>>()?.into(), false));
         }
         if !self.running.needs_single_inputs() {
-            self.chunk_len = core::next_len(results.len(), setup, took, bytes);
+            self.chunk_len = chunking::next_len(results.len(), setup, took, bytes);
         }
         Ok((results, self.running.result_bytes))
     }

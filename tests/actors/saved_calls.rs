@@ -1,4 +1,4 @@
-//! An actor that saves each call restarts with all answered calls, or not at all.
+//! An actor that saves each call restarts with all answered calls. A call fails if its state cannot be saved.
 
 use actinic::prelude::*;
 use bytes::Bytes;
@@ -37,6 +37,12 @@ impl Learner {
         (before.last().copied(), before.len())
     }
 
+    async fn step_later(&mut self) -> u8 {
+        tokio::task::yield_now().await;
+        self.steps += 1;
+        self.steps
+    }
+
     fn crash(&mut self, exits: bool) {
         assert!(exits, "a crash");
         std::process::exit(1);
@@ -54,25 +60,40 @@ fn a_large_state_survives_its_node() {
 }
 
 fn check_unsaved(exits: bool) {
-    let [unsaved, saved_again] = [11, 12].map(|steps| {
-        let learner = Learner::remote(steps);
-        result((learner.step(1_usize), learner.step(1_usize))).unwrap();
-        result(learner.crash(exits)).unwrap_err();
-        result(learner.step(1_usize))
-    });
-    let error = unsaved.unwrap_err().to_string();
-    assert!(error.contains("would lose answered calls") && error.contains("an unlucky number"), "{error}");
-    assert_eq!(saved_again, Ok((Some(14), 1)));
+    let refused = |error: TaskError| {
+        let text = error.to_string();
+        assert!(text.contains("cannot be saved") && text.contains("an unlucky number"), "{text}");
+    };
+    let learner = Learner::remote(11);
+    result(learner.step(1_usize)).unwrap();
+    refused(result(learner.step(2_usize)).unwrap_err());
+    result(learner.crash(exits)).unwrap_err();
+    // The restart has undone the failed call, so the same one fails again. The next state can be saved.
+    refused(result(learner.step_later()).unwrap_err());
+    assert_eq!(result(learner.step(3_usize)), Ok((Some(12), 1)));
+    result(learner.crash(exits)).unwrap_err();
+    assert_eq!(result(learner.step(1_usize)), Ok((Some(14), 3)));
 }
 
 both! {
-    fn a_panic_ends_an_actor_with_an_unsaved_state(_rt: Runtime) {
+    fn a_call_fails_if_its_state_cannot_be_saved(_rt: Runtime) {
         check_unsaved(false);
     }
 }
 
 #[test]
-fn a_lost_worker_ends_an_actor_with_an_unsaved_state() {
+fn a_lost_worker_leaves_the_last_state_that_was_saved() {
     let (_cluster, _rt) = cluster(&[&[("CPU", 1.0)]]);
     check_unsaved(true);
+}
+
+#[test]
+fn a_call_fails_if_its_state_is_too_large_for_a_cluster() {
+    let (_cluster, _rt) = cluster(&[&[("CPU", 1.0)]]);
+    let learner = Learner::remote(0);
+    result(learner.step(1_usize)).unwrap();
+    let error = result(learner.step(513_usize << 20)).unwrap_err();
+    assert!(error.to_string().contains("exceed the limit"), "{error}");
+    result(learner.crash(true)).unwrap_err();
+    assert_eq!(result(learner.step(1_usize)), Ok((Some(1), 1)));
 }

@@ -342,3 +342,35 @@ fn a_killed_drivers_nodes_end_at_once_with_their_busy_workers() {
     // The nodes have 5 s to end by themselves, and then their workers.
     assert!(killed.elapsed() < Duration::from_secs(30), "{:?}", killed.elapsed());
 }
+
+#[remote]
+struct Sharer;
+
+#[remote]
+impl Sharer {
+    fn new() -> Self {
+        Self
+    }
+
+    fn pid(&self) -> u32 {
+        std::process::id()
+    }
+
+    fn exit(&self) {
+        std::process::exit(1);
+    }
+}
+
+#[test]
+fn an_actor_that_shared_a_lost_process_learns_why() {
+    let cluster = Cluster::builder().actor_processes(1).start(&[&[("CPU", 1.0)]]).unwrap();
+    let _rt = connect(cluster.address());
+    let started = |()| Some(Sharer::remote()).inspect(|actor| _ = crate::result(actor.pid()).unwrap()).unwrap();
+    let [alone, bystander, culprit] = [(); 3].map(started);
+    crate::result(culprit.exit()).unwrap_err();
+    wait_until("its error names the option", || {
+        let error = crate::result(bystander.pid()).unwrap_err().to_string();
+        error.contains("2 actors shared that process") && error.contains("--actor-processes")
+    });
+    assert!(crate::result(alone.pid()).is_ok());
+}

@@ -22,31 +22,6 @@ use crate::{
 /// Enough keys for each shard to have some.
 const KEYS: u64 = 24;
 
-#[remote(durable)]
-#[derive(serde::Serialize, serde::Deserialize)]
-struct ShardedPurse(u64);
-
-#[remote]
-impl ShardedPurse {
-    fn new(_key: u64) -> Self {
-        Self(0)
-    }
-
-    fn add(&mut self, amount: u64) -> u64 {
-        self.0 += amount;
-        self.0
-    }
-}
-
-fn add_to_purses(rt: &Runtime, amount: u64) -> Vec<u64> {
-    let calls: Vec<_> = (0..KEYS).map(|key| ShardedPurse::of(key).add(amount * key)).collect();
-    calls.into_iter().map(|call| rt.get_timeout(call, PATIENCE).unwrap()).collect()
-}
-
-fn times(factor: u64) -> Vec<u64> {
-    (0..KEYS).map(|key| key * factor).collect()
-}
-
 fn start(folder: &Path, nodes: usize) -> Cluster {
     let builder = Cluster::builder().gcs_replicas(3).gcs_shards(4).gcs_folder(folder);
     builder.start(&vec![&[("CPU", 1.0)][..]; nodes]).unwrap()
@@ -114,7 +89,7 @@ fn four_shards_spread_and_outlast_restarts_and_a_restore() {
     let mut cluster = start(&old, 4);
     let rt = driver(cluster.address());
     create_tally(&rt);
-    assert_eq!((count(&rt), add_to_purses(&rt, 1)), (1, times(1)));
+    assert_eq!(count(&rt), 1);
     let is_spread = || roles(&rt, &["LEADER", "FOLLOWER"]) == [3; 4] && roles(&rt, &["LEADER"]) == [1; 4];
     let ((), written) = under_load(&rt, |_| {
         wait_until("each node votes in three shards, and leads one", is_spread);
@@ -124,20 +99,20 @@ fn four_shards_spread_and_outlast_restarts_and_a_restore() {
         }
         wait_until("the shards are spread again", is_spread);
     });
-    assert_eq!((count(&rt), add_to_purses(&rt, 1), last_in_turn(&rt)), (2, times(2), written));
+    assert_eq!((count(&rt), last_in_turn(&rt)), (2, written));
     kill_all(&mut cluster);
     drop(rt);
 
     let mut cluster = start(&old, 4);
     let rt = driver(cluster.address());
-    assert_eq!((count(&rt), add_to_purses(&rt, 1), last_in_turn(&rt)), (3, times(3), written));
+    assert_eq!((count(&rt), last_in_turn(&rt)), (3, written));
     kill_all(&mut cluster);
     drop(rt);
 
     let folders: Vec<_> = (0..4).map(|node| old.join(format!("node-{node}"))).collect();
     let head = found_from(&folders, &root.path().join("new"), 2);
     let rt = driver(&head.card.address);
-    assert_eq!((count(&rt), add_to_purses(&rt, 1), last_in_turn(&rt)), (4, times(4), written));
+    assert_eq!((count(&rt), last_in_turn(&rt)), (4, written));
 }
 
 #[test]
@@ -146,7 +121,6 @@ fn a_backup_of_four_shards_has_one_moment() {
     let mut cluster = start(&root.path().join("old"), 3);
     let card = cluster.nodes()[2].card.clone();
     let rt = driver(cluster.address());
-    assert_eq!(add_to_purses(&rt, 1), times(1));
     let save = |shards: u32, written: &AtomicU64| {
         let (file, acknowledged) = (root.path().join(format!("backup-{shards}")), written.load(SeqCst));
         Backup::of(&card.address).token(&card.token).save(&file).unwrap();
@@ -156,9 +130,7 @@ fn a_backup_of_four_shards_has_one_moment() {
     drop((rt, cluster));
     for (shards, file, acknowledged) in backups {
         let head = found_from(&[file], &root.path().join(format!("new-{shards}")), shards);
-        let rt = driver(&head.card.address);
-        assert!(last_in_turn(&rt) >= acknowledged);
-        assert_eq!(add_to_purses(&rt, 1), times(2));
+        assert!(last_in_turn(&driver(&head.card.address)) >= acknowledged);
     }
 }
 

@@ -323,6 +323,44 @@ fn objects_of_equal_size_are_not_swapped_by_a_recovery() {
     assert_eq!(heads_here(&rt, &chunks), (0..3 * WAYS).collect::<Vec<_>>());
 }
 
+type WordCounts = (HashMap<String, u64>, std::collections::HashSet<u64>);
+
+fn word_counts(first: u64, len: u64) -> WordCounts {
+    ((first..first + len).map(|count| (format!("word {count}"), count)).collect(), (first..first + len).collect())
+}
+
+#[remote]
+fn counts_up_to(counts: WordCounts, len: u64) -> WordCounts {
+    word_counts(counts.1.into_iter().min().unwrap(), len)
+}
+
+const WORDS: u64 = 15_000;
+
+/// Large values of `put`, and large results of children that have small and large arguments.
+#[remote]
+fn split_into_hash_maps(folder: PathBuf) -> Vec<ObjectRef<WordCounts>> {
+    own(&folder);
+    let put = |first, len| actinic::put(word_counts(first, len)).unwrap();
+    let awaited = |counts: ObjectRef<WordCounts>| counts.get().map(|_| counts).unwrap();
+    vec![
+        put(0, WORDS),
+        put(1, WORDS),
+        awaited(counts_up_to.remote(word_counts(2, 50), WORDS)),
+        awaited(counts_up_to.remote(word_counts(3, WORDS), WORDS)),
+        awaited(counts_up_to.remote(put(4, 50), WORDS)),
+    ]
+}
+
+#[test]
+fn hash_maps_and_hash_sets_are_recovered() {
+    let (mut cluster, rt, folder) = node_apart();
+    let parts = rt.get(split_into_hash_maps.remote(folder.path().to_owned())).unwrap();
+    replace_node(&mut cluster);
+    for (first, part) in (0..).zip(parts) {
+        assert!(rt.get_timeout(part, PATIENCE).unwrap() == word_counts(first, WORDS), "part {first}");
+    }
+}
+
 #[remote]
 fn ask_in_any_order(folder: PathBuf, mut readers: Vec<ChunkReaderHandle>) -> Vec<ObjectRef<[u64; 2]>> {
     own(&folder);

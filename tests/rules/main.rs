@@ -5,6 +5,7 @@ use actinic::prelude::*;
 
 mod async_code;
 mod changes;
+mod endless_waits;
 mod lives;
 #[path = "../support/modes.rs"]
 mod modes;

@@ -92,11 +92,11 @@ fn head_folder(disks: &Path, number: usize) -> PathBuf {
 }
 
 /// Starts a node at this IP address. The first three have folders.
-fn start(disks: &Path, ip: &str, number: usize, others: &[LocalNode]) -> LocalNode {
+fn start(disks: &Path, (ip, shards): (&str, u32), number: usize, others: &[LocalNode]) -> LocalNode {
     let addresses: Vec<&str> = others.iter().map(|node| node.card.address.as_str()).collect();
     let node = match others.first() {
         Some(first) => NodeBuilder::join(addresses.join(",")).token(&first.card.token),
-        None => NodeBuilder::head().tls(NodeTls { always: true, files: None }),
+        None => NodeBuilder::head().gcs_shards(shards).tls(NodeTls { always: true, files: None }),
     };
     let node = node.listen(format!("{ip}:0").parse().unwrap()).resource("CPU", 1.0);
     if number < 3 { node.gcs_folder(head_folder(disks, number)) } else { node }.spawn().unwrap()
@@ -106,22 +106,33 @@ fn start(disks: &Path, ip: &str, number: usize, others: &[LocalNode]) -> LocalNo
 fn wait_for_heads(nodes: &[LocalNode]) {
     let address = &nodes[0].card.address;
     wait_until("the check passes", || actinic(&["status", "--check", "--address", address]));
-    let voters = ask(&node_of(address).unwrap(), Caller::Status).unwrap().gcs.shards.concat();
-    let voters: BTreeSet<_> = voters.iter().map(|(address, _)| address).collect();
-    assert_eq!(voters, nodes[..3].iter().map(|node| &node.card.address).collect());
+    for voters in ask(&node_of(address).unwrap(), Caller::Status).unwrap().gcs.shards {
+        let voters: BTreeSet<_> = voters.iter().map(|(address, _)| address).collect();
+        assert_eq!(voters, nodes[..3].iter().map(|node| &node.card.address).collect());
+    }
 }
 
-fn start_all(disks: &Path, ip: &str, count: usize) -> Vec<LocalNode> {
+fn start_all(disks: &Path, site: (&str, u32), count: usize) -> Vec<LocalNode> {
     let mut nodes = Vec::new();
-    (0..count).for_each(|number| nodes.push(start(disks, ip, number, &nodes)));
+    (0..count).for_each(|number| nodes.push(start(disks, site, number, &nodes)));
     wait_for_heads(&nodes);
     nodes
 }
 
 #[test]
 fn a_restore_after_restarts_and_a_total_loss_has_every_value() {
+    maintain_and_restore(("127.0.9.1", 1), ("127.0.9.2", 1));
+}
+
+#[test]
+fn four_shards_are_maintained_and_restored_as_two() {
+    maintain_and_restore(("127.0.9.3", 4), ("127.0.9.4", 2));
+}
+
+/// Each cluster has its IP address and its number of shards.
+fn maintain_and_restore(old: (&str, u32), new: (&str, u32)) {
     let [old_disks, new_disks, safe] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let mut nodes = start_all(old_disks.path(), "127.0.9.1", 5);
+    let mut nodes = start_all(old_disks.path(), old, 5);
     let mut acknowledged = Vec::new();
     let mut rt = connect(&nodes[4].card.address);
     let options = Logbook::options().name("logbook").lifetime(Lifetime::Detached);
@@ -137,7 +148,7 @@ fn a_restore_after_restarts_and_a_total_loss_has_every_value() {
                 0 => nodes[number].drain(PATIENCE).unwrap(),
                 _ => nodes[number].stop(),
             }
-            nodes[number] = start(old_disks.path(), "127.0.9.1", number, &nodes);
+            nodes[number] = start(old_disks.path(), old, number, &nodes);
             wait_for_heads(&nodes);
         });
     }
@@ -150,7 +161,7 @@ fn a_restore_after_restarts_and_a_total_loss_has_every_value() {
     old_disks.close().unwrap();
 
     assert!(actinic(&["restore", &backup, "--gcs-folder", head_folder(new_disks.path(), 0).to_str().unwrap()]));
-    let mut restored = start_all(new_disks.path(), "127.0.9.2", 3);
+    let mut restored = start_all(new_disks.path(), new, 3);
     assert_ne!(restored[0].card.token, nodes[0].card.token);
     let is_alive =
         ["list", "actors", "--filter", "name=logbook", "--filter", "state=alive", "--expect", "some", "--address"];

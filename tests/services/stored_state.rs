@@ -94,6 +94,20 @@ fn a_service_moves_from_sqlite_to_postgresql() {
 }
 
 #[test]
+fn a_folder_has_one_cluster_at_a_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let [mut blue, green] = [(); 2].map(|()| actinic::cluster::Cluster::local(1).unwrap());
+    let join = |address: &str| Runtime::builder().address(address).storage(folder_url(folder.path())).init();
+    let first = join(blue.address()).unwrap();
+    assert_eq!(Account::of(1).deposit(1).get(), Ok(OPENING_BALANCE + 1));
+    assert!(join(green.address()).err().unwrap().to_string().contains("another runtime uses it"));
+    blue.nodes()[0].kill().unwrap();
+    drop(first);
+    let has_the_deposit = |_rt| Account::of(1).balance().get() == Ok(OPENING_BALANCE + 1);
+    wait_until("the workers have ended", || join(green.address()).is_ok_and(has_the_deposit));
+}
+
+#[test]
 fn an_interrupted_copy_is_refused_until_it_is_repeated() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [from, to] = folders.each_ref().map(|folder| folder_url(folder.path()));

@@ -357,10 +357,6 @@ impl ClusterPort for CoreWorker {
         self.runner.on_call_ended(actor, call, checkpoint);
     }
 
-    fn hosted_checkpoint_done(&self, actor: ActorId, checkpoint: u64) {
-        self.runner.on_checkpoint_done(actor, checkpoint);
-    }
-
     fn hosted_ends(&self, actor: ActorId, reason: &str) -> Option<LeaseId> {
         self.host.on_ending(actor, reason)
     }

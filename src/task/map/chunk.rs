@@ -18,7 +18,9 @@ use actinic_gcs::FunctionId;
 use actinic_macros::remote;
 use serde::{Deserialize, Serialize};
 
-use super::{coarse_time, core::duration_max, shared};
+use actinic_actors::runtime::chunking::duration_max;
+
+use super::{coarse_time, shared};
 use crate::{
     data::{local::Local, Data},
     object_ref::{opaque::Opaque, ObjectRef},

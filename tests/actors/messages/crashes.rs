@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use actinic::{
-    message::AskError, prelude::*, spawn_actor, spawn_actor_with, supervision::Backoff, ActorRef, SpawnOptions,
-};
+use actinic::{message::AskError, prelude::*, spawn_actor_with, supervision::Backoff, ActorRef, SpawnOptions};
 use actix::prelude::*;
 use serde::{Deserialize, Serialize};
 

@@ -132,6 +132,55 @@ fn reset_connections_lose_and_repeat_nothing() {
     survives("reset_connections_lose_and_repeat_nothing", [1, 2, 3].repeat(10), Network::reset_connections);
 }
 
+#[remote]
+struct Rank(actinic::collective::Communicator);
+
+#[remote]
+impl Rank {
+    fn new(group: actinic::collective::Group, rank: usize) -> Self {
+        Self(group.join(rank))
+    }
+
+    /// Whether large and small sums are right.
+    fn sums(&mut self, round: i64) -> Result<bool, actinic::collective::CollectiveError> {
+        let mut is_right = true;
+        for len in [4 * NUMBERS as i64, 3] {
+            let mut values = Tensor::from((round..round + len).collect::<Vec<_>>());
+            self.0.allreduce(&mut values, actinic::collective::ReduceOp::Sum)?;
+            is_right &= values.as_slice().iter().zip(round..).all(|(sum, own)| *sum == 3 * own);
+        }
+        Ok(is_right)
+    }
+}
+
+#[test]
+fn a_collective_outlasts_reset_connections() {
+    let test = "a_collective_outlasts_reset_connections";
+    let Some(hosts) = Hosts::start(test, 3, None) else { return };
+    hosts.drive(1, |rt| {
+        let group = actinic::collective::Group::new(3).algorithm(actinic::collective::Algorithm::Ring);
+        let start =
+            |rank: usize| Rank::options().resource(&format!("host{}", rank + 1), 1.0).remote(group.clone(), rank);
+        let (ranks, mut rounds) = ([0, 1, 2].map(start), 0..);
+        let mut next_round = || {
+            let round: i64 = rounds.next().unwrap();
+            assert_eq!(rt.get_timeout(ranks.each_ref().map(|rank| rank.sums(round)), PATIENCE).unwrap(), [true; 3]);
+        };
+        next_round();
+        for host in [1, 2, 3].repeat(5) {
+            let caused = thread::scope(|scope| {
+                let fault = scope.spawn(|| hosts.network.reset_connections(host));
+                next_round();
+                fault.join().unwrap()
+            });
+            if let Err(why) = caused {
+                return passed_over(test, &why);
+            }
+        }
+        next_round();
+    });
+}
+
 #[test]
 fn lost_packets_and_resets_together_lose_nothing() {
     survives("lost_packets_and_resets_together_lose_nothing", vec![None, Some(2)], |network, host| match host {

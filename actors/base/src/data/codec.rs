@@ -25,6 +25,7 @@ use self::{reader::Reader, writer::Writer};
 
 pub(crate) mod context;
 mod gather;
+mod key_order;
 pub(crate) mod raw;
 mod reader;
 mod ref_index;
@@ -36,6 +37,7 @@ pub mod unknown_fields;
 mod writer;
 
 pub use gather::decode_all;
+pub use key_order::in_key_order;
 pub(crate) use ref_index::BufferIndex;
 pub use ref_index::RefIndex;
 

@@ -137,9 +137,6 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// A call of a hosted actor with checkpoints has ended. If a checkpoint with this number is taken now, its answer waits for it.
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>);
 
-    /// No answer has to wait for this checkpoint of a hosted actor.
-    fn hosted_checkpoint_done(&self, actor: ActorId, checkpoint: u64);
-
     /// A hosted actor is about to leave the directory of this process. Later calls get this reason. Returns its lease.
     fn hosted_ends(&self, actor: ActorId, reason: &str) -> Option<LeaseId>;
 

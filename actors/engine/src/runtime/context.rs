@@ -526,7 +526,12 @@ pub fn frames() -> Vec<(TaskId, &'static str)> {
 
 /// The methods and constructors on this thread, with their actors.
 pub(super) fn calls() -> Vec<(TaskId, ActorId)> {
-    with_stack(|stack| stack.iter().filter_map(|frame| Some((frame.id, frame.actor()?))).collect())
+    map_frames(|frame| Some((frame.id, frame.actor()?)))
+}
+
+/// The values that `of` gives for the frames of this thread. It must not run user code.
+pub(super) fn map_frames<T>(of: impl Fn(&Frame) -> Option<T>) -> Vec<T> {
+    with_stack(|stack| stack.iter().filter_map(of).collect())
 }
 
 /// Whether this thread runs a task of this function.

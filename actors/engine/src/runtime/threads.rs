@@ -6,6 +6,7 @@
 mod computing;
 pub mod core;
 pub mod leader;
+mod starvation;
 pub mod worker;
 
 pub use self::core::{ThreadPoolCore, ThreadPoolEffect, ThreadPoolLimits, ThreadPoolView};

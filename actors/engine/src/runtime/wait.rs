@@ -18,9 +18,10 @@ use actinic_gcs::{ActorId, TaskId};
 use super::{
     actor, blocking, cancel, context,
     engine::Engine,
+    held_resources::{self, Holder},
     slot::Latch,
     task::{Object, Task, TaskKind},
-    wait_chain,
+    threads, wait_chain,
     wait_graph::Search,
 };
 use crate::{
@@ -50,6 +51,10 @@ pub(super) struct Wait {
     pub(super) objects: Vec<Arc<dyn Object>>,
     /// The methods and constructors that wait, with their actors.
     pub(super) calls: Vec<(TaskId, ActorId)>,
+    /// The tasks that keep resources meanwhile. Empty unless only its objects can end the wait.
+    pub(super) holders: Vec<Holder>,
+    /// Whether it blocks a worker thread.
+    pub(super) blocks_worker: bool,
     /// The number of searches for deadlocks since its start.
     pub(super) age: AtomicU32,
     /// The innermost task.
@@ -67,6 +72,8 @@ impl Wait {
             kind: WaitKind::Get,
             objects: vec![object],
             calls: Vec::new(),
+            holders: Vec::new(),
+            blocks_worker: false,
             age: AtomicU32::new(0),
             task: None,
             sleeper,
@@ -142,6 +149,7 @@ impl OpenWait {
         kind: WaitKind,
         objects: Vec<Arc<dyn Object>>,
         sleeper: Sleeper,
+        is_endless: bool,
     ) -> Result<Self, TaskError> {
         let mut frames = context::frames();
         if kind == WaitKind::Await {
@@ -152,12 +160,15 @@ impl OpenWait {
         let is_exposed = kind != WaitKind::Await && SHIELDED.get() != frames.len() && actor::dropping_here().is_none();
         let task = context::current_task().filter(|_| is_exposed).as_ref().map(Arc::downgrade);
         let calls = context::calls();
-        let wait =
-            Arc::new(Wait { kind, objects, calls, age: AtomicU32::new(0), task, sleeper, error: OnceLock::new() });
+        let holders = if is_endless { held_resources::here() } else { Vec::new() };
+        let blocks_worker = kind != WaitKind::Await && threads::worker::is_worker_thread();
+        let (age, error) = Default::default();
+        let wait = Arc::new(Wait { kind, objects, calls, holders, blocks_worker, age, task, sleeper, error });
         let mut search = Search::default();
         let mut graph = engine.waits.lock();
         graph.enter(&frames, &wait, &mut search).map_err(|cycle| TaskErrorKind::Deadlock { cycle })?;
-        let is_first = !wait.calls.is_empty() && !std::mem::replace(&mut graph.is_watched, true);
+        let is_watched = !wait.calls.is_empty() || !wait.holders.is_empty();
+        let is_first = is_watched && !std::mem::replace(&mut graph.is_watched, true);
         drop(graph);
         if is_first {
             wait_chain::watch(engine);
@@ -171,7 +182,7 @@ impl OpenWait {
     pub fn of_future(object: &Arc<dyn Object>, waker: &Waker) -> Option<Self> {
         context::current_task()?;
         let sleeper = Sleeper::Future(waker.clone());
-        context::with_thread(|thread| Self::enter(&thread.node, WaitKind::Await, vec![object.clone()], sleeper))
+        context::with_thread(|thread| Self::enter(&thread.node, WaitKind::Await, vec![object.clone()], sleeper, false))
             .ok()?
             .ok()
     }
@@ -205,7 +216,7 @@ pub fn sleep(
     if matches!(context::depth(), 0 | usize::MAX) {
         return Ok(blocking::sleep_on(engine, latch, deadline));
     }
-    let open = OpenWait::enter(engine, kind, objects(), Sleeper::Thread(latch.clone()))?;
+    let open = OpenWait::enter(engine, kind, objects(), Sleeper::Thread(latch.clone()), deadline.is_none())?;
     cancel::on_wait(&open.wait.objects);
     let is_reached = blocking::sleep_on(engine, latch, deadline);
     open.error().map_or(Ok(is_reached), Err)

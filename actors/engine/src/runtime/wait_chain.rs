@@ -1,6 +1,7 @@
 //! Follows waits through mailboxes, futures and other processes, to explain them and to find deadlocks.
 //!
-//! This costs requests to other processes, so it is done only for a call that has waited for a while and keeps others in the mailbox.
+//! This costs requests to other processes, so it is done only for a call that has waited for a while and keeps others in the mailbox,
+//! and for a task that [keeps resources](super::held_resources).
 //! The processes answer at different times. So a cycle counts only if two searches in a row find it.
 
 pub mod core;
@@ -16,6 +17,7 @@ use self::core::{cycle_to_break, Chains};
 use super::{
     actor::cell::long_reads,
     engine::Engine,
+    held_resources,
     task::{CallsBefore, Object, Task, TaskKind, TaskState},
     wait::{Wait, WaitKind},
 };
@@ -29,6 +31,8 @@ use crate::{
 pub const SEARCH_EVERY: Duration = Duration::from_millis(500);
 /// A wait is examined at each doubling of its age, and later after this many intervals.
 const AGE_STEP_MAX: u32 = 16;
+/// On a cluster, a wait that keeps resources is reported at this age.
+const WARNING_AGE: u32 = 8;
 /// The maximum number of calls that one search examines.
 const CALLS_MAX: usize = 8;
 /// The maximum number of vertices from one process, and of edges of one vertex.
@@ -109,6 +113,11 @@ impl Walk<'_> {
             let mut arguments = Vec::new();
             task.each_dependency(&mut |object| arguments.push(object));
             return self.waiting(head.name(), Hindrance::Arguments, true, &arguments);
+        }
+        if let Some((holders, resource)) = held_resources::blocking(self.engine, task) {
+            let next = holders.into_iter().map(|holder| self.task(holder, None)).collect();
+            let name = format!("{}, which needs {resource}", head.name());
+            return WaitVertex { name, hindrance: Hindrance::Resources, needs_all: false, next };
         }
         let (needs_all, calls) = match task.calls_before() {
             CallsBefore::Each(calls) => (true, calls),
@@ -227,18 +236,18 @@ pub(super) fn describe(engine: &Engine, object: &Arc<dyn Object>) -> Vec<String>
     chain.filter(|vertex| !vertex.name.is_empty()).take(EXPLAINED_MAX).map(sentence).collect()
 }
 
-/// Searches for deadlocks at intervals, as long as any method waits.
+/// A task or call that waits, with its actor.
+type Watched = (TaskId, Option<ActorId>, Weak<Wait>);
+
+/// Searches for deadlocks at intervals, as long as any method or holder of resources waits.
 pub(super) fn watch(engine: &Arc<Engine>) {
     engine.call_back_after(SEARCH_EVERY, "the search for deadlocks", |engine| {
         let mut graph = engine.waits.lock();
-        let mut calls: Vec<(TaskId, ActorId, Weak<Wait>)> = Vec::new();
+        let mut calls: Vec<Watched> = Vec::new();
         for (task, wait) in graph.all() {
-            calls.extend(
-                wait.calls
-                    .iter()
-                    .find(|(call, _)| *call == task)
-                    .map(|(_, actor)| (task, *actor, Arc::downgrade(wait))),
-            );
+            let actor = wait.calls.iter().find(|(call, _)| *call == task).map(|(_, actor)| *actor);
+            let is_holder = wait.holders.iter().any(|holder| holder.task == task);
+            calls.extend((actor.is_some() || is_holder).then(|| (task, actor, Arc::downgrade(wait))));
         }
         graph.is_watched = !calls.is_empty();
         drop(graph);
@@ -251,13 +260,20 @@ pub(super) fn watch(engine: &Arc<Engine>) {
     });
 }
 
-fn search(engine: &Engine, calls: &[(TaskId, ActorId, Weak<Wait>)]) {
+fn search(engine: &Engine, calls: &[Watched]) {
     let mut examined = 0;
     let mut aged = Vec::new();
     for (call, actor, wait) in calls {
-        let Some(age) = wait.upgrade().map(|wait| wait.age.load(Ordering::Relaxed)) else { continue };
+        let Some(open) = wait.upgrade() else { continue };
+        let age = open.age.load(Ordering::Relaxed);
+        let is_holder = !open.holders.is_empty();
+        if is_holder && age == WARNING_AGE {
+            held_resources::warn(engine, &open);
+        }
+        drop(open);
         let is_due = age > 0 && (age.is_power_of_two() || age % AGE_STEP_MAX == 0);
-        if is_due && engine.actors.get(*actor).is_some_and(|actor| actor.load().0 > 0) {
+        let has_queue = || actor.and_then(|actor| engine.actors.get(actor)).is_some_and(|actor| actor.load().0 > 0);
+        if is_due && ((is_holder && engine.config.cluster.is_none()) || has_queue()) {
             // It stays due.
             if examined == CALLS_MAX {
                 continue;

@@ -374,6 +374,13 @@ impl Handler<Exited> for WorkerPool {
         let is_over_limit = self.shared.processes.cgroups.as_ref().is_some_and(|cgroups| cgroups.release(worker));
         let over_limit = is_over_limit.then(|| "it has used more than its option `memory` allows".to_owned());
         let reason = self.killed.remove(&worker).or(over_limit).unwrap_or(reason);
+        let reason = match self.core.sharers_of(worker) {
+            0 | 1 => reason,
+            sharers => format!(
+                "{reason}; {sharers} actors shared that process, and any of them can have ended it. Raise `--actor-processes` \
+                 of the node, and omit `share_process`, to give each its own"
+            ),
+        };
         if !self.stopped.remove(&worker) {
             let process = ProcessId { node: self.shared.spec.id, worker };
             self.shared.addresses.state(StateEvent::WorkerDied(process, reason.clone()));

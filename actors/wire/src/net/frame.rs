@@ -145,7 +145,7 @@ pub enum Purpose {
     Entities,
     /// A tool of another machine sends one request.
     Tool,
-    /// A rank of a collective group connects to the next one, which listens on this address.
+    /// A rank of a collective group connects to the previous one, which listens on this address.
     Ring(String),
     /// The node that writes a backup requests the rows of this shard from its leader. Only clusters with several shards use it.
     BackupShard(usize),

@@ -6,7 +6,8 @@
 //! | a value of `put` | all its bytes |
 //! | a result of a method | nothing: it depends on the state of the actor, so it has no fingerprint |
 //!
-//! A reference within an argument or a value counts with its own fingerprint.
+//! A reference within an argument or a value counts with its own fingerprint. The bytes of hash maps and hash sets are
+//! [sorted](in_key_order).
 //!
 //! Invariants:
 //! - A hash covers all of its parts, or it is unknown.
@@ -25,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use self::pairing::ValueOutline;
 use super::ports::HandleRef;
 use crate::{
-    data::codec::{AnyRef, Encoded},
+    data::codec::{in_key_order, AnyRef, Encoded},
     protocol::{Fingerprint, WireRef},
     runtime::{
         context,
@@ -126,7 +127,7 @@ fn hash_of_object(object: &Arc<dyn Object>, depth: u32) -> Option<NonZeroU64> {
     };
     if kept.load(Ordering::Relaxed) == 0 && depth < DEPTH_MAX {
         let mut hasher = FingerprintHasher { state: 0, depth: depth + 1 };
-        hasher.add_value(&object.encoded()?.ok()?)?;
+        hasher.add_value(&in_key_order(true, || object.encoded())?.ok()?)?;
         kept.store(hasher.into_hash().get(), Ordering::Relaxed);
     }
     NonZeroU64::new(kept.load(Ordering::Relaxed))

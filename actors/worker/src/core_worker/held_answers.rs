@@ -118,7 +118,7 @@ impl TaskRunner {
         lost_answer(call, method, "its `Reply` was lost with the worker, after the method had returned")
     }
 
-    /// The managing node has a checkpoint of a hosted actor, or there is none with this number.
+    /// The managing node has a checkpoint of a hosted actor.
     pub(super) fn on_checkpoint_done(&self, actor: ActorId, checkpoint: u64) {
         self.send_answers(self.hosted.on_saved(actor, checkpoint));
     }

@@ -2,20 +2,28 @@
 //!
 //! The thread of a rank reads and writes the sockets itself. Only the handshakes and long waits run on the arbiter.
 //!
-//! Invariant: a stream is accepted only with the cluster's token, and only encrypted if the cluster uses encryption.
+//! The receiver of a stream connects to its sender, and names the number of bytes that it has. So it resumes a broken stream in the
+//! same way. The sender keeps its latest bytes, and its arbiter sends the missing ones again, since its rank may be computing by then.
+//!
+//! Invariants:
+//! - A stream is accepted only with the cluster's token, and only encrypted if the cluster uses encryption.
+//! - A stream ends only when its sender no longer listens. Until then, each byte arrives once and in order.
 
 use std::{
-    future::poll_fn,
+    collections::VecDeque,
+    future::{pending, Future},
     io::{self, ErrorKind},
-    net::TcpListener as BoundListener,
-    sync::Arc,
-    task::Poll,
+    net::{TcpListener as BoundListener, TcpStream as Socket},
+    sync::{Arc, Weak},
+    time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, Interest},
     net::{TcpListener, TcpStream},
-    sync::oneshot,
-    time::timeout,
+    sync::{oneshot, watch},
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -25,10 +33,17 @@ use crate::net::{
     frame::Purpose,
     handshake::{self, FirstMessage},
     stream::Stream,
-    Membership, NetLimits,
+    Membership, NetError, NetLimits,
 };
 
-/// The port to which the previous process of a ring connects.
+/// More than the buffers of two sockets hold.
+const KEPT_BYTES_MAX: usize = 64 << 20;
+/// The pause between two attempts to resume a stream.
+const AGAIN: Duration = Duration::from_millis(100);
+/// A receiver never writes, so only these probes show that a firewall has dropped its connection.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+
+/// The port to which the next process of a ring connects.
 pub struct RingListener {
     pub address: String,
     socket: BoundListener,
@@ -43,20 +58,31 @@ impl RingListener {
         Some(Self { address: listener.address()?, socket: listener.take()?, peers: peers.clone() })
     }
 
-    /// Connects to the `next` process and accepts the previous one, within the time limit of a handshake.
-    pub fn connect(self, next: String, then: Box<dyn FnOnce(io::Result<Neighbours>) + Send>) {
+    /// Connects to the `previous` process and accepts the next one, within the time limit of a handshake. This process never sends
+    /// more than `ahead_bytes_max` beyond what the next one has received.
+    pub fn connect(
+        self,
+        previous: String,
+        ahead_bytes_max: usize,
+        then: Box<dyn FnOnce(io::Result<Neighbours>) + Send>,
+    ) {
         let Self { address, socket, peers } = self;
-        let limit = NetLimits::default().handshake_max;
         let arbiter = peers.clone();
         let connected = async move {
             let membership = peers.link.hello.membership().map_err(io::Error::other)?;
-            let call = async {
-                let called = handshake::call(&next, &membership, Purpose::Ring(next.clone()), limit).await;
-                channel(called.map_err(io::Error::other)?.0)
-            };
-            let accepted = async { timeout(limit, accept(socket, &membership, Purpose::Ring(address))).await? };
-            let (next, previous) = tokio::try_join!(call, accepted)?;
-            Ok(Neighbours { previous, next, peers })
+            let source = Source { address: previous, membership: membership.clone() };
+            let acceptor =
+                Acceptor { listener: TcpListener::from_std(socket)?, membership, purpose: Purpose::Ring(address) };
+            let accepted = async { timeout(NetLimits::default().handshake_max, acceptor.accept()).await? };
+            let (incoming, (channel, _)) = tokio::try_join!(source.call(0), accepted)?;
+            let kept_bytes_max = ahead_bytes_max.min(KEPT_BYTES_MAX);
+            let streams = Arc::new(Streams {
+                incoming: Mutex::new(Ok(Some(incoming))),
+                outgoing: Mutex::new(Outgoing { channel: Some(channel), kept_bytes_max, ..Outgoing::default() }),
+                resumed: watch::Sender::new(()),
+            });
+            peers.spawn(until_dropped(&streams, acceptor.serve(Arc::downgrade(&streams))));
+            Ok(Neighbours { streams, source, received: 0, peers })
         };
         arbiter.spawn(async move { then(connected.await) });
     }
@@ -67,31 +93,190 @@ fn channel(stream: Stream) -> io::Result<TcpChannel> {
     TcpChannel::new(socket, tls, place)
 }
 
-async fn accept(socket: BoundListener, membership: &Membership, purpose: Purpose) -> io::Result<TcpChannel> {
-    let listener = TcpListener::from_std(socket)?;
-    loop {
-        if let Ok((caller, FirstMessage::Hello(hello))) =
-            handshake::receive(listener.accept().await?.0, membership).await
-        {
-            if hello.purpose == purpose && membership.admit(&hello).is_ok() {
-                return channel(caller.accept(Vec::new()).await?);
+/// The listener of the previous process.
+#[derive(Clone)]
+struct Source {
+    address: String,
+    membership: Membership,
+}
+
+impl Source {
+    async fn call(&self, received: u64) -> io::Result<TcpChannel> {
+        let (purpose, limit) = (Purpose::Ring(self.address.clone()), NetLimits::default().handshake_max);
+        let (mut stream, _) =
+            handshake::call(&self.address, &self.membership, purpose, limit).await.map_err(|error| match error {
+                NetError::Io { source, .. } => source,
+                error => io::Error::other(error),
+            })?;
+        stream.write_u64(received).await?;
+        stream.flush().await?;
+        let channel = channel(stream)?;
+        let socket = channel.duplicate()?;
+        rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
+        rustix::net::sockopt::set_tcp_keepidle(&socket, PROBE_EVERY)?;
+        rustix::net::sockopt::set_tcp_keepintvl(&socket, PROBE_EVERY)?;
+        Ok(channel)
+    }
+
+    async fn resume(self, received: u64, streams: Weak<Streams>) {
+        let outcome = loop {
+            match self.call(received).await {
+                Ok(channel) => break Ok(Some(channel)),
+                Err(error) if error.kind() == ErrorKind::ConnectionRefused => break Err(ErrorKind::UnexpectedEof),
+                Err(_) => sleep(AGAIN).await,
             }
+        };
+        if let Some(streams) = streams.upgrade() {
+            *streams.incoming.lock() = outcome;
+            streams.resumed.send_replace(());
         }
     }
 }
 
-/// The stream from the previous process of a ring, and that to the next one. No method blocks.
-pub struct Neighbours {
-    previous: TcpChannel,
-    next: TcpChannel,
-    peers: Arc<PeerConnections>,
+/// The listener of this process.
+struct Acceptor {
+    listener: TcpListener,
+    membership: Membership,
+    purpose: Purpose,
 }
 
-fn unless_blocked<T: Default>(outcome: io::Result<T>) -> io::Result<T> {
-    match outcome {
-        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(T::default()),
-        outcome => outcome,
+impl Acceptor {
+    /// The next connection of the receiver, with the number of bytes that it has.
+    async fn accept(&self) -> io::Result<(TcpChannel, u64)> {
+        loop {
+            let (socket, _) = self.listener.accept().await?;
+            if let Ok(Ok(accepted)) = timeout(NetLimits::default().handshake_max, self.admit(socket)).await {
+                return Ok(accepted);
+            }
+        }
     }
+
+    async fn admit(&self, socket: TcpStream) -> io::Result<(TcpChannel, u64)> {
+        match handshake::receive(socket, &self.membership).await? {
+            (caller, FirstMessage::Hello(hello))
+                if hello.purpose == self.purpose && self.membership.admit(&hello).is_ok() =>
+            {
+                let mut stream = caller.accept(Vec::new()).await?;
+                let received = stream.read_u64().await?;
+                Ok((channel(stream)?, received))
+            }
+            _ => Err(ErrorKind::PermissionDenied.into()),
+        }
+    }
+
+    /// Resumes the outgoing stream for each new connection. It stops listening if it no longer has the missing bytes.
+    async fn serve(self, streams: Weak<Streams>) {
+        let mut accepted = self.accept().await;
+        while let Ok((channel, received)) = accepted {
+            let (Ok(socket), Some(shared)) = (channel.duplicate(), streams.upgrade()) else { return };
+            if !shared.outgoing.lock().resume(channel, received) {
+                return;
+            }
+            shared.resumed.send_replace(());
+            drop(shared);
+            accepted = tokio::select! {
+                accepted = self.accept() => accepted,
+                never = async { (send_missing(socket, &streams).await, pending().await).1 } => never,
+            };
+        }
+    }
+}
+
+/// Sends what the receiver lacks, until the connection has all bytes or is broken.
+async fn send_missing(socket: Socket, streams: &Weak<Streams>) -> io::Result<()> {
+    let socket = TcpStream::from_std(socket)?;
+    let flush = || {
+        let Some(streams) = streams.upgrade() else { return Ok(()) };
+        let mut outgoing = streams.outgoing.lock();
+        (outgoing.flush() || outgoing.channel.is_none()).then_some(()).ok_or(ErrorKind::WouldBlock.into())
+    };
+    socket.async_io(Interest::WRITABLE, flush).await
+}
+
+/// Runs `work` as long as the streams exist.
+fn until_dropped<F: Future<Output = ()>>(streams: &Streams, work: F) -> impl Future<Output = ()> + use<F> {
+    let mut resumed = streams.resumed.subscribe();
+    async move {
+        tokio::select! {
+            () = work => {}
+            () = async { while resumed.changed().await.is_ok() {} } => {}
+        }
+    }
+}
+
+/// The sending end of a stream.
+#[derive(Default)]
+struct Outgoing {
+    /// `None` while it is broken.
+    channel: Option<TcpChannel>,
+    sent: u64,
+    /// The latest bytes, and how many of them the channel has not taken.
+    kept: VecDeque<u8>,
+    missing: usize,
+    kept_bytes_max: usize,
+}
+
+fn is_blocked(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+}
+
+impl Outgoing {
+    /// Continues on another channel. Returns false if that is not possible.
+    fn resume(&mut self, channel: TcpChannel, received: u64) -> bool {
+        let missing = self.sent.checked_sub(received).filter(|missing| *missing <= self.kept.len() as u64);
+        self.missing = missing.unwrap_or(0) as usize;
+        self.channel = missing.map(|_| channel);
+        missing.is_some()
+    }
+
+    /// Returns whether all bytes have left this process.
+    fn flush(&mut self) -> bool {
+        let Self { channel: Some(channel), kept, missing, .. } = self else { return false };
+        let mut flush = || {
+            while *missing > 0 {
+                let (front, back) = kept.as_slices();
+                let rest = if *missing > back.len() {
+                    &front[kept.len() - *missing..]
+                } else {
+                    &back[back.len() - *missing..]
+                };
+                *missing -= channel.write(rest)?;
+            }
+            channel.flush()
+        };
+        let flushed = flush();
+        self.channel.take_if(|_| flushed.as_ref().is_err_and(|error| !is_blocked(error)));
+        flushed.is_ok()
+    }
+
+    fn send(&mut self, bytes: &[u8]) -> usize {
+        let is_behind = self.missing > 0 && !self.flush();
+        let Some(channel) = self.channel.as_mut().filter(|_| !is_behind) else { return 0 };
+        let outcome = channel.write(bytes);
+        self.channel.take_if(|_| outcome.as_ref().is_err_and(|error| !is_blocked(error)));
+        let written = outcome.unwrap_or(0);
+        self.kept.drain(..(self.kept.len() + written).saturating_sub(self.kept_bytes_max).min(self.kept.len()));
+        self.kept.extend(&bytes[..written]);
+        self.sent += written as u64;
+        written
+    }
+}
+
+/// What a rank shares with the arbiter.
+struct Streams {
+    /// `None` while it is being resumed.
+    incoming: Mutex<Result<Option<TcpChannel>, ErrorKind>>,
+    outgoing: Mutex<Outgoing>,
+    /// Changes whenever one of them has.
+    resumed: watch::Sender<()>,
+}
+
+/// The stream from the previous process of a ring, and that to the next one. No method blocks.
+pub struct Neighbours {
+    streams: Arc<Streams>,
+    source: Source,
+    received: u64,
+    peers: Arc<PeerConnections>,
 }
 
 impl Neighbours {
@@ -103,29 +288,35 @@ impl Neighbours {
         if into.is_empty() {
             return Ok(0);
         }
-        match self.previous.read(into) {
-            Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
-            read => unless_blocked(read),
+        let mut incoming = self.streams.incoming.lock();
+        let Some(channel) = incoming.as_mut().map_err(|kind| io::Error::from(*kind))? else { return Ok(0) };
+        match channel.read(into) {
+            Ok(read @ 1..) => {
+                self.received += read as u64;
+                return Ok(read);
+            }
+            Err(error) if is_blocked(&error) => {}
+            Ok(0) | Err(_) => {
+                *incoming = Ok(None);
+                let resumed = self.source.clone().resume(self.received, Arc::downgrade(&self.streams));
+                self.peers.spawn(until_dropped(&self.streams, resumed));
+            }
         }
+        Ok(0)
     }
 
     /// Writes what fits, which may be nothing.
-    ///
-    /// # Errors
-    /// The stream has ended.
-    pub fn send(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    pub fn send(&mut self, bytes: &[u8]) -> usize {
         if bytes.is_empty() {
-            return Ok(0);
+            return 0;
         }
-        unless_blocked(self.next.write(bytes))
+        self.streams.outgoing.lock().send(bytes)
     }
 
-    /// Returns whether all written bytes have left this process.
-    ///
-    /// # Errors
-    /// The stream has ended.
-    pub fn flush(&mut self) -> io::Result<bool> {
-        unless_blocked(self.next.flush().map(|()| true))
+    /// Returns whether all written bytes have left this process, or will when the receiver resumes the stream.
+    pub fn flush(&mut self) -> bool {
+        let mut outgoing = self.streams.outgoing.lock();
+        outgoing.flush() || outgoing.channel.is_none()
     }
 
     /// Drops `signal` once one of the chosen directions can continue, or once the result is dropped.
@@ -133,23 +324,30 @@ impl Neighbours {
     /// # Errors
     /// The process has too many open files.
     pub fn watch(&self, receives: bool, sends: bool, signal: Box<dyn Send>) -> io::Result<oneshot::Receiver<()>> {
-        let previous = self.previous.duplicate()?;
-        let next = self.next.duplicate()?;
+        let mut resumed = self.streams.resumed.subscribe();
         let (mut watcher, watch) = oneshot::channel();
+        let previous = match &*self.streams.incoming.lock() {
+            Ok(channel) => channel.as_ref().filter(|_| receives).map(TcpChannel::duplicate).transpose()?,
+            Err(_) if receives => return Ok(watch),
+            Err(_) => None,
+        };
+        let next =
+            self.streams.outgoing.lock().channel.as_ref().filter(|_| sends).map(TcpChannel::duplicate).transpose()?;
         self.peers.spawn(async move {
             let _signal = signal;
-            let Ok(previous) = TcpStream::from_std(previous) else { return };
-            let Ok(next) = TcpStream::from_std(next) else { return };
-            let is_due = poll_fn(|cx| {
-                match (receives && previous.poll_read_ready(cx).is_ready())
-                    || (sends && next.poll_write_ready(cx).is_ready())
-                {
-                    true => Poll::Ready(()),
-                    false => watcher.poll_closed(cx),
-                }
-            });
-            is_due.await;
+            tokio::select! {
+                _ = ready(previous, Interest::READABLE) => {}
+                _ = ready(next, Interest::WRITABLE) => {}
+                _ = resumed.changed() => {}
+                () = watcher.closed() => {}
+            }
         });
         Ok(watch)
     }
+}
+
+/// Waits for ever without a socket.
+async fn ready(socket: Option<Socket>, interest: Interest) -> io::Result<()> {
+    let Some(socket) = socket else { return pending().await };
+    TcpStream::from_std(socket)?.ready(interest).await.map(drop)
 }

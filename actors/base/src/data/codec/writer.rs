@@ -5,10 +5,14 @@
 //!
 //! Invariant: a value without a mark has the bytes that `rmp_serde` writes. The keys of stored entities depend on that.
 
+use std::any::type_name;
+
 use rmp::encode;
 use rmp_serde::encode::Error;
 use serde::{ser, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::key_order;
 
 pub(super) const NIL: u8 = 0xC0;
 /// A mark without its last byte, the number.
@@ -68,6 +72,18 @@ impl<'a> Writer<'a> {
         Ok(Collection { writer: self, is_map, header_at, len: 0 })
     }
 
+    /// The indices of `len` keys, in the order of their bytes.
+    fn order_of(&mut self, len: usize, write_key: WriteKey<'_, 'a>) -> Result<Vec<usize>, Error> {
+        let (end, mut starts) = (self.bytes.len(), Vec::with_capacity(len));
+        for at in 0..len {
+            starts.push(self.bytes.len());
+            write_key(at, self)?;
+        }
+        let order = key_order::order_of(self.bytes, &starts);
+        self.bytes.truncate(end);
+        Ok(order)
+    }
+
     /// The bytes from `start` on are the content of a `Some`.
     #[inline]
     fn mark_if_nil(&mut self, start: usize) -> Result<(), Error> {
@@ -97,6 +113,14 @@ impl<'a> Writer<'a> {
         self.bytes.drain(start..data.end);
         Ok(())
     }
+}
+
+/// Writes the key with this index.
+type WriteKey<'f, 'a> = &'f dyn Fn(usize, &mut Writer<'a>) -> Result<(), Error>;
+
+#[inline]
+fn exact_len((least, most): (usize, Option<usize>)) -> Option<usize> {
+    most.filter(|most| *most == least)
 }
 
 #[inline]
@@ -244,6 +268,39 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
     #[inline]
     fn serialize_map(self, len: Option<usize>) -> Result<Collection<'w, 'a>, Error> {
         self.begin("map", true, len)
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
+        let mut starts = key_order::applies_to(type_name::<I>()).then(Vec::new);
+        let items = items.into_iter();
+        let mut sequence = self.serialize_seq(exact_len(items.size_hint()))?;
+        for item in items {
+            if let Some(starts) = &mut starts {
+                starts.push(sequence.writer.bytes.len());
+            }
+            ser::SerializeSeq::serialize_element(&mut sequence, &item)?;
+        }
+        if let Some(starts) = starts {
+            key_order::sort_items(sequence.writer.bytes, &starts);
+        }
+        sequence.finish()
+    }
+
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Result<(), Error> {
+        let entries = entries.into_iter();
+        let mut map = self.serialize_map(exact_len(entries.size_hint()))?;
+        if key_order::applies_to(type_name::<I>()) {
+            let entries: Vec<(K, V)> = entries.collect();
+            // The values are written in order, too, since their buffers and references get numbers.
+            for at in map.writer.order_of(entries.len(), &|at, writer| entries[at].0.serialize(writer))? {
+                ser::SerializeMap::serialize_entry(&mut map, &entries[at].0, &entries[at].1)?;
+            }
+        } else {
+            for (key, value) in entries {
+                ser::SerializeMap::serialize_entry(&mut map, &key, &value)?;
+            }
+        }
+        map.finish()
     }
 
     #[inline]

@@ -107,6 +107,24 @@ pub enum StateRef<'a> {
     Shared(&'a dyn Any),
 }
 
+impl StateRef<'_> {
+    /// The same access, for a shorter time.
+    pub fn reborrow(&mut self) -> StateRef<'_> {
+        match self {
+            Self::Exclusive(state) => StateRef::Exclusive(&mut **state),
+            Self::Shared(state) => StateRef::Shared(*state),
+        }
+    }
+
+    #[must_use]
+    pub fn shared(&self) -> &dyn Any {
+        match self {
+            Self::Exclusive(state) => &**state,
+            Self::Shared(state) => *state,
+        }
+    }
+}
+
 /// A call to an actor.
 pub trait Call: Task {
     fn method(&self) -> &'static MethodInfo;

@@ -80,6 +80,9 @@ pub enum ThreadPoolEffect {
     AtLimit,
 }
 
+/// About a second.
+pub const STARVED_TICKS: u32 = 5_000;
+
 /// Limits and intervals.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadPoolLimits {
@@ -139,6 +142,12 @@ impl ThreadPoolCore {
             window: (0, 0),
             occupied: 0,
         }
+    }
+
+    /// Whether work has waited in vain for another thread, for a further [`STARVED_TICKS`].
+    #[must_use]
+    pub fn is_starved(&self) -> bool {
+        self.at_limit && self.stalled_ticks > 0 && self.stalled_ticks.is_multiple_of(STARVED_TICKS)
     }
 
     /// Whether the next tick ends a window.

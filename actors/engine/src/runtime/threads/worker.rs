@@ -1,6 +1,7 @@
 //! The loops of the worker threads and of the monitor. [`super::core`] decides how many workers there are.
 
 use std::{
+    cell::Cell,
     sync::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
         Arc,
@@ -128,7 +129,16 @@ impl Drop for Left<'_> {
     }
 }
 
+thread_local! {
+    static IS_WORKER: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(in crate::runtime) fn is_worker_thread() -> bool {
+    IS_WORKER.get()
+}
+
 fn run_worker(node: &Arc<Engine>, worker: usize) {
+    IS_WORKER.set(true);
     thread_origin::mark_thread(node.tag);
     context::with_io(node, || work(node, worker));
 }
@@ -430,6 +440,9 @@ fn tick(
         node.threads.must_rest.store(false, Ordering::Relaxed);
     }
     core.on_tick(view, effects);
+    if core.is_starved() {
+        super::starvation::end_a_wait(node);
+    }
     for effect in effects.drain(..) {
         match effect {
             ThreadPoolEffect::Wake => {

@@ -1,7 +1,7 @@
 //! Decides whether a call is in a deadlock, and which call of that deadlock fails. A core.
 //!
 //! A vertex is *stuck* if it remains after all that can end are removed. Whatever is unknown can end. Each process that examines a
-//! deadlock selects the same call: the least of those that block a mailbox.
+//! deadlock selects the same call: the least of those that block a mailbox or keep a resource.
 
 use std::collections::VecDeque;
 
@@ -51,7 +51,7 @@ pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint,
     let queued = before
         .keys()
         .map(|at| &chains[at])
-        .filter(|vertex| matches!(vertex.hindrance, Hindrance::Mailbox | Hindrance::AsyncRead));
+        .filter(|vertex| matches!(vertex.hindrance, Hindrance::Mailbox | Hindrance::AsyncRead | Hindrance::Resources));
     let mut blockers: Vec<WaitPoint> = queued.flat_map(|vertex| vertex.next.clone()).collect();
     blockers.order();
     blockers.dedup();

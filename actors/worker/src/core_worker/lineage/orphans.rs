@@ -60,8 +60,8 @@ const NO_ORIGIN: &str =
     "it is computed again only if a task with retries has returned its reference, not a driver, an actor or a stream";
 
 const NOT_DETERMINISTIC: &str = "its new run has no object that is provably the same: it is not deterministic, \
-    or the object depends on an actor or a stream; if its result, a value of `put` or an argument of a child \
-    has a `HashMap` or `HashSet`, use a `BTreeMap` or `BTreeSet`";
+    or the object depends on an actor or a stream; a list that is collected from a `HashMap` or `HashSet` \
+    must be sorted";
 
 /// Called with the values of a new run, or with the reason why there is none.
 pub(super) type OnRerun = Box<dyn FnOnce(Result<Vec<WireForm>, String>) + Send>;

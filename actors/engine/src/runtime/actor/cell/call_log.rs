@@ -29,7 +29,7 @@ pub(super) struct CallLog {
     bytes: usize,
     /// The encoded call that runs alone.
     running: Option<(TaskId, Bytes)>,
-    /// The latest call, if only the interval of checkpoints has kept it from the log.
+    /// The latest call, if it can still be logged.
     unlogged: Option<Bytes>,
     /// Whether the state may have a change that is saved nowhere.
     has_gap: bool,
@@ -56,12 +56,17 @@ impl CallLog {
         self.running = encoded.map(|encoded| (call, encoded));
     }
 
-    /// A call has ended. Returns its entry, or `None` if a checkpoint is due instead. `every` is zero for no limit.
-    pub(super) fn on_end(&mut self, call: TaskId, every: u64) -> Option<StateUpdate> {
+    /// A call has ended. Returns whether it should be [logged](Self::append_latest), or else a checkpoint is due. `every` is zero for
+    /// no limit.
+    pub(super) fn on_end(&mut self, call: TaskId, every: u64) -> bool {
         let has_room = |encoded: &Bytes| self.bytes + encoded.len() <= LOG_BYTES_MAX;
         let entry = self.running.take().filter(|(id, encoded)| *id == call && !self.has_gap && has_room(encoded));
         (self.has_gap, self.unlogged) = (true, entry.map(|(_, call)| call));
-        (every == 0 || self.calls.len() as u64 + 1 < every).then(|| self.append_latest()).flatten()
+        (every == 0 || self.calls.len() as u64 + 1 < every) && self.can_append()
+    }
+
+    pub(super) fn can_append(&self) -> bool {
+        self.unlogged.is_some()
     }
 
     /// Logs the call that has just ended, if that is possible.
@@ -131,7 +136,7 @@ mod tests {
     /// Runs a call with arguments of this size. Returns its position in the log.
     fn run(log: &mut CallLog, bytes: Option<usize>, every: u64) -> Option<u32> {
         log.on_start(TaskId(1), bytes.map(|bytes| vec![0; bytes].into()));
-        match log.on_end(TaskId(1), every)? {
+        match log.on_end(TaskId(1), every).then(|| log.append_latest())?? {
             StateUpdate::Call { position, .. } => Some(position),
             StateUpdate::Checkpoint(_) => None,
         }

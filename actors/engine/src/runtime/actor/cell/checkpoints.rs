@@ -34,12 +34,30 @@ pub(super) struct Checkpoints {
     has_replayed: AtomicBool,
     /// `None` if calls are not replayed.
     log: Option<Mutex<CallLog>>,
+    /// Of the methods that have returned, until their calls have ended.
+    prepared: Mutex<Vec<(TaskId, Prepared)>>,
+}
+
+/// What is ready to be saved after a call.
+pub(super) struct Prepared {
+    /// The number of calls so far.
+    pub(super) done: u64,
+    pub(super) update: PreparedUpdate,
+}
+
+pub(super) enum PreparedUpdate {
+    Nothing,
+    Entry,
+    /// The state, and its form for other processes.
+    Checkpoint(Parts, Bytes),
+    /// The reason why a restart would lose the call.
+    Failed(String),
 }
 
 /// What is saved after a call.
 pub(super) enum Due {
     Nothing,
-    Entry(StateUpdate),
+    Entry,
     Checkpoint,
 }
 
@@ -56,6 +74,7 @@ impl Checkpoints {
             calls_done: AtomicU64::new(0),
             has_replayed: AtomicBool::new(false),
             log: has_log.then(Mutex::default),
+            prepared: Mutex::default(),
         }
     }
 
@@ -68,17 +87,18 @@ impl Checkpoints {
         }
     }
 
-    /// Sets the state after `done` calls. `record` also saves it elsewhere, and returns whether it has. Calls that run at the same time
+    /// Sets the state after `done` calls. `record` also saves it elsewhere. Calls that run at the same time
     /// can save their states in another order; an earlier state must not replace a later one.
     ///
     /// Returns the state that is not kept. Its drop can run user code.
     #[must_use]
-    pub(super) fn set(&self, done: u64, state: SavedOrLost, record: impl FnOnce() -> bool) -> Option<SavedOrLost> {
+    pub(super) fn set(&self, done: u64, state: SavedOrLost, record: impl FnOnce()) -> Option<SavedOrLost> {
         let mut saved = self.saved.lock();
         if done <= saved.0 {
             return Some(state);
         }
-        let takes_calls = record() && state.as_ref().is_ok_and(|state| !has_objects(state));
+        record();
+        let takes_calls = state.as_ref().is_ok_and(|state| !has_objects(state));
         self.log.iter().for_each(|log| log.lock().on_checkpoint(takes_calls));
         std::mem::replace(&mut *saved, (done, Some(state))).1
     }
@@ -138,16 +158,32 @@ impl Checkpoints {
     pub(super) fn on_call(&self, call: TaskId) -> (u64, Due) {
         let (done, every) = (self.calls_done.fetch_add(1, Ordering::Relaxed) + 1, self.functions.every());
         let due = match &self.log {
-            Some(log) => log.lock().on_end(call, every).map_or(Due::Checkpoint, Due::Entry),
+            Some(log) if log.lock().on_end(call, every) => Due::Entry,
+            Some(_) => Due::Checkpoint,
             None if every > 0 && done.is_multiple_of(every) => Due::Checkpoint,
             None => Due::Nothing,
         };
         (done, due)
     }
 
-    /// The state after a call cannot be encoded. Returns the entry that saves the call instead, if there is one.
-    pub(super) fn on_save_failed(&self) -> Option<StateUpdate> {
+    /// Whether the log can save the latest call in place of a checkpoint.
+    pub(super) fn can_log_call(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.lock().can_append())
+    }
+
+    /// Logs the latest call, and returns its entry.
+    pub(super) fn log_call(&self) -> Option<StateUpdate> {
         self.log.as_ref()?.lock().append_latest()
+    }
+
+    pub(super) fn keep_prepared(&self, call: TaskId, prepared: Prepared) {
+        self.prepared.lock().push((call, prepared));
+    }
+
+    pub(super) fn take_prepared(&self, call: TaskId) -> Option<Prepared> {
+        let mut all = self.prepared.lock();
+        let at = all.iter().position(|(other, _)| *other == call)?;
+        Some(all.swap_remove(at).1)
     }
 
     /// Encodes the state. Runs user code.
@@ -169,10 +205,7 @@ mod tests {
         let mut recorded = Vec::new();
         checkpoints.begin_with(Some(parts(0)), Vec::new());
         for done in [2, 1, 3] {
-            let record = || {
-                recorded.push(done);
-                true
-            };
+            let record = || recorded.push(done);
             drop(checkpoints.set(done.into(), Ok(parts(done)), record));
         }
         let loaded = checkpoints.load().map(|state| state.map(|state| *state.downcast::<u8>().unwrap()));

@@ -288,6 +288,7 @@ impl ActorCell {
     /// A call panicked, which ends the current life.
     pub(super) fn on_crash(self: &Arc<Self>, call: &Arc<dyn Call>, panic: &Panic, access: Access, group: usize) {
         let method = call.method().name;
+        self.discard_prepared(call.head());
         let (was_alive, again) = {
             let mut inner = self.inner.lock();
             let was_alive = self.end_life(&mut inner);

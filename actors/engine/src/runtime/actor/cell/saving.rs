@@ -1,6 +1,10 @@
 //! Saves the state or the call after each call that is due.
 //!
-//! Invariant: an actor that saves each call never restarts from a state without an answered call. If it has no other, it ends.
+//! The state is encoded before the call is answered, so that a failure can become the answer. It is recorded afterwards, together
+//! with the answer.
+//!
+//! Invariant: an actor that saves each call never restarts from a state without an answered call. If it has no other, as after the
+//! items of a stream, it ends.
 
 use std::{
     any::Any,
@@ -8,26 +12,35 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
+
 use super::{
     call_log,
-    checkpoints::{Checkpoints, Due, SavedOrLost},
+    checkpoints::{Checkpoints, Due, Prepared, PreparedUpdate, SavedOrLost},
     ActorCell, AnyActor, Call,
 };
 use crate::{
+    data::codec::Parts,
+    error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
     protocol::{CheckpointHeader, StateUpdate},
     runtime::task::TaskHead,
 };
 
 impl ActorCell {
-    fn no_checkpoint(&self, error: &str) -> String {
+    fn report_unsaved(&self, error: &str) {
         crate::log!(error, actor = %self.label(), error, "a checkpoint could not be saved");
-        // A restart would now fail or lose calls, so a program without a subscriber must see it, too.
+        // A program without a subscriber must see it, too.
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
         if LINES.on_event(Instant::now()).is_some() {
             eprintln!("actinic: the state of {} is not checkpointed: {error}", self.label());
         }
-        format!("its latest state was not saved, so a restart would lose answered calls: {error}")
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn has_checkpoints(&self) -> bool {
+        self.checkpoints.is_some()
     }
 
     /// A call starts. Encodes it if calls are logged, since the method consumes its arguments.
@@ -41,61 +54,103 @@ impl ActorCell {
         }
     }
 
-    /// A call has ended. Saves the state if that is due; there is none if another call changes it.
-    pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&dyn Any>) {
-        let (Some(checkpoints), call) = (&self.checkpoints, head.id) else { return };
+    /// A method has returned, and its call is not answered yet. Without `state`, the method has released the lock of the state.
+    ///
+    /// # Errors
+    /// The answer of the call, if a checkpoint is due and cannot be stored. The previous one stays.
+    pub fn prepare_save(&self, head: &TaskHead, state: Option<&dyn Any>) -> Result<(), TaskError> {
+        let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
+        let slot = state.is_none().then(|| self.state.slot().try_read()).flatten();
+        let Some(state) = state.or_else(|| slot.as_ref()?.state()) else { return Ok(()) };
+        let Prepared { done, update } = self.prepare(checkpoints, head, Some(state));
+        let (update, outcome) = match update {
+            PreparedUpdate::Failed(why) => {
+                let message = format!(
+                    "the state after `{}` cannot be saved, so a restart would undo that call: {why}",
+                    head.name()
+                );
+                (PreparedUpdate::Nothing, Err(TaskErrorKind::codec(self.label(), message)))
+            }
+            update => (update, Ok(())),
+        };
+        checkpoints.keep_prepared(head.id, Prepared { done, update });
+        outcome
+    }
+
+    fn prepare(&self, checkpoints: &Checkpoints, head: &TaskHead, state: Option<&dyn Any>) -> Prepared {
         if head.is_cancelled() {
             // It may have ended early, which a replay would not.
-            checkpoints.on_start(call, || None);
+            checkpoints.on_start(head.id, || None);
         }
-        let ((done, due), cluster) = (checkpoints.on_call(call), self.node.managing_worker(self.id()));
-        let state = state.filter(|_| matches!(due, Due::Checkpoint));
-        if let Some(cluster) = cluster {
-            let is_saved = state.is_some() || matches!(due, Due::Entry(_));
-            cluster.hosted_call_ended(self.id(), call, is_saved.then_some(done));
-            if let Due::Entry(entry) = due {
-                cluster.hosted_checkpoint(self.id(), done, entry);
+        let (done, due) = checkpoints.on_call(head.id);
+        let update = match (due, state) {
+            (Due::Entry, _) => PreparedUpdate::Entry,
+            (Due::Nothing, _) | (Due::Checkpoint, None) => PreparedUpdate::Nothing,
+            (Due::Checkpoint, Some(state)) => {
+                match self.encode(checkpoints, state).inspect_err(|why| self.report_unsaved(why)) {
+                    Ok((state, bytes)) => PreparedUpdate::Checkpoint(state, bytes),
+                    Err(_) if checkpoints.can_log_call() => PreparedUpdate::Entry,
+                    Err(why) => PreparedUpdate::Failed(why),
+                }
             }
-        }
-        let Some(state) = state else { return };
-        let state = checkpoints.save(state).map_err(|error| self.no_checkpoint(&error));
-        let entry = state.is_err().then(|| checkpoints.on_save_failed()).flatten();
-        if state.is_ok() || (entry.is_none() && checkpoints.saves_each_call()) {
-            return self.set_checkpoint(checkpoints, done, state);
-        }
-        match (cluster, entry) {
-            (Some(cluster), Some(entry)) => cluster.hosted_checkpoint(self.id(), done, entry),
-            (Some(cluster), None) => cluster.hosted_checkpoint_done(self.id(), done),
-            (None, _) => {}
+        };
+        Prepared { done, update }
+    }
+
+    fn encode(&self, checkpoints: &Checkpoints, state: &dyn Any) -> Result<(Parts, Bytes), String> {
+        let state = checkpoints.save(state)?;
+        let bytes = match self.node.managing_worker(self.id()) {
+            Some(cluster) => cluster.clone().export_checkpoint(self.id(), &state)?,
+            None => CheckpointHeader::default().encode(&state.meta, &state.buffers),
+        };
+        Ok((state, bytes))
+    }
+
+    /// A call has crashed or was abandoned, perhaps after its method has returned.
+    pub(super) fn discard_prepared(&self, head: &TaskHead) {
+        let prepared = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.take_prepared(head.id));
+        if let Some(Prepared { update: PreparedUpdate::Checkpoint(state, bytes), .. }) = prepared {
+            self.discard_export(&bytes);
+            crate::panics::contain_drop(state);
         }
     }
 
-    /// Keeps a state for restarts, and records it outside of the process. If that fails, a restart in this process still uses it.
-    fn set_checkpoint(&self, checkpoints: &Checkpoints, done: u64, state: SavedOrLost) {
-        let cluster = self.node.managing_worker(self.id());
-        let mut encoded = Some(state.as_ref().map_err(String::clone).and_then(|state| match cluster {
-            Some(cluster) => {
-                cluster.clone().export_checkpoint(self.id(), state).map_err(|error| self.no_checkpoint(&error))
+    fn discard_export(&self, unsent: &Bytes) {
+        self.node.managing_worker(self.id()).into_iter().for_each(|cluster| cluster.clone().discard_checkpoint(unsent));
+    }
+
+    /// A call has ended. Saves the state if that is due; there is none if another call changes it.
+    pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&dyn Any>) {
+        let Some(checkpoints) = &self.checkpoints else { return };
+        let Prepared { done, update } =
+            checkpoints.take_prepared(head.id).unwrap_or_else(|| self.prepare(checkpoints, head, state));
+        let (entry, checkpoint) = match update {
+            PreparedUpdate::Entry => (checkpoints.log_call(), None),
+            PreparedUpdate::Checkpoint(state, bytes) => (None, Some((Ok(state), bytes))),
+            PreparedUpdate::Failed(why) if checkpoints.saves_each_call() => {
+                let why = format!("its latest state was not saved, so a restart would lose answered calls: {why}");
+                (None, Some((Err(why.clone()), CheckpointHeader::unsaved(&why))))
             }
-            None => Ok(CheckpointHeader::default().encode(&state.meta, &state.buffers)),
-        }));
-        let record = || {
-            let is_complete = matches!(encoded, Some(Ok(_)));
-            let due = encoded.take_if(|_| is_complete || checkpoints.saves_each_call());
-            match (due.map(|due| due.unwrap_or_else(|reason| CheckpointHeader::unsaved(&reason))), cluster) {
-                (Some(bytes), Some(cluster)) => {
-                    cluster.hosted_checkpoint(self.id(), done, StateUpdate::Checkpoint(bytes))
-                }
-                (Some(bytes), None) => self.node.gcs.checkpoint(self.id(), done, &bytes),
-                (None, _) => {}
-            }
-            is_complete
+            PreparedUpdate::Failed(_) | PreparedUpdate::Nothing => (None, None),
+        };
+        if let Some(cluster) = self.node.managing_worker(self.id()) {
+            cluster.hosted_call_ended(self.id(), head.id, (entry.is_some() || checkpoint.is_some()).then_some(done));
+            entry.into_iter().for_each(|entry| cluster.hosted_checkpoint(self.id(), done, entry));
+        }
+        if let Some((state, bytes)) = checkpoint {
+            self.set_checkpoint(checkpoints, done, state, bytes);
+        }
+    }
+
+    /// Keeps a state for restarts, and records its `bytes` outside of the process.
+    fn set_checkpoint(&self, checkpoints: &Checkpoints, done: u64, state: SavedOrLost, bytes: Bytes) {
+        let mut unsent = Some(bytes);
+        let record = || match (unsent.take(), self.node.managing_worker(self.id())) {
+            (Some(bytes), Some(cluster)) => cluster.hosted_checkpoint(self.id(), done, StateUpdate::Checkpoint(bytes)),
+            (Some(bytes), None) => self.node.gcs.checkpoint(self.id(), done, &bytes),
+            (None, _) => {}
         };
         crate::panics::contain_drop(checkpoints.set(done, state, record));
-        match encoded.zip(cluster) {
-            Some((Ok(unsent), cluster)) => cluster.clone().discard_checkpoint(&unsent),
-            Some((Err(_), cluster)) => cluster.hosted_checkpoint_done(self.id(), done),
-            None => {}
-        }
+        unsent.iter().for_each(|unsent| self.discard_export(unsent));
     }
 }

@@ -358,6 +358,8 @@ impl ActorCell {
         if matches!(end, End::Completed) {
             let state = self.state.slot().try_read();
             self.count_and_checkpoint(call.head(), state.as_ref().and_then(|slot| slot.state()));
+        } else {
+            self.discard_prepared(call.head());
         }
         if let End::Panicked(panic) = &end {
             self.on_crash(call, panic, access, group);

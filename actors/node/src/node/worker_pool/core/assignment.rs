@@ -60,6 +60,12 @@ impl WorkerPoolCore {
         self.jobs.entry(job).and_modify(|of| of.waiting = waiting);
     }
 
+    /// The number of actors that share a worker; 0 if it is not one for sharing.
+    #[must_use]
+    pub fn sharers_of(&self, worker: WorkerId) -> usize {
+        self.workers.get(&worker).and_then(Worker::sharers).unwrap_or(0)
+    }
+
     fn budget_left(&self) -> usize {
         let alone = self
             .workers

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Long enough to hide the cost of a task in another process, and short enough to balance the load.
-pub(super) const DURATION: Duration = Duration::from_millis(5);
+pub const DURATION: Duration = Duration::from_millis(5);
 const BYTES_MAX: usize = 1 << 20;
 const LEN_MAX: usize = 1 << 16;
 /// A few inputs say little about the next thousand. But with a slow setup, each cautious step would repeat it.
@@ -20,37 +20,37 @@ const AHEAD_BYTES_MAX: usize = 128 << 20;
 
 /// How far a map has read ahead.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Ahead {
+pub struct Ahead {
     /// The number of chunks that can run at once.
-    pub(super) slots: usize,
-    pub(super) running: usize,
+    pub slots: usize,
+    pub running: usize,
     /// The chunks that wait for an earlier one.
-    pub(super) ended: usize,
+    pub ended: usize,
     /// The size of the inputs of the running chunks, of their expected results, and of the results of the ended ones.
-    pub(super) bytes: usize,
+    pub bytes: usize,
     /// The number of running chunks when none had ended for a while. Zero once one has.
-    pub(super) stalled: usize,
+    pub stalled: usize,
 }
 
 impl Ahead {
     /// Calls may wait for each other, or for nodes that only their demand brings. So each stall doubles the chunks.
-    pub(super) fn may_submit(self) -> bool {
+    pub fn may_submit(self) -> bool {
         self.running < (CHUNKS_PER_SLOT * self.slots).max(STALLED_MAX.min(2 * self.stalled))
     }
 
-    pub(super) fn may_read(self) -> bool {
+    pub fn may_read(self) -> bool {
         let is_short = self.running + self.ended < 2 * self.slots;
         is_short || (self.ended < ENDED_PER_SLOT * self.slots && self.bytes < AHEAD_BYTES_MAX)
     }
 
     /// Whether it is further ahead than in a steady flow.
-    pub(super) fn is_far(self) -> bool {
+    pub fn is_far(self) -> bool {
         self.running > CHUNKS_PER_SLOT * self.slots || self.ended > 2 * self.slots
     }
 }
 
 /// Divides the retries of a call: those of a chunk with several inputs, and those of each input after that chunk has failed.
-pub(super) fn retries(max_retries: u32) -> (u32, u32) {
+pub fn retries(max_retries: u32) -> (u32, u32) {
     let of_chunk = u32::from(max_retries >= 3);
     (of_chunk, max_retries.saturating_sub(of_chunk + 1))
 }
@@ -61,12 +61,12 @@ fn duration(setup: Duration) -> Duration {
 }
 
 /// After this time, a chunk returns the inputs that it has not begun. They are divided anew.
-pub(super) fn duration_max(setup: Duration) -> Duration {
+pub fn duration_max(setup: Duration) -> Duration {
     4 * duration(setup)
 }
 
 /// The length after a chunk of `len` inputs, with these durations and this size of its encoded inputs and results.
-pub(super) fn next_len(len: usize, setup: Duration, took: Duration, bytes: usize) -> usize {
+pub fn next_len(len: usize, setup: Duration, took: Duration, bytes: usize) -> usize {
     let by_time = (len as u128 * duration(setup).as_nanos() / took.as_nanos().max(1)) as usize;
     let by_growth = if setup > DURATION { LEN_MAX } else { len * GROWTH_MAX };
     by_time.min(len * BYTES_MAX / bytes.max(1)).min(by_growth).clamp(1, LEN_MAX)

@@ -1,0 +1,74 @@
+//! Gives equal hash maps and hash sets equal bytes, where a value must be recognised in another run.
+//!
+//! Serde does not say whether the order of a collection matters, so these are recognised by the names of their types. Sorting costs
+//! time, so it is done only on request.
+
+use std::cell::Cell;
+
+thread_local! {
+    static IS_REQUESTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `encode`. With `is_requested`, it writes the entries of each `HashMap` and `HashSet` in the order of their encoded keys.
+pub fn in_key_order<R>(is_requested: bool, encode: impl FnOnce() -> R) -> R {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_REQUESTED.set(self.0);
+        }
+    }
+    let _restore = is_requested.then(|| Restore(IS_REQUESTED.replace(true)));
+    encode()
+}
+
+/// Whether a collection of this type must be sorted now.
+#[inline]
+pub(super) fn applies_to(type_name: &str) -> bool {
+    IS_REQUESTED.get() && is_hashed(type_name)
+}
+
+fn is_hashed(type_name: &str) -> bool {
+    type_name.split('<').next().is_some_and(|path| path.ends_with("::HashMap") || path.ends_with("::HashSet"))
+}
+
+fn item<'a>(bytes: &'a [u8], starts: &[usize], at: usize) -> &'a [u8] {
+    &bytes[starts[at]..starts.get(at + 1).copied().unwrap_or(bytes.len())]
+}
+
+/// The indices of the items that begin at `starts`, in the order of their bytes. The last one ends with `bytes`.
+pub(super) fn order_of(bytes: &[u8], starts: &[usize]) -> Vec<usize> {
+    let mut order = Vec::from_iter(0..starts.len());
+    order.sort_unstable_by_key(|at| item(bytes, starts, *at));
+    order
+}
+
+/// Brings those items into that order.
+pub(super) fn sort_items(bytes: &mut [u8], starts: &[usize]) {
+    let sorted = Vec::from_iter(order_of(bytes, starts).into_iter().map(|at| item(bytes, starts, at))).concat();
+    let first = bytes.len() - sorted.len();
+    bytes[first..].copy_from_slice(&sorted);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{HashMap, HashSet};
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::data::codec::{decode, encode};
+
+    type Value = (HashMap<String, (HashSet<u32>, Bytes)>, Vec<u32>);
+
+    #[test]
+    fn equal_hash_maps_get_equal_bytes_and_lists_keep_their_order() {
+        let value = || -> Value {
+            let entry = |key: u32| (key.to_string(), ((0..key * 20).collect(), vec![key as u8; 100_000].into()));
+            ((0..20).map(entry).collect(), vec![3, 1, 2])
+        };
+        let [first, second] = [value(), value()].map(|value| in_key_order(true, || encode(&value)).unwrap());
+        assert!(first.meta == second.meta && first.buffers == second.buffers && !first.buffers.is_empty());
+        assert!(decode::<Value>(&first.into()).unwrap() == value());
+        assert!(encode(&value()).unwrap().meta != second.meta);
+    }
+}

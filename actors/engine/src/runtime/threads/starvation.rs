@@ -1,0 +1,54 @@
+//! Ends a wait if all worker threads wait for tasks that no thread is left to run.
+
+use std::sync::Arc;
+
+use crate::{
+    error::TaskErrorKind,
+    runtime::{
+        engine::Engine,
+        task::{Object, TaskKind, TaskState},
+        wait::{Wait, WaitKind},
+    },
+    sorted::{SortedMap, SortedSet},
+};
+
+/// The maximum number of threads is reached, and no work has started for a while. Fails one wait, unless a wait can end without a thread.
+pub(super) fn end_a_wait(engine: &Engine) {
+    if engine.config.cluster.is_some() {
+        return;
+    }
+    let (mut blocked, mut waits) = (SortedSet::new(), SortedMap::new());
+    for (task, wait) in engine.waits.lock().all().filter(|(_, wait)| wait.kind != WaitKind::Await) {
+        blocked.insert(task);
+        waits.entry(Arc::as_ptr(wait).addr()).or_insert_with(|| wait.clone());
+    }
+    let of_workers: Vec<&Arc<Wait>> = waits.values().filter(|wait| wait.blocks_worker).collect();
+    if of_workers.len() < engine.threads.alive() || waits.values().any(|wait| wait.kind == WaitKind::Next) {
+        return;
+    }
+    let mut open: Vec<Arc<dyn Object>> = waits.values().flat_map(|wait| wait.objects.clone()).collect();
+    let mut seen = SortedSet::new();
+    while let Some(object) = open.pop() {
+        if object.is_ready() || !seen.insert(object.id()) {
+            continue;
+        }
+        let Some(task) = object.producer() else { return };
+        match task.head().state() {
+            TaskState::Queued if task.head().kind() == TaskKind::Function => {}
+            TaskState::Waiting => task.each_dependency(&mut |argument| open.push(argument)),
+            _ if blocked.contains(&task.head().id) => {}
+            _ => return,
+        }
+    }
+    let is_queued = |object: &Arc<dyn Object>| {
+        object
+            .clone()
+            .producer()
+            .is_some_and(|task| matches!(task.head().state(), TaskState::Queued | TaskState::Waiting))
+    };
+    if let Some(wait) = of_workers.into_iter().find(|wait| wait.objects.iter().any(is_queued)) {
+        let what = "all worker threads wait for tasks that have no thread; raise `worker_threads_max`, or use `get` without a \
+                    timeout, which runs the task itself";
+        wait.fail(TaskErrorKind::LimitExceeded { what: what.to_owned(), limit: engine.config.pool.threads_max }.into());
+    }
+}
