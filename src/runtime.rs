@@ -70,7 +70,7 @@ struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        last_calls::deliver(self.running.node());
+        last_calls::deliver(self.running.node(), last_calls::WAIT_MAX);
         self.running.shut_down();
     }
 }
@@ -473,8 +473,8 @@ impl Runtime {
         self.node.is_down() || CoreWorker::of(&self.node).is_some_and(|core| core.link.is_gone())
     }
 
-    /// Ends the runtime now. Dropping the last clone does the same, but on a cluster it first waits up to ten seconds for the calls to
-    /// detached actors, and reports those that have not ended.
+    /// Ends the runtime now. Dropping the last clone does the same, but it first waits up to ten seconds for the calls to durable
+    /// entities, detached actors and named actors of other jobs. Both report such calls that have not ended.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
     /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started
@@ -485,6 +485,7 @@ impl Runtime {
     /// On a cluster, values over 100 KiB end with the job. Read them before the shutdown.
     pub fn shutdown(self) {
         if let Some(running) = running(&self.node) {
+            last_calls::deliver(&self.node, Duration::ZERO);
             running.shut_down();
         }
     }

@@ -142,6 +142,10 @@ impl Envelope {
         }
     }
 
+    fn is_durable_call(&self) -> bool {
+        self.is_durable() && !matches!(&self.route, Route::Attempt(hosted) if hosted.is_received())
+    }
+
     fn forwarded_to(&self) -> Option<ActorId> {
         let Route::Host(to) = &self.route else { return None };
         to.direct_host()
@@ -230,7 +234,8 @@ impl dyn AnyCall {
             Ok(body) => body,
             Err(panic) => return Ran::Crashed(panic.into()),
         };
-        let Err(error) = actor.prepare_save(self.head(), Some(state.shared())) else {
+        let Err(error) = actor.prepare_save(self.head(), self.envelope().method.info.exclusive, Some(state.shared()))
+        else {
             return self.end_with(actor.node(), this, body);
         };
         panics::contain_drop(body);
@@ -270,7 +275,9 @@ impl dyn AnyCall {
             match started {
                 Some(Ok(future)) if saving.is_some() => {
                     let given = future.await;
-                    let saved = saving.map_or(Ok(()), |actor| actor.prepare_save(self.head(), None));
+                    let saved = saving.map_or(Ok(()), |actor| {
+                        actor.prepare_save(self.head(), self.envelope().method.info.exclusive, None)
+                    });
                     self.end(&node, saved.and_then(|()| self.cell().fill(&node, given)));
                 }
                 Some(Ok(future)) => self.end(&node, self.cell().fill_later(&node, future).await),

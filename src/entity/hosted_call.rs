@@ -163,6 +163,10 @@ impl AttemptRoute for Hosted {
         self.activation.class.is_durable()
     }
 
+    fn is_received(&self) -> bool {
+        !matches!(self.source, Source::Handle)
+    }
+
     fn on_error(&self, error: &TaskError) {
         self.delivery().iter().for_each(|delivery| delivery.end(Outcome::Failed(error.clone())));
     }

@@ -43,6 +43,14 @@ impl Learner {
         self.steps
     }
 
+    fn set_steps(&mut self, steps: u8) {
+        self.steps = steps;
+    }
+
+    fn steps(&self) -> u8 {
+        self.steps
+    }
+
     fn crash(&mut self, exits: bool) {
         assert!(exits, "a crash");
         std::process::exit(1);
@@ -78,6 +86,16 @@ fn check_unsaved(exits: bool) {
 both! {
     fn a_call_fails_if_its_state_cannot_be_saved(_rt: Runtime) {
         check_unsaved(false);
+    }
+
+    fn changes_fail_and_reads_succeed_until_a_checkpoint_is_stored(_rt: Runtime) {
+        let learner = Learner::options().checkpoint_every(10).remote(0);
+        let answered: Vec<_> = (0..12).map(|_| result(learner.set_steps(13)).is_ok()).collect();
+        assert_eq!(answered, [[true; 9].as_slice(), &[false; 3]].concat());
+        assert_eq!(result(learner.steps()), Ok(13));
+        result(learner.set_steps(14)).unwrap();
+        result(learner.crash(false)).unwrap_err();
+        assert_eq!(result(learner.steps()), Ok(14));
     }
 }
 

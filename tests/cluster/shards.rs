@@ -163,4 +163,10 @@ fn a_lost_shard_fails_the_check_and_the_restore() {
         .fails_with(PATIENCE, &["no given folder has a replica of shard 0"]);
     machine.start(&format!("--gcs-folder {b}"));
     wait_until("the shard is back", || machine.run("status --check").succeeded);
+    let third = format!("start --head --join {} --gcs-shards 4", head.address);
+    machine.run(&third).succeeds_with(&["--gcs-shards 4 is ignored", "has 2"]);
+    machine.run("stop").succeeds_with(&[]);
+    machine
+        .run(&format!("restore {a} --gcs-folder {new}"))
+        .fails_with(PATIENCE, &["shard 1 has moved away", &second.address]);
 }

@@ -57,6 +57,20 @@ fn state_survives_restarts_in_a_folder() {
 }
 
 #[test]
+fn a_program_that_returns_delivers_its_calls_to_durable_entities() {
+    let folder = tempfile::tempdir().unwrap();
+    let embedded = Runtime::builder().storage(folder_url(folder.path()));
+    let cluster = Cluster::local(2).unwrap();
+    for builder in [embedded, Runtime::builder().address(cluster.address())] {
+        for run in 0..3 {
+            let rt = builder.clone().init().unwrap();
+            assert_eq!(rt.get(Diary::of("ada").entries()).unwrap().len(), 1_000 * run);
+            (0..1_000).for_each(|number| drop(Diary::of("ada").write(number.to_string())));
+        }
+    }
+}
+
+#[test]
 fn state_survives_its_jobs_in_the_control_store() {
     let cluster = Cluster::local(2).unwrap();
     survives_restarts(&Runtime::builder().address(cluster.address()));

@@ -38,6 +38,22 @@ impl Tally {
     }
 }
 
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Ledger(u64);
+
+#[remote]
+impl Ledger {
+    fn new(_key: u32) -> Self {
+        Self(0)
+    }
+
+    fn add(&mut self, numbers: Vec<u64>) -> u64 {
+        self.0 += numbers[0];
+        self.0
+    }
+}
+
 #[remote]
 fn ones(len: usize) -> Vec<u64> {
     vec![1; len]
@@ -72,6 +88,18 @@ fn a_driver() {
                 if program == "leaves" { ones.remote(1) } else { ones.options().resource("none", 1.0).remote(1) };
             tally.add(first);
             (1..20).for_each(|_| drop(tally.add(vec![1])));
+        }
+        "leaves others" => {
+            let (tally, first) = (rt.get_actor::<TallyHandle>("lent").unwrap(), ones.remote(1));
+            tally.add(first.clone());
+            Ledger::of(1).add(first);
+            (1..20).for_each(|_| drop((tally.add(vec![1]), Ledger::of(1).add(vec![1]))));
+        }
+        "lends" => {
+            let tally = Tally::options().name("lent").remote();
+            let mut other = Command::new(std::env::current_exe().unwrap());
+            assert!(other.args(DRIVER).env(PROGRAM, "leaves others").status().unwrap().success());
+            println!("counts {:?}", rt.get(vec![tally.add(vec![1]), Ledger::of(1).add(vec![1])]).unwrap());
         }
         // Large results of tasks go to an actor without restarts, until the test creates a file.
         folder => {
@@ -245,7 +273,7 @@ fn workers_find_the_libraries_of_a_driver_on_their_machine() {
 }
 
 #[test]
-fn a_driver_that_returns_delivers_its_calls_to_detached_actors() {
+fn a_driver_that_returns_delivers_its_calls_to_what_outlives_it() {
     let machine = Machine::new();
     machine.start("--head --num-cpus 1 --gcs-replicas 1");
     let run = |program| {
@@ -259,6 +287,7 @@ fn a_driver_that_returns_delivers_its_calls_to_detached_actors() {
     }
     run("leaves too much").succeeds_with(&["ends before 20 of its calls", "Tally.add"]);
     run("counts").succeeds_with(&["count 61"]);
+    run("lends").succeeds_with(&["counts [21, 21]"]);
 }
 
 #[test]

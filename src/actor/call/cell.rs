@@ -233,6 +233,10 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
         self.kind.method.has_reply
     }
 
+    fn is_durable_call(&self) -> bool {
+        self.kind.is_durable_call()
+    }
+
     fn is_abandoned(&self) -> bool {
         self.kind.is_abandoned() || self.out.is_over()
     }

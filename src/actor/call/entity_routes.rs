@@ -22,6 +22,8 @@ use crate::task::task_cell::{AnyValue, Given};
 pub(crate) trait AttemptRoute: Any + Send + Sync {
     fn actor(&self) -> &Arc<ActorCell>;
     fn is_durable(&self) -> bool;
+    /// Whether it comes from a stored message or from a client's request, and not directly from a handle.
+    fn is_received(&self) -> bool;
     fn on_error(&self, error: &TaskError);
     /// Runs a synchronous method.
     fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran;

@@ -14,6 +14,7 @@ use actinic::{
         NodeBuilder, NodeCard, NodeSettings, NodeTls, TlsFiles, WorkerLimits, IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
     },
     dashboard::DashboardAccess,
+    state::State,
 };
 use clap::{ArgGroup, Args};
 
@@ -288,9 +289,20 @@ pub(crate) fn begin(start: Start) -> Outcome {
     let node = node.log_folder(run_folder()?).spawn()?;
     let log = node.log.as_ref().map(|log| format!("log {}", log.display()));
     tell(&node.card, &log.unwrap_or_default());
+    gcs_shards.into_iter().for_each(|wanted| check_shards(&node.card, wanted));
     // The node continues after this command.
     std::mem::forget(node);
     Ok(())
+}
+
+/// Warns if the cluster has another number of shards than the command asks for.
+fn check_shards(card: &NodeCard, wanted: u32) {
+    let own = find().unwrap_or_default().into_iter().find(|found| found.card.node == card.node);
+    let status = own.and_then(|own| State::of_node(&own).status().ok());
+    let shards = status.map(|status| status.gcs.shards.len());
+    if let Some(shards) = shards.filter(|shards| ![0, wanted as usize].contains(shards)) {
+        eprintln!("actinic: --gcs-shards {wanted} is ignored: the cluster has {shards}, and only a restore changes that number");
+    }
 }
 
 /// Prints that a node runs.

@@ -179,6 +179,11 @@ pub trait Task: std::any::Any + Send + Sync {
         false
     }
 
+    /// Whether it is a call of this process to a durable entity. Unlike a stored message, it is lost in a shutdown.
+    fn is_durable_call(&self) -> bool {
+        false
+    }
+
     /// Whether a thread or a future waits for a result.
     fn is_awaited(&self) -> bool {
         false

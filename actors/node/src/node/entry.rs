@@ -121,6 +121,13 @@ pub(super) fn connect(
         true => members::found(&gcs, settings.cluster, vec![founder; shard_count])?,
         false => await_founding(&gcs, cluster)?,
     };
+    if shard_count > 1 && shard_count != row.voters.len() {
+        crate::log!(
+            warn,
+            shards = row.voters.len(),
+            "--gcs-shards is ignored: the cluster was founded with another number"
+        );
+    }
     if row.voters.len() > 1 {
         *given = row.addresses();
         gcs = reach(given)?;
@@ -150,7 +157,7 @@ fn choose_way(
         settings.join = None;
     } else if let Some(kept) = kept.filter(|kept| kept.is_restored()) {
         return Err(kept.unusable(
-            "it has a restored cluster, so its node joins no other; stop that one, then start it with `--head` alone, or among the `--heads`".to_owned(),
+            "it has a restored cluster, so its node joins no other; stop the nodes of the cluster that runs, empty their folders, and start this node with `--head` alone, or among the `--heads`".to_owned(),
         ));
     }
     Ok(())

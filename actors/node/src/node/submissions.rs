@@ -300,7 +300,9 @@ impl Handler<RunnerEvent> for SubmissionRunner {
         }
         shared.submissions.missed.store(shared.gcs.missed(), SeqCst);
         if let Err(error) = self.pass() {
-            crate::log!(warn, %error, "cannot read or change the submissions");
+            if !shared.submissions.is_closed() {
+                crate::log!(warn, %error, "cannot read or change the submissions");
+            }
             shared.submissions.missed.store(u64::MAX, SeqCst);
         }
     }

@@ -3,14 +3,12 @@
 //! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
 //! the actors have to drop their states.
 
-use std::sync::Arc;
-
 use actinic_gcs::{ActorId, TaskId};
 
 use super::actor_client::ActorClient;
 use crate::{
     runtime::{
-        task::{Task, TaskHead, TaskKind, TaskState},
+        task::{TaskHead, TaskKind, TaskState},
         task_registry,
     },
     sorted::SortedMap,
@@ -23,16 +21,10 @@ impl ActorClient {
         }
     }
 
-    /// The unanswered calls of this process to detached actors.
+    /// Whether the actor can outlive the job of this process: it is detached, or has a name and belongs to another process.
     #[must_use]
-    pub fn calls_to_detached(&self) -> Vec<Arc<dyn Task>> {
-        let mut calls = self.link.engine().map(|engine| task_registry::snapshot(engine.tag)).unwrap_or_default();
-        let is_detached = |actor| self.find(actor).is_some_and(|actor| actor.wire().detached);
-        calls.retain(|call| {
-            let head = call.head();
-            head.state() != TaskState::Done && matches!(head.kind(), TaskKind::Method(actor) if is_detached(actor))
-        });
-        calls
+    pub fn may_outlive_job(&self, id: ActorId) -> bool {
+        self.find(id).is_some_and(|actor| actor.wire().detached || (actor.wire().is_named && !self.owns(id)))
     }
 
     pub(super) fn withdraw_calls(&self) {

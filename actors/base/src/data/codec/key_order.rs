@@ -53,10 +53,11 @@ pub(super) fn sort_items(bytes: &mut [u8], starts: &[usize]) {
 mod tests {
     use std::collections::{HashMap, HashSet};
 
-    use bytes::Bytes;
-
     use super::*;
-    use crate::data::codec::{decode, encode};
+    use crate::data::{
+        codec::{decode, encode},
+        Bytes,
+    };
 
     type Value = (HashMap<String, (HashSet<u32>, Bytes)>, Vec<u32>);
 

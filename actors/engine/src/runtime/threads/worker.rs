@@ -63,7 +63,7 @@ pub struct Threads {
     computing: ComputingWorkers,
     pub(in crate::runtime) resumed: ResumedTasks,
     /// Whether there are none, since a [seat](context::seat) runs the work.
-    pub(in crate::runtime) are_simulated: bool,
+    pub are_simulated: bool,
 }
 
 impl Threads {

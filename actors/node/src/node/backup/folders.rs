@@ -7,7 +7,7 @@ use std::{
 };
 
 use actinic_gcs::{
-    replica::{salvage, ReplicaId, Salvaged},
+    replica::{salvage, Addresses, ReplicaId, Salvaged},
     store::{Column, RocksOptions, RocksStore, StoreIdentity, View},
 };
 use rustix::{
@@ -64,8 +64,9 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
         let why = "it has no replica of a control store; name the `--gcs-folder` of a node that had one";
         return Err(unusable(first_folder, why));
     };
-    let count = shards.get(&0).map_or(Ok(1), |first| shard_count(&*first.latest.rows));
-    let count = count.map_err(|error| unusable(first_folder, sentence(&*error)))?;
+    let listed = shards.get(&0).map_or(Ok(Vec::new()), |first| listed_voters(&*first.latest.rows));
+    let listed = listed.map_err(|error| unusable(first_folder, sentence(&*error)))?;
+    let count = listed.len().max(1);
     if let Some(missing) = (0..count).find(|shard| !shards.contains_key(shard)) {
         let why = format!("no given folder has a replica of shard {missing}; add a folder with `shard-{missing}`");
         return Err(unusable(first_folder, why));
@@ -77,6 +78,14 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
     for (shard, FoundShard { latest, replicas }) in &shards {
         let voters = latest.voters.len();
         let found = latest.voters.iter().filter(|voter| replicas.contains(voter)).count();
+        // A replica that has moved away has left its files. Beside current shards, its old state would give data that never existed.
+        let is_current = |listed: &&Addresses| found > 0 && listed.keys().any(|voter| replicas.contains(voter));
+        if let Some(listed) = listed.get(*shard).filter(|listed| count > 1 && !is_current(listed)) {
+            let nodes = listed.values().map(String::as_str).collect::<Vec<_>>().join(" or ");
+            let why =
+                format!("shard {shard} has moved away from the given folders; add the folder of the node at {nodes}");
+            return Err(unusable(first_folder, why));
+        }
         if found <= voters / 2 {
             let of_shard = if count > 1 { format!(" of shard {shard}") } else { String::new() };
             writer.part(&BackupPart::Warning(format!(
@@ -91,15 +100,15 @@ pub(super) fn backup_of(folders: &[&Path], scratch: &Path) -> Result<File, Backu
     Ok(file)
 }
 
-/// The number of shards, by the rows of the first one.
-fn shard_count(first: &dyn View) -> Result<usize, Box<dyn std::error::Error>> {
+/// The voters of each shard, by the rows of the first one.
+fn listed_voters(first: &dyn View) -> Result<Vec<Addresses>, Box<dyn std::error::Error>> {
     let wanted = GcsMembers::row_key();
     let mut after = (Column::KeyValue, wanted.slice(..wanted.len() - 1));
     loop {
         match first.rows(Some(&after), 1)?.into_iter().next() {
-            Some((Column::KeyValue, key, row)) if key == wanted => return Ok(GcsMembers::decode(&row)?.voters.len()),
+            Some((Column::KeyValue, key, row)) if key == wanted => return Ok(GcsMembers::decode(&row)?.voters),
             Some((Column::KeyValue, key, _)) if key < wanted => after.1 = key,
-            _ => return Ok(1),
+            _ => return Ok(Vec::new()),
         }
     }
 }

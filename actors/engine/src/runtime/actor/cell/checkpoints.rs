@@ -32,6 +32,8 @@ pub(super) struct Checkpoints {
     saved: Mutex<(u64, Option<SavedOrLost>)>,
     calls_done: AtomicU64,
     has_replayed: AtomicBool,
+    /// Whether the latest checkpoint could not be stored. Then each call is due for one.
+    pub(super) is_overdue: AtomicBool,
     /// `None` if calls are not replayed.
     log: Option<Mutex<CallLog>>,
     /// Of the methods that have returned, until their calls have ended.
@@ -73,6 +75,7 @@ impl Checkpoints {
             saved: Mutex::default(),
             calls_done: AtomicU64::new(0),
             has_replayed: AtomicBool::new(false),
+            is_overdue: AtomicBool::new(false),
             log: has_log.then(Mutex::default),
             prepared: Mutex::default(),
         }
@@ -160,7 +163,9 @@ impl Checkpoints {
         let due = match &self.log {
             Some(log) if log.lock().on_end(call, every) => Due::Entry,
             Some(_) => Due::Checkpoint,
-            None if every > 0 && done.is_multiple_of(every) => Due::Checkpoint,
+            None if every > 0 && (done.is_multiple_of(every) || self.is_overdue.load(Ordering::Relaxed)) => {
+                Due::Checkpoint
+            }
             None => Due::Nothing,
         };
         (done, due)

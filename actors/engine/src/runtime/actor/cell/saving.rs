@@ -8,7 +8,7 @@
 
 use std::{
     any::Any,
-    sync::{Arc, LazyLock},
+    sync::{atomic::Ordering, Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -57,13 +57,16 @@ impl ActorCell {
     /// A method has returned, and its call is not answered yet. Without `state`, the method has released the lock of the state.
     ///
     /// # Errors
-    /// The answer of the call, if a checkpoint is due and cannot be stored. The previous one stays.
-    pub fn prepare_save(&self, head: &TaskHead, state: Option<&dyn Any>) -> Result<(), TaskError> {
+    /// The answer of the call, if a checkpoint is due and cannot be stored. The previous one stays. Once that has happened, only
+    /// calls on `&mut self` fail, so that the state can be read.
+    pub fn prepare_save(&self, head: &TaskHead, is_change: bool, state: Option<&dyn Any>) -> Result<(), TaskError> {
         let Some(checkpoints) = &self.checkpoints else { return Ok(()) };
         let slot = state.is_none().then(|| self.state.slot().try_read()).flatten();
         let Some(state) = state.or_else(|| slot.as_ref()?.state()) else { return Ok(()) };
+        let may_fail = is_change || !checkpoints.is_overdue.load(Ordering::Relaxed);
         let Prepared { done, update } = self.prepare(checkpoints, head, Some(state));
         let (update, outcome) = match update {
+            PreparedUpdate::Failed(_) if !may_fail => (PreparedUpdate::Nothing, Ok(())),
             PreparedUpdate::Failed(why) => {
                 let message = format!(
                     "the state after `{}` cannot be saved, so a restart would undo that call: {why}",
@@ -87,7 +90,9 @@ impl ActorCell {
             (Due::Entry, _) => PreparedUpdate::Entry,
             (Due::Nothing, _) | (Due::Checkpoint, None) => PreparedUpdate::Nothing,
             (Due::Checkpoint, Some(state)) => {
-                match self.encode(checkpoints, state).inspect_err(|why| self.report_unsaved(why)) {
+                let encoded = self.encode(checkpoints, state).inspect_err(|why| self.report_unsaved(why));
+                checkpoints.is_overdue.store(encoded.is_err(), Ordering::Relaxed);
+                match encoded {
                     Ok((state, bytes)) => PreparedUpdate::Checkpoint(state, bytes),
                     Err(_) if checkpoints.can_log_call() => PreparedUpdate::Entry,
                     Err(why) => PreparedUpdate::Failed(why),
