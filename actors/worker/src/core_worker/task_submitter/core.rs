@@ -560,6 +560,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
             let at_once = held.under_way.is_empty();
             if of.queue.is_empty() {
+                of.pace.overlap.mean_us = of.pace.mean_us().unwrap_or(0);
                 of.pace.overlap.on_sent(share_us, !at_once, of.pace.open(), of.leases);
             }
             if at_once {

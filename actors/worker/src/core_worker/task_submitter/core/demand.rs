@@ -159,8 +159,7 @@ fn short_workers_max<T>(class: &Class<T>) -> u64 {
 
 /// The total number of leases wanted.
 fn wanted<T>(class: &Class<T>) -> u32 {
-    // Without unfinished tasks, there is no mean.
-    let kept_busy = class.pace.mean_us().unwrap_or(0) / ROUND_TRIP_US;
+    let kept_busy = class.pace.overlap.mean_us / ROUND_TRIP_US;
     let for_pipelines = class.pace.overlap.workers(class.leases).min(kept_busy).min(short_workers_max(class));
     wanted_for_queue(class).max(for_pipelines.min(u64::from(WANT_MAX)) as u32)
 }

@@ -5,6 +5,9 @@
 //! lease, it requests up to twice as many. A single burst never reaches that sum, since a pipeline is shorter.
 //!
 //! Tasks of a few milliseconds wait at the owner instead, too briefly for another lease. The last of each such queue counts, too.
+//!
+//! The request lasts until the leases change, also while no task is open between two rows of a graph. Other nodes are asked only for a
+//! demand that stays unmet without a break.
 
 use super::SPREAD_US;
 
@@ -17,6 +20,8 @@ pub(super) struct Overlap {
     width: u64,
     /// The same while the current queue has found no room.
     queued_width: u64,
+    /// The mean duration of the open tasks when the last one was sent.
+    pub(super) mean_us: u64,
 }
 
 impl Overlap {

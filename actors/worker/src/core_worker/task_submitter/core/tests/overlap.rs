@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Runs rows of `width` tasks of a known duration on one lease. Returns the demands meanwhile.
+/// Runs rows of `width` tasks of a known duration on one lease. Returns the demands until that lease is returned.
 fn demands(rows: u64, width: u64, task_us: u64) -> Vec<u32> {
     let mut kit = kit();
     kit.submit(0..1);
@@ -14,6 +14,7 @@ fn demands(rows: u64, width: u64, task_us: u64) -> Vec<u32> {
         kit.submit(tasks.clone());
         tasks.for_each(|task| assert!(kit.done(1, task, task_us).is_some()));
     }
+    kit.core.on_time(Millis(10 * LINGER_MS), &mut kit.effects);
     kit.wanted()
 }
 
@@ -21,13 +22,13 @@ fn demands(rows: u64, width: u64, task_us: u64) -> Vec<u32> {
 fn tasks_that_keep_waiting_at_a_worker_request_another() {
     for (width, task_us) in [(2, 100), (2, 1_000), (2, 1_500), (8, 100)] {
         let demands = demands(100, width, task_us);
-        assert_eq!((demands.iter().max(), demands.last()), (Some(&2), Some(&1)), "{width} of {task_us} µs");
+        assert!(demands.ends_with(&[2, 0]) && demands.len() <= 10, "{width} of {task_us} µs: {demands:?}");
     }
 }
 
 #[test]
 fn a_chain_a_burst_and_empty_tasks_request_no_worker() {
     for (rows, width, task_us) in [(100, 1, 1_000), (1, 20, 100), (1_000, 8, 5)] {
-        assert!(demands(rows, width, task_us).is_empty(), "{width} of {task_us} µs");
+        assert_eq!(demands(rows, width, task_us), [0], "{width} of {task_us} µs");
     }
 }
