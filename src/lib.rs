@@ -102,6 +102,7 @@ pub mod data;
 mod dependency;
 pub mod entity;
 pub mod error;
+pub mod library;
 pub mod message;
 pub mod metrics;
 pub mod object_ref;
@@ -360,7 +361,6 @@ pub mod __private {
             proxy::{MessageProbe, NotPortable as NotPortableMessage, Portable as PortableMessage, RegisteredMessage},
             Guarded, GuardedReply,
         },
-        object_ref::has_reply,
         options::retry_limit,
         stream::{StreamSource, Streaming},
         task::arg::{Arg, ArgSet, IntoArg},

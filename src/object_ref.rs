@@ -47,16 +47,6 @@ use crate::{data::Data, object_ref::borrowed::BorrowedObject};
 pub trait TypedObject<T>: Object {
     /// The slot of its value.
     fn slot(&self) -> &ResultSlot<T>;
-    #[doc(hidden)]
-    fn has_reply(&self) -> bool {
-        false
-    }
-}
-
-/// Whether this is the result of a method with a `Reply`, so that its actor can run other calls before it answers.
-#[doc(hidden)]
-pub fn has_reply<T>(result: &ObjectRef<T>) -> bool {
-    result.cell().has_reply()
 }
 
 /// A reference to an object of type `T`, which may not exist yet. References are cheap to clone, send and store.

@@ -200,6 +200,13 @@ fn the_engine_logs_under_its_exported_paths() {
 }
 
 #[test]
+fn libraries_use_only_the_public_api() {
+    let is_inner = |line: &str| line.contains("actinic_actors") || line.contains("actinic::__private");
+    let found = faults(|file| file.path.starts_with("libraries/"), is_inner);
+    report("a library needs only what any user has; add what it lacks to `actinic::library`", &found);
+}
+
+#[test]
 fn no_unwrap_outside_of_tests() {
     let found = faults(|file| !file.is_test(), |line| line.contains(concat!(".unw", "rap()")));
     report("return errors; explain infallible calls in `expect(\"invariant: …\")`", &found);

@@ -45,9 +45,9 @@
 //! - The leases, demands and workers of a process end with it.
 
 pub use actinic_actors_base::{
-    before_main, data, debug_as_sentence, environment, error, event_queue, format, gpus, label_page, linked_on_use,
-    log_rate, options, panics, placement, recent, report, sorted, store, supervision, thread_safe, type_names, Backoff,
-    BriefMutex,
+    before_main, data, debug_as_sentence, environment, error, event_queue, file_lock, format, gpus, label_page,
+    linked_on_use, log_rate, options, panics, placement, process_tree, recent, report, sorted, store, supervision,
+    thread_safe, type_names, Backoff, BriefMutex,
 };
 pub use actinic_actors_engine::runtime;
 pub use actinic_actors_entities::entities;

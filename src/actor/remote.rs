@@ -418,7 +418,8 @@ fn import_as(
 ) -> Result<(), TaskError> {
     let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, log, .. } = host;
     let NewActor { spec, parent, options, owner, .. } = new;
-    core.host.describe_hosted(wire_of(class, &spec), owner, save);
+    let cpus = options.demand.of(crate::resources::CPU);
+    core.host.describe_hosted(wire_of(class, &spec), owner, save, cpus);
     let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
     let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
     let received = ReceivedArgs::of(&core.values, ProcessId::manager(managing_node), args);
@@ -431,7 +432,7 @@ fn import_as(
     let head = TaskHead::new(spec.creation_task, parent, &class.name, kind, args.dependencies(), None);
     head.set_attempts(incarnation);
     context::group::enter(&head, GroupContext::of_actor(&options));
-    if !gpus.is_empty() || !options.demand.of(crate::resources::CPU).is_zero() {
+    if !gpus.is_empty() || !cpus.is_zero() {
         head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }
     let checkpoints = spec.checkpoint_every.map(u64::from).and_then(class.checkpoints);

@@ -143,7 +143,8 @@ pub(super) fn hosts_children(task: &TaskHead) -> bool {
 
 pub(super) fn surroundings(task: &TaskHead) -> Surroundings {
     let runs_once = task.options.as_ref().is_some_and(|options| options.max_retries == Some(0) && options.is_plain());
-    Surroundings { group: task.group(), runs_once }
+    let cpus = task.options.as_ref().map(|options| options.whole_cpus()).filter(|cpus| *cpus > 1);
+    Surroundings { group: task.group(), runs_once, cpus }
 }
 
 /// The error of a task that can never run with these options.
@@ -258,11 +259,12 @@ fn import_as(
     mut run: RunTask,
 ) -> Result<ReceivedTask, TaskError> {
     let name = run.name.take();
-    let Surroundings { group, runs_once } = run.surroundings();
-    let options = (run.num_returns != 1 || name.is_some() || runs_once).then(|| TaskOptions {
+    let Surroundings { group, runs_once, cpus } = run.surroundings();
+    let options = (run.num_returns != 1 || name.is_some() || runs_once || cpus.is_some()).then(|| TaskOptions {
         num_returns: Some(run.num_returns as usize),
         name,
         max_retries: runs_once.then_some(0),
+        leased_cpus: cpus,
         ..TaskOptions::default()
     });
     let cell = (function.create)(imported_head(&run, &function.name, TaskKind::Function, options), function);

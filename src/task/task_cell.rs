@@ -226,8 +226,4 @@ where
     fn slot(&self) -> &ResultSlot<T> {
         &self.out.0
     }
-
-    fn has_reply(&self) -> bool {
-        Task::has_reply(self)
-    }
 }

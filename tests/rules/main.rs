@@ -7,6 +7,7 @@ mod async_code;
 mod changes;
 mod endless_waits;
 mod lives;
+mod long_waits;
 #[path = "../support/modes.rs"]
 mod modes;
 #[path = "../support/processes.rs"]

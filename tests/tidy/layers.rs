@@ -20,10 +20,12 @@ const ENGINE: [&[&str]; 13] = [
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent", "type_names"],
     &[
         "before_main",
+        "file_lock",
         "format",
         "gpus",
         "linked_on_use",
         "log_target",
+        "process_tree",
         "reply",
         "spawn",
         "sync",
@@ -35,7 +37,7 @@ const ENGINE: [&[&str]; 13] = [
 
 /// The same for `src`.
 const API: [&[&str]; 17] = [
-    &["dependency"],
+    &["dependency", "library"],
     &["async_hooks", "bin", "web", "collective", "metrics", "service", "simulation"],
     &["cluster"],
     &["builder"],

@@ -7,6 +7,9 @@ use std::ffi::OsString;
 
 use crate::before_main::{has_more_rights_than_its_caller, ROLE};
 
+/// Names the uploaded working folder of a submission, which its node removes later.
+pub const UPLOAD_FOLDER: &str = "ACTINIC_UPLOAD_FOLDER";
+
 /// The value of a variable; `None` in a program with more rights than its caller.
 #[must_use]
 pub fn variable(name: &str) -> Option<OsString> {

@@ -56,6 +56,12 @@ enum Cause {
 /// Part of the reason for the end of an entity's activation, if another attempt of this build would fail, too.
 pub const UNLOADABLE: &str = "its stored state does not load";
 
+/// Tells which `Err` of a function is a fault of the server, and not of its request. A web client then gets status 500 without the
+/// text, and the error is logged. Register it with `inventory::submit!`.
+pub struct ServerFault(pub fn(&TaskError) -> bool);
+
+inventory::collect!(ServerFault);
+
 /// The maximum number of tasks in the text of an error that was passed on.
 const THROUGH_MAX: usize = 8;
 

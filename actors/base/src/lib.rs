@@ -8,6 +8,7 @@ pub mod data;
 pub mod environment;
 pub mod error;
 pub mod event_queue;
+pub mod file_lock;
 pub mod format;
 pub mod gpus;
 pub mod label_page;
@@ -17,6 +18,7 @@ pub mod log_target;
 pub mod options;
 pub mod panics;
 pub mod placement;
+pub mod process_tree;
 #[doc(hidden)]
 pub mod random_cases;
 pub mod recent;

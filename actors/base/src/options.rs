@@ -47,6 +47,8 @@ pub struct TaskOptions {
     pub backpressure: Option<usize>,
     /// The number of objects into which the `Vec` result is split.
     pub num_returns: Option<usize>,
+    /// For a task of another process: the CPUs of its lease, rounded up, if there are several.
+    pub leased_cpus: Option<u32>,
 }
 
 impl TaskOptions {
@@ -54,14 +56,22 @@ impl TaskOptions {
     #[must_use]
     pub fn retries(&self, retries: u32, error: Option<&TaskError>) -> bool {
         let Some(predicate) = &self.retry_exceptions else { return false };
+        let is_loss = |error: &TaskError| matches!(error.kind(), crate::error::TaskErrorKind::WorkerLost { .. });
         retries < self.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)
-            && error.is_none_or(|error| error.is_exception() && predicate(error))
+            && error.is_none_or(|error| is_loss(error) || (error.is_exception() && predicate(error)))
     }
 
     /// The demand of the task: the given one, or one CPU.
     #[must_use]
     pub fn resources(&self) -> ResourceSet {
         self.demand.clone().unwrap_or_else(default_demand)
+    }
+
+    /// The CPUs of the task, rounded up. One at least.
+    #[must_use]
+    pub fn whole_cpus(&self) -> u32 {
+        let of_demand = self.demand.as_ref().map(|demand| demand.of(CPU).units().ceil() as u32);
+        self.leased_cpus.or(of_demand).unwrap_or(1).max(1)
     }
 
     /// Whether the demand includes a CPU or a part of one.

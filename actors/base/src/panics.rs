@@ -20,6 +20,22 @@ pub struct Panic {
     pub message: String,
     /// File, line and column.
     pub location: String,
+    /// Whether it comes from [`lose_worker`].
+    pub is_loss: bool,
+}
+
+struct Loss(String);
+
+/// Ends the current task or call as if its worker were lost, since something that belongs to it is lost, such as a child process.
+///
+/// It unwinds like a panic. An actor crashes, and its call fails with `ActorUnavailable`. A function runs again by its
+/// `max_retries`, and then fails with `WorkerLost`. An embedded runtime can repeat only a function with `retry_exceptions`, since it
+/// keeps the arguments of no other.
+pub fn lose_worker(reason: &str) -> ! {
+    if GUARDED.get() == 0 {
+        panic!("{reason}");
+    }
+    panic::resume_unwind(Box::new(Loss(shortened(reason, ERROR_BYTES_MAX))))
 }
 
 thread_local! {
@@ -87,6 +103,9 @@ pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
 
 #[cold]
 fn describe(payload: Box<dyn Any + Send>) -> Panic {
+    if let Some(Loss(reason)) = payload.downcast_ref() {
+        return Panic { message: reason.clone(), location: "a lost process".to_owned(), is_loss: true };
+    }
     let mut message = message_of(payload.as_ref());
     if NO_ARBITER.iter().any(|text| message.starts_with(text)) {
         message.push_str("; Actix needs an arbiter: run this code in an actor with `#[remote(arbiter)]` on its type");
@@ -96,7 +115,7 @@ fn describe(payload: Box<dyn Any + Send>) -> Panic {
     if let Err(second) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {
         std::mem::forget(second);
     }
-    Panic { message, location: location.unwrap_or_else(|| "an unknown place".to_owned()) }
+    Panic { message, location: location.unwrap_or_else(|| "an unknown place".to_owned()), is_loss: false }
 }
 
 /// Runs user code without a caller that could receive an error, such as a waker or a `Drop`. A panic is logged.
@@ -107,7 +126,7 @@ pub fn contain(what: &'static str, f: impl FnOnce()) {
 }
 
 #[cold]
-fn log(what: &str, Panic { message, location }: Panic) {
+fn log(what: &str, Panic { message, location, .. }: Panic) {
     crate::log!(error, %message, %location, "{what} panicked; the runtime continues");
 }
 

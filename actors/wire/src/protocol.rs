@@ -713,6 +713,9 @@ pub enum WorkerToWorker {
     /// The reply to the offer of an object: the number of references that the sender has from the receiver. Zero if the sender still
     /// needs the receiver.
     TakenOver { object: ObjectId, count: u32 },
+    /// This function of the receiver has returned no reference, and tasks that it has submitted are not done. They would be lost
+    /// with the sender. `None` follows when all are done. Only for the owner of a function, which has the same executable.
+    UnreturnedChildren(Option<String>),
 }
 
 impl WorkerToWorker {

@@ -86,7 +86,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{ActorId, FunctionId, ObjectId, TaskId};
+use actinic_gcs::{ActorId, FunctionId, ObjectId, Quantity, TaskId};
 use bytes::Bytes;
 
 use self::{
@@ -280,6 +280,18 @@ impl ClusterPort for CoreWorker {
 
     fn explain(&self, task: &dyn Task) -> Option<String> {
         Self::explain(self, task)
+    }
+
+    fn unmet_demand(&self, actor: ActorId) -> Option<actinic_gcs::ResourceSet> {
+        self.actors.find(actor).filter(|actor| !actor.is_granted()).map(|actor| actor.demand())
+    }
+
+    fn max_concurrency(&self, actor: ActorId) -> Option<usize> {
+        Some(self.actors.find(actor)?.wire().max_concurrency)
+    }
+
+    fn cpus_of_hosted(&self, actor: ActorId) -> Option<Quantity> {
+        self.host.cpus_of_hosted(actor)
     }
 
     fn runner_of(&self, task: &dyn Task) -> Option<ProcessId> {

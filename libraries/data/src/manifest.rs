@@ -20,7 +20,7 @@ pub(crate) mod released;
 
 use std::collections::BTreeSet;
 
-use actinic::util::FormatVersion;
+use actinic::library::FormatVersion;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{

@@ -132,8 +132,7 @@ impl Query {
     }
 
     fn plan(&self, demand: &Demand) -> Result<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)> {
-        let context =
-            SessionContext::new_with_state(session(Some(actinic_actors::node::machine_memory() as usize / 2)));
+        let context = SessionContext::new_with_state(session(Some(actinic::library::machine_memory() as usize / 2)));
         let mut statement = computed(context.state().sql_to_statement(&self.text, &Default::default()))?;
         let Syntax { has_wildcard } = Syntax::of(&mut statement)?;
         for (name, table) in &self.tables {

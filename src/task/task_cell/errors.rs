@@ -38,8 +38,12 @@ fn node_name() -> String {
     context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default()
 }
 
-pub(crate) fn panicked(head: &TaskHead, Panic { message, location }: Panic) -> TaskError {
-    TaskErrorKind::Panicked { task: head.name().to_owned(), node: node_name(), message, location }.into()
+pub(crate) fn panicked(head: &TaskHead, Panic { message, location, is_loss }: Panic) -> TaskError {
+    let (task, node) = (head.name().to_owned(), node_name());
+    match is_loss {
+        true => TaskErrorKind::WorkerLost { task, node, reason: message }.into(),
+        false => TaskErrorKind::Panicked { task, node, message, location }.into(),
+    }
 }
 
 pub(crate) fn dropped_reply(head: &TaskHead) -> TaskError {

@@ -5,7 +5,7 @@ use actix_web::{
     HttpResponse, ResponseError,
 };
 
-use super::{TaskError, TaskErrorKind as K, UNLOADABLE};
+use super::{ServerFault, TaskError, TaskErrorKind as K, UNLOADABLE};
 
 /// What a client may learn of an error.
 pub struct PublicError {
@@ -47,6 +47,9 @@ impl PublicError {
             (K::ActorDied { reason, .. }, _) if reason.contains(UNLOADABLE) => Self::internal(),
             (K::ActorDied { .. }, _) => Self { is_logged: true, ..Self::not_run() },
             _ if error.is_safe_to_retry() => Self::not_run(),
+            (_, K::Failed { .. }) if inventory::iter::<ServerFault>().any(|is_fault| is_fault.0(error)) => {
+                Self::internal()
+            }
             (_, K::Failed { message, .. }) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
             (_, K::TimedOut { .. }) => late(),
             (_, K::LimitExceeded { what, .. }) if what.starts_with("the time limit") => late(),

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{ActorId, ObjectId, TaskId};
+use actinic_gcs::{ActorId, ObjectId, Quantity, ResourceSet, TaskId};
 use bytes::Bytes;
 
 use super::{
@@ -88,6 +88,15 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
 
     /// Why a task has not started, as far as its owner knows.
     fn explain(&self, task: &dyn Task) -> Option<String>;
+
+    /// The demand of an actor that this process has created, until a node has granted it.
+    fn unmet_demand(&self, actor: ActorId) -> Option<ResourceSet>;
+
+    /// The `max_concurrency` of an actor of another process.
+    fn max_concurrency(&self, actor: ActorId) -> Option<usize>;
+
+    /// The CPUs of an actor that this process hosts for a node. They belong to its lease, so its options do not have them.
+    fn cpus_of_hosted(&self, actor: ActorId) -> Option<Quantity>;
 
     /// The process to which this one has sent a task or call.
     fn runner_of(&self, task: &dyn Task) -> Option<ProcessId>;

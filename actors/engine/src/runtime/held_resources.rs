@@ -1,31 +1,21 @@
 //! Tasks that wait for another task while they keep a resource that it needs, such as the only GPU.
 //!
 //! An embedded runtime has fixed resources, so the [search for deadlocks](super::wait_chain) ends such a wait. A cluster may get
-//! another node, as for any demand that no node meets. So there the wait continues, with a warning.
+//! another node, so there it only [warns](super::long_waits).
 
-use std::{
-    sync::{Arc, LazyLock},
-    time::{Duration, Instant},
-};
-
-use actinic_gcs::{
-    resources::{CPU, GPU},
-    Quantity, ResourceSet, TaskId,
-};
+use actinic_gcs::{resources::CPU, Quantity, ResourceSet, TaskId};
 
 use super::{
     context::{self, Frame},
     engine::Engine,
-    task::{Task, TaskKind, TaskState},
-    wait::Wait,
+    task::{Task, TaskKind},
 };
-use crate::{log_rate::LogRateLimit, options::SchedulingStrategy, sorted::SortedMap};
+use crate::{options::SchedulingStrategy, sorted::SortedMap};
 
 /// A task or call on a waiting thread, with the resources that it does not lend.
 #[derive(Clone)]
 pub(super) struct Holder {
     pub(super) task: TaskId,
-    pub(super) name: &'static str,
     /// The task, or the actor of the call.
     owner: TaskId,
     resources: ResourceSet,
@@ -44,10 +34,8 @@ pub(super) fn here() -> Vec<Holder> {
             TaskKind::Function => (frame.id, task.head().options.as_ref().and_then(|options| options.demand.clone())),
             _ => (TaskId(task.head().actor().0), task.local_actor().map(|actor| actor.options().demand.clone())),
         };
-        // A task of another process has only its GPUs here.
-        let gpus = || Some(ResourceSet::new().with(GPU, frame.gpus.as_ref()?.len() as f64));
-        let resources = without_cpus(demand.or_else(gpus)?);
-        (!resources.is_empty()).then_some(Holder { task: frame.id, name: frame.name, owner, resources })
+        let resources = without_cpus(demand?);
+        (!resources.is_empty()).then_some(Holder { task: frame.id, owner, resources })
     };
     context::map_frames(holder)
 }
@@ -59,9 +47,9 @@ fn needs_of(task: &dyn Task) -> ResourceSet {
     options.map(|options| without_cpus(options.resources())).unwrap_or_default()
 }
 
-/// The waiting holders of which one must end before this task can start, and the resource. Only for an embedded runtime.
+/// The waiting holders of which one must end before this task can start, and the resource.
 pub(super) fn blocking(engine: &Engine, task: &dyn Task) -> Option<(Vec<TaskId>, String)> {
-    let needs = Some(needs_of(task)).filter(|needs| !needs.is_empty() && engine.config.cluster.is_none())?;
+    let needs = Some(needs_of(task)).filter(|needs| !needs.is_empty())?;
     let holders: SortedMap<TaskId, Holder> = {
         let graph = engine.waits.lock();
         graph.all().flat_map(|(_, wait)| &wait.holders).map(|holder| (holder.owner, holder.clone())).collect()
@@ -71,30 +59,4 @@ pub(super) fn blocking(engine: &Engine, task: &dyn Task) -> Option<(Vec<TaskId>,
     let (lacking, _) = needs.iter().find(|(name, _)| needed.of(name) > engine.config.resources.of(name))?;
     let of_lacking = holders.values().filter(|holder| !holder.resources.of(lacking).is_zero());
     Some((of_lacking.map(|holder| holder.task).collect(), lacking.to_owned()))
-}
-
-/// On a cluster: reports a long wait for a task that has no worker yet, and needs a resource of the waiting one.
-pub(super) fn warn(engine: &Engine, wait: &Arc<Wait>) {
-    static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
-    let Some(cluster) = &engine.config.cluster else { return };
-    let children = wait.objects.iter().filter_map(|object| object.clone().producer());
-    for child in
-        children.filter(|child| child.head().state() == TaskState::Queued && cluster.runner_of(&**child).is_none())
-    {
-        let needs = needs_of(&*child);
-        let shared = needs.iter().find_map(|(name, _)| {
-            wait.holders.iter().find(|holder| !holder.resources.of(name).is_zero()).map(|holder| (holder.name, name))
-        });
-        let Some((parent, resource)) = shared.filter(|_| LINES.on_event(Instant::now()).is_some()) else { continue };
-        let text = format!(
-            "`{parent}` keeps its {resource} while it waits for `{}`, which has not started and needs {resource}, too. If all \
-             of it is kept so, the wait lasts until another node joins; let `{parent}` return the reference instead",
-            child.head().name()
-        );
-        crate::log!(warn, "{text}");
-        // The events of a worker have no subscriber, but its error output appears at the driver.
-        if !tracing::dispatcher::has_been_set() {
-            eprintln!("actinic: {text}");
-        }
-    }
 }

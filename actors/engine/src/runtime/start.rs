@@ -133,6 +133,7 @@ impl RunningEngine {
         let _ = node.actors.arbiter.set(user_actors);
         context::attach_driver(&node);
         context::set_latest(&node);
+        super::long_waits::watch(&node);
         Ok(Arc::new(Self {
             node,
             system: Mutex::new(Some((system, thread))),

@@ -249,7 +249,8 @@ pub fn snapshot(node: u32) -> Vec<Arc<dyn Task>> {
     listed(node)
 }
 
-fn listed(node: u32) -> Vec<Arc<dyn Task>> {
+/// As [`snapshot`], without the unlisted calls.
+pub(super) fn listed(node: u32) -> Vec<Arc<dyn Task>> {
     let mut all = Vec::new();
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.

@@ -51,7 +51,7 @@ pub(super) struct Wait {
     pub(super) objects: Vec<Arc<dyn Object>>,
     /// The methods and constructors that wait, with their actors.
     pub(super) calls: Vec<(TaskId, ActorId)>,
-    /// The tasks that keep resources meanwhile. Empty unless only its objects can end the wait.
+    /// The tasks that keep resources meanwhile. Empty on a cluster, and unless only its objects can end the wait.
     pub(super) holders: Vec<Holder>,
     /// Whether it blocks a worker thread.
     pub(super) blocks_worker: bool,
@@ -160,7 +160,7 @@ impl OpenWait {
         let is_exposed = kind != WaitKind::Await && SHIELDED.get() != frames.len() && actor::dropping_here().is_none();
         let task = context::current_task().filter(|_| is_exposed).as_ref().map(Arc::downgrade);
         let calls = context::calls();
-        let holders = if is_endless { held_resources::here() } else { Vec::new() };
+        let holders = if is_endless && engine.config.cluster.is_none() { held_resources::here() } else { Vec::new() };
         let blocks_worker = kind != WaitKind::Await && threads::worker::is_worker_thread();
         let (age, error) = Default::default();
         let wait = Arc::new(Wait { kind, objects, calls, holders, blocks_worker, age, task, sleeper, error });

@@ -31,8 +31,6 @@ use crate::{
 pub const SEARCH_EVERY: Duration = Duration::from_millis(500);
 /// A wait is examined at each doubling of its age, and later after this many intervals.
 const AGE_STEP_MAX: u32 = 16;
-/// On a cluster, a wait that keeps resources is reported at this age.
-const WARNING_AGE: u32 = 8;
 /// The maximum number of calls that one search examines.
 const CALLS_MAX: usize = 8;
 /// The maximum number of vertices from one process, and of edges of one vertex.
@@ -267,13 +265,10 @@ fn search(engine: &Engine, calls: &[Watched]) {
         let Some(open) = wait.upgrade() else { continue };
         let age = open.age.load(Ordering::Relaxed);
         let is_holder = !open.holders.is_empty();
-        if is_holder && age == WARNING_AGE {
-            held_resources::warn(engine, &open);
-        }
         drop(open);
         let is_due = age > 0 && (age.is_power_of_two() || age % AGE_STEP_MAX == 0);
         let has_queue = || actor.and_then(|actor| engine.actors.get(actor)).is_some_and(|actor| actor.load().0 > 0);
-        if is_due && ((is_holder && engine.config.cluster.is_none()) || has_queue()) {
+        if is_due && (is_holder || has_queue()) {
             // It stays due.
             if examined == CALLS_MAX {
                 continue;

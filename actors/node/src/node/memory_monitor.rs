@@ -1,6 +1,7 @@
 //! The memory monitor: ends one worker before the machine runs out of memory and the kernel chooses a process.
 //!
-//! It measures the memory of the machine, of the cgroups around the node, and of each worker. [`core`] decides which worker to end.
+//! It measures the memory of the machine, of the cgroups around the node, and of each worker with the processes that it has started.
+//! [`core`] decides which worker to end.
 //!
 //! Invariants:
 //! - Workers are ended one at a time.
@@ -14,7 +15,12 @@ use actinic_gcs::WorkerId;
 
 use self::core::{Candidate, MemoryCore};
 use super::NodeShared;
-use crate::{node::worker_pool::WorkerPoolEvent, sorted::SortedMap, store::machine_memory::tightest};
+use crate::{
+    node::worker_pool::WorkerPoolEvent,
+    process_tree::{is_running, ProcessTree},
+    sorted::SortedMap,
+    store::machine_memory::tightest,
+};
 
 /// Interval between measurements.
 const LOOK: Duration = Duration::from_millis(250);
@@ -24,6 +30,8 @@ const PAGE_BYTES: u64 = 4_096;
 /// Runs as long as the node.
 pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
     let mut core = MemoryCore::new(threshold);
+    // The processes of the worker that was killed last. A child frees its memory after its worker has ended.
+    let mut killed: Vec<u32> = Vec::new();
     loop {
         tokio::time::sleep(LOOK).await;
         let memory = tightest();
@@ -33,11 +41,17 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
         let Some((leases, processes)) = shared.addresses.workers().await else { return };
         let mut serving: SortedMap<WorkerId, _> =
             leases.into_iter().map(|served| (served.worker.worker, served)).collect();
-        let candidates = processes
-            .into_iter()
-            .map(|(worker, pid)| Candidate { worker, bytes: resident(pid), serves: serving.remove(&worker) })
+        let mut tree = ProcessTree::read();
+        let mut families: SortedMap<WorkerId, Vec<u32>> =
+            processes.into_iter().map(|(worker, pid)| (worker, tree.take_family(pid))).collect();
+        let has_ending = killed.iter().any(|pid| is_running(*pid));
+        let bytes = |family: &Vec<u32>| family.iter().map(|pid| resident(*pid)).sum();
+        let candidates = families
+            .iter()
+            .map(|(worker, family)| Candidate { worker: *worker, bytes: bytes(family), serves: serving.remove(worker) })
             .collect();
-        if let Some((worker, reason)) = core.on_memory_shortage(shared.now(), memory, candidates) {
+        if let Some((worker, reason)) = core.on_memory_shortage(shared.now(), memory, candidates, has_ending) {
+            killed = families.remove(&worker).unwrap_or_default();
             crate::log!(warn, worker = worker.0, reason, "killing a worker to free memory");
             shared.pool(WorkerPoolEvent::Kill(worker, reason));
         }

@@ -33,12 +33,15 @@ impl TraceContext {
     }
 }
 
-/// The options of a function that concern its children.
+/// The options of a function that concern its children and its threads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Surroundings {
     pub group: Option<GroupContext>,
     /// Whether it is an ordinary task without retries.
     pub runs_once: bool,
+    /// Its CPUs, rounded up, if there are several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpus: Option<u32>,
 }
 
 /// The payload of a call that is not direct.

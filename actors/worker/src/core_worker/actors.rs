@@ -386,6 +386,10 @@ impl ActorClient {
         }
         let Some(actor) = self.find(actor) else { return };
         if let Some(process) = actor.process_of(head) {
+            if head.is_withdrawn() {
+                // Another thread may send the withdrawal, and the method must not see the cancel without it.
+                let _ = self.peers.send(process, &WorkerToWorker::WithdrawCalls(actor.id(), vec![head.id]));
+            }
             let _ = self.peers.send(process, &WorkerToWorker::Cancel(head.id));
         }
     }

@@ -86,6 +86,9 @@ impl CoreWorker {
                 _ = self.actors.find(actor).map(|actor| actor.on_not_started(calls))
             }
             WorkerToWorker::HasChildren(task) => self.children.on_has_children(task, from),
+            WorkerToWorker::UnreturnedChildren(parent) => {
+                self.children.ended_parents.on_unreturned_children(from, parent)
+            }
             WorkerToWorker::Call(actor, run) => self.host.run_call(from, actor, *run),
             WorkerToWorker::Answer { actor, task, outcomes } => {
                 let task = self.actors.on_answer(actor, task).map(PendingCall::into_task);
@@ -146,6 +149,7 @@ impl CoreWorker {
     /// A process has ended.
     pub(super) fn process_died(self: &Arc<Self>, process: ProcessId, reason: &str) {
         self.peers.on_process_died(process);
+        self.children.ended_parents.on_process_died(process, reason);
         let (leases, effects) = self.submitter.on_worker_lost(process);
         let (ref_effects, lent) = self.values.references.on_process_died(process);
         if !lent.is_empty() {
@@ -391,6 +395,9 @@ async fn tick(core: Arc<CoreWorker>) {
         loop {
             let (effects, pause) = core.submitter.on_tick();
             core.submitter.carry_out(effects);
+            if !core.submitter.has_tasks() {
+                core.children.on_all_done();
+            }
             let next_check = core.link.engine().and_then(|node| core.idle.check_blocked(&node));
             let Some(pause) = pause.into_iter().chain(next_check).min() else { break };
             if pause == REST_TICK {

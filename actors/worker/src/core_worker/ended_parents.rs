@@ -3,10 +3,13 @@
 //! A cancel of such a task has to reach its children. Its worker keeps the list of them and notifies the owner of the task, which
 //! remembers the worker. If that worker is lost, those of the running children take its place.
 //!
+//! If the result of such a task has no reference, no process can recover its children. Its owner then reports the loss of the worker.
+//!
 //! Invariant: all processes remember the latest tasks only.
 
 use std::sync::{Arc, Weak};
 
+use actinic_actors_base::report;
 use actinic_gcs::TaskId;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -17,10 +20,10 @@ use crate::{
     recent::Recent,
     runtime::{
         cancel,
-        task::{Task, TaskState},
+        task::{FunctionName, Task, TaskKind, TaskState},
         task_registry::Children,
     },
-    sorted::SortedMap,
+    sorted::{SortedMap, SortedSet},
 };
 
 /// Number of ended tasks that are remembered.
@@ -35,6 +38,10 @@ pub(super) struct EndedParents {
     workers: Mutex<Recent<TaskId, Workers, ENDED_MAX>>,
     /// The functions of this process that were cancelled with force. A worker can report their children afterwards.
     forced: Mutex<Recent<TaskId, (), ENDED_MAX>>,
+    /// The owners that have a [`WorkerToWorker::UnreturnedChildren`] from this process. It is sent under this lock.
+    warned_owners: Mutex<SortedSet<ProcessId>>,
+    /// The workers that have sent one, with the name of the parent.
+    unreturned: Mutex<SortedMap<ProcessId, String>>,
 }
 
 type Workers = SmallVec<[ProcessId; 1]>;
@@ -66,6 +73,21 @@ impl EndedParents {
         self.forced.lock().contains(&task)
     }
 
+    pub(super) fn on_unreturned_children(&self, worker: ProcessId, parent: Option<String>) {
+        match parent {
+            Some(parent) => self.unreturned.lock().insert(worker, parent),
+            None => self.unreturned.lock().remove(&worker),
+        };
+    }
+
+    pub(super) fn on_process_died(&self, worker: ProcessId, reason: &str) {
+        let Some(parent) = self.unreturned.lock().remove(&worker) else { return };
+        report::warn(&format!(
+            "worker {worker} was lost ({reason}), and with it unfinished tasks that `{parent}` had submitted before it returned. \
+             They do not run again; let `{parent}` wait for them, or return their references"
+        ));
+    }
+
     fn take_workers(&self, task: TaskId) -> Workers {
         self.workers.lock().remove(&task).unwrap_or_default()
     }
@@ -85,11 +107,31 @@ impl RunsUserCode for ChildCancels {
 }
 
 impl ChildCancels {
-    /// A task of `owner` is done here: call this before the owner is told.
-    pub(super) fn remember_children(&self, task: &Weak<dyn Task>, owner: ProcessId) {
-        let Some(task) = task.upgrade() else { return };
-        let (id, Some(children)) = (task.head().id, task.head().children()) else { return };
-        self.keep_children(id, children, &[owner]);
+    /// A task of `owner` is done here: call this before the owner is told. Returns the name of a function that leaves unfinished
+    /// tasks behind.
+    pub(super) fn remember_children(&self, task: &Weak<dyn Task>, owner: ProcessId) -> Option<FunctionName> {
+        let task = task.upgrade()?;
+        let head = task.head();
+        let unfinished = self.keep_children(head.id, head.children()?, &[owner]);
+        let is_function = |task: &Arc<dyn Task>| task.head().kind() == TaskKind::Function;
+        let has_tasks = is_function(&task) && task.stream().is_none() && unfinished.iter().any(is_function);
+        has_tasks.then(|| head.function())
+    }
+
+    /// The result of such a function has no reference.
+    pub(super) fn on_unreturned(&self, parent: &str, owner: ProcessId) {
+        let mut owners = self.ended_parents.warned_owners.lock();
+        if owners.insert(owner) {
+            let _ = self.peers.send_soon(owner, &WorkerToWorker::UnreturnedChildren(Some(parent.to_owned())), false);
+        }
+    }
+
+    /// No task of this process is queued or at a worker.
+    pub(super) fn on_all_done(&self) {
+        let mut owners = self.ended_parents.warned_owners.lock();
+        for owner in std::mem::take(&mut *owners) {
+            let _ = self.peers.send_soon(owner, &WorkerToWorker::UnreturnedChildren(None), true);
+        }
     }
 
     /// The owner of these tasks is lost. The owner of their parents is unknown here, so all peers are notified.
@@ -105,14 +147,18 @@ impl ChildCancels {
         }
     }
 
-    fn keep_children(&self, id: TaskId, children: &Children, notified: &[ProcessId]) {
-        if children.of(id).iter().all(|child| child.head().state() == TaskState::Done) {
-            return;
+    /// Returns those that are not done.
+    fn keep_children(&self, id: TaskId, children: &Children, notified: &[ProcessId]) -> Vec<Arc<dyn Task>> {
+        let mut unfinished = children.of(id);
+        unfinished.retain(|child| child.head().state() != TaskState::Done);
+        if unfinished.is_empty() {
+            return unfinished;
         }
         self.ended_parents.add_children(id, children.take());
         for process in notified {
             let _ = self.peers.send_soon(*process, &WorkerToWorker::HasChildren(id), false);
         }
+        unfinished
     }
 
     pub(super) fn on_has_children(self: &Arc<Self>, task: TaskId, worker: ProcessId) {

@@ -117,7 +117,7 @@ impl Dependent for TaskReply {
         }
         let times = self.came.map(|came| (came, Instant::now()));
         // First: from `on_done` on, a cancel finds the children only here.
-        self.runner.children.remember_children(&self.task, self.owner);
+        let parent = self.runner.children.remember_children(&self.task, self.owner);
         if let ReplyTo::Call(actor) = self.to {
             self.runner.hosted.on_results(actor, self.id);
         }
@@ -147,6 +147,10 @@ impl Dependent for TaskReply {
             }
             return;
         }
+        if let Some(parent) = parent.filter(|_| outcomes.iter().all(|value| value.as_ref().is_ok_and(has_no_refs))) {
+            self.runner.children.on_unreturned(parent, self.owner);
+            self.runner.submitter.wake();
+        }
         let done = self.to.frame(self.id, ran_us, outcomes);
         if let Err(error) = self.runner.peers.send_soon(self.owner, &done, is_last) {
             let outcomes = vec![Err(super::serialize::not_sent("a task", error))];
@@ -171,6 +175,10 @@ impl TaskReply {
         }
         outcomes
     }
+}
+
+fn has_no_refs(value: &WireValue) -> bool {
+    value.refs.is_empty()
 }
 
 fn value_of(outcome: &mut WireOutcome) -> &mut [WireValue] {

@@ -323,6 +323,12 @@ impl TaskSubmitter {
         self.state.lock().core.uses_workers()
     }
 
+    /// Whether any task is queued, or at a worker.
+    pub(super) fn has_tasks(&self) -> bool {
+        let state = self.state.lock();
+        state.core.has_queued() || state.core.has_under_way()
+    }
+
     /// Whether an ordinary task waits for a worker.
     pub(super) fn has_queued_plain(&self) -> bool {
         let state = self.state.lock();

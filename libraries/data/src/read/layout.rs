@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::HashSet};
 
-use actinic_actors::report::warn;
+use actinic::library::warn;
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use actinic_actors::report::warn;
+use actinic::library::warn;
 use arrow::datatypes::{DataType, Field};
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, env, fs, path::PathBuf};
 
-use actinic_actors::report::warn_once;
+use actinic::library::warn_once;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 
 /// With one of these, the program or its platform has chosen the credentials.

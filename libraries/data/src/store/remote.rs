@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use actinic_actors::error::sentence;
+use actinic::library::sentence;
 use bytes::{Buf, Bytes};
 use futures::{StreamExt, TryStreamExt};
 use object_store::{path::Path, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};

@@ -4,7 +4,7 @@
 
 use std::{collections::VecDeque, fs::File, io::Write, ops::Range, sync::Arc, time::Duration};
 
-use actinic_actors::error::sentence;
+use actinic::library::sentence;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpRequestBody, HttpResponse};

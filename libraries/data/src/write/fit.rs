@@ -1,6 +1,6 @@
 //! Gives appended rows the columns of their table. Other tools take the types of all files from the first one.
 
-use actinic_actors::report::warn_once;
+use actinic::library::warn_once;
 use arrow::{
     array::{new_null_array, ArrayRef},
     datatypes::DataType,

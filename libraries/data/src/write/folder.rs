@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::report::{warn, warn_once};
+use actinic::library::{warn, warn_once};
 
 use super::{
     part::REMEDY,

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::util::FileLock;
+use actinic::library::FileLock;
 
 use crate::{
     store::{concurrently, Conditional, Location, Revision},

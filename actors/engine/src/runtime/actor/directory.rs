@@ -47,6 +47,8 @@ pub struct Directory {
     changed: Condvar,
     /// The number of [open watches](super::open_watch) of each actor that has some.
     pub(super) open_watches: Mutex<FxHashMap<ActorId, usize>>,
+    /// The actors that were stopped since the last look for [long waits](crate::runtime::long_waits).
+    pub(in crate::runtime) stopped: Mutex<Vec<ActorId>>,
     /// The number of actors with CPUs that drop their state at present.
     pub drops_with_cpus: AtomicUsize,
     /// The number of `stopping` hooks that have ended.

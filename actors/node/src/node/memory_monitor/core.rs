@@ -19,7 +19,7 @@ pub(crate) const END_MS_MAX: u64 = 2_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
     pub(crate) worker: WorkerId,
-    /// Its private memory.
+    /// The private memory of its processes.
     pub(crate) bytes: u64,
     /// The lease that it serves.
     pub(crate) serves: Option<Served>,
@@ -27,13 +27,13 @@ pub(crate) struct Candidate {
 
 pub(crate) struct MemoryCore {
     threshold: f64,
-    ending: Option<(WorkerId, Millis)>,
+    killed_at: Option<Millis>,
 }
 
 impl MemoryCore {
     /// `threshold` is the fraction of memory that may be in use; 1 disables the monitor.
     pub(crate) fn new(threshold: f64) -> Self {
-        Self { threshold, ending: None }
+        Self { threshold, killed_at: None }
     }
 
     /// Whether the used fraction is over the threshold.
@@ -41,18 +41,17 @@ impl MemoryCore {
         self.threshold < 1.0 && memory.part() > self.threshold
     }
 
-    /// Memory is short: returns the worker to end and the reason for its owner.
+    /// Memory is short: returns the worker to end and the reason for its owner. `has_ending` tells whether a process of the
+    /// last such worker still runs.
     pub(crate) fn on_memory_shortage(
         &mut self,
         now: Millis,
         memory: Memory,
         candidates: Vec<Candidate>,
+        has_ending: bool,
     ) -> Option<(WorkerId, String)> {
-        if let Some((ending, since)) = self.ending {
-            let there = candidates.iter().any(|candidate| candidate.worker == ending);
-            if there && now.since(since) < END_MS_MAX {
-                return None;
-            }
+        if has_ending && self.killed_at.is_some_and(|since| now.since(since) < END_MS_MAX) {
+            return None;
         }
         let largest = candidates.iter().map(|candidate| candidate.bytes).max()?;
         let mut of_owner: SortedMap<ProcessId, usize> = SortedMap::new();
@@ -65,7 +64,7 @@ impl MemoryCore {
         };
         let large = candidates.iter().filter(|candidate| candidate.bytes >= largest / 2);
         let chosen = large.max_by_key(|candidate| blame(candidate))?;
-        self.ending = Some((chosen.worker, now));
+        self.killed_at = Some(now);
         Some((chosen.worker, self.reason(memory, chosen.bytes)))
     }
 
@@ -106,7 +105,7 @@ mod tests {
     }
 
     fn killed(candidates: Vec<Candidate>) -> Option<u32> {
-        MemoryCore::new(0.95).on_memory_shortage(Millis(0), SHORT, candidates).map(|(worker, _)| worker.0)
+        MemoryCore::new(0.95).on_memory_shortage(Millis(0), SHORT, candidates, false).map(|(worker, _)| worker.0)
     }
 
     #[test]
@@ -146,13 +145,13 @@ mod tests {
     fn the_next_is_killed_once_the_last_has_ended() {
         let mut core = MemoryCore::new(0.95);
         let both = || vec![worker(1, 100, None), worker(2, 100, Some((90, true, 1)))];
-        let first = core.on_memory_shortage(Millis(0), SHORT, both());
+        let first = core.on_memory_shortage(Millis(0), SHORT, both(), false);
         let said = first.map(|(worker, reason)| (worker.0, reason.contains("short of memory")));
         assert_eq!(said, Some((1, true)));
-        assert!(core.on_memory_shortage(Millis(250), SHORT, both()).is_none());
+        assert!(core.on_memory_shortage(Millis(250), SHORT, both(), true).is_none());
         let left = vec![worker(2, 100, Some((90, true, 1)))];
-        assert!(core.on_memory_shortage(Millis(500), SHORT, left).is_some());
-        assert!(core.on_memory_shortage(Millis(500 + END_MS_MAX), SHORT, both()).is_some());
+        assert!(core.on_memory_shortage(Millis(500), SHORT, left, false).is_some());
+        assert!(core.on_memory_shortage(Millis(500 + END_MS_MAX), SHORT, both(), true).is_some());
     }
 
     #[test]

@@ -87,7 +87,7 @@ fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
         Some((cwd, variables)) => command.current_dir(cwd).env_clear().envs(variables).envs(launch.env),
         None => {
             let libraries = library_path(command.envs(launch.env), Some(&folder), None);
-            command.current_dir(&folder).envs(libraries)
+            command.current_dir(&folder).envs(libraries).env(crate::environment::UPLOAD_FOLDER, &folder)
         }
     };
     command.args(arguments).process_group(0).stdin(Stdio::null());

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use actinic_gcs::ActorId;
+use actinic_gcs::{ActorId, Quantity};
 
 use super::{hosted::Hosted, Departure, HostedActors};
 use crate::{
@@ -191,10 +191,15 @@ impl ActorHost {
     }
 
     /// Keeps what other processes need of a hosted actor to have a handle to it.
-    pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId, save: StateSaver) {
+    pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId, save: StateSaver, cpus: Quantity) {
         if let Some(hosted) = self.hosted.state.lock().hosted.get_mut(&wire.id) {
-            hosted.description = Some(Box::new((wire, owner, save)));
+            hosted.description = Some(Box::new((wire, owner, save, cpus)));
         }
+    }
+
+    /// The CPUs that the lease of a hosted actor has.
+    pub(in crate::core_worker) fn cpus_of_hosted(&self, actor: ActorId) -> Option<Quantity> {
+        Some(self.hosted.state.lock().hosted.get(&actor)?.description.as_ref()?.3)
     }
 
     /// A reference to a hosted actor that can leave this process. This may wait for the owner, which counts the handles. `None` if
@@ -208,7 +213,7 @@ impl ActorHost {
         let Some(hosted) = state.hosted.get(&actor) else {
             return state.ended.get(&actor).map(|reason| Err(died(actor.to_string(), reason)));
         };
-        let (wire, owner, _) = *hosted.description.clone()?;
+        let (wire, owner, ..) = *hosted.description.clone()?;
         drop(state);
         let label = wire.label.clone();
         Some(self.actors.found(wire, owner).ok_or_else(|| died(label, "no handle to it was left")))

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use actinic_gcs::{ActorId, NodeId, TaskId};
+use actinic_gcs::{ActorId, NodeId, Quantity, TaskId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -44,7 +44,7 @@ pub struct Hosted {
     /// For a detached actor: the latest updates with their numbers of calls, until the managing node has saved them.
     pub(super) unsaved: Vec<(u64, StateUpdate)>,
     /// The content of a handle, the actor's owner, and how its state is saved for a move.
-    pub(super) description: Option<Box<(WireActor, ProcessId, StateSaver)>>,
+    pub(super) description: Option<Box<(WireActor, ProcessId, StateSaver, Quantity)>>,
 }
 
 /// The actors that this process hosts for managing nodes.

@@ -265,6 +265,12 @@ impl TaskSubmitter {
         outcomes: Vec<WireOutcome>,
     ) {
         let (ended, effects) = self.on_done(lease, task, ran_us);
+        if let Some((task, reason)) =
+            ended.as_ref().and_then(|task| Some((task, reported_loss(task.head(), &outcomes)?)))
+        {
+            self.lost(task, from, true, reason);
+            return self.carry_out(effects);
+        }
         let mut results = TaskResults { ran_us, from, task: ended, outcomes };
         if !effects.is_empty() {
             // First, so that the worker soon has its next task. If an argument of that task waits for these results, another thread
@@ -316,6 +322,14 @@ impl TaskSubmitter {
             // If the request cannot be sent, the loss of the worker is reported.
             let _ = self.peers.send(worker, &WorkerToWorker::StealTasks { lease, tasks: vec![task.head().id] });
         }
+    }
+}
+
+/// The reason with which a task has called [`lose_worker`](crate::panics::lose_worker).
+fn reported_loss<'a>(head: &TaskHead, outcomes: &'a [WireOutcome]) -> Option<&'a str> {
+    match outcomes.first()?.as_ref().err()?.kind() {
+        TaskErrorKind::WorkerLost { task, reason, .. } if task == head.name() => Some(reason),
+        _ => None,
     }
 }
 

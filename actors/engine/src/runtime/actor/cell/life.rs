@@ -261,7 +261,7 @@ impl ActorCell {
             if let Some(stopping) = stopping {
                 let ran = panics::catch(|| stopping(&mut *state));
                 self.node.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
-                if let Err(Panic { message, location }) = ran {
+                if let Err(Panic { message, location, .. }) = ran {
                     companion = None;
                     crate::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
                     // No caller gets this error, and the events of a worker have no subscriber.
@@ -295,19 +295,19 @@ impl ActorCell {
             self.end_call(&mut inner, call, access, group);
             (was_alive, self.try_again(&mut inner, call, group))
         };
-        if was_alive {
-            self.report_crash(&format!("`{method}` panicked at {}: {}", panic.location, panic.message));
+        let Panic { message, location, is_loss } = panic.clone();
+        if was_alive && is_loss {
+            self.report_crash(&message);
+        } else if was_alive {
+            self.report_crash(&format!("`{method}` panicked at {location}: {message}"));
         }
         if !again {
-            call.fail(
-                TaskErrorKind::Panicked {
-                    task: method.to_owned(),
-                    node: self.node.name.clone(),
-                    message: panic.message.clone(),
-                    location: panic.location.clone(),
-                }
-                .into(),
-            );
+            let (actor, method) = (self.label().to_owned(), method.to_owned());
+            let kind = match is_loss {
+                true => TaskErrorKind::ActorUnavailable { actor, method, reason: message },
+                false => TaskErrorKind::Panicked { task: method, node: self.node.name.clone(), message, location },
+            };
+            call.fail(kind.into());
         }
     }
 
@@ -705,6 +705,9 @@ impl AnyActor for ActorCell {
             let mut inner = self.inner.lock();
             inner.core.close();
             self.signals.set_held(false);
+        }
+        if !self.node.threads.are_simulated {
+            self.node.actors.stopped.lock().push(self.id());
         }
         self.end_if_drained();
     }

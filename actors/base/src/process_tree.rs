@@ -1,0 +1,66 @@
+//! The processes of this machine with their parents, from `/proc/PID/stat` (proc(5)). Without that folder, there are none.
+
+use std::{fs, time::Duration};
+
+use actinic_gcs::sorted::SortedMap;
+
+/// A process that has not ended.
+struct Process {
+    id: u32,
+    parent: u32,
+    /// Its processor time, with that of the children that it has waited for.
+    ticks: u64,
+}
+
+fn read(id: u32) -> Option<Process> {
+    let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
+    // The name before these fields can contain any character.
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let ticks = fields.get(11..15)?.iter().filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    (fields[0] != "Z").then_some(Process { id, parent: fields[1].parse().ok()?, ticks })
+}
+
+/// Whether a process exists, and has not ended.
+#[must_use]
+pub fn is_running(id: u32) -> bool {
+    read(id).is_some()
+}
+
+/// The processes at one moment, by their parents.
+pub struct ProcessTree(SortedMap<u32, Vec<Process>>);
+
+impl ProcessTree {
+    #[must_use]
+    pub fn read() -> Self {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let mut children: SortedMap<u32, Vec<Process>> = SortedMap::new();
+        for process in entries.filter_map(|entry| read(entry.file_name().to_str()?.parse().ok()?)) {
+            children.entry(process.parent).or_default().push(process);
+        }
+        Self(children)
+    }
+
+    /// Removes the direct and indirect children of a process.
+    fn take_descendants(&mut self, id: u32) -> Vec<Process> {
+        let (mut all, mut parents) = (Vec::new(), vec![id]);
+        while let Some(parent) = parents.pop() {
+            let children = self.0.remove(&parent).unwrap_or_default();
+            parents.extend(children.iter().map(|child| child.id));
+            all.extend(children);
+        }
+        all
+    }
+
+    /// A process and all that it has started, directly or not. They leave the tree.
+    pub fn take_family(&mut self, id: u32) -> Vec<u32> {
+        self.take_descendants(id).iter().map(|process| process.id).chain([id]).collect()
+    }
+}
+
+/// The processor time of this process and of all that it has started. `None` unless the system is Linux.
+#[must_use]
+pub fn cpu_time() -> Option<Duration> {
+    let own = read(std::process::id())?;
+    let ticks = own.ticks + ProcessTree::read().take_descendants(own.id).iter().map(|child| child.ticks).sum::<u64>();
+    Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+}

@@ -1,0 +1,158 @@
+//! What libraries need to know of tasks and actors. The module `library` of the public crate exports it.
+
+use std::{
+    path::Path,
+    sync::{Arc, Weak},
+};
+
+use actinic_gcs::{resources::CPU, ActorId};
+
+use super::{
+    actor::{cell::life_of, AnyActor},
+    context, long_waits,
+    task::{Task, TaskKind, TaskState},
+    wait,
+};
+use crate::{environment, gpus, report};
+
+/// A class with `async` methods on `&self` has this limit or more by default. Its synchronous methods still run one at a time.
+const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;
+
+/// Whether the current task is interrupted by its program: by a cancel, a time limit, or the end of its actor.
+///
+/// Unlike `is_cancelled`, it is `false` if the caller has only left or timed out, or has dropped the stream. Use it before you
+/// interrupt code that may not survive that, since any client of a service can leave.
+#[must_use]
+pub fn must_end() -> bool {
+    context::current_task().is_some_and(|task| {
+        let head = task.head();
+        let has_left = head.is_withdrawn() || (task.stream().is_some() && !head.is_cancelled());
+        let has_actor_ended = || task.local_actor().is_some_and(|actor| actor.is_taken_down());
+        wait::is_interrupted(&*task) && (!has_left || head.is_forced() || has_actor_ended())
+    })
+}
+
+/// The CPUs of the current task or actor, rounded up. `None` outside of tasks, and for an actor that reserves none.
+#[must_use]
+pub fn num_cpus() -> Option<u32> {
+    let task = context::current_task()?;
+    if task.head().kind() == TaskKind::Function {
+        return Some(task.head().options.as_ref().map_or(1, |options| options.whole_cpus()));
+    }
+    let actor = task.local_actor()?;
+    let leased =
+        context::engine_of(task.head()).and_then(|engine| engine.config.cluster.as_ref()?.cpus_of_hosted(actor.id()));
+    Some(leased.unwrap_or_else(|| actor.options().demand.of(CPU)).units().ceil() as u32).filter(|cpus| *cpus > 0)
+}
+
+/// The value of `CUDA_VISIBLE_DEVICES` for a process that the current task or actor starts. `None` if it has no real GPU.
+#[must_use]
+pub fn visible_gpus() -> Option<String> {
+    let ids = Some(context::current_gpus()).filter(|ids| !ids.is_empty())?;
+    match context::with_thread(|thread| thread.node.config.cluster.is_some()).ok()? {
+        true => std::env::var(gpus::VISIBLE_DEVICES).ok(),
+        false => gpus::visible(&ids, &gpus::DEVICES),
+    }
+}
+
+/// Runs `f` on a thread outside of tasks, so that `gpu_ids` returns these GPUs.
+pub fn with_gpus<R>(ids: Vec<u32>, f: impl FnOnce() -> R) -> R {
+    context::with_gpus(Some(ids.into()), f)
+}
+
+/// Warns if a folder for results lies within the uploaded working folder of a submission.
+pub fn warn_if_temporary(folder: &Path) {
+    let upload =
+        environment::variable(environment::UPLOAD_FOLDER).and_then(|upload| std::fs::canonicalize(upload).ok());
+    let folder = std::path::absolute(folder).unwrap_or_default();
+    if upload.is_some_and(|upload| folder.starts_with(upload)) {
+        report::warn(&format!(
+            "{} lies in the working folder of this submission, which its node will remove; give an absolute path on a lasting disk",
+            folder.display()
+        ));
+    }
+}
+
+/// One life of an actor, from its constructor to its crash or its end. It does not keep the actor alive.
+#[derive(Clone)]
+pub struct ActorLife {
+    actor: Weak<dyn AnyActor>,
+    number: u32,
+}
+
+fn life_number(actor: &Arc<dyn AnyActor>) -> u32 {
+    life_of(actor.clone().creation().head())
+}
+
+impl ActorLife {
+    /// The life in which the current method, constructor or hook `started` runs.
+    #[must_use]
+    pub fn current() -> Option<Self> {
+        let actor = context::current_task()?.local_actor()?;
+        Some(Self { number: life_number(&actor), actor: Arc::downgrade(&actor) })
+    }
+
+    /// Ends this life like a panic, from any thread. It has no effect on a later life, or before the constructor has returned.
+    pub fn crash(&self, reason: &str) {
+        if let Some(actor) = self.actor.upgrade().filter(|actor| life_number(actor) == self.number) {
+            actor.crash(reason.to_owned());
+        }
+    }
+}
+
+/// A task or call that this process has submitted.
+pub struct Call(Arc<dyn Task>);
+
+impl Call {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_task(task: Arc<dyn Task>) -> Self {
+        Self(task)
+    }
+
+    /// The called actor. `None` for a function.
+    #[must_use]
+    pub fn actor(&self) -> Option<ActorId> {
+        let TaskKind::Method(actor) = self.0.head().kind() else { return None };
+        Some(actor)
+    }
+
+    /// Whether it has its arguments, and waits for its resources or for those of its actor.
+    #[must_use]
+    pub fn waits_for_resources(&self) -> bool {
+        let Some(engine) = context::engine_of(self.0.head()) else { return false };
+        let creation = self.0.local_actor().map(AnyActor::creation);
+        let waiting = creation.as_ref().filter(|_| !self.0.head().has_begun()).unwrap_or(&self.0);
+        long_waits::lacking(&engine, &**waiting).is_some_and(|demand| !demand.is_empty())
+    }
+
+    /// Makes a later cancel count as the departure of its caller: see [`must_end`].
+    pub fn mark_caller_left(&self) {
+        self.0.head().mark_withdrawn();
+    }
+
+    /// How many calls like this one its actor runs at a time. `None` unless the call runs now, or has a `Reply`.
+    #[must_use]
+    pub fn concurrency(&self) -> Option<usize> {
+        let (call, head) = (&self.0, self.0.head());
+        if call.has_reply() {
+            return Some(usize::MAX);
+        }
+        if !head.has_begun() {
+            return None;
+        }
+        let (is_alone, is_async, limit) = match call.local_actor() {
+            Some(actor) => {
+                let is_async = head.is_inflight();
+                let limit = actor.options().concurrency_limits(is_async).into_iter().fold(0, usize::saturating_add);
+                (actor.runs_alone_in(&[(head.id, "")]).is_some(), is_async, limit)
+            }
+            None => {
+                let limit = context::engine_of(head)?.config.cluster.as_ref()?.max_concurrency(self.actor()?)?;
+                (call.is_exclusive(), call.is_async(), limit)
+            }
+        };
+        let is_serial = is_alone || (!is_async && limit >= LIMIT_OF_ASYNC_CLASSES);
+        (head.state() != TaskState::Done).then_some(if is_serial { 1 } else { limit })
+    }
+}

@@ -1,0 +1,126 @@
+//! Reports waits that may never end, although they form no deadlock.
+//!
+//! An actor keeps its resources until a program ends it, a cluster can get another node, and a timeout can end an `await`. So the
+//! runtime fails none of these waits. It looks at its process at intervals, and warns of what two looks in a row have found:
+//!
+//! - a task or a called actor that lacks resources, while no task of this process computes with any of them;
+//! - a stopped actor that still has the same calls.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actinic_actors_base::report;
+use actinic_gcs::{resources::CPU, ActorId, Quantity, ResourceSet, TaskId};
+
+use super::{
+    engine::Engine,
+    explain::explain_task,
+    shutdown::lacks_resources,
+    task::{Task, TaskHead, TaskKind, TaskState},
+    task_registry,
+};
+use crate::sorted::SortedMap;
+
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// A look visits each task. The pause after it is at least this many times as long as the look.
+const PAUSE_FACTOR: u32 = 1_000;
+
+/// What a look has found.
+#[derive(Default)]
+struct Waits {
+    /// The tasks that lack resources: the least id of each function.
+    starved: SortedMap<&'static str, TaskId>,
+    /// The stopped actors, with the number of their waiting calls and with their running ones.
+    stopped: SortedMap<ActorId, (usize, Vec<TaskId>)>,
+}
+
+/// Looks at this engine until it ends.
+pub(super) fn watch(engine: &Arc<Engine>) {
+    look_after(engine, LOOK_EVERY, Waits::default());
+}
+
+fn look_after(engine: &Arc<Engine>, pause: Duration, before: Waits) {
+    engine.call_back_after(pause, "the look for long waits", move |engine| {
+        let began = Instant::now();
+        let now = Waits { starved: starved(engine, &before), stopped: stopped(engine, &before) };
+        look_after(engine, (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 6 * LOOK_EVERY), now);
+    });
+}
+
+fn demand_of(head: &TaskHead) -> ResourceSet {
+    head.options.as_ref().map_or_else(|| ResourceSet::new().with(CPU, 1.0), |options| options.resources())
+}
+
+/// The resources for which a task waits, or the actor of a call.
+pub(super) fn lacking(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
+    let head = task.head();
+    match head.kind() {
+        _ if head.state() != TaskState::Queued || head.is_inflight() => None,
+        TaskKind::Function => head.grant().is_none().then(|| demand_of(head)),
+        TaskKind::Creation(actor) => {
+            (lacks_resources(head) && engine.actors.get(actor)?.load().0 > 0).then(|| demand_of(head))
+        }
+        TaskKind::Method(actor) => engine.config.cluster.as_ref()?.unmet_demand(actor),
+    }
+}
+
+/// The resources that a task computes with, and will return by itself.
+fn in_use(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
+    let head = task.head();
+    let runs = head.kind() == TaskKind::Function && head.has_begun() && !task.is_paused();
+    let mut used = (runs && engine.waits.lock().of(head.id).next().is_none()).then(|| demand_of(head))?;
+    if head.state() == TaskState::Suspended {
+        used.set(CPU, Quantity::default());
+    }
+    Some(used)
+}
+
+fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, TaskId> {
+    let mut tasks = task_registry::listed(engine.tag);
+    tasks.retain(|task| task.head().state() != TaskState::Done);
+    let mut used = ResourceSet::new();
+    tasks.iter().filter_map(|task| in_use(engine, &**task)).for_each(|resources| used.add(&resources));
+    let is_starved = |task: &&Arc<dyn Task>| {
+        lacking(engine, &***task)
+            .is_some_and(|demand| !demand.is_empty() && demand.iter().all(|(name, _)| used.of(name).is_zero()))
+    };
+    let mut starved = SortedMap::new();
+    for task in tasks.iter().filter(is_starved) {
+        let (id, function) = (task.head().id, *task.head().function());
+        let least = starved.entry(function).or_insert(id);
+        *least = id.min(*least);
+        // The libraries show what their own tasks and actors wait for. A chunk of a map has the name of its function.
+        if before.starved.get(function) == Some(&id)
+            && !(report::is_built_in(function) && report::is_built_in(task.head().name()))
+        {
+            let why = explain_task(engine, task, 0);
+            report::warn_once_for(&format!("the resources of {function}"), || {
+                format!(
+                    "a wait for resources has lasted over {LOOK_EVERY:?}: {why}. A task keeps its GPUs while it waits, and an \
+                     actor keeps all its resources until it ends. If they keep what this one needs, it never starts"
+                )
+            });
+        }
+    }
+    starved
+}
+
+fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<TaskId>)> {
+    let new = std::mem::take(&mut *engine.actors.stopped.lock());
+    let mut stopped = SortedMap::new();
+    for actor in before.stopped.keys().chain(&new).filter_map(|id| engine.actors.get(*id)) {
+        let calls = (actor.load().0, actor.running_calls());
+        if before.stopped.get(&actor.id()) != Some(&calls) {
+            stopped.insert(actor.id(), calls);
+            continue;
+        }
+        report::warn(&format!(
+            "{} has not ended {LOOK_EVERY:?} after `stop`, which waits for its start and for the calls that it has accepted. \
+             If one of them waits for a later call or a timer, use `kill`",
+            actor.label()
+        ));
+    }
+    stopped
+}

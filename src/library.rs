@@ -1,0 +1,27 @@
+//! For the authors of libraries on Actinic, such as `actinic-serve` and `actinic-python`. Programs rarely need it.
+
+pub use actinic_actors::{
+    data::codec::stored,
+    environment::variable,
+    error::{sentence, ServerFault},
+    file_lock::FileLock,
+    format::FormatVersion,
+    node::machine_memory,
+    panics::lose_worker,
+    process_tree::cpu_time,
+    report::{warn, warn_once},
+    runtime::library::{must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call},
+};
+
+use crate::{Data, ObjectRef};
+
+/// The encoding of arguments and results: MessagePack, with large data in separate buffers.
+pub mod codec {
+    pub use actinic_actors::data::codec::{decode, encode, from_slice, to_vec, CodecError, Encoded, Parts};
+}
+
+/// The task or call that computes an object. `None` if it belongs to another process, or if there is none any more.
+#[must_use]
+pub fn call_of<T: Data>(object: &ObjectRef<T>) -> Option<Call> {
+    object.as_object().producer().map(Call::of_task)
+}
