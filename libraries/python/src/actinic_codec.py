@@ -1,6 +1,7 @@
 """The encoded values of Actinic: MessagePack, with large data in separate buffers.
 
 A tensor is the list of a type code, a shape, and bytes or the index of a buffer. NumPy is imported for the first tensor.
+A data frame is a map with the one key `FRAME`; `value.rs` describes it.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import importlib
 import math
 import struct
 import sys
-from collections.abc import Callable, Mapping, Set
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set
 from typing import Any
 
 # By the codes of `DType`.
@@ -20,6 +21,7 @@ DTYPES = (
 ITEM_BYTES = (4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 2, 2)
 INLINE_BYTES_MAX = 256
 DEPTH_MAX = 128
+FRAME = "\0frame"
 
 # The number that follows a marker: a value, or a length.
 NUMBERS = {marker: struct.Struct(">" + kind) for marker, kind in zip(range(0xCA, 0xD4), "fdBHIQbhiq")}
@@ -108,12 +110,12 @@ class Reader:
         self.fill(index, buffer)
         return bytes(buffer)
 
-    def read_map(self, length: int) -> dict[Any, Any]:
+    def read_map(self, length: int) -> Any:
         entries = {}
         for _ in range(length):
             key = hashable(self.read())
             entries[key] = self.read()
-        return entries
+        return read_frame(*entries[FRAME]) if FRAME in entries else entries
 
     def read_list(self, length: int) -> Any:
         if length != 3:
@@ -158,7 +160,7 @@ class Writer:
         if depth > DEPTH_MAX:
             raise ValueError(f"a value with a cycle or more than {DEPTH_MAX} levels cannot be sent to Rust")
         if type(value) is getattr(sys.modules.get("numpy"), "ndarray", None):
-            self.write_array(value)
+            self.write_array(value, depth)
         elif value is None:
             self.meta.append(0xC0)
         elif isinstance(value, bool):
@@ -207,7 +209,11 @@ class Writer:
             self.meta += BUFFER_INDEX + len(self.buffers).to_bytes(4, "little")
             self.buffers.append(data)
 
-    def write_array(self, array: Any) -> None:
+    def write_array(self, array: Any, depth: int) -> None:
+        if array.dtype.kind in "MmOSTU":
+            # `tolist` would turn nanoseconds into integers.
+            self.write(array[()] if array.ndim == 0 else list(array) if array.dtype.kind in "Mm" else array.tolist(), depth + 1)
+            return
         code = code_of(array.dtype)
         self.meta += bytes((0x93, code))
         self.write_length(0x90, 0xDD, array.ndim)
@@ -226,6 +232,86 @@ def plain(value: Any) -> Any:
         return {field.name: getattr(value, field.name) for field in importlib.import_module("dataclasses").fields(value)}
     if isinstance(value, getattr(sys.modules.get("numpy.ma"), "MaskedArray", ())):
         raise TypeError("a masked array cannot be sent to Rust; send `.filled(value)`, or its data and its mask")
+    if isinstance(value, classes("pandas", "DataFrame", "Series") + classes("polars", "DataFrame") + classes("pyarrow", "Table", "RecordBatch")):
+        return frame_forms(value)
+    if any(value is missing for missing in classes("pandas", "NA", "NaT")):
+        return None
+    if isinstance(value, classes("datetime", "date", "time")):
+        return value.isoformat()
+    if isinstance(value, classes("datetime", "timedelta")):
+        return duration((value.days * 86_400 + value.seconds) * 10**9 + value.microseconds * 1_000 + getattr(value, "nanoseconds", 0))
+    if isinstance(value, classes("decimal", "Decimal") + classes("uuid", "UUID") + classes("pathlib", "PurePath")):
+        return str(value)
+    if isinstance(value, classes("numpy", "datetime64", "timedelta64")):
+        return numpy_time(value)
     if hasattr(type(value), "__array__"):
         return value.item() if isinstance(value, numpy().generic) else numpy().asarray(value)
-    raise TypeError(f"a value of the type {type(value).__qualname__} cannot be sent to Rust")
+    advice = "; read its items with `stream`" if isinstance(value, (Iterator, AsyncIterator)) else ""
+    raise TypeError(f"a value of the type {type(value).__qualname__} cannot be sent to Rust{advice}")
+
+
+def classes(module: str, *names: str) -> tuple[Any, ...]:
+    """None of them unless the program has imported their module."""
+    return tuple(getattr(sys.modules[module], name) for name in names) if module in sys.modules else ()
+
+
+def duration(nanoseconds: int) -> dict[str, int]:
+    """The form of Rust's `Duration`."""
+    if nanoseconds < 0:
+        raise ValueError("a negative duration cannot be sent to Rust; send its seconds")
+    return {"secs": nanoseconds // 10**9, "nanos": nanoseconds % 10**9}
+
+
+def numpy_time(value: Any) -> Any:
+    if numpy().isnat(value):
+        return None
+    if value.dtype.kind == "M":
+        # Rust's parsers need a whole date, and a time with its seconds.
+        unit = {"Y": "D", "M": "D", "W": "D", "h": "s", "m": "s"}.get(numpy().datetime_data(value.dtype)[0])
+        return str(numpy().datetime_as_string(value, unit=unit))
+    seconds, rest = divmod(value, numpy().timedelta64(1, "s"))
+    return duration(int(seconds) * 10**9 + int(rest // numpy().timedelta64(1, "ns")))
+
+
+def frame_forms(frame: Any) -> Any:
+    """A frame as an Arrow stream, and also as an array if that has all its numbers exactly."""
+    array = exact_array(frame)
+    is_pandas = isinstance(frame, classes("pandas", "DataFrame", "Series"))
+    has_labels = is_pandas and not frame.index.equals(sys.modules["pandas"].RangeIndex(len(frame)))
+    if is_pandas and frame.ndim == 1:
+        if not has_labels:
+            return frame.tolist() if array is None else array
+        frame = frame.to_frame("value" if frame.name is None else frame.name)
+    try:
+        arrow = importlib.import_module("pyarrow")
+    except ModuleNotFoundError:
+        if array is None:
+            raise
+        return {FRAME: [None, array]}
+    table = arrow.Table.from_pandas(frame, preserve_index=has_labels) if is_pandas else arrow.table(frame)
+    batch = arrow.record_batch([column.combine_chunks() for column in table.columns], schema=table.schema)
+    stream = arrow.BufferOutputStream()
+    with arrow.ipc.new_stream(stream, table.schema) as writer:
+        writer.write_batch(batch)
+    # Rust would also read shorter bytes as a list of numbers. A reader stops before the padding.
+    return {FRAME: [stream.getvalue().to_pybytes().ljust(INLINE_BYTES_MAX + 1, b"\0"), array]}
+
+
+def exact_array(frame: Any) -> Any:
+    try:
+        array = numpy().asarray(frame)
+    except (TypeError, ValueError):
+        return None
+    if array.dtype.kind != "f":
+        return array if array.dtype.kind in "biu" else None
+    kinds = frame.dtypes if hasattr(frame, "dtypes") else frame.schema.types
+    integers = [at for at, kind in enumerate(kinds if array.ndim == 2 else [kinds]) if "int" in str(kind).lower()]
+    columns = array[:, integers] if array.ndim == 2 else array if integers else array[:0]
+    return None if (abs(columns) >= 2.0 ** (numpy().finfo(array.dtype).nmant + 1)).any() else array
+
+
+def read_frame(stream: bytes | None, array: Any) -> Any:
+    if array is not None:
+        return array
+    table = importlib.import_module("pyarrow").ipc.open_stream(stream).read_all()
+    return table.to_pandas() if importlib.import_module("importlib.util").find_spec("pandas") else table

@@ -9,7 +9,6 @@ import fcntl
 import functools
 import importlib
 import itertools
-import linecache
 import os
 import select
 import signal
@@ -18,14 +17,15 @@ import struct
 import sys
 import threading
 import traceback
-import types
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any
 
 from actinic_codec import Reader, Writer
 
 MESSAGE_CHARS_MAX = 4_000
 TRACEBACK_CHARS_MAX = 12_000
+# A traceback begins after the frames of these modules.
+HIDDEN_FRAMES = ("actinic_runner", "asyncio.", "importlib", "runpy")
 NUMBER = struct.Struct("Q")
 
 
@@ -100,17 +100,53 @@ class Channel:
         return len(head)
 
 
-def load_class(code: dict[str, Any]) -> Any:
+def store_modules(modules: dict[str, str]) -> str:
+    """Writes the sources into a folder that is named by their content, so that processes with equal sources share it."""
+    import hashlib
+    import tempfile
+
+    try:
+        temporary = tempfile.gettempdir()
+    except FileNotFoundError:
+        temporary = "/dev/shm"
+    own = os.path.join(temporary, f"actinic-python-{os.geteuid()}")
+    os.makedirs(own, mode=0o700, exist_ok=True)
+    if (found := os.lstat(own)).st_uid != os.geteuid() or found.st_mode & 0o077:
+        # Another user could replace the sources there.
+        own = tempfile.mkdtemp(prefix="actinic-python-", dir=temporary)
+    folder = os.path.join(own, hashlib.sha256(repr(sorted(modules.items())).encode()).hexdigest()[:32])
+    os.makedirs(folder, exist_ok=True)
+    for name, source in modules.items():
+        if not name.isidentifier():
+            raise ValueError(f"{name!r} cannot be the name of a module; use letters, digits and `_`")
+        # Always, so that a cleaner of old files leaves it.
+        descriptor, unfinished = tempfile.mkstemp(dir=folder)
+        with open(descriptor, "wb") as file:
+            file.write(source.encode())
+        os.replace(unfinished, os.path.join(folder, f"{name}.py"))
+    return folder
+
+
+def load_callable(code: dict[str, Any]) -> Any:
     sys.path[:0] = code["folders"]
-    name, source = code["module"], code["source"]
-    if source is not None:
-        file = f"<source of {code['class']}>"
-        # For tracebacks and `inspect`.
-        linecache.cache[file] = (len(source), None, source.splitlines(keepends=True), file)
-        sys.modules[name] = types.ModuleType(name)
-        sys.modules[name].__file__ = file
-        exec(compile(source, file, "exec", dont_inherit=True), vars(sys.modules[name]))
-    return functools.reduce(getattr, code["class"].split("."), importlib.import_module(name))
+    modules = code["modules"] | ({} if code["source"] is None else {code["module"]: code["source"]})
+    if modules:
+        sys.path.insert(0, store_modules(modules))
+        # For the interpreters that this one starts.
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [sys.path[0], os.environ.get("PYTHONPATH")]))
+    if code["class"] == "__main__":
+        return functools.partial(run_as_main, code["module"])
+    return functools.reduce(getattr, code["class"].split("."), importlib.import_module(code["module"]))
+
+
+def run_as_main(module: str, *arguments: Any) -> None:
+    """As `python -m`."""
+    sys.argv[1:] = map(str, arguments)
+    try:
+        importlib.import_module("runpy").run_module(module, run_name="__main__", alter_sys=True)
+    except SystemExit as end:
+        if end.code:
+            raise
 
 
 def apply(function: Any, args: Any) -> Any:
@@ -125,7 +161,7 @@ def apply(function: Any, args: Any) -> Any:
 
 def describe(error: BaseException) -> dict[str, Any]:
     frames = error.__traceback__
-    while frames and frames.tb_frame.f_globals is globals():
+    while frames and frames.tb_frame.f_globals.get("__name__", "").startswith(HIDDEN_FRAMES):
         frames = frames.tb_next
     text = "".join(traceback.format_exception(type(error), error, frames)).rstrip()
     if len(text) > TRACEBACK_CHARS_MAX:
@@ -148,29 +184,96 @@ def printable(text: str) -> str:
 
 
 class Runner:
+    """Each public method carries out the request with its name."""
+
     def __init__(self) -> None:
         self.channel = Channel()
         self.target: Any = None
+        self.items: Any = None
         self.is_interruptible = False
-        signal.signal(signal.SIGINT, self.on_interrupt)
+        self.may_ask = False
+        self.asking = threading.Lock()
+        signal.signal(signal.SIGINT, self._on_interrupt)
 
-    def on_interrupt(self, _signal: int, _frame: object) -> None:
+    def _on_interrupt(self, _signal: int, _frame: object) -> None:
         if self.is_interruptible:
             self.is_interruptible = False
             raise KeyboardInterrupt
 
-    def run(self, head_bytes: int) -> Any:
-        callee, args = self.channel.load(head_bytes)
-        if type(callee) is str:
-            return apply(getattr(self.target, callee), args)
-        self.target = apply(load_class(callee), args)
-        return None
+    @functools.cached_property
+    def _loop(self) -> Any:
+        """One for all calls, since locks and connections belong to their loop."""
+        asyncio = importlib.import_module("asyncio")
+        loop = asyncio.new_event_loop()
+        asyncio.set_event_loop(loop)
+        return loop
 
-    def answer(self, head_bytes: int) -> int:
+    def _complete(self, result: Any) -> Any:
+        if not isinstance(result, Awaitable):
+            return result
+        asyncio = importlib.import_module("asyncio")
+        task = asyncio.ensure_future(result, loop=self._loop)
+        try:
+            return self._loop.run_until_complete(task)
+        finally:
+            if task.cancel():
+                self._loop.run_until_complete(asyncio.wait([task]))
+
+    def create(self, code: dict[str, Any], args: Any) -> None:
+        self.target = apply(load_callable(code), args)
+        if type(self.target).__name__ == "coroutine":
+            self.target = self._complete(self.target)
+
+    def run(self, code: dict[str, Any], args: Any) -> Any:
+        self.may_ask = True
+        try:
+            return self._complete(apply(load_callable(code), args))
+        finally:
+            with self.asking:
+                self.may_ask = False
+
+    def call(self, method: str, args: Any) -> Any:
+        return self._complete(apply(getattr(self.target, method), args))
+
+    def open(self, method: str, args: Any) -> None:
+        items = self.call(method, args)
+        self.items = aiter(items) if hasattr(items, "__aiter__") else iter(items)
+
+    def next(self) -> list[Any]:
+        """A list of the next item, or an empty one at the end."""
+        if isinstance(self.items, Iterator):
+            return list(itertools.islice(self.items, 1))
+        return list(self._complete(next_of(self.items)))
+
+    def close(self) -> None:
+        items, self.items = self.items, None
+        if close := getattr(items, "aclose", None) or getattr(items, "close", None):
+            self._complete(close())
+
+    def _ask(self, question: Any) -> Any:
+        with self.asking:
+            if not self.may_ask or self.channel.memory < 0:
+                raise RuntimeError("only the process of a `PythonProgram` can ask its Rust program, and only while it runs")
+            head_bytes = self.channel.store({"Ask": question})
+            # An exception within the exchange would leave the answer unread.
+            was_interruptible, self.is_interruptible = self.is_interruptible, False
+            try:
+                self.channel.notify(head_bytes)
+                if (answer_bytes := self.channel.wait()) is None:
+                    raise SystemExit("the Rust program has ended")
+                answer = self.channel.load(answer_bytes)
+            finally:
+                self.is_interruptible = was_interruptible
+        if "Err" in answer:
+            raise RuntimeError(answer["Err"])
+        return answer["Ok"]
+
+    def _answer(self, head_bytes: int) -> int:
         try:
             try:
                 self.is_interruptible = True
-                return self.channel.store({"Ok": self.run(head_bytes)})
+                request, *arguments = self.channel.load(head_bytes)
+                return self.channel.store({"Ok": getattr(self, request)(*arguments)})
             finally:
                 self.is_interruptible = False
         except BaseException as error:
@@ -179,10 +282,26 @@ class Runner:
             return self.channel.store({"Err": describe(error)})
 
 
+async def next_of(items: AsyncIterator[Any]) -> list[Any]:
+    try:
+        return [await anext(items)]
+    except StopAsyncIteration:
+        return []
+
+
+def ask(question: Any) -> Any:
+    """Returns the answer of the Rust program; see `PythonProgram`."""
+    return RUNNERS[0]._ask(question)
+
+
+RUNNERS: list[Runner] = []
+
+
 def main() -> None:
     runner = Runner()
+    RUNNERS.append(runner)
     runner.channel.notify(0)
     while (head_bytes := runner.channel.wait()) is not None:
-        runner.channel.notify(runner.answer(head_bytes))
+        runner.channel.notify(runner._answer(head_bytes))
     # Before the interpreter removes its modules, which a `__del__` may use.
-    runner.target = None
+    runner.target = runner.items = None

@@ -1,6 +1,4 @@
 //! `PythonActor`: a Python process under supervision.
-//!
-//! Invariant: the actor crashes when its process has ended, during a call or between calls. Its options then decide about the restart.
 
 use std::io::Write;
 
@@ -32,17 +30,6 @@ impl PythonActor {
         Ok(Self { process: process? })
     }
 
-    #[hook]
-    fn started(&mut self) {
-        let (Some(actor), Ok(runtime)) = (PythonActorHandle::current(), Runtime::current()) else { return };
-        let actor = actor.raw().downgrade();
-        // A call, since a request to restart could reach the next life.
-        self.process.on_end(move || {
-            let _entered = runtime.enter();
-            drop(actor.upgrade().map(|actor| PythonActorHandle::from_raw(actor).check()));
-        });
-    }
-
     /// As [`PythonActorHandle::call`]. The arguments can be a reference, so the call can wait for a task that computes them.
     ///
     /// # Errors
@@ -51,10 +38,9 @@ impl PythonActor {
         self.process.call(&method, args)
     }
 
-    fn check(&mut self) {
-        if let Some(error) = self.process.ended() {
-            panic!("{error}");
-        }
+    /// The items of a generator: see [`PythonProcess::stream`]. [`Value::of`] makes the arguments. Other calls wait for its end.
+    pub fn stream(&mut self, method: String, args: Value) -> impl Iterator<Item = Result<Value, Error>> + '_ {
+        self.process.stream(&method, args)
     }
 }
 

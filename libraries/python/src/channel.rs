@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::data::codec::{Encoded, Parts};
+use actinic::library::codec::{Encoded, Parts};
 use rustix::net::{sendmsg, SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 
 /// After a larger message, the file returns its memory.

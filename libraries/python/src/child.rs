@@ -17,11 +17,11 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::{core_worker::CoreWorker, gpus, runtime::context};
+use actinic::library::{num_cpus, visible_gpus, ActorLife};
 use parking_lot::{Condvar, Mutex};
 use rustix::process::{kill_process, kill_process_group, Pid, Signal};
 
-use crate::{channel::Channel, Python};
+use crate::{channel::Channel, Error, Python};
 
 /// The sources are in environment variables, so they need no file and do not appear in `ps`.
 const MODULES: [(&str, &str); 2] =
@@ -34,20 +34,33 @@ for name in 'actinic_codec', 'actinic_runner':
     exec(compile(os.environ.pop(name), name, 'exec'), vars(module))
 module.main()";
 
-/// The devices of the current task or actor in an embedded runtime. On a cluster, the child inherits those of its worker.
-fn embedded_gpus() -> Option<String> {
-    let ids = Some(actinic::gpu_ids()).filter(|ids| !ids.is_empty())?;
-    let is_embedded = context::with_thread(|thread| CoreWorker::of(&thread.node).is_none()).ok()?;
-    gpus::visible(&ids, &gpus::DEVICES).filter(|_| is_embedded)
-}
+/// The variables that limit the threads of numerical libraries. Each would otherwise use all cores of the machine.
+const THREAD_COUNTS: [&str; 6] = [
+    "OMP_NUM_THREADS",
+    "OPENBLAS_NUM_THREADS",
+    "MKL_NUM_THREADS",
+    "VECLIB_MAXIMUM_THREADS",
+    "NUMEXPR_NUM_THREADS",
+    "RAYON_NUM_THREADS",
+];
 
-type OnEnd = Box<dyn FnOnce() + Send>;
+/// The libraries read `OMP_NUM_THREADS` only without a variable of their own. So it stands for all, if the user has set it.
+fn thread_counts(python: &Python) -> Vec<(&'static str, String)> {
+    let is_set = |name: &str| python.variables.contains_key(name) || std::env::var_os(name).is_some();
+    let Some(threads) =
+        python.threads.or_else(num_cpus).or(python.default_threads).filter(|_| !is_set(THREAD_COUNTS[0]))
+    else {
+        return Vec::new();
+    };
+    THREAD_COUNTS.into_iter().filter(|name| !is_set(name)).map(|name| (name, threads.to_string())).collect()
+}
 
 #[derive(Default)]
 struct Life {
     /// Set at the end.
     status: Option<String>,
-    on_end: Option<OnEnd>,
+    /// The actor that crashes at the end, with the name of the object.
+    owner: Option<(ActorLife, String)>,
 }
 
 pub(crate) struct Child {
@@ -63,7 +76,8 @@ impl Child {
         let close_channel = channel.closer()?;
         let mut process = Command::new(python.chosen_interpreter())
             .args(["-u", "-X", "faulthandler", "-c", BOOTSTRAP])
-            .envs(embedded_gpus().map(|devices| (gpus::VISIBLE_DEVICES, devices)))
+            .envs(visible_gpus().map(|devices| ("CUDA_VISIBLE_DEVICES", devices)))
+            .envs(thread_counts(python))
             .envs(&python.variables)
             .envs(MODULES)
             .stdin(OwnedFd::from(socket))
@@ -75,11 +89,12 @@ impl Child {
             let status = process.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
             // The id of a group with members is not reused.
             let _ = kill_process_group(pid, Signal::KILL);
-            let on_end = std::mem::replace(&mut *life.0.lock(), Life { status: Some(status), on_end: None }).on_end;
+            let ended = Life { status: Some(status.clone()), owner: None };
+            let owner = std::mem::replace(&mut *life.0.lock(), ended).owner;
             life.1.notify_all();
             close_channel();
-            if let Some(on_end) = on_end {
-                on_end();
+            if let Some((actor, call)) = owner {
+                actor.crash(&Error::Ended { call, status }.to_string());
             }
         })?;
         Ok((child, channel))
@@ -94,15 +109,9 @@ impl Child {
         self.life.0.lock().status.clone()
     }
 
-    /// Calls `on_end` after the end of the process, unless [`Child::end`] has begun.
-    pub(crate) fn on_end(&self, on_end: OnEnd) {
-        let mut life = self.life.0.lock();
-        if life.status.is_none() {
-            life.on_end = Some(on_end);
-            return;
-        }
-        drop(life);
-        on_end();
+    /// Sets the actor that crashes if the process ends before [`Child::end`] has begun.
+    pub(crate) fn set_owner(&self, owner: Option<(ActorLife, String)>) {
+        self.life.0.lock().owner = owner;
     }
 
     /// Raises `KeyboardInterrupt` in the running call.
@@ -115,7 +124,7 @@ impl Child {
     /// Waits for the end of the process, and kills it after `grace`. Returns how it has ended.
     pub(crate) fn end(&self, grace: Duration) -> String {
         let mut life = self.life.0.lock();
-        life.on_end = None;
+        life.owner = None;
         self.life.1.wait_while_for(&mut life, |life| life.status.is_none(), grace);
         if life.status.is_none() {
             // The process may have left its group.

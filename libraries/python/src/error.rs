@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use actinic::library::{sentence, ServerFault};
 use serde::{Deserialize, Serialize};
 
 /// An error of a Python object. `TaskError::downcast_ref` finds it in the error of a call, also on a cluster.
+///
+/// A web client gets status 422 with the text of an exception, such as a `ValueError`. A fault of the server gives status 500, and
+/// its traceback is logged: an `OSError` of a built-in class, a failed import, a missing name or attribute, or a lack of memory.
 ///
 /// A field `call` has the form `Class.method`, or `Class` for the constructor.
 #[derive(Clone, thiserror::Error, Serialize, Deserialize)]
@@ -12,7 +16,8 @@ use serde::{Deserialize, Serialize};
 pub enum Error {
     /// The interpreter cannot be started.
     #[error(
-        "cannot start the Python interpreter `{interpreter}`: {reason}; set ACTINIC_PYTHON to the path of Python 3.10 or later"
+        "cannot start the Python interpreter `{interpreter}`: {reason}; set ACTINIC_PYTHON to the path of Python 3.10 or \
+         later (on a cluster: for the nodes, or with `RuntimeBuilder::env_var`)"
     )]
     Start {
         /// Its name or path.
@@ -23,7 +28,7 @@ pub enum Error {
     /// An import has failed.
     #[error(
         "`{call}` needs the Python module `{module}`; install its package with `{interpreter} -m pip install`, or set \
-         ACTINIC_PYTHON to an interpreter that has it"
+         ACTINIC_PYTHON to an interpreter that has it (on a cluster: for the nodes, or with `RuntimeBuilder::env_var`)"
     )]
     MissingModule {
         /// The call.
@@ -84,7 +89,20 @@ pub enum Error {
     },
 }
 
-actinic_actors::debug_as_sentence!(Error);
+/// Prints the sentence, since `main` prints a returned error with `Debug`.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&sentence(self))
+    }
+}
+
+/// The built-in exceptions that show a fault of the code or of its machine, and rarely one of an argument.
+const FAULTS: &str = "AttributeError BlockingIOError BrokenPipeError ChildProcessError ConnectionAbortedError ConnectionError \
+    ConnectionRefusedError ConnectionResetError FileExistsError FileNotFoundError ImportError IsADirectoryError MemoryError \
+    NameError NotADirectoryError OSError OutOfMemoryError PermissionError ProcessLookupError SyntaxError SystemError \
+    TimeoutError UnboundLocalError";
+
+inventory::submit!(ServerFault(|error| error.downcast_ref().is_some_and(Error::is_fault_of_server)));
 
 /// A traceback as Python prints it. The middle is left out if it has more than 12,000 characters.
 ///
@@ -94,8 +112,17 @@ actinic_actors::debug_as_sentence!(Error);
 pub struct Traceback(pub String);
 
 impl Error {
+    /// Whether a web client gets status 500 for it, instead of 422 with its text.
+    fn is_fault_of_server(&self) -> bool {
+        match self {
+            Self::Exception { class, .. } => FAULTS.split(' ').any(|fault| fault == class),
+            Self::Start { .. } | Self::MissingModule { .. } | Self::Ended { .. } | Self::Value { .. } => true,
+            Self::TimedOut { .. } | Self::Cancelled { .. } => false,
+        }
+    }
+
     pub(crate) fn value(what: impl Into<String>, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::Value { what: what.into(), reason: actinic_actors::error::sentence(error) }
+        Self::Value { what: what.into(), reason: sentence(error) }
     }
 }
 

@@ -5,6 +5,7 @@
 //! | [`Python`] | the description of an object: its class, arguments and interpreter |
 //! | [`PythonActor`] | an actor with that object, embedded or on any node |
 //! | [`PythonProcess`] | the object without an actor, for the state of your own actor or for a task |
+//! | [`PythonProgram`] | a script or a function that runs to its end, and calls back |
 //!
 //! ```
 //! use actinic::prelude::*;
@@ -30,6 +31,18 @@
 //! | enum | `"Variant"` or `{"Variant": content}` | |
 //! | [`Tensor`](actinic::Tensor) | `numpy.ndarray` | what has `__array__`, such as PyTorch's tensors; `bool` becomes `u8` |
 //!
+//! A result can also be one of these:
+//!
+//! | Python | Rust |
+//! |---|---|
+//! | an array of numbers | also nested `Vec`s, or a JSON value |
+//! | an array of texts, times or objects | nested `Vec`s |
+//! | `datetime`, `date`, `time`, `numpy.datetime64` | their text in ISO 8601, as the types of `jiff` and `chrono` read it; `NaT` is `None` |
+//! | `timedelta`, `numpy.timedelta64` | `Duration`; a negative one is an error |
+//! | `Decimal`, `UUID`, `Path` | their text |
+//! | a data frame of pandas, Polars or PyArrow; a `Series` with labels | `RecordBatch`, with the labels as columns. It needs the package `pyarrow` |
+//! | such a frame with only numbers | also a `Tensor` without its labels, if one type holds all its numbers exactly |
+//!
 //! A tensor is copied into shared memory and out of it, so both sides may keep and change theirs. Its element type must match
 //! exactly. `bf16` needs the package `ml_dtypes`. A result has at most 128 levels of nesting. Only memory limits its size.
 //!
@@ -43,14 +56,17 @@ mod actor;
 mod channel;
 mod child;
 mod error;
+mod link;
 mod process;
+mod program;
 mod settings;
 mod value;
 
 pub use self::{
     actor::{PythonActor, PythonActorHandle},
     error::{Error, Result, Traceback},
-    process::PythonProcess,
+    process::{Items, PythonProcess},
+    program::PythonProgram,
     settings::Python,
     value::Value,
 };

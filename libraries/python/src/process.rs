@@ -1,31 +1,24 @@
 //! `PythonProcess`: calls of an object in a child process.
-//!
-//! Invariant: when a call returns, Python has answered it or has ended. So no call gets the answer of an earlier one.
 
 use std::{
     fmt,
-    time::{Duration, Instant},
+    marker::PhantomData,
+    sync::atomic::{AtomicBool, Ordering},
 };
 
-use actinic_actors::data::codec::{self, Encoded, Parts};
-use serde::{de::DeserializeOwned, Deserialize, Serialize};
+use actinic::library::{lose_worker, ActorLife};
+use serde::{de::DeserializeOwned, Serialize};
 
-use crate::{
-    channel::Channel,
-    child::Child,
-    value::{encode, mismatch},
-    Error, Python, Result, Traceback, Value,
-};
-
-/// The time for an interrupted call to return, and for the process to exit. Then it is killed.
-const GRACE: Duration = Duration::from_secs(2);
+use crate::{link::Link, Error, Python, Result};
 
 /// A Python object in a child process. Keep it in the state of your own actor, or use it in a task.
 ///
 /// The process writes to the output of this one, so on a cluster its lines appear in the logs. A drop lets Python exit normally, and
 /// waits up to two seconds for that. The process and those that it has started also end if this program is killed.
 ///
-/// If the task or actor that starts it has GPUs, `CUDA_VISIBLE_DEVICES` hides all others, also in an embedded runtime.
+/// The process is a part of the task or actor that starts it. It sees only the GPUs of that, and has [threads](Python::threads) for its
+/// CPUs. Its memory counts as that of the worker. If it ends between two calls, the actor crashes at once, unless the program uses
+/// [`PythonProcess::try_call`] or [`PythonProcess::is_running`] to replace it.
 ///
 /// ```
 /// use actinic_python::{Python, PythonProcess};
@@ -37,73 +30,40 @@ const GRACE: Duration = Duration::from_secs(2);
 /// ```
 pub struct PythonProcess {
     class: String,
-    time_limit: Option<Duration>,
-    child: Child,
-    channel: Channel,
-}
-
-/// An exception, as `actinic_runner.py` sends it.
-#[derive(Deserialize)]
-struct Raised {
-    class: String,
-    message: String,
-    traceback: String,
-    /// The module that is missing, and the interpreter.
-    missing: Option<(String, String)>,
-}
-
-#[derive(Clone, Copy)]
-enum Interruption {
-    Cancel,
-    TimeLimit(Duration),
-}
-
-impl Interruption {
-    fn error(self, call: String, traceback: Option<Traceback>) -> Error {
-        match self {
-            Self::Cancel => Error::Cancelled { call },
-            Self::TimeLimit(limit) => Error::TimedOut { call, limit, traceback },
-        }
-    }
+    link: Link,
+    /// Whether the program replaces an ended process itself.
+    is_checked: AtomicBool,
 }
 
 impl PythonProcess {
     /// Starts the interpreter, and waits for the constructor of the object.
     ///
     /// # Errors
-    /// [`Error::Start`], or those of a [call](Self::call).
+    /// [`Error::Start`], or those of [`PythonProcess::try_call`].
     pub fn start(python: &Python) -> Result<Self> {
-        let class = python.code.class.clone();
-        let request = encode(&(python.code.clone(), python.args.clone()?), || format!("the arguments of `{class}`"))?;
-        let cannot_start =
-            |reason| Error::Start { interpreter: python.chosen_interpreter().display().to_string(), reason };
-        let (child, channel) = Child::start(python).map_err(|error| cannot_start(error.to_string()))?;
-        let mut process = Self { class, time_limit: None, child, channel };
-        // The runner's first message shows that the program is a suitable Python.
-        match process.wait(None) {
-            Err(Error::Ended { status, .. }) => Err(cannot_start(format!("it has ended at once ({status})"))),
-            greeted => greeted,
-        }?;
-        process.exchange::<()>(None, &request)?;
-        process.time_limit = python.time_limit;
+        let request = ("create", python.code.clone(), python.args.clone()?);
+        let class = python.code.name().to_owned();
+        let mut process = Self { class, link: Link::start(python)?, is_checked: false.into() };
+        process.request::<()>(None, &request)?;
+        process.link.time_limit = python.time_limit;
+        process.join_actor();
         Ok(process)
     }
 
-    /// Calls a method with these [arguments](crate#values), and blocks until it returns.
+    /// Calls a method with these [arguments](crate#values), and blocks until it returns. The method can be `async`.
     ///
-    /// At the [time limit](Python::time_limit), or if the current task is [interrupted](actinic::is_cancelled), the method gets a
-    /// `KeyboardInterrupt`. If it has not returned two seconds later, the process is killed.
+    /// At the [time limit](Python::time_limit), at a cancel, and at the end of the current actor, the method gets a `KeyboardInterrupt`.
+    /// If it has not returned two seconds later, the process is killed. If the caller has only left or timed out, as a web client
+    /// does, the method runs to its end.
     ///
     /// # Errors
     /// Any [`Error`] but `Start` and `Ended`. The object continues.
     ///
     /// # Panics
-    /// If the process has ended. So an actor crashes with it, and the actor's supervisor or deployment creates both again.
+    /// If the process has ended. That counts as [the loss of the worker](lose_worker): an actor crashes, and a task runs again.
+    /// Deployments, searches and trainings repeat their work.
     pub fn call<R: DeserializeOwned + 'static>(&mut self, method: &str, args: impl Serialize + 'static) -> Result<R> {
-        match self.try_call(method, args) {
-            Err(error) if !self.is_running() => panic!("the Python object is lost: {error}"),
-            result => result,
-        }
+        self.request_or_lose(method, &("call", method.to_owned(), args))
     }
 
     /// As [`PythonProcess::call`], for a caller that replaces an ended process itself.
@@ -115,105 +75,142 @@ impl PythonProcess {
         method: &str,
         args: impl Serialize + 'static,
     ) -> Result<R> {
-        let request = encode(&(method.to_owned(), args), || format!("the arguments of `{}`", self.name(Some(method))))?;
-        self.exchange(Some(method), &request)
+        self.leave_actor();
+        self.request(Some(method), &("call", method.to_owned(), args))
+    }
+
+    /// The items of a generator, also an `async` one, or of any other iterable result. Python computes each item when it is read.
+    /// An error is the last item. The drop of the iterator closes the generator.
+    ///
+    /// ```
+    /// use actinic_python::{Python, PythonProcess};
+    ///
+    /// let mut words = PythonProcess::start(&Python::module("collections", "Counter").args((["a", "b", "a"],)))?;
+    /// assert_eq!(words.stream("elements", ()).collect::<Result<Vec<String>, _>>()?, ["a", "a", "b"]);
+    /// # Ok::<(), actinic_python::Error>(())
+    /// ```
+    ///
+    /// # Panics
+    /// As [`PythonProcess::call`], also in `next`. The time limit applies to each item.
+    pub fn stream<T: DeserializeOwned + 'static>(
+        &mut self,
+        method: &str,
+        args: impl Serialize + 'static,
+    ) -> Items<'_, T> {
+        let opened = self.request_or_lose::<()>(method, &("open", method.to_owned(), args));
+        Items {
+            process: self,
+            method: method.to_owned(),
+            is_open: opened.is_ok(),
+            error: opened.err(),
+            item: PhantomData,
+        }
     }
 
     /// Whether the process has not ended.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        self.child.status().is_none()
+        self.leave_actor();
+        !self.has_ended()
     }
 
     /// The id of the process.
     #[must_use]
     pub fn id(&self) -> u32 {
-        self.child.id()
+        self.link.child.id()
     }
 
-    /// The error for the end of the process, if it has ended.
-    pub(crate) fn ended(&self) -> Option<Error> {
-        self.child.status().map(|status| Error::Ended { call: self.name(None), status })
+    fn has_ended(&self) -> bool {
+        self.link.child.status().is_some()
     }
 
-    /// Calls `on_end` if the process ends before its drop.
-    pub(crate) fn on_end(&self, on_end: impl FnOnce() + Send + 'static) {
-        self.child.on_end(Box::new(on_end));
-    }
-
-    fn name(&self, method: Option<&str>) -> String {
-        method.map_or_else(|| self.class.clone(), |method| format!("{}.{method}", self.class))
-    }
-
-    fn exchange<R: DeserializeOwned + 'static>(&mut self, method: Option<&str>, request: &Encoded) -> Result<R> {
-        let (answer, interruption) = self.transfer(method, request)?;
-        let answer = codec::decode::<Result<R, Raised>>(&answer).map_err(|error| {
-            let what = format!("the result of `{}`", self.name(method));
-            match codec::decode::<Result<Value, Raised>>(&answer) {
-                Ok(Ok(value)) => mismatch::<R>(what, &value, &error),
-                _ => Error::value(what, &error),
-            }
-        })?;
-        answer.map_err(|Raised { class, message, traceback, missing }| {
-            let (call, traceback) = (self.name(method), Traceback(traceback));
-            match (interruption, missing) {
-                (Some(interruption), _) => interruption.error(call, Some(traceback)),
-                (None, Some((module, interpreter))) => Error::MissingModule { call, module, interpreter, traceback },
-                (None, None) => Error::Exception { call, class, message, traceback },
-            }
-        })
-    }
-
-    fn transfer(&self, method: Option<&str>, request: &Encoded) -> Result<(Parts, Option<Interruption>)> {
-        let failed = |part, error| Error::value(format!("the {part} of `{}`", self.name(method)), &error);
-        let request_bytes = self.channel.store(request).map_err(|error| failed("arguments", error))?;
-        self.channel.notify(request_bytes).map_err(|_| self.lost(method))?;
-        let (answer_bytes, interruption) = self.wait(method)?;
-        Ok((self.channel.load(answer_bytes).map_err(|error| failed("result", error))?, interruption))
-    }
-
-    /// Waits for a message, and returns the size of its head.
-    fn wait(&self, method: Option<&str>) -> Result<(u64, Option<Interruption>)> {
-        let began = Instant::now();
-        let mut interrupted: Option<(Interruption, Instant)> = None;
-        loop {
-            match (self.channel.wait(), interrupted) {
-                (Ok(Some(head_bytes)), _) => return Ok((head_bytes, interrupted.map(|(cause, _)| cause))),
-                (Err(_), None) => return Err(self.lost(method)),
-                (Ok(None), None) => interrupted = self.interruption(began).map(|cause| (cause, Instant::now())),
-                (Ok(None), Some((_, since))) if since.elapsed() < GRACE => {}
-                (_, Some((cause, _))) => {
-                    self.child.end(Duration::ZERO);
-                    return Err(cause.error(self.name(method), None));
-                }
-            }
-            // Each time, since the runner ignores a signal before it has begun the call. It raises one exception at most.
-            if interrupted.is_some() {
-                self.child.interrupt();
-            }
+    /// Lets the end of the process crash the current actor.
+    fn join_actor(&self) {
+        if !self.is_checked.load(Ordering::Relaxed) {
+            self.link.child.set_owner(ActorLife::current().map(|actor| (actor, self.class.clone())));
         }
     }
 
-    fn interruption(&self, began: Instant) -> Option<Interruption> {
-        let exceeded = self.time_limit.filter(|limit| began.elapsed() >= *limit);
-        actinic::is_cancelled().then_some(Interruption::Cancel).or(exceeded.map(Interruption::TimeLimit))
+    fn leave_actor(&self) {
+        if !self.is_checked.swap(true, Ordering::Relaxed) {
+            self.link.child.set_owner(None);
+        }
     }
 
-    /// The socket is closed, so the process has ended or is of no use.
-    fn lost(&self, method: Option<&str>) -> Error {
-        Error::Ended { call: self.name(method), status: self.child.end(GRACE) }
+    fn request<R: DeserializeOwned + 'static>(
+        &mut self,
+        method: Option<&str>,
+        request: &(impl Serialize + 'static),
+    ) -> Result<R> {
+        let call = method.map_or_else(|| self.class.clone(), |method| format!("{}.{method}", self.class));
+        self.link.request(&call, request, &mut |_| Err("only a `PythonProgram` gives answers".to_owned()))
     }
-}
 
-impl Drop for PythonProcess {
-    fn drop(&mut self) {
-        self.channel.close();
-        self.child.end(GRACE);
+    fn request_or_lose<R: DeserializeOwned + 'static>(
+        &mut self,
+        method: &str,
+        request: &(impl Serialize + 'static),
+    ) -> Result<R> {
+        // During a call, the call reports the end. So its caller learns that it may have run.
+        self.link.child.set_owner(None);
+        let result = self.request(Some(method), request);
+        self.join_actor();
+        match result {
+            // A retry would exceed the limit again.
+            Err(error @ Error::TimedOut { .. }) if self.has_ended() => panic!("the Python object is lost: {error}"),
+            Err(error) if self.has_ended() => lose_worker(&format!("the Python object is lost: {error}")),
+            result => result,
+        }
     }
 }
 
 impl fmt::Debug for PythonProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PythonProcess").field("class", &self.class).field("id", &self.id()).finish_non_exhaustive()
+    }
+}
+
+/// The iterator of [`PythonProcess::stream`].
+#[derive(Debug)]
+#[must_use = "Python computes an item only when it is read"]
+pub struct Items<'a, T> {
+    process: &'a mut PythonProcess,
+    method: String,
+    is_open: bool,
+    /// Why the stream has not begun.
+    error: Option<Error>,
+    item: PhantomData<fn() -> T>,
+}
+
+impl<T> Items<'_, T> {
+    fn close(&mut self) {
+        if std::mem::take(&mut self.is_open) && !self.process.has_ended() {
+            // No caller could get an error of the generator's `finally`.
+            if let Err(error) = self.process.request::<()>(Some(&self.method), &("close",)) {
+                actinic::library::warn(&format!("{error:?}"));
+            }
+        }
+    }
+}
+
+impl<T: DeserializeOwned + 'static> Iterator for Items<'_, T> {
+    type Item = Result<T>;
+
+    fn next(&mut self) -> Option<Result<T>> {
+        if !self.is_open {
+            return self.error.take().map(Err);
+        }
+        let next =
+            self.process.request_or_lose::<Vec<T>>(&self.method, &("next",)).map(|mut one| one.pop()).transpose();
+        if !matches!(next, Some(Ok(_))) {
+            self.close();
+        }
+        next
+    }
+}
+
+impl<T> Drop for Items<'_, T> {
+    fn drop(&mut self) {
+        self.close();
     }
 }

@@ -16,6 +16,10 @@ pub struct Python {
     interpreter: Option<PathBuf>,
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) time_limit: Option<Duration>,
+    #[serde(default)]
+    pub(crate) threads: Option<u32>,
+    #[serde(default)]
+    pub(crate) default_threads: Option<u32>,
 }
 
 /// The first message to the process.
@@ -23,9 +27,25 @@ pub struct Python {
 pub(crate) struct Code {
     module: String,
     source: Option<String>,
-    pub(crate) class: String,
+    class: String,
     folders: Vec<PathBuf>,
+    /// Further sources, by the names of their modules.
+    #[serde(default)]
+    modules: BTreeMap<String, String>,
 }
+
+impl Code {
+    /// Its name in errors.
+    pub(crate) fn name(&self) -> &str {
+        if self.class == MAIN {
+            &self.module
+        } else {
+            &self.class
+        }
+    }
+}
+
+const MAIN: &str = "__main__";
 
 impl Python {
     /// An object of a class in a module that the interpreter can import. On a cluster, the module must be installed on the node.
@@ -33,19 +53,55 @@ impl Python {
     /// Instead of a class, `class` can name a function that returns the object, or a class method: `AutoModel.from_pretrained`.
     pub fn module(module: impl Into<String>, class: impl Into<String>) -> Self {
         Self {
-            code: Code { module: module.into(), source: None, class: class.into(), folders: Vec::new() },
+            code: Code {
+                module: module.into(),
+                source: None,
+                class: class.into(),
+                folders: Vec::new(),
+                modules: BTreeMap::new(),
+            },
             args: Ok(Value::default()),
             interpreter: None,
             variables: BTreeMap::new(),
             time_limit: None,
+            threads: None,
+            default_threads: None,
         }
     }
 
     /// An object of a class in this source text, as from `include_str!`. The nodes of a cluster need no file for it.
+    ///
+    /// The text becomes the module `actinic_source`. If other programs load its pickles, name it with [`Python::with_module`].
     pub fn source(source: impl Into<String>, class: impl Into<String>) -> Self {
         let mut python = Self::module("actinic_source", class);
         python.code.source = Some(source.into());
         python
+    }
+
+    /// A script that runs as `__main__`, for a [`PythonProgram`](crate::PythonProgram). A list of [`Python::args`] is its command line.
+    /// For an installed module, write `Python::module("package.train", "__main__")`.
+    pub fn script(source: impl Into<String>) -> Self {
+        Self::module("actinic_script", MAIN).with_module("actinic_script", source)
+    }
+
+    /// Adds a module with this source text: `Python::module("model", "Model").with_module("model", include_str!("model.py"))`.
+    ///
+    /// Each source becomes a file in a temporary folder of the user. So the processes that Python starts can import it, too.
+    pub fn with_module(mut self, name: impl Into<String>, source: impl Into<String>) -> Self {
+        self.code.modules.insert(name.into(), source.into());
+        self
+    }
+
+    /// The threads of OpenMP and of the BLAS libraries, unless their variables are set, such as `OMP_NUM_THREADS`.
+    ///
+    /// The default is the `num_cpus` of the task or actor that starts the process. For an actor without CPUs, there is no limit.
+    pub fn threads(self, threads: u32) -> Self {
+        Self { threads: Some(threads.max(1)), ..self }
+    }
+
+    /// The [threads](Python::threads) if neither that method nor the CPUs of the task or actor set them.
+    pub fn default_threads(self, threads: u32) -> Self {
+        Self { default_threads: Some(threads.max(1)), ..self }
     }
 
     /// The [arguments](crate#values) of the constructor.
@@ -78,7 +134,7 @@ impl Python {
     }
 
     pub(crate) fn chosen_interpreter(&self) -> PathBuf {
-        let variable = || actinic_actors::environment::variable("ACTINIC_PYTHON").filter(|path| !path.is_empty());
+        let variable = || actinic::library::variable("ACTINIC_PYTHON").filter(|path| !path.is_empty());
         self.interpreter.clone().or_else(|| variable().map(PathBuf::from)).unwrap_or_else(|| "python3".into())
     }
 }

@@ -2,14 +2,32 @@
 //!
 //! Invariant: a `Value` has the same encoded form as its content. So it can stand anywhere in another value, and shares the memory
 //! of its tensors.
+//!
+//! Python does not know the Rust type of a result. So a data frame is a map with the key [`FRAME`] and two forms, each of which can be
+//! missing: an Arrow stream, and an array. If a value does not decode as it is, [`convert`] tries its other forms.
 
 use std::{any::type_name, fmt};
 
-use actinic::Bytes;
-use actinic_actors::data::codec::{self, Encoded, Parts};
+use actinic::{
+    library::{
+        codec::{self, CodecError, Encoded, Parts},
+        sentence,
+    },
+    Bytes,
+};
 use serde::{de, de::DeserializeOwned, forward_to_deserialize_any, Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Error, Result};
+
+const FRAME: &str = "\0frame";
+
+/// The forms that a value can take for its Rust type, in the order in which they are tried.
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    FramesAsArrays,
+    FramesAsArrow,
+    ArraysAsLists,
+}
 
 /// Any [value](crate#values) that passes between Rust and Python. It can be a part of the arguments of another call.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -53,17 +71,75 @@ impl Value {
     /// # Errors
     /// [`Error::Value`] if it does not fit `T`.
     pub fn decode<T: DeserializeOwned + 'static>(self) -> Result<T> {
-        let what = || "a value".to_owned();
         let tuple = (self,);
-        let parts = Parts::from(encode(&tuple, what)?);
-        codec::decode(&parts).map(|(value,)| value).map_err(|error| mismatch::<T>(what(), &tuple.0, &error))
+        let parts = Parts::from(encode(&tuple, || "a value".to_owned())?);
+        codec::decode(&parts).map(|(value,)| value).or_else(|error| convert(|| "a value".to_owned(), tuple.0, &error))
+    }
+
+    /// A data frame for Python: a `pandas.DataFrame`, or a `pyarrow.Table` without pandas. It needs the feature `arrow`.
+    ///
+    /// A `RecordBatch` without this conversion arrives as the bytes of an Arrow stream.
+    ///
+    /// # Errors
+    /// [`Error::Value`] if it cannot be encoded.
+    #[cfg(feature = "arrow")]
+    pub fn frame(batch: actinic::data::RecordBatch) -> Result<Self> {
+        Self::of(std::collections::BTreeMap::from([(FRAME, (batch, ()))]))
+    }
+
+    /// The Arrow stream and the array of a data frame.
+    fn as_frame(&self) -> Option<(&Self, &Self)> {
+        let Tree::Map(entries) = &self.0 else { return None };
+        let [(Self(Tree::Text(key)), Self(Tree::List(forms)))] = &entries[..] else { return None };
+        let [stream, array] = &forms[..] else { return None };
+        (key == FRAME).then_some((stream, array))
+    }
+
+    /// The type code, the shape and the bytes of an array.
+    fn as_array(&self) -> Option<(usize, Vec<usize>, &[u8])> {
+        let Tree::List(items) = &self.0 else { return None };
+        let [Self(Tree::Unsigned(code @ 0..12)), Self(Tree::List(shape)), Self(Tree::Bytes(bytes))] = &items[..] else {
+            return None;
+        };
+        let extent =
+            |extent: &Self| if let Tree::Unsigned(extent) = extent.0 { usize::try_from(extent).ok() } else { None };
+        Some((*code as usize, shape.iter().map(extent).collect::<Option<_>>()?, bytes))
+    }
+
+    /// `None` if a part of it lacks that form.
+    fn in_form(&self, form: Form) -> Option<Self> {
+        if let Some((stream, array)) = self.as_frame() {
+            // Lists would lose the names of its columns.
+            let chosen = if form == Form::FramesAsArrays { array } else { stream };
+            return (chosen.0 != Tree::None && form != Form::ArraysAsLists).then(|| chosen.clone());
+        }
+        if let Some((code, shape, bytes)) = self.as_array().filter(|_| form == Form::ArraysAsLists) {
+            return lists(code, &shape, bytes);
+        }
+        Some(Self(match &self.0 {
+            Tree::List(items) => Tree::List(items.iter().map(|item| item.in_form(form)).collect::<Option<_>>()?),
+            Tree::Map(entries) => Tree::Map(
+                entries.iter().map(|(key, item)| Some((key.clone(), item.in_form(form)?))).collect::<Option<_>>()?,
+            ),
+            other => other.clone(),
+        }))
     }
 
     /// Its kind in the words of Python, and what Rust needs for it.
     fn describe(&self) -> String {
         const ELEMENTS: [&str; 12] =
             ["f32", "f64", "i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64", "f16", "bf16"];
-        let extent = |extent: &Self| if let Tree::Unsigned(extent) = extent.0 { extent } else { 0 };
+        if let Some((stream, _)) = self.as_frame() {
+            let needs =
+                if stream.0 == Tree::None { "the package pyarrow and a `RecordBatch`" } else { "a `RecordBatch`" };
+            return format!("a data frame, which needs {needs}, or `.to_dict()`");
+        }
+        if let Some((code, shape, _)) = self.as_array() {
+            return format!(
+                "an array of the shape {shape:?}, which needs a `Tensor<{}>` or `.tolist()`",
+                ELEMENTS[code]
+            );
+        }
         match &self.0 {
             Tree::None => "`None`".to_owned(),
             Tree::Bool(_) => "a `bool`".to_owned(),
@@ -73,11 +149,6 @@ impl Value {
             Tree::Bytes(_) => "`bytes`".to_owned(),
             Tree::Map(entries) => format!("a `dict` of {} entries", entries.len()),
             Tree::List(items) => match &items[..] {
-                [Self(Tree::Unsigned(code @ 0..12)), Self(Tree::List(shape)), Self(Tree::Bytes(_))] => format!(
-                    "an array of the shape {:?}, which needs a `Tensor<{}>` or `.tolist()`",
-                    shape.iter().map(extent).collect::<Vec<_>>(),
-                    ELEMENTS[*code as usize]
-                ),
                 [first, ..] => format!("a `list` of {} items that begins with {}", items.len(), first.describe()),
                 [] => "an empty `list`".to_owned(),
             },
@@ -85,13 +156,48 @@ impl Value {
     }
 }
 
-/// The error for a value that is no `T`.
-pub(crate) fn mismatch<T>(what: String, value: &Value, error: &(dyn std::error::Error + 'static)) -> Error {
-    let cause = actinic_actors::error::sentence(error);
-    Error::Value {
-        what,
-        reason: format!("Rust expects {}, and Python gave {} ({cause})", type_name::<T>(), value.describe()),
+/// The numbers of an array as nested lists. `None` for 16-bit floats.
+fn lists(code: usize, shape: &[usize], bytes: &[u8]) -> Option<Value> {
+    fn signed(number: impl Into<i64>) -> Tree {
+        let number = number.into();
+        u64::try_from(number).map_or(Tree::Signed(number), Tree::Unsigned)
     }
+    if let [rows, inner @ ..] = shape {
+        let row_bytes = bytes.len().checked_div(*rows).unwrap_or(0);
+        let row = |at: usize| lists(code, inner, &bytes[at * row_bytes..][..row_bytes]);
+        return (0..*rows).map(row).collect::<Option<_>>().map(|rows| Value(Tree::List(rows)));
+    }
+    Some(Value(match code {
+        0 => Tree::Float(f32::from_ne_bytes(bytes.try_into().ok()?).into()),
+        1 => Tree::Float(f64::from_ne_bytes(bytes.try_into().ok()?)),
+        2 => signed(i8::from_ne_bytes(bytes.try_into().ok()?)),
+        3 => signed(i16::from_ne_bytes(bytes.try_into().ok()?)),
+        4 => signed(i32::from_ne_bytes(bytes.try_into().ok()?)),
+        5 => signed(i64::from_ne_bytes(bytes.try_into().ok()?)),
+        6 => signed(u8::from_ne_bytes(bytes.try_into().ok()?)),
+        7 => signed(u16::from_ne_bytes(bytes.try_into().ok()?)),
+        8 => signed(u32::from_ne_bytes(bytes.try_into().ok()?)),
+        9 => Tree::Unsigned(u64::from_ne_bytes(bytes.try_into().ok()?)),
+        _ => return None,
+    }))
+}
+
+/// Decodes another form of a value that has failed with `error`.
+pub(crate) fn convert<T: DeserializeOwned + 'static>(
+    what: impl Fn() -> String,
+    value: Value,
+    error: &CodecError,
+) -> Result<T> {
+    let decode = |form| {
+        let other = value.in_form(form).filter(|other| *other != value)?;
+        codec::decode::<(T,)>(&codec::encode(&(other,)).ok()?.into()).ok()
+    };
+    let decoded = [Form::FramesAsArrays, Form::FramesAsArrow, Form::ArraysAsLists].into_iter().find_map(decode);
+    decoded.map(|(value,)| value).ok_or_else(|| {
+        let reason =
+            format!("Rust expects {}, and Python gave {} ({})", type_name::<T>(), value.describe(), sentence(error));
+        Error::Value { what: what(), reason }
+    })
 }
 
 pub(crate) fn encode<T: Serialize + 'static>(value: &T, what: impl Fn() -> String) -> Result<Encoded> {

@@ -4,6 +4,11 @@
 #[path = "../../../tests/support/skips.rs"]
 mod skips;
 
+#[path = "python/ordinary_values.rs"]
+mod ordinary_values;
+#[path = "python/part_of_a_worker.rs"]
+mod part_of_a_worker;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -153,7 +158,7 @@ fn tensors_of_each_type_are_arrays_in_python() {
     assert_eq!(array("(np.float32(1.5), np.True_)").unwrap().decode::<(f32, bool)>().unwrap(), (1.5, true));
     let mismatch = array("np.zeros(2)").unwrap().decode::<Tensor<f32>>().unwrap_err().to_string();
     assert!(mismatch.contains("f32") && mismatch.contains("f64"), "{mismatch}");
-    assert!(array("np.array(['a'])").unwrap_err().to_string().contains("cannot be sent to Rust"));
+    assert!(array("np.array([1j])").unwrap_err().to_string().contains("cannot be sent to Rust"));
     let halves = array("np.full(300, 1.5, 'float16')").unwrap();
     let seen: (String, f32) = process.call("evaluate", ("value.dtype.name, value[299]", halves)).unwrap();
     assert_eq!(seen, ("float16".to_owned(), 1.5));

@@ -1,7 +1,9 @@
 """The objects of the tests."""
 
+import asyncio
 import ctypes
 import dataclasses
+import multiprocessing
 import os
 import pathlib
 import signal
@@ -14,6 +16,10 @@ import time
 class Point:
     x: int
     y: float
+
+
+def square(number):
+    return number * number
 
 
 class Subject:
@@ -75,3 +81,43 @@ class Subject:
         if mark:
             pathlib.Path(mark).touch()
         ctypes.PyDLL(None).sleep(600)
+
+    def crash_once(self, mark):
+        if not os.path.exists(mark):
+            pathlib.Path(mark).touch()
+            self.crash()
+        return os.getpid()
+
+    def fill(self, gate):
+        """Builds a table on its first use. An interruption would leave it half full."""
+        if not self.kept:
+            self.kept.append(1)
+            pathlib.Path(gate, "began").touch()
+            while not os.path.exists(f"{gate}/open"):
+                time.sleep(0.01)
+            self.kept.append(2)
+        return sum(self.kept)
+
+    def eat(self, most):
+        while len(self.kept) << 24 < most:
+            self.kept.append(b"x" * (1 << 24))
+            time.sleep(0.005)
+
+    def squares_in_a_pool(self, count):
+        with multiprocessing.get_context("spawn").Pool(1) as pool:
+            return pool.map(square, range(count))
+
+    async def add_later(self, amount):
+        await asyncio.sleep(0.001)
+        return self.add(amount)
+
+    def count(self, end):
+        try:
+            yield from range(end)
+            raise ValueError("no more")
+        finally:
+            self.total += 100
+
+    async def count_later(self, end):
+        for number in range(end):
+            yield await self.add_later(number)

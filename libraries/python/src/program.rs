@@ -1,0 +1,59 @@
+//! `PythonProgram`: a script or a function that runs to its end, and asks its Rust program meanwhile.
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use crate::{link::Link, Python, Result, Value};
+
+/// After a success, handlers of `atexit` may still write files or upload logs.
+const EXIT_TIME: Duration = Duration::from_secs(60);
+
+/// A Python process that has the control: it runs a [script](Python::script) or a function, and calls back with
+/// `actinic_runner.ask`. The trainer of `actinic-train` runs its ranks so. The process ends at the drop.
+///
+/// ```
+/// use actinic_python::{Python, PythonProgram, Value};
+///
+/// let source = "from actinic_runner import ask\ndef main(): return ask(20) + 2";
+/// let mut program = PythonProgram::start(&Python::source(source, "main"))?;
+/// let double = |number: Value| number.decode::<u32>().and_then(|number| Value::of(2 * number));
+/// assert_eq!(program.run::<u32>(|question| double(question).map_err(|error| error.to_string()))?, 42);
+/// # Ok::<(), actinic_python::Error>(())
+/// ```
+pub struct PythonProgram {
+    python: Python,
+    link: Link,
+}
+
+impl PythonProgram {
+    /// Starts the interpreter.
+    ///
+    /// # Errors
+    /// [`Error::Start`](crate::Error::Start).
+    pub fn start(python: &Python) -> Result<Self> {
+        Ok(Self { python: python.clone(), link: Link::start(python)? })
+    }
+
+    /// Runs the script or function, and returns its result. `answer` gives the result of each `ask`; its error becomes a
+    /// `RuntimeError`. A [time limit](Python::time_limit) applies to the whole run.
+    ///
+    /// # Errors
+    /// As [`PythonProcess::try_call`](crate::PythonProcess::try_call).
+    pub fn run<R: DeserializeOwned + 'static>(
+        &mut self,
+        mut answer: impl FnMut(Value) -> Result<Value, String>,
+    ) -> Result<R> {
+        let Python { code, args, time_limit, .. } = &self.python;
+        self.link.time_limit = *time_limit;
+        let result = self.link.request(code.name(), &("run", code.clone(), args.clone()?), &mut answer)?;
+        self.link.exit_time = EXIT_TIME;
+        Ok(result)
+    }
+}
+
+impl std::fmt::Debug for PythonProgram {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PythonProgram").field("id", &self.link.child.id()).finish_non_exhaustive()
+    }
+}
