@@ -7,8 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use actinic::Runtime;
-use actinic_actors::runtime::context::{current_gpus, with_gpus};
+use actinic::{gpu_ids, library::with_gpus, Runtime};
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 
@@ -38,7 +37,8 @@ impl<M> ModelCache<M> {
     /// The model with this name. If it is missing, the least recently used one is dropped before `load` runs. Concurrent calls for one model
     /// load it once. If more models load at a time than the capacity, the next call drops the excess.
     ///
-    /// It blocks its replica during the load. In an `async` method, use [`ModelCache::get_or_spawn`].
+    /// It blocks its thread during the load. Calls for other models go on only in a class with `max_concurrency`. In an `async` method,
+    /// use [`ModelCache::get_or_spawn`].
     ///
     /// # Errors
     /// Those of `load`. The next call tries again.
@@ -73,10 +73,10 @@ impl<M> ModelCache<M> {
             return Ok(model);
         }
         let (own, (sender, loaded)) = (slot.clone(), oneshot::channel());
-        let (rt, executor, gpus) = (Runtime::current(), tokio::runtime::Handle::try_current(), current_gpus());
+        let (rt, executor, gpus) = (Runtime::current(), tokio::runtime::Handle::try_current(), gpu_ids());
         std::thread::spawn(move || {
             let _entered = (rt.as_ref().map(Runtime::enter), executor.as_ref().map(tokio::runtime::Handle::enter));
-            let load = || with_gpus(Some(gpus), || wait_for(load)).map(Arc::new);
+            let load = || with_gpus(gpus, || wait_for(load)).map(Arc::new);
             let result = catch_unwind(AssertUnwindSafe(load));
             if let Ok(Ok(model)) = &result {
                 *own.model.lock() = Some(model.clone());

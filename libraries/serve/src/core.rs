@@ -340,10 +340,18 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The first call for a model at a replica is about to end.
-    pub(crate) fn on_load_ended(&mut self, id: ReplicaId, load: Load) {
-        let models = self.replicas.get_mut(&id).into_iter().flat_map(|replica| &mut replica.models);
-        models.filter(|model| model.load == Some(load)).for_each(|model| model.load = None);
+    /// The first call for a model at a replica is about to end. Returns whether a request for another model of that replica has waited
+    /// long for it, since the replica runs one call at a time.
+    pub(crate) fn on_load_ended(&mut self, now: Duration, id: ReplicaId, load: Load) -> bool {
+        let Some(replica) = self.replicas.get_mut(&id) else { return false };
+        let Some(loaded) = replica.models.iter_mut().find(|model| model.load == Some(load)) else { return false };
+        loaded.load = None;
+        let (name, began) = (loaded.name.clone(), loaded.loaded_at);
+        let has_waited = |other: &LoadedModel| {
+            let head = self.queue.head_of(&Lane { is_canary: false, model: Some(other.name.clone()) });
+            other.name != name && head.is_some_and(|head| now >= head.since.max(began) + MODEL_LEAD_MAX)
+        };
+        replica.intake.concurrency == 1 && replica.models.iter().any(has_waited)
     }
 
     /// A running call shows that the replicas of its version run so many at a time.
@@ -392,6 +400,7 @@ impl<T> RouterCore<T> {
         let slowed = self.replicas.iter_mut().filter_map(|(id, replica)| replica.pace.on_time(now).then_some(*id));
         slowed.collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
         self.autoscaler.on_time(now, self.is_cold_start());
+        self.rollout.is_stuck = self.is_unable_to_start(now);
         self.reconcile(now, effects);
         self.dispatch(now, effects);
     }
@@ -580,6 +589,7 @@ impl<T> RouterCore<T> {
             queued_requests: self.queue.len(),
             canary_share: self.rollout.canary.map(|(_, share)| share),
             last_failure: self.rollout.last_failure.clone(),
+            is_down: self.rollout.is_stuck && count(|phase| phase == Phase::Running) == 0,
         }
     }
 }

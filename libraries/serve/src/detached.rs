@@ -307,7 +307,12 @@ impl<Q: Data, R: Data> Detached<Q, R> {
     /// # Errors
     /// `ActorDied` if the deployment is deleted, or if its host does not answer.
     pub fn status(&self) -> Result<Status, TaskError> {
-        wait_for(self.link.send(|found| found.host.status().timeout(ANSWER_TIMEOUT)))
+        wait_for(self.status_async())
+    }
+
+    pub(crate) fn status_async(&self) -> impl Future<Output = Result<Status, TaskError>> + Send + 'static + use<Q, R> {
+        let link = self.link.clone();
+        async move { link.send(|found| found.host.status().timeout(ANSWER_TIMEOUT)).await }
     }
 
     /// Refuses further requests of all programs, completes the accepted ones, and blocks until the replicas have ended and the name is free.

@@ -14,8 +14,9 @@ use actix_web::{
     App, HttpRequest, HttpResponse, HttpServer, ResponseError, Route,
 };
 use futures::{
+    future::{join_all, BoxFuture},
     stream::{self, BoxStream},
-    StreamExt,
+    FutureExt, StreamExt,
 };
 use schemars::{generate::SchemaSettings, JsonSchema, Schema, SchemaGenerator};
 use serde_json::{json, Map, Value};
@@ -48,6 +49,20 @@ struct Endpoint {
     /// The schemas of the request and of the answer.
     schemas: fn(&mut [SchemaGenerator; 2]) -> [Schema; 2],
     is_stream: bool,
+    is_down: Probe,
+}
+
+/// Finds out whether a deployment [is down](crate::Status::is_down).
+type Probe = Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
+
+fn probe<Q: Data, R: Data>(deployment: &Deployment<Q, R>) -> Probe {
+    let own = deployment.clone();
+    Arc::new(move || std::future::ready(own.status().is_down).boxed())
+}
+
+fn probe_detached<Q: Data, R: Data>(deployment: &Detached<Q, R>) -> Probe {
+    let own = deployment.clone();
+    Arc::new(move || own.status_async().map(|status| status.map_or(true, |status| status.is_down)).boxed())
 }
 
 /// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them. A path has no parameters. Of two
@@ -97,7 +112,7 @@ impl Api {
     /// Responds with the answer of a deployment as JSON.
     pub fn post<Q: Data + JsonSchema, R: Data + JsonSchema>(self, path: &str, deployment: &Deployment<Q, R>) -> Self {
         let own = deployment.clone();
-        self.add_post(path, deployment.name(), move |request| own.call(request))
+        self.add_post(path, deployment.name(), probe(deployment), move |request| own.call(request))
     }
 
     /// As [`Api::post`]. The route ends with this process, although the deployment does not.
@@ -107,13 +122,14 @@ impl Api {
         deployment: &Detached<Q, R>,
     ) -> Self {
         let own = deployment.clone();
-        self.add_post(path, deployment.name(), move |request| own.call(request))
+        self.add_post(path, deployment.name(), probe_detached(deployment), move |request| own.call(request))
     }
 
     fn add_post<Q: Data + JsonSchema, R: Data + JsonSchema, F: Future<Output = Result<R, TaskError>> + 'static>(
         mut self,
         path: &str,
         name: &str,
+        is_down: Probe,
         call: impl Fn(Q) -> F + Clone + Send + Sync + 'static,
     ) -> Self {
         let handler = move |Json(request): Json<Q>| {
@@ -127,6 +143,7 @@ impl Api {
             route,
             schemas: schemas::<Q, R>,
             is_stream: false,
+            is_down,
         });
         self
     }
@@ -139,7 +156,7 @@ impl Api {
         deployment: &StreamingDeployment<Q, T>,
     ) -> Self {
         let own = deployment.clone();
-        self.add_stream(path, deployment.name(), move |request| own.stream(request))
+        self.add_stream(path, deployment.name(), probe(deployment), move |request| own.stream(request))
     }
 
     /// As [`Api::stream`]. The route ends with this process, although the deployment does not.
@@ -149,13 +166,14 @@ impl Api {
         deployment: &StreamingDetached<Q, T>,
     ) -> Self {
         let own = deployment.clone();
-        self.add_stream(path, deployment.name(), move |request| own.stream(request))
+        self.add_stream(path, deployment.name(), probe_detached(deployment), move |request| own.stream(request))
     }
 
     fn add_stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
         mut self,
         path: &str,
         name: &str,
+        is_down: Probe,
         open: impl Fn(Q) -> BoxStream<'static, Result<T, TaskError>> + Clone + Send + Sync + 'static,
     ) -> Self {
         let handler = move |Json(request): Json<Q>| {
@@ -172,6 +190,7 @@ impl Api {
             route,
             schemas: schemas::<Q, T>,
             is_stream: true,
+            is_down,
         });
         self
     }
@@ -245,7 +264,28 @@ impl Api {
         config.route(DESCRIPTION_PATH, get().to(describe));
     }
 
-    /// A server with these routes and the probe `GET /ready`. Run it with [`actinic::web::serve`].
+    /// The route of a readiness probe. It answers as [`actinic::web::ready`], and with status 503 while a deployment of this API
+    /// [is down](crate::Status::is_down).
+    pub fn readiness(&self) -> Route {
+        let endpoints = self.endpoints.clone();
+        get().to(move |rt: Runtime| {
+            let probes = endpoints.iter().map(|endpoint| {
+                let name = endpoint.deployment.clone();
+                (endpoint.is_down)().map(|is_down| is_down.then_some(name))
+            });
+            let probes = join_all(probes);
+            async move {
+                let ready = actinic::web::ready(rt).await?;
+                Ok::<_, Error>(match probes.await.into_iter().flatten().next() {
+                    Some(name) => HttpResponse::ServiceUnavailable()
+                        .json(json!({ "error": format!("the deployment `{name}` has no replica that runs") })),
+                    None => HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(ready),
+                })
+            }
+        })
+    }
+
+    /// A server with these routes, and with [`Api::readiness`] as `GET /ready`. Run it with [`actinic::web::serve`].
     ///
     /// # Errors
     /// If the listener cannot be used.
@@ -257,7 +297,7 @@ impl Api {
             App::new()
                 .wrap(requests.clone())
                 .configure(|config| self.configure(config))
-                .route("/ready", get().to(actinic::web::ready))
+                .route("/ready", self.readiness())
                 .default_service(to(|| async { HttpResponse::NotFound().json(json!({ "error": "not found" })) }))
         };
         Ok(HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals().listen(listener)?.run())

@@ -33,7 +33,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod cache;
-mod concurrency;
 mod controller;
 mod core;
 mod deployment;
@@ -165,4 +164,8 @@ pub struct Status {
     pub canary_share: Option<f64>,
     /// Why a replica has failed last.
     pub last_failure: Option<String>,
+    /// Whether requests cannot expect an answer: no replica runs, and a start has failed or has taken longer than the `timeout` of a
+    /// request. It is `false` for a deployment that is scaled to zero.
+    #[serde(default)]
+    pub is_down: bool,
 }

@@ -130,10 +130,18 @@ struct Ongoing<Q: Data, R: Data> {
 impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
     fn drop(&mut self) {
         self.router.calls.lock().remove(self.key);
-        self.router.decide(|state, now, effects| {
-            self.load.into_iter().for_each(|load| state.core.on_load_ended(self.replica, load));
+        let has_blocked_others = self.router.decide(|state, now, effects| {
+            let has_blocked_others = self.load.is_some_and(|load| state.core.on_load_ended(now, self.replica, load));
             state.core.on_call_ended(now, self.replica, self.requests, self.has_answer, effects);
+            has_blocked_others
         });
+        if has_blocked_others {
+            actinic::library::warn_once(&format!(
+                "requests of the deployment `{}` wait while its replica loads another model; give the class `max_concurrency`, \
+                 or use an `async` method with `ModelCache::get_or_spawn`",
+                self.router.settings.name
+            ));
+        }
     }
 }
 

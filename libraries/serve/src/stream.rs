@@ -2,8 +2,8 @@
 
 use std::{any::Any, collections::VecDeque, marker::PhantomData, sync::Arc, time::Instant};
 
+use actinic::library::codec::{from_slice, to_vec, CodecError};
 use actinic::{prelude::*, AcceptedWork, TaskErrorKind};
-use actinic_actors::data::codec::{from_slice, to_vec, CodecError};
 use futures::{
     future::{self, select, BoxFuture, Either},
     stream::{self, BoxStream},
@@ -160,7 +160,7 @@ impl<T> Clone for Sink<T> {
 }
 
 fn codec<T>(error: CodecError) -> TaskError {
-    TaskErrorKind::codec(std::any::type_name::<T>(), actinic_actors::error::sentence(&error))
+    TaskErrorKind::codec(std::any::type_name::<T>(), actinic::library::sentence(&error))
 }
 
 pub(crate) fn encode<T: Data>(value: &T) -> Result<Bytes, TaskError> {

@@ -5,13 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::{actor::ActorClass, supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
-use actinic_actors::runtime::task::Task;
+use actinic::{actor::ActorClass, library, supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
 use futures::{future::BoxFuture, FutureExt};
 use parking_lot::Mutex;
 
 use crate::{
-    concurrency,
     core::{Intake, Placement},
     stream::{Pulse, Streaming},
 };
@@ -19,9 +17,9 @@ use crate::{
 /// The result of a call, without its type.
 pub(crate) trait Answer<R>: Send + Sync {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>>;
+    /// Its callers have left.
     fn cancel(&self, rt: &Runtime);
-    fn task(&self) -> Option<Arc<dyn Task>>;
-    fn has_reply(&self) -> bool;
+    fn call(&self) -> Option<library::Call>;
 }
 
 /// The result, and its conversion into the answers of the requests.
@@ -32,15 +30,12 @@ impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> An
     }
 
     fn cancel(&self, rt: &Runtime) {
+        self.call().iter().for_each(library::Call::mark_caller_left);
         rt.cancel(&self.0);
     }
 
-    fn task(&self) -> Option<Arc<dyn Task>> {
-        concurrency::producer(&self.0)
-    }
-
-    fn has_reply(&self) -> bool {
-        actinic::__private::has_reply(&self.0)
+    fn call(&self) -> Option<library::Call> {
+        library::call_of(&self.0)
     }
 }
 
@@ -94,11 +89,12 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
     }
 
     fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize> {
-        // The answer may wait for further calls.
-        if call.has_reply() {
-            return Some(usize::MAX);
+        let call = call.call()?;
+        match call.actor() == Some(self.handle.raw().id().ok()?) {
+            true => call.concurrency(),
+            // The answer comes from other work, of which nothing is known.
+            false => Some(usize::MAX),
         }
-        concurrency::of(self.handle.raw(), &*call.task()?)
     }
 
     fn pulses(&self) -> Vec<Pulse> {

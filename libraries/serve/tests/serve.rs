@@ -30,6 +30,8 @@ mod modes;
 
 #[path = "serve/detached.rs"]
 mod detached;
+#[path = "serve/readiness.rs"]
+mod readiness;
 #[path = "serve/slow_calls.rs"]
 mod slow_calls;
 

@@ -58,6 +58,8 @@ pub(super) struct Rollout {
     pub(super) last_failure: Option<String>,
     /// Whether no main replica has run since one has failed. The canary then takes all requests.
     pub(super) is_main_lost: bool,
+    /// See [`RouterCore::is_unable_to_start`], as of the last tick.
+    pub(super) is_stuck: bool,
     next_replica: u64,
     /// The resources of the cluster, as last seen by the present update.
     cluster: ResourceSet,
@@ -75,6 +77,7 @@ impl Rollout {
             change,
             last_failure: None,
             is_main_lost: false,
+            is_stuck: false,
             next_replica: 0,
             cluster: ResourceSet::new(),
             shrinks: 0,
@@ -145,6 +148,13 @@ impl<T> RouterCore<T> {
     pub(super) fn is_cold_start(&self) -> bool {
         let has_failed = self.rollout.versions.get(&self.rollout.main).is_none_or(|version| version.failures > 0);
         self.autoscaler.target() > 0 && !has_failed && !self.has_running(0)
+    }
+
+    /// Whether replicas are needed, and the start of one has failed or takes longer than a request may wait.
+    pub(super) fn is_unable_to_start(&self, now: Duration) -> bool {
+        let has_failed = self.rollout.versions.get(&self.rollout.main).is_some_and(|version| version.failures > 0);
+        let is_late = |replica: &Replica| matches!(replica.phase, Phase::Starting { since } if now.saturating_sub(since) >= self.limits.timeout);
+        self.autoscaler.target() > 0 && (has_failed || self.replicas.values().any(is_late))
     }
 
     pub(crate) fn is_changing(&self) -> bool {

@@ -115,7 +115,7 @@ impl Kit {
     fn end_call(&mut self) -> Option<(ReplicaId, Vec<u32>)> {
         let (replica, requests) = self.calls.pop_front()?;
         if let Some(at) = self.loads.iter().position(|(call, _)| (call.0, &call.1) == (replica, &requests)) {
-            self.core.on_load_ended(replica, self.loads.remove(at).1);
+            self.core.on_load_ended(self.now, replica, self.loads.remove(at).1);
         }
         self.event(|core, now, effects| core.on_call_ended(now, replica, requests.len(), true, effects));
         Some((replica, requests))

@@ -100,6 +100,14 @@ impl Slow {
         self.0.get_or_spawn(&name, load).await.map(drop)
     }
 
+    fn with_blocking_load(&self, gate: PathBuf) -> Result<(), TaskError> {
+        let load = || {
+            pass(&gate);
+            Ok(())
+        };
+        self.0.get_or_load(&name_of(&gate), load).map(drop)
+    }
+
     async fn with_borrowed_load(&self, gate: PathBuf) -> Result<(), TaskError> {
         self.0.get_or_load_async(&name_of(&gate), pass_async(&gate).map(Ok)).await.map(drop)
     }
@@ -242,6 +250,18 @@ both! {
             gate.open();
             assert_eq!((models.call_blocking(gate.path()), gate.arrivals()), (Ok(()), 1));
         }
+    }
+
+    fn a_blocking_load_delays_no_other_model_of_a_concurrent_class(_rt: Runtime) {
+        let version = Version::new(|| Slow::options().max_concurrency(2).remote(), |replica, gate: PathBuf| replica.with_blocking_load(gate));
+        let models = Deployment::builder("models", version).multiplex(2, |gate| name_of(gate)).start().unwrap();
+        let gate = Gate::new();
+        models.call_blocking(PathBuf::new()).unwrap();
+        let loading = begin(&models, &gate, 1);
+        gate.wait_for(1);
+        models.call_blocking(PathBuf::new()).unwrap();
+        gate.open();
+        assert_eq!(block_on(loading), [Ok(())]);
     }
 
     fn the_streams_of_a_batch_end_one_by_one(_rt: Runtime) {
