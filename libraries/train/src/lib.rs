@@ -3,6 +3,7 @@
 //! | item | purpose |
 //! |---|---|
 //! | [`Trainer`] | runs your [`TrainLoop`] on several workers, and continues after a lost node |
+//! | `PythonLoop` | a loop in Python, such as a script of PyTorch; it needs the feature `python` |
 //! | [`Weights`] | named tensors in safetensors files, which PyTorch loads |
 //! | [`EventFile`] | curves that TensorBoard opens |
 //! | [`nn`] | a multi-layer perceptron and optimisers, on flat vectors of parameters |
@@ -24,10 +25,14 @@ mod dataset;
 mod events;
 mod files;
 pub mod nn;
+#[cfg(feature = "python")]
+mod python;
 pub mod sgd;
 mod trainer;
 mod weights;
 
+#[cfg(feature = "python")]
+pub use self::python::PythonLoop;
 #[doc(hidden)]
 pub use self::trainer::rank as __private;
 pub use self::{

@@ -14,6 +14,7 @@ mod folder;
 mod inbox;
 pub mod rank;
 mod run;
+mod watch;
 mod worker;
 
 use std::{collections::BTreeMap, fmt, ops::ControlFlow, path::PathBuf};
@@ -37,6 +38,10 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub trait TrainLoop: Data {
     /// The result of rank 0, such as the [`Weights`](crate::Weights) of the model.
     type Output: Data;
+
+    /// Set it if the ranks also communicate without their [`Worker`], as through NCCL. The error of one rank can then follow from the
+    /// loss of another. So the trainer first interrupts all ranks, and forms a new group if one of them was lost.
+    const HAS_OWN_CONNECTIONS: bool = false;
 
     /// Trains from [`Worker::restore`] to the end. It runs again in each new group, possibly with another rank and size.
     ///
@@ -100,6 +105,9 @@ pub struct Trainer {
     timeout: Duration,
     folder: Option<PathBuf>,
     start: Option<Checkpoint>,
+    /// Whether the program has chosen the timeout. Only then does a stall end the run, since a loop may wait for other work on purpose.
+    #[serde(default)]
+    has_own_timeout: bool,
 }
 
 /// What rank 0 has passed to [`Worker::report`] or [`Worker::save`].
@@ -126,6 +134,9 @@ pub struct Finished<O> {
     pub checkpoint: Option<Checkpoint>,
     /// The number of groups after the first.
     pub restarts: u32,
+    /// If a metric was NaN or infinite at the last checkpoint: the last one before that. A folder has it as `finite-checkpoint.bin`.
+    #[serde(default)]
+    pub finite_checkpoint: Option<Checkpoint>,
 }
 
 /// Why a run, or an operation of a [`Worker`], failed.
@@ -188,6 +199,12 @@ pub enum TrainError {
     /// The caller was cancelled, or the runtime has failed.
     #[error(transparent)]
     Task(#[from] TaskError),
+    /// All ranks hang.
+    #[error("for {timeout:?}, no rank of the training has called its worker or has computed; see `Trainer::timeout`")]
+    Stalled {
+        /// The timeout of the trainer.
+        timeout: Duration,
+    },
 }
 
 impl fmt::Debug for TrainError {
@@ -215,6 +232,7 @@ impl Trainer {
             timeout: Duration::from_secs(300),
             folder: None,
             start: None,
+            has_own_timeout: false,
         }
     }
 
@@ -245,8 +263,11 @@ impl Trainer {
 
     /// How long a rank waits for the others, and a cluster that is too small for a further node. The default is five minutes. The
     /// wait for resources that are in use has no limit.
+    ///
+    /// On Linux, it also bounds the time in which all ranks hang: they do not call their [`Worker`], and each of their processes uses
+    /// less than a tenth of a CPU. With the default, that gives only a warning.
     pub fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
+        Self { timeout, has_own_timeout: true, ..self }
     }
 
     /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from it.

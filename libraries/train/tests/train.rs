@@ -3,9 +3,14 @@
 
 #[path = "train/formats.rs"]
 mod formats;
+#[path = "train/health.rs"]
+mod health;
 #[cfg(feature = "half")]
 #[path = "train/interop.rs"]
 mod interop;
+#[cfg(feature = "python")]
+#[path = "train/python.rs"]
+mod python;
 #[path = "train/trainer.rs"]
 mod trainer;
 

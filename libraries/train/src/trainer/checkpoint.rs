@@ -8,7 +8,7 @@
 //! | the rest | the state, as a stored value |
 
 use actinic::{
-    util::{stored, FormatVersion},
+    library::{stored, FormatVersion},
     Bytes,
 };
 use serde::{de::DeserializeOwned, Deserialize, Serialize};

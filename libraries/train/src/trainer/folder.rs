@@ -1,4 +1,5 @@
-//! The folder of a run: `checkpoint.bin`, event files, and `lock`, which is locked while the run lasts.
+//! The folder of a run: `checkpoint.bin`, event files, and `lock`, which is locked while the run lasts. `finite-checkpoint.bin`
+//! exists only if a metric was not finite at the last checkpoint.
 
 use std::{
     fmt,
@@ -7,12 +8,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic::util::FileLock;
+use actinic::library::FileLock;
 
-use super::{Checkpoint, Report, TrainError};
+use super::{watch::Kept, Checkpoint, Report, TrainError};
 use crate::{files, EventFile};
 
 const CHECKPOINT: &str = "checkpoint.bin";
+const FINITE_CHECKPOINT: &str = "finite-checkpoint.bin";
 
 pub(super) struct Folder {
     path: PathBuf,
@@ -24,20 +26,25 @@ fn error(path: &Path, reason: impl fmt::Display) -> TrainError {
     TrainError::File { path: path.to_owned(), reason: reason.to_string() }
 }
 
+fn read(file: &Path) -> Result<Option<Checkpoint>, TrainError> {
+    match fs::read(file) {
+        Ok(bytes) => Checkpoint::from_bytes(bytes).map(Some).map_err(|cause| error(file, cause)),
+        Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(cause) => Err(error(file, cause)),
+    }
+}
+
 impl Folder {
-    /// Opens or creates the folder. Also returns its checkpoint.
-    pub(super) fn open(path: &Path) -> Result<(Self, Option<Checkpoint>), TrainError> {
+    /// Opens or creates the folder. Also returns its checkpoints, if it has any.
+    pub(super) fn open(path: &Path) -> Result<(Self, Option<Kept>), TrainError> {
+        actinic::library::warn_if_temporary(path);
         let open = || File::options().append(true).create(true).open(path.join("lock"));
         let lock = FileLock::from(fs::create_dir_all(path).and_then(|()| open()).map_err(|cause| error(path, cause))?);
         if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
             return Err(error(path, "another training is running in it"));
         }
         let file = path.join(CHECKPOINT);
-        let checkpoint = match fs::read(&file) {
-            Ok(bytes) => Some(Checkpoint::from_bytes(bytes).map_err(|cause| error(&file, cause))?),
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound => None,
-            Err(cause) => return Err(error(&file, cause)),
-        };
+        let (checkpoint, finite) = (read(&file)?, read(&path.join(FINITE_CHECKPOINT))?);
         if let Some(step) = checkpoint.as_ref().map(Checkpoint::step) {
             // The loop may have other settings now, so the user must see this without a subscriber.
             let text = "to start again, choose another folder";
@@ -48,7 +55,7 @@ impl Folder {
             );
         }
         let events = EventFile::create(path).map_err(|cause| error(path, cause))?;
-        Ok((Self { path: path.to_owned(), events, _lock: lock }, checkpoint))
+        Ok((Self { path: path.to_owned(), events, _lock: lock }, checkpoint.map(|last| Kept::new(Some(last), finite))))
     }
 
     /// A group starts. The points after its checkpoint are void.
@@ -57,12 +64,21 @@ impl Folder {
         self.events.start_at(step).map_err(|cause| error(&self.path, cause))
     }
 
-    pub(super) fn on_report(&mut self, report: &Report) -> Result<(), TrainError> {
+    /// `kept` has seen the report. The finite checkpoint is written before the last one, and removed after it.
+    pub(super) fn on_report(&mut self, report: &Report, kept: &Kept, has_diverged: bool) -> Result<(), TrainError> {
         let metrics = report.metrics.iter().map(|(name, value)| (name, *value));
         self.events.scalars(report.step, metrics).map_err(|cause| error(&self.path, cause))?;
         let Some(checkpoint) = &report.checkpoint else { return Ok(()) };
-        let file = self.path.join(CHECKPOINT);
-        let temporary = self.path.join("checkpoint.tmp");
+        kept.finite.iter().filter(|_| has_diverged).try_for_each(|finite| self.write(FINITE_CHECKPOINT, finite))?;
+        self.write(CHECKPOINT, checkpoint)?;
+        if kept.finite.is_none() {
+            let _ = fs::remove_file(self.path.join(FINITE_CHECKPOINT));
+        }
+        Ok(())
+    }
+
+    fn write(&self, name: &str, checkpoint: &Checkpoint) -> Result<(), TrainError> {
+        let (file, temporary) = (self.path.join(name), self.path.join("checkpoint.tmp"));
         // A killed run may have left it.
         let _ = fs::remove_file(&temporary);
         files::replace(&file, &temporary, &checkpoint.to_bytes()).map_err(|cause| error(&file, cause))

@@ -9,12 +9,25 @@ pub(super) struct Inbox {
     unread: Option<Report>,
     sender: Option<Reply<()>>,
     reader: Option<Reply<Report>>,
+    /// Whether the error may follow from that of another rank, the rank, and its error.
+    culprit: Option<(bool, usize, TaskError)>,
 }
 
 #[remote]
 impl Inbox {
     pub(super) fn new() -> Self {
-        Self { unread: None, sender: None, reader: None }
+        Self { unread: None, sender: None, reader: None, culprit: None }
+    }
+
+    /// Keeps the first error that is a cause, or else the first one.
+    pub(super) fn blame(&mut self, rank: usize, error: TaskError, may_be_an_effect: bool) {
+        if self.culprit.as_ref().is_none_or(|(is_effect, ..)| *is_effect && !may_be_an_effect) {
+            self.culprit = Some((may_be_an_effect, rank, error));
+        }
+    }
+
+    pub(super) fn culprit(&self) -> Option<(usize, TaskError)> {
+        self.culprit.clone().map(|(_, rank, error)| (rank, error))
     }
 
     /// Answers when the reader has handled the report, and requests the next one.

@@ -3,6 +3,10 @@
 use std::{
     error::Error,
     panic::{self, AssertUnwindSafe},
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        Arc,
+    },
 };
 
 use actinic::{collective::CollectiveError, collective::Group, prelude::*, NodeId};
@@ -22,13 +26,17 @@ macro_rules! register {
 
             // The class has the name of the loop, which makes it unique and shows in errors.
             const _: () = {
-                #[::actinic::remote]
-                struct $name;
+                #[::actinic::remote(max_concurrency = 2)]
+                struct $name($crate::__private::Activity);
 
                 #[::actinic::remote]
                 impl $name {
                     fn new() -> Self {
-                        Self
+                        Self(::std::default::Default::default())
+                    }
+
+                    fn pulse(&self) -> $crate::__private::Pulse {
+                        self.0.pulse()
                     }
 
                     fn node(&self) -> ::std::result::Result<::actinic::NodeId, ::actinic::TaskError> {
@@ -41,7 +49,7 @@ macro_rules! register {
                         seat_: $crate::__private::Seat,
                     ) -> ::std::result::Result<$crate::__private::Ended<RegisteredOutput>, $crate::Failure>
                     {
-                        seat_.run(&program_)
+                        seat_.run(&program_, &self.0)
                     }
                 }
 
@@ -56,7 +64,8 @@ macro_rules! register {
                             options_ = options_.resource(name_, quantity_.units());
                         }
                         let actor_ = options_.remote();
-                        $crate::__private::Rank::new(actor_.node(), actor_.train(program_, seat_), actor_)
+                        let (node_, ended_) = (actor_.node(), actor_.train(program_, seat_));
+                        $crate::__private::Rank::new(node_, ended_, actor_, |actor_| actor_.pulse())
                     }
                 }
             };
@@ -92,15 +101,48 @@ pub enum Ended<O> {
     Lost(String),
 }
 
+/// Counts the beginnings and the ends of a rank's operations.
+#[derive(Clone, Debug, Default)]
+pub struct Activity(Arc<AtomicU64>);
+
+/// What shows that a rank is at work.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Pulse {
+    pub(super) events: u64,
+    pub(super) cpu_time: Option<Duration>,
+}
+
+impl Activity {
+    /// Its state at this moment.
+    #[must_use]
+    pub fn pulse(&self) -> Pulse {
+        Pulse { events: self.0.load(Ordering::Relaxed), cpu_time: actinic::library::cpu_time() }
+    }
+
+    pub(super) fn operation<R>(&self, operation: impl FnOnce() -> R) -> R {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        let result = operation();
+        self.0.fetch_add(1, Ordering::Relaxed);
+        result
+    }
+}
+
+impl Pulse {
+    /// An operation has a timeout of its own, or waits for the caller of the trainer.
+    pub(super) fn is_in_operation(&self) -> bool {
+        self.events % 2 == 1
+    }
+}
+
 impl Seat {
     /// Runs the loop.
     ///
     /// # Errors
     /// That of the loop, unless it follows from a failure elsewhere.
-    pub fn run<L: TrainLoop>(self, program: &L) -> Result<Ended<L::Output>, Failure> {
+    pub fn run<L: TrainLoop>(self, program: &L, activity: &Activity) -> Result<Ended<L::Output>, Failure> {
         let rank = self.rank;
         let checkpoint = self.checkpoint.as_ref().map(ObjectRef::get).transpose()?;
-        let mut worker = Worker::new(self, checkpoint);
+        let mut worker = Worker::new(self, checkpoint, activity.clone());
         let result = panic::catch_unwind(AssertUnwindSafe(|| program.run(&mut worker)));
         if let Some(failure) = worker.leave() {
             return Ok(Ended::Interrupted(failure));
@@ -133,13 +175,20 @@ fn comes_from_a_loss(error: &(dyn Error + 'static)) -> bool {
 pub struct Rank<O: Data> {
     pub(super) node: ObjectRef<NodeId>,
     pub(super) ended: ObjectRef<Ended<O>>,
+    /// It fails if the actor is lost.
+    pub(super) pulse: Box<dyn Fn() -> ObjectRef<Pulse>>,
     _actor: KillOnDrop,
 }
 
 impl<O: Data> Rank<O> {
-    /// The rank in `actor`, with its two calls.
-    pub fn new(node: ObjectRef<NodeId>, ended: ObjectRef<Ended<O>>, actor: impl Handle) -> Self {
-        Self { node, ended, _actor: KillOnDrop::new(actor) }
+    /// The rank in `actor`, with its calls.
+    pub fn new<H: Handle>(
+        node: ObjectRef<NodeId>,
+        ended: ObjectRef<Ended<O>>,
+        actor: H,
+        pulse: fn(&H) -> ObjectRef<Pulse>,
+    ) -> Self {
+        Self { node, ended, _actor: KillOnDrop::new(actor.clone()), pulse: Box::new(move || pulse(&actor)) }
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::{ops::ControlFlow, time::Instant};
 
-use actinic::{collective::Group, prelude::*, NodeId, PlacementGroup};
+use actinic::{collective::Group, library::warn, prelude::*, NodeId, PlacementGroup};
 
 use super::{
     check_cancel,
     core::{self, Losses, Room, Verdict},
     folder::Folder,
     inbox::{Inbox, InboxHandle},
-    rank::{Ended, KillOnDrop, Place, Rank, Seat},
+    rank::{Ended, KillOnDrop, Place, Pulse, Rank, Seat},
+    watch::{Kept, Stall},
     Checkpoint, Finished, Registered, Report, TrainError, Trainer,
 };
 
@@ -21,7 +22,7 @@ pub(super) struct Run<'a> {
     progress: &'a mut dyn FnMut(&Report) -> ControlFlow<()>,
     runtime: Runtime,
     folder: Option<Folder>,
-    checkpoint: Option<Checkpoint>,
+    kept: Kept,
     losses: Losses,
 }
 
@@ -47,6 +48,32 @@ struct Team<O: Data> {
     reservation: Reservation,
 }
 
+/// Asks the ranks of a quiet group whether they are at work. It never waits for their answers.
+struct Pulses {
+    timeout: Duration,
+    began: Instant,
+    asked: Vec<ObjectRef<Pulse>>,
+    stall: Stall,
+}
+
+impl Pulses {
+    fn new(timeout: Duration) -> Self {
+        Self { timeout, began: Instant::now(), asked: Vec::new(), stall: Stall::default() }
+    }
+
+    fn interval(&self) -> Duration {
+        (self.timeout / 8).clamp(Duration::from_millis(20), Duration::from_secs(30))
+    }
+
+    fn show_a_stall<O: Data>(&mut self, ranks: &[Rank<O>]) -> bool {
+        let Some(pulses) = self.asked.iter().map(|pulse| pulse.try_get()?.ok()).collect::<Option<Vec<_>>>() else {
+            return false;
+        };
+        self.asked = ranks.iter().map(|rank| (rank.pulse)()).collect();
+        !pulses.is_empty() && self.stall.on_pulses(self.began.elapsed(), pulses, self.timeout)
+    }
+}
+
 /// Why a group has ended.
 enum End<O> {
     /// With the output, unless the callback has stopped the run.
@@ -62,8 +89,8 @@ impl<'a> Run<'a> {
     ) -> Result<Self, TrainError> {
         let runtime = Runtime::current()?;
         let (folder, saved) = settings.folder.as_deref().map(Folder::open).transpose()?.unzip();
-        let checkpoint = saved.flatten().or_else(|| settings.start.clone());
-        Ok(Self { settings, progress, runtime, folder, checkpoint, losses: Losses::default() })
+        let kept = saved.flatten().unwrap_or_else(|| Kept::new(settings.start.clone(), None));
+        Ok(Self { settings, progress, runtime, folder, kept, losses: Losses::default() })
     }
 
     pub(super) fn complete<L: Registered>(mut self, program: &L) -> Result<Finished<L::Output>, TrainError> {
@@ -71,8 +98,19 @@ impl<'a> Run<'a> {
         let mut restarts = 0;
         loop {
             let team = self.start(&program)?;
-            match self.follow(&team)? {
-                End::Finished(output) => return Ok(Finished { output, checkpoint: self.checkpoint, restarts }),
+            let end = match self.follow(&team) {
+                Err(error @ TrainError::Failed { .. }) if L::HAS_OWN_CONNECTIONS => self.find_cause(&team, error),
+                end => end,
+            };
+            match end? {
+                End::Finished(output) => {
+                    return Ok(Finished {
+                        output,
+                        checkpoint: self.kept.last,
+                        restarts,
+                        finite_checkpoint: self.kept.finite,
+                    })
+                }
                 End::Moved => tracing::info!("a training forms a new group, since the nodes have changed"),
                 End::Lost(reason) => {
                     let groups = self.losses.on_loss();
@@ -89,9 +127,9 @@ impl<'a> Run<'a> {
     fn start<L: Registered>(&mut self, program: &ObjectRef<L>) -> Result<Team<L::Output>, TrainError> {
         let reservation = self.reserve()?;
         if let Some(folder) = &mut self.folder {
-            folder.on_start(self.checkpoint.as_ref())?;
+            folder.on_start(self.kept.last.as_ref())?;
         }
-        let checkpoint = self.checkpoint.clone().map(|checkpoint| self.runtime.put(checkpoint)).transpose()?;
+        let checkpoint = self.kept.last.clone().map(|checkpoint| self.runtime.put(checkpoint)).transpose()?;
         let group = Group::new(reservation.size).timeout(self.settings.timeout);
         let here = SchedulingStrategy::NodeAffinity { node: self.runtime.node_id(), soft: true };
         let inbox = Inbox::options().scheduling_strategy(here).remote();
@@ -162,15 +200,26 @@ impl<'a> Run<'a> {
         let size = team.ranks.len();
         let mut ends = vec![None; size];
         let mut next = team.inbox.next_report();
+        let mut pulses = Pulses::new(self.settings.timeout);
         loop {
             check_cancel()?;
             let running = team.ranks.iter().zip(&ends).filter(|(_, end)| end.is_none());
             let running: Vec<_> = running.map(|(rank, _)| rank.ended.clone()).collect();
             let is_starting = team.nodes().is_none();
-            let ready = self.runtime.wait_any((&next, &running[..]), 1, is_starting.then_some(START_CHECK))?;
+            let patience = if is_starting { START_CHECK } else { pulses.interval() };
+            let ready = self.runtime.wait_any((&next, &running[..]), 1, Some(patience))?;
             // A rank that has not started reports no loss. It would wait for a new node.
-            if !ready.contains(&true) && self.nodes(&[]).is_some_and(|nodes| core::capacity(&nodes) < size) {
+            let is_quiet = !ready.contains(&true);
+            if is_quiet && is_starting && self.nodes(&[]).is_some_and(|nodes| core::capacity(&nodes) < size) {
                 return Ok(End::Lost("a node was lost while the group started".to_owned()));
+            }
+            if is_quiet && !is_starting && pulses.show_a_stall(&team.ranks) {
+                let stalled = TrainError::Stalled { timeout: pulses.timeout };
+                if self.settings.has_own_timeout {
+                    return Err(stalled);
+                }
+                warn(&stalled.to_string());
+                pulses = Pulses::new(pulses.timeout.saturating_mul(2));
             }
             if next.is_ready() {
                 let report = match next.get() {
@@ -182,6 +231,7 @@ impl<'a> Run<'a> {
                     return Ok(End::Finished(None));
                 }
                 next = team.inbox.next_report();
+                pulses.stall = Stall::default();
                 if report.checkpoint.is_some() && self.should_move(team) {
                     return Ok(End::Moved);
                 }
@@ -205,14 +255,36 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// A rank with connections of its own has failed. That is only an effect if another rank was lost, or has failed before it.
+    fn find_cause<O: Data>(&self, team: &Team<O>, failure: TrainError) -> Result<End<O>, TrainError> {
+        team.ranks.iter().for_each(|rank| _ = self.runtime.cancel(&rank.ended));
+        for (number, rank) in team.ranks.iter().enumerate() {
+            // The cancel can hide the loss from the first of these calls.
+            let errors = [rank.ended.get().err(), (rank.pulse)().get().err()];
+            check_cancel()?;
+            if let Some(loss) = errors.into_iter().flatten().find(core::is_loss) {
+                return Ok(End::Lost(format!("rank {number} was lost: {loss}")));
+            }
+        }
+        Err(team.inbox.culprit().get()?.map_or(failure, |(rank, source)| TrainError::Failed { rank, source }))
+    }
+
     fn on_report(&mut self, report: &Report) -> Result<ControlFlow<()>, TrainError> {
         let report = Report { checkpoint: report.checkpoint.as_ref().map(Checkpoint::copied), ..report.clone() };
+        let diverged = self.kept.on_report(&report);
         if let Some(folder) = &mut self.folder {
-            folder.on_report(&report)?;
+            folder.on_report(&report, &self.kept, diverged.is_some())?;
         }
-        if let Some(checkpoint) = &report.checkpoint {
+        if let Some((name, finite)) = diverged.zip(self.kept.finite.as_ref()) {
+            warn(&format!(
+                "the metric `{name}` of the training is not finite at step {}; the checkpoint of step {} stays as \
+                 `Finished::finite_checkpoint`, and as finite-checkpoint.bin in a folder",
+                report.step,
+                finite.step()
+            ));
+        }
+        if report.checkpoint.is_some() {
             self.losses.on_checkpoint(report.step);
-            self.checkpoint = Some(checkpoint.clone());
         }
         Ok((self.progress)(&report))
     }

@@ -10,7 +10,12 @@ use actinic::{
 use fastrand::Rng;
 use serde::{de::DeserializeOwned, Serialize};
 
-use super::{check_cancel, inbox::InboxHandle, rank::Seat, Checkpoint, Report, TrainError};
+use super::{
+    check_cancel,
+    inbox::InboxHandle,
+    rank::{Activity, Seat},
+    Checkpoint, Report, TrainError,
+};
 
 /// One rank of a training. All ranks must make the same collective calls in the same order.
 ///
@@ -21,6 +26,7 @@ pub struct Worker {
     inbox: InboxHandle,
     checkpoint: Option<Checkpoint>,
     failure: Option<CollectiveError>,
+    activity: Activity,
 }
 
 /// The share of one rank in one step.
@@ -34,8 +40,8 @@ pub struct Batch {
 }
 
 impl Worker {
-    pub(super) fn new(seat: Seat, checkpoint: Option<Checkpoint>) -> Self {
-        Self { communicator: seat.group.join(seat.rank), inbox: seat.inbox, checkpoint, failure: None }
+    pub(super) fn new(seat: Seat, checkpoint: Option<Checkpoint>, activity: Activity) -> Self {
+        Self { communicator: seat.group.join(seat.rank), inbox: seat.inbox, checkpoint, failure: None, activity }
     }
 
     /// Leaves the group. Returns its failure if an operation has met one.
@@ -166,17 +172,26 @@ impl Worker {
             return Err(failure.clone().into());
         }
         check_cancel()?;
-        if self.rank() == 0 {
-            let metrics = metrics.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
-            self.inbox.deliver(Report { step, metrics, checkpoint: checkpoint()?, workers: self.size() }).get()?;
-        }
-        Ok(())
+        self.activity.operation(|| {
+            if self.rank() == 0 {
+                let metrics = metrics.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
+                self.inbox.deliver(Report { step, metrics, checkpoint: checkpoint()?, workers: self.size() }).get()?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Tells the caller of an error of this rank, before the other ranks can notice it.
+    #[cfg(feature = "python")]
+    pub(crate) fn blame(&self, error: actinic::TaskError, may_be_an_effect: bool) {
+        drop(self.inbox.blame(self.rank(), error, may_be_an_effect).get());
     }
 
     fn collective<R>(
         &mut self,
         operation: impl FnOnce(&mut Communicator) -> Result<R, CollectiveError>,
     ) -> Result<R, TrainError> {
-        operation(&mut self.communicator).map_err(|failure| self.failure.insert(failure).clone().into())
+        let result = self.activity.operation(|| operation(&mut self.communicator));
+        result.map_err(|failure| self.failure.insert(failure).clone().into())
     }
 }

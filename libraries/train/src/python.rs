@@ -1,0 +1,132 @@
+//! `PythonLoop`: runs a Python program as each rank, and answers the object `worker` of `python/actinic.py`.
+
+mod rendezvous;
+
+use std::collections::BTreeMap;
+
+use actinic::{collective::ReduceOp, data::Element, library::lose_worker, prelude::*};
+use actinic_python::{Error, Python, PythonProgram, Value};
+use serde::{Deserialize, Serialize};
+
+use crate::{Failure, TrainLoop, Worker};
+
+/// A training loop in Python: a [script](Python::script), or a function. It needs the feature `python`.
+///
+/// Each rank gets the variables that `torchrun` sets: `RANK`, `WORLD_SIZE`, `LOCAL_RANK`, `LOCAL_WORLD_SIZE`, `GROUP_RANK`,
+/// `MASTER_ADDR` and `MASTER_PORT`. If each rank of a node has a GPU of its own, that is `cuda:LOCAL_RANK`. Otherwise a rank sees only
+/// its own GPUs. `from actinic import worker` gives the [`Worker`]:
+///
+/// | Python | effect |
+/// |---|---|
+/// | `worker.rank`, `worker.size` | this rank, and the number of ranks |
+/// | `worker.report(step, metrics)` | sends rank 0's `dict` of numbers to the caller |
+/// | `worker.save(step, metrics, state)` | the same, with a checkpoint of rank 0's state |
+/// | `worker.restore(default=None)` | the state of the checkpoint from which this group starts, with its tensors on the CPU |
+/// | `worker.allreduce(value, op="sum")` | combines a number, an array or a tensor; also `"mean"`, `"min"`, `"max"`, `"product"` |
+///
+/// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. They are from `torch.save` if the program
+/// has imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust.
+///
+/// The output is the result of rank 0's function. An exception ends the run. If a process ends otherwise, a new group continues.
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_python::Python;
+/// use actinic_train::{PythonLoop, Trainer};
+///
+/// let source = "from actinic import worker\ndef train(factor): return worker.allreduce(factor * worker.rank)";
+/// let _rt = Runtime::init()?;
+/// let finished = Trainer::new(3).run(&PythonLoop::new(Python::source(source, "train").args((10,))))?;
+/// assert_eq!(finished.output.ok_or("the run was stopped")?.decode::<u32>()?, 30);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PythonLoop(Python);
+
+impl PythonLoop {
+    /// The loop that this script or function describes.
+    #[must_use]
+    pub fn new(python: Python) -> Self {
+        Self(python)
+    }
+}
+
+#[derive(Deserialize)]
+enum Question {
+    Restore,
+    Report { step: u64, metrics: BTreeMap<String, f64>, state: Option<Bytes> },
+    Allreduce(ReduceOp, Numbers),
+}
+
+#[derive(Deserialize)]
+enum Numbers {
+    Float(f64),
+    I64(Tensor<i64>),
+    F32(Tensor<f32>),
+    F64(Tensor<f64>),
+}
+
+fn allreduce<T: Element>(worker: &mut Worker, mut tensor: Tensor<T>, op: ReduceOp) -> Result<Tensor<T>, Failure> {
+    worker.allreduce(&mut tensor, op)?;
+    Ok(tensor)
+}
+
+fn answer(worker: &mut Worker, question: Value) -> Result<Value, Failure> {
+    Ok(match question.decode()? {
+        Question::Restore => Value::of(worker.restore::<Bytes>()?),
+        Question::Report { step, metrics, state } => {
+            let metrics: Vec<_> = metrics.iter().map(|(name, value)| (name.as_str(), *value)).collect();
+            match state {
+                Some(state) => worker.save(step, &metrics, &state)?,
+                None => worker.report(step, &metrics)?,
+            }
+            Value::of(())
+        }
+        Question::Allreduce(op, numbers) => match numbers {
+            Numbers::Float(number) => Value::of(allreduce(worker, vec![number].into(), op)?.as_slice()[0]),
+            Numbers::I64(tensor) => Value::of(allreduce(worker, tensor, op)?),
+            Numbers::F32(tensor) => Value::of(allreduce(worker, tensor, op)?),
+            Numbers::F64(tensor) => Value::of(allreduce(worker, tensor, op)?),
+        },
+    }?)
+}
+
+/// Whether an exception is of a class with which `torch.distributed` or a socket reports the end of a peer.
+fn may_come_from_a_peer(error: &Error) -> bool {
+    let is_of_a_connection =
+        |class: &str| ["RuntimeError", "Dist", "Connection", "BrokenPipe"].iter().any(|kind| class.starts_with(kind));
+    matches!(error, Error::Exception { class, .. } if is_of_a_connection(class))
+}
+
+impl TrainLoop for PythonLoop {
+    type Output = Value;
+
+    const HAS_OWN_CONNECTIONS: bool = true;
+
+    fn run(&self, worker: &mut Worker) -> Result<Value, Failure> {
+        let python =
+            rendezvous::meet(worker, self.0.clone())?.with_module("actinic", include_str!("python/actinic.py"));
+        let mut program = PythonProgram::start(&python)?;
+        let mut refusal = None;
+        let result =
+            program.run(|question| answer(worker, question).map_err(|error| refusal.insert(error).to_string()));
+        match (result, refusal) {
+            (Ok(output), _) => Ok(output),
+            (Err(error @ Error::Ended { .. }), _) => lose_worker(&error.to_string()),
+            // Its type tells the trainer whether it is a loss.
+            (Err(Error::Exception { message, .. }), Some(refusal)) if message == refusal.to_string() => Err(refusal),
+            (Err(error), _) => {
+                if !matches!(error, Error::Cancelled { .. }) {
+                    let node = Runtime::current()?.node_id().short();
+                    worker.blame(
+                        TaskError::failed("PythonLoop.train", &node, error.clone().into()),
+                        may_come_from_a_peer(&error),
+                    );
+                }
+                Err(error.into())
+            }
+        }
+    }
+}
+
+crate::register!(PythonLoop);

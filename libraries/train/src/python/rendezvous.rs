@@ -1,0 +1,72 @@
+//! The environment variables with which `torch.distributed` finds the other ranks, and its GPU.
+
+use std::net::TcpListener;
+
+use actinic::{
+    library::{codec, visible_gpus},
+    prelude::*,
+    NodeId,
+};
+use actinic_python::Python;
+use serde::{Deserialize, Serialize};
+
+use crate::{Failure, Worker};
+
+/// What a rank tells the others.
+#[derive(Serialize, Deserialize)]
+struct Member {
+    node: NodeId,
+    gpus: Option<String>,
+    /// The host and a free port. Only rank 0 has them.
+    master: Option<(String, u16)>,
+}
+
+/// The host under which other nodes reach this one, and a port that is free at this moment.
+fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
+    let nodes = runtime.list_nodes()?;
+    let own = nodes.iter().find(|node| node.spec.id == runtime.node_id());
+    let host = own
+        .and_then(|node| node.spec.address.rsplit_once(':'))
+        .map_or("127.0.0.1", |(host, _)| host.trim_matches(['[', ']']));
+    let listener = TcpListener::bind((host, 0)).or_else(|_| TcpListener::bind("127.0.0.1:0"))?;
+    Ok((host.to_owned(), listener.local_addr()?.port()))
+}
+
+/// The GPUs of all ranks of a node, if each has exactly one, and no other rank has the same.
+fn shared_gpus(neighbours: &[&Member]) -> Option<String> {
+    let gpus = neighbours.iter().map(|member| member.gpus.as_deref().filter(|gpus| !gpus.contains(',')));
+    let gpus: Vec<&str> = gpus.collect::<Option<_>>()?;
+    gpus.iter().enumerate().all(|(at, gpu)| !gpus[..at].contains(gpu)).then(|| gpus.join(","))
+}
+
+/// A collective operation.
+pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Failure> {
+    let (runtime, rank) = (Runtime::current()?, worker.rank());
+    let master = (rank == 0).then(|| master_address(&runtime)).transpose()?;
+    let own = Member { node: runtime.node_id(), gpus: visible_gpus(), master };
+    let all = worker.all_gather(&Tensor::from(codec::to_vec(&own)?))?;
+    let members = all.iter().map(|bytes| codec::from_slice(bytes.as_slice())).collect::<Result<Vec<Member>, _>>()?;
+
+    let is_neighbour = |member: &&Member| member.node == own.node;
+    let neighbours: Vec<&Member> = members.iter().filter(is_neighbour).collect();
+    let earlier_nodes = members.iter().map(|member| member.node).take_while(|node| *node != own.node);
+    let (host, port) = members[0].master.clone().unwrap_or_default();
+    let numbers = [
+        ("RANK", rank),
+        ("WORLD_SIZE", members.len()),
+        ("LOCAL_RANK", members[..rank].iter().filter(is_neighbour).count()),
+        ("LOCAL_WORLD_SIZE", neighbours.len()),
+        ("GROUP_RANK", earlier_nodes.collect::<std::collections::BTreeSet<_>>().len()),
+        ("MASTER_PORT", port.into()),
+    ];
+    for (name, number) in numbers {
+        python = python.env_var(name, number.to_string());
+    }
+    if let Some(gpus) = shared_gpus(&neighbours) {
+        python = python.env_var("CUDA_VISIBLE_DEVICES", gpus);
+    }
+    if neighbours.len() > 1 {
+        python = python.default_threads(1);
+    }
+    Ok(python.env_var("MASTER_ADDR", host))
+}

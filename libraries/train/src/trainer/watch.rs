@@ -1,0 +1,62 @@
+//! Notices a run that goes on without being healthy: ranks that hang, and metrics that are not finite. A core.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{rank::Pulse, Checkpoint, Report};
+
+/// The pulses of all ranks at their last progress, with the time of that.
+#[derive(Default)]
+pub(super) struct Stall(Option<(Duration, Vec<Pulse>)>);
+
+impl Stall {
+    /// Returns whether no rank has made progress for the timeout.
+    pub(super) fn on_pulses(&mut self, now: Duration, pulses: Vec<Pulse>, timeout: Duration) -> bool {
+        let is_idle = |(before, after): (&Pulse, &Pulse)| {
+            let has_computed =
+                before.cpu_time.zip(after.cpu_time).is_none_or(|(before, after)| after > before + timeout / 10);
+            before.events == after.events && !after.is_in_operation() && !has_computed
+        };
+        match &self.0 {
+            Some((since, before)) if before.iter().zip(&pulses).all(is_idle) => now >= *since + timeout,
+            _ => {
+                self.0 = Some((now, pulses));
+                false
+            }
+        }
+    }
+}
+
+/// The checkpoints that a run keeps.
+pub(super) struct Kept {
+    pub(super) last: Option<Checkpoint>,
+    /// The last checkpoint with finite metrics, unless that is `last`.
+    pub(super) finite: Option<Checkpoint>,
+    is_last_finite: bool,
+    /// The metrics with a latest value that is NaN or infinite.
+    not_finite: BTreeSet<String>,
+}
+
+impl Kept {
+    pub(super) fn new(last: Option<Checkpoint>, finite: Option<Checkpoint>) -> Self {
+        Self { is_last_finite: finite.is_none(), last, finite, not_finite: BTreeSet::new() }
+    }
+
+    /// Returns the name of a metric if this is the first checkpoint after the last finite one.
+    pub(super) fn on_report(&mut self, report: &Report) -> Option<String> {
+        for (name, value) in &report.metrics {
+            match value.is_finite() {
+                true => self.not_finite.remove(name),
+                false => self.not_finite.insert(name.clone()),
+            };
+        }
+        let before = self.last.replace(report.checkpoint.clone()?);
+        let was_finite = std::mem::replace(&mut self.is_last_finite, self.not_finite.is_empty());
+        if self.is_last_finite {
+            self.finite = None;
+        } else if was_finite {
+            self.finite = Some(before?);
+            return self.not_finite.first().cloned();
+        }
+        None
+    }
+}

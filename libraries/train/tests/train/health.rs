@@ -1,0 +1,74 @@
+//! Runs that go on without being healthy.
+
+use actinic::prelude::*;
+use actinic_train::{register, Checkpoint, Failure, TrainError, TrainLoop, Trainer, Worker};
+use serde::{Deserialize, Serialize};
+
+use super::trainer::{embedded_and_on_a_cluster, until};
+
+/// All ranks are silent after their first step.
+#[derive(Clone, Serialize, Deserialize)]
+enum Silent {
+    Hang,
+    Compute(Duration),
+}
+
+impl TrainLoop for Silent {
+    type Output = ();
+
+    fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+        worker.report(1, &[])?;
+        let began = std::time::Instant::now();
+        match self {
+            Self::Hang => until(actinic::is_cancelled),
+            Self::Compute(time) => while began.elapsed() < *time {},
+        }
+        Ok(())
+    }
+}
+register!(Silent);
+
+#[cfg(target_os = "linux")]
+#[test]
+fn ranks_that_all_hang_end_the_run_and_a_long_step_does_not() {
+    embedded_and_on_a_cluster(|_| {
+        let timeout = Duration::from_secs(2);
+        let error = Trainer::new(2).timeout(timeout).run(&Silent::Hang).unwrap_err();
+        assert!(matches!(error, TrainError::Stalled { .. }), "{error}");
+        Trainer::new(1).timeout(timeout).run(&Silent::Compute(2 * timeout)).unwrap();
+    });
+}
+
+/// Saves after each of these losses. Its state is the step.
+#[derive(Clone, Serialize, Deserialize)]
+struct Losses(Vec<f64>);
+
+impl TrainLoop for Losses {
+    type Output = ();
+
+    fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+        for (step, loss) in (1_u64..).zip(&self.0).skip(worker.restore()?.unwrap_or(0)) {
+            worker.report(step, &[("loss", *loss)])?;
+            worker.save(step, &[], &step)?;
+        }
+        Ok(())
+    }
+}
+register!(Losses);
+
+#[test]
+fn the_last_finite_checkpoint_stays_until_the_training_recovers() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let losses = [3.0, 2.0, f64::NAN, f64::INFINITY, f64::NAN, 1.0];
+    for (steps, finite) in [(4, Some(2)), (5, Some(2)), (6, None)] {
+        let finished = Trainer::new(1).folder(folder.path()).run(&Losses(losses[..steps].to_vec())).unwrap();
+        let file = std::fs::read(folder.path().join("finite-checkpoint.bin"))
+            .ok()
+            .map(|bytes| Checkpoint::from_bytes(bytes).unwrap());
+        assert_eq!(file, finished.finite_checkpoint);
+        assert_eq!(
+            (finished.checkpoint.unwrap().step(), file.map(|finite| finite.state::<u64>().unwrap())),
+            (steps as u64, finite)
+        );
+    }
+}

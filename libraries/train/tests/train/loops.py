@@ -1,0 +1,76 @@
+"""Loops for the tests. `fit` exchanges its gradients over sockets of its own, as `torch.distributed` does."""
+
+import os
+import pathlib
+import signal
+import socket
+import time
+
+from actinic import worker
+
+
+def connect():
+    address = os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"])
+    if os.environ["RANK"] == "0":
+        with socket.create_server(address) as server:
+            return [server.accept()[0] for _ in range(1, int(os.environ["WORLD_SIZE"]))]
+    while True:
+        try:
+            return [socket.create_connection(address)]
+        except ConnectionRefusedError:
+            time.sleep(0.01)
+
+
+def add_up(peers, array):
+    def receive(peer):
+        other = array.copy()
+        if peer.recv_into(other, 0, socket.MSG_WAITALL) == 0:
+            raise RuntimeError("Connection closed by peer")
+        return other
+
+    if worker.rank > 0:
+        peers[0].sendall(array)
+        return receive(peers[0])
+    total = sum(map(receive, peers), array)
+    for peer in peers:
+        peer.sendall(total)
+    return total
+
+
+def fit(fault=None, mark=None):
+    """Fits y = 3x - 1. The last rank has the fault in the third epoch."""
+    import numpy as np
+
+    peers = connect()
+    x = np.linspace(-2, 2, 40)[worker.rank :: worker.size]
+    done, line = worker.restore((0, np.zeros(2)))
+    try:
+        for epoch in range(done + 1, 21):
+            if epoch == 3 and worker.rank == worker.size - 1 and fault and not (mark and os.path.exists(mark)):
+                if mark:
+                    pathlib.Path(mark).touch()
+                if fault == "kill":
+                    os.kill(os.getpid(), signal.SIGKILL)
+                if fault == "error":
+                    raise ValueError("a label is missing")
+                # Until the test has killed a node.
+                peers[0].recv(1)
+                raise RuntimeError("Connection closed by peer")
+            errors = line[0] * x + line[1] - (3 * x - 1)
+            line = line - 0.5 * add_up(peers, np.array([errors @ x, errors.sum()])) / 40
+            worker.save(epoch, {"loss": (errors**2).mean()}, (epoch, line))
+    except ValueError:
+        # As `destroy_process_group` in a `finally`: the other ranks can fail first.
+        peers[0].close()
+        raise
+    return line.round(3)
+
+
+def reduce():
+    import numpy as np
+
+    own = worker.rank + 1
+    arrays = [worker.allreduce(np.full((1, 2), own, dtype)) for dtype in ("float16", "float64", "int32", "bool")]
+    numbers = [worker.allreduce(own, op) for op in ("sum", "mean", "min", "max", "product")]
+    mixed = worker.allreduce(0.5 if worker.rank else 0)
+    return repr((numbers, mixed, [(str(array.dtype), array.tolist()) for array in arrays]))

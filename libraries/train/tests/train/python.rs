@@ -1,0 +1,107 @@
+//! Loops in Python. `make models` runs one with PyTorch.
+
+#[path = "../../../../tests/support/skips.rs"]
+mod skips;
+
+use std::{ops::ControlFlow, path::Path};
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_python::{Python, PythonProcess, Value};
+use actinic_train::{Finished, PythonLoop, TrainError, Trainer};
+
+use super::trainer::{embedded_and_on_a_cluster, until};
+
+fn has_numpy(test: &str) -> bool {
+    let has_numpy = PythonProcess::start(&Python::module("numpy", "random.default_rng")).is_ok();
+    if !has_numpy {
+        skips::passed_over(
+            &format!("python::{test}"),
+            "NumPy is not installed; set ACTINIC_PYTHON to the output of scripts/python.sh",
+        );
+    }
+    has_numpy
+}
+
+fn fit(fault: &'static str, mark: Option<&Path>) -> PythonLoop {
+    PythonLoop::new(Python::source(include_str!("loops.py"), "fit").args((fault, mark.map(Path::to_owned))))
+}
+
+#[track_caller]
+fn assert_has_fitted(finished: Finished<Value>, restarts: u32) {
+    assert_eq!(
+        (finished.output.unwrap().decode::<Vec<f64>>().unwrap(), finished.restarts),
+        (vec![3.0, -1.0], restarts)
+    );
+}
+
+#[test]
+fn a_killed_rank_is_replaced_and_an_error_names_its_cause() {
+    if !has_numpy("a_killed_rank_is_replaced_and_an_error_names_its_cause") {
+        return;
+    }
+    embedded_and_on_a_cluster(|_| {
+        let (folder, mut steps) = (tempfile::tempdir().unwrap(), Vec::new());
+        let finished = Trainer::new(3).run_with(&fit("kill", Some(&folder.path().join("mark"))), |report| {
+            steps.push(report.step);
+            ControlFlow::Continue(())
+        });
+        assert_has_fitted(finished.unwrap(), 1);
+        assert!(steps.into_iter().eq(1..=20));
+
+        let error = Trainer::new(3).run(&fit("error", None)).unwrap_err();
+        assert!(matches!(error, TrainError::Failed { rank: 2, .. }), "{error}");
+        assert!(error.to_string().contains(r#"raise ValueError("a label is missing")"#), "{error}");
+    });
+}
+
+#[test]
+fn a_loop_continues_after_the_loss_of_a_node() {
+    if !has_numpy("a_loop_continues_after_the_loss_of_a_node") {
+        return;
+    }
+    let mut cluster = Cluster::builder().gcs_replicas(1).start(&[&[("CPU", 1.0)][..]; 2]).unwrap();
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let mark = folder.path().join("mark");
+    let finished = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            until(|| mark.exists());
+            cluster.nodes()[1].kill().unwrap();
+        });
+        Trainer::new(2).min_workers(1).num_cpus(1).run(&fit("hang", Some(&mark)))
+    });
+    assert_has_fitted(finished.unwrap(), 1);
+}
+
+#[test]
+fn allreduce_combines_numbers_and_arrays() {
+    if !has_numpy("allreduce_combines_numbers_and_arrays") {
+        return;
+    }
+    let _rt = Runtime::init().unwrap();
+    let finished = Trainer::new(3).run(&PythonLoop::new(Python::source(include_str!("loops.py"), "reduce"))).unwrap();
+    let arrays = "[('float32', [[6.0, 6.0]]), ('float64', [[6.0, 6.0]]), ('int64', [[6, 6]]), ('int64', [[3, 3]])]";
+    assert_eq!(finished.output.unwrap().decode::<String>().unwrap(), format!("([6, 2.0, 1, 3, 6], 1, {arrays})"));
+}
+
+#[test]
+fn a_script_gets_its_arguments_and_the_variables_of_torchrun() {
+    let script = "import os, sys
+from actinic import worker
+names = 'RANK WORLD_SIZE LOCAL_RANK LOCAL_WORLD_SIZE GROUP_RANK'.split()
+if __name__ == '__main__':
+    worker.report(int(sys.argv[1]), {name: worker.allreduce(int(os.environ[name])) for name in names})";
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)][..]; 2]).unwrap();
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let mut reports = Vec::new();
+    let finished =
+        Trainer::new(4).num_cpus(1).run_with(&PythonLoop::new(Python::script(script).args((7,))), |report| {
+            reports.push(format!("{} {:?}", report.step, report.metrics));
+            ControlFlow::Continue(())
+        });
+    finished.unwrap();
+    assert_eq!(
+        reports,
+        [r#"7 {"GROUP_RANK": 2.0, "LOCAL_RANK": 2.0, "LOCAL_WORLD_SIZE": 8.0, "RANK": 6.0, "WORLD_SIZE": 16.0}"#]
+    );
+}
