@@ -69,6 +69,16 @@ impl Config {
         self
     }
 
+    /// A JSON object of the values, in which a list is an array. Python gets it as keyword arguments: `python.args(config.to_json())`.
+    #[must_use]
+    pub fn to_json(&self) -> serde_json::Value {
+        let convert = |value: &Value| {
+            let list = if let Value::Text(text) = value { serde_json::from_str(text).ok() } else { None };
+            list.map_or_else(|| serde_json::json!(value), serde_json::Value::Array)
+        };
+        self.0.iter().map(|(name, value)| (name.as_str(), convert(value))).collect()
+    }
+
     #[track_caller]
     fn read<'a, T>(&'a self, name: &str, kind: &str, read: impl FnOnce(&'a Value) -> Option<T>) -> T {
         let Some(value) = self.0.get(name).and_then(read) else {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `_format` | the version; the first one has no such file, and no states, metrics, conditions or first points |
 //! | `study.json` | the settings |
-//! | `trials.jsonl` | one line for each ended trial; an incomplete last line is dropped |
+//! | `trials.jsonl` | one line for each ended trial; a later line replaces it, and one with the status `running` reopens it; an incomplete last line is dropped |
 //! | `checkpoint-N.msgpack` | a running trial with its state; removed after the trial's line is written |
 //! | `winner-N.state` | the final state of the best trial; written before its line, and removed after the line of a better one |
 //!
@@ -20,10 +20,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic::{util::FormatVersion, Bytes};
+use actinic::{library::FormatVersion, Bytes};
 use serde::{Deserialize, Serialize};
 
-use crate::{results::Record, Error, Metrics, Result, Results, Study, Trial};
+use crate::{results::Record, Error, Metrics, Result, Results, Status, Study, Trial};
 
 const FORMAT: FormatVersion = FormatVersion(2);
 const JOURNAL: &str = "trials.jsonl";
@@ -58,10 +58,30 @@ pub(crate) struct Checkpoint {
     pub(crate) metrics: Vec<Metrics>,
 }
 
+/// A [`Record`] in JSON, which writes `null` for a number that is not finite.
+#[derive(Deserialize)]
+struct Line {
+    #[serde(flatten)]
+    trial: Trial,
+    #[serde(default)]
+    metrics: Vec<BTreeMap<String, Option<f64>>>,
+    #[serde(default)]
+    is_cut: bool,
+}
+
+impl Line {
+    fn into_record(self) -> Record {
+        let of_step = |step: BTreeMap<_, Option<f64>>| {
+            step.into_iter().map(|(name, value)| (name, value.unwrap_or(f64::NAN))).collect()
+        };
+        Record { trial: self.trial, metrics: self.metrics.into_iter().map(of_step).collect(), is_cut: self.is_cut }
+    }
+}
+
 pub(crate) struct Folder {
     path: PathBuf,
     /// Locked while the search runs.
-    journal: actinic::util::FileLock,
+    journal: actinic::library::FileLock,
 }
 
 fn error(path: &Path, reason: impl fmt::Display) -> Error {
@@ -79,6 +99,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
 impl Folder {
     /// Opens or creates the folder. Also returns the ended trials.
     pub(crate) fn open(path: &Path, study: &Study) -> Result<(Self, BTreeMap<usize, Record>)> {
+        actinic::library::warn_if_temporary(path);
         FORMAT.check_folder(path).map_err(|failure| error(path, failure))?;
         let open = || File::options().read(true).append(true).create(true).open(path.join(JOURNAL));
         let journal = fs::create_dir_all(path).and_then(|()| open()).map_err(|failure| error(path, failure))?;
@@ -92,7 +113,13 @@ impl Folder {
         match &saved {
             None if trials.is_empty() => {}
             Some(Ok(saved)) if saved == study => {}
-            Some(Ok(_)) => return Err(error(path, "its study.json has other settings; choose another folder")),
+            Some(Ok(saved)) => {
+                let changes = study.differences(saved);
+                return Err(error(
+                    path,
+                    format!("its study.json has other settings ({changes}); choose another folder"),
+                ));
+            }
             _ => return Err(error(path, "its study.json is missing or damaged; restore it, or choose another folder")),
         }
         folder.replace("_format", format!("{}\n", FORMAT.0).as_bytes())?;
@@ -107,13 +134,16 @@ impl Folder {
         self.journal.read_to_end(&mut bytes)?;
         bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
         self.journal.set_len(bytes.len() as u64)?;
-        let trials = serde_json::Deserializer::from_slice(&bytes).into_iter::<Record>();
+        let trials = serde_json::Deserializer::from_slice(&bytes).into_iter::<Line>();
         let damaged = |failure| {
             io::Error::other(format!(
                 "it is damaged ({failure}); repair that line, or move it to another file to run its trial again"
             ))
         };
-        trials.map(|record| record.map(|record| (record.trial.id, record)).map_err(damaged)).collect()
+        let records = trials.map(|line| line.map(|line| (line.trial.id, line.into_record())).map_err(damaged));
+        let mut records = records.collect::<io::Result<BTreeMap<_, _>>>()?;
+        records.retain(|_, record| record.trial.status != Status::Running);
+        Ok(records)
     }
 
     fn replace(&self, name: &str, content: &[u8]) -> Result<()> {

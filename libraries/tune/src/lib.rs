@@ -92,6 +92,20 @@ struct Study {
 }
 
 impl Study {
+    /// The settings in which a saved study differs, for an error.
+    fn differences(&self, saved: &Self) -> String {
+        let changes = [
+            (self.space != saved.space).then(|| format!("the space, at {}", self.space.differences(&saved.space))),
+            (self.is_maximized != saved.is_maximized).then(|| "`minimize` or `maximize`".to_owned()),
+            (self.search != saved.search).then(|| format!("the search was {:?}", saved.search)),
+            (self.scheduler != saved.scheduler).then(|| format!("the scheduler was {:?}", saved.scheduler)),
+            (self.steps != saved.steps).then(|| "`steps`".to_owned()),
+            (self.seed != saved.seed).then(|| format!("the seed was {}", saved.seed)),
+            (self.first != saved.first).then(|| "`try_first`".to_owned()),
+        ];
+        changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+
     /// A score as a number for which less is better.
     fn loss(&self, score: f64) -> f64 {
         if self.is_maximized {
@@ -116,6 +130,7 @@ pub struct Tuner {
     time_limit: Option<Duration>,
     folder: Option<PathBuf>,
     shows_table: bool,
+    retries_failed: bool,
 }
 
 impl Tuner {
@@ -140,6 +155,7 @@ impl Tuner {
             time_limit: None,
             folder: None,
             shows_table: true,
+            retries_failed: false,
         }
     }
 
@@ -178,9 +194,11 @@ impl Tuner {
         Self { steps: Some(steps), ..self }
     }
 
-    /// Ends a trial after this time, also within a step. It then counts as stopped, or as failed if it has no score.
+    /// Ends a trial after this time, also within a step. It then counts as stopped, or as failed if it has no score. Its last score
+    /// competes with those of finished trials.
     ///
-    /// The time includes waits for resources and repeated steps, but not the wait for a population. It starts anew after a resume.
+    /// The time includes repeated steps. It does not include the wait for a population, or the wait of the trial's task or actor for
+    /// resources while another trial runs. It starts anew after a resume.
     /// While a trial is better than all ended ones, it is saved after each step.
     pub fn trial_time_limit(self, limit: Duration) -> Self {
         Self { trial_time_limit: Some(limit), ..self }
@@ -192,7 +210,7 @@ impl Tuner {
         Self { time_limit: Some(limit), ..self }
     }
 
-    /// The number of trials that run at a time. The default is the number of CPUs. The trials of a larger population take turns.
+    /// The number of trials that run at a time. The default is the number of CPUs that the cluster has at each moment. The trials of a larger population take turns.
     pub fn concurrency(self, trials: usize) -> Self {
         Self { concurrency: Some(trials), ..self }
     }
@@ -210,10 +228,15 @@ impl Tuner {
     }
 
     /// Records the search in this folder, and writes `results.csv`, `results.json` and the state of the best trial there. If
-    /// the folder has a search with the same settings, that one resumes, also after `kill -9`: no ended trial runs again,
-    /// including failed ones.
+    /// the folder has a search with the same settings, that one resumes, also after `kill -9`: no ended trial runs again.
+    /// Failed ones do if all have failed, or with [`Tuner::retry_failed`].
     pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
         Self { folder: Some(folder.into()), ..self }
+    }
+
+    /// Whether a resume runs the failed trials again, as after a repair of their code.
+    pub fn retry_failed(self, retries_failed: bool) -> Self {
+        Self { retries_failed, ..self }
     }
 
     /// Whether a live table of the trials is shown, if standard error is a terminal. The default is `true`.

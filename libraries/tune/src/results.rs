@@ -3,7 +3,7 @@
 mod sheet;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     path::{Path, PathBuf},
 };
@@ -78,31 +78,31 @@ impl Trial {
         score.map_or(f64::INFINITY, |score| study.loss(score))
     }
 
-    pub(crate) fn rank(&self, study: &Study) -> Rank {
-        self.rank_as(&self.status, study)
-    }
-
-    /// Its rank if it ended now with this status.
-    pub(crate) fn rank_as(&self, status: &Status, study: &Study) -> Rank {
-        Rank { is_unfinished: *status != Status::Finished, loss: Key::of(self.loss(study)), trial: self.id }
+    /// Its rank if it ended now with this status. `is_cut`: by its time limit.
+    pub(crate) fn rank_as(&self, status: &Status, is_cut: bool, study: &Study) -> Rank {
+        let is_dismissed = !is_cut && !matches!(status, Status::Finished | Status::Running);
+        Rank { is_dismissed, loss: Key::of(self.loss(study)), trial: self.id }
     }
 }
 
-/// Finished trials come first, among them the better ones, and among equal ones the earlier.
+/// The better trials come first, and among equal ones the earlier. Those that the scheduler has stopped come after all others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    is_unfinished: bool,
+    is_dismissed: bool,
     loss: Key,
     pub(crate) trial: usize,
 }
 
 /// A trial with the metrics of each step, or of none. It is a line of the journal, and an element of `results.json`.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 pub(crate) struct Record<T = Trial, M: AsRef<[Metrics]> = Vec<Metrics>> {
     #[serde(flatten)]
     pub(crate) trial: T,
-    #[serde(default, skip_serializing_if = "is_empty")]
+    #[serde(skip_serializing_if = "is_empty")]
     pub(crate) metrics: M,
+    /// Whether its time limit has stopped it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_cut: bool,
 }
 
 fn is_empty(metrics: &impl AsRef<[Metrics]>) -> bool {
@@ -110,14 +110,20 @@ fn is_empty(metrics: &impl AsRef<[Metrics]>) -> bool {
 }
 
 impl Record {
+    pub(crate) fn new(trial: Trial, metrics: Vec<Metrics>) -> Self {
+        Self { trial, metrics, is_cut: false }
+    }
+
+    pub(crate) fn rank(&self, study: &Study) -> Rank {
+        self.trial.rank_as(&self.trial.status, self.is_cut, study)
+    }
+
     pub(crate) fn steps(&self) -> usize {
         self.trial.scores.len()
     }
 
     pub(crate) fn push(&mut self, score: f64, metrics: Option<Metrics>) {
-        if let Some(mut metrics) = metrics {
-            // JSON has only finite numbers.
-            metrics.retain(|_, value| value.is_finite());
+        if let Some(metrics) = metrics {
             self.metrics.resize(self.steps(), Metrics::new());
             self.metrics.push(metrics);
         }
@@ -144,7 +150,12 @@ pub struct Results {
     study: Study,
     /// The trials, by number.
     pub trials: Vec<Trial>,
+    /// Only the finite ones.
     metrics: BTreeMap<usize, Vec<Metrics>>,
+    /// The last value of each metric, also if it is not finite.
+    last_metrics: BTreeMap<usize, Metrics>,
+    /// The trials that their time limit has stopped.
+    cut: BTreeSet<usize>,
     state: FinalState,
     state_file: Option<PathBuf>,
 }
@@ -156,18 +167,36 @@ impl Results {
         state: FinalState,
         state_file: Option<PathBuf>,
     ) -> Self {
-        let mut results = Self { study, trials: Vec::new(), metrics: BTreeMap::new(), state, state_file };
-        for (id, Record { trial, metrics }) in records {
+        let (metrics, last_metrics, cut) = Default::default();
+        let mut results = Self { study, trials: Vec::new(), metrics, last_metrics, cut, state, state_file };
+        for (id, Record { trial, mut metrics, is_cut }) in records {
             results.trials.push(trial);
-            results.metrics.extend((!metrics.is_empty()).then_some((id, metrics)));
+            results.cut.extend(is_cut.then_some(id));
+            if !metrics.is_empty() {
+                results
+                    .last_metrics
+                    .entry(id)
+                    .or_default()
+                    .extend(metrics.iter().flatten().map(|(name, value)| (name.clone(), *value)));
+                metrics.iter_mut().for_each(|step| step.retain(|_, value| value.is_finite()));
+                results.metrics.insert(id, metrics);
+            }
         }
         results
     }
 
-    /// The finished trial with the best last score, or else the best unfinished one. `None` if all have failed.
+    fn rank(&self, trial: &Trial) -> Rank {
+        trial.rank_as(&trial.status, self.cut.contains(&trial.id), &self.study)
+    }
+
+    fn row<'a>(&'a self, trial: &'a Trial) -> (&'a Trial, &'a [Metrics]) {
+        (trial, self.last_metrics.get(&trial.id).map_or(&[], std::slice::from_ref))
+    }
+
+    /// The trial with the best last score. One that the scheduler has stopped wins only if there is no other. `None` if all have failed.
     #[must_use]
     pub fn best(&self) -> Option<&Trial> {
-        let best = self.trials.iter().min_by_key(|trial| trial.rank(&self.study));
+        let best = self.trials.iter().min_by_key(|trial| self.rank(trial));
         best.filter(|trial| trial.loss(&self.study).is_finite())
     }
 
@@ -203,13 +232,14 @@ impl Results {
     /// A text that a spreadsheet would take for a formula gets the prefix `'`. [`Results::json`] has the exact texts.
     #[must_use]
     pub fn csv(&self) -> String {
-        sheet::csv(&self.study, self.trials.iter().map(|trial| (trial, self.metrics(trial))).collect())
+        sheet::csv(&self.study, self.trials.iter().map(|trial| self.row(trial)).collect())
     }
 
     /// An array of the trials, with all their scores and metrics.
     #[must_use]
     pub fn json(&self) -> String {
-        let records: Vec<_> = self.trials.iter().map(|trial| Record { trial, metrics: self.metrics(trial) }).collect();
+        let records: Vec<_> =
+            self.trials.iter().map(|trial| Record { trial, metrics: self.metrics(trial), is_cut: false }).collect();
         serde_json::to_string(&records).expect("invariant: trials contain only texts and numbers")
     }
 }
@@ -217,8 +247,8 @@ impl Results {
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut ranked: Vec<&Trial> = self.trials.iter().collect();
-        ranked.sort_by_key(|trial| trial.rank(&self.study));
-        let shown = ranked.into_iter().take(SHOWN_MAX).map(|trial| (trial, self.metrics(trial)));
+        ranked.sort_by_key(|trial| self.rank(trial));
+        let shown = ranked.into_iter().take(SHOWN_MAX).map(|trial| self.row(trial));
         writeln!(f, "{}", table(&self.study, shown.collect()))?;
         let with = |name: &'static str| self.trials.iter().filter(move |trial| trial.status.name() == name);
         let [finished, stopped, failed, running] =

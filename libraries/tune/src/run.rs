@@ -35,6 +35,9 @@ const TRIALS_DEFAULT: usize = 100;
 /// How often a trial starts again after the loss of its process. It then gets one more start while no other trial runs, since another
 /// trial may have ended a process that they shared.
 const RESTARTS_MAX: u32 = 3;
+/// The intervals at which a search looks at the CPUs of the cluster, and at which one with a `trial_time_limit` looks for waiting trials.
+const CPUS_INTERVAL: Duration = Duration::from_secs(1);
+const WAITS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The trials that have not ended, and do not run.
 #[derive(Default)]
@@ -68,9 +71,7 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
     let deadline = tuner.time_limit.and_then(|limit| Instant::now().checked_add(limit));
     let study = &Study { steps: tuner.steps.unwrap_or_else(|| trainable.default_steps()), ..tuner.study.clone() };
     let trials = checked_trials(tuner, study)?;
-    let concurrency =
-        tuner.concurrency.unwrap_or_else(|| (runtime.cluster_resources().of("CPU").units() as usize).max(1));
-    let (ledger, checkpoints) = Ledger::open(study, tuner.folder.as_deref(), trials)?;
+    let (ledger, checkpoints) = Ledger::open(study, tuner.folder.as_deref(), trials, tuner.retries_failed)?;
     let mut run = Run {
         tuner,
         study,
@@ -85,10 +86,18 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
         queues: Queues { unstarted: 0..trials, ..Queues::default() },
     };
     run.resume(checkpoints);
-    while deadline.is_none_or(|deadline| Instant::now() < deadline) && run.fill(concurrency)? {
+    let (mut concurrency, mut counted_until) = (1, Instant::now());
+    while deadline.is_none_or(|deadline| Instant::now() < deadline) {
+        if Instant::now() >= counted_until {
+            let cpus = || (run.runtime.cluster_resources().of("CPU").units() as usize).max(1);
+            (concurrency, counted_until) = (tuner.concurrency.unwrap_or_else(cpus), Instant::now() + CPUS_INTERVAL);
+        }
+        if !run.fill(concurrency)? {
+            break;
+        }
         run.table.draw(study, run.active.values().map(|active| &active.open.record.trial));
         run.gauges.on_running(run.active.len());
-        run.advance(deadline)?;
+        run.advance(deadline.map_or(counted_until, |deadline| deadline.min(counted_until)))?;
     }
     run.finish()
 }
@@ -130,12 +139,12 @@ fn is_loss(error: &TaskError) -> bool {
 impl<T: Trainable> Run<'_, T> {
     /// Takes over the trials of an earlier run.
     fn resume(&mut self, checkpoints: Vec<Checkpoint>) {
-        for trial in self.ledger.ended() {
+        for record @ Record { trial, .. } in self.ledger.ended() {
             replay(&mut self.rungs, self.study, trial);
             self.searcher.on_tried(&trial.config);
             self.searcher.on_ended(&trial.config, trial.loss(self.study));
-            self.table.on_ended(self.study, trial);
-            self.gauges.on_resumed(self.study, trial);
+            self.table.on_ended(self.study, record);
+            self.gauges.on_resumed(self.study, record);
             self.queues.resumed.insert(trial.id);
         }
         for saved in checkpoints {
@@ -143,7 +152,7 @@ impl<T: Trainable> Run<'_, T> {
             self.queues.resumed.insert(saved.trial.id);
             let is_waiting = saved.is_waiting;
             let open = OpenTrial {
-                record: Record { trial: saved.trial.clone(), metrics: saved.metrics.clone() },
+                record: Record::new(saved.trial.clone(), saved.metrics.clone()),
                 history: replay(&mut self.rungs, self.study, &saved.trial),
                 checkpoint: Some(saved),
                 restarts: 0,
@@ -178,7 +187,7 @@ impl<T: Trainable> Run<'_, T> {
     fn new_trial(&mut self) -> Option<OpenTrial> {
         let id = self.queues.unstarted.find(|id| !self.queues.resumed.contains(id))?;
         let trial = Trial { id, config: self.searcher.propose(id), scores: Vec::new(), status: Status::Running };
-        let record = Record { trial, metrics: Vec::new() };
+        let record = Record::new(trial, Vec::new());
         Some(OpenTrial { record, checkpoint: None, history: History::EMPTY, restarts: 0, spent: Duration::ZERO })
     }
 
@@ -195,11 +204,24 @@ impl<T: Trainable> Run<'_, T> {
         self.active.insert(active.open.record.trial.id, active);
     }
 
-    /// Handles the next events, and then ends the trials that have reached their time limit.
-    fn advance(&mut self, search_deadline: Option<Instant>) -> Result<()> {
-        let limit = self.tuner.trial_time_limit;
-        let deadline = self.active.values().filter_map(|active| active.deadline(limit)).chain(search_deadline).min();
-        for (id, event) in next_events(&self.runtime, &self.active, deadline)? {
+    /// Gives the trials that wait for resources the time since `since` back. If no trial runs, the resources may never come.
+    fn excuse_waits(&mut self, since: Instant) {
+        let waits: Vec<bool> = self.active.values().map(ActiveTrial::waits_for_resources).collect();
+        if waits.contains(&false) {
+            let waiting = self.active.values_mut().zip(waits).filter(|(_, waits)| *waits);
+            waiting.for_each(|(active, _)| active.began += since.max(active.began).elapsed());
+        }
+    }
+
+    /// Handles the events that come first, up to the deadline. Then ends the trials that have reached their time limit.
+    fn advance(&mut self, deadline: Instant) -> Result<()> {
+        let (limit, began) = (self.tuner.trial_time_limit, Instant::now());
+        let deadline = limit.map_or(deadline, |_| deadline.min(began + WAITS_INTERVAL));
+        let events = next_events(&self.runtime, &self.active, deadline)?;
+        if limit.is_some() {
+            self.excuse_waits(began);
+        }
+        for (id, event) in events {
             let Some(active) = self.active.remove(&id) else { continue };
             self.on_event(active, event)?;
         }
@@ -209,7 +231,8 @@ impl<T: Trainable> Run<'_, T> {
         let late: Vec<usize> = self.active.iter().filter(|(_, active)| is_late(active)).map(|(id, _)| *id).collect();
         for id in late {
             let Some(active) = self.active.remove(&id) else { continue };
-            let open = active.interrupt(&mut self.trainable, &self.runtime);
+            let mut open = active.interrupt(&mut self.trainable, &self.runtime);
+            open.record.is_cut = true;
             let status = match open.record.steps() {
                 0 => Status::Failed(format!("it has no score within its time limit of {limit:?}")),
                 _ => Status::Stopped,
@@ -274,7 +297,7 @@ impl<T: Trainable> Run<'_, T> {
             && (self.study.scheduler.is_barrier(record.steps())
                 || self.tuner.checkpoint_every.is_some_and(|every| record.steps().is_multiple_of(every)));
         let may_end = status != Status::Running || self.tuner.trial_time_limit.or(self.tuner.time_limit).is_some();
-        let is_needed = is_due || (may_end && self.ledger.would_win(&record.trial, &status));
+        let is_needed = is_due || (may_end && self.ledger.would_win(record, &status));
         match is_needed.then(|| self.save(&active.instance)).flatten() {
             Some(state) => {
                 self.keep_running(ActiveTrial { awaited: Awaited::State { state, status, sure_steps }, ..active });
@@ -312,7 +335,7 @@ impl<T: Trainable> Run<'_, T> {
     }
 
     fn checkpoint(&self, open: &mut OpenTrial, state: Bytes, is_waiting: bool) -> Result<()> {
-        let Record { trial, metrics } = &open.record;
+        let Record { trial, metrics, .. } = &open.record;
         let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics: metrics.clone() };
         self.ledger.save(&checkpoint)?;
         open.checkpoint = Some(checkpoint);
@@ -347,8 +370,8 @@ impl<T: Trainable> Run<'_, T> {
         let mut record = open.record;
         record.trial.status = status;
         self.searcher.on_ended(&record.trial.config, record.trial.loss(self.study));
-        self.table.on_ended(self.study, &record.trial);
-        self.gauges.on_ended(self.study, &record.trial);
+        self.table.on_ended(self.study, &record);
+        self.gauges.on_ended(self.study, &record);
         self.ledger.on_ended(record, state, open.checkpoint.is_some())
     }
 

@@ -53,6 +53,16 @@ impl Space {
         Self::default()
     }
 
+    /// The names of the entries that only one of two spaces has in this form.
+    pub(crate) fn differences(&self, other: &Self) -> String {
+        let entries = self.0.iter().chain(&other.0).filter(|entry| !self.0.contains(entry) || !other.0.contains(entry));
+        let names: std::collections::BTreeSet<_> = entries.map(|(name, _)| format!("`{name}`")).collect();
+        if names.is_empty() {
+            return "the order of its hyperparameters".to_owned();
+        }
+        Vec::from_iter(names).join(", ")
+    }
+
     fn with(mut self, name: &str, dimension: Dimension) -> Self {
         self.0.push((name.to_owned(), Entry::Range(dimension)));
         self

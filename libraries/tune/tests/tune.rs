@@ -12,6 +12,8 @@ use actinic_tune::{
 mod limits;
 #[path = "tune/loops.rs"]
 mod loops;
+#[path = "tune/reruns.rs"]
+mod reruns;
 #[path = "tune/spaces.rs"]
 mod spaces;
 #[path = "tune/states.rs"]

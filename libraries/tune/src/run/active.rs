@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use actinic::prelude::*;
+use actinic::{library::call_of, prelude::*};
 
 use crate::{
     folder::Checkpoint,
@@ -53,6 +53,7 @@ pub(super) enum Awaited {
 pub(super) struct ActiveTrial<I> {
     pub(super) open: OpenTrial,
     pub(super) instance: I,
+    /// Its start, later by the waits that do not count.
     pub(super) began: Instant,
     pub(super) awaited: Awaited,
     /// See [`Trainable::end`].
@@ -62,6 +63,12 @@ pub(super) struct ActiveTrial<I> {
 impl<I> ActiveTrial<I> {
     pub(super) fn deadline(&self, limit: Option<Duration>) -> Option<Instant> {
         self.began.checked_add(limit?.saturating_sub(self.open.spent))
+    }
+
+    /// Whether its task or actor waits for resources.
+    pub(super) fn waits_for_resources(&self) -> bool {
+        let score = if let Awaited::Score(score) = &self.awaited { call_of(score) } else { None };
+        score.into_iter().chain(self.end.as_ref().and_then(call_of)).any(|call| call.waits_for_resources())
     }
 
     /// Drops the instance.
@@ -96,7 +103,7 @@ pub(super) enum Event {
 pub(super) fn next_events<I>(
     runtime: &Runtime,
     active: &BTreeMap<usize, ActiveTrial<I>>,
-    deadline: Option<Instant>,
+    deadline: Instant,
 ) -> Result<BTreeMap<usize, Event>, TaskError> {
     let mut ends = (Vec::new(), Vec::new());
     let mut scores = (Vec::new(), Vec::new());
@@ -110,7 +117,7 @@ pub(super) fn next_events<I>(
             Awaited::State { state, .. } => states.extend([((*id, Event::Awaited), state.clone())]),
         }
     }
-    let timeout = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+    let timeout = Some(deadline.saturating_duration_since(Instant::now()));
     let ready = runtime.wait_any((ends.1, scores.1, states.1), 1, timeout)?;
     // A score replaces the end of the same trial, which comes again later.
     let events = ends.0.into_iter().chain(scores.0).chain(states.0).zip(ready);

@@ -10,7 +10,10 @@ use std::{
 
 use actinic::metrics::{Counter, Gauge};
 
-use crate::{results::Rank, Status, Study, Trial};
+use crate::{
+    results::{Rank, Record},
+    Status, Study,
+};
 
 static RUNNING: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
@@ -45,19 +48,22 @@ impl SearchGauges {
     }
 
     /// A trial of an earlier run counts in the gauges only.
-    pub(super) fn on_resumed(&mut self, study: &Study, trial: &Trial) {
+    pub(super) fn on_resumed(&mut self, study: &Study, record: &Record) {
+        let trial = &record.trial;
         self.open = self.open.saturating_sub(1);
         self.trials.with("state", trial.status.name()).add(1.0);
-        let (rank, score) = (trial.rank(study), trial.score().filter(|_| !matches!(trial.status, Status::Failed(_))));
+        let (rank, score) = (record.rank(study), trial.score().filter(|_| !matches!(trial.status, Status::Failed(_))));
         if let Some(score) = score.filter(|_| self.best.is_none_or(|best| rank < best)) {
             self.best = Some(rank);
             self.best_score.set(score);
         }
     }
 
-    pub(super) fn on_ended(&mut self, study: &Study, trial: &Trial) {
-        self.on_resumed(study, trial);
-        Counter::new("tune_ended_trials_total", "Ended trials by state.").with("state", trial.status.name()).inc();
+    pub(super) fn on_ended(&mut self, study: &Study, record: &Record) {
+        self.on_resumed(study, record);
+        Counter::new("tune_ended_trials_total", "Ended trials by state.")
+            .with("state", record.trial.status.name())
+            .inc();
     }
 }
 

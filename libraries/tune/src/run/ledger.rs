@@ -28,15 +28,36 @@ pub(super) struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    /// Also returns the checkpoints of those of the first `trials` that have not ended.
-    pub(super) fn open(study: &'a Study, path: Option<&Path>, trials: usize) -> Result<(Self, Vec<Checkpoint>)> {
+    /// Also returns the checkpoints of those of the first `trials` that have not ended, or run again.
+    pub(super) fn open(
+        study: &'a Study,
+        path: Option<&Path>,
+        trials: usize,
+        retries_failed: bool,
+    ) -> Result<(Self, Vec<Checkpoint>)> {
         let Some(path) = path else {
             return Ok((Self { study, folder: None, ended: BTreeMap::new(), winner: None }, Vec::new()));
         };
-        let (folder, ended) = Folder::open(path, study)?;
+        let (mut folder, mut ended) = Folder::open(path, study)?;
+        let has_failed = |record: &Record| matches!(record.trial.status, Status::Failed(_));
+        if retries_failed || ended.values().all(has_failed) {
+            let failed: Vec<usize> =
+                ended.range(..trials).filter(|(_, record)| has_failed(record)).map(|(id, _)| *id).collect();
+            for record in failed.iter().filter_map(|id| ended.remove(id)) {
+                // The checkpoint keeps the configuration.
+                let trial = Trial { scores: Vec::new(), status: Status::Running, ..record.trial };
+                folder.save(&Checkpoint {
+                    trial: trial.clone(),
+                    state: Bytes::new(),
+                    is_waiting: false,
+                    metrics: Vec::new(),
+                })?;
+                folder.append(&Record::new(trial, Vec::new()))?;
+            }
+        }
         let checkpoints = folder.checkpoints(|trial| trial < trials && !ended.contains_key(&trial))?;
-        let scored = ended.values().map(|record| &record.trial).filter(|trial| trial.loss(study).is_finite());
-        let best = scored.map(|trial| trial.rank(study)).min();
+        let scored = ended.values().filter(|record| record.trial.loss(study).is_finite());
+        let best = scored.map(|record| record.rank(study)).min();
         folder.tidy(&ended, best.map(|rank| rank.trial))?;
         let load = |rank: Rank| -> Result<Winner> {
             let missing = || format!("trial {} has ended in an earlier run, which has kept no state", rank.trial);
@@ -46,13 +67,13 @@ impl<'a> Ledger<'a> {
         Ok((Self { study, folder: Some(folder), ended, winner }, checkpoints))
     }
 
-    pub(super) fn ended(&self) -> impl Iterator<Item = &Trial> {
-        self.ended.values().map(|record| &record.trial)
+    pub(super) fn ended(&self) -> impl Iterator<Item = &Record> {
+        self.ended.values()
     }
 
     /// Whether a trial would be the best one if it ended now with this status.
-    pub(super) fn would_win(&self, trial: &Trial, status: &Status) -> bool {
-        let rank = trial.rank_as(status, self.study);
+    pub(super) fn would_win(&self, Record { trial, is_cut, .. }: &Record, status: &Status) -> bool {
+        let rank = trial.rank_as(status, *is_cut, self.study);
         trial.loss(self.study).is_finite() && self.winner.as_ref().is_none_or(|winner| rank < winner.rank)
     }
 
@@ -61,8 +82,9 @@ impl<'a> Ledger<'a> {
     }
 
     /// Makes a trial the winner if it is better. Returns the former one.
-    fn compete(&mut self, trial: &Trial, state: FinalState) -> Result<Option<Winner>> {
-        if !self.would_win(trial, &trial.status) {
+    fn compete(&mut self, record: &Record, state: FinalState) -> Result<Option<Winner>> {
+        let trial = &record.trial;
+        if !self.would_win(record, &trial.status) {
             return Ok(None);
         }
         let state = match state {
@@ -73,11 +95,11 @@ impl<'a> Ledger<'a> {
         if let (Some(folder), Ok(state)) = (&self.folder, &state) {
             folder.save_state(trial.id, state)?;
         }
-        Ok(self.winner.replace(Winner { rank: trial.rank(self.study), state }))
+        Ok(self.winner.replace(Winner { rank: record.rank(self.study), state }))
     }
 
     pub(super) fn on_ended(&mut self, record: Record, state: FinalState, has_checkpoint: bool) -> Result<()> {
-        let former = self.compete(&record.trial, state)?;
+        let former = self.compete(&record, state)?;
         if let Some(folder) = &mut self.folder {
             folder.append(&record)?;
             former.iter().for_each(|former| folder.remove_state(former.rank.trial));
@@ -92,9 +114,9 @@ impl<'a> Ledger<'a> {
     /// `unfinished` has the trials that the time limit of the search has interrupted. They stay out of the journal. If one of them is
     /// the best, the folder also keeps the state of the best ended trial, since a resume may need it.
     pub(super) fn finish(mut self, mut unfinished: Vec<(Record, FinalState)>) -> Result<Results> {
-        unfinished.sort_by_key(|(record, _)| record.trial.rank(self.study));
+        unfinished.sort_by_key(|(record, _)| record.rank(self.study));
         for (record, state) in unfinished.into_iter().filter(|(record, _)| record.steps() > 0) {
-            self.compete(&record.trial, state)?;
+            self.compete(&record, state)?;
             self.ended.insert(record.trial.id, record);
         }
         let saved = self.winner.as_ref().filter(|winner| winner.state.is_ok());

@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::{results::table, Study, Trial};
+use crate::{
+    results::{table, Rank, Record},
+    Study, Trial,
+};
 
 const BEST_SHOWN: usize = 5;
 const RUNNING_SHOWN: usize = 8;
@@ -13,7 +16,7 @@ const TIME_SHARE: u32 = 50;
 
 pub(super) struct LiveTable {
     bar: ProgressBar,
-    best: Vec<Trial>,
+    best: Vec<(Rank, Trial)>,
     spent: Duration,
 }
 
@@ -29,11 +32,12 @@ impl LiveTable {
         Self { bar, best: Vec::new(), spent: Duration::ZERO }
     }
 
-    pub(super) fn on_ended(&mut self, study: &Study, trial: &Trial) {
+    pub(super) fn on_ended(&mut self, study: &Study, record: &Record) {
         self.bar.inc(1);
-        let place = self.best.partition_point(|other| other.rank(study) <= trial.rank(study));
+        let rank = record.rank(study);
+        let place = self.best.partition_point(|(other, _)| *other <= rank);
         if place < BEST_SHOWN {
-            self.best.insert(place, trial.clone());
+            self.best.insert(place, (rank, record.trial.clone()));
             self.best.truncate(BEST_SHOWN);
         }
     }
@@ -42,7 +46,7 @@ impl LiveTable {
     pub(super) fn draw<'a>(&'a mut self, study: &Study, running: impl Iterator<Item = &'a Trial>) {
         if !self.bar.is_hidden() && self.spent <= Duration::from_millis(20) + self.bar.elapsed() / TIME_SHARE {
             let began = Instant::now();
-            let shown = self.best.iter().chain(running.take(RUNNING_SHOWN));
+            let shown = self.best.iter().map(|(_, trial)| trial).chain(running.take(RUNNING_SHOWN));
             self.bar.set_message(table(study, shown.map(|trial| (trial, &[][..])).collect()).to_string());
             self.spent += began.elapsed();
         }

@@ -106,3 +106,42 @@ fn a_search_ends_at_its_time_limit_and_resumes() {
     assert_eq!((&resumed.trials, steps_before + steps), (&as_tasks(&three_climbers()).trials, 3 * 27));
     assert_has_winners_state(&resumed);
 }
+
+#[remote(num_gpus = 1)]
+fn on_the_gpu() -> f64 {
+    std::thread::sleep(LIMIT / 5);
+    1.0
+}
+
+#[test]
+fn the_wait_for_the_gpu_of_another_trial_does_not_count() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 12.0), ("GPU", 1.0)]]).unwrap();
+    for builder in [Runtime::builder().num_cpus(12).num_gpus(1), Runtime::builder().address(cluster.address())] {
+        let _rt = builder.init().unwrap();
+        // The start of a process would count.
+        on_the_gpu.remote().get().unwrap();
+        let tuner = Tuner::minimize(bowl_space()).trials(12).trial_time_limit(LIMIT);
+        let results = tuner.run(function(|_| on_the_gpu.remote())).unwrap();
+        assert!(results.trials.iter().all(|trial| trial.status == Status::Finished), "{results}");
+    }
+}
+
+#[test]
+fn a_trial_at_its_time_limit_beats_a_worse_finished_one_also_after_a_resume() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let tuner = Tuner::maximize(Space::new().choice("gain", [0.5, 0.9])).search(Search::Grid).steps(27);
+    for _ in 0..2 {
+        let step = |config: Config, state: ObjectRef<Bytes>| match height_in(&state.get().unwrap())
+            + config.float("gain").powi(8)
+        {
+            1.0.. => never.remote(),
+            height => {
+                (actinic::put(height).unwrap(), actinic::put(Bytes::copy_from_slice(&height.to_le_bytes())).unwrap())
+            }
+        };
+        let results =
+            tuner.clone().concurrency(1).trial_time_limit(LIMIT).folder(folder.path()).run(stepwise(step)).unwrap();
+        assert_eq!((&results.trials[0].status, &results.best().unwrap().status), (&Status::Finished, &Status::Stopped));
+        assert_has_winners_state(&results);
+    }
+}

@@ -99,3 +99,37 @@ fn trials_do_not_resume_from_the_folder_of_a_trainer() {
     let results = tuner.run(reporting("loss", |_, reporter| fit_in.remote(path.clone(), reporter))).unwrap();
     assert!(matches!(&results.trials[0].status, Status::Failed(why) if why.contains("to the `Tuner`")), "{results}");
 }
+
+const SCRIPT: &str = "
+import os, pathlib, signal
+from actinic import worker
+
+def train(rate, hidden):
+    done, x = worker.restore((0, 1.0))
+    for epoch in range(done + 1, 6):
+        mark = pathlib.Path(os.environ['MARK'])
+        if (rate, epoch, worker.rank) == (0.5, 3, 1) and not mark.exists():
+            mark.touch()
+            os.kill(os.getpid(), signal.SIGKILL)
+        x -= rate * worker.allreduce(x, 'mean')
+        worker.save(epoch, {'loss': x * sum(hidden)}, (epoch, x))
+";
+
+#[remote]
+fn fit_in_python(config: Config, mut reporter: Reporter, mark: String) -> Result<(), TrainError> {
+    let python = actinic_python::Python::source(SCRIPT, "train").args(config.to_json()).env_var("MARK", mark);
+    reporter.train(Trainer::new(2), &actinic_train::PythonLoop::new(python))
+}
+
+#[test]
+fn a_search_over_a_python_loop_passes_lists_and_outlasts_a_killed_process() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let mark = folder.path().join("mark");
+    let tuner =
+        Tuner::minimize(Space::new().choice("rate", [0.1, 0.5]).choice("hidden", [vec![64, 32]])).search(Search::Grid);
+    let results = tuner
+        .run(reporting("loss", |config, reporter| fit_in_python.remote(config, reporter, mark.to_str().unwrap())))
+        .unwrap();
+    assert_eq!(results.best().unwrap().scores, [48.0, 24.0, 12.0, 6.0, 3.0], "{results}");
+    assert!(mark.exists() && Checkpoint::from_bytes(results.best_state().unwrap()).unwrap().step() == 5);
+}
