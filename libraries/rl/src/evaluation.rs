@@ -25,6 +25,8 @@ pub(crate) struct Score {
     pub(crate) episode_steps: u64,
     /// The steps of all instances.
     pub(crate) simulated_steps: u64,
+    /// Whether an episode has not ended, and counts with its rewards so far.
+    pub(crate) is_cut: bool,
 }
 
 impl Score {
@@ -33,31 +35,44 @@ impl Score {
     }
 }
 
-/// Plays `episodes` episodes, or fewer if `goes_on` returns false after a round.
+/// Plays `episodes` episodes, or fewer if `goes_on` returns false after a round. A round that reaches `cut_after` steps is the last.
 pub(crate) fn play(
     policy: &Policy,
     envs: &mut Envs,
     episodes: usize,
+    cut_after: Option<u32>,
     goes_on: impl Fn(&Score) -> bool,
 ) -> Result<Score> {
     let (mut score, mut ended) = (Score::default(), vec![VecDeque::<Episode>::new(); envs.count()]);
+    let empty = |index| Episode { index, total_reward: 0.0, steps: 0 };
+    let mut open: Vec<Episode> = (0..envs.count()).map(empty).collect();
     loop {
         let round = ended.len().min(episodes - score.episodes);
-        let mut steps = 0..ROUND_STEPS_MAX;
+        let mut steps = 0..cut_after.unwrap_or(ROUND_STEPS_MAX);
         while ended[..round].iter().any(VecDeque::is_empty) {
-            let endless =
-                || format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
-            steps.next().ok_or_else(|| Error::Invalid(endless()))?;
-            envs.step(&policy.act_in(envs)?)?;
+            if steps.next().is_none() {
+                let endless =
+                    || format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
+                cut_after.ok_or_else(|| Error::Invalid(endless()))?;
+                ended.iter_mut().zip(&open).for_each(|(ended, open)| ended.push_back(*open));
+                score.is_cut = true;
+                break;
+            }
+            for (episode, reward) in open.iter_mut().zip(&envs.step(&policy.act_in(envs)?)?.rewards) {
+                (episode.total_reward, episode.steps) = (episode.total_reward + reward, episode.steps + 1);
+            }
             score.simulated_steps += ended.len() as u64;
-            envs.episodes().iter().for_each(|episode| ended[episode.index].push_back(*episode));
+            for episode in envs.episodes() {
+                ended[episode.index].push_back(*episode);
+                open[episode.index] = empty(episode.index);
+            }
         }
         for episode in ended[..round].iter_mut().filter_map(VecDeque::pop_front) {
             score.sum += f64::from(episode.total_reward);
             score.episodes += 1;
             score.episode_steps += u64::from(episode.steps);
         }
-        if score.episodes == episodes || !goes_on(&score) {
+        if score.episodes == episodes || score.is_cut || !goes_on(&score) {
             return Ok(score);
         }
     }
@@ -71,6 +86,8 @@ pub(crate) struct Evaluation {
     pub(crate) steps_max: u64,
     pub(crate) target_return: f32,
     pub(crate) seed: u64,
+    /// The steps after which an episode is cut.
+    pub(crate) cut_after: u32,
 }
 
 #[remote(max_restarts = -1, max_task_retries = 2)]
@@ -85,7 +102,7 @@ impl PolicyEvaluator {
     }
 
     fn evaluate(&mut self, policy: Policy, evaluation: Evaluation) -> Result<Score> {
-        let Evaluation { episodes_max, steps_max, target_return, seed } = evaluation;
+        let Evaluation { episodes_max, steps_max, target_return, seed, cut_after } = evaluation;
         let instances = episodes_max.min(INSTANCES_MAX);
         let goes_on = |score: &Score| {
             let round = score.simulated_steps / (score.episodes / instances) as u64;
@@ -96,7 +113,7 @@ impl PolicyEvaluator {
             || Envs::new(policy.env(), instances, seed),
             |envs| {
                 envs.reset(seed)?;
-                play(&policy, envs, episodes_max, goes_on)
+                play(&policy, envs, episodes_max, Some(cut_after), goes_on)
             },
         )
     }

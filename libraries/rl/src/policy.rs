@@ -289,6 +289,6 @@ impl Policy {
     /// If the environment or the network fails, or an episode has more than ten million steps.
     pub fn evaluate_in(&self, envs: &mut Envs) -> Result<(f32, u64)> {
         let episodes = envs.count();
-        play(self, envs, episodes, |_| true).map(|score| (score.mean(), score.episode_steps))
+        play(self, envs, episodes, None, |_| true).map(|score| (score.mean(), score.episode_steps))
     }
 }

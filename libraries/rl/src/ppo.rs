@@ -204,6 +204,16 @@ impl Algorithm for Ppo {
     }
 
     fn restore(&mut self, learner: Learner) {
+        let options = ["normalize_observations", "normalize_rewards"].into_iter();
+        for (option, (saved, wanted)) in
+            options.zip(learner.normalizations().into_iter().zip(self.learner.normalizations()))
+        {
+            if saved != wanted {
+                actinic::library::warn(&format!(
+                    "PPO resumes with {option}({saved}), since its checkpoint has learned so; for {wanted}, choose another folder"
+                ));
+            }
+        }
         self.simulators.expire();
         self.learner = learner;
     }

@@ -9,8 +9,8 @@ use std::{
 };
 
 use actinic::{
+    library::{stored, warn_if_temporary, warn_once, FormatVersion},
     prelude::*,
-    util::{stored, FormatVersion},
 };
 use actinic_plot::{Line, Plot};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,8 @@ const FORMAT: FormatVersion = FormatVersion(3);
 const CHECKPOINT_FILE: &str = "checkpoint.msgpack";
 /// A training takes this many steps for each step of its evaluations.
 const STEPS_PER_EVALUATION_STEP: u64 = 4;
+/// An evaluation cuts no shorter episode. Atari games are truncated after 27,000 steps.
+const CUT_AFTER_MIN: u64 = 30_000;
 
 /// Measurements of an algorithm, such as its losses, by their names.
 pub type Metrics = BTreeMap<String, f32>;
@@ -187,6 +189,9 @@ struct Record {
 /// Evaluations take a fifth of all simulated steps. One actor plays them, in rounds of one episode in each of its four instances. An
 /// evaluation has as many rounds as fit its share, and at least one; after a longer one, the next one comes later. It goes on to all
 /// `episodes` while its mean reaches the target. An evaluation that ends at or above the target does not count towards the share.
+///
+/// An episode that has not ended after 30,000 steps, or after a sixteenth of the training's steps if that is more, counts with its
+/// rewards so far. A warning says so.
 #[derive(Clone, Debug)]
 pub struct Training {
     /// The training ends when evaluations have this mean return.
@@ -285,8 +290,16 @@ impl Training {
             steps_max: record.ledger.credit(steps).unwrap_or(0),
             target_return: self.target_return,
             seed: !(steps << 20),
+            cut_after: (steps / 16).max(CUT_AFTER_MIN).try_into().unwrap_or(u32::MAX),
         };
         let score = evaluator.evaluate(policy, evaluation)?;
+        if score.is_cut {
+            warn_once(&format!(
+                "an evaluation has cut an episode of {} that did not end; give the environment a time limit, such as Gymnasium's \
+                 `max_episode_steps`",
+                policy.env()
+            ));
+        }
         let mean = score.mean();
         if !mean.is_finite() {
             return Err(Error::Diverged(steps));
@@ -357,7 +370,8 @@ impl Training {
 }
 
 /// Creates the folder, and keeps other trainings out of it.
-fn lock(folder: &Path) -> Result<actinic::util::FileLock> {
+fn lock(folder: &Path) -> Result<actinic::library::FileLock> {
+    warn_if_temporary(folder);
     let opened = fs::create_dir_all(folder).and_then(|()| fs::File::open(folder));
     let opened = opened.map_err(|error| file_error(folder, error))?;
     match opened.try_lock() {

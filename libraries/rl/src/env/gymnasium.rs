@@ -34,9 +34,6 @@ use crate::Failure;
 
 inventory::submit!(EnvFamily::of::<Gymnasium>("gymnasium"));
 
-/// Each actor has a process, so the threads of NumPy would only compete with other actors.
-const THREAD_COUNTS: [&str; 3] = ["OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"];
-
 struct Gymnasium {
     process: PythonProcess,
     spaces: Spaces,
@@ -113,10 +110,8 @@ impl BatchEnv for Gymnasium {
             return Err("its name needs an id, as in `gymnasium:Hopper-v5`".into());
         }
         let args = (request.id().to_owned(), request.instances(), request.settings::<Map<String, Value>>()?);
-        let mut python = Python::source(include_str!("gymnasium/instances.py"), "Gymnasium").args(args);
-        for name in THREAD_COUNTS.into_iter().filter(|name| std::env::var_os(name).is_none()) {
-            python = python.env_var(name, "1");
-        }
+        // Each actor has a process, so the threads of NumPy would only compete with other actors.
+        let python = Python::source(include_str!("gymnasium/instances.py"), "Gymnasium").args(args).threads(1);
         let mut process = PythonProcess::start(&python)?;
         let Description { shape, ranges, choices, bounds } = process.try_call("describe", ())?;
         let actions = choices.map_or_else(|| Actions::Continuous(pairs(&bounds)), Actions::Discrete);

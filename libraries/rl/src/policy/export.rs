@@ -48,7 +48,8 @@ impl Policy {
     ///
     /// It has the tensors of the network's [layout](crate::network::Network::layout). A layer of a perceptron computes
     /// `x @ layers.N.weight + layers.N.bias`. Each row of `observation_ranges` has the two values that become the features −1 and 1.
-    /// The metadata `actinic_policy` has the rest as JSON.
+    /// Features are clipped to ±`feature_max`. The metadata `actinic_policy` has that and the rest as JSON. `examples/policy.py` in
+    /// this crate acts with such a file, and needs only NumPy.
     ///
     /// # Errors
     /// [`Error::File`](crate::Error::File).

@@ -116,6 +116,11 @@ impl Learner {
         &self.model
     }
 
+    /// Whether it normalises observations, and rewards.
+    pub(super) fn normalizations(&self) -> [bool; 2] {
+        [self.statistics.observations.is_some(), self.statistics.discounted_returns.is_some()]
+    }
+
     /// A number that changes with each update.
     pub(super) fn seed(&self) -> u64 {
         self.seed

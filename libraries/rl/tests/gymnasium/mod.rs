@@ -145,3 +145,49 @@ fn failures_arrive_with_their_reason() {
         assert!(text.contains(expected), "{text}");
     }
 }
+
+fn train(env: &str, folder: &std::path::Path) -> actinic_rl::Outcome {
+    use actinic_rl::{
+        ppo::{Ppo, PpoSettings},
+        Training,
+    };
+    let training = Training { steps_max: 1, folder: Some(folder.to_owned()), ..Training::until(1e9) };
+    training.run(&mut Ppo::new(PpoSettings::for_env(env)).unwrap(), |_| ()).unwrap()
+}
+
+#[test]
+fn numpy_chooses_the_actions_of_an_exported_policy() {
+    if !is_installed("numpy_chooses_the_actions_of_an_exported_policy") {
+        return;
+    }
+    let _rt = actinic::Runtime::init().unwrap();
+    let bounds = format!("gymnasium:{PROBES}:Mirror-v0{}", json!({"space": "bounds", "max_episode_steps": 5}));
+    for env in ["gymnasium:FrozenLake8x8-v1", "Pendulum-v1", &bounds] {
+        let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(1));
+        let (mut policy, file) = (train(env, folder.path()).policy, folder.path().join("policy.safetensors"));
+        // The outputs of a young policy are all near zero.
+        policy.parameters = policy.parameters.map(|_| rng.f32() - 0.5);
+        policy.save(&file).unwrap();
+        let loader = Python::source(include_str!("../../examples/policy.py"), "Policy").args((file,));
+        let mut loader = PythonProcess::start(&loader).unwrap();
+        for _ in 0..50 {
+            // Many of these numbers are clipped.
+            let observation: Vec<f32> = (0..policy.observation_width()).map(|_| 30.0 * rng.f32() - 15.0).collect();
+            let ours = policy.act_once(&observation).unwrap();
+            let theirs: Value = loader.call("act", (observation,)).unwrap();
+            let theirs = theirs.as_array().map_or(std::slice::from_ref(&theirs), Vec::as_slice);
+            let is_close = |(ours, theirs): (&f32, &Value)| (f64::from(*ours) - theirs.as_f64().unwrap()).abs() < 0.02;
+            assert!(ours.len() == theirs.len() && ours.iter().zip(theirs).all(is_close), "{env}: {ours:?}, {theirs:?}");
+        }
+    }
+}
+
+#[test]
+fn an_evaluation_cuts_episodes_that_never_end() {
+    if !is_installed("an_evaluation_cuts_episodes_that_never_end") {
+        return;
+    }
+    let (_rt, folder) = (actinic::Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let outcome = train("gymnasium:CliffWalking-v1", folder.path());
+    assert!(outcome.curve.points[0].mean_return <= -30_000.0 && folder.path().join("checkpoint.msgpack").exists());
+}
