@@ -1,15 +1,17 @@
 //! A client of the Hugging Face hub. It shares its cache and its variables with the Python library `huggingface_hub`.
 //!
-//! The crate `hf-hub` trusts only its built-in root certificates, and adds a second provider of cryptography to rustls.
+//! The crate `hf-hub` 1.0 always brings Xet and `aws-lc`, a second provider of cryptography for rustls. It has no timeout for a stalled
+//! download.
 //!
 //! - All files of a [`Snapshot`] belong to one commit.
 //! - A file appears in the cache only when it is complete. One process downloads it, and the others wait.
+//! - A download that is cut or stalls continues where it has stopped, also in a later run.
 //! - The token goes only to the host of the endpoint.
 
 use std::{
     env,
     fs::{self, File},
-    io::{self, Read},
+    io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -17,7 +19,10 @@ use std::{
 
 use ureq::{
     config::{ConfigBuilder, RedirectAuthHeaders},
-    http::{header::AUTHORIZATION, Uri},
+    http::{
+        header::{AUTHORIZATION, CONTENT_RANGE, RANGE},
+        Uri,
+    },
     tls::{Certificate, TlsConfig},
     typestate::{AgentScope, WithoutBody},
     Agent, RequestBuilder,
@@ -29,7 +34,9 @@ use crate::Outcome;
 mod tests;
 
 const REDIRECTS_MAX: u32 = 8;
-/// The default for the time until a response begins.
+/// The attempts in a row that may fail without a new byte.
+const FAILURES_MAX: u32 = 3;
+/// The default for the time until a response begins, or continues.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Hub {
@@ -63,6 +70,7 @@ fn config(timeout: Duration) -> ConfigBuilder<AgentScope> {
         .redirect_auth_headers(RedirectAuthHeaders::SameHost)
         .timeout_connect(Some(timeout))
         .timeout_recv_response(Some(timeout))
+        .timeout_per_read(Some(timeout))
 }
 
 /// Whether a text is a relative path that stays within its folder, and needs no escapes in a URL.
@@ -82,12 +90,10 @@ fn make_parent(path: &Path) -> io::Result<()> {
 }
 
 /// Replaces a file at once. The caller holds a lock for it.
-fn store(path: &Path, mut content: impl Read) -> io::Result<()> {
+fn store(path: &Path, content: &[u8]) -> io::Result<()> {
     make_parent(path)?;
     let unfinished = path.with_extension("incomplete");
-    let mut file = File::create(&unfinished)?;
-    io::copy(&mut content, &mut file)?;
-    file.sync_all()?;
+    fs::write(&unfinished, content)?;
     fs::rename(unfinished, path)
 }
 
@@ -143,6 +149,46 @@ impl Hub {
             Some(token) => request.header(AUTHORIZATION, format!("Bearer {token}")),
             None => request,
         }
+    }
+
+    /// Appends the bytes that a file lacks.
+    fn fetch_rest(&self, url: &str, file: &mut File) -> Outcome {
+        let len = file.metadata()?.len();
+        let mut request = self.authorized(self.agent.get(url));
+        if len > 0 {
+            request = request.header(RANGE, format!("bytes={len}-"));
+        }
+        let response = request.call()?;
+        let range = response.headers().get(CONTENT_RANGE).and_then(|range| range.to_str().ok()).unwrap_or_default();
+        match response.status().as_u16() {
+            200 => file.set_len(0)?,
+            206 if range.starts_with(&format!("bytes {len}-")) => {}
+            // The next attempt starts from the beginning.
+            206 | 416 => {
+                return Err(file.set_len(0).map_or_else(Into::into, |()| "the server refuses to continue".into()))
+            }
+            status => return Err(format!("status {status}").into()),
+        }
+        io::copy(&mut response.into_body().into_reader(), file)?;
+        Ok(())
+    }
+
+    /// The caller holds a lock for the file.
+    fn download(&self, url: &str, path: &Path) -> Outcome {
+        make_parent(path)?;
+        let unfinished = path.with_extension("incomplete");
+        let mut file = File::options().append(true).create(true).open(&unfinished)?;
+        let (mut len_max, mut failures) = (0, 0);
+        while let Err(error) = self.fetch_rest(url, &mut file) {
+            let len = file.metadata()?.len();
+            (len_max, failures) = if len > len_max { (len, 0) } else { (len_max, failures + 1) };
+            if failures == FAILURES_MAX {
+                return Err(error);
+            }
+            std::thread::sleep(Duration::from_millis(300) * failures);
+        }
+        file.sync_all()?;
+        Ok(fs::rename(unfinished, path)?)
     }
 
     /// Follows the redirects within the hub. The one to the store of large files has the headers that describe the file.
@@ -208,11 +254,7 @@ impl Snapshot {
             let blob = folder.join("blobs").join(&etag);
             if !blob.exists() {
                 eprintln!("downloading {file} of {}", self.model);
-                let response = self.hub.authorized(self.hub.agent.get(&url)).call()?;
-                if response.status() != 200 {
-                    return Err(format!("status {}", response.status()).into());
-                }
-                store(&blob, response.into_body().into_reader())?;
+                self.hub.download(&url, &blob)?;
             }
             if !link.is_symlink() {
                 make_parent(&link)?;

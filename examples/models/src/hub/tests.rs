@@ -117,3 +117,32 @@ fn bad_names_and_responses_leave_no_file() {
     }
     assert!(!cache.path().join("models--a--b/snapshots").exists());
 }
+
+#[test]
+fn a_download_continues_after_a_cut_and_after_a_stall() {
+    const CONTENT: &str = "0123456789";
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let mut stalled = Vec::new();
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+            let from =
+                lines.filter_map(|line| line.strip_prefix("range: bytes=")?.trim_end_matches('-').parse().ok()).last();
+            let status =
+                from.map_or("200 OK".to_owned(), |from| format!("206 Part\r\ncontent-range: bytes {from}-9/10"));
+            let rest = &CONTENT[from.unwrap_or(0)..];
+            let _ = write!(
+                stream,
+                "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{}",
+                rest.len(),
+                &rest[..rest.len().min(4)]
+            );
+            stalled.extend(from.map(|_| stream));
+        }
+    });
+    let cache = tempfile::tempdir().unwrap();
+    let hub = Hub { agent: config(Duration::from_secs(1)).proxy(None).build().into(), ..client(&url, cache.path()) };
+    hub.download(&url, &cache.path().join("file")).unwrap();
+    assert_eq!(fs::read_to_string(cache.path().join("file")).unwrap(), CONTENT);
+}
