@@ -10,7 +10,7 @@ export LIBCLANG_PATH := $(CACHED_LIBCLANG)
 export BINDGEN_EXTRA_CLANG_ARGS := -I$(shell cc -print-file-name=include)
 endif
 
-.PHONY: help upgrade demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
+.PHONY: help upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -30,8 +30,12 @@ chat: ## Stream an answer of SmolLM2, from the Hugging Face hub; ASK="a question
 MODEL_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/models
 MODELS = $(or $(CARGO_TARGET_DIR),target)/demo/actinic-models
 
-models: setup ## Check embeddings, chat, training, weights and curves beside OpenAI's client, transformers, PyTorch and TensorBoard.
+finetune: setup ## Fine-tune MiniLM with PyTorch on two nodes, lose one, and serve the model. It installs about 2 GB.
 	@benches/models/install.sh "$(MODEL_PEERS)"
+	ACTINIC_PYTHON="$(MODEL_PEERS)/bin/python" $(CARGO) run --profile demo -p finetune
+
+models: finetune ## Check embeddings, chat, training, weights and curves beside OpenAI's client, transformers, PyTorch and TensorBoard.
+	"$(MODEL_PEERS)/bin/python" benches/models/torchrun.py $(or $(CARGO_TARGET_DIR),target)/demo/finetune
 	$(CARGO) build --profile demo -p actinic-models
 	"$(MODEL_PEERS)/bin/python" benches/models/services.py $(MODELS)
 	"$(MODEL_PEERS)/bin/python" benches/models/convnet.py $(MODELS)

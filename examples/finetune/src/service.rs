@@ -1,0 +1,107 @@
+//! Serves the model over HTTP, and checks its answers while clients leave.
+
+use std::{
+    io::Write,
+    net::{SocketAddr, TcpListener, TcpStream},
+};
+
+use actinic::prelude::*;
+use actinic_python::{Error, Python, PythonProcess};
+use actinic_serve::{Api, Deployment, Version};
+use serde::{Deserialize, Serialize};
+
+use crate::{Outcome, TOPICS};
+
+const REQUESTS: usize = 1_000;
+const CLIENTS: usize = 2;
+/// Guessing gets a sixth.
+const ACCURACY_MIN: f64 = 0.6;
+
+/// The package from which a text probably is.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
+struct Answer {
+    package: String,
+    probability: f64,
+    /// The id of the Python process. Another one would show that the model was loaded again.
+    process: u32,
+}
+
+#[remote(num_cpus = 1)]
+struct Classifier(PythonProcess);
+
+#[remote]
+impl Classifier {
+    fn new(checkpoint: Bytes) -> Result<Self, Error> {
+        let python = Python::module("topics", "Classifier").with_module("topics", TOPICS);
+        PythonProcess::start(&python.args((checkpoint,))).map(Self)
+    }
+
+    fn classify(&mut self, text: String) -> Result<Answer, Error> {
+        self.0.call("classify", (text,))
+    }
+}
+
+fn ask(address: SocketAddr, text: &str) -> Outcome<Answer> {
+    let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
+    let request = agent.post(format!("http://{address}/classify")).content_type("application/json");
+    Ok(serde_json::from_str(&request.send(serde_json::to_string(text)?)?.body_mut().read_to_string()?)?)
+}
+
+/// Sends a request, and closes its connection after this time.
+fn leave(address: SocketAddr, text: &str, after: Duration) -> Outcome {
+    let (mut stream, body) = (TcpStream::connect(address)?, serde_json::to_string(text)?);
+    let headers = format!("host: {address}\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("POST /classify HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())?;
+    std::thread::sleep(after);
+    Ok(())
+}
+
+pub(crate) fn run(rt: &Runtime, checkpoint: Bytes) -> Outcome {
+    let checkpoint = rt.put(checkpoint)?;
+    let version = Version::new(move || Classifier::remote(&checkpoint), |replica, text: String| replica.classify(text));
+    let deployment = Deployment::builder("topics", version).start()?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    let server = Api::new("Topics", "1").post("/classify", &deployment).server(rt, listener)?;
+    std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
+
+    let mut corpus = PythonProcess::start(&Python::module("topics", "Corpus").with_module("topics", TOPICS))?;
+    let texts: Vec<(String, String)> = corpus.call("held_out", ())?;
+    let expected = texts.iter().map(|(text, _)| ask(address, text)).collect::<Outcome<Vec<_>>>()?;
+    let right = texts.iter().zip(&expected).filter(|((_, package), answer)| *package == answer.package).count();
+    println!(
+        "   It names the package of {right} of {} new texts, such as {:?}: {:?}",
+        texts.len(),
+        texts[0].0,
+        expected[0]
+    );
+    if (right as f64) < ACCURACY_MIN * texts.len() as f64 {
+        return Err("the model has not learned its task".into());
+    }
+
+    let request = |number: usize| -> Outcome {
+        let (text, expected) = (&texts[number % texts.len()].0, &expected[number % texts.len()]);
+        if number.is_multiple_of(3) {
+            // So some leave in the queue, and others during their call.
+            return leave(address, text, Duration::from_millis(1 + number as u64 % 20));
+        }
+        let answer = ask(address, text)?;
+        (answer == *expected)
+            .then_some(())
+            .ok_or_else(|| format!("request {number} got {answer:?}, and not {expected:?}").into())
+    };
+    std::thread::scope(|scope| {
+        let start = |first: usize| scope.spawn(move || (first..REQUESTS).step_by(CLIENTS).try_for_each(request));
+        let clients: Vec<_> = (0..CLIENTS).map(start).collect();
+        clients.into_iter().try_for_each(|client| client.join().map_err(|_| "a client has panicked")?)
+    })?;
+    if expected.iter().any(|answer| answer.process != expected[0].process) {
+        return Err("the model was loaded again".into());
+    }
+    let left = REQUESTS.div_ceil(3);
+    println!(
+        "   Of {REQUESTS} clients, {left} have left early. The other {} got the same answers, all from one process.",
+        REQUESTS - left
+    );
+    Ok(())
+}
