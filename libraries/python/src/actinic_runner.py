@@ -139,9 +139,15 @@ def load_callable(code: dict[str, Any]) -> Any:
     return functools.reduce(getattr, code["class"].split("."), importlib.import_module(code["module"]))
 
 
-def run_as_main(module: str, *arguments: Any) -> None:
-    """As `python -m`."""
+def run_as_main(module: str, /, *arguments: Any, **options: Any) -> None:
+    """As `python -m`. The options become a command line for `argparse`."""
     sys.argv[1:] = map(str, arguments)
+    for name, value in options.items():
+        if value is True or isinstance(value, list):
+            sys.argv += [f"--{name}", *map(str, [] if value is True else value)]
+        elif value is not False and value is not None:
+            # With a space, `-1e-05` would be another option.
+            sys.argv.append(f"--{name}={value}")
     try:
         importlib.import_module("runpy").run_module(module, run_name="__main__", alter_sys=True)
     except SystemExit as end:

@@ -28,7 +28,8 @@ pub enum Error {
     /// An import has failed.
     #[error(
         "`{call}` needs the Python module `{module}`; install its package with `{interpreter} -m pip install`, or set \
-         ACTINIC_PYTHON to an interpreter that has it (on a cluster: for the nodes, or with `RuntimeBuilder::env_var`)"
+         ACTINIC_PYTHON to an interpreter that has it (on a cluster: for the nodes, or with `RuntimeBuilder::env_var`). Send a module \
+         of your own with `Python::with_module`"
     )]
     MissingModule {
         /// The call.

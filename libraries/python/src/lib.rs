@@ -36,6 +36,7 @@
 //! | Python | Rust |
 //! |---|---|
 //! | an array of numbers | also nested `Vec`s, or a JSON value |
+//! | a `dict` with integer keys | also a JSON value, with their texts |
 //! | an array of texts, times or objects | nested `Vec`s |
 //! | `datetime`, `date`, `time`, `numpy.datetime64` | their text in ISO 8601, as the types of `jiff` and `chrono` read it; `NaT` is `None` |
 //! | `timedelta`, `numpy.timedelta64` | `Duration`; a negative one is an error |

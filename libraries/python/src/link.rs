@@ -71,6 +71,8 @@ struct Turn<'a> {
     call: &'a str,
     began: Instant,
     interrupted: Option<(Interruption, Instant)>,
+    /// Whether the runner handles signals. Before that, an interruption would print a traceback of its own start.
+    has_runner: bool,
 }
 
 impl Turn<'_> {
@@ -92,7 +94,12 @@ impl Link {
         let (child, channel) = Child::start(python).map_err(|error| cannot_start(error.to_string()))?;
         let link = Self { child, channel, time_limit: None, exit_time: GRACE };
         // The runner's first message shows that the program is a suitable Python.
-        match link.wait(&mut Turn { call: python.code.name(), began: Instant::now(), interrupted: None }) {
+        match link.wait(&mut Turn {
+            call: python.code.name(),
+            began: Instant::now(),
+            interrupted: None,
+            has_runner: false,
+        }) {
             Err(Error::Ended { status, .. }) => Err(cannot_start(format!("it has ended at once ({status})"))),
             greeted => greeted.map(|_| link),
         }
@@ -105,7 +112,7 @@ impl Link {
         request: &(impl Serialize + 'static),
         answer: Answerer<'_>,
     ) -> Result<R> {
-        let mut turn = Turn { call, began: Instant::now(), interrupted: None };
+        let mut turn = Turn { call, began: Instant::now(), interrupted: None, has_runner: true };
         let mut sent = encode(request, || format!("the arguments of `{call}`"))?;
         let what = || format!("the result of `{call}`");
         loop {
@@ -144,14 +151,14 @@ impl Link {
                 (Ok(None), None) => {
                     turn.interrupted = self.interruption(turn.began).map(|cause| (cause, Instant::now()))
                 }
-                (Ok(None), Some((_, since))) if since.elapsed() < GRACE => {}
+                (Ok(None), Some((_, since))) if turn.has_runner && since.elapsed() < GRACE => {}
                 (_, Some((cause, _))) => {
                     self.child.end(Duration::ZERO);
                     return Err(cause.error(turn.call, None));
                 }
             }
             // Each time, since the runner ignores a signal before it has begun the call. It raises one exception at most.
-            if turn.interrupted.is_some() {
+            if turn.has_runner && turn.interrupted.is_some() {
                 self.child.interrupt();
             }
         }

@@ -79,6 +79,7 @@ impl Python {
     }
 
     /// A script that runs as `__main__`, for a [`PythonProgram`](crate::PythonProgram). A list of [`Python::args`] is its command line.
+    /// A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for `true`, and nothing for `false` or `None`.
     /// For an installed module, write `Python::module("package.train", "__main__")`.
     pub fn script(source: impl Into<String>) -> Self {
         Self::module("actinic_script", MAIN).with_module("actinic_script", source)

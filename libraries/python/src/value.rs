@@ -27,6 +27,24 @@ enum Form {
     FramesAsArrays,
     FramesAsArrow,
     ArraysAsLists,
+    /// Arrays as lists, and integer keys as texts.
+    Json,
+}
+
+impl Form {
+    fn has_lists(self) -> bool {
+        matches!(self, Self::ArraysAsLists | Self::Json)
+    }
+
+    /// `None` if two keys could become one: the map has integers and texts.
+    fn key(self, key: &Value, has_texts: bool) -> Option<Value> {
+        let text = match key.0 {
+            Tree::Unsigned(number) if self == Self::Json => number.to_string(),
+            Tree::Signed(number) if self == Self::Json => number.to_string(),
+            _ => return Some(key.clone()),
+        };
+        (!has_texts).then_some(Value(Tree::Text(text)))
+    }
 }
 
 /// Any [value](crate#values) that passes between Rust and Python. It can be a part of the arguments of another call.
@@ -111,16 +129,18 @@ impl Value {
         if let Some((stream, array)) = self.as_frame() {
             // Lists would lose the names of its columns.
             let chosen = if form == Form::FramesAsArrays { array } else { stream };
-            return (chosen.0 != Tree::None && form != Form::ArraysAsLists).then(|| chosen.clone());
+            return (chosen.0 != Tree::None && !form.has_lists()).then(|| chosen.clone());
         }
-        if let Some((code, shape, bytes)) = self.as_array().filter(|_| form == Form::ArraysAsLists) {
+        if let Some((code, shape, bytes)) = self.as_array().filter(|_| form.has_lists()) {
             return lists(code, &shape, bytes);
         }
         Some(Self(match &self.0 {
             Tree::List(items) => Tree::List(items.iter().map(|item| item.in_form(form)).collect::<Option<_>>()?),
-            Tree::Map(entries) => Tree::Map(
-                entries.iter().map(|(key, item)| Some((key.clone(), item.in_form(form)?))).collect::<Option<_>>()?,
-            ),
+            Tree::Map(entries) => {
+                let has_texts = entries.iter().any(|(key, _)| matches!(key.0, Tree::Text(_)));
+                let convert = |(key, item): &(Self, Self)| Some((form.key(key, has_texts)?, item.in_form(form)?));
+                Tree::Map(entries.iter().map(convert).collect::<Option<_>>()?)
+            }
             other => other.clone(),
         }))
     }
@@ -192,7 +212,8 @@ pub(crate) fn convert<T: DeserializeOwned + 'static>(
         let other = value.in_form(form).filter(|other| *other != value)?;
         codec::decode::<(T,)>(&codec::encode(&(other,)).ok()?.into()).ok()
     };
-    let decoded = [Form::FramesAsArrays, Form::FramesAsArrow, Form::ArraysAsLists].into_iter().find_map(decode);
+    let decoded =
+        [Form::FramesAsArrays, Form::FramesAsArrow, Form::ArraysAsLists, Form::Json].into_iter().find_map(decode);
     decoded.map(|(value,)| value).ok_or_else(|| {
         let reason =
             format!("Rust expects {}, and Python gave {} ({})", type_name::<T>(), value.describe(), sentence(error));

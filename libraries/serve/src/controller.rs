@@ -144,7 +144,7 @@ async fn attend<Q: Data, R: Data>(
         reason = serve(&router, id, &replica) => Some(reason),
     };
     if let Some(reason) = &failure {
-        tracing::warn!(deployment = router.settings.name, reason, "a replica has failed");
+        actinic::library::warn(&format!("a replica has failed in the deployment `{}`: {reason}", router.settings.name));
         router.decide(|state, now, effects| state.core.on_broken(now, id, reason, effects));
     }
     // A runtime that ends waits for the drops of its actors, but not of killed ones.

@@ -301,10 +301,23 @@ impl Trainer {
     pub fn run_with<L: Registered>(
         &self,
         program: &L,
+        progress: impl FnMut(&Report) -> ControlFlow<()>,
+    ) -> Result<Finished<L::Output>, TrainError> {
+        self.run_with_start(program, || (), progress)
+    }
+
+    /// As [`Trainer::run_with`], and calls `started` whenever a group has got its resources.
+    ///
+    /// # Errors
+    /// [`TrainError`].
+    pub fn run_with_start<L: Registered>(
+        &self,
+        program: &L,
+        mut started: impl FnMut(),
         mut progress: impl FnMut(&Report) -> ControlFlow<()>,
     ) -> Result<Finished<L::Output>, TrainError> {
         self.check().map_err(TrainError::Settings)?;
-        run::Run::open(self, &mut progress)?.complete(program)
+        run::Run::open(self, &mut progress)?.complete(program, &mut started)
     }
 
     fn check(&self) -> Result<(), String> {

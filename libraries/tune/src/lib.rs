@@ -197,8 +197,8 @@ impl Tuner {
     /// Ends a trial after this time, also within a step. It then counts as stopped, or as failed if it has no score. Its last score
     /// competes with those of finished trials.
     ///
-    /// The time includes repeated steps. It does not include the wait for a population, or the wait of the trial's task or actor for
-    /// resources while another trial runs. It starts anew after a resume.
+    /// The time includes repeated steps. It does not include the wait for a population, or the wait of the trial's task, actor or first
+    /// group of workers for resources while another trial runs. It starts anew after a resume.
     /// While a trial is better than all ended ones, it is saved after each step.
     pub fn trial_time_limit(self, limit: Duration) -> Self {
         Self { trial_time_limit: Some(limit), ..self }

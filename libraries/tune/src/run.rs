@@ -206,7 +206,11 @@ impl<T: Trainable> Run<'_, T> {
 
     /// Gives the trials that wait for resources the time since `since` back. If no trial runs, the resources may never come.
     fn excuse_waits(&mut self, since: Instant) {
-        let waits: Vec<bool> = self.active.values().map(ActiveTrial::waits_for_resources).collect();
+        let waits: Vec<bool> = self
+            .active
+            .values()
+            .map(|active| active.waits_for_resources() || self.trainable.waits_for_resources(&active.instance))
+            .collect();
         if waits.contains(&false) {
             let waiting = self.active.values_mut().zip(waits).filter(|(_, waits)| *waits);
             waiting.for_each(|(active, _)| active.began += since.max(active.began).elapsed());

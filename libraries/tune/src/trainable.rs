@@ -38,6 +38,11 @@ pub trait Trainable {
         None
     }
 
+    /// Whether a trial that runs waits for further resources, such as those of its workers. Its time limit then pauses.
+    fn waits_for_resources(&self, _instance: &Self::Instance) -> bool {
+        false
+    }
+
     /// Ends a trial by force, at a time limit. The search then cancels the step or the `save` that has not ended.
     fn kill(&mut self, _instance: Self::Instance) {}
 

@@ -26,6 +26,7 @@ fn arrays_of_texts_times_and_numbers_become_json() {
             "{'scores': np.array([[0.5, 2.0]]), 'ids': np.array([2**63 - 1])}",
             json!({"scores": [[0.5, 2.0]], "ids": [i64::MAX]}),
         ),
+        ("{np.int64(0): 0.25, -1: 0.75}", json!({"0": 0.25, "-1": 0.75})),
         ("{'long': np.arange(1000)}", json!({"long": Vec::from_iter(0..1000)})),
         ("np.array([True, False]).tolist()", json!([true, false])),
         ("pd.Timestamp('2024-01-02 03:04:05', tz='UTC')", json!("2024-01-02T03:04:05+00:00")),

@@ -36,6 +36,13 @@ def load(data: bytes) -> Any:
     return pickle.loads(data)
 
 
+def number(name: str, value: Any) -> float:
+    try:
+        return float(value.item() if hasattr(value, "item") else value)
+    except (TypeError, ValueError, RuntimeError):
+        raise TypeError(f"the metric {name!r} must be one number, and is {value!r:.100}") from None
+
+
 def reduce_array(operation: str, value: Any) -> Any:
     array = importlib.import_module("numpy").asarray(value)
     if array.dtype.kind not in "biuf" or array.dtype == "uint64":
@@ -83,7 +90,7 @@ class Worker:
         return result / self.size if op == "mean" else result
 
     def _send(self, step: int, metrics: Mapping[str, SupportsFloat], state: bytes | None) -> None:
-        numbers = {name: float(value.item() if hasattr(value, "item") else value) for name, value in metrics.items()}
+        numbers = {name: number(name, value) for name, value in metrics.items()}
         ask({"Report": {"step": operator.index(step), "metrics": numbers, "state": state}})
 
 

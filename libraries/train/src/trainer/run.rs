@@ -93,11 +93,16 @@ impl<'a> Run<'a> {
         Ok(Self { settings, progress, runtime, folder, kept, losses: Losses::default() })
     }
 
-    pub(super) fn complete<L: Registered>(mut self, program: &L) -> Result<Finished<L::Output>, TrainError> {
+    pub(super) fn complete<L: Registered>(
+        mut self,
+        program: &L,
+        started: &mut dyn FnMut(),
+    ) -> Result<Finished<L::Output>, TrainError> {
         let program = self.runtime.put(program.clone())?;
         let mut restarts = 0;
         loop {
             let team = self.start(&program)?;
+            started();
             let end = match self.follow(&team) {
                 Err(error @ TrainError::Failed { .. }) if L::HAS_OWN_CONNECTIONS => self.find_cause(&team, error),
                 end => end,
@@ -117,7 +122,9 @@ impl<'a> Run<'a> {
                     if groups > self.settings.failures_max {
                         return Err(TrainError::Lost { groups, reason });
                     }
-                    tracing::warn!(reason, "a training has lost its group, and continues from its last checkpoint");
+                    let from =
+                        self.kept.last.as_ref().map_or("its start".to_owned(), |last| format!("step {}", last.step()));
+                    warn(&format!("a training has lost its group, and continues from {from}: {reason}"));
                 }
             }
             restarts += 1;

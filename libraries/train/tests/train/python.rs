@@ -84,21 +84,42 @@ fn allreduce_combines_numbers_and_arrays() {
     assert_eq!(finished.output.unwrap().decode::<String>().unwrap(), format!("([6, 2.0, 1, 3, 6], 1, {arrays})"));
 }
 
+#[derive(serde::Serialize)]
+struct Options {
+    steps: [u8; 2],
+    offset: f64,
+    fast: bool,
+    unknown: bool,
+}
+
 #[test]
 fn a_script_gets_its_arguments_and_the_variables_of_torchrun() {
-    let script = "import os, sys
+    let script = "import argparse, os
 from actinic import worker
 names = 'RANK WORLD_SIZE LOCAL_RANK LOCAL_WORLD_SIZE GROUP_RANK'.split()
 if __name__ == '__main__':
-    worker.report(int(sys.argv[1]), {name: worker.allreduce(int(os.environ[name])) for name in names})";
+    parser = argparse.ArgumentParser()
+    parser.add_argument('--steps', type=int, nargs='+')
+    parser.add_argument('--offset', type=float)
+    parser.add_argument('--fast', action='store_true')
+    options = parser.parse_args()
+    assert (options.offset, options.fast) == (-1e-5, True)
+    worker.report(sum(options.steps), {name: worker.allreduce(int(os.environ[name])) for name in names})";
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)][..]; 2]).unwrap();
     let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
     let mut reports = Vec::new();
-    let finished =
-        Trainer::new(4).num_cpus(1).run_with(&PythonLoop::new(Python::script(script).args((7,))), |report| {
+    let finished = Trainer::new(4).num_cpus(1).run_with(
+        &PythonLoop::new(Python::script(script).args(Options {
+            steps: [3, 4],
+            offset: -1e-5,
+            fast: true,
+            unknown: false,
+        })),
+        |report| {
             reports.push(format!("{} {:?}", report.step, report.metrics));
             ControlFlow::Continue(())
-        });
+        },
+    );
     finished.unwrap();
     assert_eq!(
         reports,

@@ -5,7 +5,11 @@
 //! - The winner only improves. So a trial that does not beat it now needs no final state.
 //! - The folder has the state of the best trial in its journal, at any moment at which the process can be killed.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+    path::Path,
+};
 
 use actinic::Bytes;
 
@@ -54,6 +58,16 @@ impl<'a> Ledger<'a> {
                 })?;
                 folder.append(&Record::new(trial, Vec::new()))?;
             }
+        }
+        if !ended.is_empty() {
+            // The trials may have other code now, so the user must see this without a subscriber.
+            let text = "to start again, choose another folder";
+            let _ = writeln!(
+                io::stderr(),
+                "actinic: the search resumes with {} ended trials from {}; {text}",
+                ended.len(),
+                path.display()
+            );
         }
         let checkpoints = folder.checkpoints(|trial| trial < trials && !ended.contains_key(&trial))?;
         let scored = ended.values().filter(|record| record.trial.loss(study).is_finite());

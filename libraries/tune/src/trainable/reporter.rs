@@ -22,6 +22,8 @@ struct Relay {
     search: Option<Reply<Metrics>>,
     /// Calls of the loop that wait for the next step. One can be from a lost attempt of its task.
     held: Vec<Reply<()>>,
+    /// Calls of the search that end when a training begins to wait for its first workers, and when it has them.
+    reservation: [Option<Reply<()>>; 2],
 }
 
 impl Relay {
@@ -38,7 +40,15 @@ impl Relay {
 #[remote]
 impl Relay {
     fn new(steps: usize, state: Bytes) -> Self {
-        Self { steps, state, unread: None, search: None, held: Vec::new() }
+        Self { steps, state, unread: None, search: None, held: Vec::new(), reservation: [None, None] }
+    }
+
+    fn watch_reservation(&mut self, has_workers: bool, reply: Reply<()>) {
+        self.reservation[usize::from(has_workers)] = Some(reply);
+    }
+
+    fn on_reservation(&mut self, has_workers: bool) {
+        self.reservation[usize::from(has_workers)].take().into_iter().for_each(|reply| reply.send(()));
     }
 
     /// A loop that starts again from an earlier step repeats reports. These are dropped.
@@ -141,12 +151,19 @@ impl Reporter {
             trainer = trainer.resume_from(actinic_train::Checkpoint::from_bytes(state)?);
         }
         let mut reported = Ok(());
-        let finished = trainer.run_with(program, |report| {
-            if let Some(checkpoint) = &report.checkpoint {
-                reported = self.report(report.metrics.clone(), checkpoint.to_bytes());
-            }
-            reported.as_ref().map_or(ControlFlow::Break(()), |()| ControlFlow::Continue(()))
-        })?;
+        let relay = self.relay.clone();
+        let tell = |has_workers: bool| drop(relay.on_reservation(has_workers).get());
+        tell(false);
+        let finished = trainer.run_with_start(
+            program,
+            || tell(true),
+            |report| {
+                if let Some(checkpoint) = &report.checkpoint {
+                    reported = self.report(report.metrics.clone(), checkpoint.to_bytes());
+                }
+                reported.as_ref().map_or(ControlFlow::Break(()), |()| ControlFlow::Continue(()))
+            },
+        )?;
         if finished.checkpoint.is_none() {
             return Err(Settings(
                 "the steps of a trial are the calls of `Worker::save`, and the loop has made none".to_owned(),
@@ -160,6 +177,8 @@ impl Reporter {
 struct Loop {
     relay: RelayHandle,
     task: ObjectRef<()>,
+    /// The calls of [`Relay::watch_reservation`].
+    reservation: [ObjectRef<()>; 2],
     step: Option<(ObjectRef<Metrics>, ObjectRef<f64>)>,
 }
 
@@ -177,6 +196,7 @@ impl Drop for Loop {
     fn drop(&mut self) {
         if let Ok(runtime) = Runtime::current() {
             runtime.force_cancel(&self.task);
+            self.reservation.iter().for_each(|call| _ = runtime.force_cancel(call));
         }
         // Otherwise the errors of the kill would be logged as unread.
         self.cancel_step();
@@ -202,8 +222,9 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
             Runtime::current().map(|runtime| SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true });
         let options = Relay::options().share_process(true).scheduling_strategy(here.unwrap_or_default());
         let relay = options.remote(steps, checkpoint);
+        let reservation = [false, true].map(|has_workers| relay.watch_reservation(has_workers));
         let task = (self.submit)(config, Reporter { relay: relay.clone(), steps: 0 });
-        Loop { relay, task, step: None }
+        Loop { relay, task, reservation, step: None }
     }
 
     fn step(&mut self, instance: &mut Loop) -> ObjectRef<f64> {
@@ -225,6 +246,10 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
 
     fn end(&mut self, instance: &Loop) -> Option<ObjectRef<()>> {
         Some(instance.task.clone())
+    }
+
+    fn waits_for_resources(&self, instance: &Loop) -> bool {
+        instance.reservation[0].is_ready() && !instance.reservation[1].is_ready()
     }
 
     fn default_steps(&self) -> usize {

@@ -133,3 +133,29 @@ fn a_search_over_a_python_loop_passes_lists_and_outlasts_a_killed_process() {
     assert_eq!(results.best().unwrap().scores, [48.0, 24.0, 12.0, 6.0, 3.0], "{results}");
     assert!(mark.exists() && Checkpoint::from_bytes(results.best_state().unwrap()).unwrap().step() == 5);
 }
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Pause;
+
+impl TrainLoop for Pause {
+    type Output = ();
+
+    fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+        std::thread::sleep(Duration::from_millis(400));
+        Ok(worker.save(1, &[("loss", 1.0)], &())?)
+    }
+}
+actinic_train::register!(Pause);
+
+#[remote]
+fn pause_on_the_gpu(mut reporter: Reporter) -> Result<(), TrainError> {
+    reporter.train(Trainer::new(1).num_gpus(1), &Pause)
+}
+
+#[test]
+fn the_wait_of_a_training_for_its_workers_does_not_count() {
+    let _rt = Runtime::builder().num_cpus(12).num_gpus(1).init().unwrap();
+    let tuner = Tuner::minimize(bowl_space()).trials(12).trial_time_limit(Duration::from_secs(3));
+    let results = tuner.run(reporting("loss", |_, reporter| pause_on_the_gpu.remote(reporter))).unwrap();
+    assert!(results.trials.iter().all(|trial| trial.status == Status::Finished), "{results}");
+}
