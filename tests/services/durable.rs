@@ -357,3 +357,22 @@ both! {
         }
     }
 }
+
+#[remote]
+fn late_amount() -> i64 {
+    std::thread::sleep(Duration::from_millis(200));
+    1
+}
+
+#[test]
+fn a_driver_that_returns_delivers_its_calls_to_durable_entities() {
+    let (cluster, _rt) = crate::modes::cluster(&[&[("CPU", 2.0)]]);
+    let other = Runtime::builder().address(cluster.address());
+    let leave = move || {
+        let _rt = other.init().unwrap();
+        Account::of(1).deposit(late_amount.remote());
+        (1..20).for_each(|_| drop(Account::of(1).deposit(1)));
+    };
+    std::thread::spawn(leave).join().unwrap();
+    assert_eq!(Account::of(1).deposit(0).get(), Ok(OPENING_BALANCE + 20));
+}

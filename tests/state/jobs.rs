@@ -38,22 +38,6 @@ impl Tally {
     }
 }
 
-#[remote(durable)]
-#[derive(Serialize, Deserialize)]
-struct Ledger(u64);
-
-#[remote]
-impl Ledger {
-    fn new(_key: u32) -> Self {
-        Self(0)
-    }
-
-    fn add(&mut self, numbers: Vec<u64>) -> u64 {
-        self.0 += numbers[0];
-        self.0
-    }
-}
-
 #[remote]
 fn ones(len: usize) -> Vec<u64> {
     vec![1; len]
@@ -91,15 +75,14 @@ fn a_driver() {
         }
         "leaves others" => {
             let (tally, first) = (rt.get_actor::<TallyHandle>("lent").unwrap(), ones.remote(1));
-            tally.add(first.clone());
-            Ledger::of(1).add(first);
-            (1..20).for_each(|_| drop((tally.add(vec![1]), Ledger::of(1).add(vec![1]))));
+            tally.add(first);
+            (1..20).for_each(|_| drop(tally.add(vec![1])));
         }
         "lends" => {
             let tally = Tally::options().name("lent").remote();
             let mut other = Command::new(std::env::current_exe().unwrap());
             assert!(other.args(DRIVER).env(PROGRAM, "leaves others").status().unwrap().success());
-            println!("counts {:?}", rt.get(vec![tally.add(vec![1]), Ledger::of(1).add(vec![1])]).unwrap());
+            println!("count {}", rt.get(tally.add(vec![1])).unwrap());
         }
         // Large results of tasks go to an actor without restarts, until the test creates a file.
         folder => {
@@ -287,7 +270,7 @@ fn a_driver_that_returns_delivers_its_calls_to_what_outlives_it() {
     }
     run("leaves too much").succeeds_with(&["ends before 20 of its calls", "Tally.add"]);
     run("counts").succeeds_with(&["count 61"]);
-    run("lends").succeeds_with(&["counts [21, 21]"]);
+    run("lends").succeeds_with(&["count 21"]);
 }
 
 #[test]
