@@ -61,9 +61,10 @@ fn embedded() -> RuntimeBuilder {
     Runtime::builder().num_cpus(2).storage("control-store")
 }
 
-/// The files of a folder by name.
+/// The files of a folder by name. A file `.cluster` is left out: it names the holder of the lock, and has no data.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
+    let entries = entries.filter(|entry| entry.path().extension().is_none_or(|extension| extension != "cluster"));
     entries.map(|entry| (entry.file_name().into(), fs::read(entry.path()).unwrap())).collect()
 }
 
