@@ -260,11 +260,11 @@ fn import_as(
 ) -> Result<ReceivedTask, TaskError> {
     let name = run.name.take();
     let Surroundings { group, runs_once, cpus } = run.surroundings();
-    let options = (run.num_returns != 1 || name.is_some() || runs_once || cpus.is_some()).then(|| TaskOptions {
+    actinic_actors::runtime::library::on_leased_task(cpus.unwrap_or(1));
+    let options = (run.num_returns != 1 || name.is_some() || runs_once).then(|| TaskOptions {
         num_returns: Some(run.num_returns as usize),
         name,
         max_retries: runs_once.then_some(0),
-        leased_cpus: cpus,
         ..TaskOptions::default()
     });
     let cell = (function.create)(imported_head(&run, &function.name, TaskKind::Function, options), function);

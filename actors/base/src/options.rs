@@ -47,8 +47,6 @@ pub struct TaskOptions {
     pub backpressure: Option<usize>,
     /// The number of objects into which the `Vec` result is split.
     pub num_returns: Option<usize>,
-    /// For a task of another process: the CPUs of its lease, rounded up, if there are several.
-    pub leased_cpus: Option<u32>,
 }
 
 impl TaskOptions {
@@ -71,7 +69,7 @@ impl TaskOptions {
     #[must_use]
     pub fn whole_cpus(&self) -> u32 {
         let of_demand = self.demand.as_ref().map(|demand| demand.of(CPU).units().ceil() as u32);
-        self.leased_cpus.or(of_demand).unwrap_or(1).max(1)
+        of_demand.unwrap_or(1).max(1)
     }
 
     /// Whether the demand includes a CPU or a part of one.

@@ -42,6 +42,13 @@ impl PythonActor {
     pub fn stream(&mut self, method: String, args: Value) -> impl Iterator<Item = Result<Value, Error>> + '_ {
         self.process.stream(&method, args)
     }
+
+    /// Crashes the actor if its process has ended.
+    fn check(&mut self) {
+        if self.process.has_ended() {
+            actinic::library::lose_worker("the Python process has ended");
+        }
+    }
 }
 
 impl PythonActorHandle {

@@ -179,7 +179,6 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.child.set_owner(None);
         self.channel.close();
         self.child.end(self.exit_time);
     }

@@ -120,7 +120,7 @@ impl PythonProcess {
         self.link.child.id()
     }
 
-    fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.link.child.status().is_some()
     }
 
@@ -161,6 +161,13 @@ impl PythonProcess {
             Err(error) if self.has_ended() => lose_worker(&format!("the Python object is lost: {error}")),
             result => result,
         }
+    }
+}
+
+/// The end of the process then crashes no actor.
+impl Drop for PythonProcess {
+    fn drop(&mut self) {
+        self.link.child.set_owner(None);
     }
 }
 

@@ -2,7 +2,10 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Weak},
+    sync::{
+        atomic::{AtomicU32, Ordering},
+        Arc, Weak,
+    },
 };
 
 use actinic_gcs::{resources::CPU, ActorId};
@@ -32,12 +35,21 @@ pub fn must_end() -> bool {
     })
 }
 
+/// The CPUs of this worker's lease, rounded up. A task of another process arrives without its demand.
+static LEASED_CPUS: AtomicU32 = AtomicU32::new(1);
+
+/// A task with so many CPUs has arrived at this worker.
+pub fn on_leased_task(cpus: u32) {
+    LEASED_CPUS.store(cpus, Ordering::Relaxed);
+}
+
 /// The CPUs of the current task or actor, rounded up. `None` outside of tasks, and for an actor that reserves none.
 #[must_use]
 pub fn num_cpus() -> Option<u32> {
     let task = context::current_task()?;
     if task.head().kind() == TaskKind::Function {
-        return Some(task.head().options.as_ref().map_or(1, |options| options.whole_cpus()));
+        let own = task.head().options.as_ref().map_or(1, |options| options.whole_cpus());
+        return Some(own.max(LEASED_CPUS.load(Ordering::Relaxed)));
     }
     let actor = task.local_actor()?;
     let leased =

@@ -1,7 +1,7 @@
 //! Follows waits through mailboxes, futures and other processes, to explain them and to find deadlocks.
 //!
 //! This costs requests to other processes, so it is done only for a call that has waited for a while and keeps others in the mailbox,
-//! and for a task that [keeps resources](super::held_resources).
+//! and for a task that keeps resources (`held_resources`).
 //! The processes answer at different times. So a cycle counts only if two searches in a row find it.
 
 pub mod core;

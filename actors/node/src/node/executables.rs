@@ -6,7 +6,7 @@
 //! Invariants:
 //! - The content of a file matches its name; incomplete files have other names.
 //! - Only the user can write the files.
-//! - No write uses the [room](super::disk_room) of the control store.
+//! - No write uses the room of the control store (`disk_room`).
 
 use std::{
     collections::VecDeque,

@@ -8,7 +8,7 @@
 //! 1. A voter is removed if its node has ended without a folder.
 //! 2. A learner is removed if it is not fit or not needed. It becomes a voter once it has caught up. If it never answers, another
 //!    node takes its place.
-//! 3. If there are too few fit voters, or if it is the shard's turn to [move one](spread), a fit node without a replica starts one,
+//! 3. If there are too few fit voters, or if it is the shard's turn to move one (`spread`), a fit node without a replica starts one,
 //!    which is added as a learner. It is the oldest among the nodes with the fewest votes.
 //! 4. A voter on a node that is not fit is removed. So is an absent one that was replaced, and a surplus one on a node with the most votes.
 //! 5. The leadership goes to the voter that should have it.
