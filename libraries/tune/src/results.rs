@@ -152,7 +152,7 @@ pub struct Results {
     pub trials: Vec<Trial>,
     /// Only the finite ones.
     metrics: BTreeMap<usize, Vec<Metrics>>,
-    /// The last value of each metric, also if it is not finite.
+    /// The last value of each metric that has once been finite. That value can be NaN or infinite.
     last_metrics: BTreeMap<usize, Metrics>,
     /// The trials that their time limit has stopped.
     cut: BTreeSet<usize>,
@@ -173,11 +173,13 @@ impl Results {
             results.trials.push(trial);
             results.cut.extend(is_cut.then_some(id));
             if !metrics.is_empty() {
-                results
-                    .last_metrics
-                    .entry(id)
-                    .or_default()
-                    .extend(metrics.iter().flatten().map(|(name, value)| (name.clone(), *value)));
+                let mut last = Metrics::new();
+                for (name, value) in metrics.iter().flatten() {
+                    if value.is_finite() || last.contains_key(name) {
+                        last.insert(name.clone(), *value);
+                    }
+                }
+                results.last_metrics.insert(id, last);
                 metrics.iter_mut().for_each(|step| step.retain(|_, value| value.is_finite()));
                 results.metrics.insert(id, metrics);
             }

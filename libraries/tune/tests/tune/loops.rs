@@ -93,7 +93,7 @@ fn metrics_survive_a_resume_within_a_loop() {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| saved.run(failing))).unwrap_err();
     let resumed = as_loops(&saved);
     assert_eq!(resumed.json(), as_loops(&tuner).json());
-    assert!(resumed.csv().starts_with("trial,status,steps,score,gain,epoch,height,undefined,error\n0,finished,7,"));
+    assert!(resumed.csv().starts_with("trial,status,steps,score,gain,epoch,height,error\n0,finished,7,"));
     assert_has_winners_state(&resumed);
 }
 
