@@ -6,10 +6,14 @@ use std::{
     sync::{Barrier, LazyLock},
 };
 
-use actinic::{prelude::*, TaskErrorKind};
+use actinic::{
+    prelude::*,
+    state::{LogRow, StateQuery},
+    TaskErrorKind,
+};
 
 use crate::{
-    embedded,
+    cluster, embedded,
     processes::{hold, let_go, wait_until, PATIENCE},
     result,
 };
@@ -92,6 +96,16 @@ fn a_wait_for_a_gpu_continues_while_another_holder_can_end() {
     assert!(rt.get_timeout(&parent, Duration::from_secs(2)).unwrap_err().is_timeout());
     let_go(folder.path());
     assert_eq!((result(parent), result(other).is_ok()), (Ok(7), true));
+}
+
+#[test]
+fn on_a_cluster_that_wait_warns_and_ends_with_a_new_node() {
+    let (mut cluster, rt) = cluster(&[&[("CPU", 2.0), ("GPU", 1.0)]]);
+    let parent = gpu_parent.remote(None);
+    let is_warning = |line: &LogRow| line.text.contains("A task keeps its GPUs while it waits");
+    wait_until("it warns", || rt.state().list::<LogRow>(&StateQuery::new()).unwrap().rows.iter().any(is_warning));
+    cluster.add_node(&[("CPU", 1.0), ("GPU", 1.0)]).unwrap();
+    assert_eq!(result(parent), Ok(7));
 }
 
 /// Returns the error of the wait that has failed.
