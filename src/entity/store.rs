@@ -164,6 +164,18 @@ impl Store {
         })
     }
 
+    /// The partitions that have a row in this range.
+    pub(super) fn partitions_with(&self, keys: &Range<Vec<u8>>) -> Result<Vec<u16>> {
+        let all = Vec::from_iter(0..PARTITIONS);
+        let pages = first_pages(&*self.storage, &all, keys, 1)?;
+        Ok(all
+            .into_iter()
+            .zip(pages)
+            .filter(|(_, page)| !page.rows.is_empty())
+            .map(|(partition, _)| partition)
+            .collect())
+    }
+
     /// It ends after an error.
     fn pages(&self, partitions: Vec<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<(u16, Page)>> + '_ {
         let mut firsts = None;

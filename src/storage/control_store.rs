@@ -12,13 +12,16 @@ use actinic_gcs::{
 };
 use bytes::Bytes;
 
-use super::{successor, Batch, Page, Storage, StorageError};
+use super::{successor, Batch, Page, Scan, Storage, StorageError};
 
 /// The key of the epoch. It follows the keys of all rows.
 const EPOCH: &[u8] = &[0xff];
 
 /// How often a claim is repeated if another process claims the partition at the same time.
 const CLAIMS_MAX: usize = 8;
+
+/// The scans that are sent together. The reply to each can have 4 MiB, whatever its limit of rows.
+const SCANS_AT_ONCE: usize = 32;
 
 pub(super) struct ControlStore {
     node: Weak<Engine>,
@@ -31,6 +34,16 @@ fn failed(error: impl std::fmt::Display) -> StorageError {
 
 fn epoch_bytes(epoch: u64) -> Option<Bytes> {
     (epoch > 0).then(|| Bytes::copy_from_slice(&epoch.to_be_bytes()))
+}
+
+fn page_of(reply: Reply, limit: usize) -> Result<Page, StorageError> {
+    match reply {
+        Reply::Rows(page) => Ok(Page {
+            has_more: page.next.is_some() || page.items.len() > limit,
+            rows: page.items.into_iter().take(limit).map(|(key, value)| (key.into(), value.into())).collect(),
+        }),
+        other => Err(failed(format!("unexpected reply {other:?}"))),
+    }
 }
 
 impl ControlStore {
@@ -101,13 +114,19 @@ impl Storage for ControlStore {
     }
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
-        match self.ask(std::iter::once(self.scan_request(partition, keys)))?.pop() {
-            Some(Reply::Rows(page)) => Ok(Page {
-                has_more: page.next.is_some() || page.items.len() > limit,
-                rows: page.items.into_iter().take(limit).map(|(key, value)| (key.into(), value.into())).collect(),
-            }),
-            other => Err(failed(format!("unexpected reply {other:?}"))),
+        let scan = Scan { partition, keys: keys.start.to_vec()..keys.end.to_vec(), limit };
+        self.scan_many(&[scan])?.pop().ok_or_else(|| failed("a scan has no reply"))
+    }
+
+    fn scan_many(&self, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
+        let mut pages = Vec::with_capacity(scans.len());
+        for scans in scans.chunks(SCANS_AT_ONCE) {
+            let requests = scans.iter().map(|scan| self.scan_request(scan.partition, &scan.keys.start..&scan.keys.end));
+            for (scan, reply) in scans.iter().zip(self.ask(requests)?) {
+                pages.push(page_of(reply, scan.limit)?);
+            }
         }
+        Ok(pages)
     }
 
     fn write_bytes_max(&self) -> usize {

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::entity::{
     class::{self, EntityType},
     offline::EntityRows,
-    rows::{self, PARTITIONS, REMINDER},
+    rows::{self, PARTITIONS, REMINDER, STATE},
     tenure::warn,
     wire::{from_stored, Action, Input, Message},
     Store,
@@ -106,12 +106,12 @@ fn load_reminder(row: &[u8]) -> Result<(), String> {
 pub(super) fn check(store: &Store) -> Result<(), String> {
     let seconds = variable(SECONDS_VARIABLE).map_or(Some(SECONDS_DEFAULT), |seconds| seconds.to_str()?.parse().ok());
     let limit = Duration::from_secs(seconds.ok_or(format!("`{SECONDS_VARIABLE}` must be a whole number"))?.into());
+    // Each class costs one scan for each partition, also if it has no entities.
+    let occupied = store.partitions_with(&rows::starting_with(STATE)).map_err(|error| error.to_string())?;
     let mut lists: Vec<Loads<'_>> = Vec::new();
     for class in classes() {
         lists.push(Box::new(
-            store
-                .entity_rows(class.name, (0..PARTITIONS).collect())
-                .map(move |entity| Ok(load_entity(class, &entity?))),
+            store.entity_rows(class.name, occupied.clone()).map(move |entity| Ok(load_entity(class, &entity?))),
         ));
     }
     lists.push(Box::new(
