@@ -51,7 +51,6 @@
 //! new group. A group also ends with the process that created it.
 
 mod communicator;
-mod core;
 mod exchange;
 mod member;
 mod reduce;
@@ -62,11 +61,12 @@ mod window;
 
 use std::{ops::Range, time::Duration};
 
+use actinic_actors::collective as core;
+pub use actinic_actors::collective::CollectiveError;
 use serde::{Deserialize, Serialize};
 
 use self::exchange::{Exchange, ExchangeHandle};
 pub use self::{communicator::Communicator, reduce::ReduceOp};
-pub use crate::error::families::CollectiveError;
 use crate::{options::SchedulingStrategy, Runtime};
 
 /// How a reduction moves data. Both algorithms move `2 (n - 1) / n` of the tensor to each of `n` ranks.

@@ -28,7 +28,7 @@ pub enum Error {
     Queue(#[from] families::QueueError),
     /// A collective operation failed.
     #[error(transparent)]
-    Collective(#[from] families::CollectiveError),
+    Collective(#[from] actinic_actors::collective::CollectiveError),
     /// A setting is invalid.
     #[error("the setting {name} is {value}: {hint}")]
     Setting {

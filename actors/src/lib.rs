@@ -26,7 +26,7 @@
 //! |---|---|---|
 //! | `base` | [`data`] | tensors, bytes, record batches and their codec |
 //! | | [`store`] | the object store: shared memory and spill files |
-//! | | [`placement`], [`supervision`] | cores for resources and placement groups, and for supervision trees |
+//! | | [`placement`], [`supervision`], [`collective`] | cores for resources and placement groups, supervision trees, and collectives |
 //! | `wire` | [`net`] | frames, handshake and encryption of connections |
 //! | | [`gcs`] | clients and replicas of the control store |
 //! | | [`protocol`] | messages between the processes of a cluster |
@@ -45,9 +45,9 @@
 //! - The leases, demands and workers of a process end with it.
 
 pub use actinic_actors_base::{
-    before_main, data, debug_as_sentence, environment, error, event_queue, file_lock, format, gpus, label_page,
-    linked_on_use, log_rate, options, panics, placement, process_tree, recent, report, sorted, store, supervision,
-    thread_safe, type_names, Backoff, BriefMutex,
+    before_main, collective, data, debug_as_sentence, environment, error, event_queue, file_lock, format, gpus,
+    label_page, linked_on_use, log_rate, options, panics, placement, process_tree, recent, report, sorted, store,
+    supervision, thread_safe, type_names, Backoff, BriefMutex,
 };
 pub use actinic_actors_engine::runtime;
 pub use actinic_actors_entities::entities;

@@ -1,9 +1,8 @@
 //! The errors of families of operations, which [`Error`](super::Error) wraps. The module of each family exports its error.
 
-use std::{fmt, io, path::PathBuf, time::Duration};
+use std::{fmt, io, path::PathBuf};
 
 use actinic_actors::{core_worker::ConnectError, error::TaskError, state::query::QueryError};
-use serde::{Deserialize, Serialize};
 
 /// Why a cluster of processes cannot be started.
 #[derive(thiserror::Error)]
@@ -106,60 +105,6 @@ pub enum QueueError {
 
 actinic_actors::debug_as_sentence!(QueueError);
 
-/// Why a collective operation failed.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
-pub enum CollectiveError {
-    /// A rank has dropped its communicator, was lost, or could not read or write its data.
-    #[error("rank {rank} has left the collective group: {reason}; create a new group to continue")]
-    RankLost {
-        /// The rank.
-        rank: usize,
-        /// How it has left.
-        reason: String,
-    },
-    /// Some ranks did not call the operation in time.
-    #[error("the ranks {missing:?} did not reach {operation} within {timeout:?}; see `Group::timeout`")]
-    TimedOut {
-        /// The operation.
-        operation: String,
-        /// The late ranks.
-        missing: Vec<usize>,
-        /// The timeout of the group.
-        timeout: Duration,
-    },
-    /// Two ranks have called different operations, or passed different types or shapes.
-    #[error("rank {} calls {}, but rank {} calls {}; all ranks must make the same calls", .first.0, .first.1, .second.0, .second.1)]
-    Mismatch {
-        /// A rank and its call.
-        first: (usize, String),
-        /// Another rank and its call.
-        second: (usize, String),
-    },
-    /// A rank or a root is not below the size of the group.
-    #[error("there is no rank {rank} in a collective group of size {size}")]
-    NoSuchRank {
-        /// The given rank.
-        rank: usize,
-        /// The size of the group.
-        size: usize,
-    },
-    /// A rank has joined twice, for example after a restart of its actor.
-    #[error("rank {0} has joined the collective group twice; create a new group after a restart")]
-    JoinedTwice(usize),
-    /// The group was aborted, its actor cannot be reached, or the calling task was cancelled.
-    #[error("the collective group is not available: {0}")]
-    Unavailable(String),
-}
-
-actinic_actors::debug_as_sentence!(CollectiveError);
-
-impl From<TaskError> for CollectiveError {
-    fn from(error: TaskError) -> Self {
-        Self::Unavailable(error.to_string())
-    }
-}
-
 /// Why a store cannot be used.
 #[derive(Clone, thiserror::Error)]
 #[error("the storage {store}: {message}")]
@@ -248,14 +193,3 @@ pub enum StateError {
 }
 
 actinic_actors::debug_as_sentence!(StateError);
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_error_that_can_be_encoded_has_its_stored_name() {
-        assert_eq!(
-            actinic_actors::type_names::type_name::<super::CollectiveError>(),
-            "actinic::collective::CollectiveError"
-        );
-    }
-}

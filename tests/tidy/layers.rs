@@ -14,7 +14,7 @@ const ENGINE: [&[&str]; 13] = [
     &["gcs"],
     &["net"],
     &["options", "label_page"],
-    &["store", "placement", "supervision"],
+    &["store", "placement", "supervision", "collective"],
     &["error"],
     &["data", "report"],
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent", "type_names"],

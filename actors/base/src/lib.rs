@@ -4,6 +4,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod before_main;
+pub mod collective;
 pub mod data;
 pub mod environment;
 pub mod error;

@@ -15,7 +15,7 @@ const RENAMES: [(&str, &str); 7] = [
     ("actinic_actors_node::", "actinic_actors::"),
     ("actinic_actors_wire::", "actinic_actors::"),
     ("actinic_actors_worker::", "actinic_actors::"),
-    ("actinic::error::families::CollectiveError", "actinic::collective::CollectiveError"),
+    ("actinic_actors::collective::CollectiveError", "actinic::collective::CollectiveError"),
 ];
 
 /// As [`std::any::type_name`], with `actinic_actors` for each crate of the engine.
@@ -27,7 +27,7 @@ pub fn type_name<T: ?Sized>() -> &'static str {
 fn stable(name: &'static str) -> &'static str {
     /// At most one entry for each type of the program.
     static RENAMED: Mutex<SortedMap<&str, &str>> = Mutex::new(SortedMap::new());
-    if !name.contains("actinic_actors_") && !name.contains("actinic::error") {
+    if !name.contains("actinic_actors_") {
         return name;
     }
     let rename = |name: String, (now, stored): &(&str, &str)| name.replace(now, stored);

@@ -9,31 +9,84 @@
 
 use std::time::Duration;
 
-use actinic_actors::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
-use super::CollectiveError;
+use crate::{error::TaskError, sorted::SortedMap};
+
+/// Why a collective operation failed.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum CollectiveError {
+    /// A rank has dropped its communicator, was lost, or could not read or write its data.
+    #[error("rank {rank} has left the collective group: {reason}; create a new group to continue")]
+    RankLost {
+        /// The rank.
+        rank: usize,
+        /// How it has left.
+        reason: String,
+    },
+    /// Some ranks did not call the operation in time.
+    #[error("the ranks {missing:?} did not reach {operation} within {timeout:?}; see `Group::timeout`")]
+    TimedOut {
+        /// The operation.
+        operation: String,
+        /// The late ranks.
+        missing: Vec<usize>,
+        /// The timeout of the group.
+        timeout: Duration,
+    },
+    /// Two ranks have called different operations, or passed different types or shapes.
+    #[error("rank {} calls {}, but rank {} calls {}; all ranks must make the same calls", .first.0, .first.1, .second.0, .second.1)]
+    Mismatch {
+        /// A rank and its call.
+        first: (usize, String),
+        /// Another rank and its call.
+        second: (usize, String),
+    },
+    /// A rank or a root is not below the size of the group.
+    #[error("there is no rank {rank} in a collective group of size {size}")]
+    NoSuchRank {
+        /// The given rank.
+        rank: usize,
+        /// The size of the group.
+        size: usize,
+    },
+    /// A rank has joined twice, for example after a restart of its actor.
+    #[error("rank {0} has joined the collective group twice; create a new group after a restart")]
+    JoinedTwice(usize),
+    /// The group was aborted, its actor cannot be reached, or the calling task was cancelled.
+    #[error("the collective group is not available: {0}")]
+    Unavailable(String),
+}
+
+crate::debug_as_sentence!(CollectiveError);
+
+impl From<TaskError> for CollectiveError {
+    fn from(error: TaskError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
 
 /// The receivers of a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Target {
+pub enum Target {
     Rank(usize),
     Others,
 }
 
 /// The parts for one rank, in the order of their senders.
-pub(super) type Received<P> = Result<Vec<P>, CollectiveError>;
+pub type Received<P> = Result<Vec<P>, CollectiveError>;
 
 /// One rank in a step. `W` takes its answer.
-pub(super) struct Arrival<P, W> {
-    pub(super) step: u64,
-    pub(super) operation: String,
+pub struct Arrival<P, W> {
+    pub step: u64,
+    pub operation: String,
     /// `None` if the rank only sleeps here.
-    pub(super) parts: Option<Vec<(Target, P)>>,
-    pub(super) waiter: W,
+    pub parts: Option<Vec<(Target, P)>>,
+    pub waiter: W,
 }
 
-pub(super) struct GroupCore<P, W> {
+pub struct GroupCore<P, W> {
     joined: Vec<bool>,
     arrived: SortedMap<usize, Arrival<P, W>>,
     /// The latest step that a rank has reported as complete.
@@ -43,11 +96,11 @@ pub(super) struct GroupCore<P, W> {
 }
 
 impl<P: Clone, W> GroupCore<P, W> {
-    pub(super) fn new(size: usize) -> Self {
+    pub fn new(size: usize) -> Self {
         Self { joined: vec![false; size], arrived: SortedMap::new(), completed: 0, failures: Vec::new() }
     }
 
-    pub(super) fn on_join(&mut self, rank: usize) -> Vec<(W, Received<P>)> {
+    pub fn on_join(&mut self, rank: usize) -> Vec<(W, Received<P>)> {
         let size = self.joined.len();
         match self.joined.get_mut(rank).map(|joined| std::mem::replace(joined, true)) {
             Some(false) => Vec::new(),
@@ -56,7 +109,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         }
     }
 
-    pub(super) fn on_arrival(&mut self, rank: usize, arrival: Arrival<P, W>) -> Vec<(W, Received<P>)> {
+    pub fn on_arrival(&mut self, rank: usize, arrival: Arrival<P, W>) -> Vec<(W, Received<P>)> {
         let step = arrival.step;
         let latest = self.arrived.get(&rank).map(|latest| latest.step);
         let other = self.arrived.iter().find(|(_, other)| other.step == step);
@@ -85,7 +138,7 @@ impl<P: Clone, W> GroupCore<P, W> {
     }
 
     /// A step has completed without this actor.
-    pub(super) fn on_completed(&mut self, step: u64) -> Vec<(W, Received<P>)> {
+    pub fn on_completed(&mut self, step: u64) -> Vec<(W, Received<P>)> {
         self.completed = self.completed.max(step);
         self.answer(|_, arrived| (arrived <= step).then(|| Ok(Vec::new())))
     }
@@ -121,7 +174,7 @@ impl<P: Clone, W> GroupCore<P, W> {
     }
 
     /// A rank has waited for the whole timeout. If its step has completed meanwhile, nothing fails.
-    pub(super) fn on_timeout(&mut self, rank: usize, timeout: Duration) -> Vec<(W, Received<P>)> {
+    pub fn on_timeout(&mut self, rank: usize, timeout: Duration) -> Vec<(W, Received<P>)> {
         let Some(Arrival { step, operation, .. }) = self.arrived.get(&rank) else { return Vec::new() };
         let others = || (0..self.joined.len()).filter(|other| *other != rank);
         let mut missing: Vec<usize> =
@@ -133,19 +186,19 @@ impl<P: Clone, W> GroupCore<P, W> {
         self.on_failure(CollectiveError::TimedOut { operation: operation.clone(), missing, timeout })
     }
 
-    pub(super) fn on_failure(&mut self, failure: CollectiveError) -> Vec<(W, Received<P>)> {
+    pub fn on_failure(&mut self, failure: CollectiveError) -> Vec<(W, Received<P>)> {
         self.on_failure_after(0, failure)
     }
 
     /// Fails the steps after `spared`.
-    pub(super) fn on_failure_after(&mut self, spared: u64, failure: CollectiveError) -> Vec<(W, Received<P>)> {
+    pub fn on_failure_after(&mut self, spared: u64, failure: CollectiveError) -> Vec<(W, Received<P>)> {
         if self.failure_at(spared + 1).is_none() {
             self.failures.push((spared, failure));
         }
         self.answer(|core, step| core.failure_at(step).map(Err))
     }
 
-    pub(super) fn failure_at(&self, step: u64) -> Option<CollectiveError> {
+    pub fn failure_at(&self, step: u64) -> Option<CollectiveError> {
         self.failures.iter().find(|(spared, _)| *spared < step).map(|(_, failure)| failure.clone())
     }
 }
@@ -209,5 +262,10 @@ mod tests {
         assert_eq!(core.on_join(1), [(0, Err(CollectiveError::JoinedTwice(1)))]);
         core.on_join(7);
         assert_eq!(arrive(core, 1, &[]), [(1, Err(CollectiveError::JoinedTwice(1)))]);
+    }
+
+    #[test]
+    fn the_error_that_can_be_encoded_has_its_stored_name() {
+        assert_eq!(crate::type_names::type_name::<CollectiveError>(), "actinic::collective::CollectiveError");
     }
 }
