@@ -21,7 +21,7 @@ use std::{
 
 use actinic_actors::{
     entities::core::passivation::Cause,
-    error::{TaskError, TaskErrorKind, UNLOADABLE},
+    error::{KnownCause, TaskError, TaskErrorKind},
     runtime::{
         actor::{cell::Companion, ActorCell, AnyActor},
         context::{self, ThreadState},
@@ -334,7 +334,7 @@ impl Activation {
     }
 
     fn unloadable(&self, why: &str) -> TaskError {
-        let error = self.load_error(format!("{UNLOADABLE}: {why}"));
+        let error = self.load_error(format!("{}: {why}", KnownCause::UnloadableState.mark()));
         warn(self.host.is_on_cluster(), || error.to_string());
         error
     }

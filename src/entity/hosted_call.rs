@@ -7,7 +7,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{EncodedArg, ReceivedTask},
-    error::{sentence, TaskError, TaskErrorKind},
+    error::{sentence, KnownCause, TaskError},
     panics,
     runtime::{
         actor::{cell::StateRef, ActorCell, AnyActor, AnyState, Ran},
@@ -311,9 +311,8 @@ impl<'a> Run<'a> {
     async fn within_time_limit(&self, method: AnyFuture) -> Result<Given<AnyValue>, TaskError> {
         let Some(limit) = (self.method.of_entity().policy)().time_limit else { return Ok(method.await) };
         Box::pin(tokio::time::timeout(limit, method)).await.map_err(|_| {
-            let what = format!("the time limit of `{}`, in milliseconds", self.method.info.name);
-            TaskErrorKind::LimitExceeded { what, limit: usize::try_from(limit.as_millis()).unwrap_or(usize::MAX) }
-                .into()
+            let limit_ms = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
+            KnownCause::time_limit(&format!("`{}`", self.method.info.name), limit_ms).into()
         })
     }
 

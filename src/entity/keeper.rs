@@ -17,7 +17,7 @@ use actinic_actors::{
         component::{Component, Next},
         core::directory::{Build, Directory, Member},
     },
-    error::TaskError,
+    error::{KnownCause, TaskError},
     options::SchedulingStrategy,
     runtime::{drain::let_all_end, engine::Engine, shutdown::wait_until},
     sorted::{SortedMap, SortedSet},
@@ -216,7 +216,7 @@ impl Keeper {
             options.get_if_exists(true).scheduling_strategy(SchedulingStrategy::NodeAffinity { node: on, soft: false });
         let host = options.remote(url.clone(), peers);
         host.after_death(move |exit| match exit {
-            Exit::Failed(reason) if reason.contains("constructor") => {
+            Exit::Failed(reason) if KnownCause::FailedConstructor.is_in(&reason) => {
                 warn(true, || format!("node {} cannot host entities: {reason}", on.short()))
             }
             _ => {}

@@ -107,7 +107,7 @@ pub(super) fn no_thread(error: impl std::fmt::Display) -> TaskError {
     TaskErrorKind::NoRuntime { hint: format!("a thread cannot be started: {error}") }.into()
 }
 
-/// Sorts what comes from a hash table, if the run must repeat.
+/// In a simulation, sorts the items, so that a seed is reproducible.
 pub(super) fn ordered<T>(mut items: Vec<T>, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
     if simulator().is_some() {
         items.order_by(|one, other| key(one).cmp(key(other)));

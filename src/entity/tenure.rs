@@ -10,7 +10,7 @@ use std::{
 };
 
 use actinic_actors::{
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
     panics,
     sorted::SortedMap,
@@ -34,7 +34,7 @@ use super::{
 use crate::storage::{each_row_from, successor, Page, Storage, StorageError};
 
 /// The reason for [`Seen::Early`].
-pub(super) const EARLY: &str = "an earlier message of its sender has not run";
+pub(super) const EARLY: &str = KnownCause::EarlyMessage.mark();
 
 /// The maximum number of undelivered messages of a partition.
 const OUTBOX_LEN_MAX: usize = 1_000_000;
@@ -454,8 +454,7 @@ impl Tenure {
         match outcome {
             _ if host.is_closed() || host.engine().is_none_or(|node| node.actors.port.is_ending()) => {}
             // The failure of the earlier message is reported.
-            Outcome::Failed(error) if matches!(error.kind(), TaskErrorKind::ActorDied { reason, .. } if reason == EARLY) =>
-                {}
+            Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
             Outcome::Failed(error) => {
                 warn(host.is_on_cluster(), || format!("a message to {} has failed; {then}: {error}", to()))
             }

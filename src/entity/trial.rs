@@ -1,12 +1,12 @@
 //! Finds a message that ends its process, as by an abort or a stack overflow.
 //!
 //! A message that has outlived two epochs of its outbox is a *suspect*. Its attempt is a *trial*: a row counts it before it starts,
-//! and is deleted at its end. So other messages cost no write. After a crash in a trial, the next one runs beside no such other one.
+//! and is deleted at its end. So other messages cost no write. Messages that have crashed in a trial are retried one at a time.
 
 use std::{sync::Arc, time::Duration};
 
 use actinic_actors::{
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     sorted::SortedMap,
 };
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
@@ -26,10 +26,8 @@ const CRASHES_MAX: u8 = 3;
 /// The longest wait for the trial of another message, which may wait for this entity.
 const TURN_MAX: Duration = Duration::from_secs(1);
 
-const VERDICT: &str = "the crashes of its process while this message ran";
-
 pub(super) fn is_verdict(error: &TaskError) -> bool {
-    matches!(error.kind(), TaskErrorKind::LimitExceeded { what, .. } if what == VERDICT)
+    KnownCause::RepeatedCrashes.explains(error.kind())
 }
 
 /// The trials of one host.
@@ -76,7 +74,8 @@ impl Trial {
         let crashes = rows.first().and_then(|(_, count)| count.first().copied()).unwrap_or(0);
         if crashes >= CRASHES_MAX {
             write(host, tenure, Change::delete(key))?;
-            return Err(TaskErrorKind::LimitExceeded { what: VERDICT.to_owned(), limit: CRASHES_MAX.into() }.into());
+            let what = KnownCause::RepeatedCrashes.mark().to_owned();
+            return Err(TaskErrorKind::LimitExceeded { what, limit: CRASHES_MAX.into() }.into());
         }
         let busy = || to.unavailable(method, "the messages of a crashed process run one at a time");
         let turn = (crashes > 0).then(|| host.trials.turn.try_lock_arc_for(TURN_MAX).ok_or_else(busy)).transpose()?;

@@ -52,7 +52,7 @@ pub(super) enum LifeStage {
 }
 
 /// Marks the reason of a crash in [`LifeStage::Starting`]. Other processes get only that text.
-pub(super) const IN_START: &str = " in its start";
+pub(super) const IN_START: &str = actinic_actors::error::KnownCause::PanicInStart.mark();
 
 /// A crash that the proxy does not have yet.
 struct Crash {

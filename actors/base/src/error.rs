@@ -14,10 +14,12 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "web")]
 pub mod http;
+mod known_cause;
 mod opaque;
 mod unread;
 mod value;
 
+pub use self::known_cause::KnownCause;
 pub use self::opaque::{BoxesAnyError, ErrorBoxer};
 use self::value::ErrorValue;
 pub use self::value::{ErrorCodec, ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly};
@@ -52,9 +54,6 @@ enum Cause {
     /// The error is a source of the error that the task returned.
     Source(TaskError),
 }
-
-/// Part of the reason for the end of an entity's activation, if another attempt of this build would fail, too.
-pub const UNLOADABLE: &str = "its stored state does not load";
 
 /// Tells which `Err` of a function is a fault of the server, and not of its request. A web client then gets status 500 without the
 /// text, and the error is logged. Register it with `inventory::submit!`.
@@ -202,7 +201,7 @@ pub enum TaskErrorKind {
         hint: String,
     },
     /// A limit of the runtime was reached.
-    #[error("limit reached: {what} (bound {limit})")]
+    #[error("{}", known_cause::limit_text(.what, .limit))]
     LimitExceeded {
         /// The name of the limit.
         what: String,

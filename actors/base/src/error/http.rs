@@ -5,7 +5,7 @@ use actix_web::{
     HttpResponse, ResponseError,
 };
 
-use super::{ServerFault, TaskError, TaskErrorKind as K, UNLOADABLE};
+use super::{KnownCause, ServerFault, TaskError, TaskErrorKind as K};
 
 /// What a client may learn of an error.
 pub struct PublicError {
@@ -44,7 +44,7 @@ impl PublicError {
     pub fn of(error: &TaskError) -> Self {
         let late = || Self::new(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect");
         match (error.kind(), error.origin().kind()) {
-            (K::ActorDied { reason, .. }, _) if reason.contains(UNLOADABLE) => Self::internal(),
+            (kind, _) if KnownCause::UnloadableState.explains(kind) => Self::internal(),
             (K::ActorDied { .. }, _) => Self { is_logged: true, ..Self::not_run() },
             _ if error.is_safe_to_retry() => Self::not_run(),
             (_, K::Failed { .. }) if inventory::iter::<ServerFault>().any(|is_fault| is_fault.0(error)) => {
@@ -52,7 +52,7 @@ impl PublicError {
             }
             (_, K::Failed { message, .. }) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
             (_, K::TimedOut { .. }) => late(),
-            (_, K::LimitExceeded { what, .. }) if what.starts_with("the time limit") => late(),
+            (_, origin) if KnownCause::TimeLimit.explains(origin) => late(),
             (_, K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. }) => {
                 Self::lost()
             }

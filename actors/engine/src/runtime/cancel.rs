@@ -15,7 +15,7 @@ use std::{
 use actinic_gcs::TaskId;
 
 use crate::{
-    error::TaskErrorKind,
+    error::KnownCause,
     options::RunSettings,
     protocol::CancelMode,
     runtime::{
@@ -75,9 +75,8 @@ pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
             task.head().attempts() == attempt && task.head().has_begun() && task.head().state() != TaskState::Done
         };
         let Some(task) = task.upgrade().filter(runs) else { return };
-        let what = format!("the time limit of task `{}`, in milliseconds", task.head().name());
         let limit = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
-        task.fail_results(TaskErrorKind::LimitExceeded { what, limit }.into());
+        task.fail_results(KnownCause::time_limit(&format!("task `{}`", task.head().name()), limit).into());
         cancel_as(&task, CancelMode::Force);
     });
 }

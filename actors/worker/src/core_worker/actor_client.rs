@@ -41,7 +41,7 @@ use super::{
     NoAnswer,
 };
 use crate::{
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     protocol::{ActorRequest, ActorStatus, ProcessId, WireActor, WorkerToWorker},
     runtime::{
         actor::caller_queue::CallerQueue,
@@ -370,7 +370,7 @@ impl RemoteActor {
 
     /// An argument of the constructor is an error, or cannot be encoded.
     pub(super) fn cannot_start(self: &Arc<Self>, error: &TaskError) {
-        let (actor, reason) = (self.id(), format!("its constructor failed: {error}"));
+        let (actor, reason) = (self.id(), KnownCause::failed_constructor(&error));
         self.decide(|core, effects| core.on_kill(&reason, effects));
         if let Some(client) = self.client.upgrade() {
             client.on_end_requested(actor, ActorDeath::CreationFailed { message: reason.clone() });

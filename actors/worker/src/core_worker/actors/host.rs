@@ -21,7 +21,7 @@ use crate::{
         user_code::RunsUserCode,
         ActorImporter, ReceivedArgs, StateSaver,
     },
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     net::connection::SendError,
     protocol::{
         ActorRequest, HostActor, LeaseId, LinkedActor, ProcessId, RunTask, SavedAnswers, WireActor, WorkerToWorker,
@@ -91,7 +91,7 @@ impl ActorHost {
             None => Err(TaskErrorKind::codec("an actor", "the worker's executable has no such class".to_owned())),
         };
         if let Err(error) = made {
-            let reason = format!("its constructor failed: {error}");
+            let reason = KnownCause::failed_constructor(&error);
             self.on_down(actor, lease, &reason, Exit::Failed(reason.clone()));
         }
     }

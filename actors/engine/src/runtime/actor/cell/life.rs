@@ -9,7 +9,7 @@ use actinic_gcs::{ActorId, TaskId};
 
 use super::{call_log, post, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
 use crate::{
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
     options::{ActorOptions, Lifetime},
     panics::{self, Contained, Panic},
@@ -158,8 +158,10 @@ impl ActorCell {
         });
         self.running.clear_only();
         let state = built
-            .map_err(|panic| format!("its constructor panicked at {}: {}", panic.location, panic.message))?
-            .map_err(|error| format!("its constructor failed: {error}"))?;
+            .map_err(|panic| {
+                format!("{} panicked at {}: {}", KnownCause::FailedConstructor.mark(), panic.location, panic.message)
+            })?
+            .map_err(|error| KnownCause::failed_constructor(&error))?;
         self.state.slot().write().put(state);
         Ok(())
     }
@@ -415,7 +417,7 @@ impl Task for ActorCell {
         let is_own = self.node.managing_worker(self.id()).is_none();
         let failed = self.constructor.dependencies().iter().filter(|_| is_own).find_map(|object| object.error());
         if let Some(error) = failed {
-            return self.node.supervisor.cannot_start(self.id(), format!("its constructor failed: {error}"));
+            return self.node.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
         }
         // Arguments and resources are available. The constructor runs in a turn, since it may block.
         self.constructor.take_dependencies();

@@ -1,0 +1,115 @@
+//! [`KnownCause`]: the causes of errors on which the runtime itself acts.
+//!
+//! An error carries its cause as a *mark* within a text field of its kind. Errors travel between the builds of neighbouring releases,
+//! and are stored as answers, so a new field or variant could not be read by an older build.
+//!
+//! Invariant: a mark never changes. To reword such an error, change the text around the mark, or its `Display`.
+
+use super::TaskErrorKind;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KnownCause {
+    /// A task or method has run for longer than its `time_limit`.
+    TimeLimit,
+    /// A stored message has crashed its process too often.
+    RepeatedCrashes,
+    /// A stored message has arrived before an earlier one of its sender.
+    EarlyMessage,
+    /// The stored state of an entity does not load, so another attempt of this build would fail, too.
+    UnloadableState,
+    /// The constructor of an actor has failed or panicked.
+    FailedConstructor,
+    /// A plain Actix actor has panicked while it started.
+    PanicInStart,
+}
+
+/// What surrounds the name of a task or method in a [`KnownCause::TimeLimit`].
+const TIME_LIMIT: (&str, &str) = ("the time limit of ", ", in milliseconds");
+
+impl KnownCause {
+    #[must_use]
+    pub const fn mark(self) -> &'static str {
+        match self {
+            Self::TimeLimit => TIME_LIMIT.0,
+            Self::RepeatedCrashes => "the crashes of its process while this message ran",
+            Self::EarlyMessage => "an earlier message of its sender has not run",
+            Self::UnloadableState => "its stored state does not load",
+            Self::FailedConstructor => "its constructor",
+            Self::PanicInStart => " in its start",
+        }
+    }
+
+    /// Whether the reason for the end of an actor has this cause.
+    #[must_use]
+    pub fn is_in(self, reason: &str) -> bool {
+        match self {
+            Self::TimeLimit => reason.starts_with(self.mark()),
+            Self::RepeatedCrashes | Self::EarlyMessage => reason == self.mark(),
+            Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart => reason.contains(self.mark()),
+        }
+    }
+
+    /// Whether an error has this cause.
+    #[must_use]
+    pub fn explains(self, kind: &TaskErrorKind) -> bool {
+        match (self, kind) {
+            (Self::TimeLimit | Self::RepeatedCrashes, TaskErrorKind::LimitExceeded { what, .. }) => self.is_in(what),
+            (Self::TimeLimit | Self::RepeatedCrashes, _) => false,
+            (_, TaskErrorKind::ActorDied { reason, .. }) => self.is_in(reason),
+            _ => false,
+        }
+    }
+
+    /// The reason for the end of an actor after an error of its constructor.
+    #[must_use]
+    pub fn failed_constructor(error: &dyn std::fmt::Display) -> String {
+        format!("{} failed: {error}", Self::FailedConstructor.mark())
+    }
+
+    /// The error of a task or method that has exceeded its time limit.
+    #[must_use]
+    pub fn time_limit(subject: &str, limit_ms: usize) -> TaskErrorKind {
+        TaskErrorKind::LimitExceeded { what: [TIME_LIMIT.0, subject, TIME_LIMIT.1].concat(), limit: limit_ms }
+    }
+}
+
+/// The text of [`TaskErrorKind::LimitExceeded`].
+pub(super) fn limit_text(what: &str, limit: &usize) -> String {
+    match what.strip_prefix(TIME_LIMIT.0).and_then(|rest| rest.strip_suffix(TIME_LIMIT.1)) {
+        Some(subject) => format!("{subject} exceeded its time limit of {limit} ms, and may have run in part"),
+        None if KnownCause::RepeatedCrashes.is_in(what) => {
+            format!("this message is not tried again, after {limit} crashes of its process while it ran")
+        }
+        None => format!("limit reached: {what} (at most {limit})"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KnownCause::*, *};
+
+    #[test]
+    fn the_errors_of_released_builds_are_recognised() {
+        let limit = |what: &str| TaskErrorKind::LimitExceeded { what: what.to_owned(), limit: 50 };
+        let died = |reason: &str| TaskErrorKind::ActorDied {
+            actor: "Cart".to_owned(),
+            method: "pay".to_owned(),
+            reason: reason.to_owned(),
+        };
+        let released = [
+            (TimeLimit, limit("the time limit of `Cart.pay`, in milliseconds")),
+            (RepeatedCrashes, limit("the crashes of its process while this message ran")),
+            (EarlyMessage, died("an earlier message of its sender has not run")),
+            (UnloadableState, died("its stored state does not load: missing field `tax`")),
+            (FailedConstructor, died("its constructor panicked at src/main.rs:3:5: no")),
+            (PanicInStart, died("`Cart` panicked in its start")),
+        ];
+        for (cause, _) in &released {
+            for (expected, error) in &released {
+                assert_eq!(cause.explains(error), cause == expected, "{cause:?}: {error}");
+            }
+        }
+        assert_eq!(KnownCause::time_limit("`Cart.pay`", 50), released[0].1);
+        assert!(released[0].1.to_string().starts_with("`Cart.pay` exceeded its time limit of 50 ms"));
+    }
+}
