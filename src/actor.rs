@@ -218,6 +218,10 @@ enum WeakPlace {
     Nowhere,
 }
 
+fn unlinkable(entity: impl std::fmt::Display) -> Error {
+    Error::Unsupported(format!("cannot link `{entity}`: entities do not support links"))
+}
+
 impl<A: Send + Sync + 'static> Clone for WeakHandle<A> {
     fn clone(&self) -> Self {
         Self(self.0.clone(), PhantomData)
@@ -282,7 +286,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     fn linked(&self, core: &CoreWorker) -> Result<LinkedActor> {
         match self.place()? {
             Place::There(remote) => Ok(remote.linked()),
-            Place::Entity(entity) => Err(entity.unsupported("a link").into()),
+            Place::Entity(entity) => Err(unlinkable(entity)),
             Place::Here(cell) => core.host.linked_hosted(cell.id()).ok_or_else(|| {
                 Error::Unsupported(format!(
                     "actor `{}` cannot be linked to one of the cluster: it is an in-process actor, belongs to another runtime, or has ended",
@@ -295,8 +299,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     fn set_link<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>, is_linked: bool) -> Result<()> {
         let ids = (self.id()?, other.id()?);
         let core = match (self.place()?, other.place()?) {
-            (Place::Entity(entity), _) => return Err(entity.unsupported("a link").into()),
-            (_, Place::Entity(entity)) => return Err(entity.unsupported("a link").into()),
+            (Place::Entity(entity), _) | (_, Place::Entity(entity)) => return Err(unlinkable(entity)),
             (Place::Here(cell), Place::Here(_))
                 if [ids.0, ids.1].iter().all(|id| cell.node().managing_worker(*id).is_none()) =>
             {
@@ -727,7 +730,7 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
             Err(error) => return EncodedHandle::Err(error).serialize(serializer),
         };
         let index = codec::encode_ref(inside)
-            .ok_or_else(|| ser::Error::custom("an actor's handle can only be encoded as part of an object"))?;
+            .ok_or_else(|| ser::Error::custom("an actor's handle can be an argument or a result, but cannot be stored; store its name, or use an entity"))?;
         EncodedHandle::Ok(codec::RefIndex(index)).serialize(serializer)
     }
 }

@@ -46,7 +46,7 @@ pub enum Error {
     #[error("the placement group cannot be created: {0}")]
     PlacementGroup(#[from] actinic_actors::placement::GroupError),
     /// There is no actor with this name.
-    #[error("there is no actor named '{name}' in namespace '{namespace}'")]
+    #[error("there is no actor named '{name}' in namespace '{namespace}'; unless it is detached, an actor ends with its last handle")]
     NoSuchActor {
         /// The name.
         name: String,

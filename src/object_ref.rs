@@ -428,8 +428,9 @@ impl Drop for Registration {
 
 impl<T: Data> Serialize for ObjectRef<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let index = codec::encode_ref(self.to_any())
-            .ok_or_else(|| ser::Error::custom("an ObjectRef can only be encoded as part of an object"))?;
+        let index = codec::encode_ref(self.to_any()).ok_or_else(|| {
+            ser::Error::custom("an ObjectRef can be an argument or a result, but cannot be stored; store its value")
+        })?;
         codec::RefIndex(index).serialize(serializer)
     }
 }

@@ -166,7 +166,7 @@ pub(crate) struct StorageUrl(String);
 
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 const IN_USE: &str =
-    "another runtime uses it; end that one. Copies of one service each need `ACTINIC_LISTEN`, and another \
+    "another runtime uses it; stop that one first. To run together, copies of one service each need `ACTINIC_LISTEN`, and another \
     service needs its own `namespace`";
 
 /// The replicas of a service share a namespace like the processes of a cluster with this id.

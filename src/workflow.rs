@@ -20,7 +20,7 @@ mod steps;
 
 use std::{marker::PhantomData, time::Duration};
 
-use actinic_actors::{entities::core::run::RunKey, runtime::context};
+use actinic_actors::{entities::core::run::RunKey, report, runtime::context};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
@@ -43,6 +43,9 @@ use crate::{
 
 /// The first and the longest time between two reads of [`Run::result`].
 const POLL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_secs(1));
+
+/// After this time, [`Run::result`] warns about a run that has not been started. Its id may be mistyped.
+const START_WAIT: Duration = Duration::from_secs(10);
 
 const DELETED: &str = "the run was deleted";
 
@@ -179,13 +182,17 @@ impl<I: Data, T: Data> Run<I, T> {
             pass.lock().write(None, Order::Messages(start), bytes);
         }
         let mut has_started = false;
+        let mut waited = Duration::ZERO;
         loop {
             match self.status().await? {
                 Status::Done(value) => return Ok(value),
                 Status::Failed(message) => return Err(failed(message)),
                 Status::Cancelled => return Err(cancelled()),
                 Status::NotStarted if has_started => return Err(failed(DELETED.to_owned())),
-                Status::NotStarted => {}
+                Status::NotStarted if waited >= START_WAIT => report::warn_once_for(&self.key.0, || {
+                    format!("`result` waits for the run {} of `{}`, which has not been started", self.key.1, self.key.0)
+                }),
+                Status::NotStarted => waited += pause,
                 Status::Queued | Status::Running { .. } => has_started = true,
             }
             // A kept `Reply` would keep a drain from ending.

@@ -64,7 +64,13 @@ impl ReplicaSettings {
     /// Returns the listener, and the address for the other replicas.
     fn bind(&self) -> Result<(TcpListener, String)> {
         let invalid = |name, value: &str, hint| Error::Setting { name, value: value.to_owned(), hint };
-        let unusable = |error| invalid("listen", &self.listen, format!("cannot listen there ({error}); use IP:PORT"));
+        let unusable = |error| {
+            invalid(
+                "listen",
+                &self.listen,
+                format!("cannot listen there ({error}); give each replica a free IP:PORT in ACTINIC_LISTEN"),
+            )
+        };
         let listener = TcpListener::bind(&self.listen).map_err(unusable)?;
         let mut bound = listener.local_addr().map_err(unusable)?;
         let address = match self.advertise.as_deref().map(|given| (given, given.parse())) {

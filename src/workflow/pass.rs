@@ -275,9 +275,11 @@ impl Pass {
                 waits.get(&name[..]).map(|(number, fits)| (name.clone(), *number, fits(value)))
             });
         let Some((name, number, fit)) = taken else { return false };
-        let order = fit
-            .err()
-            .map_or(Order::None, |wanted| Order::Warn(format!("drops a signal `{name}`, since it is no {wanted}")));
+        let order = fit.err().map_or(Order::None, |wanted| {
+            Order::Warn(format!(
+                "drops a signal `{name}`, since its value is not of the type {wanted}; the run still waits"
+            ))
+        });
         let step = fit.ok().map(|()| self.slots[&number].step.clone());
         self.write(Some(Entry::Took { name, step, at_ms }), order, 0);
         self.offer(number);

@@ -149,7 +149,7 @@ pub enum TaskErrorKind {
         reason: String,
     },
     /// The mailbox of the actor was full. The call did not run, and can safely be retried.
-    #[error("actor `{actor}` has {limit} pending calls, its limit; `{method}` has not run and is safe to retry")]
+    #[error("the mailbox of actor `{actor}` is full (`max_pending_calls` is {limit}); `{method}` has not run and is safe to retry")]
     PendingCallsLimitExceeded {
         /// The class of the actor, with its name if it has one.
         actor: String,
@@ -169,13 +169,13 @@ pub enum TaskErrorKind {
         reason: String,
     },
     /// The value was not ready before the timeout. The task continues.
-    #[error("no value within {waited:?}; its task or call may still take effect")]
+    #[error("timed out after {waited:?}; the task or call was not cancelled, and may still take effect")]
     TimedOut {
         /// The timeout.
         waited: Duration,
     },
     /// Tasks or calls wait for each other in a cycle, in a `get` or at an `await`.
-    #[error("a cycle of blocking gets: {}", .cycle.join(" -> "))]
+    #[error("deadlock, a cycle of blocking gets: {}; each waits for the next, and the last for the first", .cycle.join(" -> "))]
     Deadlock {
         /// Each task waits for the next one, and the last for the first.
         cycle: Vec<String>,

@@ -74,7 +74,12 @@ impl Which {
                 format!("no node of the cluster {address} runs here")
             }
             (None, Some(address), _) => {
-                format!("no node of the cluster {address} runs here; to reach it from this machine, set ACTINIC_TOKEN")
+                let others = find().map(|nodes| addresses(&by_cluster(nodes))).unwrap_or_default();
+                let others = if others.is_empty() { others } else { format!(". The clusters here are at {others}") };
+                format!(
+                    "no node of the cluster {address} runs here; check its HOST:PORT, or set ACTINIC_TOKEN to reach it from this \
+                     machine{others}"
+                )
             }
             (None, None, Some(pid)) => {
                 format!("a node is starting here, and waits for a majority of the control store; `kill {pid}` ends it")

@@ -81,7 +81,7 @@ impl Lease {
 /// assert_eq!(core.node(lease.node()).map(|node| node.free().of(CPU).units()), Some(0.5));
 /// core.release(lease, &mut effects);
 /// let never = core.can_ever_fit(&ResourceSet::new().with(CPU, 3.0)).unwrap_err();
-/// assert_eq!(never.to_string(), "3 CPU are requested, but no node or bundle has more than 2");
+/// assert_eq!(never.to_string(), "3 CPU are requested, but no node or bundle has more than 2; request less, or declare more");
 /// # Ok::<_, actinic_actors_base::placement::Refusal>(())
 /// ```
 #[derive(Debug, Default)]

@@ -14,7 +14,9 @@ use super::groups::PlacementStrategy;
 #[non_exhaustive]
 pub enum Infeasible {
     /// The demand exceeds the total of every node or bundle.
-    #[error("{asked} {resource} are requested, but no node or bundle has more than {total}")]
+    #[error(
+        "{asked} {resource} are requested, but no node or bundle has more than {total}; request less, or declare more"
+    )]
     Total {
         resource: String,
         asked: Quantity,
@@ -82,7 +84,7 @@ pub enum GroupInfeasible {
         reason: Infeasible,
     },
     /// Every bundle needs a different node, but there are too few.
-    #[error("{bundles} bundles must be on different nodes, but there are {nodes}")]
+    #[error("{bundles} bundles must be on different nodes, but the number of nodes is {nodes}")]
     TooFewNodes { bundles: u32, nodes: u32 },
     /// Each bundle fits on a node, but not all of them in the way that the strategy requires.
     #[error("each bundle fits on some node, but not all of them together as {strategy} requires")]

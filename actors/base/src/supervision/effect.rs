@@ -59,7 +59,7 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Ended => "it ended and its policy does not restart it",
-            Self::OverLimit => "it failed, and had no restart left",
+            Self::OverLimit => "it failed, and `max_restarts` allows no further restart",
             Self::Killed => "it was killed",
             Self::GroupRestart => "its group was restarted and its policy is to never restart",
             Self::SupervisorStopped => "its supervisor was stopped",

@@ -99,7 +99,7 @@ fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, Task
             report::warn_once_for(&format!("the resources of {function}"), || {
                 format!(
                     "a wait for resources has lasted over {LOOK_EVERY:?}: {why}. A task keeps its GPUs while it waits, and an \
-                     actor keeps all its resources until it ends. If they keep what this one needs, it never starts"
+                     actor keeps all its resources until it ends. End one of the holders, or request less"
                 )
             });
         }

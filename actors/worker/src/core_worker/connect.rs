@@ -36,11 +36,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 #[non_exhaustive]
 pub enum ConnectError {
     /// No node of the cluster runs on this machine.
-    #[error(
-        "no node of the cluster {address} runs on this machine; start one with `actinic start --join {address}` (with the \
-         cluster's token in ACTINIC_TOKEN, which `actinic token` prints where a node runs), or a cluster of one with \
-         `actinic start --head`{here}"
-    )]
+    #[error("{}{here}", no_node(.address))]
     NoNode {
         /// The requested cluster.
         address: String,
@@ -192,6 +188,26 @@ fn first_byte(stream: &mut UnixStream, socket: &Path) -> Result<io::Cursor<[u8; 
 /// Whether the read timeout of a socket has expired.
 fn is_silence(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}
+
+/// The text of [`ConnectError::NoNode`].
+fn no_node(address: &str) -> String {
+    if run_dir::is_auto(address) {
+        return "the address is `auto`, but no node runs on this machine; start one with `actinic start --head`, or unset \
+                ACTINIC_ADDRESS to run without a cluster"
+            .to_owned();
+    }
+    let is_host_and_port = |one: &str| {
+        !one.contains('/') && one.trim().rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+    };
+    if !address.split(',').all(is_host_and_port) {
+        return format!("no node of the cluster {address} runs on this machine; write the address as HOST:PORT");
+    }
+    format!(
+        "no node of the cluster {address} runs on this machine; start one with `actinic start --join {address}` (with the \
+         cluster's token in ACTINIC_TOKEN, which `actinic token` prints where a node runs), or a cluster of one with \
+         `actinic start --head`"
+    )
 }
 
 /// The node of this machine that belongs to the cluster at `address`.

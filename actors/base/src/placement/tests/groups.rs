@@ -33,7 +33,7 @@ fn spread_reuses_nodes_where_strict_spread_is_infeasible() {
     let mut shell = Shell::new([cpus(2.0)]);
     let refused = shell.create(1, &two, StrictSpread).expect_err("one node cannot hold two apart");
     assert_eq!(refused, GroupError::Infeasible(GroupInfeasible::TooFewNodes { bundles: 2, nodes: 1 }));
-    assert_eq!(refused.to_string(), "2 bundles must be on different nodes, but there are 1");
+    assert_eq!(refused.to_string(), "2 bundles must be on different nodes, but the number of nodes is 1");
     assert!(shell.core.explain(G).is_none());
     assert_eq!(shell.create(1, &two, Spread), Ok(true));
     assert_eq!(shell.nodes_of(1), [0, 0]);
@@ -64,7 +64,7 @@ fn a_bundle_too_large_for_any_node_fails_at_once() {
     let refused = shell.create(1, &[cpus(1.0), cpus(5.0)], Spread).expect_err("5 are too many");
     assert_eq!(
         refused.to_string(),
-        "bundle 1 fits on no node: 5 CPU are requested, but no node or bundle has more than 4"
+        "bundle 1 fits on no node: 5 CPU are requested, but no node or bundle has more than 4; request less, or declare more"
     );
 }
 
@@ -74,7 +74,10 @@ fn an_infeasible_group_may_wait_for_nodes() {
     let request = Shell::request(1, &[cpus(1.0), cpus(1.0)], StrictSpread);
     let request = GroupRequest { wait_for_nodes: true, ..request };
     assert_eq!(shell.core.create(request, &mut shell.effects), Ok(false));
-    assert_eq!(shell.explain(1), "waits for nodes to join: 2 bundles must be on different nodes, but there are 1");
+    assert_eq!(
+        shell.explain(1),
+        "waits for nodes to join: 2 bundles must be on different nodes, but the number of nodes is 1"
+    );
     assert_eq!(shell.create(2, &[cpus(1.0)], Pack), Ok(true), "it blocks no other group");
     shell.join(1, cpus(1.0));
     shell.core.retry(&mut shell.effects);

@@ -57,11 +57,14 @@ fn an_infeasible_error_names_resource_demand_and_total() {
     let total = |asked: f64| pool.can_ever_fit(&gpus(asked)).map_err(|never| never.to_string());
     assert_eq!(total(2.0), Ok(()));
     assert_eq!(total(0.5), Ok(()));
-    assert_eq!(total(3.0), Err("3 GPU are requested, but no node or bundle has more than 2".to_owned()));
+    assert_eq!(
+        total(3.0),
+        Err("3 GPU are requested, but no node or bundle has more than 2; request less, or declare more".to_owned())
+    );
     let tpu = ResourceSet::new().with("tpu", 0.1);
     assert_eq!(
         pool.can_ever_fit(&tpu).expect_err("there is none").to_string(),
-        "0.1 tpu are requested, but no node or bundle has more than 0"
+        "0.1 tpu are requested, but no node or bundle has more than 0; request less, or declare more"
     );
 }
 

@@ -312,6 +312,6 @@ fn the_depth_of_a_supervision_tree_is_bounded() {
 
 #[test]
 fn causes_read_as_sentences() {
-    assert_eq!(Cause::OverLimit.to_string(), "it failed, and had no restart left");
+    assert_eq!(Cause::OverLimit.to_string(), "it failed, and `max_restarts` allows no further restart");
     assert_eq!(ROOT.to_string(), "the root supervisor");
 }
