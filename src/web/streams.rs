@@ -53,7 +53,7 @@ pub(super) fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<St
 /// Responds with server-sent events: each value as JSON, and each error as an event of the type `failure` with the body of an [`Error`].
 /// The stream is dropped when the client leaves, or the runtime ends. The latter is a `failure`, too.
 ///
-/// An event of the type `end` follows the last value, except during a drain. A browser connects again unless it closes there:
+/// An event of the type `end`, with the data `{}`, follows the last value, except during a drain. A browser connects again unless it closes there:
 /// `source.addEventListener("end", () => source.close())`.
 ///
 /// It takes a [`Subscription`](crate::topic::Subscription), the result of [`values`], or any other stream of results.
@@ -95,7 +95,8 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
         Err(error) => format!("{}event: failure\ndata: {error}\n\n", id_line(id)),
     });
     // A drain ends subscriptions, and their clients must connect again.
-    let end = stream::iter(["event: end\ndata\n\n".to_owned()])
+    // Without a space, clients that only collect the lines with `data: ` skip it.
+    let end = stream::iter(["event: end\ndata:{}\n\n".to_owned()])
         .filter(|_| std::future::ready(!Runtime::current().is_ok_and(|rt| rt.is_draining() || rt.has_ended())));
     // `None` marks the proper end.
     let events = until_shutdown(events.chain(end).map(Some).chain(stream::iter([None])));

@@ -261,7 +261,7 @@ both! {
         // The method blocks its replica until it sees that the reader has left.
         assert_eq!(block_on_stream(model.stream(u32::MAX)).take(2).count(), 2);
         let server = Server::start(Api::new("test", "1").stream("/count", &model), &rt);
-        assert_eq!(server.post("/count", "2"), (200, ":\n\ndata: 0\n\ndata: 1\n\nevent: end\ndata\n\n".to_owned()));
+        assert_eq!(server.post("/count", "2"), (200, ":\n\ndata: 0\n\ndata: 1\n\nevent: end\ndata:{}\n\n".to_owned()));
     }
 }
 

@@ -172,6 +172,6 @@ both! {
             assert!(long.map(Result::unwrap).eq(1..300));
         });
         let server = Server::start(Api::new("test", "1").stream_detached("/", &found), &rt);
-        assert_eq!(server.post("/", "2"), (200, ":\n\ndata: 0\n\ndata: 1\n\nevent: end\ndata\n\n".to_owned()));
+        assert_eq!(server.post("/", "2"), (200, ":\n\ndata: 0\n\ndata: 1\n\nevent: end\ndata:{}\n\n".to_owned()));
     }
 }
