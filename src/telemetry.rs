@@ -73,10 +73,14 @@ impl Drop for TraceExport {
 /// It also reads `OTEL_EXPORTER_OTLP_` with `HEADERS`, `CERTIFICATE`, `TIMEOUT`, `COMPRESSION` (`none` or `gzip`) and `PROTOCOL`
 /// (`http/json`, the default, or `http/protobuf`). The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.
 ///
+/// Another protocol gives a warning, and `http/json`. If another variable cannot work, or HTTPS has no root certificate, this warns
+/// and exports nothing.
+///
 /// # Errors
-/// If a variable of the exporter is invalid or not supported, or if HTTPS has no root certificate.
+/// None at present.
 pub fn export_from_env() -> io::Result<Option<TraceExport>> {
-    let Some(exporter) = exporter::from_env()? else { return Ok(None) };
+    let warn = |error: &io::Error| actinic_actors::report::warn_once(&format!("no spans are exported: {error}"));
+    let Ok(Some(exporter)) = exporter::from_env().inspect_err(warn) else { return Ok(None) };
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).build();
     global::set_tracer_provider(provider.clone());
     IS_EXPORTING.store(true, Ordering::Relaxed);

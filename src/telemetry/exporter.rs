@@ -5,7 +5,7 @@
 
 use std::{fmt::Display, fs, io, sync::Arc, time::Duration};
 
-use actinic_actors::environment::variable;
+use actinic_actors::{environment::variable, report::warn_once};
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::{
     Protocol, SpanExporter, WithExportConfig, WithHttpConfig, OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT,
@@ -27,7 +27,10 @@ pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
         "http/json" => Ok(Protocol::HttpJson),
         "http/protobuf" => Ok(Protocol::HttpBinary),
         _ => Err(format!("{name} is not supported; use http/protobuf or http/json, usually on port 4318")),
-    })?;
+    });
+    // A deployment often sets this variable for all its programs.
+    let protocol =
+        protocol.inspect_err(|error| warn_once(&format!("{error}. Spans are sent as http/json"))).unwrap_or(None);
     setting("COMPRESSION", |name| match name.to_ascii_lowercase().as_str() {
         "gzip" | "none" => Ok(()),
         _ => Err(format!("{name} is not supported; use gzip or none")),

@@ -135,6 +135,13 @@ fn variables_select_protobuf_and_gzip() {
 }
 
 #[test]
+fn an_unsupported_protocol_falls_back_to_json() {
+    let collector = Collector::http(&[]);
+    export_a_span(&collector, &[("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc")]).succeeds_with(&["sent as http/json"]);
+    assert_eq!(collector.next().header("content-type"), Some("application/json"));
+}
+
+#[test]
 fn a_disabled_sdk_exports_nothing() {
     let collector = Collector::http(&[]);
     export_a_span(&collector, &[("OTEL_SDK_DISABLED", "True")]).succeeds_with(&["1 passed"]);
@@ -143,7 +150,7 @@ fn a_disabled_sdk_exports_nothing() {
 }
 
 #[test]
-fn an_invalid_variable_is_named_in_the_error() {
+fn an_invalid_variable_is_named_in_a_warning() {
     let machine = Machine::new();
     let collector = Collector::https(&machine.path("own.pem"));
     let missing = machine.path("missing.pem");
@@ -158,7 +165,7 @@ fn an_invalid_variable_is_named_in_the_error() {
     ] {
         let name = format!("OTEL_EXPORTER_OTLP_{suffix}");
         let output = export_a_span(&collector, &[(&name, value)]);
-        assert!(!output.succeeded && output.text.contains(&name) && output.text.contains(hint), "{output:?}");
+        assert!(output.succeeded && output.text.contains(&name) && output.text.contains(hint), "{output:?}");
         assert!(!output.text.contains("secret"), "{output:?}");
     }
 }
