@@ -230,7 +230,13 @@ impl State {
     }
 
     pub(crate) fn log_part(&self, id: &str, from: LogStart) -> Result<SubmissionLog> {
-        match self.request(&ToolRequest::Log(number_of(id)?, from), None)? {
+        let reply = match &self.0 {
+            StateSource::Files(files) => {
+                ToolReply::Log(files.submission_log(number_of(id)?, from).ok_or_else(|| missing(id))?)
+            }
+            _ => self.request(&ToolRequest::Log(number_of(id)?, from), None)?,
+        };
+        match reply {
             ToolReply::Log(LogPart { start, bytes }) => Ok(SubmissionLog { start, bytes: bytes.into() }),
             _ => Err(unexpected()),
         }
@@ -238,14 +244,18 @@ impl State {
 
     pub(super) fn submissions(&self, query: &StateQuery) -> Result<RowPage<SubmissionRow>> {
         let rows = match self.0 {
-            StateSource::Embedded(_) | StateSource::Files(_) => Vec::new(),
+            StateSource::Embedded(_) => Vec::new(),
             _ => self.submission_rows(&ToolRequest::Submissions(None), None)?,
         };
         Ok(RowPage::select(query, &rows)?)
     }
 
     fn submission_rows(&self, request: &ToolRequest, upload: Option<WriteUpload<'_>>) -> Result<Vec<SubmissionRow>> {
-        let ToolReply::Submissions(records) = self.request(request, upload)? else { return Err(unexpected()) };
+        let reply = match (&self.0, request) {
+            (StateSource::Files(files), ToolRequest::Submissions(id)) => ToolReply::Submissions(files.submissions(*id)),
+            _ => self.request(request, upload)?,
+        };
+        let ToolReply::Submissions(records) = reply else { return Err(unexpected()) };
         let now_us = actinic_actors::state::now_us();
         Ok(records.into_iter().map(|record| SubmissionRow::new(record, now_us)).collect())
     }

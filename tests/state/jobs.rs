@@ -295,6 +295,26 @@ fn a_node_that_ends_lets_its_submissions_save_their_work() {
     assert_eq!(fs::read_to_string(machine.path("saved")).unwrap(), "saved 2\n");
 }
 
+#[test]
+fn status_and_log_of_a_submission_outlive_its_cluster() {
+    let machine = Machine::new();
+    machine.start("--head");
+    let submit = |script: &str| {
+        let mut submit = machine.actinic("job submit");
+        submit.args(["--", "sh", "-c", script]);
+        output_of(submit)
+    };
+    submit("echo first words").succeeds_with(&["first words"]);
+    assert!(!submit("head -c 5000000 /dev/zero | tr '\\0' x; echo last words; exit 7").succeeded);
+    machine.run("stop").succeeds_with(&[]);
+    machine.run("job logs s1").succeeds_with(&["first words"]);
+    machine.run("job status s1").succeeds_with(&["SUCCEEDED"]);
+    machine.run("job logs s2 --follow").succeeds_with(&["no longer kept", "xxlast words"]);
+    machine.run("job status s2").fails_with(PATIENCE, &["FAILED", "code 7"]);
+    machine.run("job logs s3").fails_with(PATIENCE, &["no node runs here"]);
+    machine.run("list submissions --history").succeeds_with(&["s1", "s2"]);
+}
+
 fn signal_and_wait(node: u32) {
     processes::signal("-TERM", node);
     wait_until("the node has ended", || processes::has_ended(node));

@@ -434,6 +434,7 @@ async fn serve(
     let observing = Arbiter::new();
     let create = |root: &PathBuf| ArchiveWriter::create(root, NodeId(shared.membership.cluster), shared.spec.id);
     let archive = settings.history_folder.as_ref().map(create).transpose().map_err(NodeError::Folder)?;
+    archive.iter().for_each(|archive| shared.submissions.keep_history(archive.submissions()));
     shared.addresses.start_state_server(&shared, &observing.handle(), archive);
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);
     // Before the node registers: other nodes may then place demands here, and their workers connect to this socket.

@@ -8,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::state::{NewSubmission, Row, State, StateError, StateQuery, SubmissionRow, LIMIT_MAX};
+use actinic::{
+    cluster::run_folder,
+    state::{NewSubmission, Row, State, StateError, StateQuery, SubmissionRow, LIMIT_MAX},
+};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -209,11 +212,24 @@ fn stop(state: &State, id: &str) -> Outcome {
     Err(format!("submission {id} has not ended yet; its node does not answer").into())
 }
 
+/// The selected cluster. If none runs here and none is named, the latest history, provided that it has this submission.
+fn state_with(which: &Which, id: &str) -> Fallible<State> {
+    let is_stopped = which.address().is_none() && which.cluster.is_none() && which.clusters()?.is_empty();
+    let history = is_stopped.then(|| State::open(run_folder().ok()?).ok()).flatten();
+    match history.filter(|history| history.submission(id).is_ok()) {
+        Some(history) => {
+            eprintln!("actinic: reading {history}");
+            Ok(history)
+        }
+        None => which.state(),
+    }
+}
+
 pub(crate) fn job(command: JobCommand) -> Outcome {
     match command {
         JobCommand::Submit(arguments) => submit(arguments),
         JobCommand::Wait { id, which } => wait(&which.state()?, &id),
-        JobCommand::Logs { id, follow, which } => print_log(&which.state()?, &id, follow).map(drop),
+        JobCommand::Logs { id, follow, which } => print_log(&state_with(&which, &id)?, &id, follow).map(drop),
         JobCommand::Stop { id, which } => stop(&which.state()?, &id),
         JobCommand::List { format, which } => {
             let state = which.state()?;
@@ -223,7 +239,7 @@ pub(crate) fn job(command: JobCommand) -> Outcome {
             Ok(())
         }
         JobCommand::Status { id, format, which } => {
-            let state = which.state()?;
+            let state = state_with(&which, &id)?;
             let row = state.submission(&id)?;
             let json = to_json(&state, &row);
             format.print(&json, || say!("{}", output::table(SubmissionRow::BRIEF, std::slice::from_ref(&json))));

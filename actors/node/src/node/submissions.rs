@@ -33,6 +33,7 @@ use crate::{
     protocol::{ClassSpec, ExecutableHash, JobCode, JobShare, ProcessId},
     sorted::{SortedMap, SortedSet},
     state::{
+        archive::submissions::SubmissionArchive,
         now_us,
         submission::{Submission, SubmissionState},
     },
@@ -72,6 +73,7 @@ pub(super) struct Submissions {
     is_closed: AtomicBool,
     /// The conditions of the queued submissions that no node meets. One node with a replica lists them.
     unplaceable: Mutex<Vec<ClassSpec>>,
+    history: OnceLock<SubmissionArchive>,
 }
 
 impl Submissions {
@@ -79,6 +81,11 @@ impl Submissions {
         if let Some(runner) = self.runner.get() {
             runner.do_send(event);
         }
+    }
+
+    /// Each attempt that ends is also written to the history of the node.
+    pub(super) fn keep_history(&self, history: SubmissionArchive) {
+        let _ = self.history.set(history);
     }
 
     /// Requests a pass.

@@ -5,12 +5,15 @@
 //! | `NODE.batches`, `NODE.batches.old` | the [`Batch`]es of a node, each after its length; the first one of a file has the sums so far |
 //! | `NODE.logs`, `NODE.logs.old` | the same for its output, so that a flood of lines displaces no task event |
 //! | `NODE.tables` | the [`GcsRows`], when a job of that node has last started or ended, or when the node has ended |
+//! | `NODE.sID` | a [submission](submissions) that has ended on that node |
 //!
 //! Invariants:
 //! - Only the user can read the files.
-//! - A node needs at most four files of [`FILE_BYTES_MAX`] and one batch. Of the folders of ended clusters, the newest [`ENDED_MAX`] remain.
+//! - A node needs at most four files of [`FILE_BYTES_MAX`] and one batch, besides its submissions. Of the folders of ended clusters, the newest [`ENDED_MAX`] remain.
 //! - A file is read up to its first cut or damaged batch. Each report has a warning for each file with an unreadable part.
 //! - A folder of a newer format is not read, written or removed.
+
+pub mod submissions;
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -49,6 +52,11 @@ fn old(path: &Path) -> PathBuf {
     path.into()
 }
 
+fn frame_of(value: &impl serde::Serialize) -> io::Result<Vec<u8>> {
+    let body = msgpack::to_vec(value).map_err(io::Error::other)?;
+    Ok([&(body.len() as u32).to_le_bytes()[..], &body].concat())
+}
+
 impl BatchFile {
     fn create(path: PathBuf) -> io::Result<Self> {
         let file = files::create_private(&path)?;
@@ -67,8 +75,7 @@ impl BatchFile {
     }
 
     fn write(&mut self, batch: &Batch) -> io::Result<()> {
-        let body = msgpack::to_vec(batch).map_err(io::Error::other)?;
-        let frame = [&(body.len() as u32).to_le_bytes()[..], &body].concat();
+        let frame = frame_of(batch)?;
         self.file.write_all(&frame).inspect_err(|_| _ = self.file.set_len(self.bytes))?;
         self.bytes += frame.len() as u64;
         Ok(())

@@ -6,6 +6,7 @@
 //! - An end that the end of the node has caused is not recorded, so the attempt counts as lost.
 
 use std::{
+    collections::VecDeque,
     io::{self, PipeReader, Read},
     os::unix::process::{CommandExt, ExitStatusExt},
     path::Path,
@@ -31,7 +32,12 @@ use crate::{
         worker_pool::{library_path, when_not_busy},
         NodeShared,
     },
-    state::{now_us, submission::Submission, Want},
+    state::{
+        archive::submissions::LOG_BYTES_MAX,
+        now_us,
+        submission::{LogPart, Submission, SubmissionState},
+        Want,
+    },
 };
 
 /// The interval between two writes to the log, and between checks of the process.
@@ -46,9 +52,44 @@ const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 /// Kills a process group when its standard input closes.
 const GUARD: &str = r#"read -r _; kill -s KILL -- "-$0""#;
 
+/// The end of the output of one attempt.
+#[derive(Default)]
+struct LogTail {
+    dropped_bytes: u64,
+    bytes: VecDeque<u8>,
+}
+
+impl LogTail {
+    fn append(&mut self, bytes: &[u8]) {
+        self.bytes.extend(bytes);
+        let excess = self.bytes.len().saturating_sub(LOG_BYTES_MAX as usize);
+        self.bytes.drain(..excess);
+        self.dropped_bytes += excess as u64;
+    }
+
+    fn into_part(self) -> LogPart {
+        LogPart { start: self.dropped_bytes, bytes: Vec::from(self.bytes).into() }
+    }
+}
+
 pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
-    let code = attend(shared, record, run).map_err(|error| error.to_string());
+    let mut tail = LogTail::default();
+    let code = attend(shared, record, run, &mut tail).map_err(|error| error.to_string());
     let code = run.failure.get().cloned().map_or(code, Err);
+    // First, so that the history has each submission that a tool has seen end.
+    if let Some(history) = shared.submissions.history.get() {
+        let stored = (!shared.submissions.is_closed()).then(|| table::list(&shared.gcs, Some(record.id)).ok()?.pop());
+        let ended = match stored.flatten() {
+            Some(stored) => stored.exited(code.clone(), now_us()),
+            None if shared.submissions.is_closed() => {
+                record.ended(SubmissionState::Stopped, Some("its node has ended".to_owned()), now_us())
+            }
+            None => record.exited(code.clone(), now_us()),
+        };
+        if let Err(error) = history.save(&ended, &tail.into_part()) {
+            crate::log!(warn, %error, "cannot write a submission to the history");
+        }
+    }
     if !shared.submissions.is_closed() {
         record_end(shared, record, &code);
     }
@@ -108,7 +149,7 @@ fn not_started(command: &Command, error: &io::Error) -> io::Error {
 }
 
 /// Returns the exit code as a shell reports it.
-fn attend(shared: &NodeShared, record: &Submission, run: &Run) -> io::Result<u8> {
+fn attend(shared: &NodeShared, record: &Submission, run: &Run, tail: &mut LogTail) -> io::Result<u8> {
     let mut log = until_answered(shared, || LogWriter::open(&shared.gcs, record.id))?;
     if let Some(loss) = &record.detail {
         let line = format!("\nactinic: {loss}; attempt {} starts on node {}\n", record.attempt, shared.spec.id.short());
@@ -127,7 +168,7 @@ fn attend(shared: &NodeShared, record: &Submission, run: &Run) -> io::Result<u8>
         (stored.node == record.node).then(|| Submission { pid: Some(child.id()), ..stored.clone() })
     };
     until_answered(shared, || table::change(&shared.gcs, record.id, with_pid))?;
-    let mut copy = || copy_output(shared, &output, &mut log);
+    let mut copy = || copy_output(shared, &output, &mut log, tail);
     let mut stopped_at = None;
     let status = loop {
         copy();
@@ -168,7 +209,7 @@ fn read_in_thread(mut output: PipeReader) -> io::Result<Receiver<Vec<u8>>> {
 }
 
 /// Writes what has arrived. Returns whether more can follow.
-fn copy_output(shared: &NodeShared, output: &Receiver<Vec<u8>>, log: &mut LogWriter) -> bool {
+fn copy_output(shared: &NodeShared, output: &Receiver<Vec<u8>>, log: &mut LogWriter, tail: &mut LogTail) -> bool {
     let mut bytes = Vec::new();
     let is_open = loop {
         match output.try_recv() {
@@ -180,6 +221,7 @@ fn copy_output(shared: &NodeShared, output: &Receiver<Vec<u8>>, log: &mut LogWri
         }
     };
     if !bytes.is_empty() {
+        tail.append(&bytes);
         let _ = until_answered(shared, || log.append(&shared.gcs, &bytes));
     }
     is_open

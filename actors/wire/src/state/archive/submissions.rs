@@ -1,0 +1,104 @@
+//! The submissions in a history, so that their status and their output can be read after the cluster has stopped.
+//!
+//! The node that has run an attempt writes the file `NODE.sID`: a frame with the record, and a frame with the end of the log.
+//!
+//! Invariant: the files of a node have at most `FILES_BYTES_MAX` together. The oldest are removed first.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufReader, Write},
+    path::{Path, PathBuf},
+};
+
+use super::{frame_of, newest_first, Archive, ArchiveWriter};
+use crate::{
+    net::connection::read_frame,
+    sorted::OrderBy,
+    state::submission::{LogPart, LogStart, Submission},
+    store::files,
+};
+
+/// The end of a log that a history keeps.
+pub const LOG_BYTES_MAX: u64 = 4 << 20;
+const FILES_BYTES_MAX: u64 = 16 << 20;
+const FILES_MAX: usize = 1_000;
+
+/// Writes the submissions of one node.
+pub struct SubmissionArchive {
+    folder: PathBuf,
+    node: String,
+}
+
+impl ArchiveWriter {
+    #[must_use]
+    pub fn submissions(&self) -> SubmissionArchive {
+        let path = &self.tasks.path;
+        SubmissionArchive {
+            folder: path.parent().unwrap_or(path).to_owned(),
+            node: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+        }
+    }
+}
+
+/// The node and the id in the name of a submission's file.
+fn parse(name: &str) -> Option<(&str, u64)> {
+    let (node, id) = name.split_once(".s")?;
+    Some((node, id.parse().ok()?))
+}
+
+impl SubmissionArchive {
+    /// # Errors
+    /// That of the system.
+    pub fn save(&self, record: &Submission, log: &LogPart) -> io::Result<()> {
+        let path = self.folder.join(format!("{}.s{}", self.node, record.id));
+        let draft = path.with_extension(format!("s{}.draft", record.id));
+        let _ = fs::remove_file(&draft);
+        let written = files::create_private(&draft)?.write_all(&[frame_of(record)?, frame_of(log)?].concat());
+        written.and_then(|()| fs::rename(&draft, path)).inspect_err(|_| _ = fs::remove_file(&draft))?;
+        let mut bytes = 0;
+        let own = newest_first(&self.folder, |name| parse(name).is_some_and(|(node, _)| node == self.node));
+        for (at, path) in own.into_iter().enumerate() {
+            bytes += path.metadata().map_or(0, |meta| meta.len());
+            if bytes > FILES_BYTES_MAX || at >= FILES_MAX {
+                let _ = fs::remove_file(path);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn open(path: &Path) -> io::Result<(Submission, BufReader<File>)> {
+    let mut file = BufReader::new(File::open(path)?);
+    Ok((read_frame(&mut file)?, file))
+}
+
+impl Archive {
+    /// The latest attempt of each submission, or of the one with this id. Damaged files are left out.
+    fn attempts(&self, id: Option<u64>) -> Vec<(Submission, PathBuf)> {
+        let is_wanted = |name: &str| parse(name).is_some_and(|(_, found)| id.is_none_or(|id| id == found));
+        let paths = newest_first(&self.folder, is_wanted).into_iter();
+        let mut all: Vec<_> = paths.filter_map(|path| Some((open(&path).ok()?.0, path))).collect();
+        all.order_by_key(|(record, _)| (record.id, u32::MAX - record.attempt));
+        all.dedup_by_key(|(record, _)| record.id);
+        all
+    }
+
+    /// All submissions, or the one with this id.
+    #[must_use]
+    pub fn submissions(&self, id: Option<u64>) -> Vec<Submission> {
+        self.attempts(id).into_iter().map(|(record, _)| record).collect()
+    }
+
+    /// The kept output of a submission, from `from` on. `None` if the history lacks that submission.
+    #[must_use]
+    pub fn submission_log(&self, id: u64, from: LogStart) -> Option<LogPart> {
+        let (_, path) = self.attempts(Some(id)).pop()?;
+        let LogPart { start, bytes } = read_frame(&mut open(&path).ok()?.1).ok()?;
+        let len = bytes.len() as u64;
+        let skipped = match from {
+            LogStart::Offset(offset) => offset.saturating_sub(start).min(len),
+            LogStart::Tail(tail) => len.saturating_sub(tail),
+        };
+        Some(LogPart { start: start.saturating_add(skipped), bytes: bytes.slice(skipped as usize..) })
+    }
+}
