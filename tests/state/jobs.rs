@@ -315,6 +315,25 @@ fn status_and_log_of_a_submission_outlive_its_cluster() {
     machine.run("list submissions --history").succeeds_with(&["s1", "s2"]);
 }
 
+#[test]
+fn a_drain_is_followed_after_the_node_of_its_machine_has_ended() {
+    let [first, second, third] = [(); 3].map(|()| Machine::new());
+    let head = first.start("--head --gcs-replicas 1");
+    let join = format!("--join {} --token {}", head.address, first.token());
+    let own = second.start(&join);
+    let busy = third.start(&format!("{join} --label role=busy"));
+    let mut submit = first.actinic("job submit --no-wait --label role=busy");
+    submit.args(["--", "sh", "-c", r#"echo runs; until [ -e "$0" ]; do sleep 0.05; done"#]).arg(first.path("go"));
+    output_of(submit).succeeds_with(&["s1"]);
+    wait_until("the submission runs", || first.run("job logs s1").text.contains("runs"));
+    let drain = second.actinic(&format!("drain {}", busy.address));
+    let drain = std::thread::spawn(move || output_of(drain));
+    wait_until("the drain has begun", || first.run("status").text.contains("draining"));
+    second.run(&format!("drain {}", own.address)).succeeds_with(&["has ended"]);
+    fs::write(first.path("go"), "").unwrap();
+    drain.join().unwrap().succeeds_with(&["has ended"]);
+}
+
 fn signal_and_wait(node: u32) {
     processes::signal("-TERM", node);
     wait_until("the node has ended", || processes::has_ended(node));

@@ -7,9 +7,10 @@ use std::{
 };
 
 use actinic::{
-    cluster::{drain_node, DrainError},
+    cluster::{drain_node, Caller, DrainError, Found},
     state::{NodeRow, State, StateQuery},
 };
+use actinic_actors::core_worker::ask;
 use actinic_gcs::NodeId;
 
 use crate::{any_node, status::plain, Fallible, Outcome, Which};
@@ -19,8 +20,9 @@ const POLL: Duration = Duration::from_millis(200);
 pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) -> Outcome {
     let via = which.remote_address()?.is_none().then(|| any_node(which)).transpose()?;
     let state = via.as_ref().map_or_else(|| which.state(), |via| Ok(State::of_node(via)))?;
-    let nodes = state.status()?.nodes.into_iter().map(|node| node.spec);
-    let named: Vec<_> = nodes.filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
+    let nodes: Vec<_> = state.status()?.nodes.into_iter().map(|node| node.spec).collect();
+    let named: Vec<_> =
+        nodes.iter().filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
     let node = match &named[..] {
         [spec] if !name.is_empty() => spec.id,
         [] => return Err(format!("the cluster has no node '{name}'; `actinic status` lists them").into()),
@@ -34,12 +36,27 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
     }
     say!("draining node {short}");
     let mut shown = BTreeSet::new();
-    let show = |all: &[String]| {
+    let mut show = |all: &[String]| {
         all.iter().filter(|text| shown.insert((*text).clone())).for_each(|text| say!("  {}", plain(text)));
     };
+    let deadline = Instant::now().checked_add(timeout);
     let drained = match &via {
-        Some(via) => drain_node(via, node, timeout, show),
-        None => drain_remote(&state, node, timeout, show)?,
+        Some(via) => match drain_node(via, node, timeout, &mut show) {
+            // The node of this machine has ended first, for example by a drain of its own.
+            Err(error) if via.card.node != node.to_string() && has_ended(via) => {
+                let others = nodes.iter().filter(|spec| spec.id != node && spec.address != via.card.address);
+                let others: Vec<&str> = others.map(|spec| spec.address.as_str()).collect();
+                match which.remote_state(&others.join(","), Some(&via.card.token)) {
+                    Ok(state) => follow(&state, node, deadline, show)?,
+                    Err(_) => Err(error),
+                }
+            }
+            drained => drained,
+        },
+        None => {
+            state.drain_node(node, true)?;
+            follow(&state, node, deadline, show)?
+        }
     };
     match drained {
         Ok(()) => say!("node {short} has ended"),
@@ -52,17 +69,20 @@ pub(crate) fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) 
     Ok(())
 }
 
-/// From another machine, a drain counts as complete if its node has left in order.
-fn drain_remote(
+fn has_ended(node: &Found) -> bool {
+    // A node that is ending lists no nodes.
+    !ask(node, Caller::Status).is_ok_and(|status| !status.nodes.is_empty())
+}
+
+/// Follows a drain over the network. There it counts as complete if its node has left in order.
+fn follow(
     state: &State,
     node: NodeId,
-    timeout: Duration,
+    deadline: Option<Instant>,
     mut progress: impl FnMut(&[String]),
 ) -> Fallible<Result<(), DrainError>> {
-    state.drain_node(node, true)?;
-    let began = Instant::now();
     let mut obstacles = vec!["it has reported no obstacle yet".to_owned()];
-    while began.elapsed() < timeout {
+    while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         std::thread::sleep(POLL);
         let row = state.list::<NodeRow>(&StateQuery::new().filter(format!("id={node}")))?.rows.pop();
         match row.map(|row| (row.state, row.detail)) {

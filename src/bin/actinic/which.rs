@@ -62,7 +62,13 @@ impl Which {
 
     pub(crate) fn state(&self) -> Fallible<State> {
         let Some(address) = self.remote_address()? else { return Ok(State::of_node(&any_node(self)?)) };
-        let credentials = self.given_token().into_iter().fold(Credentials::default(), Credentials::token);
+        self.remote_state(address, self.given_token())
+    }
+
+    /// The cluster at `address`, over the network.
+    pub(crate) fn remote_state(&self, address: &str, token: Option<&str>) -> Fallible<State> {
+        let credentials =
+            token.into_iter().filter(|token| !token.is_empty()).fold(Credentials::default(), Credentials::token);
         let credentials = self.certificates.files()?.into_iter().fold(credentials, Credentials::tls_files);
         Ok(State::connect_remote(address, credentials)?)
     }

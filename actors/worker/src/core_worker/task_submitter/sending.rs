@@ -226,7 +226,7 @@ impl TaskSubmitter {
             }
             _ => {
                 let (name, node) = (head.name().to_owned(), worker.to_string());
-                let reason = format!("{reason}; no retry is left of `max_retries({retries})`");
+                let reason = format!("{reason}; `max_retries` allows no further retry");
                 task.fail(TaskErrorKind::WorkerLost { task: name, node, reason }.into());
             }
         }
