@@ -9,6 +9,9 @@ ifneq ($(CACHED_LIBCLANG),)
 export LIBCLANG_PATH := $(CACHED_LIBCLANG)
 export BINDGEN_EXTRA_CLANG_ARGS := -I$(shell cc -print-file-name=include)
 endif
+ifeq ($(shell uname -s),Darwin)
+export PROTOC ?= $(CURDIR)/scripts/protoc.sh
+endif
 
 .PHONY: help upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 

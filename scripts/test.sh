@@ -136,6 +136,9 @@ for example in "${examples[@]}"; do
     step "example $example" bounded 120 "$target/suite/examples/$example"
 done
 
+# As on macOS, where nodes and workers take their roles within `main`.
+step "example chaos, with roles in main" bounded 120 env ACTINIC_ROLE_IN_MAIN=1 "$target/suite/examples/chaos"
+
 # The same examples on a cluster of one node, which has a run directory of its own.
 on_cluster() { ACTINIC_RUN_DIR=$results/run ACTINIC_ADDRESS=auto bounded 120 "$@"; }
 trap 'on_cluster "$target/suite/actinic" stop >/dev/null || true; rm -rf "$log" "$results"' EXIT

@@ -223,6 +223,7 @@ impl ClusterBuilder {
     /// # Errors
     /// [`ClusterError`].
     pub fn start(self, nodes: &[&[(&str, f64)]]) -> Result<Cluster, ClusterError> {
+        super::play_role();
         let mut cluster = Cluster { nodes: Vec::new(), settings: self };
         let head: &[&[(&str, f64)]] = &[&[]];
         let nodes = if nodes.is_empty() { head } else { nodes };
@@ -399,6 +400,7 @@ impl Drop for Cluster {
 /// # Errors
 /// [`NodeError`].
 pub fn run_node(settings: NodeSettings, ready: impl FnOnce(&NodeCard)) -> Result<(), NodeError> {
+    super::play_role();
     let mut dashboard = NodeDashboard::of(&settings);
     let ended = node::run_in_session(settings, |card| dashboard.start(card).map(|()| ready(card)));
     dashboard.end(ended)
@@ -463,15 +465,15 @@ pub fn spawn_node(settings: NodeSettings, log: Option<&Path>) -> Result<LocalNod
 }
 
 pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError> {
+    super::play_role();
     launch.settings.check().and(launch.options.check()).map_err(ClusterError::Node)?;
     let input = if launch.settings.attached { Stdio::piped() } else { Stdio::null() };
     let mut child = launch.command()?.stdin(input).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()?;
     let log = launch.log.map(|folder| path_of(&folder, child.id()));
     let settings = Box::new(launch.settings);
-    let mut line = String::new();
-    if let Some(out) = child.stdout.take() {
-        BufReader::new(out).read_line(&mut line)?;
-    }
+    // A process that takes its role within `main` may have printed other lines before.
+    let lines = child.stdout.take().into_iter().flat_map(|out| BufReader::new(out).lines().map_while(Result::ok));
+    let line = { lines }.find(|line| line.starts_with("{\"")).unwrap_or_default();
     match serde_json::from_str::<NodeCard>(&line) {
         Ok(card) => Ok(LocalNode { card, log, child, settings }),
         Err(_) => {

@@ -243,6 +243,7 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError`].
     pub fn run(self, ready: impl FnOnce(&NodeCard)) -> Result<(), NodeError> {
+        super::play_role();
         let launch = self.attached(false).into_launch()?;
         NodeLaunch { log: None, ..launch }.run(|card| {
             ready(card);

@@ -1,7 +1,7 @@
 //! The role of a process that a cluster has started: worker or node.
 //!
 //! On Linux the process takes the role before `main`, so a worker runs no code of the program other than the remote functions that
-//! it receives. On other systems it does so in the first `Runtime::init()`. A process with a role never continues as the program.
+//! it receives. On other systems it does so when it first starts a runtime, a node or a cluster. A process with a role never continues as the program.
 
 #[cfg(feature = "cli")]
 use std::sync::Mutex;

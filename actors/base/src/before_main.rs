@@ -14,6 +14,9 @@ use std::ffi::{c_char, c_int};
 /// Environment variable with the role of the process.
 pub const ROLE: &str = "ACTINIC_PROCESS";
 
+/// For tests: with this variable, a process takes its role only within `main`, as on systems other than Linux.
+const ROLE_IN_MAIN: &str = "ACTINIC_ROLE_IN_MAIN";
+
 /// The function that runs the role. The public crate registers it.
 pub struct Start(pub fn());
 
@@ -31,7 +34,7 @@ unsafe extern "C" {
 
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 extern "C" fn start(argc: c_int, argv: *const *const c_char, envp: *const *const c_char) {
-    if std::env::var_os(ROLE).is_none() {
+    if std::env::var_os(ROLE).is_none() || std::env::var_os(ROLE_IN_MAIN).is_some() {
         return;
     }
     if has_more_rights_than_its_caller() {
