@@ -121,20 +121,32 @@ pub trait Handle: Clone + Send + Sync + 'static {
         Some(Self::from_raw(AnyHandle::current(TypeId::of::<Self::Actor>())?.cast()))
     }
 
-    /// Calls `tick` every `period`, as long as a handle exists. See [`ActorHandle::timer`].
+    /// Calls `tick` every `period`, as long as a handle exists.
+    ///
+    /// The callback runs on a worker thread of this process, and not within the actor: it may block, and calls the actor like any
+    /// other caller. A timer continues after restarts of the actor, and its ticks stay on multiples of the period. A tick is
+    /// skipped while the callback of an earlier one runs, or a call that it made to the actor still waits. A panic of the callback
+    /// counts as a crash of the actor.
+    ///
+    /// A running callback has a handle, so two timers with callbacks that always overlap keep the actor alive.
+    ///
+    /// On a cluster, a timer ends with the process that has set it. Without a handle in that process, each tick sends a
+    /// request to the actor's owner, which a single timer repeats until it is answered. An unanswered call counts as a
+    /// handle for other processes, so busy timers of two processes keep the actor alive; cancel them. Outside of the
+    /// actor's process, each unanswered call counts as waiting, unless it is `async` on `&self`.
     fn every(&self, period: Duration, tick: impl Fn(&Self) + Send + Sync + 'static) -> TimerHandle {
-        self.raw().timer(period, true, move |raw| {
+        self.raw().callback_timer(period, true, move |raw| {
             tick(&Self::from_raw(raw.clone()));
             true
         })
     }
 
-    /// Calls `tick` once after `delay`, if a handle exists then. See [`ActorHandle::timer`].
+    /// Calls `tick` once after `delay`, if a handle exists then. The rules of [`every`](Self::every) apply.
     ///
     /// If the constructor starts a chain in which a method sets its own next timer, each restart adds a chain. Use
     /// `every` in the constructor instead, or in `started` if the actor has checkpoints.
     fn after(&self, delay: Duration, tick: impl Fn(&Self) + Send + Sync + 'static) -> TimerHandle {
-        self.raw().timer(delay, false, move |raw| {
+        self.raw().callback_timer(delay, false, move |raw| {
             tick(&Self::from_raw(raw.clone()));
             false
         })
@@ -578,19 +590,17 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false`, the timer is cancelled, or the
     /// actor ends.
-    ///
-    /// The callback runs on a worker thread of this process, and not within the actor: it may block, and calls the actor like any
-    /// other caller. A timer continues after restarts of the actor, and its ticks stay on multiples of the period. A tick is
-    /// skipped while the callback of an earlier one runs, or a call that it made to the actor still waits. A panic of the callback
-    /// counts as a crash of the actor.
-    ///
-    /// A running callback has a handle, so two timers with callbacks that always overlap keep the actor alive.
-    ///
-    /// On a cluster, a timer ends with the process that has set it. Without a handle in that process, each tick sends a
-    /// request to the actor's owner, which a single timer repeats until it is answered. An unanswered call counts as a
-    /// handle for other processes, so busy timers of two processes keep the actor alive; cancel them. Outside of the
-    /// actor's process, each unanswered call counts as waiting, unless it is `async` on `&self`.
+    #[deprecated(note = "use `after` or `every`")]
     pub fn timer(
+        &self,
+        period: Duration,
+        repeat: bool,
+        tick: impl Fn(&Self) -> bool + Send + Sync + 'static,
+    ) -> TimerHandle {
+        self.callback_timer(period, repeat, tick)
+    }
+
+    fn callback_timer(
         &self,
         period: Duration,
         repeat: bool,
@@ -625,7 +635,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let Ok(actor) = self.id() else { return };
         let latest = Arc::new(parking_lot::Mutex::default());
         let of_timer = latest.clone();
-        let timer = self.timer(period, repeat, move |handle| {
+        let timer = self.callback_timer(period, repeat, move |handle| {
             if LatestCall::is_done(&of_timer) {
                 call(handle).as_object().producer().iter().for_each(|call| LatestCall::set(&of_timer, call));
             }

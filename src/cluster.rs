@@ -6,6 +6,7 @@
 //!
 //! [`NodeBuilder`] starts one node. [`Backup`] copies the state of a cluster, and [`restore`] prepares a new cluster with it.
 
+mod deprecated;
 mod drain;
 mod launch;
 mod local;
@@ -13,20 +14,20 @@ mod node_builder;
 mod role;
 
 pub use actinic_actors::{
-    core_worker::connect::{ask, node_of, ConnectError},
+    core_worker::connect::ConnectError,
     node::{
         address::{own_address, Misadvertised},
         backup::{restore, verify_backup, Backup, BackupError, BackupSummary},
         credentials::{new_token, NodeTls},
         error::NodeError,
         restart::{has_saved_node, MAJORITY_WAIT_MAX},
-        settings::{check_name, check_resource, check_text, NodeSettings, WorkerLimits},
+        settings::{NodeSettings, WorkerLimits},
     },
     protocol::{
         hello::Caller,
         node::{ClusterStatus, GcsStatus, NodeStatus},
         objects::ObjectFigures,
-        run_dir::{find, run_folder, Found, NodeCard},
+        run_dir::{run_folder, Found, NodeCard},
     },
 };
 
@@ -36,9 +37,14 @@ pub use actinic_actors::{
 };
 pub use actinic_gcs::Quantity;
 
+#[allow(deprecated)]
+pub use self::{
+    deprecated::{ask, check_name, check_resource, check_text, find, node_of},
+    local::{run_node, spawn_node},
+};
 pub use self::{
     drain::{drain_node, DrainError},
-    local::{run_node, spawn_node, Cluster, ClusterBuilder, ClusterError, LocalNode, MEMORY_THRESHOLD},
+    local::{Cluster, ClusterBuilder, ClusterError, LocalNode, MEMORY_THRESHOLD},
     node_builder::NodeBuilder,
     role::play_role,
 };

@@ -12,8 +12,9 @@ pub use actinic_actors::{
     report::{warn, warn_once},
     runtime::library::{must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call},
 };
+use actinic_gcs::spec::{NodeInfo, PlacementGroupInfo};
 
-use crate::{Data, ObjectRef};
+use crate::{Data, ObjectRef, Result, Runtime};
 
 /// The encoding of arguments and results: MessagePack, with large data in separate buffers.
 pub mod codec {
@@ -24,4 +25,20 @@ pub mod codec {
 #[must_use]
 pub fn call_of<T: Data>(object: &ObjectRef<T>) -> Option<Call> {
     object.as_object().producer().map(Call::of_task)
+}
+
+/// The records of all nodes. Unlike the state API, it asks only the control store, so a silent node does not delay it.
+///
+/// # Errors
+/// If the control store cannot be reached.
+pub fn node_records(runtime: &Runtime) -> Result<Vec<NodeInfo>> {
+    runtime.ask(|| runtime.node.gcs.nodes())
+}
+
+/// As [`node_records`], for placement groups.
+///
+/// # Errors
+/// If the control store cannot be reached.
+pub fn group_records(runtime: &Runtime) -> Result<Vec<PlacementGroupInfo>> {
+    runtime.ask(|| runtime.node.gcs.groups())
 }

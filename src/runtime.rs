@@ -457,7 +457,11 @@ impl Runtime {
             return self.node.supervisor.restarts();
         }
         let lifetime = Lifetime::Job(self.node.config.job);
-        let actors = self.list_actors().unwrap_or_default().into_iter().filter(|actor| actor.spec.lifetime == lifetime);
+        let actors = self
+            .ask(|| self.node.gcs.actors())
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|actor| actor.spec.lifetime == lifetime);
         actors.map(|actor| u64::from(actor.incarnation)).sum()
     }
 

@@ -305,6 +305,7 @@ impl State {
     ///
     /// # Errors
     /// Those of that method.
+    #[deprecated(note = "use `cancel_task`, `kill_actor`, `stop_job`, `stop_node` or `stop_submission`")]
     pub fn kill(&self, kind: &str, id: &str) -> Result<()> {
         match (kind.trim_end_matches('s'), id.parse()) {
             ("task", _) => self.cancel_task(id),

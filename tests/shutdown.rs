@@ -1,5 +1,6 @@
 //! Tests of a runtime that has ended. They are one test in a separate process, because threads without a runtime use
 //! the one that was started last.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use actinic::{prelude::*, TaskErrorKind};

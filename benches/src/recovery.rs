@@ -40,7 +40,7 @@ fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
     // Each node fetches the executable and starts a worker before the measurement.
     let on =
         |node| warm_up.options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: false }).remote();
-    let others = rt.list_nodes()?.into_iter().filter(|node| !node.spec.head);
+    let others = actinic::library::node_records(&rt)?.into_iter().filter(|node| !node.spec.head);
     rt.get(&others.map(|node| on(node.spec.id)).collect::<Vec<_>>())?;
     Ok((cluster, rt))
 }

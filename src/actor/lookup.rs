@@ -57,8 +57,13 @@ impl Runtime {
             self.node.actors.find(namespace, name).is_some_and(|actor| self.node.managing_worker(actor.id()).is_none())
         };
         let in_process = self.node.actors.names(namespace).into_iter().filter(is_in_process);
-        let all: SortedSet<_> =
-            self.list_actors().unwrap_or_default().into_iter().filter_map(named).chain(in_process).collect();
+        let all: SortedSet<_> = self
+            .ask(|| self.node.gcs.actors())
+            .unwrap_or_default()
+            .into_iter()
+            .filter_map(named)
+            .chain(in_process)
+            .collect();
         all.into_iter().collect()
     }
 

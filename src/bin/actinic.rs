@@ -7,14 +7,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::cluster::{ask, find, new_token, Caller, ClusterStatus, Found};
+use actinic::cluster::{new_token, Caller, ClusterStatus, Found};
 use actinic::{
     dashboard::{submit_token_of, token_of, DashboardAccess, Permission},
     state::{NodeRow, State, StateQuery, LIMIT_MAX},
 };
 use actinic_actors::{
+    core_worker::ask,
     error::sentence,
     node::STOP_MAX,
+    protocol::run_dir::find,
     protocol::run_dir::{by_cluster, clusters_at, starting},
 };
 use clap::{CommandFactory, Parser, Subcommand};
@@ -327,6 +329,7 @@ fn dispatch(what: What) -> Outcome {
 }
 
 fn kill(kind: &str, id: &str, which: &Which) -> Outcome {
+    #[allow(deprecated, reason = "the user gives the kind as a text")]
     which.state()?.kill(kind, id)?;
     let hint = if kind == "task" { "; synchronous code ends when it checks `is_cancelled`" } else { "" };
     say!("{kind} {id} is ending{hint}");

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use actinic_actors::core_worker::connect::DrainObserver;
+use actinic_actors::{core_worker::ask, core_worker::connect::DrainObserver};
 use actinic_gcs::NodeId;
 
-use super::{ask, Caller, ConnectError, Found};
+use super::{Caller, ConnectError, Found};
 
 /// The interval between two requests for the progress.
 const POLL: Duration = Duration::from_millis(50);

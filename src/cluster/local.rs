@@ -12,6 +12,7 @@ use std::{
 };
 
 use actinic_actors::{
+    core_worker::{ask, node_of},
     node::{
         self, log_file::path_of, restart::has_saved_node, settings::IDLE_WORKER_TIMEOUT, NodeError, NodeOptions,
         NodeSettings, NodeTls, WorkerLimits, STOP_MAX,
@@ -20,7 +21,7 @@ use actinic_actors::{
 };
 use rustix::process::{kill_process, Pid, Signal};
 
-use super::{ask, drain_node, launch::NodeLaunch, node_of, Caller, DrainError};
+use super::{drain_node, launch::NodeLaunch, Caller, DrainError};
 pub use crate::error::families::ClusterError;
 
 /// After this time, a new cluster is returned although it lacks nodes or replicas. Its nodes log the reason.
@@ -399,6 +400,7 @@ impl Drop for Cluster {
 ///
 /// # Errors
 /// [`NodeError`].
+#[deprecated(note = "use `NodeBuilder::run`")]
 pub fn run_node(settings: NodeSettings, ready: impl FnOnce(&NodeCard)) -> Result<(), NodeError> {
     super::play_role();
     let mut dashboard = NodeDashboard::of(&settings);
@@ -434,8 +436,10 @@ impl NodeDashboard {
 
     #[cfg(feature = "dashboard")]
     fn serve(&mut self, card: &NodeCard, address: SocketAddr) -> io::Result<()> {
-        let own =
-            super::find()?.into_iter().find(|found| found.card.node == card.node).ok_or(io::ErrorKind::NotFound)?;
+        let own = actinic_actors::protocol::run_dir::find()?
+            .into_iter()
+            .find(|found| found.card.node == card.node)
+            .ok_or(io::ErrorKind::NotFound)?;
         self.server = Some(crate::dashboard::Dashboard::start_in_node(&own, address)?);
         Ok(())
     }
@@ -455,6 +459,7 @@ impl NodeDashboard {
 ///
 /// # Errors
 /// [`ClusterError`].
+#[deprecated(note = "use `NodeBuilder::spawn`")]
 pub fn spawn_node(settings: NodeSettings, log: Option<&Path>) -> Result<LocalNode, ClusterError> {
     spawn_launch(NodeLaunch {
         settings,

@@ -292,6 +292,7 @@ fn call(state: &State, method: &Method, path: &str, query: &str) -> Result<(&'st
         (true, ["submissions", id]) => state.submission(id)?.to_json(),
         (true, ["submissions", id, "log"]) => submissions::log(state, id, query)?,
         (false, ["nodes", id, "drain"]) => state.drain_node(state.living_node(id)?, true).map(|()| json!({}))?,
+        #[allow(deprecated, reason = "the route has the kind as a text")]
         (false, [kind, id, "kill"]) => state.kill(kind, id).map(|()| json!({}))?,
         _ => return not_found(),
     };

@@ -6,7 +6,7 @@ use actinic_gcs::spec::{ActorInfo, JobInfo, NodeInfo, PlacementGroupInfo};
 use crate::{data::Bytes, error::Result, runtime::Runtime};
 
 impl Runtime {
-    fn ask<R>(&self, ask: impl FnOnce() -> Result<R, GcsError>) -> Result<R> {
+    pub(crate) fn ask<R>(&self, ask: impl FnOnce() -> Result<R, GcsError>) -> Result<R> {
         Ok(blocking::briefly_blocked(&self.node, ask)?)
     }
 
@@ -69,6 +69,7 @@ impl Runtime {
     ///
     /// # Errors
     /// If the control store cannot be reached.
+    #[deprecated(note = "use `state().list::<NodeRow>`")]
     pub fn list_nodes(&self) -> Result<Vec<NodeInfo>> {
         self.ask(|| self.node.gcs.nodes())
     }
@@ -77,6 +78,7 @@ impl Runtime {
     ///
     /// # Errors
     /// If the control store cannot be reached.
+    #[deprecated(note = "use `state().list::<JobRow>`")]
     pub fn list_jobs(&self) -> Result<Vec<JobInfo>> {
         self.ask(|| self.node.gcs.jobs())
     }
@@ -85,6 +87,7 @@ impl Runtime {
     ///
     /// # Errors
     /// If the control store cannot be reached.
+    #[deprecated(note = "use `state().list::<ActorRow>`")]
     pub fn list_actors(&self) -> Result<Vec<ActorInfo>> {
         self.ask(|| self.node.gcs.actors())
     }
@@ -93,6 +96,7 @@ impl Runtime {
     ///
     /// # Errors
     /// If the control store cannot be reached.
+    #[deprecated(note = "use `state().list::<PlacementGroupRow>`")]
     pub fn list_placement_groups(&self) -> Result<Vec<PlacementGroupInfo>> {
         self.ask(|| self.node.gcs.groups())
     }

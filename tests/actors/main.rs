@@ -1,4 +1,5 @@
 //! Tests of actors, their supervision, and the utilities that are built on them.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 mod checkpoints;

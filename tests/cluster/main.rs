@@ -1,4 +1,5 @@
 //! Tests of nodes, the control store and the command. This executable runs again as nodes and workers.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 #[cfg(all(feature = "cli", feature = "rocksdb"))]

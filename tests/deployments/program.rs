@@ -1,4 +1,5 @@
 //! The user's program in the tests of deployments. `scripts/deployments.sh` builds it.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 
 use std::{error::Error, path::Path, process::ExitCode};
 

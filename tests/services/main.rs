@@ -1,4 +1,5 @@
 //! Tests of message-driven services: hooks, timers, entities, durable state, reminders, topics and web handlers.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;

@@ -1,4 +1,5 @@
 //! Tests of tasks and their resources. On a cluster, this executable runs again as nodes and workers.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use std::{

@@ -2,7 +2,11 @@
 
 use std::{fs, io::Write, path::Path, process::Command};
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::{
+    cluster::Cluster,
+    prelude::*,
+    state::{JobRow, StateQuery},
+};
 
 use crate::Outcome;
 
@@ -53,7 +57,8 @@ pub(crate) fn run(count: u32) -> Outcome<()> {
             let [exe, store] = ["exe", "shard-0"].map(|part| megabytes_in(&gcs.join("node-0").join(part)));
             let (history, memory) = (megabytes_in(&history), resident_megabytes(node)?);
             let files = fs::read_dir(format!("/proc/{node}/fd"))?.count();
-            let rows = Runtime::builder().address(cluster.address()).init()?.list_jobs()?.len();
+            let rows =
+                Runtime::builder().address(cluster.address()).init()?.state().list::<JobRow>(&StateQuery::new())?.total;
             println!("| {job} | {exe:.0} MB | {store:.1} MB | {history:.1} MB | {memory:.0} MB | {files} | {rows} |");
         }
     }

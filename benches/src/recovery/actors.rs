@@ -53,8 +53,11 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
 /// Returns the restarted actors, the seconds until all have answered again, the repeated calls, and the lost ones.
 fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(usize, f64, u64, u64)> {
     let ((mut cluster, rt), log) = (cluster_of(nodes, 1.0)?, ExecutionLog::new()?);
-    let mut ids: Vec<_> =
-        rt.list_nodes()?.into_iter().filter(|node| !node.spec.head).map(|node| node.spec.id).collect();
+    let mut ids: Vec<_> = actinic::library::node_records(&rt)?
+        .into_iter()
+        .filter(|node| !node.spec.head)
+        .map(|node| node.spec.id)
+        .collect();
     ids.sort_unstable();
     let create = |node| {
         let options = Simulator::options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });

@@ -17,7 +17,7 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use actinic::cluster::{spawn_node, LocalNode, NodeSettings, NodeTls, WorkerLimits, IDLE_WORKER_TIMEOUT};
+use actinic::cluster::{LocalNode, NodeSettings, NodeTls, WorkerLimits, IDLE_WORKER_TIMEOUT};
 use actinic::prelude::*;
 
 use crate::floors::{each, repeat};
@@ -119,7 +119,8 @@ fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
         attached: true,
         apart: true,
     };
-    Ok((spawn_node(settings, None)?, link))
+    #[allow(deprecated, reason = "`NodeBuilder` cannot give a node its own shared memory")]
+    Ok((actinic::cluster::spawn_node(settings, None)?, link))
 }
 
 fn linked(ctx: &mut Ctx) -> Outcome<&Runtime> {

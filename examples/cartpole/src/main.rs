@@ -13,7 +13,11 @@ mod show;
 
 use std::{error::Error, time::Instant};
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::{
+    cluster::Cluster,
+    prelude::*,
+    state::{ActorRow, StateQuery},
+};
 use actinic_rl::{
     env::VectorEnv,
     ppo::{Ppo, PpoSettings},
@@ -92,7 +96,7 @@ fn train(rt: &Runtime, cluster: &mut Cluster) -> Result<Policy, Box<dyn Error>> 
     })?;
     killed.transpose()?;
     let last = outcome.curve.points.last().filter(|_| outcome.is_solved).ok_or("the target was not reached")?;
-    let restarted = rt.list_actors()?.iter().filter(|actor| actor.incarnation > 0).count();
+    let restarted = rt.state().list::<ActorRow>(&StateQuery::new().filter("restarts!=0"))?.total;
     println!("   Solved in {:.1} s. {restarted} actors have restarted on other nodes.", last.seconds);
     Ok(outcome.policy)
 }

@@ -119,6 +119,7 @@ impl Dataset {
     }
 
     /// As [`Dataset::read_csv`], with some of the options of [`Files`].
+    #[deprecated(note = "use `Dataset::read` with `Files::csv`")]
     pub fn read_csv_with(path: impl AsRef<Path>, CsvOptions { delimiter, has_header, schema }: CsvOptions) -> Self {
         Self::read(schema.into_iter().fold(Files::csv(path).delimiter(delimiter).header(has_header), Files::schema))
     }
@@ -129,6 +130,7 @@ impl Dataset {
     }
 
     /// As [`Dataset::read_json_lines`], with a [schema](Files::schema).
+    #[deprecated(note = "use `Dataset::read` with `Files::json_lines`")]
     pub fn read_json_lines_with(path: impl AsRef<Path>, schema: SchemaRef) -> Self {
         Self::read(Files::json_lines(path).schema(schema))
     }

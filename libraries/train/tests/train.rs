@@ -1,4 +1,5 @@
 //! Gradients, data sets and the strategies of SGD; in modules, the trainer and its files.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 #[path = "train/formats.rs"]

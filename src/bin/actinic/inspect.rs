@@ -376,7 +376,7 @@ pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
         say!("\n--native adds the backtraces of all threads");
         return Ok(());
     }
-    if !actinic::cluster::find()?.iter().any(|node| node.card.node == worker.node.to_string()) {
+    if !actinic_actors::protocol::run_dir::find()?.iter().any(|node| node.card.node == worker.node.to_string()) {
         return Err(format!("--native works only on the machine of node {}", worker.node.short()).into());
     }
     let pid = worker.pid.to_string();

@@ -10,11 +10,16 @@ use std::{
 
 use actinic::{
     cluster::{
-        check_name, check_resource, check_text, find, has_saved_node, node_of, run_folder, ClusterSettings,
-        NodeBuilder, NodeCard, NodeSettings, NodeTls, TlsFiles, WorkerLimits, IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
+        has_saved_node, run_folder, ClusterSettings, NodeBuilder, NodeCard, NodeSettings, NodeTls, TlsFiles,
+        WorkerLimits, IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
     },
     dashboard::DashboardAccess,
     state::State,
+};
+use actinic_actors::{
+    core_worker::node_of,
+    node::settings::{check_name, check_resource, check_text},
+    protocol::run_dir::find,
 };
 use clap::{ArgGroup, Args};
 

@@ -1,10 +1,10 @@
 //! Selects the cluster of a command: one with a node on this machine, or one at an address.
 
 use actinic::{
-    cluster::{find, Found},
+    cluster::Found,
     state::{Credentials, State},
 };
-use actinic_actors::protocol::run_dir::{by_cluster, clusters_at, is_auto, starting};
+use actinic_actors::protocol::run_dir::{by_cluster, clusters_at, find, is_auto, starting};
 use clap::Args;
 
 use crate::{start::Certificates, Fallible};

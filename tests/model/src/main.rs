@@ -5,6 +5,7 @@
 //! actinic-model --print SEED-OF-A-PROGRAM
 //! actinic-model [--machine ..] --repeat SEED-OF-A-PROGRAM
 //! ```
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 
 mod bulk;
 mod child;

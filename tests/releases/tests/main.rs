@@ -1,4 +1,5 @@
 //! Opens what the releases have stored, and compares it with what the same programs store today.
+#![allow(deprecated, reason = "deprecated functions must keep working")]
 #![allow(clippy::unwrap_used)]
 
 use std::{

@@ -23,7 +23,7 @@ struct Member {
 
 /// The host under which other nodes reach this one, and a port that is free at this moment.
 fn master_address(runtime: &Runtime) -> Result<(String, u16), Failure> {
-    let nodes = runtime.list_nodes()?;
+    let nodes = actinic::library::node_records(runtime)?;
     let own = nodes.iter().find(|node| node.spec.id == runtime.node_id());
     let host = own
         .and_then(|node| node.spec.address.rsplit_once(':'))

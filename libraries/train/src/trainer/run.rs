@@ -194,7 +194,7 @@ impl<'a> Run<'a> {
     fn nodes(&self, held: &[NodeId]) -> Option<Vec<Room>> {
         let demand = &self.settings.demand;
         let free = self.runtime.available_resources_per_node();
-        let known = if demand.is_empty() { Vec::new() } else { self.runtime.list_nodes().ok()? };
+        let known = if demand.is_empty() { Vec::new() } else { actinic::library::node_records(&self.runtime).ok()? };
         let rooms = free.iter().map(|(id, free)| {
             let total = known.iter().find(|node| node.spec.id == *id).map_or(&free.sum, |node| &node.spec.resources);
             let held = held.iter().filter(|node| *node == id).count();
@@ -311,7 +311,8 @@ impl<'a> Run<'a> {
 
     fn nodes_of_bundles(&self, reservation: &Reservation) -> Option<Vec<NodeId>> {
         let id = reservation.bundles.as_ref()?.id();
-        let group = self.runtime.list_placement_groups().ok()?.into_iter().find(|group| group.spec.id == id)?;
+        let group =
+            actinic::library::group_records(&self.runtime).ok()?.into_iter().find(|group| group.spec.id == id)?;
         Some(group.nodes.into_iter().flatten().collect())
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic::{
-    cluster::find,
-    state::{NodeRow, State, StateQuery, LIMIT_MAX},
+use actinic::state::{NodeRow, State, StateQuery, LIMIT_MAX};
+use actinic_actors::{
+    autoscaler::{ClusterDemand, Instance},
+    protocol::run_dir::find,
 };
-use actinic_actors::autoscaler::{ClusterDemand, Instance};
 use actinic_gcs::{resources::GPU, NodeId};
 
 use crate::{Fallible, Which};

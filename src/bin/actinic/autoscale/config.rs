@@ -5,8 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic::cluster::{check_name, check_resource, check_text};
-use actinic_actors::autoscaler::{is_dns_label, AutoscalerSettings, Instance, NodeKind, INSTANCE_LABEL, KIND_LABEL};
+use actinic_actors::{
+    autoscaler::{is_dns_label, AutoscalerSettings, Instance, NodeKind, INSTANCE_LABEL, KIND_LABEL},
+    node::settings::{check_name, check_resource, check_text},
+};
 use actinic_gcs::ResourceSet;
 use clap::Parser;
 use serde::Deserialize;

@@ -9,8 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::cluster::find;
-use actinic_actors::autoscaler::Instance;
+use actinic_actors::{autoscaler::Instance, protocol::run_dir::find};
 use actinic_gcs::{resources::GPU, NodeId};
 use rustix::process::{kill_process, kill_process_group, Pid, Signal};
 use tokio::{

@@ -12,10 +12,11 @@ use std::{
 };
 
 use actinic::{
-    cluster::{ask, node_of, own_address, Caller, Found, NodeBuilder, NodeSettings, NodeTls},
+    cluster::{own_address, Caller, Found, NodeBuilder, NodeSettings, NodeTls},
     state::State,
 };
 use actinic_actors::{
+    core_worker::{ask, node_of},
     error::sentence,
     gpus::VISIBLE_DEVICES,
     node::{machine_memory, object_manager::store_config},
