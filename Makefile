@@ -13,31 +13,34 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
+.PHONY: help help-demos help-benches help-stress upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
 
-help: ## Say what there is.
-	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
+# Lists the targets that have this word between the two signs before their description.
+list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
+
+help:
+	$(call list,)
 
 demo: ## Train PPO on a cluster of three processes that loses a node, serve the policy over HTTP, and play an episode.
 	$(CARGO) run --profile demo -p cartpole
 
-digits: ## Train and serve a small digit recogniser on a cluster of three processes, one of which is killed half-way.
+digits: #demos# Train and serve a small digit recogniser on a cluster of three processes, one of which is killed half-way.
 	$(CARGO) run --profile demo -p digits
 
-hopper: ## Tune and train PPO on MuJoCo's Hopper, on a cluster that loses a node, and serve the policy; ARGS=--help for its options.
+hopper: #demos# Tune and train PPO on MuJoCo's Hopper, on a cluster that loses a node, and serve the policy; ARGS=--help for its options.
 	python=$$(scripts/python.sh) && ACTINIC_PYTHON=$$python $(CARGO) run --profile demo -p hopper -- $(ARGS)
 
-chat: ## Stream an answer of SmolLM2, from the Hugging Face hub; ASK="a question".
+chat: #demos# Stream an answer of SmolLM2, from the Hugging Face hub; ASK="a question".
 	$(CARGO) run --profile demo -p actinic-models -- chat "$${ASK:-What is the capital of France?}"
 
 MODEL_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/models
 MODELS = $(or $(CARGO_TARGET_DIR),target)/demo/actinic-models
 
-finetune: setup ## Fine-tune MiniLM with PyTorch on two nodes, lose one, and serve the model. It installs about 2 GB.
+finetune: setup #demos# Fine-tune MiniLM with PyTorch on two nodes, lose one, and serve the model. It installs about 2 GB.
 	@benches/models/install.sh "$(MODEL_PEERS)"
 	ACTINIC_PYTHON="$(MODEL_PEERS)/bin/python" $(CARGO) run --profile demo -p finetune
 
-models: finetune ## Check embeddings, chat, training, weights and curves beside OpenAI's client, transformers, PyTorch and TensorBoard.
+models: finetune #demos# Check embeddings, chat, training, weights and curves beside OpenAI's client, transformers, PyTorch and TensorBoard.
 	"$(MODEL_PEERS)/bin/python" benches/models/torchrun.py $(or $(CARGO_TARGET_DIR),target)/demo/finetune
 	$(CARGO) build --profile demo -p actinic-models
 	"$(MODEL_PEERS)/bin/python" benches/models/services.py $(MODELS)
@@ -45,7 +48,7 @@ models: finetune ## Check embeddings, chat, training, weights and curves beside 
 	@CARGO="$(CARGO)" scripts/setup.sh nextest
 	"$(MODEL_PEERS)/bin/python" benches/models/interop.py scripts/test.sh --test train interop::
 
-shop: ## Three replicas of a shop on PostgreSQL take orders through a kill, a crash of the database, a canary and a rollback.
+shop: #demos# Three replicas of a shop on PostgreSQL take orders through a kill, a crash of the database, a canary and a rollback.
 	@scripts/setup.sh services
 	$(CARGO) build --profile demo -p shop-service
 	$(CARGO) run --profile demo -p shop-service --bin shop-drill
@@ -72,7 +75,7 @@ bench: setup ## The bench table, then the figures of recovery; ONLY=pattern pick
 	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
 	$(if $(ONLY),,@$(MAKE) --no-print-directory services libraries instructions PEERS=no)
 
-benchmarks: setup ## Measure beside the peers for ten minutes, and write docs/BENCHMARKS.md.
+benchmarks: setup #benches# Measure beside the peers for ten minutes, and write docs/BENCHMARKS.md.
 	@scripts/setup.sh redis
 	@scripts/setup.sh services
 	@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)"
@@ -81,44 +84,44 @@ benchmarks: setup ## Measure beside the peers for ten minutes, and write docs/BE
 
 GRAPH_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/graphs
 
-graphs: ## Task Bench beside rayon, OpenMPI, Ray and Dask; ONLY=stencil picks graphs, PEERS=no leaves the last three out; writes graphs.svg.
+graphs: #benches# Task Bench beside rayon, OpenMPI, Ray and Dask; ONLY=stencil picks graphs, PEERS=no leaves the last three out; writes graphs.svg.
 	$(if $(filter no,$(PEERS)),,@benches/graphs/peers/install.sh "$(GRAPH_PEERS)")
 	$(CARGO) run --release -p actinic-bench-graphs -- --only "$(ONLY)" --plot graphs.svg $(if $(filter no,$(PEERS)),,--peers "$(GRAPH_PEERS)")
 
 # Otherwise rustix takes the address of the vDSO from the kernel, and valgrind has unmapped it.
 PROGRAMS = $(CARGO) run --release -p actinic-bench-programs --features rustix/use-libc-auxv --
 
-programs: ## Actor programs beside Actix, kameo and ractor, `f.map` beside rayon, and idle nodes; ONLY=actors, map, idle, shards or jobs.
+programs: #benches# Actor programs beside Actix, kameo and ractor, `f.map` beside rayon, and idle nodes; ONLY=actors, map, idle, shards or jobs.
 	$(PROGRAMS) $(ONLY)
 
-instructions: ## Count the instructions of one task and one call, and compare them with the stored figures.
+instructions: #benches# Count the instructions of one task and one call, and compare them with the stored figures.
 	@scripts/setup.sh valgrind
 	$(PROGRAMS) instructions
 
 LIBRARY = $(CARGO) build -p actinic --lib --message-format json-render-diagnostics
 
-compile-cost: setup ## What a method, a class and an application of 100 methods cost the compiler, beside Actix.
+compile-cost: setup #benches# What a method, a class and an application of 100 methods cost the compiler, beside Actix.
 	$(LIBRARY) --all-features | benches/compile_cost.py lines rebuild
 	$(LIBRARY) --no-default-features --release | benches/compile_cost.py release
 
-profile: setup ## Where the time of one row of the bench goes, without its set-up; ROW="actor calls, one at a time". Needs perf.
+profile: setup #benches# Where the time of one row of the bench goes, without its set-up; ROW="actor calls, one at a time". Needs perf.
 	$(CARGO) build --release -p actinic-bench
 	@scripts/profile.sh $(or $(CARGO_TARGET_DIR),target)/release/actinic-bench "$(ROW)"
 
-services: ## Entities, durable calls, reminders and web handlers beside their floors; ONLY=web picks a section, POSTGRES_URL adds that store.
+services: #benches# Entities, durable calls, reminders and web handlers beside their floors; ONLY=web picks a section, POSTGRES_URL adds that store.
 	@scripts/setup.sh services
 	$(CARGO) run --release -p actinic-bench-services -- $(ONLY)
 
 DBOS_FOLDER = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/dbos
 
-postgres: ## Durable calls beside a transaction for each request, and workflows beside DBOS; on POSTGRES_URL, or a temporary database.
+postgres: #benches# Durable calls beside a transaction for each request, and workflows beside DBOS; on POSTGRES_URL, or a temporary database.
 	@scripts/setup.sh services
 	@benches/services/peers/install.sh "$(DBOS_FOLDER)"
 	DBOS_FOLDER="$(DBOS_FOLDER)" $(CARGO) run --release -p actinic-bench-services -- postgres
 
 LIBRARY_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/libraries
 
-libraries: ## Serving and data beside Ray Serve, Ray Data, Polars and DataFusion; ONLY=serve, data, tpch or pool; PEERS=no leaves those out.
+libraries: #benches# Serving and data beside Ray Serve, Ray Data, Polars and DataFusion; ONLY=serve, data, tpch or pool; PEERS=no leaves those out.
 	@scripts/setup.sh services
 	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
 	ACTINIC_PYTHON=$$(scripts/python.sh) $(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
@@ -137,72 +140,72 @@ compatible: setup ## The examples and the public API of earlier releases against
 publishable: setup ## The checks before a release: packages, the first example as a user builds it, oldest Rust, macOS, licences, size of the command.
 	@CARGO="$(CARGO)" scripts/publishable.sh
 
-failover: setup ## What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.
+failover: setup #benches# What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.
 	$(CARGO) run --release -p actinic-bench -- --failover
 
-recovery: setup ## What the loss of nodes costs chains of tasks and actors, beside Ray's paper; writes recovery.svg.
+recovery: setup #benches# What the loss of nodes costs chains of tasks and actors, beside Ray's paper; writes recovery.svg.
 	$(CARGO) run --release -p actinic-bench -- --recovery
 
-flushing: setup ## Memory and disk of the control store under 50 million tasks; TASKS=n, REPLICAS=n; writes flushing.svg.
+flushing: setup #benches# Memory and disk of the control store under 50 million tasks; TASKS=n, REPLICAS=n; writes flushing.svg.
 	$(CARGO) run --release -p actinic-bench -- --flushing --tasks $(or $(TASKS),50000000) --replicas $(or $(REPLICAS),1)
 
-peers: setup ## Side by side with Ray on this machine; installs it in a folder of its own (see benches/peers/README.md).
+peers: setup #benches# Side by side with Ray on this machine; installs it in a folder of its own (see benches/peers/README.md).
 	ONLY="$(ONLY)" benches/peers/run.sh
 
 PEERS_FOLDER = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/paper
 
-paper: setup ## The figures and tables of Ray's paper as paper/index.html; ONLY=12a,tune picks sections, PEERS=no leaves other tools out.
+paper: setup #benches# The figures and tables of Ray's paper as paper/index.html; ONLY=12a,tune picks sections, PEERS=no leaves other tools out.
 	$(if $(filter no,$(PEERS)),,@benches/paper/peers/install.sh "$(PEERS_FOLDER)")
 	$(CARGO) build --release -p actinic-bench -p actinic-scale -p actinic-paper
 	ACTINIC_PYTHON=$$(scripts/python.sh) \
 		$(or $(CARGO_TARGET_DIR),target)/release/actinic-paper $(if $(ONLY),--only $(ONLY)) $(if $(filter no,$(PEERS)),,--peers "$(PEERS_FOLDER)")
 
-pictures: ## Make the pictures of the README again, in docs/pictures.
+pictures: #benches# Make the pictures of the README again, in docs/pictures.
 	@scripts/setup.sh browser
 	$(CARGO) build --release -p cartpole -p actinic --no-default-features --features actinic/cli --bins --example dashboard
 	scripts/pictures.py $(or $(CARGO_TARGET_DIR),target)/release
 
-soak: setup ## Everything at once for ten minutes; FOR=seconds for another time.
+soak: setup #stress# Everything at once for ten minutes; FOR=seconds for another time.
 	ACTINIC_SOAK_SECONDS=$(or $(FOR),600) $(CARGO) test --release --test soak -- --nocapture
 
-model: ## Random programs against the public API, checked by a sequential model; FOR=seconds for another time, SEED=x for the same ones.
+model: #stress# Random programs against the public API, checked by a sequential model; FOR=seconds for another time, SEED=x for the same ones.
 	$(CARGO) run --release -p actinic-model -- --seconds $(or $(FOR),600) --seed $(or $(SEED),$(shell date +%s))
 	$(CARGO) run --release -p actinic-model -- --machine losses --seconds $(or $(FOR),600) --seed $(or $(SEED),$(shell date +%s))
 
-interleavings: ## The concurrent data structures in all orders of their operations; PREEMPTIONS=n for a deeper search.
+interleavings: #stress# The concurrent data structures in all orders of their operations; PREEMPTIONS=n for a deeper search.
 	LOOM_MAX_PREEMPTIONS=$(or $(PREEMPTIONS),3) $(CARGO) test --release -p actinic-actors-engine --lib -- --nocapture interleavings
 
-sim: setup ## The replicated control store under 10,000 seeds of faults; SEEDS=n for others, SEED=x replays one.
+sim: setup #stress# The replicated control store under 10,000 seeds of faults; SEEDS=n for others, SEED=x replays one.
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test --release -p actinic-gcs --features suite \
 		--test sim -- --nocapture
 
-sim-scale: ## The schedulers in virtual time, as up to 1,000 nodes; NODES=10000 for more, SEED=x, SEEDS=n of random trouble; writes sim-scale-*.svg.
+sim-scale: #stress# The schedulers in virtual time, as up to 1,000 nodes; NODES=10000 for more, SEED=x, SEEDS=n of random trouble; writes sim-scale-*.svg.
 	$(CARGO) run --release -p actinic-scale -- --seed $(or $(SEED),1) --nodes $(or $(NODES),1000) --seeds $(or $(SEEDS),1000)
 
-sim-recovery: ## Actors, lineage and the control store under 10,000 seeds of losses, then eight known bugs; SEEDS=n, SEED=x.
+sim-recovery: #stress# Actors, lineage and the control store under 10,000 seeds of losses, then eight known bugs; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- recovery --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
 
-sim-maintenance: ## The control store under 10,000 seeds of drains, restarts, new disks and losses of power; SEEDS=n, SEED=x.
+sim-maintenance: #stress# The control store under 10,000 seeds of drains, restarts, new disks and losses of power; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- maintenance --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
 
-sim-autoscaling: ## The autoscaler under 2,000 seeds of failing launches, lost nodes, stuck drains and restarts; SEEDS=n, SEED=x.
+sim-autoscaling: #stress# The autoscaler under 2,000 seeds of failing launches, lost nodes, stuck drains and restarts; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- autoscaling --seed $(or $(SEED),1) --seeds $(or $(SEEDS),2000)
 
 SIMULATED = --release --no-default-features --features simulation,web,workflows
 
-sim-entities: ## Entities on three replicas under 10,000 seeds of faults, then past bugs; SEEDS=n, SEED=x replays one.
+sim-entities: #stress# Entities on three replicas under 10,000 seeds of faults, then past bugs; SEEDS=n, SEED=x replays one.
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test $(SIMULATED) --test simulation entities_keep_their_rules
 	$(if $(SEED),,CARGO="$(CARGO)" scripts/past_bugs.py $(SIMULATED))
 
-chaos: setup ## Kills, pauses, cuts and a full disk under tasks, objects, streams and actors for ten minutes; FOR=seconds, SEED=x. Needs root.
+chaos: setup #stress# Kills, pauses, cuts and a full disk under tasks, objects, streams and actors for ten minutes; FOR=seconds, SEED=x. Needs root.
 	@scripts/setup.sh network
 	ACTINIC_CHAOS_SECONDS=$(or $(FOR),600) ACTINIC_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test --release \
 		--test cluster hosts::chaos:: -- --nocapture
 
-chaos-gcs: setup ## Replicas of the control store as processes, killed for a minute; FOR=seconds for another time, SEED=x for the same choices.
+chaos-gcs: setup #stress# Replicas of the control store as processes, killed for a minute; FOR=seconds for another time, SEED=x for the same choices.
 	ACTINIC_CHAOS_SECONDS=$(or $(FOR),60) ACTINIC_CHAOS_SEED=$(SEED) $(CARGO) test --release -p actinic-gcs-tests -- --nocapture
 
-hosts: setup ## Clusters across network namespaces: cuts, lost packets, narrow and slow links. Needs root.
+hosts: setup #stress# Clusters across network namespaces: cuts, lost packets, narrow and slow links. Needs root.
 	@scripts/setup.sh network
 	$(CARGO) test --release --test cluster hosts:: -- --nocapture
 
@@ -210,7 +213,7 @@ deployments: setup ## `srun actinic run` on a real Slurm, and the Helm chart on 
 	@CARGO="$(CARGO)" scripts/deployments.sh $(ONLY)
 
 # The fuzzers' own package is outside of the workspace; `make verify` checks its types, without libFuzzer, on any toolchain.
-fuzz: setup ## Every decoder under any bytes for a minute; FOR=seconds for another time, DECODER=name for one of them.
+fuzz: setup #stress# Every decoder under any bytes for a minute; FOR=seconds for another time, DECODER=name for one of them.
 	@CARGO="$(CARGO)" $(if $(DECODER),DECODER="$(DECODER)") scripts/fuzz.sh $(or $(FOR),60)
 
 verify: ## What CI runs, and the short benchmarks, the fuzzers' types and the licences; changes nothing.
@@ -220,3 +223,12 @@ verify: ## What CI runs, and the short benchmarks, the fuzzers' types and the li
 fix: setup ## Format, and let clippy mend what it can.
 	$(CARGO) fmt --all
 	$(CARGO) clippy --fix --allow-dirty --allow-staged --release --workspace --all-targets
+
+help-demos: ## List the further demos: digits, MuJoCo, language models and a shop.
+	$(call list,demos)
+
+help-benches: ## List the further benchmarks.
+	$(call list,benches)
+
+help-stress: ## List the long simulations, chaos tests and fuzzers.
+	$(call list,stress)
