@@ -148,6 +148,9 @@ impl Runtime {
     /// The processes of one node can have 4,096 groups; the `ready` of a further one gives `Infeasible`. While
     /// thousands wait, each placement takes about a millisecond of that node's time.
     ///
+    /// Work without a bundle index takes the bundle with the fewest kinds of resources that it does not need, and then the smallest. A
+    /// task chooses among the bundles of the node that serves it. An actor chooses among those of all nodes that answer within 10 s.
+    ///
     /// # Errors
     /// If the request is invalid. For an embedded runtime also if its node can never satisfy it; a cluster waits for further nodes.
     pub fn placement_group(&self, bundles: Vec<ResourceSet>, strategy: PlacementStrategy) -> Result<PlacementGroup> {

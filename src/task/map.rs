@@ -170,6 +170,19 @@ impl Drop for Running {
 /// assert_eq!(square.map(1..=1_000).sum::<Result<u64, _>>()?, 333_833_500);
 /// # Ok::<(), actinic::Error>(())
 /// ```
+///
+/// # Chunks
+///
+/// A *chunk* is one task with up to 65,536 inputs: about 5 ms of work, and on a cluster at most about 1 MiB with their results. After
+/// four times that time, it returns the inputs that it has not begun. A shared object that is slow to read makes chunks longer.
+///
+/// For each CPU, four chunks are submitted, and 32 more can wait for an earlier one. Beyond two chunks for each CPU, the map stops
+/// reading at 128 MiB of inputs and results. Each second in which no chunk ends doubles the submitted chunks, up to 1,024, so that long
+/// calls count as demand. A dropped map discards their inputs.
+///
+/// If a chunk has crashed its worker, each of its inputs runs again in a task of its own. The attempts of the chunk count for
+/// `max_retries`. Each input has its own task if the function is `async`, or has `max_retries(0)`, `retry_exceptions`, `time_limit` or
+/// `max_calls`.
 #[must_use = "nothing is called before the results are read"]
 pub struct Map<I: Iterator, O> {
     inputs: Fuse<I>,

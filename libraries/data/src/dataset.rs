@@ -174,6 +174,8 @@ impl Dataset {
     /// A block starts only if it and the started ones fit, judged by the largest of the last 64. One block can always run. So the limit is
     /// exceeded only by one block that is too large for it, or by the started blocks if they are suddenly larger. The rows that wait for a
     /// step on all rows do not count: they are in the object store, which spills to disk.
+    ///
+    /// Memory that your functions keep is not counted. Neither are freed blocks that the allocator keeps for each thread.
     pub fn memory_limit(mut self, bytes: u64) -> Self {
         self.limits.memory_bytes = Some(bytes);
         self

@@ -103,6 +103,39 @@ struct Hints {
 /// assert_eq!(bad.count(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Text
+///
+/// The types come from the first 10,000 rows. Within the first 32 MiB, a later value still widens integers to floats and dates to
+/// times, or adds a field of JSON. A value that would lose something stays text, such as `01234`. So does a column with two readings,
+/// with a warning: `01/02/2024`, `1,234`, or `1.234` in a file that may have decimal commas. With `skip_bad_rows`, give `column_type`,
+/// so that a stray text among numbers is a bad row.
+///
+/// | the file has | result | option |
+/// |---|---|---|
+/// | `;`, `\|` or tabs; spaces around the fields | found | `delimiter` |
+/// | a title or comments above the header | left out if they are clear | `skip_lines` |
+/// | an index of pandas without a name | the column `""` | `Dataset::rename` |
+/// | `1.234,5` or `1,234.5` | numbers | `decimal_comma` |
+/// | `15.03.2024`, `3/15/2024`, `Mar 15, 2024` | dates; times with an offset are in UTC | `date_format` |
+/// | `NA`, `null` or `-` among numbers or dates | null | `null_texts` |
+/// | dates and times in JSON | texts | `column_type` |
+/// | money | floats | `column_type` with a decimal |
+/// | another encoding than UTF-8 or UTF-16 | an error | `encoding` |
+/// | a quote that is not closed | an error | `quote(None)`, `escape` |
+/// | a row with too few fields | an error | `pad_short_rows` |
+/// | a type or a field of JSON that first occurs after 32 MiB | an error, if the pipeline uses it | `column_type`, `sample_rows` |
+/// | a field of JSON with values of different kinds | their texts | `schema` |
+/// | objects of JSON with over 256 rare keys, such as ids | a map; `col("scores").field("u7")` gives an entry | `schema` |
+///
+/// # Limits
+///
+/// - The columns of JSON are sorted by name. JSON can have 10,000 rare fields at its top level, and stays text below 50 levels.
+/// - The column of a folder has the type that `partition_by` has written, with `i64` for integers. Those of other tools are integers,
+///   dates or texts.
+/// - The driver reads each text file that is larger than a block, to divide it. Parquet and smaller files are read only by the tasks.
+/// - A web server without ranges sends its whole file to each process that needs it, into a temporary file.
+/// - Nested INT96 times of Parquet wrap around outside of the years 1678 to 2261.
 #[derive(Clone)]
 #[must_use]
 pub struct Files {
@@ -184,6 +217,9 @@ impl Files {
     /// A setting of the store, by its name in [`object_store`](https://docs.rs/object_store), such as `endpoint` or `access_key_id`.
     ///
     /// It travels to the workers. Other settings come from the variables of each process, such as `AWS_ACCESS_KEY_ID`.
+    ///
+    /// Throttled and cut requests are repeated. A download fails after 30 s without progress. A file is uploaded in parts of 8 MiB, and
+    /// each has ten minutes. The option `timeout` replaces both times. Let the bucket expire the unfinished uploads of killed workers.
     pub fn store_option(mut self, name: &str, value: &str) -> Self {
         self.store_options.insert(name.to_owned(), value.to_owned());
         self

@@ -105,6 +105,12 @@ enum Mode {
 
 /// A folder with the options of its files, for [`Dataset::write`]. The path can be a URL, as for [`Files`](crate::Files).
 ///
+/// - In an object store, writes can overlap, and each commits in its turn. After a kill, the next write waits ten seconds for a sign of
+///   that run.
+/// - The file `_SUCCESS` exists while no write is unfinished. The files of a failed write stay until the next write.
+/// - Files that you add to the folder count, and you can remove a whole partition. Any other missing file is an error.
+/// - Text files get times with a named zone in UTC, and JSON gets `null` for NaN. Durations cannot be read back from text.
+///
 /// ```
 /// use actinic_data::{Compression, Dataset, Output};
 ///
@@ -189,12 +195,16 @@ impl Output {
     ///
     /// It needs the same partitions. In Parquet, its values take the types of the table where they fit. With a warning, it can add columns
     /// and widen their types, but not change them otherwise.
+    ///
+    /// Integers become floats, floats decimals, and ISO texts dates. After a new column, DuckDB needs `union_by_name`.
     pub fn append(mut self) -> Self {
         self.mode = Mode::Append;
         self
     }
 
     /// Replaces the files of earlier writes, once the new ones are complete. A folder with any other file is still refused.
+    ///
+    /// It removes the old files at once, so a read that is under way can fail.
     pub fn overwrite(mut self) -> Self {
         self.mode = Mode::Overwrite;
         self

@@ -101,6 +101,11 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     }
 
     /// The requests that can wait for a replica or for their batch; further ones fail at once. It is 1 at least, and 10,000 by default.
+    ///
+    /// If most calls time out for some rounds, the youngest requests go first, and synchronous replicas get fewer calls at a time. The
+    /// usual order is tried again after 30 s or more. Many clients with too short a deadline have the same effect. A reader that leaves
+    /// after its first item is no sign of an overload. To refuse early instead, choose this limit so that all queued work fits into the
+    /// `timeout`.
     pub fn max_queued_requests(mut self, requests: usize) -> Self {
         (self.limits.queued_max, self.settings.queued_max) = (requests, requests);
         self
@@ -126,6 +131,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
 
     /// The additional replicas during an update. The default is 1. With 0, an old replica ends before each new one starts; this suits
     /// replicas that take all GPUs. Otherwise, old replicas that only complete their requests do not count.
+    ///
+    /// With 0 and one replica, requests wait during an update. With `min_replicas` of two or more, one replica always stays.
     pub fn max_surge(mut self, replicas: usize) -> Self {
         self.limits.surge_max = replicas;
         self
@@ -156,6 +163,9 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     ///
     /// One load serves the requests that wait for its model, ahead of others that are up to a second older.
     /// A batch has requests for one model only. The call that brings a model to a replica is not cancelled when its caller leaves.
+    ///
+    /// So only a health check finds a hang of that call before the `start_timeout`. A model is evicted before the next one loads, also
+    /// if that load fails. So check the names that clients send.
     pub fn multiplex(
         mut self,
         models_per_replica: usize,
@@ -244,6 +254,29 @@ impl<Q: Data, R: Data> Drop for Owner<Q, R> {
 ///
 /// The deployment belongs to the process that has started it, and ends with its last handle. Its replicas run on any node.
 /// A [`Detached`](crate::Detached) one outlives that process.
+///
+/// # Scarce resources
+///
+/// The deployments of one process share scarce resources. Each keeps `min_replicas`, or one if that is 0, and one replica of its
+/// canary. Its other replicas are *spare*. If a deployment has waited a second for its minimum, an update or a canary, spare replicas
+/// complete their requests and end.
+///
+/// - They are chosen on one node and on the same GPUs. Labels, placement groups and the GPU fractions of other actors are not
+///   considered.
+/// - Room is made for one replica every two seconds. If a long request keeps a replica for three seconds, another one gives way, up to
+///   two in each deployment.
+/// - The spare replicas of an update give way to a minimum. They give way to another update after their own has lacked resources for
+///   five seconds.
+/// - Resources beyond the minimums go to the deployment that asks first. Replicas within a minimum do not move to join free fractions.
+///
+/// # Drains
+///
+/// The drain of a node moves a replica if its state has serde. Meanwhile the replica counts as starting, so without another one, new
+/// requests wait. A replica that cannot move within a second is replaced, and serves until its successor runs. If the successor lacks
+/// resources, the drain waits. Only a spare replica then ends without a successor, after five seconds.
+///
+/// The drain of the runtime accepts the calls and streams that an accepted handler creates. It refuses those from `web::block` or from
+/// the body of a response.
 pub struct Deployment<Q: Data, R: Data> {
     owner: Arc<Owner<Q, R>>,
 }
@@ -336,6 +369,9 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// Replaces the replicas by those of another version, one after the other. An old replica completes its requests. It blocks until as
     /// many new ones run as old ones did, or fewer if a lost node or other work took their resources. The deployment does not grow meanwhile.
     ///
+    /// If the new replica lacks resources, a spare replica makes room after five seconds. A rollback does not end the last running
+    /// replica: if the former version cannot start beside it, the new one serves until it can.
+    ///
     /// # Errors
     /// If the version fails to start three times in a row, or once by `start_timeout`, or keeps losing replicas before all run. The
     /// deployment then returns to the former version. If there is a canary or another change.
@@ -346,6 +382,11 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
 
     /// Sends a share of the requests, from 0 to 1, to another version. That gets the same share of replicas in addition, one at least. It
     /// blocks until they run. The deployment does not grow meanwhile.
+    ///
+    /// A canary needs resources beside `min_replicas` main replicas. It keeps one replica while the deployment is scaled to zero. It
+    /// gets less than its share if it is slow or lacks resources: an idle main replica takes a request that has waited for a second or
+    /// a quarter of the `timeout`, or at once if the queue is half full. While all other replicas are lost, the canary gets all
+    /// requests, unless its share is 0. In a multiplexed deployment it loads all models.
     ///
     /// # Errors
     /// As [`Deployment::update`].

@@ -170,6 +170,9 @@ where
 ///
 /// If the host is lost, its open requests fail with `ActorUnavailable`. It then restarts with new replicas.
 ///
+/// The host cannot move, so it delays the drain of its node. There is no canary and no `scale`: update the deployment with other
+/// settings. An update goes on if its program is lost.
+///
 /// ```
 /// use actinic::prelude::*;
 /// use actinic_serve::{Deployment, DeploymentBuilder, Detached, Version};

@@ -287,6 +287,12 @@ impl Api {
 
     /// A server with these routes, and with [`Api::readiness`] as `GET /ready`. Run it with [`actinic::web::serve`].
     ///
+    /// Socket buffers hide the progress of a client. If they are full, it must read up to 2 MB within the `timeout`, or its stream
+    /// fails. This server limits its own buffer with `TCP_NOTSENT_LOWAT`. In a server of your own, set that option on the listener, and
+    /// `h1_allow_half_closed(false)`.
+    ///
+    /// The header `Request-Timeout` shortens the `timeout` of a request, or of the first item of a stream. An invalid value is ignored.
+    ///
     /// # Errors
     /// If the listener cannot be used.
     pub fn server(self, rt: &Runtime, listener: TcpListener) -> io::Result<Server> {

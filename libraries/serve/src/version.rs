@@ -157,6 +157,9 @@ pub(crate) type Factory<Q, R> = Arc<dyn Fn() -> Arc<dyn Replica<Q, R>> + Send + 
 ///
 /// Its closures run in this process. Resources, labels and concurrency are options of the class. Leave `max_restarts` at zero, since the
 /// deployment replaces a dead replica.
+///
+/// A closure should make one call to its replica. If an argument comes from an interrupted call of the same class, the replica counts
+/// as lost.
 #[must_use]
 pub struct Version<H, Q, R> {
     create: Arc<dyn Fn() -> H + Send + Sync>,
@@ -221,6 +224,10 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
     /// unless the class sets `max_concurrency`. It gets the full number also while its calls take less than 10 ms on average.
     ///
     /// Set 1 for an `async` method that computes without an `await`.
+    ///
+    /// After a backlog of short calls, a rare slow call can delay up to seven others; 1 prevents that, too. The 10 ms include the round
+    /// trip, so set this option for tiny calls over a slow network. The limits of concurrency groups count. A `max_concurrency` of
+    /// 1,000 or more counts only for `async` methods.
     pub fn max_ongoing_calls(mut self, calls: usize) -> Self {
         self.intake = Intake { ongoing_max: calls, is_fixed: true, ..self.intake };
         self

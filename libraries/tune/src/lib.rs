@@ -200,6 +200,8 @@ impl Tuner {
     /// The time includes repeated steps. It does not include the wait for a population, or the wait of the trial's task, actor or first
     /// group of workers for resources while another trial runs. It starts anew after a resume.
     /// While a trial is better than all ended ones, it is saved after each step.
+    ///
+    /// On a cluster, a stuck trial is killed with its process. Embedded, it keeps its thread, and a stuck actor also its resources.
     pub fn trial_time_limit(self, limit: Duration) -> Self {
         Self { trial_time_limit: Some(limit), ..self }
     }
@@ -230,6 +232,15 @@ impl Tuner {
     /// Records the search in this folder, and writes `results.csv`, `results.json` and the state of the best trial there. If
     /// the folder has a search with the same settings, that one resumes, also after `kill -9`: no ended trial runs again.
     /// Failed ones do if all have failed, or with [`Tuner::retry_failed`].
+    ///
+    /// | file | content |
+    /// |---|---|
+    /// | `winner-N.state` | the final state of the best trial; `results.best_state_file()` has its path |
+    /// | `results.csv` | a row for each trial, with its last metrics; a text that a spreadsheet would take for a formula gets the prefix `'` |
+    /// | `results.json` | all scores and metrics, and the exact texts |
+    /// | `checkpoint-N.msgpack` | a trial that has not ended |
+    ///
+    /// Other ended trials keep no state. If an unfinished trial wins at the time limit, the state of the best ended one stays, too.
     pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
         Self { folder: Some(folder.into()), ..self }
     }

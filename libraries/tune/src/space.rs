@@ -91,6 +91,9 @@ impl Space {
     /// Adds the hyperparameters of `space` to the trials in which `name` has one of these values. `name` is a `choice` or an `int` of
     /// this space, and `space` can have conditions on its own ones. Two spaces can share a name if their conditions exclude each other.
     ///
+    /// TPE tunes each such part with its own trials, and takes half of its decisions between parts at random. So it also finds a family
+    /// of models that is good only after tuning.
+    ///
     /// ```
     /// # use actinic_tune::Space;
     /// let space = Space::new()
