@@ -118,13 +118,39 @@ fn equivalent(fact: &str) -> String {
         .replace("actix::handler::Handler<actinic::message::Guarded<A, M>>", "actinic::message::RemoteHandler<M>")
 }
 
+/// Adds the facts of each type that has moved into an internal crate, under the released path at which it is still exported.
+fn with_moved_types(released: &str, current: &str) -> String {
+    let exports = facts(current).filter_map(|(_, fact)| fact.strip_prefix("pub use ")?.split_once(" = "));
+    let was_declared = |path: &str| {
+        facts(released)
+            .any(|(_, fact)| ["pub struct ", "pub enum "].iter().any(|kind| fact.ends_with(&format!("{kind}{path}"))))
+    };
+    let mut all = current.to_owned();
+    for (path, place) in exports.filter(|(path, place)| internal_paths(place).next().is_some() && was_declared(path)) {
+        let moved = current.lines().filter(|line| line.contains(place));
+        all.extend(moved.map(|line| format!("\n{}", line.replace(place, path))));
+    }
+    all
+}
+
+/// For an exported function of an internal crate: its released signature, under the exported path. A wrapper with it is no break.
+fn as_wrapper(released: &str, fact: &str) -> Option<String> {
+    let (path, place) = fact.strip_prefix("pub use ")?.split_once(" = ")?;
+    let declaration = format!("pub fn {place}(");
+    let signature = facts(released).find_map(|(_, fact)| fact.strip_prefix(&declaration))?;
+    Some(format!("pub fn {path}({signature}"))
+}
+
 pub(crate) fn faults(released: &str, current: &str) -> Vec<String> {
+    let current = &canonical(&with_moved_types(released, current));
     let released = &canonical(released);
-    let current = &canonical(current);
     let current: BTreeSet<String> = facts(current).map(|(_, fact)| with_short_types(fact)).collect();
     let lost: BTreeSet<(&str, &str)> = facts(released)
         .filter(|(item, fact)| !current.contains(&with_short_types(fact)) && !is_of_machinery(item, fact))
         .filter(|(_, fact)| !current.contains(&with_short_types(&equivalent(fact))))
+        .filter(|(_, fact)| {
+            !as_wrapper(released, fact).is_some_and(|wrapper| current.contains(&with_short_types(&wrapper)))
+        })
         .collect();
     let reachable = reachable(released);
     let breaks = lost.into_iter().filter(|(item, _)| reachable.contains(item));

@@ -57,3 +57,36 @@ fn breaks_fail_and_additions_pass() {
         assert_eq!(compared.status.success(), passes, "{from} -> {to}: {compared:?}");
     }
 }
+
+#[test]
+fn a_type_can_move_into_an_internal_crate_if_its_path_and_its_variants_stay() {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let mode = |path: &str| [format!("{path}\tpub enum {path}\n"), format!("{path}\tpub {path}::Fast\n")];
+    fs::write(folder.join("unmoved"), mode("actinic::Mode").concat()).unwrap();
+    let [declaration, variant] = mode("actinic_actors::Mode");
+    let export = "actinic\tpub use actinic::Mode = actinic_actors::Mode\n".to_owned();
+    for (lines, passes) in [
+        (vec![&*export, &declaration, &variant], true),
+        (vec![&*export, &declaration], false),
+        (vec![&*declaration, &variant], false),
+    ] {
+        fs::write(folder.join("moved"), lines.concat()).unwrap();
+        let compared = Command::new(TOOL).args(["compare", "unmoved", "moved"]).current_dir(folder).output().unwrap();
+        assert_eq!(compared.status.success(), passes, "{lines:?}: {compared:?}");
+    }
+}
+
+#[test]
+fn a_wrapper_can_replace_an_exported_function_with_the_same_signature() {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let inner = "actinic_actors::start\tpub fn actinic_actors::start(u32)\n";
+    fs::write(folder.join("exported"), format!("actinic\tpub use actinic::start = actinic_actors::start\n{inner}"))
+        .unwrap();
+    for (parameter, passes) in [("u32", true), ("u64", false)] {
+        fs::write(folder.join("wrapped"), format!("actinic::start\tpub fn actinic::start({parameter})\n{inner}"))
+            .unwrap();
+        let compared =
+            Command::new(TOOL).args(["compare", "exported", "wrapped"]).current_dir(folder).output().unwrap();
+        assert_eq!(compared.status.success(), passes, "{parameter}: {compared:?}");
+    }
+}
