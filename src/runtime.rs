@@ -4,14 +4,13 @@ pub(crate) mod accepted_work;
 pub(crate) mod cancel_on_drop;
 mod control_store;
 pub(crate) mod group;
-mod last_calls;
 mod refs;
 pub(crate) mod services;
 
 use std::{borrow::Cow, collections::BTreeMap, marker::PhantomData, sync::Arc, time::Duration};
 
 use actinic_actors::{
-    core_worker::CoreWorker,
+    core_worker::{last_calls, CoreWorker},
     protocol::{CancelMode, NodeStatus},
     runtime::{
         blocking,
@@ -70,7 +69,7 @@ struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        last_calls::deliver(self.running.node(), last_calls::WAIT_MAX);
+        last_calls::on_return(self.running.node());
         self.running.shut_down();
     }
 }
@@ -478,7 +477,8 @@ impl Runtime {
     }
 
     /// Ends the runtime now. Dropping the last clone does the same, but it first waits up to ten seconds for the calls to durable
-    /// entities, detached actors and named actors of other jobs. Both report such calls that have not ended.
+    /// entities, detached actors and named actors of other jobs. Both report such calls that have not ended. The drop also reports
+    /// the program's other tasks and calls that have not started.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
     /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started
@@ -489,7 +489,7 @@ impl Runtime {
     /// On a cluster, values over 100 KiB end with the job. Read them before the shutdown.
     pub fn shutdown(self) {
         if let Some(running) = running(&self.node) {
-            last_calls::deliver(&self.node, Duration::ZERO);
+            last_calls::on_shutdown(&self.node);
             running.shut_down();
         }
     }

@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use actinic::{prelude::*, TaskErrorKind};
+use actinic::{options::Lifetime, prelude::*, TaskErrorKind};
 
 use crate::{
     both,
@@ -199,6 +199,17 @@ both! {
             assert!(cycle.len() >= 3 && cycle.iter().all(|name| name.starts_with("Peer.ask")), "{error}");
         }
         assert_eq!(result((a.push(1), b.push(2))).unwrap(), (vec![1], vec![2]));
+    }
+
+    // On a cluster, the worker of each detached actor belongs to another job.
+    fn a_cycle_through_a_detached_actor_is_a_deadlock(_rt: Runtime) {
+        let detached = |name| Peer::options().name(name).lifetime(Lifetime::Detached).remote();
+        for [a, b] in [[Peer::remote(), detached("one")], [detached("two"), detached("three")]] {
+            let error = result(a.ask(vec![a.clone(), b.clone()])).unwrap_err();
+            let TaskErrorKind::Deadlock { cycle } = error.origin().kind() else { panic!("{error}") };
+            assert!(cycle.len() >= 3 && cycle.iter().all(|name| name == "Peer.ask"), "{error}");
+            assert_eq!(result((a.push(1), b.push(2))).unwrap(), (vec![1], vec![2]));
+        }
     }
 
     fn a_cycle_of_entities_is_a_deadlock(_rt: Runtime) {

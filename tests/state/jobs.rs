@@ -43,6 +43,19 @@ fn ones(len: usize) -> Vec<u64> {
     vec![1; len]
 }
 
+/// Returns while its calls wait for an argument.
+#[remote]
+fn adds_later(tally: TallyHandle) {
+    tally.add(slow_one.remote());
+    (1..20).for_each(|_| drop(tally.add(vec![1])));
+}
+
+#[remote]
+async fn slow_one() -> Vec<u64> {
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    vec![1]
+}
+
 /// What a worker finds of its job's folder, variables and libraries.
 #[remote]
 fn surroundings() -> String {
@@ -72,6 +85,10 @@ fn a_driver() {
                 if program == "leaves" { ones.remote(1) } else { ones.options().resource("none", 1.0).remote(1) };
             tally.add(first);
             (1..20).for_each(|_| drop(tally.add(vec![1])));
+        }
+        "leaves through a task" => {
+            let tally = rt.get_actor::<TallyHandle>("tally").unwrap();
+            rt.get(adds_later.remote(tally)).unwrap();
         }
         "leaves others" => {
             let (tally, first) = (rt.get_actor::<TallyHandle>("lent").unwrap(), ones.remote(1));
@@ -270,6 +287,9 @@ fn a_driver_that_returns_delivers_its_calls_to_what_outlives_it() {
     }
     run("leaves too much").succeeds_with(&["ends before 20 of its calls", "Tally.add"]);
     run("counts").succeeds_with(&["count 61"]);
+    let left = run("leaves through a task");
+    assert!(left.succeeded && !left.text.contains("ends before"), "{left:?}");
+    run("counts").succeeds_with(&["count 82"]);
     run("lends").succeeds_with(&["count 21"]);
 }
 

@@ -57,9 +57,10 @@ const API: [&[&str]; 17] = [
 ];
 
 /// The same for the core worker. Modules that are joined by `+` form one part, and may import each other.
-const CORE_WORKER: [&[&str]; 15] = [
+const CORE_WORKER: [&[&str]; 16] = [
     &["dispatch", "events"],
     &["idle_monitor", "query_answers", "relayed", "stuck", "checkpoints"],
+    &["last_calls"],
     &["actors+held_answers+task_receiver+task_replies+task_runner", "links", "withdrawn_calls"],
     &["actor_client"],
     &["streams+submitted_task+task_submitter"],

@@ -48,7 +48,7 @@ pub use self::{
         SpilledDemand, SpreadMessage,
     },
     output::WorkerOutput,
-    query::{CancelMode, DrainStep, Query, QueryResult, WorkReport},
+    query::{CancelMode, DrainStep, LeftWork, Query, QueryResult, TaskCount, WorkReport},
     trace::{Surroundings, TraceContext},
     value::{BequeathedCall, Bequest, Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };

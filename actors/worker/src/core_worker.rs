@@ -49,6 +49,7 @@ mod events;
 mod fingerprints;
 pub mod held_answers;
 mod idle_monitor;
+pub mod last_calls;
 pub mod lineage;
 mod links;
 mod log_output;

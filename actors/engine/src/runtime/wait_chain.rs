@@ -190,7 +190,7 @@ pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Obje
     chains
 }
 
-/// As [`local_chains`], in all processes of the job or service. It blocks.
+/// As [`local_chains`], in all processes of the cluster or service. It blocks.
 fn all_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) -> Chains {
     let mut chains = local_chains(engine, start, object);
     let chains_at = |start| match &engine.config.cluster {

@@ -1,4 +1,4 @@
-//! Requests between two drivers or workers that are answered at once.
+//! Requests between two drivers or workers, with one answer each.
 
 use actinic_gcs::{ActorId, JobId, ObjectId};
 use serde::{Deserialize, Serialize};
@@ -28,8 +28,10 @@ pub enum Query {
     HasEnded(ActorId),
     /// As [`Query::Cancel`], in another mode than its `Settle`.
     CancelAs(ObjectId, CancelMode),
-    /// What a task or object waits for within the receiver. Only for processes of the same job.
+    /// What a task or object waits for within the receiver. Only for a process with a [`WorkReport`] that names any process.
     Waits(waits::Awaited),
+    /// The driver returns. Its worker delivers the calls to actors and entities that outlive the job, and reports what is left.
+    LastCalls,
 }
 
 /// What a cancel does to a task that runs.
@@ -59,8 +61,35 @@ pub struct WorkReport {
     pub is_busy: bool,
     /// The number of tasks and calls that it has submitted.
     pub submitted: u64,
-    /// The other processes that it knows.
+    /// The other processes that it knows, including the one that asks. A process of another job names only itself. A build of
+    /// another job that may lack [`Query::Waits`] names none.
     pub known: Vec<ProcessId>,
+}
+
+/// A number of tasks or calls.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskCount {
+    pub count: u64,
+    /// The name of one of them.
+    pub example: String,
+}
+
+impl TaskCount {
+    pub fn add(&mut self, other: Self) {
+        if self.count == 0 {
+            self.example = other.example;
+        }
+        self.count = self.count.saturating_add(other.count);
+    }
+}
+
+/// The work of one process that the end of its job drops.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftWork {
+    /// The unanswered calls to actors and entities that outlive the job.
+    pub lasting: TaskCount,
+    /// The other tasks and calls that have not started.
+    pub unstarted: TaskCount,
 }
 
 /// The answer to a [`Query`].
@@ -77,4 +106,5 @@ pub enum QueryResult {
     Work(WorkReport),
     HasEnded(bool),
     Waits(Vec<(waits::WaitPoint, waits::WaitVertex)>),
+    LastCalls(Box<LeftWork>),
 }

@@ -19,12 +19,16 @@ use crate::{
     sorted::SortedMap,
 };
 
+/// The time for which a program that returns waits for its calls to actors and entities that outlive it.
+pub(super) const LAST_CALLS_WAIT: Duration = Duration::from_secs(10);
+
 /// The thread that reads the connection answers, so running tasks do not delay the answer.
 pub(super) fn time_limit(query: Query) -> Duration {
     match query {
         Query::Ready | Query::Explain(_) | Query::Work(..) | Query::Waits(_) | Query::HasEnded(_) => {
             Duration::from_secs(2)
         }
+        Query::LastCalls => LAST_CALLS_WAIT + time_limit(Query::Ready),
         // Without the answer, the caller would get a wrong result.
         Query::Cancel(_) | Query::CancelAs(..) | Query::HoldActor { .. } | Query::FindActor(_) => {
             Duration::from_millis(DELAY_MS_MAX)
@@ -118,6 +122,13 @@ impl Queries {
             blocking::sleep_on(&node, &asker, Some(Instant::now() + limit));
         }
         self.close(first, queries.len())
+    }
+
+    /// The processes that another one names in its report on the job of this process. `None` if it does not answer.
+    pub(super) fn known_to(&self, process: ProcessId) -> Option<Vec<ProcessId>> {
+        let query = Query::Work(self.link.engine()?.config.job, None);
+        let QueryResult::Work(report) = self.query(&[(process, query)]).pop()?? else { return None };
+        Some(report.known)
     }
 
     /// Sends one request to each of these actor managers, and waits for their answers. `send` gets the index and the number of a

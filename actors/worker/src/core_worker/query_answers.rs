@@ -7,7 +7,7 @@ use actinic_gcs::{
     ActorId, JobId,
 };
 
-use super::{actor_client::RemoteActor, actors::host::ActorHost, queries::time_limit, CoreWorker};
+use super::{actor_client::RemoteActor, actors::host::ActorHost, last_calls, queries::time_limit, CoreWorker};
 use crate::{
     protocol::{
         waits::{Awaited, WaitPoint},
@@ -61,8 +61,15 @@ impl ActorHost {
 }
 
 impl CoreWorker {
-    fn work_for(&self, job: JobId, step: Option<DrainStep>) -> WorkReport {
-        let Some(node) = self.link.engine().filter(|node| node.config.job == job) else { return WorkReport::default() };
+    pub(super) fn known_processes(&self) -> Vec<ProcessId> {
+        // There is no connection to the host of an actor that was never called.
+        [self.peers.processes(), self.actors.hosts_of_owned()].concat()
+    }
+
+    fn work_for(&self, asker: ProcessId, job: JobId, step: Option<DrainStep>) -> WorkReport {
+        let Some(node) = self.link.engine().filter(|node| node.config.job == job) else {
+            return WorkReport { known: vec![self.link.me()], ..WorkReport::default() };
+        };
         let (stats, port) = (node.stats(), &node.actors.port);
         step.iter().for_each(|_| port.begin_drain());
         let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
@@ -70,8 +77,7 @@ impl CoreWorker {
             || self.actors.has_ending()
             || node.actors.has_ending()
             || port.has_side_work();
-        // There is no connection to the host of an actor that was never called.
-        let known = [self.peers.processes(), self.actors.hosts_of_owned()].concat();
+        let known = [self.known_processes(), vec![asker]].concat();
         WorkReport { is_busy, submitted: stats.tasks_submitted, known }
     }
 
@@ -85,26 +91,36 @@ impl CoreWorker {
         // A message that waits for a host is no task yet.
         let has_requests =
             step.zip(engine.actors.port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step));
-        let own = self.work_for(job, step);
-        // A busy process does not end the round, since all others must get the step.
+        let own = self.work_for(self.link.me(), job, step);
         let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
-        let (mut asked, mut next) = (SortedSet::from([self.link.me()]), own.known);
         let mut submitted = own.submitted;
+        for (_, report) in self.reports_of_others(job, step, own.known) {
+            // Without an answer, the process has ended and is soon forgotten, or it may be busy.
+            is_busy |= report.as_ref().is_none_or(|report| report.is_busy);
+            submitted += report.map_or(0, |report| report.submitted);
+        }
+        (!is_busy).then_some(submitted)
+    }
+
+    /// Asks the processes `next` for their work, and then all that their reports name. So all processes of the job get the step.
+    pub(super) fn reports_of_others(
+        &self,
+        job: JobId,
+        step: Option<DrainStep>,
+        mut next: Vec<ProcessId>,
+    ) -> Vec<(ProcessId, Option<WorkReport>)> {
+        let mut asked = SortedSet::from([self.link.me()]);
+        let mut reports = Vec::new();
         loop {
             next.retain(|process| !process.is_manager() && asked.insert(*process));
             if next.is_empty() {
-                return (!is_busy).then_some(submitted);
+                return reports;
             }
             let queries: Vec<_> = next.drain(..).map(|process| (process, Query::Work(job, step))).collect();
-            for answer in self.queries.query(&queries) {
-                // Without an answer, the process has ended and is soon forgotten, or it may be busy.
-                let Some(QueryResult::Work(report)) = answer else {
-                    is_busy = true;
-                    continue;
-                };
-                is_busy |= report.is_busy;
-                submitted += report.submitted;
-                next.extend(report.known);
+            for ((process, _), answer) in queries.iter().zip(self.queries.query(&queries)) {
+                let mut report = if let Some(QueryResult::Work(report)) = answer { Some(report) } else { None };
+                report.iter_mut().for_each(|report| next.append(&mut report.known));
+                reports.push((*process, report));
             }
         }
     }
@@ -123,7 +139,12 @@ impl CoreWorker {
                 QueryResult::HeldActor(self.actors.hold_actor_for(from, actor, has_lent))
             }
             Query::FindActor(actor) => QueryResult::HeldActor(self.actors.find_actor_for(from, actor)),
-            Query::Work(job, step) => QueryResult::Work(self.work_for(job, step)),
+            Query::Work(job, step) => QueryResult::Work(self.work_for(from, job, step)),
+            Query::LastCalls => {
+                let Some(engine) = self.link.engine() else { return };
+                let left = move |_: &Self| QueryResult::LastCalls(Box::new(last_calls::on_driver_return(&engine)));
+                return self.answer_later(from, number, left);
+            }
             Query::Explain(id) => {
                 let (Some(node), Some(object)) = (self.link.engine(), object(id)) else { return };
                 return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&node, &object)));
@@ -168,10 +189,8 @@ pub(super) fn chains_at(core: &Arc<CoreWorker>, (start, process): WaitPoint) -> 
     if process == core.link.me() {
         return Some(chains_here(core, start));
     }
-    let ask = |query| core.queries.query(&[(process, query)]).pop().flatten();
-    // A process of another job may be a build without the second query. It reports no work for this job.
-    ask(Query::Work(core.link.hello.code.job, None))
-        .filter(|work| *work != QueryResult::Work(WorkReport::default()))?;
-    let QueryResult::Waits(chains) = ask(Query::Waits(start))? else { return None };
+    core.queries.known_to(process).filter(|known| !known.is_empty())?;
+    let answer = core.queries.query(&[(process, Query::Waits(start))]).pop()??;
+    let QueryResult::Waits(chains) = answer else { return None };
     Some(chains.into_iter().collect())
 }

@@ -21,10 +21,13 @@ impl ActorClient {
         }
     }
 
-    /// Whether the actor can outlive the job of this process: it is detached, or has a name and belongs to another process.
-    #[must_use]
-    pub fn may_outlive_job(&self, id: ActorId) -> bool {
-        self.find(id).is_some_and(|actor| actor.wire().detached || (actor.wire().is_named && !self.owns(id)))
+    /// Whether the actor outlives the job of this process: it is detached, or has a name and belongs to another job. It blocks.
+    pub(super) fn outlives_job(&self, id: ActorId) -> bool {
+        let me = self.link.me();
+        let is_of_other_job =
+            |owner| owner != me && self.queries.known_to(owner).is_none_or(|known| !known.contains(&me));
+        self.find(id)
+            .is_some_and(|actor| actor.wire().detached || (actor.wire().is_named && is_of_other_job(actor.owner())))
     }
 
     pub(super) fn withdraw_calls(&self) {
