@@ -22,6 +22,7 @@ use actinic_actors::{
     options::TaskOptions,
     panics,
     protocol::CancelMode,
+    report,
     runtime::{
         blocking, cancel,
         context::{self, PendingAwait},
@@ -91,6 +92,20 @@ struct Repeated {
 }
 
 impl Repeated {
+    /// The order cannot be checked, since the items of a correct attempt may differ, such as times.
+    fn warn(&self) {
+        let Some(task) = context::current_task().filter(|_| self.delivered > 0) else { return };
+        let (function, delivered) = (*task.head().function(), self.delivered);
+        if !report::is_built_in(function) {
+            report::warn_once_for(&format!("the items of {function}"), || {
+                format!(
+                    "the stream `{function}` runs again, and skips its first {delivered} items. If their order differs between \
+                     runs, as in a `HashMap`, its reader gets some twice and misses others; sort them"
+                )
+            });
+        }
+    }
+
     /// Whether the current item must be skipped.
     fn is_next(&mut self) -> bool {
         let repeats = self.seen < self.delivered;
@@ -187,6 +202,7 @@ impl<T: Data> Streaming<T> {
     async fn pass_on(&self, node: &Arc<Engine>, mut values: BoxStream<'static, T>) -> Result<(), TaskError> {
         self.connected().await;
         let (mut repeated, is_remote) = (self.repeated(), self.inner.lock().producer_end.is_some());
+        repeated.warn();
         let check_cancel = || match context::current_task().filter(|_| context::is_cancelled()) {
             Some(task) => Err(task.head().cancelled_error()),
             None => Ok(()),

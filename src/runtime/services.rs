@@ -10,6 +10,7 @@ use std::{
 };
 
 use actinic_actors::{
+    core_worker::CoreWorker,
     protocol::DrainStep,
     runtime::{
         cancel, context,
@@ -20,11 +21,11 @@ use actinic_actors::{
         task::{Task, TaskKind},
         wait_chain::Replicas,
     },
-    sorted::{OrderBy, SortedMap},
+    sorted::{OrderBy, SortedMap, SortedSet},
     state::rows::EntityRow,
     supervision::Exit,
 };
-use actinic_gcs::ActorId;
+use actinic_gcs::{ActorId, ObjectId};
 use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::watch;
@@ -252,6 +253,12 @@ impl services::Services for Services {
         if let Some((entities, node)) = self.entities.get().zip(self.node.upgrade()) {
             entities.each(&node, visit);
         }
+    }
+
+    fn unheld_watches(&self) -> SortedSet<ObjectId> {
+        let Some(core) = self.node.upgrade().and_then(|node| CoreWorker::of(&node)) else { return SortedSet::new() };
+        let watches = Vec::from_iter(self.watches.lock().iter().map(|(actor, watch)| (*actor, watch.id())));
+        watches.into_iter().filter(|(actor, _)| core.actors.is_watched_unheld(*actor)).map(|(_, watch)| watch).collect()
     }
 
     fn replicas(&self) -> Option<&dyn Replicas> {

@@ -3,6 +3,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
     sync::LazyLock,
 };
 
@@ -90,6 +91,13 @@ impl Keeper {
     }
 }
 
+#[remote(num_cpus = 0)]
+fn outlives(keeper: KeeperHandle) -> Result<(), TaskError> {
+    let end = keeper.watch();
+    drop(keeper);
+    end.get().map(drop)
+}
+
 fn all_are_reported(rt: &Runtime) -> [ObjectRef<u32>; 3] {
     warnings(rt);
     let keeper = Keeper::remote();
@@ -121,7 +129,12 @@ fn waits_for_kept_gpus_and_a_stop_are_reported() {
 #[test]
 fn on_a_cluster_they_are_reported_and_end_with_a_new_node() {
     let (mut cluster, rt) = cluster(&[&[("CPU", 4.0), ("GPU", 3.0)]]);
+    let watcher = outlives.remote(Keeper::remote());
     let parents = all_are_reported(&rt);
+    wait_until("the watch is reported", || {
+        warnings(&rt).contains("outlives` has waited over 10s for the end of an actor")
+    });
+    assert!(rt.cancel(&watcher));
     cluster.add_node(&[("CPU", 1.0), ("GPU", 1.0)]).unwrap();
     assert_eq!(parents.map(result), [Ok(7), Ok(7), Ok(7)]);
 }
@@ -142,4 +155,86 @@ fn children_that_are_lost_after_their_parent_are_reported() {
     signal("-KILL", worker);
     wait_until("the worker has ended", || has_ended(worker));
     wait_until("it warns", || warnings(&rt).contains("forgets_its_child` had submitted before it returned"));
+}
+
+#[remote(retry_exceptions = |_| true)]
+fn breaks_off_once() -> impl Iterator<Item = u32> {
+    let is_first = actinic::attempt() == 0;
+    (0..5).inspect(move |item| assert!(!is_first || *item < 3, "on purpose"))
+}
+
+#[remote(num_cpus = 0)]
+fn idles(input: u32) -> u32 {
+    input
+}
+
+#[remote(num_cpus = 0)]
+async fn endless(started: PathBuf) -> u32 {
+    fs::write(started, "").unwrap();
+    std::future::pending().await
+}
+
+#[remote]
+fn forgets_an_unstarted_child(input: Vec<ObjectRef<u32>>) {
+    drop(idles.remote(&input[0]));
+}
+
+#[remote]
+struct Sink;
+
+#[remote]
+impl Sink {
+    fn new() -> Self {
+        Self
+    }
+
+    fn take(&mut self, _input: u32) {}
+}
+
+/// The log of the test `name` in a process of its own, embedded and on a cluster. There, `program` gets its runtime.
+fn logs_of(name: &str, program: impl Fn(Runtime)) -> Vec<String> {
+    let log_of = |mode| {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        let output = child.args([name, "--nocapture"]).env("PROGRAM_MODE", mode).output().unwrap();
+        let log = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success(), "{log}");
+        log
+    };
+    match std::env::var("PROGRAM_MODE").as_deref() {
+        Ok("embedded") => program(embedded().init().unwrap()),
+        Ok(_) => {
+            let (_cluster, rt) = cluster(&[&[("CPU", 2.0)]]);
+            program(rt);
+        }
+        Err(_) => return ["embedded", "cluster"].map(log_of).into(),
+    }
+    Vec::new()
+}
+
+#[test]
+fn a_program_that_returns_reports_its_unstarted_work() {
+    let program = |rt: Runtime| {
+        let folder = tempfile::tempdir().unwrap();
+        let started = folder.path().join("started");
+        let (input, sink) = (endless.remote(started.clone()), Sink::remote());
+        result(forgets_an_unstarted_child.remote(vec![input.clone()])).unwrap();
+        drop((idles.remote(&input), sink.take(&input)));
+        assert!(rt.cancel(&idles.remote(&input)));
+        wait_until("its input has started", || started.exists());
+    };
+    for log in logs_of("a_program_that_returns_reports_its_unstarted_work", program) {
+        assert!(log.contains("the program ends before 3 of its tasks and calls have started"), "{log}");
+    }
+}
+
+#[test]
+fn a_stream_that_skips_items_in_a_retry_warns() {
+    let program = |rt: Runtime| {
+        warnings(&rt);
+        assert_eq!(Vec::from_iter(breaks_off_once.remote().map(|item| result(item).unwrap())), [0, 1, 2, 3, 4]);
+        wait_until("it warns", || warnings(&rt).contains("breaks_off_once` runs again, and skips its first 3 items"));
+    };
+    for log in logs_of("a_stream_that_skips_items_in_a_retry_warns", program) {
+        assert!(log.contains("1 passed") && !log.contains("ends before"), "{log}");
+    }
 }

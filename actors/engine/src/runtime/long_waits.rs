@@ -4,7 +4,8 @@
 //! runtime fails none of these waits. It looks at its process at intervals, and warns of what two looks in a row have found:
 //!
 //! - a task or a called actor that lacks resources, while no task of this process computes with any of them;
-//! - a stopped actor that still has the same calls.
+//! - a stopped actor that still has the same calls;
+//! - a task that waits for the end of an actor, although its caller may keep the handle that the task has dropped.
 
 use std::{
     sync::Arc,
@@ -18,10 +19,10 @@ use super::{
     engine::Engine,
     explain::explain_task,
     shutdown::lacks_resources,
-    task::{Task, TaskHead, TaskKind, TaskState},
+    task::{Object, Task, TaskHead, TaskKind, TaskState},
     task_registry,
 };
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// A look visits each task. The pause after it is at least this many times as long as the look.
@@ -34,6 +35,8 @@ struct Waits {
     starved: SortedMap<&'static str, TaskId>,
     /// The stopped actors, with the number of their waiting calls and with their running ones.
     stopped: SortedMap<ActorId, (usize, Vec<TaskId>)>,
+    /// The tasks that wait for the end of an actor of another process, to which this process has no handle.
+    watchers: SortedSet<TaskId>,
 }
 
 /// Looks at this engine until it ends.
@@ -44,7 +47,11 @@ pub(super) fn watch(engine: &Arc<Engine>) {
 fn look_after(engine: &Arc<Engine>, pause: Duration, before: Waits) {
     engine.call_back_after(pause, "the look for long waits", move |engine| {
         let began = Instant::now();
-        let now = Waits { starved: starved(engine, &before), stopped: stopped(engine, &before) };
+        let now = Waits {
+            starved: starved(engine, &before),
+            stopped: stopped(engine, &before),
+            watchers: watchers(engine, &before),
+        };
         look_after(engine, (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 6 * LOOK_EVERY), now);
     });
 }
@@ -123,4 +130,25 @@ fn stopped(engine: &Engine, before: &Waits) -> SortedMap<ActorId, (usize, Vec<Ta
         ));
     }
     stopped
+}
+
+fn watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
+    let watches = engine.actors.port.services.get().map(|services| services.unheld_watches()).unwrap_or_default();
+    let Some(cluster) = engine.config.cluster.as_ref().filter(|_| !watches.is_empty()) else { return SortedSet::new() };
+    let is_watch = |object: &Arc<dyn Object>| watches.contains(&object.id());
+    let waiting: SortedSet<TaskId> =
+        engine.waits.lock().all().filter(|(_, wait)| wait.objects.iter().any(is_watch)).map(|(task, _)| task).collect();
+    for task in waiting.iter().filter(|task| before.watchers.contains(task)).filter_map(|task| cluster.received(*task))
+    {
+        let (function, name) = (*task.head().function(), task.head().name());
+        if !report::is_built_in(function) {
+            report::warn_once_for(&format!("the watch of {function}"), || {
+                format!(
+                    "`{name}` has waited over {LOOK_EVERY:?} for the end of an actor after it has dropped the handle. The caller of a \
+                     task keeps the handles in its arguments for a retry, so end the actor with `stop` or `kill`"
+                )
+            });
+        }
+    }
+    waiting
 }

@@ -9,6 +9,7 @@ use std::{
     time::Instant,
 };
 
+use actinic_gcs::ObjectId;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
@@ -19,6 +20,7 @@ use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::DrainStep,
     recent::push_pruned,
+    sorted::SortedSet,
     state::rows::EntityRow,
 };
 
@@ -36,6 +38,8 @@ pub trait Services: Any + Send + Sync {
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Visits the entities that are in the memory of this process.
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow));
+    /// The watches of actors that another process owns, and to which this one has no handle.
+    fn unheld_watches(&self) -> SortedSet<ObjectId>;
     /// The other processes, if this one is a replica of a service.
     fn replicas(&self) -> Option<&dyn super::wait_chain::Replicas>;
     /// The engine ends, and its actors are gone. Ends all threads of the services.

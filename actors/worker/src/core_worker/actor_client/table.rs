@@ -129,6 +129,14 @@ impl ActorClient {
         state.watched.entry(actor.id()).or_insert((actor.owner(), Vec::new())).1.push(on_death);
     }
 
+    /// Whether this process watches an actor that another process owns, and has no handle to it.
+    #[must_use]
+    pub fn is_watched_unheld(&self, actor: ActorId) -> bool {
+        let owner = self.state.lock().watched.get(&actor).map(|(owner, _)| *owner);
+        owner.is_some_and(|owner| owner != self.link.me() && !owner.is_manager())
+            && self.find(actor).is_none_or(|actor| !actor.has_handles())
+    }
+
     /// A call was answered. Returns it if it was in flight.
     pub(in crate::core_worker) fn on_answer(&self, actor: ActorId, call: TaskId) -> Option<PendingCall> {
         self.find(actor)?.on_answer(call)
