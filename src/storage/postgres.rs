@@ -10,6 +10,7 @@ mod connect;
 mod database;
 mod lease;
 mod scans;
+mod session;
 mod settings;
 mod tls;
 
@@ -18,9 +19,10 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use tokio_postgres::types::Type;
 
 use self::{
-    database::{Database, Executor, Failure, BEGIN, TIMEOUT},
+    database::{Database, Executor, Failure, TIMEOUT},
     lease::Lease,
     scans::Scans,
+    session::BEGIN,
     settings::Settings,
 };
 use super::{
@@ -31,13 +33,15 @@ use super::{
 /// The time in which a store that closes tries to give up its lease.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
 
+/// Without free room in a page, nearly each update of a row would first prune that page.
 const SCHEMA: &str = r#"
     BEGIN;
     SELECT pg_advisory_xact_lock(hashtext('actinic schema'));
     CREATE TABLE IF NOT EXISTS actinic_partitions (
         namespace text COLLATE "C", partition int4, epoch int8 NOT NULL, PRIMARY KEY (namespace, partition));
     CREATE TABLE IF NOT EXISTS actinic_rows (
-        namespace text COLLATE "C", partition int4, key bytea, value bytea NOT NULL, PRIMARY KEY (namespace, partition, key));
+        namespace text COLLATE "C", partition int4, key bytea, value bytea NOT NULL, PRIMARY KEY (namespace, partition, key))
+        WITH (fillfactor = 80);
     COMMIT;"#;
 
 /// An older copy of the database must not give this process an epoch for the second time.
@@ -140,7 +144,7 @@ impl Storage for Postgres {
         let limit = TIMEOUT + Duration::from_secs(bytes as u64 >> 20);
         tables::commit_unless_refused(batches, &|batches| {
             let rows = self.tables.changes(&Vec::from_iter(batches));
-            self.executor.run(limit, commit::commit(self.lease.clone(), batches.to_vec(), rows))
+            self.executor.run(limit, commit::commit(self.lease.clone(), commit::Writes::of(batches), rows))
         })
     }
 

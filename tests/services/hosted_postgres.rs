@@ -107,6 +107,22 @@ fn each_sslmode_checks_what_it_names() {
 }
 
 #[test]
+fn a_direct_connection_keeps_its_settings_and_plans() {
+    let Some(server) = Server::start("a_direct_connection_keeps_its_settings_and_plans") else { return };
+    // A default of the database must not reach these statements.
+    query(&server, "5432", "ALTER DATABASE postgres SET default_transaction_isolation = serializable");
+    let _rt = start(&server.url()).unwrap();
+    let record = "CREATE TABLE seen (mode text, isolation text, prepared bigint);
+        CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO seen SELECT current_setting(''plan_cache_mode''),
+            current_setting(''transaction_isolation''), count(*) FROM pg_prepared_statements; RETURN NULL; END';
+        CREATE TRIGGER see AFTER INSERT ON actinic_rows EXECUTE FUNCTION see()";
+    query(&server, "5432", record);
+    assert_eq!((0..50).map(|_| deposit(1)).last(), Some(Ok(50)));
+    let seen = query(&server, "5432", "SELECT DISTINCT mode, isolation FROM seen WHERE prepared > 0");
+    assert_eq!(seen, "force_generic_plan|read committed");
+}
+
+#[test]
 fn the_sessions_of_a_pooler_stay_unchanged() {
     const TEST: &str = "the_sessions_of_a_pooler_stay_unchanged";
     if std::process::Command::new("pgbouncer").arg("--version").output().is_err() {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
-use tokio::task::JoinHandle;
 use tokio_postgres::{
     config::{Host, LoadBalanceHosts, SslMode},
-    Client, Config,
+    Config,
 };
 
 use super::{
     database::{Failure, TIMEOUT},
+    session::Session,
     settings::Settings,
     tls::{may_concern_tls, Connector},
 };
@@ -18,17 +18,6 @@ use actinic_actors::error::sentence;
 
 /// The default for a host before the last one. It leaves time for the others.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-
-pub(super) struct Session {
-    pub(super) client: Client,
-    socket: JoinHandle<Result<(), tokio_postgres::Error>>,
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.socket.abort();
-    }
-}
 
 pub(super) struct Hosts {
     settings: Settings,
@@ -42,7 +31,7 @@ impl Hosts {
 
     async fn open(&self, host: &Config, mode: SslMode) -> Result<Session, tokio_postgres::Error> {
         let (client, socket) = host.clone().ssl_mode(mode).connect(self.connector.tls.clone()).await?;
-        Ok(Session { client, socket: tokio::spawn(socket) })
+        Ok(Session::new(client, tokio::spawn(socket)))
     }
 
     /// `condition` is SQL that must hold on the server.

@@ -1,6 +1,4 @@
 //! The pool of connections to PostgreSQL, and the thread that serves them.
-//!
-//! Invariant: no setting, lock or prepared statement outlasts a transaction, so a pooler can share the sessions with other clients.
 
 use std::{
     future::Future,
@@ -13,18 +11,15 @@ use super::connect::Hosts;
 use actinic_actors::error::sentence;
 use deadpool::managed::{Object, Pool, PoolError};
 use tokio::runtime::{Builder, Runtime};
-use tokio_postgres::Client;
+use tokio_postgres::{Client, Row};
 
-use super::settings::Settings;
+use super::{session::Parameter, settings::Settings};
 use crate::storage::StorageError;
 
 /// The limit for a request, including its wait for a connection.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Without statistics, as for a new table, the planner would read all rows for each range.
-pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s';
-    SET LOCAL idle_in_transaction_session_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
-    SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL jit = off";
+const HELD: &str = "invariant: only `reuse` and the drop take the session";
 
 pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -42,6 +37,14 @@ impl Database {
 
     pub(super) fn pool_size(&self) -> usize {
         self.pool.status().max_size
+    }
+
+    /// Runs one statement as a transaction.
+    pub(super) async fn transact(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Failure> {
+        let mut connection = self.connection().await?;
+        let rows = connection.0.as_mut().expect(HELD).transact(statement, parameters).await?;
+        connection.reuse();
+        Ok(rows)
     }
 
     pub(super) async fn connection(&self) -> Result<Connection, Failure> {
@@ -67,7 +70,7 @@ impl Deref for Connection {
     type Target = Client;
 
     fn deref(&self) -> &Client {
-        &self.0.as_ref().expect("invariant: only `reuse` and the drop take the client").client
+        &self.0.as_ref().expect(HELD).client
     }
 }
 

@@ -14,14 +14,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::future::try_join3;
 use tokio::{
     sync::{Mutex, MutexGuard},
     time::{sleep, timeout},
 };
 use tokio_postgres::types::Type;
 
-use super::database::{Database, Failure, BEGIN, TIMEOUT};
+use super::{
+    database::{Database, Failure, TIMEOUT},
+    session::{Parameter, BEGIN},
+};
 use crate::storage::IN_USE;
 
 /// The time after its last write from which another runtime can take the namespace.
@@ -65,8 +67,6 @@ struct Serials {
     /// That of the last confirmed write, with its time. `None` while the lease is not held.
     confirmed: Option<(i64, Instant)>,
 }
-
-pub(super) type Parameter<'a> = (&'a (dyn tokio_postgres::types::ToSql + Sync), Type);
 
 /// The right to write, which one request of a process has at a time.
 pub(super) struct Turn<'a> {
@@ -196,14 +196,7 @@ impl Turn<'_> {
         let own: [Parameter<'_>; 4] =
             [(&&*database.namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
         let parameters = [&own, parameters].concat();
-        let client = database.connection().await?;
-        let ((), rows, ()) = try_join3(
-            client.batch_execute(BEGIN),
-            client.query_typed(&statement, &parameters),
-            client.batch_execute("COMMIT"),
-        )
-        .await?;
-        client.reuse();
+        let rows = database.transact(&statement, &parameters).await?;
         self.serials.confirmed = rows.first().map(|_| (serial, Instant::now()));
         if rows.is_empty() {
             self.lease.revoke_claims();

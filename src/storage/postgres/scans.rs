@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use futures::future::try_join3;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, Semaphore};
 use tokio_postgres::types::Type;
 
-use super::database::{Database, Failure, BEGIN, TIMEOUT};
+use super::database::{Database, Failure, TIMEOUT};
 use crate::storage::{Page, Scan};
 use actinic_actors::error::sentence;
 
@@ -64,21 +63,14 @@ impl Scans {
         let (lows, highs): (Vec<_>, Vec<_>) = scans.iter().map(|scan| (&scan.keys.start, &scan.keys.end)).unzip();
         let limits: Vec<i64> = scans.iter().map(|scan| scan.limit.try_into().unwrap_or(i64::MAX)).collect();
         let namespace = &*self.database.namespace;
-        let parameters: [super::lease::Parameter<'_>; 5] = [
+        let parameters: [super::session::Parameter<'_>; 5] = [
             (&namespace, Type::TEXT),
             (&ids, Type::INT4_ARRAY),
             (&lows, Type::BYTEA_ARRAY),
             (&highs, Type::BYTEA_ARRAY),
             (&limits, Type::INT8_ARRAY),
         ];
-        let client = self.database.connection().await?;
-        let ((), rows, ()) = try_join3(
-            client.batch_execute(BEGIN),
-            client.query_typed(SCAN, &parameters),
-            client.batch_execute("COMMIT"),
-        )
-        .await?;
-        client.reuse();
+        let rows = self.database.transact(SCAN, &parameters).await?;
         for row in rows {
             let page =
                 pages.get_mut(usize::try_from(row.try_get::<_, i64>(0)? - 1)?).ok_or("a row belongs to no scan")?;

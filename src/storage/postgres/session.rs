@@ -1,0 +1,84 @@
+//! One connection to PostgreSQL, and the transactions of one statement on it.
+//!
+//! Invariant: behind a pooler, no setting, lock or prepared statement outlasts a transaction, so it can share the server's sessions
+//! with other clients. A connection straight to a server keeps its settings and plans, since planning would dominate a small commit.
+
+mod backend_key;
+
+use std::collections::HashMap;
+
+use futures::future::{join, try_join, try_join3};
+use tokio::task::JoinHandle;
+use tokio_postgres::{
+    types::{ToSql, Type},
+    Client, Error, Row, Statement,
+};
+
+/// Without statistics, as for a new table, the planner would read all rows for each range.
+pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s';
+    SET LOCAL idle_in_transaction_session_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
+    SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL jit = off";
+/// Makes the same the defaults of the session, if its process has announced itself to this client. A pooler announces its own number.
+const ADOPT: &str =
+    "SELECT set_config(name, value, false) FROM (VALUES ('default_transaction_isolation', 'read committed'),
+    ('statement_timeout', '10s'), ('enable_seqscan', 'off'), ('enable_bitmapscan', 'off'), ('enable_hashjoin', 'off'),
+    ('enable_mergejoin', 'off'), ('jit', 'off'), ('plan_cache_mode', 'force_generic_plan')) AS setting(name, value)
+    WHERE pg_backend_pid() = $1";
+/// The statement of a commit differs by the tables that it changes.
+const PREPARED_MAX: usize = 64;
+
+pub(super) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+enum Peer {
+    Unknown,
+    Pooler,
+    /// With the prepared statements, by their texts.
+    Server(HashMap<String, Statement>),
+}
+
+pub(super) struct Session {
+    pub(super) client: Client,
+    peer: Peer,
+    socket: JoinHandle<Result<(), Error>>,
+}
+
+impl Session {
+    pub(super) fn new(client: Client, socket: JoinHandle<Result<(), Error>>) -> Self {
+        Self { client, peer: Peer::Unknown, socket }
+    }
+
+    /// Runs a statement as a transaction, in one round trip.
+    pub(super) async fn transact(&mut self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
+        let client = &self.client;
+        let unprepared = || client.query_typed(statement, parameters);
+        let with_settings = || try_join3(client.batch_execute(BEGIN), unprepared(), client.batch_execute("COMMIT"));
+        match &mut self.peer {
+            Peer::Unknown => {
+                let process = backend_key::process_id(client).await;
+                let (adopted, done) = join(client.query_typed(ADOPT, &[(&process, Type::INT4)]), with_settings()).await;
+                let is_server = adopted.is_ok_and(|settings| !settings.is_empty());
+                self.peer = if is_server { Peer::Server(HashMap::new()) } else { Peer::Pooler };
+                Ok(done?.1)
+            }
+            Peer::Pooler => Ok(with_settings().await?.1),
+            Peer::Server(prepared) => {
+                let (values, types): (Vec<_>, Vec<_>) = parameters.iter().cloned().unzip();
+                if let Some(known) = prepared.get(statement) {
+                    return client.query(known, &values).await;
+                }
+                if prepared.len() == PREPARED_MAX {
+                    prepared.clear();
+                }
+                let (new, rows) = try_join(client.prepare_typed(statement, &types), unprepared()).await?;
+                prepared.insert(statement.to_owned(), new);
+                Ok(rows)
+            }
+        }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.socket.abort();
+    }
+}
