@@ -99,7 +99,7 @@ apple() {
 
 licences() {
     needs deny
-    "$cargo" deny --all-features check
+    "$cargo" deny --workspace --all-features check
 }
 
 # The build of docs/how-to/start-a-cluster.md. The command runs no entities, so it needs neither `sqlite` nor `topics`.

@@ -8,7 +8,7 @@ cargo=${CARGO:-cargo}
 cp Cargo.lock tests/fuzz/Cargo.lock
 "$cargo" clippy --target-dir "${CARGO_TARGET_DIR:-target}" --manifest-path tests/fuzz/Cargo.toml --no-default-features -- -D warnings
 if "$cargo" deny --version >/dev/null 2>&1; then
-    "$cargo" deny --all-features check
+    "$cargo" deny --workspace --all-features check
 else
     echo "skipped: cargo deny (not installed)"
 fi
