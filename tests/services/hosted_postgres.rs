@@ -117,7 +117,9 @@ fn a_direct_connection_keeps_its_settings_and_plans() {
             current_setting(''transaction_isolation''), count(*) FROM pg_prepared_statements; RETURN NULL; END';
         CREATE TRIGGER see AFTER INSERT ON actinic_rows EXECUTE FUNCTION see()";
     query(&server, "5432", record);
-    assert_eq!((0..50).map(|_| deposit(1)).last(), Some(Ok(50)));
+    for balance in 1..=50 {
+        assert_eq!(deposit(1), Ok(balance));
+    }
     let seen = query(&server, "5432", "SELECT DISTINCT mode, isolation FROM seen WHERE prepared > 0");
     assert_eq!(seen, "force_generic_plan|read committed");
 }
