@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments fuzz verify fix
+.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -75,14 +75,20 @@ bench: setup ## The bench table, then the figures of recovery; ONLY=pattern pick
 	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
 	$(if $(ONLY),,@$(MAKE) --no-print-directory services libraries instructions PEERS=no)
 
-benchmarks: setup #benches# Measure beside the peers for ten minutes, and write docs/BENCHMARKS.md.
+ALL_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers
+RELEASE = $(or $(CARGO_TARGET_DIR),target)/release
+MEASURED = $(addprefix -p actinic-,bench bench-graphs bench-libraries bench-programs bench-services paper)
+
+benchmarks: setup #benches# Measure beside the peers for half an hour, and write docs/BENCHMARKS.md.
 	@scripts/setup.sh redis
 	@scripts/setup.sh services
 	@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)"
-	$(CARGO) build --release -p actinic-bench -p actinic-bench-services -p actinic-bench-libraries
-	benches/page.py $(or $(CARGO_TARGET_DIR),target)/release --peers "$(LIBRARY_PEERS)"
+	@benches/graphs/peers/install.sh "$(GRAPH_PEERS)"
+	@benches/services/peers/install.sh "$(DBOS_FOLDER)"
+	mkdir -p $(RELEASE) && $(CARGO) build --release $(MEASURED) --message-format json-render-diagnostics >$(RELEASE)/build.json
+	benches/page.py $(RELEASE) --peers "$(ALL_PEERS)"
 
-GRAPH_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/graphs
+GRAPH_PEERS = $(ALL_PEERS)/graphs
 
 graphs: #benches# Task Bench beside rayon, OpenMPI, Ray and Dask; ONLY=stencil picks graphs, PEERS=no leaves the last three out; writes graphs.svg.
 	$(if $(filter no,$(PEERS)),,@benches/graphs/peers/install.sh "$(GRAPH_PEERS)")
@@ -112,21 +118,24 @@ services: #benches# Entities, durable calls, reminders and web handlers beside t
 	@scripts/setup.sh services
 	$(CARGO) run --release -p actinic-bench-services -- $(ONLY)
 
-DBOS_FOLDER = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/dbos
+DBOS_FOLDER = $(ALL_PEERS)/dbos
 
 postgres: #benches# Durable calls beside a transaction for each request, and workflows beside DBOS; on POSTGRES_URL, or a temporary database.
 	@scripts/setup.sh services
 	@benches/services/peers/install.sh "$(DBOS_FOLDER)"
 	DBOS_FOLDER="$(DBOS_FOLDER)" $(CARGO) run --release -p actinic-bench-services -- postgres
 
-LIBRARY_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/libraries
+LIBRARY_PEERS = $(ALL_PEERS)/libraries
 
 libraries: #benches# Serving and data beside Ray Serve, Ray Data, Polars and DataFusion; ONLY=serve, data, tpch or pool; PEERS=no leaves those out.
 	@scripts/setup.sh services
 	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
 	ACTINIC_PYTHON=$$(scripts/python.sh) $(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
 
-upgrade: setup ## Upgrade a cluster of a10b2ba6; then replace each node of a working cluster by a build with the next protocol version.
+released-tests: setup #stress# The unchanged integration tests of 5ac21ebe, from git, against this checkout; ONLY=cluster picks some.
+	@CARGO="$(CARGO)" scripts/test.sh --released $(ONLY)
+
+upgrade: setup ## Upgrade the nodes and replicas of the releases while they work; then to a build with the next protocol version.
 	@CARGO="$(CARGO)" scripts/setup.sh nextest
 	@CARGO="$(CARGO)" scripts/upgrade.sh
 
@@ -152,7 +161,7 @@ flushing: setup #benches# Memory and disk of the control store under 50 million 
 peers: setup #benches# Side by side with Ray on this machine; installs it in a folder of its own (see benches/peers/README.md).
 	ONLY="$(ONLY)" benches/peers/run.sh
 
-PEERS_FOLDER = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/paper
+PEERS_FOLDER = $(ALL_PEERS)/paper
 
 paper: setup #benches# The figures and tables of Ray's paper as paper/index.html; ONLY=12a,tune picks sections, PEERS=no leaves other tools out.
 	$(if $(filter no,$(PEERS)),,@benches/paper/peers/install.sh "$(PEERS_FOLDER)")
@@ -211,6 +220,9 @@ hosts: setup #stress# Clusters across network namespaces: cuts, lost packets, na
 
 deployments: setup ## `srun actinic run` on a real Slurm, and the Helm chart on a real API server; ONLY=slurm, chart or chart-ipv6. Needs root.
 	@CARGO="$(CARGO)" scripts/deployments.sh $(ONLY)
+
+platforms: setup #stress# Tests for aarch64 under qemu, and a job in the image of deploy/Dockerfile; ONLY=arm or image. Needs root.
+	@CARGO="$(CARGO)" scripts/platforms.sh $(ONLY)
 
 # The fuzzers' own package is outside of the workspace; `make verify` checks its types, without libFuzzer, on any toolchain.
 fuzz: setup #stress# Every decoder under any bytes for a minute; FOR=seconds for another time, DECODER=name for one of them.

@@ -17,13 +17,31 @@ import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from page_tables import CORE, LIBRARIES, QUICK_ONLY, RAY, SERVICES, TABLES, Reference, Row, Step, Table
+from page_tables import (
+    COMPILER,
+    CORE,
+    GRAPHS,
+    LIBRARIES,
+    PAPER,
+    PROGRAMS,
+    QUICK_ONLY,
+    RAY,
+    SERVICES,
+    TABLES,
+    Printed,
+    Reference,
+    Row,
+    Step,
+    Table,
+)
 
 ROOT = Path(__file__).resolve().parent.parent
 RUNS = 5
 BLOCKS = 7
 HTTP_ROUNDS = 3
 QUICK_TIMEOUT_S = 300
+PRINTING = (COMPILER, GRAPHS, PAPER, PROGRAMS)
+PLOT = "graphs.svg"
 TOOLS = {"redis": "redis-server", "wrk": "wrk"}
 UNITS = {
     "1/s": [(1e6, " M/s"), (1e3, " k/s"), (1.0, " /s")],
@@ -90,6 +108,14 @@ def read_figures(path: Path, step: Step) -> dict[str, Figure]:
     return figures
 
 
+def read_tables(path: Path) -> str:
+    """Return the tables in the output of a program."""
+    tables = re.findall(r"(?:^\|.*\n)+", path.read_text(encoding="utf-8"), re.MULTILINE)
+    if not tables:
+        raise PageError(f"{path} has no table")
+    return "\n".join(re.sub(" +", " ", table) for table in tables)
+
+
 def find_figure(results: Path, step: Step, name: str) -> Figure:
     """Return a figure, or fail with its name."""
     path = result_file(results, step)
@@ -129,8 +155,17 @@ def cells(results: Path, run: Run, table: Table, row: Row) -> list[str]:
     return [row.label, str(own), label, str(other), str(ratio or "")]
 
 
-def render_table(results: Path, run: Run, table: Table) -> str:
+def section(title: str, text: str, tables: str) -> str:
     """Write the section of one subject."""
+    paragraphs = [textwrap.fill(paragraph, 120, break_on_hyphens=False) for paragraph in text.split("\n\n")]
+    return "\n\n".join([f"\n## {title}", *paragraphs, tables])
+
+
+def render_table(results: Path, run: Run, table: Table | Printed) -> str:
+    """Write the section of one subject, unless the run lacks its tools."""
+    if isinstance(table, Printed):
+        is_planned = table.step in steps(run)
+        return section(table.title, table.text, read_tables(result_file(results, table.step))) if is_planned else ""
     rows = [cells(results, run, table, row) for row in table.rows if row.needs not in run.without]
     if not rows:
         return ""
@@ -140,7 +175,7 @@ def render_table(results: Path, run: Run, table: Table) -> str:
     header = ["operation", *columns]
     rule = ["---" if name in ("operation", "reference") else "--:" for name in header]
     lines = "".join(f"| {' | '.join(line)} |\n" for line in [header, rule, *rows])
-    return f"\n## {table.title}\n\n{textwrap.fill(text, 120, break_on_hyphens=False)}\n\n{lines}"
+    return section(table.title, text, lines)
 
 
 def render(results: Path, run: Run) -> str:
@@ -161,8 +196,8 @@ A reference is a *peer*, another library that does the same, or a *floor*, the b
 A ratio above 1 means that the operation is faster or smaller than its reference. An empty cell was not measured.
 Absolute figures vary between runs, on a shared machine by up to a factor of two, so compare within a row.
 
-The tables before Services use mimalloc, and the others the system's allocator. `benches/README.md` has the
-methods, and the commands for learning, failover and recovery.
+The sections from Tasks to Beside Ray, and Control store, use mimalloc. The others use the system's allocator.
+`benches/README.md` has the methods, and the commands for Ray's paper, learning, failover and recovery.
 """ + "".join(render_table(results, run, table) for table in TABLES)
 
 
@@ -176,7 +211,7 @@ def output_of(*command: str) -> str:
 def describe_run(options: argparse.Namespace) -> Run:
     """Check the tools of a new run, and record its circumstances."""
     without = set(options.without)
-    for program in (CORE, SERVICES, LIBRARIES):
+    for program in (CORE, GRAPHS, LIBRARIES, PAPER, PROGRAMS, SERVICES):
         if not (options.executables / program).is_file():
             raise PageError(f"{options.executables / program} is missing: build it first")
     for name, tool in TOOLS.items():
@@ -185,16 +220,19 @@ def describe_run(options: argparse.Namespace) -> Run:
                 raise PageError(f"{tool} is missing: install it, or pass --without {name}")
             without.add(name)
     lock = (ROOT / "Cargo.lock").read_text(encoding="utf-8")
-    versions = dict(re.findall(r'name = "(actix|kameo|ractor|tokio)"\nversion = "(.*)"', lock))
+    versions = dict(re.findall(r'name = "(actix|kameo|ractor|rayon|tokio)"\nversion = "(.*)"', lock))
     if redis := re.search(r"v=(\S+)", output_of("redis-server", "--version")):
         versions["redis"] = redis[1]
     if not options.peers:
-        without |= {RAY, "data-peers"}
-    elif (options.peers / "complete").exists():
-        packages = " ".join(sorted(map(str, options.peers.glob("lib/*/site-packages/*.dist-info"))))
-        versions.update(re.findall(r"/(ray|polars|datafusion)-([\d.]+)\.dist-info", packages))
+        without |= {RAY, "data-peers", "dbos"}
+    elif all((options.peers / name / "complete").exists() for name in ("dbos", "graphs", "libraries")):
+        packages = " ".join(sorted(map(str, options.peers.glob("*/lib/*/site-packages/*.dist-info"))))
+        versions.update(re.findall(r"/(dask|datafusion|dbos|polars|ray)-([\d.]+)\.dist-info", packages))
+        versions.update(re.findall(r"\((Open MPI)\) (\S+)", output_of("mpirun", "--version")))
     else:
-        raise PageError(f"{options.peers} has no peers: run benches/libraries/peers/install.sh on it")
+        raise PageError(f"{options.peers} lacks peers: `make benchmarks` installs them")
+    if not (options.executables / "build.json").exists():
+        without.add("compile-time")
     model = re.search(r"Model name:\s*(.*)", output_of("lscpu"))
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     processor = model[1] if model else platform.machine()
@@ -207,9 +245,11 @@ def describe_run(options: argparse.Namespace) -> Run:
 
 def steps(run: Run) -> list[Step]:
     """List the steps that the page needs. Ray is last, so that its processes disturb no other step."""
-    rows = [row for table in TABLES for row in table.rows if row.needs not in run.without]
+    rows = [row for table in TABLES if isinstance(table, Table) for row in table.rows if row.needs not in run.without]
+    printed = [table.step for table in TABLES if isinstance(table, Printed)]
+    printed = [step for step in printed if step.program != COMPILER or "compile-time" not in run.without]
     peers = [reference.step for row in rows for reference in row.references if reference.step]
-    return list(dict.fromkeys([row.step for row in rows] + (QUICK_ONLY if run.quick else []) + peers))
+    return list(dict.fromkeys([row.step for row in rows] + printed + (QUICK_ONLY if run.quick else []) + peers))
 
 
 def command_of(step: Step, options: argparse.Namespace, out: Path) -> list[str]:
@@ -217,15 +257,23 @@ def command_of(step: Step, options: argparse.Namespace, out: Path) -> list[str]:
     if step.program == RAY:
         script = ROOT / "benches/peers/ray_cluster.py"
         bounds = ["--seconds", "0.2", "--rounds", "1"] if options.quick else []
-        return [str(options.peers / "bin/python"), str(script), str(out), "--only", step.selection, *bounds]
+        return [str(options.peers / "libraries/bin/python"), str(script), str(out), "--only", step.selection, *bounds]
+    if step.program == COMPILER:
+        return [str(ROOT / "benches" / COMPILER), *step.selection.split()]
+    graph_peers = ["--peers", str(options.peers / "graphs")] if options.peers else []
+    if step.program == GRAPHS:
+        lengths = ["--lengths", "1000,3000"] if options.quick else []
+        return [str(options.executables / GRAPHS), "--plot", str(out.with_name(PLOT)), *lengths, *graph_peers]
     command = [str(options.executables / step.program), *(["--quick"] if options.quick else [])]
     if step.program == CORE:
         # Memory hardly varies, and millions of tasks or actors take many seconds.
         runs = 1 if options.quick or step.selection.startswith("memory") else RUNS
         return [*command, "--json", "--runs", str(runs), "--row", step.selection]
+    if step.program == PAPER:
+        return [*command, "--only", step.selection, "--out", str(out.with_name("paper")), *graph_peers]
     if step.program == LIBRARIES:
         command += ["--without-ray", "--rounds", str(HTTP_ROUNDS)]
-        command += ["--peers", str(options.peers)] if options.peers else []
+        command += ["--peers", str(options.peers / "libraries")] if options.peers else []
     return [*command, step.selection]
 
 
@@ -248,23 +296,29 @@ def measure(step: Step, options: argparse.Namespace, path: Path) -> None:
     # An inherited POSTGRES_URL would add that database to the stores.
     environment = {name: value for name, value in os.environ.items() if name != "POSTGRES_URL"}
     environment.update(FIGURES=str(partial), BLOCKS=str(BLOCKS), ROW="" if options.quick else step.row_filter)
+    if options.peers:
+        environment["DBOS_FOLDER"] = str(options.peers / "dbos")
     if step.program == RAY:
         # Without this file in its home, Ray queries the metadata addresses of clouds, even with usage statistics off.
         (path.parent / "ray_bootstrap_config.yaml").write_text("{}", encoding="utf-8")
         environment["HOME"] = str(path.parent)
-    with partial.open("wb") as out, path.with_suffix(".log").open("wb") as log:
+    source = options.executables / "build.json" if step.program == COMPILER else Path(os.devnull)
+    with source.open("rb") as given, partial.open("wb") as out, path.with_suffix(".log").open("wb") as log:
         process = subprocess.Popen(
             command_of(step, options, partial),
             env=environment,
-            stdin=subprocess.DEVNULL,
-            stdout=out if step.program == CORE else log,
+            stdin=given,
+            stdout=out if step.program in (CORE, *PRINTING) else log,
             stderr=log,
             start_new_session=True,
         )
         status = wait_and_clean_up(process, QUICK_TIMEOUT_S if options.quick else step.timeout_s)
     if status:
         raise PageError(f"exit status {status}")
-    read_figures(partial, step)
+    if step.program in PRINTING:
+        read_tables(partial)
+    else:
+        read_figures(partial, step)
     partial.rename(path)
 
 
@@ -293,9 +347,9 @@ def parse_options(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("executables", type=lambda path: Path(path).absolute(), help="the folder of the programs")
     parser.add_argument("--out", type=Path, help="the page to write (default: docs/BENCHMARKS.md)")
     parser.add_argument("--quick", action="store_true", help="tiny sizes, as a test; needs --out")
-    parser.add_argument("--peers", type=Path, help="the folder of benches/libraries/peers/install.sh")
+    parser.add_argument("--peers", type=Path, help="the folder into which `make benchmarks` installs the peers")
     parser.add_argument(
-        "--without", action="append", default=[], choices=[RAY, "rocksdb", *TOOLS], help="omit a tool's figures"
+        "--without", action="append", default=[], choices=[RAY, "postgres", "rocksdb", *TOOLS], help="omit a tool's figures"
     )
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--render", action="store_true", help="write the page from the stored results")
@@ -325,6 +379,8 @@ def generate(options: argparse.Namespace) -> None:
         measure_all(steps(run), options, results)
     out = options.out or ROOT / "docs/BENCHMARKS.md"
     out.write_text(render(results, run), encoding="utf-8")
+    (out.parent / "pictures").mkdir(exist_ok=True)
+    shutil.copyfile(results / PLOT, out.parent / "pictures" / PLOT)
     print(f"written: {out}")
 
 

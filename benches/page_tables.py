@@ -45,7 +45,20 @@ class Table:
     peers: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True)
+class Printed:
+    """A subject for which a program prints its own tables, in Markdown."""
+
+    title: str
+    text: str
+    step: Step
+
+
 CORE = "actinic-bench"
+GRAPHS = "actinic-bench-graphs"
+PROGRAMS = "actinic-bench-programs"
+PAPER = "actinic-paper"
+COMPILER = "compile_cost.py"
 SERVICES = "actinic-bench-services"
 LIBRARIES = "actinic-bench-libraries"
 RAY = "ray"
@@ -55,10 +68,11 @@ CALLS = Step(SERVICES, "calls", 90, "call an entity")
 DURABLE = Step(SERVICES, "durable", 90)
 REMINDERS = Step(SERVICES, "reminders", 90)
 WEB = Step(SERVICES, "web", 120, "requests to a")
+POSTGRES = Step(SERVICES, "postgres", 900)
 SERVE = Step(LIBRARIES, "serve", 120)
-DATA = Step(LIBRARIES, "data", 120)
+DATA = Step(LIBRARIES, "data", 300)
 # These have no rows. A quick run executes them, so that it covers every section of the program.
-QUICK_ONLY = [Step(SERVICES, "crowd"), Step(SERVICES, "remote-crowd"), Step(SERVICES, "postgres")]
+QUICK_ONLY = [Step(SERVICES, "crowd"), Step(SERVICES, "remote-crowd")]
 
 TOKIO = Reference("`tokio::spawn` and join, in batches of 10,000", "tokio::spawn + join, batches of 10k")
 TOKIO_ONE = Reference("`tokio::spawn` and `block_on`", "tokio::spawn + block_on, from outside")
@@ -96,6 +110,11 @@ def service(label: str, step: Step, name: str, floor: str) -> Row:
     return Row(label, step, name, (Reference(floor, f"{name} / floor"),), "wrk" if step == WEB else "")
 
 
+def on_postgres(label: str, name: str, peer: str, needs: str = "") -> Row:
+    """Describe a row beside what it replaces on the same database."""
+    return Row(label, POSTGRES, name, (Reference(peer, f"{name} / floor", needs),), "postgres")
+
+
 def route(label: str, name: str) -> Row:
     """Describe the rate or the latency of a deployment over HTTP."""
     floor = "Actix-web alone, p99" if name.endswith("p99") else "Actix-web alone"
@@ -113,7 +132,30 @@ def beside_ray(label: str, name: str, selection: str) -> Row:
     return Row(label, Step(CORE, name), name, (Reference("Ray", name, step=Step(RAY, selection)),), RAY)
 
 
-TABLES = [
+DURABLE_CALLS = "durable calls on PostgreSQL, 256 at a time"
+
+TABLES: list[Table | Printed] = [
+    Printed(
+        "Task graphs",
+        "*Efficiency* is the time on one thread, over the time of all cores. *METG(50 %)* is the shortest task at which "
+        "half of it remains, so less is better. Rayon and OpenMPI get the whole graph beforehand; the others learn it task "
+        "by task. Through workers, each result returns to the driver before its readers start, and the driver shares the "
+        "cores with them.\n\n![Efficiency over the length of a task](pictures/graphs.svg)",
+        Step(GRAPHS, "all", 1200),
+    ),
+    Printed(
+        "Maps",
+        "Up to a second of work, collected in order, beside rayon's `par_iter`. On a cluster, the driver encodes each input "
+        "and decodes each result.",
+        Step(PROGRAMS, "map", 180),
+    ),
+    Printed(
+        "Actor programs",
+        "The same programs in each system, embedded and with unbounded mailboxes. In Actinic each call is a task, with an "
+        "id, a parent and statistics, and each actor has a row in the control store. A peer has a thread for each core, "
+        "unless its column says otherwise.",
+        Step(PROGRAMS, "actors", 600),
+    ),
     Table(
         "Tasks",
         "Empty tasks in an embedded runtime with two worker threads.",
@@ -186,6 +228,16 @@ TABLES = [
             beside_ray("put 100 MB on a cluster", "put 100 MB for workers", "put 100 MB"),
         ],
     ),
+    Printed(
+        "Allreduce",
+        "The sum of `f32` in place, with a process for each rank. TCP is unencrypted loopback.",
+        Step(PAPER, "12a", 600),
+    ),
+    Printed(
+        "Idle nodes",
+        "The replicas of a control store tick every 10 ms, so that they notice a lost leader quickly.",
+        Step(PROGRAMS, "idle", 120),
+    ),
     Table(
         "Control store",
         "Values have 128 bytes, and each write is synced before its answer. Rates have 256 requests in flight. "
@@ -236,6 +288,15 @@ TABLES = [
         ],
     ),
     Table(
+        "PostgreSQL",
+        "256 requests are in flight, and the database shares the cores.",
+        [
+            on_postgres("durable calls", DURABLE_CALLS, "`BEGIN`, `SELECT`, `UPDATE` and `COMMIT` for each request"),
+            on_postgres("durable calls", f"{DURABLE_CALLS}, beside one statement", "a single `UPDATE`"),
+            on_postgres("workflows of three steps", "workflows of three steps, 256 at a time", "DBOS for Python", "dbos"),
+        ],
+    ),
+    Table(
         "Web handlers",
         "A counter behind one Actix-web thread, with 64 connections from `wrk`. Ratios are medians of paired "
         "measurements. The last two rows do not use Actinic; the control shows the noise.",
@@ -282,5 +343,11 @@ TABLES = [
             pipeline("Parquet: join, group"),
         ],
         ("Polars", "DataFusion"),
+    ),
+    Printed(
+        "Compile time",
+        "Generated applications, compiled against the libraries of this run. The first table counts the instructions of "
+        "the unoptimised LLVM IR. The times include the link.",
+        Step(COMPILER, "lines rebuild release", 900),
     ),
 ]

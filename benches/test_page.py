@@ -8,7 +8,7 @@ import unittest
 from pathlib import Path
 
 import page
-from page_tables import CORE, RAY, SERVICES, Reference, Row, Step, Table, beside_ray, core, service
+from page_tables import CORE, PROGRAMS, RAY, SERVICES, Reference, Row, Step, Table, beside_ray, core, service
 
 RUN = page.Run("2026-01-01", "abc", "a machine", {}, quick=False, without=[])
 CALL = [{"name": "call", "value": 2e-6, "unit": "s", "references": [{"name": "floor", "value": 1e-6}]}]
@@ -70,6 +70,13 @@ class PageTest(unittest.TestCase):
         self.measure("true", Step(SERVICES, "slow"), steps[1])
         self.assertTrue(page.result_file(self.folder, steps[0]).exists())
         self.assertEqual(page.find_figure(self.folder, steps[1], "a"), page.Figure(1, "s"))
+
+    def test_only_the_tables_of_a_printing_program_are_kept(self) -> None:
+        step = Step(PROGRAMS, "map")
+        with self.assertRaisesRegex(page.PageError, "has no table"):
+            self.measure("echo nothing", step)
+        self.measure(r"printf 'warm\n| a   | b |\n| 1 | 2 |\nnext\n| c |\n'", step)
+        self.assertEqual(page.read_tables(page.result_file(self.folder, step)), "| a | b |\n| 1 | 2 |\n\n| c |\n")
 
     def test_a_quick_run_needs_its_own_file(self) -> None:
         with self.assertRaises(SystemExit):

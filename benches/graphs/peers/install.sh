@@ -14,3 +14,4 @@ if ! command -v mpicc >/dev/null; then
 fi
 cc -O3 -shared -fPIC -o "$folder/kernel.so" "$here/kernel.c"
 mpicc -O3 -o "$folder/ranks" "$here/ranks.c"
+mpicc -O2 -o "$folder/allreduce" "$here/../../paper/peers/allreduce.c"

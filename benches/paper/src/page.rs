@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, fs};
 
 use actinic_plot::Plot;
-use comfy_table::{presets::UTF8_BORDERS_ONLY, Table};
+use comfy_table::{presets::ASCII_MARKDOWN, Table};
 
 use crate::{Options, Outcome};
 
@@ -52,7 +52,7 @@ impl Block {
         match self {
             Self::Text(text) | Self::Output(text) => println!("{text}"),
             Self::Table(rows) => {
-                println!("{}", Table::new().load_preset(UTF8_BORDERS_ONLY).set_header(&rows[0]).add_rows(&rows[1..]))
+                println!("{}", Table::new().load_preset(ASCII_MARKDOWN).set_header(&rows[0]).add_rows(&rows[1..]))
             }
             Self::Svg(_) => {}
             Self::Failure(error) => println!("failed: {error}"),
