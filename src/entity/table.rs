@@ -146,14 +146,20 @@ impl<A: 'static> Table<A> {
 
 impl ClassTable {
     /// Runs user code.
-    fn change(&self, claim: u64, entity: &Address, state: Option<&dyn Any>) -> Result<Change, String> {
+    fn change(
+        &self,
+        action: RowAction,
+        claim: u64,
+        entity: &Address,
+        state: Option<&dyn Any>,
+    ) -> Result<Change, String> {
         let key = without_nul(&entity.key_text());
         let Some(state) = state else { return Ok(self.shape.change(RowAction::Delete, claim, &key, Vec::new())) };
         let cells = self.cells.iter().zip(&self.shape.columns).map(|(cell, (name, _))| {
             cell(state)
                 .ok_or_else(|| format!("its value is out of the range of the column `{}.{name}`", self.shape.name))
         });
-        Ok(self.shape.change(RowAction::Put, claim, &key, cells.collect::<Result<_, _>>()?))
+        Ok(self.shape.change(action, claim, &key, cells.collect::<Result<_, _>>()?))
     }
 }
 
@@ -191,7 +197,7 @@ pub(super) fn row_change(
 ) -> Result<Option<Change>, TaskError> {
     let Some(table) = &class.settings().table else { return Ok(None) };
     // Also without tables, so that a call fails on each storage alike.
-    let change = table.change(claim(tenure.partition, tenure.epoch), entity, state);
+    let change = table.change(RowAction::Put, claim(tenure.partition, tenure.epoch), entity, state);
     Ok(Some(change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?)
         .filter(|_| host.tables.exist.load(Ordering::Acquire)))
 }
@@ -250,10 +256,18 @@ pub(super) fn fill(
     for (class, table) in all() {
         let mut changes = SortedMap::<u16, Vec<Change>>::new();
         let mut bytes = 0;
-        for rows in Store::reading(storage.clone()).entity_rows(class.name, stale.keys().copied().collect()) {
+        let store = Store::reading(storage.clone());
+        let mut entities = store.entity_rows(class.name, stale.keys().copied().collect()).peekable();
+        // The build that has hosted these partitions may have added a column since this one has started.
+        if entities.peek().is_some() {
+            storage.prepare_table(&table.shape)?;
+        }
+        for rows in entities {
             let rows = rows.map_err(|error| StorageError::new(url, error))?;
             let partition = rows.address.partition();
-            match rows.run(|| table.change(stale[&partition], &rows.address, Some(&*rows.state(class)?))) {
+            match rows
+                .run(|| table.change(RowAction::Fill, stale[&partition], &rows.address, Some(&*rows.state(class)?)))
+            {
                 Ok(change) => {
                     bytes += change.size_bytes();
                     changes.entry(partition).or_default().push(change);

@@ -236,7 +236,8 @@ impl Storage for Folder {
 
     fn prepare_table(&self, table: &TableShape) -> Result<bool, StorageError> {
         let prepared = self.write(|database| {
-            let mut columns = database.prepare("SELECT name, type FROM pragma_table_info(?)")?;
+            let mut columns = database
+                .prepare(r#"SELECT name, type, NOT "notnull" AND dflt_value IS NULL FROM pragma_table_info(?)"#)?;
             let existing: Vec<_> = columns.query_map([table.name], |row| row.try_into())?.collect::<Result<_, _>>()?;
             let definition = table.definition(Dialect::Sqlite, &existing);
             if let Some(sql) = definition.as_ref().ok().filter(|sql| !sql.is_empty()) {
@@ -246,10 +247,11 @@ impl Storage for Folder {
                     [TABLES_MARK],
                 )?;
             }
-            Ok(definition)
+            Ok(definition.map(|_| existing))
         });
-        prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(|error| failed(&self.database, error))?;
-        self.tables.add(table);
+        let existing =
+            prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(|error| failed(&self.database, error))?;
+        self.tables.add(table, existing);
         Ok(true)
     }
 

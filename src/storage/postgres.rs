@@ -49,8 +49,8 @@ const CLAIM: &str = "changed AS (
     INSERT INTO actinic_partitions SELECT $1, id, used + 1 FROM lease, unnest($5, $6) AS claim(id, used) ORDER BY id
     ON CONFLICT (namespace, partition) DO UPDATE SET epoch = greatest(actinic_partitions.epoch + 1, excluded.epoch)
     RETURNING partition, epoch)";
-const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, NULL) FROM pg_attribute
-    WHERE attrelid = to_regclass(quote_ident($1)) AND attnum > 0 AND NOT attisdropped";
+const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, NULL), NOT (attnotnull OR atthasdef)
+    FROM pg_attribute WHERE attrelid = to_regclass(quote_ident($1)) AND attnum > 0 AND NOT attisdropped";
 /// A new table or column is empty, so each partition must fill it.
 const FORGET_TABLES: &str = r"DELETE FROM actinic_rows
     WHERE (namespace, partition, key) IN (SELECT namespace, partition, '\x09'::bytea FROM actinic_partitions)";
@@ -107,18 +107,20 @@ async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn prepare_table(database: Database, table: TableShape) -> Result<(), Failure> {
+async fn prepare_table(database: Database, table: TableShape) -> Result<Vec<tables::StoredColumn>, Failure> {
     let client = database.connection().await?;
     let existing = client.query_typed(COLUMNS, &[(&table.name, Type::TEXT)]).await?;
-    let existing: Vec<_> =
-        existing.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect::<Result<_, Failure>>()?;
+    let existing: Vec<_> = existing
+        .iter()
+        .map(|row| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?)))
+        .collect::<Result<_, Failure>>()?;
     let definition = table.definition(Dialect::Postgres, &existing)?;
     if !definition.is_empty() {
         let alone = "SELECT pg_advisory_xact_lock(hashtext('actinic schema'))";
         client.batch_execute(&format!("{BEGIN}; {alone}; {definition} {FORGET_TABLES}; COMMIT")).await?;
     }
     client.reuse();
-    Ok(())
+    Ok(existing)
 }
 
 async fn claim(lease: Arc<Lease>, partitions: Vec<u16>) -> Result<Vec<u64>, Failure> {
@@ -160,8 +162,8 @@ impl Storage for Postgres {
     }
 
     fn prepare_table(&self, table: &TableShape) -> Result<bool, StorageError> {
-        self.executor.run(TIMEOUT, prepare_table(self.database.clone(), table.clone()))?;
-        self.tables.add(table);
+        let existing = self.executor.run(TIMEOUT, prepare_table(self.database.clone(), table.clone()))?;
+        self.tables.add(table, existing);
         Ok(true)
     }
 

@@ -34,6 +34,17 @@ pub struct TableShape {
     pub(crate) columns: Vec<(&'static str, SqlType)>,
 }
 
+/// A column in the database: its name, its type, and whether it is `NULL` in a row that is inserted without it.
+pub(super) type StoredColumn = (String, String, bool);
+
+/// A table as a store has found it.
+#[derive(Clone)]
+pub(super) struct PreparedTable {
+    shape: TableShape,
+    /// The columns of other builds.
+    others: Vec<String>,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     Sqlite,
@@ -43,6 +54,8 @@ pub(super) enum Dialect {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RowAction {
     Put,
+    /// Also empties the columns of other builds, whose values this build would leave outdated.
+    Fill,
     Delete,
     /// Deletes the rows of the partition that an earlier epoch has written.
     Sweep,
@@ -91,9 +104,10 @@ impl TableShape {
     }
 
     /// The statements that give this shape to a table with the `existing` names and types. Empty if it has the shape.
-    pub(super) fn definition(&self, dialect: Dialect, existing: &[(String, String)]) -> Result<String, String> {
+    pub(super) fn definition(&self, dialect: Dialect, existing: &[StoredColumn]) -> Result<String, String> {
         let table = self.name;
-        let type_of = |column: &str| existing.iter().find(|(name, _)| name == column).map(|(_, of)| of.to_lowercase());
+        let type_of =
+            |column: &str| existing.iter().find(|(name, ..)| name == column).map(|(_, of, _)| of.to_lowercase());
         let mut sql = String::new();
         if existing.is_empty() {
             sql += &format!(
@@ -116,20 +130,25 @@ impl TableShape {
         }
         Ok(sql)
     }
+}
 
+impl PreparedTable {
     /// `rows` is a source with the column `value`. The first parameter is the namespace.
     pub(super) fn statement(&self, dialect: Dialect, action: RowAction, rows: &str) -> String {
-        let table = self.name;
+        let TableShape { name: table, columns } = &self.shape;
         let namespace = if dialect == Dialect::Sqlite { "?1" } else { "$1" };
         let claim = SqlType::Integer.read(dialect, 0);
         let delete = format!(r#"DELETE FROM "{table}" WHERE namespace = {namespace}"#);
         let each = |text: &dyn Fn(usize, &str, SqlType) -> String| {
-            self.columns.iter().zip(2..).map(|((name, of), at)| text(at, name, *of)).collect::<String>()
+            columns.iter().zip(2..).map(|((name, of), at)| text(at, name, *of)).collect::<String>()
         };
+        let others = self.others.iter().filter(|_| action == RowAction::Fill);
+        let emptied =
+            others.fold(String::new(), |sql, name| sql + &format!(r#", "{}" = NULL"#, name.replace('"', "\"\"")));
         match action {
-            RowAction::Put => format!(
+            RowAction::Put | RowAction::Fill => format!(
                 r#"INSERT INTO "{table}" (namespace, key, {CLAIM}{}) SELECT {namespace}, value->>1, {claim}{} FROM {rows}
-                ON CONFLICT (key, namespace) DO UPDATE SET {CLAIM} = excluded.{CLAIM}{}"#,
+                ON CONFLICT (key, namespace) DO UPDATE SET {CLAIM} = excluded.{CLAIM}{}{emptied}"#,
                 each(&|_, name, _| format!(r#", "{name}""#)),
                 each(&|at, _, of| format!(", {}", of.read(dialect, at))),
                 each(&|_, name, _| format!(r#", "{name}" = excluded."{name}""#)),
@@ -146,21 +165,23 @@ impl TableShape {
 
 /// The tables that a store has prepared.
 #[derive(Default)]
-pub(super) struct Tables(RwLock<Vec<TableShape>>);
+pub(super) struct Tables(RwLock<Vec<PreparedTable>>);
 
 impl Tables {
-    pub(super) fn add(&self, table: &TableShape) {
+    pub(super) fn add(&self, table: &TableShape, existing: Vec<StoredColumn>) {
+        let is_own = |name: &str| OWN_COLUMNS.contains(&name) || table.columns.iter().any(|(own, _)| *own == name);
+        let others = existing.into_iter().filter(|(name, _, is_optional)| *is_optional && !is_own(name));
         let mut tables = self.0.write();
-        tables.retain(|known| known.name != table.name);
-        tables.push(table.clone());
+        tables.retain(|known| known.shape.name != table.name);
+        tables.push(PreparedTable { shape: table.clone(), others: others.map(|(name, ..)| name).collect() });
     }
 
     /// The changes within the batches, for each table and action as one JSON array.
-    pub(super) fn changes(&self, batches: &[&Batch]) -> Vec<(TableShape, RowAction, String)> {
+    pub(super) fn changes(&self, batches: &[&Batch]) -> Vec<(PreparedTable, RowAction, String)> {
         let mut changes = Vec::new();
         for table in &*self.0.read() {
-            let prefix = [&[CHANGE], table.name.as_bytes(), &[0]].concat();
-            for action in [RowAction::Put, RowAction::Delete, RowAction::Sweep] {
+            let prefix = [&[CHANGE], table.shape.name.as_bytes(), &[0]].concat();
+            for action in [RowAction::Put, RowAction::Fill, RowAction::Delete, RowAction::Sweep] {
                 let puts = batches.iter().flat_map(|batch| &batch.puts).filter(|(key, _)| key.starts_with(&prefix));
                 let rows: Vec<_> = puts
                     .filter_map(|(_, value)| value.strip_prefix(&[action as u8]))

@@ -90,6 +90,13 @@ fn follows_the_states(url: &str, sql: impl Fn(&str) -> Option<i64>) {
         drop(start());
         assert_eq!(owed(), Some(900), "{change}");
     }
+    // As after a rollback from a build with a further column. A column with a default belongs to no build.
+    sql("ALTER TABLE debtors ADD COLUMN \"of \"\"later\"\"\" bigint");
+    sql("ALTER TABLE debtors ADD COLUMN own bigint DEFAULT 1");
+    sql("UPDATE debtors SET \"of \"\"later\"\"\" = 7, own = 2");
+    sql("ALTER TABLE debtors DROP COLUMN cents");
+    drop(start());
+    assert_eq!(sql("SELECT count(*) FROM debtors WHERE \"of \"\"later\"\"\" IS NULL AND own = 2"), Some(300));
     Store::open_stopped(url, "default").unwrap().delete(&StoredAddress::new("Debtor", &"9").unwrap()).unwrap();
     drop(start());
     assert_eq!(owed(), Some(897));

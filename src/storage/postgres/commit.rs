@@ -8,7 +8,7 @@ use tokio_postgres::types::Type;
 use super::{database::Failure, lease::Lease, session::Parameter};
 use crate::storage::{
     successor,
-    tables::{self, Dialect, RowAction, TableShape},
+    tables::{self, Dialect, PreparedTable, RowAction},
     Batch,
 };
 
@@ -19,7 +19,7 @@ const COMMIT: &str = "changed AS (
     put AS (INSERT INTO actinic_rows
         SELECT $1, * FROM unnest($7, $8, $9) AS put(id, key, value) WHERE id = ANY(ARRAY(SELECT partition FROM changed))
         ON CONFLICT (namespace, partition, key) DO UPDATE SET value = excluded.value)";
-/// The server plans each commit anew, so one without deletes leaves this out.
+/// Behind a pooler, the server plans each commit anew, so one without deletes leaves this out.
 const DELETE: &str = ", deleted AS (DELETE FROM actinic_rows WHERE ctid = ANY(ARRAY(
         SELECT found.ctid FROM unnest($10, $11, $12) AS range(id, low, high), LATERAL (
             SELECT ctid FROM actinic_rows WHERE namespace = $1 AND partition = id AND key >= low AND key < high OFFSET 0) AS found
@@ -94,7 +94,7 @@ impl Writes {
 pub(super) async fn commit(
     lease: Arc<Lease>,
     writes: Writes,
-    rows: Vec<(TableShape, RowAction, String)>,
+    rows: Vec<(PreparedTable, RowAction, String)>,
 ) -> Result<Result<Vec<bool>, String>, Failure> {
     let mut turn = lease.turn().await;
     let valid = writes.epochs.iter().filter(|(partition, epoch)| !lease.is_revoked(*partition, *epoch));
