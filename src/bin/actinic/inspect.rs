@@ -257,7 +257,7 @@ pub(crate) fn memory(filters: &Filters, view: &View) -> Outcome {
 
 #[derive(Args)]
 pub(crate) struct Logs {
-    /// Only lines of this job
+    /// Only lines of the job with this number. For a submission such as s1, use `actinic job logs`
     #[arg(long)]
     job: Option<u32>,
     /// Only lines under the name of the actor with this id or name, in all its lives

@@ -330,14 +330,14 @@ fn tell(card: &NodeCard, log: &str) {
 fn advise(card: &NodeCard) {
     let address = &card.address;
     say!();
-    say!("run a program on it:   ACTINIC_ADDRESS={address} cargo run --no-default-features --example quickstart");
+    say!("run a program on it:   ACTINIC_ADDRESS={address} ./your-program");
     say!("add a node here:       actinic start --join {address}");
     let is_local = address.parse().is_ok_and(|at: SocketAddr| at.ip().to_canonical().is_loopback());
     match card.token.as_str() {
         _ if is_local => {
             let own =
                 actinic::cluster::own_address().map_or("IP:0".to_owned(), |ip| SocketAddr::new(ip, 0).to_string());
-            say!("for nodes elsewhere:   actinic stop; actinic start --head --listen {own}");
+            say!("for nodes elsewhere:   start a cluster with an address that they reach, such as --listen {own}");
         }
         "" => say!("add one elsewhere:     actinic start --join {address} --tls-ca .. --tls-cert .. --tls-key .."),
         // Any other output may become a log.

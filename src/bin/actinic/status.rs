@@ -144,7 +144,7 @@ fn show_gcs(status: &ClusterStatus) {
         }
         (false, false) => {
             let folder = if has_folders { " and have a `--gcs-folder`" } else { "" };
-            format!("the loss of a node would not be survived yet; it takes {} nodes that live{folder}", gcs.wanted)
+            format!("the loss of a node would not be survived yet; it takes {} nodes that live{folder}, so add or restart some", gcs.wanted)
         }
     };
     say!("{survived}");

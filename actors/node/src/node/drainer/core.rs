@@ -167,7 +167,7 @@ impl DrainerCore {
         }
         if !survey.is_gcs_safe && !survey.is_terminating {
             all.push(
-                "the control store would lose its majority; add nodes first, with `--gcs-folder` if this one has it"
+                "the control store would lose its majority; start a stopped node again, or add nodes first, with `--gcs-folder` if this one has it"
                     .to_owned(),
             );
         }
