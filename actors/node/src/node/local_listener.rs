@@ -166,10 +166,13 @@ fn known_worker(shared: &NodeShared, worker: WorkerId) -> Admitted {
 }
 
 /// The executable of the driver with this process id, even if its file was replaced in the meantime. A driver in another
-/// container may have no id here: then the path that it has sent.
+/// container may have no id here, and under qemu the id leads to the emulator: then the path that it has sent.
 fn executable_of(pid: Option<i32>, sent: &str) -> PathBuf {
     let running = pid.filter(|pid| *pid > 0).map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
-    running.filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(sent))
+    // The folders can differ between containers.
+    let name = |path: &str| path.trim_end_matches(" (deleted)").rsplit('/').next().map(str::to_owned);
+    let is_driver = |path: &PathBuf| path.read_link().is_ok_and(|file| name(&file.to_string_lossy()) == name(sent));
+    running.filter(|path| path.exists() && (sent.is_empty() || is_driver(path))).unwrap_or_else(|| PathBuf::from(sent))
 }
 
 /// Accepts a driver: stores its executable and registers its job, and adds id and namespace to `code`.
@@ -259,10 +262,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_path_replaces_the_id_of_a_driver_in_another_container() {
-        let own = std::process::id() as i32;
-        assert_eq!(executable_of(Some(own), "/bin/driver"), PathBuf::from(format!("/proc/{own}/exe")));
-        for pid in [None, Some(0)] {
+    fn the_path_replaces_the_id_of_a_driver_in_another_container_or_an_emulator() {
+        let (own, exe) = (std::process::id() as i32, std::env::current_exe().unwrap());
+        for sent in [exe.display().to_string(), format!("/elsewhere/{} (deleted)", exe.file_name().unwrap().display())]
+        {
+            assert_eq!(executable_of(Some(own), &sent), PathBuf::from(format!("/proc/{own}/exe")));
+        }
+        for pid in [None, Some(0), Some(own)] {
             assert_eq!(executable_of(pid, "/bin/driver"), PathBuf::from("/bin/driver"));
         }
     }
