@@ -26,6 +26,7 @@ pub use column::Column;
 pub use durability::Durability;
 pub use memory::MemoryStore;
 #[cfg(feature = "rocksdb")]
+#[cfg_attr(not(any(test, feature = "suite")), allow(unused_imports))] // only `fuzzing` uses them
 pub(crate) use rocks::{damage, Generation};
 #[cfg(feature = "rocksdb")]
 pub use rocks::{RocksOptions, RocksStore, StoreIdentity};
