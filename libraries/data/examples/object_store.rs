@@ -1,0 +1,27 @@
+//! Writes a table of Parquet, and reads it in tasks. The argument is its place, such as `s3://bucket/squares`; without one, it is a
+//! temporary folder. The variables `AWS_*` give the server and the credentials.
+
+use actinic::prelude::*;
+use actinic_data::{Aggregate, Dataset};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize)]
+struct Row {
+    square: i64,
+}
+
+#[derive(Deserialize)]
+struct Total {
+    sum_square: i64,
+}
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let (_rt, folder) = (Runtime::init()?, tempfile::tempdir()?);
+    let place = std::env::args().nth(1).map_or_else(|| folder.path().join("squares"), Into::into);
+    let rows = Vec::from_iter((1..=1_000).map(|number| Row { square: number * number }));
+    let written = Dataset::from_rows(&rows)?.repartition(4).write_parquet(&place)?;
+    for total in Dataset::read_parquet(&place).aggregate([Aggregate::sum("square")]).rows::<Total>()? {
+        println!("{} squares in {} add up to {}", written.rows, place.display(), total?.sum_square);
+    }
+    Ok(())
+}
