@@ -140,7 +140,8 @@ TABLES: list[Table | Printed] = [
         "*Efficiency* is the time on one thread, over the time of all cores. *METG(50 %)* is the shortest task at which "
         "half of it remains, so less is better. Rayon and OpenMPI get the whole graph beforehand; the others learn it task "
         "by task. Through workers, each result returns to the driver before its readers start, and the driver shares the "
-        "cores with them.\n\n![Efficiency over the length of a task](pictures/graphs.svg)",
+        "cores with them. On a shared machine one disturbed point can raise a METG a hundredfold, so read it with the "
+        "second table.\n\n![Efficiency over the length of a task](pictures/graphs.svg)",
         Step(GRAPHS, "all", 1200),
     ),
     Printed(
