@@ -337,7 +337,7 @@ fn advise(card: &NodeCard) {
         _ if is_local => {
             let own =
                 actinic::cluster::own_address().map_or("IP:0".to_owned(), |ip| SocketAddr::new(ip, 0).to_string());
-            say!("for nodes elsewhere:   start a cluster with an address that they reach, such as --listen {own}");
+            say!("for nodes elsewhere:   found a new cluster instead, with actinic start --head --listen {own}");
         }
         "" => say!("add one elsewhere:     actinic start --join {address} --tls-ca .. --tls-cert .. --tls-key .."),
         // Any other output may become a log.
