@@ -46,10 +46,8 @@ pub enum Error {
     #[error("the placement group cannot be created: {0}")]
     PlacementGroup(#[from] actinic_actors::placement::GroupError),
     /// There is no actor with this name.
-    #[error(
-        "there is no actor named '{name}' in namespace '{namespace}'; unless it is detached, an actor ends with its last handle. \
-         For an actor of another program, set ACTINIC_ADDRESS to its cluster, and give both programs one `RuntimeBuilder::namespace`"
-    )]
+    #[error("there is no actor named '{name}' in namespace '{namespace}'; unless it is detached, an actor ends with its last handle. \
+         For an actor of another program, set ACTINIC_ADDRESS to its cluster, and give both programs one `RuntimeBuilder::namespace`")]
     NoSuchActor {
         /// The name.
         name: String,
@@ -67,10 +65,8 @@ pub enum Error {
         namespace: String,
     },
     /// The actor with this name belongs to another class.
-    #[error(
-        "the actor named '{name}' does not belong to class {class}; a class is known by its crate and module, \
-         so two programs must take it from one library"
-    )]
+    #[error("the actor named '{name}' does not belong to class {class}; a class is known by its crate and module, so two programs must \
+         take it from one library")]
     WrongClass {
         /// The name.
         name: String,

@@ -31,7 +31,7 @@ use crate::{
     },
     TaskError, TaskErrorKind,
 };
-use actinic_actors::sorted::SortedMap;
+use actinic_actors::{report::warn_once, sorted::SortedMap};
 
 const COLUMNS_MAX: usize = 256;
 /// The size after which a commit of a fill takes no further row.
@@ -124,10 +124,8 @@ pub struct Table<A>(pub(super) ClassTable, PhantomData<fn(&A)>);
 impl<A: 'static> Table<A> {
     /// The names of tables and columns have up to 63 small letters, digits and underscores.
     pub fn new(name: &'static str) -> Self {
-        Self(
-            ClassTable { shape: TableShape { name, columns: Vec::new() }, cells: Vec::new(), revision: 0 },
-            PhantomData,
-        )
+        let shape = TableShape { name, columns: Vec::new(), others: Vec::new() };
+        Self(ClassTable { shape, cells: Vec::new(), revision: 0 }, PhantomData)
     }
 
     /// Adds one of up to 256 columns. `value` must depend only on the stored fields.
@@ -146,20 +144,14 @@ impl<A: 'static> Table<A> {
 
 impl ClassTable {
     /// Runs user code.
-    fn change(
-        &self,
-        action: RowAction,
-        claim: u64,
-        entity: &Address,
-        state: Option<&dyn Any>,
-    ) -> Result<Change, String> {
+    fn change(&self, put: RowAction, claim: u64, entity: &Address, state: Option<&dyn Any>) -> Result<Change, String> {
         let key = without_nul(&entity.key_text());
         let Some(state) = state else { return Ok(self.shape.change(RowAction::Delete, claim, &key, Vec::new())) };
         let cells = self.cells.iter().zip(&self.shape.columns).map(|(cell, (name, _))| {
             cell(state)
                 .ok_or_else(|| format!("its value is out of the range of the column `{}.{name}`", self.shape.name))
         });
-        Ok(self.shape.change(action, claim, &key, cells.collect::<Result<_, _>>()?))
+        Ok(self.shape.change(put, claim, &key, cells.collect::<Result<_, _>>()?))
     }
 }
 
@@ -169,7 +161,7 @@ fn all() -> impl Iterator<Item = (&'static EntityType, &'static ClassTable)> {
 
 /// Why the table of a class is invalid.
 pub(super) fn fault_of(class: &EntityType) -> Option<String> {
-    let TableShape { name, columns } = &class.settings().table.as_ref()?.shape;
+    let TableShape { name, columns, .. } = &class.settings().table.as_ref()?.shape;
     let columns: Vec<&str> = OWN_COLUMNS.into_iter().chain(columns.iter().map(|(name, _)| *name)).collect();
     let is_plain = |name: &str| {
         (1..=63).contains(&name.len()) && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
@@ -208,10 +200,7 @@ pub(super) fn prepare(storage: &dyn Storage, url: &StorageUrl) -> Result<bool, S
     for (_, ClassTable { shape, .. }) in all() {
         has_tables = storage.prepare_table(shape)?;
         if !has_tables && pace::simulator().is_none() {
-            actinic_actors::report::warn_once(&format!(
-                "the storage {url} has no SQL, so it keeps no table `{}`",
-                shape.name
-            ));
+            warn_once(&format!("the storage {url} has no SQL, so it keeps no table `{}`", shape.name));
         }
     }
     Ok(has_tables)
@@ -219,9 +208,8 @@ pub(super) fn prepare(storage: &dyn Storage, url: &StorageUrl) -> Result<bool, S
 
 fn mark(epoch: u64) -> Vec<u8> {
     let hashes = all().map(|(class, table)| {
-        xxhash_rust::xxh3::xxh3_64(
-            format!("{:?}", (class.name, class.version(), &table.shape, table.revision)).as_bytes(),
-        )
+        let definition = (class.name, class.version(), &table.shape, table.revision);
+        xxhash_rust::xxh3::xxh3_64(format!("{definition:?}").as_bytes())
     });
     [epoch, hashes.fold(0, u64::wrapping_add)].map(u64::to_be_bytes).concat()
 }
@@ -265,9 +253,8 @@ pub(super) fn fill(
         for rows in entities {
             let rows = rows.map_err(|error| StorageError::new(url, error))?;
             let partition = rows.address.partition();
-            match rows
-                .run(|| table.change(RowAction::Fill, stale[&partition], &rows.address, Some(&*rows.state(class)?)))
-            {
+            let claim = stale[&partition];
+            match rows.run(|| table.change(RowAction::Fill, claim, &rows.address, Some(&*rows.state(class)?))) {
                 Ok(change) => {
                     bytes += change.size_bytes();
                     changes.entry(partition).or_default().push(change);

@@ -110,10 +110,8 @@ async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
 async fn prepare_table(database: Database, table: TableShape) -> Result<Vec<tables::StoredColumn>, Failure> {
     let client = database.connection().await?;
     let existing = client.query_typed(COLUMNS, &[(&table.name, Type::TEXT)]).await?;
-    let existing: Vec<_> = existing
-        .iter()
-        .map(|row| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?)))
-        .collect::<Result<_, Failure>>()?;
+    let existing = existing.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?)));
+    let existing: Vec<_> = existing.collect::<Result<_, Failure>>()?;
     let definition = table.definition(Dialect::Postgres, &existing)?;
     if !definition.is_empty() {
         let alone = "SELECT pg_advisory_xact_lock(hashtext('actinic schema'))";

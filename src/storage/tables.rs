@@ -32,18 +32,12 @@ pub enum SqlType {
 pub struct TableShape {
     pub(crate) name: &'static str,
     pub(crate) columns: Vec<(&'static str, SqlType)>,
+    /// The columns of other builds, once a store has prepared the table.
+    pub(crate) others: Vec<String>,
 }
 
 /// A column in the database: its name, its type, and whether it is `NULL` in a row that is inserted without it.
 pub(super) type StoredColumn = (String, String, bool);
-
-/// A table as a store has found it.
-#[derive(Clone)]
-pub(super) struct PreparedTable {
-    shape: TableShape,
-    /// The columns of other builds.
-    others: Vec<String>,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
@@ -54,7 +48,7 @@ pub(super) enum Dialect {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RowAction {
     Put,
-    /// Also empties the columns of other builds, whose values this build would leave outdated.
+    /// Also empties the columns of other builds, since this build would leave them outdated.
     Fill,
     Delete,
     /// Deletes the rows of the partition that an earlier epoch has written.
@@ -130,21 +124,18 @@ impl TableShape {
         }
         Ok(sql)
     }
-}
 
-impl PreparedTable {
     /// `rows` is a source with the column `value`. The first parameter is the namespace.
     pub(super) fn statement(&self, dialect: Dialect, action: RowAction, rows: &str) -> String {
-        let TableShape { name: table, columns } = &self.shape;
+        let Self { name: table, columns, others } = self;
         let namespace = if dialect == Dialect::Sqlite { "?1" } else { "$1" };
         let claim = SqlType::Integer.read(dialect, 0);
         let delete = format!(r#"DELETE FROM "{table}" WHERE namespace = {namespace}"#);
         let each = |text: &dyn Fn(usize, &str, SqlType) -> String| {
             columns.iter().zip(2..).map(|((name, of), at)| text(at, name, *of)).collect::<String>()
         };
-        let others = self.others.iter().filter(|_| action == RowAction::Fill);
-        let emptied =
-            others.fold(String::new(), |sql, name| sql + &format!(r#", "{}" = NULL"#, name.replace('"', "\"\"")));
+        let others = others.iter().filter(|_| action == RowAction::Fill).map(|name| name.replace('"', "\"\""));
+        let emptied = others.fold(String::new(), |sql, name| format!(r#"{sql}, "{name}" = NULL"#));
         match action {
             RowAction::Put | RowAction::Fill => format!(
                 r#"INSERT INTO "{table}" (namespace, key, {CLAIM}{}) SELECT {namespace}, value->>1, {claim}{} FROM {rows}
@@ -165,22 +156,22 @@ impl PreparedTable {
 
 /// The tables that a store has prepared.
 #[derive(Default)]
-pub(super) struct Tables(RwLock<Vec<PreparedTable>>);
+pub(super) struct Tables(RwLock<Vec<TableShape>>);
 
 impl Tables {
     pub(super) fn add(&self, table: &TableShape, existing: Vec<StoredColumn>) {
         let is_own = |name: &str| OWN_COLUMNS.contains(&name) || table.columns.iter().any(|(own, _)| *own == name);
         let others = existing.into_iter().filter(|(name, _, is_optional)| *is_optional && !is_own(name));
         let mut tables = self.0.write();
-        tables.retain(|known| known.shape.name != table.name);
-        tables.push(PreparedTable { shape: table.clone(), others: others.map(|(name, ..)| name).collect() });
+        tables.retain(|known| known.name != table.name);
+        tables.push(TableShape { others: others.map(|(name, ..)| name).collect(), ..table.clone() });
     }
 
     /// The changes within the batches, for each table and action as one JSON array.
-    pub(super) fn changes(&self, batches: &[&Batch]) -> Vec<(PreparedTable, RowAction, String)> {
+    pub(super) fn changes(&self, batches: &[&Batch]) -> Vec<(TableShape, RowAction, String)> {
         let mut changes = Vec::new();
         for table in &*self.0.read() {
-            let prefix = [&[CHANGE], table.shape.name.as_bytes(), &[0]].concat();
+            let prefix = [&[CHANGE], table.name.as_bytes(), &[0]].concat();
             for action in [RowAction::Put, RowAction::Fill, RowAction::Delete, RowAction::Sweep] {
                 let puts = batches.iter().flat_map(|batch| &batch.puts).filter(|(key, _)| key.starts_with(&prefix));
                 let rows: Vec<_> = puts

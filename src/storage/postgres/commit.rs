@@ -8,7 +8,7 @@ use tokio_postgres::types::Type;
 use super::{database::Failure, lease::Lease, session::Parameter};
 use crate::storage::{
     successor,
-    tables::{self, Dialect, PreparedTable, RowAction},
+    tables::{self, Dialect, RowAction, TableShape},
     Batch,
 };
 
@@ -94,7 +94,7 @@ impl Writes {
 pub(super) async fn commit(
     lease: Arc<Lease>,
     writes: Writes,
-    rows: Vec<(PreparedTable, RowAction, String)>,
+    rows: Vec<(TableShape, RowAction, String)>,
 ) -> Result<Result<Vec<bool>, String>, Failure> {
     let mut turn = lease.turn().await;
     let valid = writes.epochs.iter().filter(|(partition, epoch)| !lease.is_revoked(*partition, *epoch));
