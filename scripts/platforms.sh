@@ -64,9 +64,11 @@ image() (
     MINIO_ROOT_USER=test-key MINIO_ROOT_PASSWORD=test-secret MINIO_BROWSER=off MINIO_UPDATE=off \
         minio server --quiet --address "$address" "$scratch" >/dev/null &
     curl --silent --fail --retry 60 --retry-delay 1 --retry-all-errors "http://$address/minio/health/cluster"
-    # The job is the suite's build, which finds its RocksDB by an absolute path.
+    # The job is the suite's build, which finds its RocksDB by an absolute path. The image's user cannot enter the image's /root.
+    command install -d -m 755 "$work/root"
     buildah run --env "AWS_ENDPOINT_URL=http://$address" --env AWS_ACCESS_KEY_ID=test-key --env AWS_SECRET_ACCESS_KEY=test-secret \
-        --env AWS_REGION=us-east-1 --volume "$target/suite/examples:/job:ro" ${ROCKSDB_LIB_DIR:+--volume "$ROCKSDB_LIB_DIR:$ROCKSDB_LIB_DIR:ro"} \
+        --env AWS_REGION=us-east-1 --volume "$target/suite/examples:/job:ro" --volume "$work/root:/root" \
+        ${ROCKSDB_LIB_DIR:+--volume "$ROCKSDB_LIB_DIR:$ROCKSDB_LIB_DIR:ro"} \
         "$(buildah from --pull-never actinic)" -- tini -s -- actinic run --nodes 2 -- /job/object_store s3://test/squares | tee "$scratch/output"
     grep -q '^1000 squares in s3://test/squares add up to 333833500$' "$scratch/output"
 )
