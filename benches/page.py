@@ -185,7 +185,7 @@ def render(results: Path, run: Run) -> str:
     omitted = f", without {', '.join(run.without)}" if run.without else ""
     return f"""# Benchmarks
 
-{warning}`benches/page.py` generates this page from one run on one machine.
+{warning}`benches/page.py` generates this page from one build on one machine.
 
 - Command: `make benchmarks`{omitted}
 - Machine: {run.machine}
