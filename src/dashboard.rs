@@ -13,7 +13,6 @@
 //!
 //! The server has threads of its own, and speaks plain HTTP. `SECURITY.md` says what it trusts.
 
-mod access;
 mod deadline;
 mod live;
 mod openapi;
@@ -28,13 +27,17 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::{environment::variable, protocol::run_dir::Found};
+pub use actinic_actors::state::dashboard_access::Permission;
+use actinic_actors::{
+    environment::variable,
+    protocol::run_dir::Found,
+    state::dashboard_access::{random_text, Keys},
+};
 use actix_web::{dev::ServerHandle, http::KeepAlive, web, App, HttpServer};
 use rustix::process::{getrlimit, Resource};
 use serde::{Deserialize, Serialize};
 
-pub use self::access::Permission;
-use self::{access::Keys, routes::Site};
+use self::routes::Site;
 use crate::{error::Error, runtime::Runtime, state::State};
 
 /// The address of `actinic start --dashboard`, with the port of Ray's dashboard.
@@ -126,8 +129,8 @@ impl Dashboard {
         let listener = TcpListener::bind(address)?;
         let text = |name| variable(name).map(|text| text.to_string_lossy().into_owned());
         let given = state.local_nodes().into_iter().map(|node| node.card.token).chain(text("ACTINIC_TOKEN"));
-        let secret = given.into_iter().find(|secret| !secret.is_empty()).map_or_else(access::random_text, Ok)?;
-        let access = DashboardAccess { address: listener.local_addr()?, secret, instance: access::random_text()? };
+        let secret = given.into_iter().find(|secret| !secret.is_empty()).map_or_else(random_text, Ok)?;
+        let access = DashboardAccess { address: listener.local_addr()?, secret, instance: random_text()? };
         let site = Arc::new(Site::new(state, &access, &text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default())?);
         // A connection takes two descriptors. Most are left to the program.
         let connections =

@@ -11,7 +11,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::{error::sentence, protocol::Caller, state::now_us};
+use actinic_actors::{
+    error::sentence,
+    protocol::Caller,
+    state::{
+        dashboard_access::{is_own_host, Authenticator, Permission, RateLimit},
+        now_us,
+    },
+};
 use actix_web::{
     http::{
         header::{self, HeaderName, HeaderValue},
@@ -23,12 +30,7 @@ use futures::{future::ready, StreamExt};
 use serde_json::json;
 use tokio::sync::{Mutex, Semaphore};
 
-use super::{
-    access::{is_own_host, Authenticator, Permission, RateLimit},
-    deadline,
-    live::Sampler,
-    openapi, submissions, DashboardAccess,
-};
+use super::{deadline, live::Sampler, openapi, submissions, DashboardAccess};
 
 use crate::state::{Row, RowKind, State, StateError, StateQuery, KINDS};
 

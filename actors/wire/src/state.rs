@@ -12,6 +12,7 @@
 //! - No decision of the runtime depends on these records. They are dropped under load, and the dropped ones are counted.
 
 pub mod archive;
+pub mod dashboard_access;
 pub mod demand;
 pub mod history;
 pub mod metrics;

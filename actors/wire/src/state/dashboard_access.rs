@@ -12,9 +12,10 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, io, net::IpAddr, time::Instant};
 
-use actinic_actors::state::now_us;
 use parking_lot::Mutex;
 use ring::{hmac, rand};
+
+use super::now_us;
 
 const CODE_SECONDS: u64 = 10 * 60;
 const SESSION_SECONDS: u64 = 12 * 60 * 60;
@@ -29,7 +30,8 @@ pub enum Permission {
 }
 
 impl Permission {
-    pub(super) fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
             Self::Full => "full",
@@ -43,15 +45,15 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
-pub(super) fn random_text() -> io::Result<String> {
+pub fn random_text() -> io::Result<String> {
     let bytes = rand::generate::<[u8; 32]>(&rand::SystemRandom::new());
     Ok(hex(&bytes.map_err(|_| io::Error::other("the system has no random numbers"))?.expose()))
 }
 
-pub(super) struct Keys(hmac::Key);
+pub struct Keys(hmac::Key);
 
 impl Keys {
-    pub(super) fn new(secret: &str) -> Self {
+    pub fn new(secret: &str) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, format!("actinic dashboard {secret}").as_bytes()))
     }
 
@@ -71,20 +73,20 @@ impl Keys {
         [Permission::Read, Permission::Full].into_iter().find(is_valid).map(|permission| (permission, expires_at_us))
     }
 
-    pub(super) fn token(&self, permission: Permission) -> String {
+    pub fn token(&self, permission: Permission) -> String {
         self.sign("token", permission, 0)
     }
 
-    pub(super) fn submit_token(&self) -> String {
+    pub fn submit_token(&self) -> String {
         self.sign("submit", Permission::Full, 0)
     }
 
-    pub(super) fn login_code(&self, permission: Permission) -> String {
+    pub fn login_code(&self, permission: Permission) -> String {
         self.sign("code", permission, now_us() + CODE_SECONDS * 1_000_000)
     }
 }
 
-pub(super) struct Authenticator {
+pub struct Authenticator {
     of_cluster: Keys,
     of_server: Keys,
     /// Codes that were used and sessions that were ended, until they expire.
@@ -92,17 +94,17 @@ pub(super) struct Authenticator {
 }
 
 impl Authenticator {
-    pub(super) fn new(secret: &str, instance: &str) -> Self {
+    pub fn new(secret: &str, instance: &str) -> Self {
         Self { of_cluster: Keys::new(secret), of_server: Keys::new(instance), used: Mutex::default() }
     }
 
-    pub(super) fn log_out(&self, session: &str, now_us: u64) {
+    pub fn log_out(&self, session: &str, now_us: u64) {
         let valid = self.of_server.verify("session", session, now_us);
         self.used.lock().extend(valid.map(|(_, expires_at_us)| (session.to_owned(), expires_at_us)));
     }
 
     /// Exchanges a login code for a session.
-    pub(super) fn log_in(&self, code: &str, now_us: u64) -> Option<String> {
+    pub fn log_in(&self, code: &str, now_us: u64) -> Option<String> {
         let (permission, expires_at_us) = self.of_server.verify("code", code, now_us)?;
         let mut used = self.used.lock();
         used.retain(|_, until| *until > now_us);
@@ -110,7 +112,7 @@ impl Authenticator {
         is_new.then(|| self.of_server.sign("session", permission, now_us + SESSION_SECONDS * 1_000_000))
     }
 
-    pub(super) fn permission(&self, credential: &str, now_us: u64) -> Option<Permission> {
+    pub fn permission(&self, credential: &str, now_us: u64) -> Option<Permission> {
         let session = || {
             self.of_server.verify("session", credential, now_us).filter(|_| !self.used.lock().contains_key(credential))
         };
@@ -119,13 +121,13 @@ impl Authenticator {
         token.or_else(session).map(|(permission, _)| permission)
     }
 
-    pub(super) fn may_submit(&self, credential: &str, now_us: u64) -> bool {
+    pub fn may_submit(&self, credential: &str, now_us: u64) -> bool {
         self.of_cluster.verify("submit", credential, now_us).is_some()
     }
 }
 
 /// Whether the header `Host` names this server. A name that an attacker resolves to this machine (DNS rebinding) does not.
-pub(super) fn is_own_host(host: &str, names: &[String]) -> bool {
+pub fn is_own_host(host: &str, names: &[String]) -> bool {
     let without_port = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     let name = without_port.map_or(host, |(name, _)| name);
     name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
@@ -134,17 +136,17 @@ pub(super) fn is_own_host(host: &str, names: &[String]) -> bool {
 }
 
 /// A token bucket that holds the requests of two seconds.
-pub(super) struct RateLimit {
+pub struct RateLimit {
     per_second: f64,
     left: Mutex<(f64, Instant)>,
 }
 
 impl RateLimit {
-    pub(super) fn new(per_second: f64) -> Self {
+    pub fn new(per_second: f64) -> Self {
         Self { per_second, left: Mutex::new((2.0 * per_second, Instant::now())) }
     }
 
-    pub(super) fn admits(&self) -> bool {
+    pub fn admits(&self) -> bool {
         let (mut left, now) = (self.left.lock(), Instant::now());
         let tokens = (left.0 + (now - left.1).as_secs_f64() * self.per_second).min(2.0 * self.per_second);
         *left = (if tokens >= 1.0 { tokens - 1.0 } else { tokens }, now);
