@@ -82,8 +82,8 @@ pub(super) fn deliver(
         route(activation, delivery.id.get().copied(), Source::Message(Mutex::new(Some(input)), delivery.clone()));
     let (call, _) = submit::create(thread, activation.cell.id(), route, &mut method);
     let is_of_outbox = Run::of(&call).hosted.is_of_outbox();
-    if activation.host.is_routed() && !is_of_outbox {
-        // The process of its caller counts it.
+    if (activation.host.is_routed() || delivery.has_waiter()) && !is_of_outbox {
+        // The call of its sender is counted, and owns the error.
         call.head().keep_here();
     }
     // An outbox bounds its messages, and a refusal would only bring them back later.

@@ -191,6 +191,10 @@ impl Delivery {
         let _ = self.waiter.set(call);
     }
 
+    pub(super) fn has_waiter(&self) -> bool {
+        self.waiter.get().is_some()
+    }
+
     pub(super) fn is_awaited_by(&self, call: &dyn Task) -> bool {
         self.waiter.get().is_some_and(|waiter| std::ptr::addr_eq(waiter.as_ptr(), call))
     }

@@ -3,12 +3,7 @@
 //! Every `get` of a result and every dependent task receives the error, so it is cheap to clone. It says what happened, to which
 //! task, on which node, and whether the task may have had effects.
 
-use std::{
-    error::Error,
-    fmt,
-    sync::{atomic::AtomicBool, Arc},
-    time::Duration,
-};
+use std::{error::Error, fmt, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +38,7 @@ struct Failure {
     value: Option<Arc<ErrorValue>>,
     cause: Option<Cause>,
     #[serde(skip)]
-    is_unread: AtomicBool,
+    reading: unread::Reading,
 }
 
 /// The failure of another task that made a task fail.
@@ -275,7 +270,7 @@ impl TaskError {
             }
         }
         let kind = TaskErrorKind::Failed { task: task.to_owned(), node: node.to_owned(), message, causes };
-        Self(Arc::new(Failure { kind, value: Some(ErrorValue::new(error)), cause, is_unread: false.into() }))
+        Self(Arc::new(Failure { kind, value: Some(ErrorValue::new(error)), cause, reading: Default::default() }))
     }
 
     /// The error of a task that returned this error unchanged.
@@ -296,7 +291,7 @@ impl TaskError {
             kind,
             value: None,
             cause: Some(Cause::PassedOn { of, through, more }),
-            is_unread: false.into(),
+            reading: Default::default(),
         }))
     }
 
@@ -381,7 +376,7 @@ impl From<TaskErrorKind> for TaskError {
         if let TaskErrorKind::Codec { message, .. } = &mut kind {
             *message = shortened(message, ERROR_BYTES_MAX);
         }
-        Self(Arc::new(Failure { kind, value: None, cause: None, is_unread: false.into() }))
+        Self(Arc::new(Failure { kind, value: None, cause: None, reading: Default::default() }))
     }
 }
 

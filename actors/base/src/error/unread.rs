@@ -2,7 +2,10 @@
 
 use std::{
     io::Write as _,
-    sync::{atomic::Ordering, LazyLock},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        LazyLock,
+    },
     time::{Duration, Instant},
 };
 
@@ -17,24 +20,36 @@ use crate::{
 static LINES: LazyLock<[LogRateLimit; 2]> =
     LazyLock::new(|| [(); 2].map(|()| LogRateLimit::new(10, Duration::from_secs(10))));
 
+/// Several calls can share one error, and so its readers.
+#[derive(Default)]
+pub(super) struct Reading {
+    /// Whether it has had no reader since it last became a result.
+    is_due: AtomicBool,
+    /// Stays set, so that a later result does not hide the reader of an earlier one.
+    has_reader: AtomicBool,
+}
+
 impl TaskError {
     /// The error becomes a result at its owner. A cancel and a shutdown are no failures, and the loss of an actor has its own report.
     #[doc(hidden)]
     pub fn mark_unread(&self) {
         use TaskErrorKind as K;
         let is_exempt = self.is_cancelled() || matches!(self.kind(), K::NoRuntime { .. } | K::ActorUnavailable { .. });
-        self.0.is_unread.store(!is_exempt, Ordering::Relaxed);
+        self.0.reading.is_due.store(!is_exempt, Ordering::Relaxed);
     }
 
     #[doc(hidden)]
     pub fn mark_read(&self) {
-        self.0.is_unread.store(false, Ordering::Relaxed);
+        self.0.reading.has_reader.store(true, Ordering::Relaxed);
+        self.0.reading.is_due.store(false, Ordering::Relaxed);
     }
 
+    /// Whether it waits for its first reader.
     #[doc(hidden)]
     #[must_use]
     pub fn is_unread(&self) -> bool {
-        self.0.is_unread.load(Ordering::Relaxed)
+        let Reading { is_due, has_reader } = &self.0.reading;
+        is_due.load(Ordering::Relaxed) && !has_reader.load(Ordering::Relaxed)
     }
 
     /// A copy for a reader.
@@ -49,7 +64,7 @@ impl TaskError {
 impl Drop for Failure {
     fn drop(&mut self) {
         if let TaskErrorKind::ActorDied { actor, method, .. } = &self.kind {
-            if *self.is_unread.get_mut() && !report::is_built_in(actor) {
+            if *self.reading.is_due.get_mut() && !report::is_built_in(actor) {
                 let text = || format!("dead letter, reported once for each method: {}", self.kind);
                 report::warn_once_for(method, text);
             }
@@ -57,7 +72,7 @@ impl Drop for Failure {
         }
         let is_panic = matches!(self.kind, TaskErrorKind::Panicked { .. });
         let Some(omitted) =
-            self.is_unread.get_mut().then(|| LINES[usize::from(is_panic)].on_event(Instant::now())).flatten()
+            self.reading.is_due.get_mut().then(|| LINES[usize::from(is_panic)].on_event(Instant::now())).flatten()
         else {
             return;
         };
@@ -67,5 +82,21 @@ impl Drop for Failure {
         }
         let more = if omitted > 0 { format!(" ({omitted} earlier ones are not shown)") } else { String::new() };
         let _ = writeln!(std::io::stderr(), "actinic: unread error{more}: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_stays_read_when_it_becomes_a_second_result() {
+        let error = TaskError::failed("order", "node", "sold out".into());
+        error.mark_unread();
+        assert!(error.is_unread());
+        drop(error.read());
+        error.mark_unread();
+        assert!(!error.is_unread());
+        error.mark_read();
     }
 }
