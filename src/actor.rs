@@ -99,6 +99,12 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
 ///
 /// If the class has a method with the same name as one of the handle, the method of the class is called. `handle.raw().kill()` and
 /// `Handle::after(&handle, ..)` call that of the handle.
+///
+/// A timer runs in the process that has set it. One that a method has set continues through a restart in the same process.
+///
+/// An entity's own timers last as long as its activation, also through a panic. A timer from outside, including the entity's tasks and
+/// threads, ends with the handle that has set it and its clones in that process. An actor that keeps such a handle does not move, so it
+/// delays the drain of its node.
 pub trait Handle: Clone + Send + Sync + 'static {
     /// The class.
     type Actor: ActorClass;
@@ -213,6 +219,9 @@ pub trait Handle: Clone + Send + Sync + 'static {
 }
 
 /// A handle to an actor. After its last handle is dropped, the actor answers the remaining calls and ends, unless it is detached.
+///
+/// On a cluster, a task keeps the handles in its arguments. So does a call with retries or a large argument. If it drops one and
+/// awaits that actor's end, a warning says so. Use `stop` or `kill`.
 pub struct ActorHandle<A: Send + Sync + 'static>(Referent, PhantomData<fn() -> A>);
 
 /// A handle to an actor of any class.

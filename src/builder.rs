@@ -369,6 +369,8 @@ impl RuntimeBuilder {
     /// Makes this process one replica of the [service](crate::service) that uses its storage and namespace. The other replicas call it
     /// at `listen`, such as `0.0.0.0:7400`. All have the same `secret`, of at least 16 characters.
     /// The variables `ACTINIC_LISTEN` and `ACTINIC_SECRET` have the same effect.
+    ///
+    /// If a new replica and the others cannot reach each other, it gets no entities, and `init` fails after 15 s.
     pub fn replica(mut self, listen: impl Into<String>, secret: impl Into<String>) -> Self {
         self.service.replica = Some((listen.into(), secret.into()));
         self
@@ -436,6 +438,10 @@ impl RuntimeBuilder {
 
     /// Limits what each process of this program keeps on a cluster to compute lost objects again: small arguments of the tasks, and large
     /// ones that no task has computed. The default is 1 GiB. Above it, the oldest results cannot be computed again. `0` turns this off.
+    ///
+    /// A long chain of tasks does not run again from its start. After half a second and at least eight tasks, the owner copies a result
+    /// to its own node, as an *anchor*. Anchors take at most a sixteenth of `max_lineage_bytes`, so 64 MiB by default, and larger
+    /// results get none. A chain keeps its last two anchors until its own result is freed.
     pub fn max_lineage_bytes(mut self, bytes: u64) -> Self {
         self.cluster.max_lineage_bytes = bytes;
         self

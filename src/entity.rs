@@ -61,6 +61,27 @@
 //! events by a snapshot when they have become larger than the last one, and at a passivation.
 //!
 //! `docs/guide/services.md` is the guide, and `docs/reference/entities.md` has the rules.
+//!
+//! # Passivation
+//!
+//! - After a move that carries the state, `started` runs, but not the constructor. The handle of a class cannot be stored, so make it a
+//!   dependency.
+//! - Only calls keep an entity from being idle; its timers and kept replies do not.
+//! - `kill` and `restart` act like `stop`. Await the `stop`, or a later call can reach the old activation.
+//! - A process runs at most 512 `stopping` hooks at once for each cause. Further entities stay active until their turn.
+//! - An entity cannot be linked, and `on_death` never runs for it. `on_child_death` reaches only the activation that has created the
+//!   child.
+//!
+//! # What is stored
+//!
+//! - Changes by `started` are stored with the next call on `&mut self`, and those by `stopping` are not. A timer is not part of a
+//!   write.
+//! - A load after an undone change, a panic or a cancel fails the `Reply` values that the entity has kept.
+//! - Each state, event and message is read back before it is stored, so its `Deserialize` and `Drop` run for a copy. The write fails if
+//!   the value does not load, or if an untagged or flattened type loads it with less data. If only its variant changes, the program
+//!   prints a warning.
+//! - A key with `Some(None)` or `Some(())` is refused.
+//! - The replay of events precedes `started`. So a class with that hook and with skipped fields stores its whole state for events, too.
 
 mod activation;
 pub(crate) mod address;
@@ -181,6 +202,8 @@ const NAME_BYTES_MAX: usize = 255;
 ///
 /// Each such panic restarts the entity and interrupts its `async` methods, so a thousand of them delay the next message
 /// by many seconds. If `started` causes the message that panics, the chain never ends, and a drain times out.
+///
+/// `of(key)` costs a lookup, so keep the handle in a hot loop. Embedded, a kept handle can retain 2 kB plus twice `size_of` the state.
 pub trait Entity: Handle<Actor: EntityClass> {
     /// The key of the entity.
     ///
@@ -207,6 +230,9 @@ pub trait Entity: Handle<Actor: EntityClass> {
 
     /// A sender for a message that is delivered after `delay`, also after restarts. It activates the entity. An earlier reminder of the entity
     /// with this name is replaced, including a due tick that has not started. A name has at most 255 bytes.
+    ///
+    /// `started` runs at each activation, so it postpones such a reminder. A constructor that sets one stores its state, and so runs
+    /// once.
     fn remind(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
         Self::Actor::sender(Dispatch::of(self, Some((name.to_owned(), due_after(delay), 0))).into_sender())
     }
@@ -242,6 +268,10 @@ pub trait Entity: Handle<Actor: EntityClass> {
     }
 
     /// Cancels the reminder with this name, if there is one. A tick that is due, but has not started, does not run.
+    ///
+    /// An entity that is not durable must await the result to be sure of that. A durable entity sets the reminder of another entity by
+    /// a message, so a cancel from a third caller can arrive first. A cancel in `started` also withdraws the tick that has caused the
+    /// activation.
     fn cancel_reminder(&self, name: &str) -> ObjectRef<()> {
         let action = checked(name).map(|name| Action::CancelReminder { name });
         address_of(self).and_then(|to| Ok(Message { to, action: action? })).map_or_else(ObjectRef::failed, post)
@@ -409,6 +439,35 @@ pub fn delete_state() -> bool {
 /// The calls of an earlier version to synchronous methods on `&mut self` pass through `upcast_event`, too. If that returns
 /// `Ok(true)`, the call takes effect without a result. Unless the method returns nothing, its caller gets an error that says so.
 /// `upcast` runs at each load until the state is stored again, so it must have no effects.
+///
+/// # While two builds run
+///
+/// | case | result |
+/// |---|---|
+/// | The host lacks the method, or the caller has a later `version` | The call fails. So remove a method only when no running build calls it |
+/// | The same, for a message | It waits for the move to the newer build, and so do later messages. Without a newer build, it is treated like a panic |
+/// | The caller has an earlier `version` | If the arguments still fit the method, the call passes through `upcast_event` |
+/// | `upcast_event` returns `Ok(true)` for a call | The call takes effect. If the method has a result, the caller gets `ActorUnavailable` with "has taken effect" |
+/// | `upcast_event` returns `Err` for a call | The call panics. So return `Ok(false)` for each unchanged method |
+/// | The result type has changed | The call takes effect, and the caller gets `Codec` |
+///
+/// - `upcast_event` sees no call or message to an `async` method. It also sees no call on `&self`, and none with references inside its
+///   arguments. Rename such a method if its meaning changes.
+/// - Partitions move separately, so for a moment entities call each other across builds. In an upgrade, such a call waits up to five
+///   seconds for the move. In a rollback, it does not wait. Use `tell` where an error would lose work.
+/// - A subscriber gets an error for a message that it cannot decode, and a later `ack` includes that message. So upgrade subscribers
+///   before publishers.
+///
+/// # After a rollback
+///
+/// | a new field of | is kept |
+/// |---|---|
+/// | the state, or a struct in one of its fields | until `delete_state`, also if the older build assigns a whole new value |
+/// | a struct in a map, an `Option` or a variant | until a write lacks that key, value or variant, or an `event` method changes the struct |
+/// | an element of a sequence or a tuple | while the element is unchanged |
+/// | a struct within a flattened, untagged or internally tagged type | never |
+///
+/// If both builds have stored a renamed field, the value of the older build counts, unless it is empty or zero.
 ///
 /// ```standalone_crate
 /// use actinic::{entity::Stored, prelude::*};

@@ -46,7 +46,7 @@
 //!
 //! `#[remote(entity)]` and `#[remote(durable)]` on a type make a class of [entities](entity).
 //! `#[remote(arbiter)]` gives each actor a thread on which `actix::spawn`, `Actor::start` and futures without `Send` work.
-//! `docs/how-to/hooks-and-timers.md` describes hooks, traits, generics and [`Reply`].
+//! [`remote`] describes traits and generics, and `docs/how-to/hooks-and-timers.md` hooks and [`Reply`].
 //!
 //! Put other attributes that rewrite a function, such as `#[tracing::instrument]`, above `#[remote]`.
 //!

@@ -26,6 +26,21 @@
 //!   `ctx.address().do_send`.
 //! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
 //! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
+//!
+//! With [`supervise`], a start that keeps failing has a back-off of up to 30 seconds. For a `SystemService`, call `service_started` in
+//! the closure, and pass the `Addr` to `SystemRegistry::set`. A `ResponseFuture` runs outside of its actor, so its panic restarts
+//! nothing; a drain waits for it if its handler has `#[remote_message]`. Call `drain` within `spawn_blocking` if the last messages need
+//! timers or sockets.
+//!
+//! | | from a factory | from a value |
+//! |---|---|---|
+//! | after `stop`, its messages to itself | are refused | run until the accepted ones have ended |
+//! | `Supervised::restarting` | runs | runs on a copy of the first state, except after the loss of its process |
+//! | `ctx.notify` runs | usually after the waiting messages | before them |
+//! | without a reference | it lives while it has a timer or a stream, as in Actix | it ends |
+//!
+//! If the factory, `restarting` or `started` panics, each waiting `send` fails with `AskError::NotStarted`, which has the panic. So do
+//! further ones until the next attempt. Messages from `do_send`, `try_send` and recipients wait for a start that succeeds.
 
 mod backlog;
 mod caller_thread;

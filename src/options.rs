@@ -84,6 +84,10 @@ macro_rules! __task_options {
             /// Each recovery of a lost result has this many retries of its own, and a `get` after `ObjectLost` tries
             /// again. But for the objects that the task creates, all losses of their owner count together. That worker
             /// also runs other tasks. If these crash often, return values instead of references, or set -1.
+            ///
+            /// A child that demands one CPU or nothing can run in the process of its waiting parent. If it crashes there, the parent
+            /// runs again, with its children elsewhere. With 0 on either, they share no process, except in a recursion in which both
+            /// have it.
             pub fn max_retries(mut self, times_: impl Into<i64>) -> Self {
                 self.options.max_retries = Some($crate::__private::retry_limit(times_));
                 self
@@ -235,6 +239,8 @@ macro_rules! __actor_options {
             /// After a restart, `on_child_death` can report a child of the former life, so compare the ids. After the
             /// loss of the worker, it reports none of those: replace or watch them in `started`. It never reports a
             /// child that could not be created, as after `NameTaken`.
+            ///
+            /// Each further restart in a row waits longer, from 1 ms up to 30 s. A failed constructor counts as a crash.
             pub fn max_restarts(mut self, times_: impl Into<i64>) -> Self {
                 self.creation.options.restarts.max = $crate::__private::restart_limit(times_.into());
                 self
@@ -277,6 +283,8 @@ macro_rules! __actor_options {
                 self
             }
             /// The maximum number of waiting calls, at least 1. Calls that run do not count.
+            ///
+            /// A mailbox without a limit is reported at 50,000 calls.
             pub fn max_pending_calls(mut self, calls_: usize) -> Self {
                 self.creation.options.max_pending_calls = calls_;
                 self
@@ -285,6 +293,10 @@ macro_rules! __actor_options {
             ///
             /// With `Block`, a method that fills its own actor's mailbox gets `Deadlock` if no call can start before it
             /// ends.
+            ///
+            /// In `async` code on Tokio, that wait is a part of the call's `await`, and blocks no thread. But a thread that never
+            /// awaits must be slowed down, too. It blocks after 16 waiting calls with dropped results, or after 1,024 in one
+            /// `join_all`.
             pub fn overflow(mut self, policy_: $crate::options::OverflowPolicy) -> Self {
                 self.creation.options.overflow = policy_;
                 self
@@ -346,13 +358,12 @@ macro_rules! __actor_options {
             /// Saves the state after every `calls_` calls. A restart continues from the last saved state. The state can contain
             /// references and handles.
             ///
-            /// If the state cannot be encoded, the runtime reports that on the error output and still answers calls. A
-            /// restart would then lose their effects, so an actor that saves each call ends instead. Changes by `stopping`
-            /// are never saved.
+            /// If a checkpoint cannot be stored, its call fails. So does each later call on `&mut self`, until one is stored. Their
+            /// changes remain in memory until a restart. Changes by `stopping` are never saved.
             ///
             /// On a cluster, a saved or logged call is answered when the managing node has that record, or the control
-            /// store for a detached actor. A state over 512 MiB does not survive the worker. Neither do the timers of
-            /// the constructor; set them in `started`.
+            /// store for a detached actor. A state can have 512 MiB there. The timers of the constructor do not
+            /// survive the worker; set them in `started`.
             ///
             /// The objects that the actor has created are lost with its worker. A checkpoint restores those that were
             /// ready, have at most 100 KiB and contain no references, for the actor and the arguments of its tasks.

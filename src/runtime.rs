@@ -158,6 +158,12 @@ impl Runtime {
     /// task, which fails if it starts such a runtime itself. A panic of the value's `Clone` or `Deserialize` unwinds
     /// into the caller.
     ///
+    /// In a recursion, `get` of a list runs the tasks itself, and so it does once 64 threads wait. It then sees a failure only
+    /// between two of them. Give a timeout if they wait for each other.
+    ///
+    /// A detected deadlock has up to 10,000 tasks. Through `await` or across processes, it has up to 1,024 in each of 64 steps, and
+    /// takes about a second to find.
+    ///
     /// ```
     /// use actinic::prelude::*;
     ///

@@ -6,6 +6,9 @@
 //! A task that runs again yields its items from the first one; those that the consumer has already are skipped.
 //!
 //! On a cluster, the task runs at a worker ([`remote`]), unless an argument or an item cannot leave its process.
+//!
+//! A streaming method pauses 64 items ahead. If it is unread for half a second while it blocks another call, it runs to its end, or
+//! fails after 100,000 further items.
 
 mod method;
 mod remote;

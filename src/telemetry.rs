@@ -21,6 +21,8 @@
 //!
 //! A driver can also install any other global tracer provider. Workers never run `main`. They get the variables `OTEL_*` of their
 //! driver, and call [`export_from_env`] themselves.
+//!
+//! Subscribers, and messages to an `Addr` or a `Recipient`, continue no trace either.
 
 mod exporter;
 
@@ -75,6 +77,9 @@ impl Drop for TraceExport {
 ///
 /// Another protocol gives a warning, and `http/json`. If another variable cannot work, or HTTPS has no root certificate, this warns
 /// and exports nothing.
+///
+/// After a network error or the status 429, 502, 503 or 504, a batch is retried up to three times within `TIMEOUT`. Batches leave every
+/// five seconds, so a killed process loses its last spans. On a cluster, `CERTIFICATE` needs the same absolute path on each node.
 ///
 /// # Errors
 /// None at present.

@@ -20,6 +20,11 @@
 //!
 //! A topic is an [entity](crate::entity) with its name as the key. All subscribers see its messages in the same order, and those of one
 //! publisher in their order. Within a method of a durable entity, `publish` and `ack` are part of that method's write.
+//!
+//! After an orderly move, a [`Topic`] continues unless its unread messages contain references. After the loss of its host, it can
+//! repeat a publication of a durable method. Such a method does not learn if its publication is too large: that is logged, and later
+//! ones overtake it. Each write of a [`DurableTopic`] includes the names of all subscribers, so use names for services, and offsets for
+//! users.
 
 mod entities;
 

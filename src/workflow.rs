@@ -133,6 +133,8 @@ impl<I: Data, T: Data> Run<I, T> {
 
     /// Continues a run that has failed. If its last step had no attempt left, that gets them all again, with the same key.
     /// It fails if no run has this id.
+    ///
+    /// The failed step runs again only if no later step has run, such as a refund.
     pub fn retry(&self) -> ObjectRef<()> {
         self.entity.retry()
     }

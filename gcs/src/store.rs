@@ -8,6 +8,14 @@
 //! - Rows that the caller can produce again are [applied as rebuildable](Store::apply_rebuildable): the tables of a replica, which
 //!   follow from its log. They are not written to a log of the store, and are cheap. The caller [persists](Store::begin_persist)
 //!   them from time to time, before it drops the data from which it could produce them again.
+//!
+//! # Layouts
+//!
+//! The second layout adds the field `overflow` to an actor's specification, the column of detached actors, and some kinds of writes and
+//! replies. An actor of the first layout reads as `OverflowPolicy::Fail`.
+//!
+//! No row is rewritten, and a store can have rows of both layouts. The first start only raises the key `format`, in one atomic write.
+//! If the process is killed during an upgrade, start it again.
 
 mod batch;
 mod column;

@@ -21,6 +21,20 @@ mod simulated;
 mod workflow;
 
 /// Makes a function remote, or a type an actor class.
+///
+/// A generic function lists its types: `#[remote(for_types(u32, String))] fn sort<T: Ord>(..)`, with a tuple for several parameters.
+/// Start it with `sort::<u32>().remote(..)`. In its code, `T` is an alias, so import the traits of its bounds, and write
+/// `<T as Trait>::Item`.
+///
+/// The attribute recognises `Result` by its name. For another alias, write `#[remote(fallible)]`. Otherwise, and as the item of a
+/// stream, an `Err` is an ordinary value and causes no retry.
+///
+/// | in a class | how |
+/// |---|---|
+/// | traits | `#[remote] impl Trait for S` adds the methods of that block to the handle, but no default methods. A further block of the type itself needs `#[remote(extends)]`. Both stand in the module of the type |
+/// | generics | `#[remote] struct Stack<T>` with `#[remote(for_types(u32, String))] impl<T> Stack<T>`. Methods cannot have type parameters |
+/// | short methods | `#[remote(inline)]` runs a call on the caller's thread if the actor is idle and in this process. The method must not block. The mark has no effect on a durable entity |
+/// | `async` start and end | `new`, `started` and `stopping` can be `async`, except with the option `arbiter`. Each keeps a thread while it waits. In a simulation, they must not wait |
 #[proc_macro_attribute]
 pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
     let arguments = parse_macro_input!(attributes as arguments::Arguments);

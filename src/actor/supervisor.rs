@@ -15,6 +15,37 @@ pub use actinic_actors::{
 use crate::{error::Result, runtime::Runtime};
 
 /// A supervisor. It exists until it is stopped, or fails more often than its limit allows. In that case its parent decides.
+///
+/// # Examples
+/// ```
+/// use actinic::{prelude::*, supervision::Strategy};
+///
+/// #[remote]
+/// struct Stage(u32);
+///
+/// #[remote]
+/// impl Stage {
+///     fn new() -> Self {
+///         Self(0)
+///     }
+///
+///     fn work(&mut self, divisor: u32) -> u32 {
+///         self.0 += 1;
+///         self.0 / divisor
+///     }
+/// }
+///
+/// fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let supervisor = rt.supervisor().strategy(Strategy::OneForAll).start()?;
+///     let [first, second] = [(); 2].map(|()| Stage::options().supervisor(&supervisor).max_restarts(-1).remote());
+///     assert_eq!(rt.get(second.work(1))?, 1);
+///     assert!(rt.get(first.work(0)).is_err()); // a panic
+///     rt.get(first.work(1))?; // waits for the restart
+///     assert_eq!(rt.get(second.work(1))?, 1); // it has a new state, too
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Supervisor {
     id: SupervisorId,

@@ -42,6 +42,9 @@ use crate::{
 /// It keeps those of a failed or cancelled method, and after a normal end: remove them in `stopping`, or in the `Drop` of a guard.
 ///
 /// This value can be an argument or a result. Each process of the cluster can use the group, wait for it and remove it.
+///
+/// A child task in its parent's group does not wait for the CPUs of actors: each bundle runs one at a time on them. Nothing else is
+/// lent. So a captured child fails with `Infeasible` if it can never fit beside the actors above it, such as one that needs their GPU.
 #[derive(Clone)]
 pub struct PlacementGroup {
     id: PlacementGroupId,

@@ -160,6 +160,9 @@ impl Drop for Running {
 ///
 /// An `Err`, a panic, a crash, or a value that cannot be encoded is the result of its own input.
 ///
+/// Options come first: `f.options().num_gpus(1).map(..)`. Each call clones the shared object, so put a large one into an `Arc` or a
+/// `Tensor`.
+///
 /// ```
 /// use actinic::prelude::*;
 ///

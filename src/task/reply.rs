@@ -14,6 +14,8 @@ use crate::task::task_cell::{AnyValue, Given};
 /// The unanswered call keeps its actor alive, unless that is an entity. A drain waits for it.
 /// If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
 ///
+/// The answer is not part of a checkpoint. With the overflow policy `Block` on a cluster, an unanswered call counts for the bound.
+///
 /// ```
 /// use actinic::prelude::*;
 ///

@@ -80,6 +80,8 @@ impl Requests {
     /// The header `Idempotency-Key` applies to all that a handler sends to durable entities: calls, messages, signals and publications.
     /// A repeated request runs its handler again, and the calls that have succeeded give their first answers.
     /// A failed call runs again, unless its handler has gone on with another change, such as a refund.
+    ///
+    /// Reads of up to 64 KiB give their first answers, too, except in a GET. If several calls can fail one by one, give each its own key.
     #[must_use]
     pub fn idempotent(self) -> Self {
         Self { is_idempotent: true, ..self }

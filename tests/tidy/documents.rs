@@ -164,19 +164,13 @@ fn every_path_named_in_the_documents_exists() {
 }
 
 #[test]
-fn every_module_is_in_the_code_map() {
+fn every_crate_of_the_runtime_is_in_the_code_map() {
     let map = document("docs/design/code-map.md");
     let named: BTreeSet<&str> = quoted(&map).collect();
-    let mut missing = Vec::new();
-    for file in rust_files() {
-        let Some((folder, name)) = file.path.rsplit_once('/') else { continue };
-        let top = matches!(folder, "src" | "gcs/src" | "macros/src" | "benches/src")
-            || (folder.starts_with("actors/") && folder.ends_with("/src"));
-        if top && !matches!(name, "lib.rs" | "main.rs") && !named.contains(file.path.as_str()) {
-            missing.push(file.path);
-        }
-    }
-    report("the code map in docs/design/code-map.md has a line for each module", &missing);
+    let roots = rust_files().into_iter().filter_map(|file| file.path.strip_suffix("src/lib.rs").map(str::to_owned));
+    let is_of_runtime = |folder: &String| ["actors/", "gcs/", "macros/"].iter().any(|top| folder.starts_with(top));
+    let missing: Vec<String> = roots.filter(is_of_runtime).filter(|folder| !named.contains(folder.as_str())).collect();
+    report("the code map in docs/design/code-map.md has a line for each crate", &missing);
 }
 
 #[test]

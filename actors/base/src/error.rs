@@ -60,6 +60,20 @@ inventory::collect!(ServerFault);
 const THROUGH_MAX: usize = 8;
 
 /// The kinds of [`TaskError`].
+///
+/// # Objects that are not recovered
+///
+/// | error | the lost object |
+/// |---|---|
+/// | `ObjectLost` | is the result of a call without `max_task_retries`, or of an actor that has a checkpoint, has moved, or holds the reference |
+/// | | is an item of a method, or of an open stream with other resources than CPUs; or it needs such a lost input |
+/// | | comes from a task that has `max_retries(0)`, was cancelled, or ran in a removed placement group |
+/// | | needs an ended actor, a freed object that contains references, or lineage beyond `max_lineage_bytes` |
+/// | `OwnerDied` | was created by a driver or an actor, or is the result of a method |
+/// | | was passed on by a method or a checkpoint, or was unfinished within an item of a `Queue` |
+/// | | comes from a task that was cancelled, or has no retry or lineage left |
+/// | | was passed on by a process that is lost, too |
+/// | | was lost with its node, and has other bytes or arguments in the new run. A list in the order of a `HashMap` causes that; sort it |
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TaskErrorKind {

@@ -1,6 +1,11 @@
 //! The versions of stored formats, and the refusal of newer ones. `docs/FORMATS.md` lists the formats.
 //!
 //! Data without a mark has version 1. Each later version writes its mark before any other change, where these checks look for it.
+//!
+//! # Checkpoints
+//!
+//! If an actor that saves each call has answered one without saving its state, its checkpoint is `0xFFFFFFFF` and the reason. No
+//! release starts an actor from it.
 
 use std::{fs, io, path::Path};
 

@@ -17,6 +17,11 @@
 //! - No launch takes a kind above its maximum. An instance counts until it is stopped.
 //! - A node without both labels, or of an unknown kind, is left alone. Its free resources count.
 //! - Nothing is stored: a new core adopts the nodes by their labels.
+//!
+//! Launches:
+//!
+//! - Work without GPUs launches a GPU node only if the other kinds cannot run it or do not start.
+//! - After a failed launch, the kind pauses for 5 to 300 seconds. Other kinds take its place.
 
 mod core;
 

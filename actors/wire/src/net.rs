@@ -16,6 +16,26 @@
 //! - Invalid input never causes a panic, and every refusal has a reason.
 //! - Beyond loopback everything is encrypted, and a caller needs a token or a certificate. There is no setting to change this.
 //! - The token is never sent.
+//!
+//! # Limits
+//!
+//! | connections | limit |
+//! |---|---|
+//! | pending handshakes of a listener | 256; a new one replaces the oldest of the busiest host (IPv6: /64 network) |
+//! | duration of a handshake | 5 s |
+//! | frame of a handshake | 64 KiB |
+//! | certificate and key of a join token | 16 KiB |
+//! | connections of a node | 1,024 to 65,536, by the limit of open files (`NetLimits::connections_max`) |
+//! | connections of a worker | 4,096 |
+//! | silence before a session reconnects | 3 s, with a keepalive each second |
+//! | unacknowledged data of a session | 16 MiB each way |
+//! | frame | 32 MiB, or 544 MiB to and from a node; allocated as data arrives |
+//! | duration of a frame to the control store | 10 s, plus 1 s for each 64 KiB |
+//! | memory of a decoded frame | 8 MiB plus 128 times its length |
+//! | unsent data for a process or node | calls wait from 64 MiB; tasks and calls fail from 256 MiB; replies are still sent |
+//! | unsent data for a replica | 16 MiB |
+//! | unsent data for a client of the control store | 64 MiB of changes, 1 GiB of replies |
+//! | log lines about refused connections | 20 a minute; further ones are counted |
 
 pub mod blocking;
 pub mod connection;

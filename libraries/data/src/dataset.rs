@@ -58,6 +58,8 @@ pub(crate) enum Stage {
 /// Rows from a source, after some steps. It is a description: each read or write runs the pipeline again, in the runtime of its thread.
 ///
 /// Rows keep their order, unless a step says otherwise. On a cluster, each node needs local files and output folders at the same path.
+///
+/// On a cluster, columns can be nested about 60 levels deep.
 #[derive(Clone)]
 #[must_use]
 pub struct Dataset {
@@ -245,6 +247,9 @@ impl Dataset {
     ///
     /// The next batch goes to a free actor that has its resources. The actors may hold all CPUs: the built-in steps then need none.
     ///
+    /// If their results are lost while they wait for a step on all rows, or after `materialize`, the pipeline fails. Write them to
+    /// files first.
+    ///
     /// # Panics
     /// If there is no actor.
     pub fn map_batches_on<H: Handle>(
@@ -278,6 +283,9 @@ impl Dataset {
 
     /// One of `count` parts, which have each row once together. They take the blocks in turn, and divide the last ones. After
     /// [`repartition(count)`](Self::repartition), their numbers of rows differ by one at most.
+    ///
+    /// Trainers that share gradients need the same number of steps, so first `limit` the rows to a multiple of `count`, and
+    /// `repartition`.
     pub fn shard(self, index: u64, count: u64) -> Self {
         self.within(|all| Source::Shard(all, index, count))
     }

@@ -93,6 +93,8 @@ struct Hints {
 ///
 /// The columns of the files are matched by their names. A file without a column has nulls in it.
 ///
+/// A record of text can have 64 MiB, or `block_bytes` if that is more.
+///
 /// ```
 /// use actinic_data::{BadRows, Dataset, Files};
 ///

@@ -111,6 +111,9 @@ enum Mode {
 /// - Files that you add to the folder count, and you can remove a whole partition. Any other missing file is an error.
 /// - Text files get times with a named zone in UTC, and JSON gets `null` for NaN. Durations cannot be read back from text.
 ///
+/// Other tools take the columns from the first file, so give the first write its `column_type`s. A local folder refuses a second
+/// writer.
+///
 /// ```
 /// use actinic_data::{Compression, Dataset, Output};
 ///

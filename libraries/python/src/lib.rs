@@ -51,6 +51,9 @@
 //! becomes an array.
 //!
 //! The interpreter is Python 3.10 or later. It needs NumPy only for tensors.
+//!
+//! `serde_json::Value` sorts its keys unless that crate has the feature `preserve_order`, so select columns by name:
+//! `DataFrame(rows)[columns]`. To return a frame as JSON, call its `to_dict("records")`.
 #![deny(missing_docs)]
 
 mod actor;

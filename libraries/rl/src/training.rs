@@ -206,6 +206,8 @@ pub struct Training {
     pub episodes: usize,
     /// The folder for `checkpoint.msgpack`, `curve.csv`, `curve.svg`, `metrics.csv`, and the best policy as `policy.safetensors`.
     /// If it has a checkpoint, the training resumes from it.
+    ///
+    /// A resumed training keeps the normalisation of its checkpoint, and warns if the options differ. Running episodes are not saved.
     pub folder: Option<PathBuf>,
     /// The time between two checkpoints, at least. They are written after an evaluation, and at the end.
     pub checkpoint_every: Duration,

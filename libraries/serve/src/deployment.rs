@@ -277,6 +277,16 @@ impl<Q: Data, R: Data> Drop for Owner<Q, R> {
 ///
 /// The drain of the runtime accepts the calls and streams that an accepted handler creates. It refuses those from `web::block` or from
 /// the body of a response.
+///
+/// # Limits
+///
+/// - On a cluster, requests and answers travel through serde. So a field that is skipped, or renamed in one direction, arrives only
+///   embedded.
+/// - An update succeeds once its replicas run, whatever they answer. Use a health check or a canary for that.
+/// - A full batch must take less than the `timeout`. Otherwise an overload leaves no answers.
+/// - Embedded, a request that hangs is sent again after a health check, and can hang all replicas in turn. Use `max_retries(0)` or a
+///   cluster.
+/// - Replicas without resources can share a process. Give `num_cpus` or `num_gpus` to one that can abort.
 pub struct Deployment<Q: Data, R: Data> {
     owner: Arc<Owner<Q, R>>,
 }

@@ -261,6 +261,41 @@ pub type StreamingDeployment<Q, T> = Deployment<Streamed<Q, T>, ()>;
 impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
     /// Each request is one call that sends its items to a [`Sink`]. A synchronous method, or one on `&mut self`, occupies its replica until
     /// the stream ends.
+    ///
+    /// # Examples
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_serve::{Deployment, ModelCache, Sink, Version};
+    /// use futures::{executor::block_on, TryStreamExt};
+    ///
+    /// #[remote]
+    /// struct Writer(ModelCache<Vec<String>>);
+    ///
+    /// #[remote]
+    /// impl Writer {
+    ///     fn new() -> Self {
+    ///         Self(ModelCache::new(2))
+    ///     }
+    ///
+    ///     async fn write(&self, author: String, sink: Sink<String>) -> Result<(), TaskError> {
+    ///         let name = author.clone();
+    ///         let load = async move { Ok::<_, TaskError>(vec!["by".to_owned(), author]) }; // may block
+    ///         for word in self.0.get_or_spawn(&name, load).await?.iter() {
+    ///             sink.send_async(word.clone()).await?; // fails when the reader has left
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    ///
+    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let _rt = Runtime::init()?;
+    ///     let version = Version::streaming(|| Writer::remote(), |replica, author: String, sink| replica.write(author, sink));
+    ///     let writer = Deployment::builder("writer", version).replicas(2).multiplex(2, |author| author.to_string()).start()?;
+    ///     let words: Vec<String> = block_on(writer.stream("Ada".to_owned()).try_collect())?;
+    ///     assert_eq!(words, ["by", "Ada"]);
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn streaming(
         create: impl Fn() -> H + Send + Sync + 'static,
         call: impl Fn(&H, Q, Sink<T>) -> ObjectRef<()> + Send + Sync + 'static,

@@ -42,6 +42,21 @@ pub enum Strategy {
 }
 
 /// The settings of a training.
+///
+/// # Examples
+/// ```no_run
+/// use actinic::prelude::*;
+/// use actinic_train::{sgd::Sgd, Dataset, Failure};
+///
+/// fn main() -> Result<(), Failure> {
+///     let rt = Runtime::init()?;
+///     let (train, test) = Dataset::digits().split(360); // or `Dataset::new`, `Dataset::mnist`
+///     let trained = Sgd::default().train(&rt.put(train)?)?;
+///     println!("accuracy: {:.2}", trained.accuracy(&test));
+///     trained.weights().save("digits.safetensors")?; // for `nn.Sequential(Linear, ReLU, Linear)`
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sgd {
     /// How gradients are combined.

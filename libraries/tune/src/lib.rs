@@ -225,6 +225,9 @@ impl Tuner {
 
     /// Saves a trial after every `steps` steps. After the loss of its process, or a resume, it continues from there instead of its
     /// first step. Population-based training also saves at each of its intervals.
+    ///
+    /// A lost trial starts again up to three times, and then once more while no other trial runs. A task has its own `max_retries` in
+    /// each start.
     pub fn checkpoint_every(self, steps: usize) -> Self {
         Self { checkpoint_every: Some(steps), ..self }
     }

@@ -47,7 +47,7 @@ pub(crate) struct Start {
     #[command(flatten)]
     tls: Encryption,
     /// The address on which this node accepts connections. The default is loopback with a free port (127.0.0.1:0). For a node that
-    /// joins another machine, it is this machine's address on the route to it.
+    /// joins another machine, it is this machine's address on the route to it. For one of the --heads, it is its entry there.
     #[arg(long, value_name = "HOST:PORT", value_parser = resolved)]
     listen: Option<SocketAddr>,
     /// The address by which other nodes reach this one, if it differs. For a node that listens on 0.0.0.0, the default is this
@@ -62,6 +62,7 @@ pub(crate) struct Start {
     label: Vec<(String, String)>,
     /// The folder for this node's replicas of the control store. Once a node has one, only such nodes hold replicas.
     /// If a node has run with this folder, the new one returns to its cluster, and needs neither `--head` nor `--join`.
+    /// Resources, labels and certificates are not saved there.
     #[arg(long, value_name = "FOLDER")]
     gcs_folder: Option<PathBuf>,
     #[command(flatten)]
@@ -83,7 +84,7 @@ struct OfferedResources {
     /// The number of GPUs. The default is that of the visible NVIDIA GPUs.
     #[arg(long, value_parser = units)]
     num_gpus: Option<f64>,
-    /// A custom resource. Can be given several times.
+    /// A custom resource, or `memory` or `object_store_memory` in bytes. Can be given several times.
     #[arg(long, value_name = "NAME=UNITS", value_parser = resource)]
     resource: Vec<(String, f64)>,
 }
@@ -104,14 +105,15 @@ struct NewCluster {
 
 #[derive(Args)]
 struct Timing {
-    /// How long this node may be silent before it is declared dead. Give all nodes the same value. The default is 13.
+    /// How long this node may be silent before it is declared dead: 4 to 3,600. Give all nodes the same value. The default is 13.
     #[arg(long, value_name = "SECONDS")]
     lease: Option<u64>,
     /// How long this node waits for a majority of the control store before it ends. The default is 300 if the cluster has nodes
     /// with --gcs-folder, and 60 otherwise.
     #[arg(long, value_name = "SECONDS")]
     gcs_wait: Option<u64>,
-    /// How long a replica of the control store waits for a silent leader. Raise it on overloaded machines. The default is 200.
+    /// How long a replica of the control store waits for a silent leader: from 100 to a quarter of the lease. Raise it on
+    /// overloaded machines. The default is 200.
     #[arg(long, value_name = "MILLISECONDS")]
     election_timeout: Option<u64>,
     /// How many actors without a resource demand get a process of their own. The default is 4 for each CPU, and at least 16.

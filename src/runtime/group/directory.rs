@@ -2,6 +2,9 @@
 //!
 //! A name is a key-value with a *claim*: the ids of a group and of the node that places it. The claim is void once either has ended,
 //! so no end of a group has to free its name. Each new claim deletes some void ones.
+//!
+//! The key is `LENGTH/NAMESPACE/NAME`, with the length of the namespace in bytes. The value has the ids of the group and of the node
+//! that places it, each as 16 big-endian bytes.
 
 use std::{
     sync::{mpsc, Arc},

@@ -1,5 +1,8 @@
 //! The settings of a connection, from the sources of libpq in its order: the URL, the file of services, the variables, and the
 //! default files (PostgreSQL's manual, *Database Connection Control Functions*).
+//!
+//! Kerberos, revocation lists, `require_auth`, `requirepeer` and a choice of TLS versions are missing: the URL refuses them, and a
+//! variable gives a warning.
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 

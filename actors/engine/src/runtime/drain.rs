@@ -1,4 +1,18 @@
 //! Carries out the phases of a drain, on the thread that has requested it. The [`core`] decides.
+//!
+//! # Timers
+//!
+//! Reminders that fall due during a drain normally fire after the next start. A drain slows timers, so that their chains leave pauses
+//! in which it can end.
+//!
+//! | timer | during a drain |
+//! |---|---|
+//! | single, set by a timer, `on_child_death` or a stored message | fires a second late; on time while the process has an unanswered `Reply` |
+//! | repeating | stops; with an unanswered `Reply`, after up to ten ticks |
+//! | reminder | fires only while an entity of its partition keeps a `Reply` |
+//! | timers and sockets of an idle plain Actix actor | pause after half a second: for one second, then two, then four. Messages and results still wake the actor |
+//!
+//! A message to an unavailable entity gets six further attempts. It then stays in the storage, and the drain still succeeds.
 
 pub mod core;
 

@@ -9,6 +9,10 @@
 //! - A backup has every write that was acknowledged before it was requested.
 //! - A backup gets its name only after its checksum is verified and it is on disk.
 //! - A restore changes none of its sources.
+//!
+//! A cluster sends up to four backups at a time. After a restore, submissions keep their logs; unfinished ones are `LOST`, and new ids
+//! begin far beyond the old ones. A restore from folders needs a voter of each shard. A single folder of three lacks what had not
+//! reached it, so the command prints the age of its state.
 
 mod cut;
 mod fetch;

@@ -5,6 +5,10 @@
 //! grown most.
 //!
 //! Invariant: no program is ended unless its folder has grown by a quarter of the reserve, so others can fill the disk unnoticed.
+//!
+//! The disk with the executables has a *reserve* for the control store: a fifth of it, and at most 512 MiB. An upload or a driver that
+//! would use the reserve is refused. If a job writes into the reserve from its working folder, the node ends its processes there, and
+//! deletes the folder. Up to four unused executables and uploads stay, within a tenth of the disk or 2 GiB, until their room is needed.
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 

@@ -2,6 +2,8 @@
 //!
 //! It has a hard link for each executable, named by its hash, and a symbolic link to that for each version of an original file.
 //! Nodes make hard links of their own, so the folder can be deleted at any time. After any failure, a node copies or fetches the file.
+//!
+//! The folder must be on the file system of the run directory. It keeps each build until it is deleted.
 
 use std::{
     fs::{self, Metadata},

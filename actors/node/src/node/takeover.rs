@@ -10,6 +10,13 @@
 //!
 //! The node that hosts an actor takes it over, since its lease and its worker are there. For that, each checkpoint of a
 //! detached actor is a replicated write.
+//!
+//! After a node is declared dead:
+//!
+//! - Another node takes over the detached actors that the dead one has managed. Those on living nodes need no restart. Until then, new
+//!   handles and answers that follow a checkpoint wait.
+//! - Its bundles are placed again, and the placement groups that were created there end.
+//! - After the loss of the head, the node of its creator manages each new detached actor.
 
 pub mod core;
 

@@ -3,6 +3,19 @@
 //! A small cluster is a *mesh*: all nodes stay connected, and the head places all spilled demands. In a larger one, a node stays
 //! connected only to the *hubs*: the head and the nodes with a replica of the control store. Each hub receives all load reports, and
 //! places the demands of a part of the nodes. So the traffic of an idle cluster is linear in its size.
+//!
+//! # In a large cluster
+//!
+//! - A node stays connected to the hubs only. Two other nodes connect for their first message, and disconnect after ten idle seconds.
+//! - Each hub places the demands of a part of the nodes. If it is lost, the next one does.
+//! - Nodes without a connection learn of a killed node from the control store, after about three seconds.
+//! - A node that is not a hub receives 32 loads of other nodes a second. So its `available_resources` can be old, and its placement
+//!   groups can wait longer.
+//! - Some events go to all nodes: the end of a job, a state query, a drain, and each change of a placement group or a detached actor.
+//!   So run drivers and the dashboard on a hub, which has these connections already.
+//! - If a node cannot reach another one, it reports that through the hubs. Both then treat the link as failed.
+//! - The control store recognises the retries of its last 4,096 writers. Heartbeats do not count.
+//! - A node reports the end of a worker only to the nodes with which it has exchanged work or objects.
 
 use actinic_gcs::NodeId;
 

@@ -1,6 +1,10 @@
 //! The past of one node, or of an embedded runtime: its latest task events and output, and the counts of all its tasks.
 //!
 //! Invariant: each part has a bound. The oldest records make room for new ones.
+//!
+//! Each process records a burst of 10,000 events, then 2,500 each second. Failures have a further 1,000, and 250 each second. Inline
+//! calls outside of tasks get a tenth of the budget. A process that is killed loses the last half second, and its unfinished tasks. At
+//! an orderly end of a job, these count as cancelled.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,24 @@
 //! The kinds of rows. Each is defined once; filters, JSON, OpenAPI, the command line and the dashboard follow its [`Column`]s.
 //!
 //! The name of a column tells its unit: `_at_us` is a time in microseconds since the Unix epoch, `_us` a duration, `_bytes` a size.
+//!
+//! # What the rows omit
+//!
+//! - Plain Actix actors are listed with the class `ActixActor`, and their messages are not. On a cluster, in-process actors are not
+//!   listed.
+//! - An embedded runtime has no workers, so it has no `logs`. Its `events` have only the latest restart of an actor, without the cause.
+//! - On a cluster, each call to an entity also counts as one `EntityHost.call`. A few of these count as failed when hosts start, move
+//!   or end.
+//! - Only a runtime of the service lists `messages`, `reminders` and `runs`, in `rt.state()` and its own dashboard. It reads up to
+//!   10,000 of each, failed messages first.
+//! - Entities are not listed as actors. Their calls are counted.
+//! - On a cluster, a synchronous call that runs on after the kill of its actor counts as failed for its caller, and as running until it
+//!   returns.
+//! - On a cluster, `waiting` of an actor counts the calls that have reached its process. `tasks` also has those that wait at a caller.
+//! - The lines of an actor are found by its class and name. Unnamed actors of one class in one worker share them.
+//! - A constructor that has not started is not counted, and on a cluster it is not listed. Its actor is.
+//! - Attempts and output of a detached actor are listed under the job that has created it. Its calls are counted for their callers.
+//! - Each request reaches every process, and scans its unfinished tasks. The dashboard asks less often if that takes long.
 
 use std::{borrow::Cow, collections::BTreeMap};
 

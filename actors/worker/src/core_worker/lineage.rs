@@ -21,6 +21,20 @@
 //!   runs again ([`orphans`]). A worker on a drained node makes heirs of all that have references from it ([`handover`]).
 //!
 //! Invariant: no value is dropped and no callback runs while the lock is held, since both can free other results.
+//!
+//! # Heirs
+//!
+//! | the object | the heir has |
+//! |---|---|
+//! | is small | its value |
+//! | is large | a hold on its bytes, which stay on their node |
+//! | is the result of an unfinished function | the call, which it submits at the first read |
+//!
+//! A `Queue` copies each item before it accepts it, and inherits the ready objects within it.
+//!
+//! If the bytes are lost together with the owner, the function that has returned the reference runs again. A new object replaces an old
+//! one only if their 64-bit hashes match; otherwise the read gives `OwnerDied`. The hash covers the function and all its arguments, or
+//! all bytes of a `put`.
 
 mod calls;
 pub mod core;

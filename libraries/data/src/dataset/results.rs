@@ -103,8 +103,31 @@ impl Dataset {
     /// As [`Dataset::batches`], for a trainer: these columns as matrices of the shape `[rows, columns]`. A null becomes NaN, and integers
     /// above 2²⁴ are rounded. A column of lists with one length, such as embeddings, gives that many columns.
     ///
+    /// Take features and labels from one call: after a `join`, the order of the rows depends on the columns that are read.
+    ///
     /// # Errors
     /// As [`Dataset::batches`], and if a column has no numbers.
+    ///
+    /// # Examples
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_data::Dataset;
+    ///
+    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let (_rt, file) = (Runtime::init()?, tempfile::NamedTempFile::new()?);
+    ///     let rows: String = (0..100).map(|x| format!("{},{}\n", x as f32 / 100.0, x as f32 / 50.0)).collect();
+    ///     std::fs::write(&file, format!("x,y\n{rows}"))?;
+    ///
+    ///     let (samples, mut slope) = (Dataset::read_csv(&file).materialize()?, 0.0);
+    ///     for epoch in 0..5 {
+    ///         for batch in samples.clone().shuffle(epoch).tensors(["x", "y"], 10)? {
+    ///             slope -= 0.1 * batch?.as_slice().chunks(2).map(|row| (slope * row[0] - row[1]) * row[0]).sum::<f32>();
+    ///         }
+    ///     }
+    ///     assert!((slope - 2.0).abs() < 0.01);
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn tensors<C: IntoIterator<Item: AsRef<str>>>(
         &self,
         columns: C,
@@ -138,6 +161,9 @@ impl Dataset {
     ///
     /// With functions of the program, it resumes only in the same executable, and if the first block gives the same file again. It cannot
     /// detect a changed argument that affects only other blocks.
+    ///
+    /// Steps before a step on all rows run again in full. `Written::rows` counts only the rows of this run. A write does not check that
+    /// the blocks of a function have the same columns.
     ///
     /// # Errors
     /// As [`Dataset::materialize`]. If the folder has other files, or a complete output that it shall not extend or replace. If another run

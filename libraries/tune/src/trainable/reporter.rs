@@ -133,6 +133,47 @@ impl Reporter {
     ///
     /// # Errors
     /// Those of the training, and of [`Reporter::report`]. Also if the trainer has a folder, or the loop never saves.
+    ///
+    /// # Examples
+    /// ```
+    /// use actinic::prelude::*;
+    /// use actinic_train::{Checkpoint, Failure, TrainError, TrainLoop, Trainer, Worker};
+    /// use actinic_tune::{reporting, Config, Reporter, Search, Space, Tuner};
+    ///
+    /// /// Finds the mean of the ranks' numbers.
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct Mean {
+    ///     rate: f64,
+    /// }
+    ///
+    /// impl TrainLoop for Mean {
+    ///     type Output = ();
+    ///
+    ///     fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+    ///         let (done, mut mean) = worker.restore()?.unwrap_or((0_u64, 0.0));
+    ///         for epoch in done + 1..=10 {
+    ///             let slope = worker.sum(mean - worker.rank() as f64)?;
+    ///             mean -= self.rate * slope;
+    ///             worker.save(epoch, &[("slope", slope.abs())], &(epoch, mean))?;
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    /// actinic_train::register!(Mean);
+    ///
+    /// #[remote]
+    /// fn trial(config: Config, mut reporter: Reporter) -> Result<(), TrainError> {
+    ///     reporter.train(Trainer::new(2).num_cpus(1), &Mean { rate: config.float("rate") })
+    /// }
+    ///
+    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let _rt = Runtime::builder().num_cpus(2).init()?;
+    ///     let tuner = Tuner::minimize(Space::new().choice("rate", [0.01, 0.1, 0.5])).search(Search::Grid);
+    ///     let results = tuner.run(reporting("slope", |config, reporter| trial.remote(config, reporter)))?;
+    ///     assert_eq!(Checkpoint::from_bytes(results.best_state()?)?.state::<(u64, f64)>()?, (10, 0.5));
+    ///     Ok(())
+    /// }
+    /// ```
     #[cfg(feature = "train")]
     pub fn train<L: actinic_train::Registered>(
         &mut self,

@@ -21,6 +21,21 @@
 //! A build that lacks the kinds from `4` on does not read them.
 //!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
+//!
+//! # Messages
+//!
+//! A message or reminder that was sent within a trace has the optional field `trace`. `idempotent` adds `key`, and `remind_if_absent`
+//! adds `if_absent`. The failures of messages and the answers of idempotent calls are rows that begin with `0x04` and `0x05`. The row
+//! `0x06` describes the classes of the last builds, and rows with `0x07` count the crashes during a message. An answer begins with a
+//! hash of its arguments, or with eight bytes `0xff` if it is a failure on which a request has acted. Releases before 5ac21ebe ignore
+//! all these, so they send a message again that was set aside.
+//!
+//! `remind_on` adds the field `schedule`, and a web request adds `request`. Release 5ac21ebe fires such a reminder only on its next
+//! date. The row `0x09` names the SQL tables that are current.
+//!
+//! # PostgreSQL
+//!
+//! The rows of partition -1 are the leases of running processes. Releases before 5ac21ebe ignore them.
 
 use std::ops::Range;
 

@@ -1,4 +1,13 @@
 //! `Schema`: the stored description of the durable classes, and the changes that need a new `version`.
+//!
+//! Without a new `version`, a build is refused for:
+//!
+//! - a state, key, event or reminder that it cannot decode, or an open run with an input or a result that does not fit its type;
+//! - a renamed class, or a renamed field without `#[serde(alias = "old")]`;
+//! - a method that is gone, or has more, fewer or moved parameters, while events, messages or reminders call it;
+//! - a changed body of an `event` method that has events.
+//!
+//! A return to one of the last 16 builds at most prints a warning. So do events while the old build still runs.
 
 use crate::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};

@@ -19,6 +19,22 @@
 //!
 //! Without yielding, one recursion could keep its leases for hours. An inherited priority is not broadcast, since that
 //! would connect all nodes of a large cluster.
+//!
+//! # Consequences
+//!
+//! - **Shares are whole tasks on each node.** Each job of one priority gets one if there is room. So weights of 1 and 3 share two CPUs
+//!   equally.
+//! - **Jobs that do not fit together take turns**, of 100 ms to 30 s, by past use and weight. The start of a worker counts as use.
+//! - **A wide task keeps resources idle** until enough have returned: for up to ten seconds at a time, or a minute for a higher
+//!   priority.
+//! - **A suspended driver loses its leases** within two seconds after their tasks. Tasks that wait for its objects keep their GPUs.
+//! - **Priorities are inherited.** If a blocked task or actor holds what a higher priority lacks, its job gets that priority. On each
+//!   node, this covers one task at a time and one new actor a second, but no new placement group.
+//! - The node expects an actor to end within ten seconds, and learns longer times, up to an hour, from those that end. So a stream of
+//!   long trials delays a wider group by up to three of their lives.
+//! - While a group waits for one resource, its others stay idle. That ends if it waits for an older actor, or a minute for one task.
+//! - An actor that loses its worker competes again, unless it is in a placement group. The children of a task in a group are outside of
+//!   it, unless it captures them.
 
 use std::{cell::LazyCell, cmp::Reverse};
 
