@@ -95,7 +95,6 @@ mod clock;
 pub(crate) mod describe;
 pub(crate) mod direct;
 pub(crate) mod directory;
-mod gauges;
 mod held_calls;
 mod host;
 mod host_actor;
@@ -135,7 +134,7 @@ use std::{
 
 pub(crate) use actinic_actors::entities::core::policy;
 use actinic_actors::{
-    entities::core::ledger,
+    entities::{core::ledger, gauges},
     error::{TaskError, TaskErrorKind},
     runtime::{context, slot::Stored as Value, task::TaskKind},
 };

@@ -3,7 +3,6 @@
 //! Invariant: each input that was read is in one place: returned by a chunk, in a running one, or among the results.
 
 pub(crate) mod chunk;
-mod feed;
 mod shared;
 
 use std::{
@@ -21,12 +20,12 @@ use actinic_actors::{
 use actinic_gcs::{resources::CPU, FunctionId};
 use rustix::time::{clock_gettime, ClockId};
 
-use actinic_actors::runtime::chunking::{self, Ahead};
-
-use self::{
-    chunk::{ChunkResult, Errors, Packed},
-    feed::Feed,
+use actinic_actors::runtime::{
+    chunking::{self, Ahead},
+    feed::{self, Feed},
 };
+
+use self::chunk::{ChunkResult, Errors, Packed};
 use super::{
     arg::Arg,
     function::{submit, RegisteredFunction},

@@ -42,6 +42,7 @@ pub mod drain;
 pub mod driver_task;
 pub mod engine;
 pub mod explain;
+pub mod feed;
 mod held_resources;
 pub mod library;
 pub mod log_label;

@@ -75,4 +75,5 @@ pub mod actor_cache;
 pub mod component;
 pub mod core;
 pub mod export;
+pub mod gauges;
 pub mod links;

@@ -4,13 +4,13 @@
 
 use std::sync::{Arc, LazyLock};
 
-use actinic_actors::{
+use parking_lot::Mutex;
+
+use super::core::ledger::{Backlog, UnixMs};
+use crate::{
     sorted::SortedMap,
     state::metrics::{register, Sample, Series},
 };
-use parking_lot::Mutex;
-
-use super::ledger::{Backlog, UnixMs};
 
 struct Metric(Arc<Mutex<Sample>>);
 
@@ -61,22 +61,22 @@ static METRICS: LazyLock<Mutex<Metrics>> = LazyLock::new(|| {
     })
 });
 
-pub(super) fn count_storage_error() {
+pub fn count_storage_error() {
     METRICS.lock().storage_errors.add(1.0);
 }
 
 /// The part that one ledger adds to the metrics, until it is dropped.
-pub(super) struct Share(Backlog);
+pub struct Share(Backlog);
 
 impl Share {
-    pub(super) fn new(backlog: Backlog) -> Self {
+    pub fn new(backlog: Backlog) -> Self {
         LazyLock::force(&METRICS);
         let mut share = Self(Backlog::default());
         share.set(backlog);
         share
     }
 
-    pub(super) fn set(&mut self, new: Backlog) {
+    pub fn set(&mut self, new: Backlog) {
         let old = std::mem::replace(&mut self.0, new);
         if old != new {
             let mut metrics = METRICS.lock();

@@ -10,8 +10,8 @@ use std::{
 /// The inputs that the thread reads ahead of the map.
 const AHEAD_MAX: usize = 64;
 
-/// The inputs of a map after [`Map::read_in_thread`](super::Map::read_in_thread).
-pub(super) struct Feed<T> {
+/// The inputs of a map after `Map::read_in_thread`.
+pub struct Feed<T> {
     inputs: Receiver<T>,
     /// An input that `size_hint` has received.
     first: RefCell<Option<T>>,
@@ -29,7 +29,7 @@ impl Drop for Bell {
 
 impl<T: Send + 'static> Feed<T> {
     /// After the drop of the feed, the thread ends with its next input.
-    pub(super) fn start(inputs: impl Iterator<Item = T> + Send + 'static, ring: Box<dyn Fn() + Send>) -> Self {
+    pub fn start(inputs: impl Iterator<Item = T> + Send + 'static, ring: Box<dyn Fn() + Send>) -> Self {
         let (sender, receiver) = mpsc::sync_channel(AHEAD_MAX);
         let read = move || {
             // In this order, so that the channel is closed before the last ring, also after a panic.
@@ -42,7 +42,7 @@ impl<T: Send + 'static> Feed<T> {
 }
 
 /// Whether this `size_hint` of a feed says that its `next` would wait.
-pub(super) fn is_empty(size_hint: (usize, Option<usize>)) -> bool {
+pub fn is_empty(size_hint: (usize, Option<usize>)) -> bool {
     size_hint == (0, None)
 }
 
