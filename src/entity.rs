@@ -215,8 +215,8 @@ pub trait Entity: Handle<Actor: EntityClass> {
     /// A handle to a durable entity through which each method on `&mut self` takes effect once for this key, as a call or a message.
     ///
     /// For at least 24 hours, a repetition gets the first answer, or `Failed` if its arguments differ. An `Err` is undone, and runs again with
-    /// the same [`call_id`]. Only an answer of up to 64 KiB without references or a `Reply` is kept; otherwise the repetition fails with
-    /// `ActorUnavailable`. The key applies in this process: an encoded handle has none.
+    /// the same [`call_id`]. An answer is kept if it has no references or `Reply`, and up to 4 MiB, or 64 KiB in the control store.
+    /// Otherwise the repetition fails with `ActorUnavailable`. The key applies in this process: an encoded handle has none.
     #[must_use]
     fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
         with_key(self, HandleKey::Call(CallKey::new(xxhash_rust::xxh3::xxh3_128(key.as_ref()), None)))
@@ -467,6 +467,8 @@ pub fn delete_state() -> bool {
 /// | a struct within a flattened, untagged or internally tagged type | never |
 ///
 /// If both builds have stored a renamed field, the value of the older build counts, unless it is empty or zero.
+///
+/// A removed field stays in the storage until you raise `version`.
 ///
 /// ```standalone_crate
 /// use actinic::{entity::Stored, prelude::*};

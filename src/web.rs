@@ -41,6 +41,7 @@
 //! }
 //! ```
 
+mod claims;
 mod errors;
 mod extract;
 mod idempotency;

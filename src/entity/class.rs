@@ -265,7 +265,7 @@ impl EntityType {
         self.settings().durability.is_some()
     }
 
-    /// Whether it is the class of a topic or a workflow.
+    /// Whether it is a class of this crate, such as that of a topic or a workflow.
     pub(super) fn is_built_in(&self) -> bool {
         self.module.starts_with("actinic::")
     }
@@ -505,6 +505,11 @@ fn all() -> impl Iterator<Item = &'static EntityType> {
 pub(super) fn of_program() -> impl Iterator<Item = &'static EntityType> {
     let is_used = |class: &EntityType| inventory::iter::<UsedClass>.into_iter().any(|used| used.0().name == class.name);
     all().filter(move |class| !class.is_built_in() || is_used(class))
+}
+
+#[cfg(feature = "web")]
+pub(crate) fn has_durable() -> bool {
+    of_program().any(EntityType::is_durable)
 }
 
 pub(super) fn named(name: &str) -> Option<&'static EntityType> {

@@ -40,7 +40,7 @@ use crate::{
 };
 use futures::future::BoxFuture;
 
-/// Larger answers are not stored in receipts.
+/// Larger answers are not stored in receipts, which stay in memory.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The content of [`Route::Attempt`].
@@ -295,7 +295,8 @@ impl<'a> Run<'a> {
             Ok(begun) => return Some(begun),
             Err(Skipped::Failed(error)) => self.fail(error),
             Err(Skipped::Repeated(answer, tenure, ticket)) => {
-                let lost = |_| Err(self.unavailable("the call has taken effect, but its answer was lost"));
+                const LOST: &str = "the call has taken effect, but its answer was lost: it was too large to be stored, or had a reference";
+                let lost = |_| Err(self.unavailable(LOST));
                 let answer =
                     if self.hosted.is_of_outbox() { Ok(Vec::new()) } else { from_stored(&answer).unwrap_or_else(lost) };
                 self.hosted.activation.host.when_stored(
@@ -403,9 +404,7 @@ impl<'a> Run<'a> {
                 let is_undone = given.is_err() && hosted.is_atomic();
                 let ended = self.ended(given);
                 let answer = || match &ended {
-                    Ended::Encoded(answer) => {
-                        stored_record(answer).ok().filter(|bytes| bytes.len() <= ANSWER_BYTES_MAX).unwrap_or_default()
-                    }
+                    Ended::Encoded(answer) => stored_record(answer).unwrap_or_default(),
                     Ended::Given(_) => Bytes::new(),
                 };
                 let written =

@@ -101,7 +101,7 @@ pub(crate) struct Request {
 }
 
 pub(crate) struct RequestKey {
-    key: u128,
+    pub(crate) key: u128,
     request: Arc<Request>,
 }
 

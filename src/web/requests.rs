@@ -30,8 +30,16 @@ use tokio::time::{sleep, Instant, Sleep};
 
 #[cfg(feature = "opentelemetry")]
 use super::server_span::ServerSpan;
-use super::Error;
-use crate::{entity::request_key::RequestKey, runtime::services::Services, web::idempotency, Runtime, TaskErrorKind};
+use super::{
+    claims::{claim, Claim},
+    Error,
+};
+use crate::{
+    entity::{class, request_key::RequestKey},
+    runtime::services::Services,
+    web::idempotency,
+    Runtime, TaskErrorKind,
+};
 
 /// The header with which a client shortens the timeout, in seconds.
 static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
@@ -80,6 +88,9 @@ impl Requests {
     /// The header `Idempotency-Key` applies to all that a handler sends to durable entities: calls, messages, signals and publications.
     /// A repeated request runs its handler again, and the calls that have succeeded give their first answers.
     /// A failed call runs again, unless its handler has gone on with another change, such as a refund.
+    ///
+    /// The key is first stored with a hash of the query and of the body's first 2 MiB, which takes one write. If a repetition differs in
+    /// these, it gets status 422, and its handler does not run.
     ///
     /// Reads of up to 64 KiB give their first answers, too, except in a GET. If several calls can fail one by one, give each its own key.
     #[must_use]
@@ -185,6 +196,7 @@ struct OpenRequest<S> {
     timer: Option<Pin<Box<Sleep>>>,
     /// Set if it applies to all calls.
     key: Option<Arc<RequestKey>>,
+    claim: Option<Claim>,
     #[cfg(feature = "opentelemetry")]
     span: Option<ServerSpan>,
 }
@@ -198,9 +210,31 @@ impl<S> OpenRequest<S> {
             let keys = idempotency::keys(request, payload, self.thread.settings.user);
             if self.thread.settings.is_idempotent {
                 self.key = keys?.map(|keys| keys.of_path.for_all_calls());
+                let key = self.key.as_ref().filter(|_| !request.method().is_safe() && class::has_durable());
+                self.claim = key.map(|key| claim(request, payload.take(), key.key));
             }
         }
         Ok(())
+    }
+
+    /// Whether the handler can start.
+    #[inline]
+    fn poll_key(
+        &mut self,
+        request: &mut ServiceRequest,
+        requested: Option<Duration>,
+        cx: &mut Context<'_>,
+    ) -> Poll<actix_web::Result<()>> {
+        if self.claim.is_none() {
+            self.read_key(request)?;
+        }
+        match self.claim.as_mut().map(|claim| claim.as_mut().poll(cx)) {
+            None => Poll::Ready(Ok(())),
+            Some(Poll::Ready(payload)) => Poll::Ready(payload.map(|payload| request.set_payload(payload))),
+            Some(Poll::Pending) => self
+                .poll_timeout(requested, cx)
+                .map(|waited| Err(Error::from(TaskErrorKind::TimedOut { waited }).into())),
+        }
     }
 
     /// Returns the timeout once that has passed since the first call. `requested` is that of the client.
@@ -263,6 +297,7 @@ where
             thread: thread.clone(),
             timer: None,
             key: None,
+            claim: None,
             #[cfg(feature = "opentelemetry")]
             span: None,
         });
@@ -312,12 +347,15 @@ where
         let open = this.open.as_mut().expect("invariant: a future is not polled after its end");
         let _frame = (*this.admission != Admission::Nested).then(|| this.caller.enter(FRAME_NAME));
         #[cfg(feature = "opentelemetry")]
-        if let Some(request) = this.unstarted.as_ref() {
+        if let Some(request) = this.unstarted.as_ref().filter(|_| open.claim.is_none()) {
             open.span = ServerSpan::start(request);
         }
         #[cfg(feature = "opentelemetry")]
         let _in_span = open.span.as_ref().map(ServerSpan::enter);
-        let invalid = this.unstarted.as_mut().and_then(|request| open.read_key(request).err());
+        let invalid = match this.unstarted.as_mut().filter(|_| *this.admission != Admission::Refused) {
+            Some(request) => ready!(open.poll_key(request, *this.requested_timeout, cx)).err(),
+            None => None,
+        };
         let _with_key = open.key.as_ref().map(RequestKey::enter);
         if let Some(request) = this.unstarted.take() {
             if *this.admission == Admission::Refused || invalid.is_some() {

@@ -1,6 +1,10 @@
 //! A repeated HTTP request takes the way of the first one, also after a failure.
 
-use std::{path::PathBuf, time::SystemTime};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::SystemTime,
+};
 
 use actinic::{
     entity::call_id,
@@ -11,7 +15,7 @@ use actix_web::{
     dev::ServiceResponse,
     rt::System,
     test::{self, TestRequest},
-    web::{post, scope, Json, Path},
+    web::{post, scope, Json, Path, PayloadConfig},
     App, HttpRequest,
 };
 use serde::{Deserialize, Serialize};
@@ -40,6 +44,11 @@ impl Seller {
     async fn order(&mut self, log: PathBuf, refusals: usize) -> Result<i64, String> {
         self.orders += 1;
         self.quote(log, refusals)
+    }
+
+    fn order_many(&mut self, count: usize) -> Vec<i64> {
+        self.orders += 1;
+        vec![self.orders; count]
     }
 
     fn quote(&self, log: PathBuf, refusals: usize) -> Result<i64, String> {
@@ -114,6 +123,38 @@ both! {
         assert_eq!(ids, [(); 3].map(|()| ids[0].clone()));
     }
 
+    fn a_key_with_another_body_changes_no_entity(rt: Runtime) {
+        let transfer = async |accounts: Json<BTreeMap<String, u32>>| {
+            Pouch::of(accounts["from"]).add(-5).await?;
+            Pouch::of(accounts["to"]).add(5).await.map(Json)
+        };
+        let length = async |body: String| Pouch::of(9).add(body.len() as i64).await.map(Json);
+        System::new().block_on(async {
+            let app = App::new().wrap(Requests::new(&rt).idempotent()).app_data(PayloadConfig::new(4 << 20));
+            let app = test::init_service(app.route("/", post().to(transfer)).route("/length", post().to(length))).await;
+            let send = async |path: &str, key: &str, kind: &str, body: &str| {
+                let request = TestRequest::post().uri(path).insert_header(("idempotency-key", key));
+                let request = request.insert_header(("content-type", kind)).set_payload(body.to_owned());
+                shown(test::call_service(&app, request.to_request()).await).await
+            };
+            let json = async |path, key, body| send(path, key, "application/json", body).await;
+            assert_eq!(json("/", "a", r#"{"from":1,"to":2}"#).await, "200 5");
+            assert_eq!(json("/", "a", r#"{"to": 2, "from": 1}"#).await, "200 5");
+            for (path, body) in [("/", r#"{"from":1,"to":3}"#), ("/", r#"{"from":3,"to":2}"#), ("/?b", r#"{"from":1,"to":2}"#)] {
+                assert!(json(path, "a", body).await.starts_with(r#"422 {"error":"this idempotency key was used"#), "{body}");
+            }
+            let (one, other) = futures::join!(json("/", "b", r#"{"from":4,"to":5}"#), json("/", "b", r#"{"from":4,"to":6}"#));
+            assert_eq!(BTreeSet::from([&one[..3], &other[..3]]), ["200", "422"].into());
+            for boundary in ["x1", "y2"] {
+                let kind = format!("multipart/form-data; boundary={boundary}");
+                assert_eq!(send("/length", "c", &kind, &format!("--{boundary}\r\n")).await, "200 6");
+            }
+            assert_eq!(send("/length", "d", "text/plain", "").await, "200 6");
+            assert_eq!(send("/length", "e", "text/plain", &"x".repeat(3_000_000)).await, "200 3000006");
+        });
+        assert_eq!([1, 2, 3, 4].map(|key| cents_when_quiet(&rt, key)), [-5, 5, 0, -5]);
+    }
+
     fn no_refund_follows_an_order_that_a_twin_request_has_placed(rt: Runtime) {
         let buy = async |log: Json<PathBuf>| {
             Pouch::of(1).add(-5).await?;
@@ -157,4 +198,14 @@ async fn each_user_can_have_own_keys() {
             assert_eq!(test::call_and_read_body_json::<_, _, i64>(&app, request).await, expected, "{path} {user}");
         }
     }
+}
+
+#[test]
+fn a_repetition_gets_a_large_answer_from_a_database() {
+    let folder = tempfile::tempdir().unwrap();
+    let _rt = crate::in_folder(folder.path());
+    let order = |key, count| Seller::of(1).idempotent(key).order_many(count).get();
+    assert_eq!([(); 2].map(|()| order("a", 100_000) == Ok(vec![1; 100_000])), [true; 2]);
+    assert_eq!(order("b", 5_000_000).unwrap()[0], 2);
+    assert!(order("b", 5_000_000).unwrap_err().to_string().contains("too large to be stored"));
 }

@@ -4,6 +4,7 @@ use std::{any::Any, cell::LazyCell, convert::Infallible, sync::Arc};
 
 use actinic_actors::{
     error::TaskError,
+    report::warn_once_for,
     runtime::{actor::AnyActor, engine::Engine},
 };
 use actinic_gcs::TaskId;
@@ -13,6 +14,7 @@ use super::{Activation, Effects, StateWrite, ACKS_MAX, EVENT_BYTES_MIN};
 use crate::{
     actor::method::MethodEntry,
     entity::{
+        hosted_call::ANSWER_BYTES_MAX,
         identity::CallId,
         ledger::{Failure, Receipt, Seen},
         rows::{self, Change, STATE},
@@ -257,7 +259,7 @@ impl Attempt {
         let id = id.filter(|id| id.is_idempotent);
         failure.map_or(Ok(()), Err)?;
         let answer = LazyCell::new(answer);
-        changes.extend(id.into_iter().flat_map(|id| id.write_answer(&answer, now_ms())));
+        changes.extend(id.into_iter().flat_map(|id| id.write_answer(self.kept_of(&answer, &tenure), now_ms())));
         if let Some(state) = state.filter(|_| self.changes_state) {
             let write = if deletes_state { Some(StateWrite::Delete) } else { write };
             if let Some(write) = write.or_else(|| self.method.info.exclusive.then(|| self.declared_write(event))) {
@@ -268,7 +270,8 @@ impl Attempt {
         // A repeated read does no harm.
         let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
         let receipt = receipt.map(|receipt| {
-            let answer = if receipt.is_of_outbox() { Bytes::new() } else { Bytes::clone(&answer) };
+            let is_kept = !receipt.is_of_outbox() && answer.len() <= ANSWER_BYTES_MAX;
+            let answer = if is_kept { Bytes::clone(&answer) } else { Bytes::new() };
             (receipt, answer)
         });
         let mut ticket = 0;
@@ -297,6 +300,23 @@ impl Attempt {
             self.activation.reload("its state was deleted");
         }
         Ok(Some((tenure, ticket)))
+    }
+
+    /// The answer of an idempotent call, or nothing if it is too large. A read can run again, so it keeps less than a change.
+    fn kept_of<'a>(&self, answer: &'a [u8], tenure: &Tenure) -> &'a [u8] {
+        let limit = if self.changes_state { tenure.write_bytes_max / 16 } else { 0 }.clamp(ANSWER_BYTES_MAX, 4 << 20);
+        if answer.len() > limit && self.changes_state {
+            let name = self.method.info.name;
+            let text = || {
+                format!("the answer of `{name}` exceeds {limit} bytes, so a repetition with its key gets an error; return less")
+            };
+            warn_once_for(&format!("answer {name}"), text);
+        }
+        if answer.len() <= limit {
+            answer
+        } else {
+            &[]
+        }
     }
 
     fn declared_write(&self, event: Option<Vec<u8>>) -> StateWrite {
