@@ -249,8 +249,20 @@ impl State {
     /// # Errors
     /// If no unfinished task has such an id, or several have.
     pub fn cancel_task(&self, id: &str) -> Result<()> {
+        self.end_task(id, Want::CancelTask)
+    }
+
+    /// As [`State::cancel_task`], by [force](Runtime::force_cancel). On a cluster, a function that still runs is killed with its worker.
+    ///
+    /// # Errors
+    /// As [`State::cancel_task`].
+    pub fn force_cancel_task(&self, id: &str) -> Result<()> {
+        self.end_task(id, Want::ForceCancelTask)
+    }
+
+    fn end_task(&self, id: &str, want: fn(actinic_gcs::TaskId) -> Want) -> Result<()> {
         let task = self.only(id, "state=waiting|queued|running", "unfinished task", |task: &TaskRow| task.id)?;
-        self.command(&Want::CancelTask(task), || format!("task {task} has ended"))
+        self.command(&want(task), || format!("task {task} has ended"))
     }
 
     /// Ends an actor, whatever its restart policy. `id` is its name, or the beginning of its id.

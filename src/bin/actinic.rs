@@ -245,6 +245,9 @@ enum What {
         kind: String,
         /// The id or its beginning, or the name of an actor.
         id: String,
+        /// For a task: kills its worker if its code has not returned after half a second.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         which: Which,
     },
@@ -294,7 +297,7 @@ fn dispatch(what: What) -> Outcome {
         What::Autoscale(autoscale) => autoscale::run(autoscale),
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
-        What::Stop { which, node: Some(node), .. } => kill("node", &node, &which),
+        What::Stop { which, node: Some(node), .. } => kill("node", &node, false, &which),
         What::Stop { which, all, .. } => stop(&which, all),
         What::Drain { node, which, timeout, cancel } => {
             drain::drain(&node, &which, Duration::from_secs(timeout), cancel)
@@ -315,7 +318,7 @@ fn dispatch(what: What) -> Outcome {
         What::Timeline { file, filters, subject } => inspect::timeline(&file, &filters, &subject),
         What::Explain { id, view } => inspect::explain(&id, &view),
         What::Top { once, which } => inspect::top(once, &which),
-        What::Kill { kind, id, which } => kill(&kind, &id, &which),
+        What::Kill { kind, id, force, which } => kill(&kind, &id, force, &which),
         What::Dashboard(serve) => inspect::dashboard(&serve),
         What::Completions { shell } => {
             let mut script = Vec::new();
@@ -328,10 +331,16 @@ fn dispatch(what: What) -> Outcome {
     }
 }
 
-fn kill(kind: &str, id: &str, which: &Which) -> Outcome {
+fn kill(kind: &str, id: &str, force: bool, which: &Which) -> Outcome {
+    let state = which.state()?;
     #[allow(deprecated, reason = "the user gives the kind as a text")]
-    which.state()?.kill(kind, id)?;
-    let hint = if kind == "task" { "; synchronous code ends when it checks `is_cancelled`" } else { "" };
+    let hint = match kind {
+        "task" if force => state.force_cancel_task(id).map(|()| "")?,
+        "task" => {
+            state.cancel_task(id).map(|()| "; synchronous code ends when it checks `is_cancelled`, or by --force")?
+        }
+        _ => state.kill(kind, id).map(|()| "")?,
+    };
     say!("{kind} {id} is ending{hint}");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use actinic::{cluster::Cluster, prelude::*, state::*};
 
 use crate::{
-    processes::{connect, here, holds, let_go, signal, wait_until},
+    processes::{connect, has_ended, here, holds, let_go, signal, wait_until},
     program::{fails, known, on_both, rows, square, wait_for_counts, HOSTILE},
 };
 
@@ -66,6 +66,36 @@ fn tasks_and_actors_are_ended_by_the_beginning_of_their_id() {
         assert!(matches!(state.cancel_task(&task), Err(StateError::NotFound(_))));
         assert!(matches!(state.cancel_task(""), Err(StateError::Refused(_))));
     });
+}
+
+#[remote]
+fn refuses_fifties(n: u64) -> Result<u64, String> {
+    (n % 100 != 50).then_some(n).ok_or_else(|| format!("{n} is refused"))
+}
+
+#[test]
+fn each_failed_input_of_a_map_is_listed_and_counted_once() {
+    on_both(Runtime::builder(), |rt| {
+        assert_eq!(refuses_fifties.map(0..10_000_u64).filter(Result::is_err).count(), 100);
+        let failed = rows::<TaskRow>(&rt.state(), "state=failed name=refuses_fifties");
+        let details: BTreeSet<_> = failed.iter().map(|task| (task.id, task.detail.clone().unwrap())).collect();
+        assert!(details.iter().any(|(_, detail)| detail.ends_with("9950 is refused")), "{details:?}");
+        assert_eq!((details.len(), rows::<JobRow>(&rt.state(), "state=running")[0].failed), (100, 100));
+    });
+}
+
+#[test]
+fn force_ends_a_task_that_has_ignored_its_cancel() {
+    let (cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let (stuck, state) = (holds.remote(folder.path().to_owned()), rt.state());
+    wait_until("it runs", || !here(folder.path()).is_empty());
+    let id = stuck.id().task.to_string();
+    state.cancel_task(&id).unwrap();
+    assert!(stuck.get().unwrap_err().is_cancelled());
+    drop(stuck);
+    state.force_cancel_task(&id).unwrap();
+    wait_until("its worker has ended", || here(folder.path()).into_iter().all(has_ended));
 }
 
 #[test]

@@ -91,8 +91,9 @@ fn a_submitted_job_is_inspected_and_ended() {
         "list tasks -F nme=1",
         "list cows",
         "get task ffffffff",
+        "kill task ffffffff --force",
     ];
-    assert_eq!(checks.map(|words| code(&machine, words)), [0, 3, 1, 2, 1]);
+    assert_eq!(checks.map(|words| code(&machine, words)), [0, 3, 1, 2, 1, 1]);
 
     machine.run(&format!("kill actor {clerk}")).succeeds_with(&[]);
     machine.run(&format!("kill task {waiting}")).succeeds_with(&[]);
@@ -106,7 +107,11 @@ fn a_submitted_job_is_inspected_and_ended() {
     wait_until("it has joined", || json(&machine, "list nodes -F state=alive")["total"] == 2);
     machine.run(&format!("stop --node {}", second.name)).succeeds_with(&[]);
     wait_until("it has left", || first("nodes -F state=dead")["detail"] == "it has left the cluster");
+    assert!(!machine.run("summary tasks").text.contains("lost nodes"));
+    crate::processes::signal("-KILL", machine.start(&format!("--join {}", head.address)).pid);
+    wait_until("the list names its gap", || machine.run("list tasks").text.contains("tasks of lost nodes are missing"));
     machine.run("stop").succeeds_with(&[]);
+    assert!(machine.run("list tasks").text.contains("`--history` reads"));
     machine.run("list tasks --history -F state=failed").succeeds_with(&["on purpose"]);
     machine.run("logs --history").succeeds_with(&["the clerk is here"]);
 }

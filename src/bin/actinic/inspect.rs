@@ -49,6 +49,9 @@ impl Subject {
                 }
                 State::open(folder).inspect(|state| eprintln!("actinic: reading {state}"))?
             }
+            None if self.which.remote_address()?.is_none() && self.which.clusters()?.is_empty() => {
+                return Err(format!("{}. `--history` reads the files of an ended cluster", self.which.none()).into());
+            }
             None => self.which.state()?,
         })
     }
@@ -122,6 +125,15 @@ pub(crate) struct List {
     view: View,
 }
 
+/// A node keeps the events and the counts of its own tasks, so the live cluster lacks those of a lost node.
+fn remark_on_lost_nodes(state: &State) {
+    let lost = StateQuery::new().filter("state=dead").filter("detail!=it has left the cluster").limit(1);
+    let page = (state.mode() == "cluster").then(|| state.list::<actinic::state::NodeRow>(&lost).ok()).flatten();
+    if page.is_some_and(|page| page.total > 0) {
+        eprintln!("actinic: the ended tasks of lost nodes are missing; `--history` on their machines has them");
+    }
+}
+
 pub(crate) fn list(list: List) -> Outcome {
     let (kind, state) = (list.kind.0, list.view.subject.state()?);
     let mut query = list.filters.query().limit(list.limit);
@@ -139,6 +151,9 @@ pub(crate) fn list(list: List) -> Outcome {
             eprintln!("actinic: {} of {} rows; raise --limit, or add --cursor {next}", page.rows.len(), page.total);
         }
         output::remarks(&page);
+        if matches!(kind.name, "tasks" | "functions") {
+            remark_on_lost_nodes(&state);
+        }
     });
     match list.expect {
         Some(Expectation::Some) if page.total == 0 => Err(Exit(CHECK_FAILED).into()),
@@ -227,7 +242,12 @@ pub(crate) fn summary(of: Summarised, filters: &Filters, view: &View) -> Outcome
             ("made_by objects size_bytes", objects_by("made_by", &all_rows(&state, query.filter("reference=owner"))?))
         }
     };
-    view.format.print(&rows, || say!("{}", output::table(columns, &rows)));
+    view.format.print(&rows, || {
+        say!("{}", output::table(columns, &rows));
+        if matches!(of, Summarised::Tasks) {
+            remark_on_lost_nodes(&state);
+        }
+    });
     Ok(())
 }
 

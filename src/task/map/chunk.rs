@@ -183,7 +183,7 @@ fn run<I: Data, O: Data>(inputs: Packed, setup: Duration, function: &dyn Fn(I) -
         Ok(None) => Packed::live(values),
         Err(_) => without_unencodable(values, &mut errors)?,
     };
-    Ok(ChunkResult { values, errors: Packed::of(errors)?, rest: Packed::of(Vec::from_iter(inputs))?, setup, took })
+    Ok(ChunkResult { values, errors: reported(errors)?, rest: Packed::of(Vec::from_iter(inputs))?, setup, took })
 }
 
 /// Replaces each value that cannot be encoded by an error.
@@ -203,6 +203,14 @@ fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<P
     }
     errors.extend(earlier);
     Packed::of(kept)
+}
+
+/// Records each failed input for the state API, as a failed child of its chunk.
+fn reported(errors: Errors) -> Result<Packed, TaskError> {
+    if let Some(task) = errors.first().and_then(|_| context::current_task()) {
+        context::with_thread(|thread| thread.node.observer.on_failed_inputs(task.head(), &errors))?;
+    }
+    Packed::of(errors)
 }
 
 /// The error that a task of its own would have.

@@ -213,6 +213,16 @@ impl Observer {
         self.record(&self.shared_counters.lock(), head, ending);
     }
 
+    /// Inputs of a map have failed, at these positions of a chunk that goes on. Each counts as a failed task.
+    pub fn on_failed_inputs(&self, chunk: &TaskHead, errors: &[(usize, TaskError)]) {
+        for (at, error) in errors {
+            // The tasks that the chunk submits count from zero.
+            let id = chunk.id.attempt(chunk.attempts()).child(u64::MAX - *at as u64);
+            let head = TaskHead::new(id, chunk.id, chunk.function(), TaskKind::Function, None, chunk.options.clone());
+            self.on_end_elsewhere(&head, Ending::Failed(error));
+        }
+    }
+
     /// A call runs again after a crash or the loss of its actor's process.
     pub fn on_call_retried(&self, head: &TaskHead) {
         let (actor, method) = head.function().split_once('.').unwrap_or((head.function(), head.function()));

@@ -43,6 +43,7 @@ pub enum Want {
     Flush(JobId),
     /// What waits for resources. Only nodes answer.
     Demand,
+    ForceCancelTask(TaskId),
 }
 
 impl Want {

@@ -116,7 +116,7 @@ impl TaskRunner {
     }
 }
 
-pub(super) fn unknown_function(node: &Engine) -> TaskError {
+fn unknown_function(node: &Engine) -> TaskError {
     TaskErrorKind::Failed {
         task: "a task".to_owned(),
         node: node.name.clone(),

@@ -9,7 +9,7 @@ use actinic_gcs::resources::CPU;
 
 use super::{Ending, DETAIL_BYTES_MAX};
 use crate::{
-    protocol::objects::ObjectFigures,
+    protocol::{objects::ObjectFigures, CancelMode},
     runtime::{
         cancel, context,
         engine::Engine,
@@ -43,10 +43,11 @@ impl Engine {
             Want::Tasks(query) => report.tasks = self.unfinished_tasks(query),
             Want::Objects(query) => report.objects = RowPage::select(query, &self.large_objects()).unwrap_or_default(),
             Want::Entities(query) => report.entities = self.entities(query),
-            Want::CancelTask(id) => {
+            Want::CancelTask(id) | Want::ForceCancelTask(id) => {
+                let mode = if matches!(want, Want::CancelTask(_)) { CancelMode::Settle } else { CancelMode::Force };
                 let mut tasks = task_registry::snapshot(self.tag);
                 tasks.retain(|task| task.head().id == *id && self.may_cancel(task.head()));
-                report.is_found = tasks.iter().filter(|task| cancel::cancel(task)).count() > 0;
+                report.is_found = tasks.iter().filter(|task| cancel::cancel_as(task, mode)).count() > 0;
             }
             Want::KillActor(id) => {
                 let own = self.actors.get(*id).filter(|_| self.managing_worker(*id).is_none());

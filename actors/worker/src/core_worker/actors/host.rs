@@ -15,7 +15,6 @@ use crate::{
         queries::Queries,
         serialize::Values,
         task_replies::ReplyTo,
-        task_runner::unknown_function,
         task_runner::TaskRunner,
         task_submitter::TaskSubmitter,
         user_code::RunsUserCode,
@@ -166,7 +165,12 @@ impl ActorHost {
                     let reason = "it is no longer in this worker".to_owned();
                     Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
                 }
-                (_, None) => Err(unknown_function(&node)),
+                (Some(cell), None) => {
+                    const WHY: &str =
+                        "the actor runs another build, which lacks this method or has other parameters for it; \
+                        to change the code of a detached actor, read its state, kill it, and create it again";
+                    Err(TaskError::failed(&format!("a call to {}", cell.label()), &node.name, WHY.into()))
+                }
             },
         };
         match imported {
