@@ -395,11 +395,11 @@ async fn tick(core: Arc<CoreWorker>) {
         loop {
             let (effects, pause) = core.submitter.on_tick();
             core.submitter.carry_out(effects);
-            if !core.submitter.has_tasks() {
-                core.children.on_all_done();
-            }
+            let runs_child = !core.submitter.has_tasks() && !core.children.on_none_submitted();
             let next_check = core.link.engine().and_then(|node| core.idle.check_blocked(&node));
-            let Some(pause) = pause.into_iter().chain(next_check).min() else { break };
+            let Some(pause) = pause.into_iter().chain(next_check).chain(runs_child.then_some(REST_TICK)).min() else {
+                break;
+            };
             if pause == REST_TICK {
                 let _ = tokio::time::timeout(pause, core.submitter.woken()).await;
             } else {

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use super::{lineage::Lineage, node_link::NodeLink, peer_connections::PeerConnections, user_code::RunsUserCode};
 use crate::{
     protocol::{CancelMode, ProcessId, WorkerToWorker},
-    recent::Recent,
+    recent::{push_pruned, Recent},
     runtime::{
         cancel,
         task::{FunctionName, Task, TaskKind, TaskState},
@@ -40,6 +40,8 @@ pub(super) struct EndedParents {
     forced: Mutex<Recent<TaskId, (), ENDED_MAX>>,
     /// The owners that have a [`WorkerToWorker::UnreturnedChildren`] from this process. It is sent under this lock.
     warned_owners: Mutex<SortedSet<ProcessId>>,
+    /// The tasks that ended functions have left behind. One that this process runs itself is unknown to its submitter.
+    left_behind: Mutex<Vec<Weak<dyn Task>>>,
     /// The workers that have sent one, with the name of the parent.
     unreturned: Mutex<SortedMap<ProcessId, String>>,
 }
@@ -115,6 +117,10 @@ impl ChildCancels {
         let unfinished = self.keep_children(head.id, head.children()?, &[owner]);
         let is_function = |task: &Arc<dyn Task>| task.head().kind() == TaskKind::Function;
         let has_tasks = is_function(&task) && task.stream().is_none() && unfinished.iter().any(is_function);
+        for child in unfinished.iter().filter(|child| has_tasks && is_function(child)) {
+            let prune = |all: &mut Vec<Weak<dyn Task>>| all.retain(|task| task.strong_count() > 0);
+            push_pruned(&mut self.ended_parents.left_behind.lock(), Arc::downgrade(child), prune);
+        }
         has_tasks.then(|| head.function())
     }
 
@@ -126,12 +132,23 @@ impl ChildCancels {
         }
     }
 
-    /// No task of this process is queued or at a worker.
-    pub(super) fn on_all_done(&self) {
+    /// No task of this process is queued or at a worker. Returns `false` if a child still runs here, so that the check must be repeated.
+    pub(super) fn on_none_submitted(&self) -> bool {
+        // Dropped after the locks, since their destructors may run user code.
+        let mut children: Vec<Arc<dyn Task>> = Vec::new();
         let mut owners = self.ended_parents.warned_owners.lock();
+        let mut left_behind = self.ended_parents.left_behind.lock();
+        while let Some(last) = left_behind.last() {
+            children.extend(last.upgrade());
+            if children.last().is_some_and(|child| child.head().state() != TaskState::Done) {
+                return owners.is_empty();
+            }
+            left_behind.pop();
+        }
         for owner in std::mem::take(&mut *owners) {
             let _ = self.peers.send_soon(owner, &WorkerToWorker::UnreturnedChildren(None), true);
         }
+        true
     }
 
     /// The owner of these tasks is lost. The owner of their parents is unknown here, so all peers are notified.
