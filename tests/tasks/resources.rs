@@ -587,6 +587,10 @@ fn tasks_that_use_the_control_store_keep_their_cpu() {
     });
 }
 
+const CALM_ROW: usize = 300;
+static CALM: AtomicUsize = AtomicUsize::new(0);
+static CRUNCHING: AtomicUsize = AtomicUsize::new(0);
+
 #[remote]
 struct Cruncher;
 
@@ -596,21 +600,31 @@ impl Cruncher {
         Self
     }
 
-    /// Returns its thread.
-    fn compute(&self) -> String {
+    /// Computes after the gate, until [`CALM_ROW`] calls in a row have started beside few others.
+    fn compute(&self, gate: Option<Gate>) {
+        let is_calm = CRUNCHING.fetch_add(1, Ordering::SeqCst) < 20;
+        let count = |row| (row < CALM_ROW).then_some(if is_calm { row + 1 } else { 0 });
+        let is_needed = CALM.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count).is_ok();
+        gate.into_iter().for_each(Gate::pass);
         let began = std::time::Instant::now();
-        while began.elapsed() < Duration::from_millis(2) {}
-        format!("{:?}", std::thread::current().id())
+        while is_needed && began.elapsed() < Duration::from_millis(2) {}
+        CRUNCHING.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
+/// Blocked actors get a thread each. That can happen at any time, if a thread loses its processor while it holds a lock.
 #[test]
 #[cfg(target_os = "linux")]
-fn actors_that_compute_do_not_get_a_thread_each() {
+fn actors_that_compute_do_not_keep_a_thread_each() {
     let rt = Runtime::builder().num_cpus(2).init().unwrap();
-    let calls: Vec<_> = (0..500).map(|_| Cruncher::remote().compute()).collect();
-    let threads: std::collections::BTreeSet<String> = rt.get(calls).unwrap().into_iter().collect();
-    assert!(threads.len() < 100, "{} threads", threads.len());
+    let gate = Gate::new();
+    let actors: Vec<_> = (0..15_000).map(|_| Cruncher::remote()).collect();
+    let mut calls: Vec<_> = actors[..100].iter().map(|actor| actor.compute(Some(gate))).collect();
+    gate.wait_for(100);
+    calls.extend(actors[100..].iter().map(|actor| actor.compute(None)));
+    gate.open();
+    rt.get(calls).unwrap();
+    assert_eq!(CALM.load(Ordering::SeqCst), CALM_ROW);
 }
 
 #[test]

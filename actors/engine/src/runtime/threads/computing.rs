@@ -1,11 +1,8 @@
 //! Counts the worker threads that run or wait for a CPU, by their state in `/proc` (proc_pid_stat(5)).
 //!
-//! It examines only the workers that have woken last, so the cost does not grow with the number of blocked ones.
+//! Of the workers that are awake, it examines only those that have woken last, so the cost does not grow with the number of blocked ones.
 
-use std::{
-    collections::VecDeque,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -14,20 +11,22 @@ const RECOUNT_AFTER: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
 pub(super) struct ComputingWorkers {
-    /// Thread ids, the latest first.
-    woken: Mutex<VecDeque<i32>>,
+    /// Thread ids, in the order in which they have woken.
+    awake: Mutex<Vec<i32>>,
     counted: Mutex<Option<(Instant, usize)>>,
 }
 
 impl ComputingWorkers {
     /// The worker with this id has started or woken.
-    pub(super) fn on_woken(&self, thread: Option<i32>, cpus: usize) {
-        let Some(thread) = thread else { return };
-        let mut woken = self.woken.lock();
-        if woken.front() != Some(&thread) {
-            woken.retain(|other| *other != thread);
-            woken.push_front(thread);
-            woken.truncate(2 * cpus + 8);
+    pub(super) fn on_woken(&self, thread: Option<i32>) {
+        self.awake.lock().extend(thread);
+    }
+
+    /// The worker with this id sleeps or ends.
+    pub(super) fn on_asleep(&self, thread: Option<i32>) {
+        let mut awake = self.awake.lock();
+        if let Some(at) = awake.iter().rposition(|other| Some(*other) == thread) {
+            awake.remove(at);
         }
     }
 
@@ -37,8 +36,8 @@ impl ComputingWorkers {
         if let Some((_, count)) = counted.filter(|(at, _)| at.elapsed() < RECOUNT_AFTER) {
             return count;
         }
-        let woken = self.woken.lock().clone();
-        let count = woken.into_iter().filter(|thread| is_computing(*thread)).take(enough).count();
+        let latest: Vec<i32> = self.awake.lock().iter().rev().take(2 * enough).copied().collect();
+        let count = latest.into_iter().filter(|thread| is_computing(*thread)).take(enough).count();
         *counted = Some((Instant::now(), count));
         count
     }

@@ -8,6 +8,9 @@
 //! If more workers compute than there are CPUs, a further one adds no throughput. Then the core waits for [`CPU_BOUND_TICKS`] without
 //! progress. Otherwise a thousand actors with methods of a millisecond would get a thread each.
 //!
+//! Many threads are still added while all workers are blocked, even by the lock of the allocator if its holder has lost its processor. So
+//! while a [crowd](ThreadPoolView::crowd) of workers computes, they rest one after the other at the ends of their turns.
+//!
 //! In an embedded runtime, turns that keep waiting get a thread for each CPU, unless fewer threads are faster (`core/width.rs`).
 //!
 //! The monitor ticks less often while a web server starts its own calls, since the ticks take processor time from its
@@ -62,6 +65,14 @@ pub struct ThreadPoolView {
     pub lead: PollerState,
     /// Set if [`ThreadPoolCore::wants_tally`], in an embedded runtime.
     pub tally: Option<Tally>,
+}
+
+impl ThreadPoolView {
+    /// So many computing workers are too many. The margin above the CPUs keeps workers from resting and waking in turn.
+    #[must_use]
+    pub fn crowd(&self) -> usize {
+        self.cpus + 5
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,6 +220,8 @@ impl ThreadPoolCore {
 
     fn add_worker_if_stalled(&mut self, view: ThreadPoolView, progressed: bool, effects: &mut Vec<ThreadPoolEffect>) {
         if view.computing > view.cpus && self.stalled_ticks < CPU_BOUND_TICKS {
+            let is_crowded = view.computing >= view.crowd() && view.awaiting_cpu == 0;
+            effects.extend(is_crowded.then_some(ThreadPoolEffect::Rest));
             return;
         }
         if view.parked > 0 {
@@ -360,6 +373,17 @@ mod tests {
             let view = ThreadPoolView { threads: 4, cpus: 2, computing: 3, parked, ..busy() };
             assert_eq!((1..).find(|_| look(&mut core, view).contains(&help)), Some(CPU_BOUND_TICKS));
         }
+    }
+
+    #[test]
+    fn a_crowd_of_computing_workers_rests_until_work_stalls() {
+        let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
+        let view = ThreadPoolView { threads: 90, cpus: 2, turns_waiting: true, parked: 1, ..Default::default() };
+        let crowded = ThreadPoolView { computing: view.crowd(), ..view };
+        let fewer = ThreadPoolView { computing: view.crowd() - 1, ..view };
+        assert!(matches!(look(&mut core, fewer)[..], [ThreadPoolEffect::TickAgain(_)]));
+        assert!((2..CPU_BOUND_TICKS).all(|_| look(&mut core, crowded)[0] == ThreadPoolEffect::Rest));
+        assert!(matches!(look(&mut core, crowded)[..], [ThreadPoolEffect::Wake, ThreadPoolEffect::TickAgain(_)]));
     }
 
     #[test]

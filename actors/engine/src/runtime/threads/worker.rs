@@ -153,14 +153,14 @@ fn work(node: &Arc<Engine>, worker: usize) {
         node,
         lifo_slot: &state.lifo_slot,
         worker,
+        thread: thread_id(),
         own: &own,
         permit: false,
         ahead_of_tasks: 0,
         spins_to_skip: 0,
     };
-    let (thread, cpus) = (thread_id(), node.cpus_whole());
+    node.threads.computing.on_woken(looking.thread);
     loop {
-        node.threads.computing.on_woken(thread, cpus);
         while !node.is_down() && looking.work_once() {}
         if node.is_down() || !looking.sleep() {
             break;
@@ -172,6 +172,8 @@ struct WorkerLoop<'a> {
     node: &'a Arc<Engine>,
     lifo_slot: &'a LifoSlot,
     worker: usize,
+    /// The id in `/proc`.
+    thread: Option<i32>,
     own: &'a Deque<Arc<dyn Task>>,
     permit: bool,
     /// How often in a row queued tasks had to wait: the work was a turn, or came from the LIFO slot.
@@ -191,6 +193,7 @@ impl Drop for WorkerLoop<'_> {
             self.node.run_queue.push(task);
         }
         self.node.run_queue.remove_worker(self.worker);
+        self.node.threads.computing.on_asleep(self.thread);
         context::detach();
     }
 }
@@ -249,10 +252,16 @@ impl WorkerLoop<'_> {
             self.leave_permit();
             self.node.run_queue.announce_sleep(self.worker, None);
             if !self.node.is_down() {
-                thread::park_timeout(IDLE_MAX);
+                self.park();
             }
             self.node.run_queue.retract_sleep(self.worker);
         }
+    }
+
+    fn park(&self) {
+        self.node.threads.computing.on_asleep(self.thread);
+        thread::park_timeout(IDLE_MAX);
+        self.node.threads.computing.on_woken(self.thread);
     }
 
     /// Runs `own` or a queued task, if a permit is free.
@@ -359,7 +368,7 @@ impl WorkerLoop<'_> {
                 run_queue.retract_sleep(self.worker);
                 return true;
             }
-            thread::park_timeout(IDLE_MAX);
+            self.park();
             retracted = run_queue.retract_sleep(self.worker);
         }
         !(retracted && since.elapsed() >= IDLE_MAX && self.node.threads.alive() > self.node.cpus_whole())
@@ -434,7 +443,7 @@ fn tick(
             .then(|| Tally::of(began.elapsed(), &node.observer.statistics.tally_workers())),
     };
     if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
-        view.computing = node.threads.computing.count(view.cpus + 1);
+        view.computing = node.threads.computing.count(view.crowd());
     }
     if view.tally.is_some() {
         node.threads.must_rest.store(false, Ordering::Relaxed);
@@ -444,6 +453,9 @@ fn tick(
         super::starvation::end_a_wait(node);
     }
     for effect in effects.drain(..) {
+        if matches!(effect, ThreadPoolEffect::Wake | ThreadPoolEffect::Spawn) {
+            node.threads.must_rest.store(false, Ordering::Relaxed);
+        }
         match effect {
             ThreadPoolEffect::Wake => {
                 run_queue.wake_one();
