@@ -154,6 +154,13 @@ impl State {
         let is_down = all.warnings.iter().any(|warning| warning.starts_with("the control store does not answer"));
         (!is_down).then(|| self.list(&StateQuery::new().limit(LIMIT_MAX)).ok()).flatten().map(|page| page.rows)
     }
+
+    /// The dead nodes that have not left in order.
+    #[doc(hidden)]
+    pub fn lost_nodes(&self) -> super::Result<Vec<NodeRow>> {
+        let has_not_left = format!("detail!={}", death_of_node(NodeDeath::Left));
+        Ok(self.list(&StateQuery::new().filter("state=dead").filter(has_not_left).limit(LIMIT_MAX))?.rows)
+    }
 }
 
 fn death_of_node(cause: NodeDeath) -> &'static str {

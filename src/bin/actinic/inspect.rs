@@ -127,9 +127,7 @@ pub(crate) struct List {
 
 /// A node keeps the events and the counts of its own tasks, so the live cluster lacks those of a lost node.
 fn remark_on_lost_nodes(state: &State) {
-    let lost = StateQuery::new().filter("state=dead").filter("detail!=it has left the cluster").limit(1);
-    let page = (state.mode() == "cluster").then(|| state.list::<actinic::state::NodeRow>(&lost).ok()).flatten();
-    if page.is_some_and(|page| page.total > 0) {
+    if state.mode() == "cluster" && state.lost_nodes().is_ok_and(|lost| !lost.is_empty()) {
         eprintln!("actinic: the ended tasks of lost nodes are missing; `--history` on their machines has them");
     }
 }

@@ -118,6 +118,5 @@ impl ClusterLink {
 }
 
 fn lost_instances(state: &State) -> Fallible<Vec<Instance>> {
-    let lost = StateQuery::new().filter("state=dead").filter("detail!=it has left the cluster").limit(LIMIT_MAX);
-    Ok(state.list::<NodeRow>(&lost)?.rows.iter().filter_map(|node| Instance::of_labels(&node.labels)).collect())
+    Ok(state.lost_nodes()?.iter().filter_map(|node| Instance::of_labels(&node.labels)).collect())
 }
