@@ -119,7 +119,11 @@ checks() {
 }
 start checks checks
 
+# Only one runtime at a time can open the default storage, so tests that use it would fail each other now and then.
+default_storage() { stat -c %y actinic-data/* 2>/dev/null || true; }
+before=$(default_storage)
 tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
+step "no test has used the default storage" test "$before" = "$(default_storage)"
 
 # Most examples use one core at most.
 start doctests bounded 900 env RUSTDOC="$PWD/scripts/rustdoc-2024.sh" "$cargo" test "${suite[@]}" --doc --no-fail-fast

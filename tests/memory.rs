@@ -40,7 +40,7 @@ fn allocated_bytes() -> usize {
 /// The bytes of each of `count` items, after as many others. These fill the bounded buffers of the runtime.
 fn bytes_each<T>(count: usize, create: impl Fn(&Runtime) -> Vec<T>) -> usize {
     let _serial = SERIAL.lock();
-    let rt = Runtime::builder().num_cpus(2).task_events(0).init().unwrap();
+    let rt = Runtime::builder().num_cpus(2).task_events(0).storage("control-store").init().unwrap();
     let add_items = || {
         let items: Vec<Vec<T>> = (0..count / BATCH).map(|_| create(&rt)).collect();
         (items, allocated_bytes())

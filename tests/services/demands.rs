@@ -104,7 +104,9 @@ impl Drop for DeviceUser {
 #[test]
 fn a_killed_actor_keeps_its_gpu_until_its_state_is_dropped() {
     let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
-    for builder in [Runtime::builder().num_gpus(1), Runtime::builder().address(cluster.address())] {
+    for builder in
+        [Runtime::builder().num_gpus(1).storage("control-store"), Runtime::builder().address(cluster.address())]
+    {
         let (_rt, folder) = (builder.init().unwrap(), tempfile::tempdir().unwrap());
         for _ in 0..2 {
             let user = DeviceUser::options().num_gpus(1).remote(folder.path().join("gpu"));
@@ -136,9 +138,10 @@ fn a_gpu_is_free_soon_after_the_drop_of_its_killed_actor() {
 fn free_fractions_of_several_gpus_do_not_add_up() {
     let node = [("CPU", 1.0), ("GPU", 2.0)];
     let mut cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0)], &node]).unwrap();
-    for (builder, can_grow) in
-        [(Runtime::builder().num_gpus(2), false), (Runtime::builder().address(cluster.address()), true)]
-    {
+    for (builder, can_grow) in [
+        (Runtime::builder().num_gpus(2).storage("control-store"), false),
+        (Runtime::builder().address(cluster.address()), true),
+    ] {
         let (_rt, with) =
             (builder.init().unwrap(), |gpus: f64| Parent::options().num_gpus(gpus).remote(PathBuf::new()));
         let holders = [with(0.8), with(0.8)];
