@@ -35,7 +35,9 @@ fn memory_stays_bounded_in_skewed_joins_and_sparse_json() {
     const STORE_MIB: u64 = 32;
     if child_folder().is_none() {
         let folder = tempfile::tempdir().unwrap();
-        return assert!(child(folder.path()).env("MALLOC_MMAP_THRESHOLD_", "131072").status().unwrap().success());
+        // Otherwise the allocator keeps freed blocks for each thread that has happened to run one.
+        let allocator = [("MALLOC_MMAP_THRESHOLD_", "131072"), ("MALLOC_ARENA_MAX", "1")];
+        return assert!(child(folder.path()).envs(allocator).status().unwrap().success());
     }
     let scale: u64 = std::env::var("ACTINIC_SKEW_SCALE").map_or(1, |scale| scale.parse().unwrap());
     let rt = Runtime::builder().num_cpus(2).object_store_memory((STORE_MIB << 20) as usize).init().unwrap();
