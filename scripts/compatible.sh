@@ -31,7 +31,7 @@ examples() {
         rm -rf "$release"
         mkdir "$release"
         tar -xmzf "$archive" -C "$release"
-        files+=("$release"/{examples,libraries}/{*.rs,*/examples/*.rs})
+        files+=("$release"/{examples,libraries}/{*.rs,*/main.rs,*/examples/*.rs})
         for source in "$release"/examples/*/src; do
             case $source in
             # It needs candle, which tests/releases/Cargo.toml lacks.
@@ -52,12 +52,17 @@ list() {
     "$cargo" run "${tool[@]}" -- list "$work"/doc/*.json
 }
 
+# Each listing is compared alone. An item that a later release exports was no promise of the earlier ones.
 api() {
-    local listings=(tests/releases/*/api.txt.gz)
+    local listing status=0 listings=(tests/releases/*/api.txt.gz)
     describe
     list >"$work/api.txt"
-    gzip -dc "${listings[@]:?no release has a listing}" >"$work/released.txt"
-    "$cargo" run "${tool[@]}" -- compare "$work/released.txt" "$work/api.txt"
+    for listing in "${listings[@]:?no release has a listing}"; do
+        echo "the API of $(basename "$(dirname "$listing")"):"
+        gzip -dc "$listing" >"$work/released.txt"
+        "$cargo" run "${tool[@]}" -- compare "$work/released.txt" "$work/api.txt" || status=$?
+    done
+    return "$status"
 }
 
 for check in "${@:-}"; do
