@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make.sh COMMIT [OPTIONS OF CARGO BUILD]` builds a released commit, and lets it write the archives in the folder COMMIT here.
-# It needs that commit in git, COMMIT/write.rs, PostgreSQL, and the free ports 27391 and 27392. The tests never run it.
+# It needs that commit in git, COMMIT/write.rs, PostgreSQL, and the free ports 27391 to 27393. The tests never run it.
 set -euo pipefail
 shopt -s nullglob
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -34,19 +34,32 @@ fi
 programs=(examples/*.{rs,html} {examples,libraries}/*/examples {examples,libraries}/{,*/}data/*.gz)
 # This example includes the licence as a sample text.
 if [[ -d examples/models ]]; then programs+=(LICENSE-APACHE); fi
-for main in examples/*/src/main.rs; do programs+=("$(dirname "$main")"); done
+for main in examples/*/{,src/}main.rs; do programs+=("$(dirname "$main")"); done
 pack examples "${programs[@]}"
-printf '\n[[example]]\nname = "releases"\npath = "tests/releases/%s/write.rs"\n' "$release" >>Cargo.toml
-if [[ -d examples/tune || -d libraries/tune ]]; then
-    printf '[dev-dependencies.actinic-%s]\nworkspace = true\n' data rl train tune >>Cargo.toml
-    set -- "$@" --features actinic/postgres
-fi
-# A node restarts on its stored port, and the tests of two releases run at the same time.
+manifest=Cargo.toml
+# A node restarts on its stored port, and the tests of the releases run at the same time.
 port=27391
-if [[ -f src/workflow.rs ]]; then
-    port=27392
-    set -- "$@" --features actinic/workflows
+shards=()
+if [[ -f scripts/rustc.sh ]]; then
+    # From 44262130 on, the writer shares the build of the listing. The package of the tests has all crates that it uses.
+    export CARGO_TARGET_DIR=$build/target
+    source scripts/suite.sh
+    set -- "$@" "${suite[@]}"
+    manifest=tests/releases/Cargo.toml
+    port=27393
+    shards=(--gcs-shards 3)
+else
+    if [[ -d examples/tune || -d libraries/tune ]]; then
+        printf '\n[dev-dependencies.actinic-%s]\nworkspace = true\n' data rl train tune >>Cargo.toml
+        set -- "$@" --features actinic/postgres
+    fi
+    if [[ -f src/workflow.rs ]]; then
+        port=27392
+        set -- "$@" --features actinic/workflows
+    fi
 fi
+writer=$(realpath --relative-to "$(dirname "$manifest")" "tests/releases/$release/write.rs")
+printf '\n[[example]]\nname = "releases"\npath = "%s"\n' "$writer" >>"$manifest"
 cargo build --target-dir "$build/target" --bin actinic --example releases --message-format json-render-diagnostics "$@" |
     sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' | xargs -d '\n' cp -t "$scratch"
 
@@ -57,7 +70,7 @@ database pg_ctl start -o "-k $scratch/postgres -c listen_addresses="
 export POSTGRES_URL="postgres:///postgres?user=actinic&host=$scratch/postgres"
 
 cd "$scratch/data"
-../actinic start --head --tls --num-cpus 4 --listen "127.0.0.1:$port" --gcs-folder "$PWD/node" >/dev/null
+../actinic start --head --tls --num-cpus 4 --listen "127.0.0.1:$port" --gcs-folder "$PWD/node" "${shards[@]}" >/dev/null
 ../releases
 ../actinic stop
 for history in "$ACTINIC_RUN_DIR"/history-*; do mv "$history" history; done

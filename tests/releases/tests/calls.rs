@@ -11,14 +11,13 @@ use futures::executor::block_on;
 
 use crate::{
     data_of, embedded,
-    entities::{assert_whole, database, in_folder},
-    postgres::Server,
+    entities::{assert_whole, database, in_folder, psql, server_with},
     processes::wait_until,
     writers::calls::{order, Diary, Refused, SECRET},
     CHANGED, THIRD,
 };
 
-fn url(folder: &Path) -> String {
+pub(crate) fn url(folder: &Path) -> String {
     format!("folder:{}", folder.display())
 }
 
@@ -64,13 +63,10 @@ fn an_export_is_imported_and_has_its_released_bytes() {
 
 #[test]
 fn a_lease_holds_postgresql_until_it_expires() {
-    let Some(server) = Server::start("a_lease_holds_postgresql_until_it_expires") else { return };
-    let psql = || server.shell("\"$0/psql\" -X -v ON_ERROR_STOP=1 -U actinic -h \"$PWD\" -d postgres \"$@\"");
-    let dump = fs::File::open(data_of(THIRD).path().join("postgres.sql")).unwrap();
-    assert!(psql().stdin(dump).status().unwrap().success());
+    let Some(server) = server_with(THIRD, "a_lease_holds_postgresql_until_it_expires") else { return };
     let renew_at = |ms: i64| {
         let update = format!("UPDATE actinic_rows SET value = int8send({ms}) || substr(value, 9) WHERE partition = -1");
-        assert!(psql().args(["-c", &update]).status().unwrap().success());
+        psql(&server, &update);
     };
     renew_at(i64::MAX);
     let error = embedded().storage(server.url()).init().err().unwrap().to_string();

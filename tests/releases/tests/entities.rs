@@ -1,6 +1,10 @@
 //! State, events, messages, reminders and topics in each kind of entity store.
 
-use std::{fs::File, path::Path};
+use std::{
+    fs::File,
+    path::Path,
+    process::{Command, Stdio},
+};
 
 use actinic::{cluster::Cluster, prelude::*, topic::DurableTopic, RuntimeBuilder};
 use rusqlite::Connection;
@@ -20,6 +24,32 @@ pub(crate) fn in_folder(folder: &Path) -> RuntimeBuilder {
 
 pub(crate) fn database(folder: &Path) -> Connection {
     Connection::open(folder.join("default.sqlite")).unwrap()
+}
+
+/// The partition, the key and the value of the rows that meet a condition in SQL.
+pub(crate) fn rows_where(folder: &Path, condition: &str) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
+    let database = database(folder);
+    let mut select = database.prepare(&format!("SELECT partition, key, value FROM rows WHERE {condition}")).unwrap();
+    select.query_map([], |row| row.try_into()).unwrap().map(Result::unwrap).collect()
+}
+
+fn psql_command(server: &Server) -> Command {
+    server.shell("\"$0/psql\" -X -v ON_ERROR_STOP=1 -U actinic -h \"$PWD\" -d postgres \"$@\"")
+}
+
+/// Runs a statement, and returns the lines of its result.
+pub(crate) fn psql(server: &Server, sql: &str) -> Vec<String> {
+    let output = psql_command(server).args(["-Atqc", sql]).stdout(Stdio::piped()).output().unwrap();
+    assert!(output.status.success(), "{sql}");
+    String::from_utf8(output.stdout).unwrap().lines().map(String::from).collect()
+}
+
+/// A server with the database of a release. `None` if PostgreSQL is not installed.
+pub(crate) fn server_with(release: &str, test: &str) -> Option<Server> {
+    let server = Server::start(test)?;
+    let dump = File::open(data_of(release).path().join("postgres.sql")).unwrap();
+    assert!(psql_command(&server).stdin(dump).status().unwrap().success());
+    Some(server)
 }
 
 pub(crate) fn assert_whole(builder: RuntimeBuilder) {
@@ -56,15 +86,15 @@ fn the_control_store_opens_whole_and_refuses_a_newer_format() {
 
 #[test]
 fn postgresql_opens_whole_and_refuses_a_newer_format() {
-    let Some(server) = Server::start("postgresql_opens_whole_and_refuses_a_newer_format") else { return };
-    let psql = || server.shell("\"$0/psql\" -X -v ON_ERROR_STOP=1 -U actinic -h \"$PWD\" -d postgres \"$@\"");
-    let dump = File::open(data_of(SECOND).path().join("postgres.sql")).unwrap();
-    assert!(psql().stdin(dump).status().unwrap().success());
+    let Some(server) = server_with(SECOND, "postgresql_opens_whole_and_refuses_a_newer_format") else { return };
     assert_whole(embedded().storage(server.url()));
-    let query = |text| psql().args(["-Atc", text]).stdout(std::process::Stdio::piped()).output().unwrap().stdout;
-    query("INSERT INTO actinic_rows VALUES ('default', 0, '\\x03', '9')");
+    psql(&server, "INSERT INTO actinic_rows VALUES ('default', 0, '\\x03', '9')");
     assert_too_new(embedded().storage(server.url()).init());
-    assert_eq!(query("SELECT max(epoch) FROM actinic_partitions"), b"2\n", "the third runtime has claimed nothing");
+    assert_eq!(
+        psql(&server, "SELECT max(epoch) FROM actinic_partitions"),
+        ["2"],
+        "the third runtime has claimed nothing"
+    );
 }
 
 #[test]

@@ -7,10 +7,21 @@ use actinic_actors::state::{
     archive::{ArchiveWriter, ENDED_MAX},
     history::Batch,
     report::GcsRows,
+    submission::{LogPart, Submission},
 };
 use actinic_gcs::NodeId;
 
-use crate::{assert_refused_untouched, data_of, files, unchanged, SECOND};
+use crate::{assert_refused_untouched, data_of, files, unchanged, FOURTH, SECOND};
+
+fn frames(mut bytes: &[u8]) -> Vec<&[u8]> {
+    let mut frames = Vec::new();
+    while let Some((len, rest)) = bytes.split_first_chunk() {
+        let (frame, later) = rest.split_at(u32::from_le_bytes(*len) as usize);
+        frames.push(frame);
+        bytes = later;
+    }
+    frames
+}
 
 #[test]
 fn a_history_opens_whole() {
@@ -33,12 +44,7 @@ fn each_record_of_a_history_has_its_released_bytes() {
             assert!(![nodes.len(), jobs.len(), groups.len(), actors.len()].contains(&0));
             continue;
         }
-        let mut rest = &bytes[..];
-        while let Some((len, frames)) = rest.split_first_chunk() {
-            let (frame, later) = frames.split_at(u32::from_le_bytes(*len) as usize);
-            batches.push(unchanged(frame));
-            rest = later;
-        }
+        batches.extend(frames(&bytes).into_iter().map(unchanged::<Batch>));
     }
     let counts = |of: &Batch| [of.tasks.len(), of.logs.len(), of.events.len(), of.functions.len(), of.metrics.len()];
     for kind in 0..5 {
@@ -70,4 +76,28 @@ fn a_newer_history_is_not_read_written_or_removed() {
     (1..3 * ENDED_MAX).for_each(|cluster| drop(create(cluster).unwrap()));
     assert_refused_untouched(&folder, || State::open(&folder));
     assert_refused_untouched(&folder, || create(0));
+}
+
+#[test]
+fn a_history_has_the_status_and_the_log_of_submissions() {
+    let data = data_of(FOURTH);
+    let state = State::open(data.path().join("history")).unwrap();
+    for (id, status, exit_code, log) in
+        [("s1", "SUCCEEDED", 0, "packed green\n"), ("s2", "FAILED", 3, "out of paint\n")]
+    {
+        let row = state.submission(id).unwrap();
+        assert_eq!((&*row.state, row.exit_code, &*row.command), (status, Some(exit_code), "sh run.sh"));
+        assert_eq!(state.submission_log(id, 0).unwrap().bytes, log.as_bytes());
+    }
+}
+
+#[test]
+fn a_submission_in_a_history_has_its_released_bytes() {
+    let files = files(&data_of(FOURTH).path().join("history"));
+    for id in ["s1", "s2"] {
+        let (_, bytes) = files.iter().find(|(name, _)| name.extension().unwrap() == id).unwrap();
+        let [record, log] = frames(bytes)[..] else { panic!("{id} does not have two frames") };
+        unchanged::<Submission>(record);
+        unchanged::<LogPart>(log);
+    }
 }

@@ -1,4 +1,4 @@
-//! The ids of functions, classes and methods, as 5ac21ebe computes them.
+//! The ids of functions, classes and methods, as 5ac21ebe and 44262130 compute them.
 //!
 //! An id is a hash of a path. Detached actors and their call logs store ids, so a moved or renamed type orphans them.
 

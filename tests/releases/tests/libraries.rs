@@ -4,14 +4,15 @@ use std::{fs, path::Path};
 
 use actinic::{util::FormatVersion, Bytes};
 use actinic_data::{col, lit, Dataset, Output};
-use actinic_rl::{Algorithm, Curve, Policy};
+use actinic_rl::{Algorithm, Curve, Policy, Training};
 use tempfile::TempDir;
 
 use crate::{
     assert_refused_untouched, data_of, embedded, files, unchanged,
     writers::learning,
     writers::libraries::{self, dqn, es, pipeline, ppo, search, training},
-    CHANGED, SECOND, THIRD,
+    writers::outputs,
+    AFTER_SECOND, CHANGED, FOURTH, SECOND, THIRD,
 };
 
 const CHECKPOINT: &str = "checkpoint.msgpack";
@@ -49,6 +50,26 @@ fn each_algorithm_resumes_with_its_whole_state() {
     }
     let _rt = embedded().init().unwrap();
     let data = data_of(SECOND);
+    resume(&data.path().join("ppo"), ppo());
+    resume(&data.path().join("dqn"), dqn());
+    resume(&data.path().join("es"), es());
+}
+
+#[test]
+fn each_algorithm_resumes_from_a_checkpoint_of_version_2() {
+    fn resume(folder: &Path, mut algorithm: impl Algorithm) {
+        assert_eq!(fs::read(folder.join(CHECKPOINT)).unwrap()[0], 2);
+        let (_, policy, curve, state) = checkpoint(folder);
+        let outcome = training(folder).run(&mut algorithm, |_| panic!("it has trained again")).unwrap();
+        assert_eq!((outcome.policy, &outcome.curve.points), (policy, &curve.points));
+        assert_eq!(rmp_serde::to_vec_named(&algorithm.save()).unwrap(), &state[..], "{CHANGED}");
+
+        let longer = Training { steps_max: curve.points[0].steps + 1, ..training(folder) };
+        let points = longer.run(&mut algorithm, |_| ()).unwrap().curve.points;
+        assert_eq!((points.len(), points[0]), (2, curve.points[0]));
+    }
+    let _rt = embedded().init().unwrap();
+    let data = data_of(AFTER_SECOND);
     resume(&data.path().join("ppo"), ppo());
     resume(&data.path().join("dqn"), dqn());
     resume(&data.path().join("es"), es());
@@ -171,5 +192,56 @@ fn a_complete_output_takes_an_append() {
         fs::write(folder.join("_SUCCESS"), "").unwrap();
         assert_eq!(pipeline().write(Output::csv(&folder).partition_by(partitions).append()).unwrap().resumed_files, 0);
         assert_eq!(Dataset::read_csv(&folder).filter(col("twice").eq(col("n") * lit(2))).count().unwrap(), rows);
+    }
+}
+
+#[test]
+fn an_open_write_in_a_manifest_is_hidden_and_resumes() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(FOURTH);
+    let folder = data.path().join("appended");
+    let right_rows = || Dataset::read_csv(&folder).filter(col("twice").eq(col("n") * lit(2))).count().unwrap();
+    assert_eq!(right_rows(), 12);
+    let written = pipeline().write(Output::csv(&folder).append()).unwrap();
+    assert_eq!((written.resumed_files, written.files), (2, 1));
+    assert_eq!(right_rows(), 18);
+}
+
+#[test]
+fn a_partitioned_output_with_a_manifest_takes_new_writes() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(FOURTH);
+    let folder = data.path().join("parts");
+    let right_rows = || Dataset::read_parquet(&folder).filter(col("twice").eq(col("n") * lit(2))).count().unwrap();
+    let output = || Output::parquet(&folder).partition_by(["n"]);
+    assert_eq!(right_rows(), 6);
+    assert!(matches!(pipeline().write(output()), Err(actinic_data::Error::Complete(_))));
+    pipeline().write(output().append()).unwrap();
+    assert_eq!(right_rows(), 12);
+    pipeline().write(output().overwrite()).unwrap();
+    assert_eq!(right_rows(), 6);
+}
+
+/// A manifest without the random id of its table and the random tokens of its writes.
+fn comparable_manifest(table: &Path) -> String {
+    let mut manifest = outputs::manifest(table);
+    manifest["id"].take();
+    for writes in ["commits", "open"] {
+        for write in manifest[writes].as_array_mut().unwrap() {
+            write["token"].take();
+        }
+    }
+    manifest.to_string().replace(&outputs::id_of(table), "ID")
+}
+
+#[test]
+fn each_manifest_has_its_released_content() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(FOURTH);
+    let today = TempDir::new().unwrap();
+    outputs::write(today.path());
+    for name in ["appended", "parts"] {
+        let [written, released] = [&today, &data].map(|folder| comparable_manifest(&folder.path().join(name)));
+        assert_eq!(written, released, "{name}: {CHANGED}");
     }
 }

@@ -23,12 +23,15 @@ mod first_api;
 mod history;
 mod ids;
 mod libraries;
+mod members;
+mod moves;
 mod nodes;
 #[path = "../../support/postgres.rs"]
 mod postgres;
 #[path = "../../support/processes.rs"]
 mod processes;
 mod rl_states;
+mod runs;
 #[path = "../../support/skips.rs"]
 mod skips;
 #[path = "../writers"]
@@ -36,7 +39,11 @@ mod writers {
     pub(crate) mod calls;
     pub(crate) mod learning;
     pub(crate) mod libraries;
+    pub(crate) mod members;
+    pub(crate) mod moves;
+    pub(crate) mod outputs;
     pub(crate) mod program;
+    pub(crate) mod runs;
     pub(crate) mod second_layout;
     pub(crate) mod services;
     pub(crate) mod tables;
@@ -45,6 +52,9 @@ mod writers {
 const FIRST: &str = "61661cfb";
 const SECOND: &str = "a10b2ba6";
 const THIRD: &str = "5ac21ebe";
+const FOURTH: &str = "44262130";
+/// No release, but the only commit with data of version 2 of a training's checkpoint.
+const AFTER_SECOND: &str = "b8412141";
 /// The writers put it into their results. It is "release" in `write.rs`.
 const BUILD: &str = "today";
 const CHANGED: &str = "stored bytes have changed; give their format a new version (CONTRIBUTING.md)";

@@ -1,15 +1,25 @@
 //! The folders and backups of released nodes: restarts and restores.
 
-use std::fs;
+use std::{collections::BTreeSet, fs};
 
 use actinic::{
     cluster::{restore, LocalNode, NodeBuilder},
-    state::State,
+    state::{ShardRow, State, StateQuery},
     PlacementStrategy, ResourceSet, Runtime,
 };
+use actinic_actors::node::gcs_membership::GcsMembers;
+use actinic_gcs::{store::Column, tables::keys};
 use serde_json::Value;
 
-use crate::{assert_too_new, data_of, files, processes::wait_until, CHANGED, FIRST, SECOND, THIRD};
+use crate::{
+    assert_too_new,
+    control_store::{open, rows},
+    data_of, files,
+    processes::wait_until,
+    unchanged,
+    writers::tables,
+    CHANGED, FIRST, FOURTH, SECOND, THIRD,
+};
 
 fn assert_has_values(node: &LocalNode) {
     let rt = Runtime::builder().address(&node.card.address).namespace("kept").host_entities(false).init().unwrap();
@@ -41,7 +51,7 @@ fn a_released_node_restarts_with_its_token_and_its_fields() {
 
 #[test]
 fn the_folder_of_each_release_is_restored() {
-    for release in [FIRST, SECOND, THIRD] {
+    for release in [FIRST, SECOND, THIRD, FOURTH] {
         let data = data_of(release);
         restore(&[data.path().join("node")], data.path().join("new")).unwrap();
         assert_has_values(&NodeBuilder::head().gcs_folder(data.path().join("new")).spawn().unwrap());
@@ -79,4 +89,55 @@ fn a_backup_has_values_submissions_and_names_of_groups() {
     let ids = [group.unwrap().id().0, rt.node_id().0].map(u128::to_be_bytes);
     drop(rt);
     assert_eq!(claim().as_ref(), ids.as_flattened(), "{CHANGED}");
+}
+
+fn shards_of(node: &LocalNode) -> usize {
+    let shards = State::connect(&node.card.address).unwrap().list::<ShardRow>(&StateQuery::new()).unwrap().rows;
+    BTreeSet::from_iter(shards.iter().map(|row| row.shard)).len()
+}
+
+fn assert_has_keys_of_all_shards(node: &LocalNode) {
+    assert_has_values(node);
+    assert_succeeds(node, "s1");
+    let rt = Runtime::builder().address(&node.card.address).namespace("kept").host_entities(false).init().unwrap();
+    assert_eq!(rt.kv_keys("key ").unwrap().len(), 24);
+    for number in 0..24 {
+        assert_eq!(rt.kv_get(format!("key {number}")).unwrap().unwrap().as_ref(), format!("value {number}").as_bytes());
+    }
+}
+
+#[test]
+fn a_released_node_restarts_with_its_three_shards() {
+    let data = data_of(FOURTH);
+    let node = NodeBuilder::head().gcs_folder(data.path().join("node")).spawn().unwrap();
+    assert_has_keys_of_all_shards(&node);
+    assert_eq!(shards_of(&node), 3);
+}
+
+#[test]
+fn the_voters_of_three_shards_have_their_released_bytes() {
+    let data = data_of(FOURTH);
+    let mut voters = Vec::new();
+    for shard in 0..3 {
+        let store = tables::applied(open(&data.path().join(format!("node/shard-{shard}"))));
+        let values = rows(&store, Column::KeyValue);
+        assert!(values.iter().any(|(_, value)| value.windows(6).any(|part| part == b"value ")), "shard {shard}");
+        voters.extend(values.into_iter().filter(|(key, _)| *key == keys::scoped(keys::CLUSTER_NAMESPACE, b"gcs")));
+    }
+    let [(_, row)] = &voters[..] else { panic!("{voters:?}") };
+    assert_eq!(row[0], 2);
+    let members: GcsMembers = unchanged(&row[1..]);
+    let addresses: Vec<_> = members.voters.iter().flat_map(|shard| shard.values()).collect();
+    assert_eq!(addresses, ["127.0.0.1:27393"; 3]);
+}
+
+#[test]
+fn three_shards_are_restored_as_any_number() {
+    for (source, shards) in [("backup", 1), ("backup", 3), ("node", 2)] {
+        let data = data_of(FOURTH);
+        assert_eq!(restore(&[data.path().join(source)], data.path().join("new")).unwrap().warnings, [""; 0]);
+        let node = NodeBuilder::head().gcs_folder(data.path().join("new")).gcs_shards(shards).spawn().unwrap();
+        assert_has_keys_of_all_shards(&node);
+        assert_eq!(shards_of(&node), shards as usize);
+    }
 }
