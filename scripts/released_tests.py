@@ -3,10 +3,12 @@
 
 The input is the output of `cargo build --message-format json` for the suite. So it uses the libraries of the tests, and builds none.
 It takes the tests from git. Arguments choose test programs, or tests within them: `embedded`, `cluster drain::`.
+`--release COMMIT` chooses another release than 5ac21ebe.
 
 tests/releases/COMMIT/differences.txt lists the tests that it skips, each with its reason.
 """
 
+import argparse
 import json
 import os
 import shutil
@@ -20,10 +22,12 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
-RELEASE = "5ac21ebe"
 LIBRARIES = ["candle", "data", "python", "rl", "serve", "train", "tune"]
-# The other folders of its tests check the source tree or the cores, or are long runs.
-FOLDERS = ["cluster", "embedded", "rules", "services", "simulation", "state"]
+# By release. The other folders of its tests check the source tree or the cores, or are long runs.
+FOLDERS = {
+    "5ac21ebe": ["cluster", "embedded", "rules", "services", "simulation", "state"],
+    "44262130": ["actors", "cluster", "objects", "rules", "services", "simulation", "state", "tasks"],
+}
 FILES = ["memory", "replicas", "shutdown", "two_runtimes"]
 TEST_SECONDS_MAX = 400
 
@@ -36,10 +40,10 @@ class Program:
     main: Path
 
 
-def programs(source: Path) -> list[Program]:
+def programs(release: str, source: Path) -> list[Program]:
     # `services` leaves a default storage in the working folder, which two tests of `memory` would then open at once.
     found = [Program(name, "actinic", source, source / f"tests/{name}.rs") for name in FILES]
-    found += [Program(name, "actinic", source, source / f"tests/{name}/main.rs") for name in FOLDERS]
+    found += [Program(name, "actinic", source, source / f"tests/{name}/main.rs") for name in FOLDERS[release]]
     for name in LIBRARIES:
         folder = source / "libraries" / name
         found.append(Program(name, f"actinic-{name}", folder, folder / f"tests/{name}.rs"))
@@ -71,15 +75,15 @@ class Suite:
         return [*flags, *self.link_flags, f"-Ldependency={self.command.with_name('deps')}"]
 
 
-def read_differences() -> set[str]:
-    lines = (ROOT / "tests/releases" / RELEASE / "differences.txt").read_text().splitlines()
+def read_differences(release: str) -> set[str]:
+    lines = (ROOT / "tests/releases" / release / "differences.txt").read_text().splitlines()
     return {line.strip() for line in lines if line.strip() and not line.startswith("#")}
 
 
-def unpack(source: Path) -> None:
+def unpack(release: str, source: Path) -> None:
     shutil.rmtree(source, ignore_errors=True)
     source.mkdir(parents=True)
-    archive = subprocess.check_output(["git", "archive", RELEASE], cwd=os.environ.get("GIT_CHECKOUT", ROOT))
+    archive = subprocess.check_output(["git", "archive", release], cwd=os.environ.get("GIT_CHECKOUT", ROOT))
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
 
 
@@ -116,12 +120,18 @@ def failure_of(program: Program, suite: Suite, executable: Path, test: str) -> s
 
 
 def main() -> None:
-    suite, differences = Suite(sys.stdin.readlines()), read_differences()
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--release", choices=FOLDERS, default="5ac21ebe")
+    parser.add_argument("words", nargs="*", help="test programs, or parts of the names of tests")
+    arguments = parser.parse_intermixed_args()
+    release = arguments.release
+    suite = Suite(sys.stdin.readlines())
+    differences = read_differences(release)
     work = Path(suite.metadata["target_directory"], "released-tests")
-    unpack(work / "source")
-    everything = programs(work / "source")
-    parts = [word for word in sys.argv[1:] if all(program.name != word for program in everything)] or [""]
-    chosen = [program for program in everything if program.name in sys.argv] or everything
+    unpack(release, work / "source")
+    everything = programs(release, work / "source")
+    parts = [word for word in arguments.words if all(program.name != word for program in everything)] or [""]
+    chosen = [program for program in everything if program.name in arguments.words] or everything
     cores = os.cpu_count() or 1
     with ThreadPoolExecutor(cores) as pool:
         listings = list(pool.map(lambda program: compile_program(program, suite, work / program.name), chosen))
@@ -135,7 +145,7 @@ def main() -> None:
             if failure is not None:
                 failed += 1
                 print(f"== {program.name} {test} fails\n{failure}", flush=True)
-    print(f"tests of {RELEASE}: {len(tests) - failed} passed, {failed} failed, {len(wanted) - len(tests)} skipped as known differences")
+    print(f"tests of {release}: {len(tests) - failed} passed, {failed} failed, {len(wanted) - len(tests)} skipped as known differences")
     sys.exit(failed > 0 or not tests)
 
 
