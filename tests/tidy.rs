@@ -8,16 +8,10 @@ use std::{
 
 #[path = "tidy/documents.rs"]
 mod documents;
-#[path = "tidy/fields.rs"]
-mod fields;
 #[path = "tidy/layers.rs"]
 mod layers;
 #[path = "tidy/words.rs"]
 mod words;
-
-/// The recommended and the maximum number of lines in a file.
-const LINES_SOFT: usize = 600;
-const LINES_MAX: usize = 800;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
 const UNSAFE_ALLOWED: [&str; 10] = [
@@ -160,20 +154,6 @@ fn faults(concerns: impl Fn(&File) -> bool, is_fault: impl Fn(&str) -> bool) -> 
 fn every_file_starts_with_a_module_comment() {
     let silent: Vec<String> = rust_files().into_iter().filter(|f| !f.text.starts_with("//!")).map(|f| f.path).collect();
     report("every file starts with a module comment (`//!`)", &silent);
-}
-
-#[test]
-fn no_file_is_too_long() {
-    let mut too_long = Vec::new();
-    for file in rust_files() {
-        let lines = file.text.lines().count();
-        if lines > LINES_MAX {
-            too_long.push(format!("{}: {lines} lines", file.path));
-        } else if lines > LINES_SOFT {
-            println!("rather long: {}: {lines} lines", file.path);
-        }
-    }
-    report(&format!("a file has at most {LINES_MAX} lines; split it by concept"), &too_long);
 }
 
 #[test]

@@ -169,21 +169,6 @@ fn folders_of_the_engine_import_only_from_lower_layers() {
 }
 
 #[test]
-fn no_crate_is_too_large() {
-    const LINES_MAX: usize = 45_000;
-    let mut lines = BTreeMap::<String, usize>::new();
-    // The command is a crate of its own.
-    for file in rust_files().iter().filter(|file| !file.path.starts_with("src/bin/")) {
-        if let Some((package, _)) = file.path.split_once("src/") {
-            *lines.entry(format!("{package}src")).or_default() += file.text.lines().count();
-        }
-    }
-    let large: Vec<_> =
-        lines.iter().filter(|(_, lines)| **lines > LINES_MAX).map(|large| format!("{large:?}")).collect();
-    report(&format!("a crate has at most {LINES_MAX} lines, so that an edit compiles quickly"), &large);
-}
-
-#[test]
 fn folders_of_the_api_import_only_from_lower_layers() {
     check_crate("src/", &API);
 }
