@@ -16,7 +16,7 @@ if (($#)); then
 else
     linted=(--features cli)
     # Test names that belong to cores. Tests of shells use sockets, files and timers, and take most of the time.
-    cores=(core:: placement supervision:: mailbox:: leader:: reference_counter:: replica:: shard:: tables:: spec::)
+    cores=(core:: placement supervision:: tests::groups tests::properties tests::single tests::ties policy:: record:: mailbox:: leader:: reference_counter:: replica:: shard:: tables:: spec::)
     tested=(-p actinic-gcs -p 'actinic-actors-*' -- "${cores[@]}" --skip interleavings::)
 fi
 

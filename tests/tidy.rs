@@ -54,6 +54,7 @@ impl File {
         let whole = [
             "actors/base/src/placement",
             "actors/base/src/supervision",
+            "actors/supervision/src",
             "actors/engine/src/runtime/chunking",
             "gcs/src/shard",
             "gcs/src/tables",

@@ -8,11 +8,12 @@ use parking_lot::Mutex;
 use crate::sorted::SortedMap;
 
 /// Parts of names, each with the form that it has in stored data.
-const RENAMES: [(&str, &str); 7] = [
+const RENAMES: [(&str, &str); 8] = [
     ("actinic_actors_base::", "actinic_actors::"),
     ("actinic_actors_engine::", "actinic_actors::"),
     ("actinic_actors_entities::", "actinic_actors::"),
     ("actinic_actors_node::", "actinic_actors::"),
+    ("actinic_actors_supervision::", "actinic_actors::supervision::"),
     ("actinic_actors_wire::", "actinic_actors::"),
     ("actinic_actors_worker::", "actinic_actors::"),
     ("actinic_actors::collective::CollectiveError", "actinic::collective::CollectiveError"),

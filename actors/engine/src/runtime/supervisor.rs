@@ -36,8 +36,8 @@ use crate::{
     },
     sorted::{SortedMap, SortedSet},
     supervision::{
-        ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, Role, SupervisionCore, SupervisionError,
-        SupervisorId, SupervisorSpec,
+        ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, MemberId, Refusal, Role, SupervisionCore,
+        SupervisionError, SupervisorId, SupervisorSpec,
     },
 };
 
@@ -90,9 +90,22 @@ pub struct SupervisorPort {
     restarts: AtomicU64,
 }
 
-/// Converts between the ids of a child and of its proxy. They differ, because the supervisor's process can also host the child.
-fn proxy_of(actor: ActorId) -> ActorId {
-    ActorId(!actor.0)
+/// The id in the core of an actor of this process.
+fn member_of(actor: ActorId) -> MemberId {
+    MemberId(actor.0)
+}
+
+fn actor_of(member: MemberId) -> ActorId {
+    ActorId(member.0)
+}
+
+/// The id in the core of a child in another process. It differs from [`member_of`], because this process can also host the child.
+fn proxy_of(child: ActorId) -> MemberId {
+    MemberId(!child.0)
+}
+
+fn child_of(proxy: MemberId) -> ActorId {
+    ActorId(!proxy.0)
 }
 
 impl SupervisorPort {
@@ -250,13 +263,13 @@ pub struct NodeSupervisor {
     node: Arc<Engine>,
     core: SupervisionCore,
     began: tokio::time::Instant,
-    watchers: SortedMap<ActorId, OnDeath>,
+    watchers: SortedMap<MemberId, OnDeath>,
     next_watcher: u128,
     on_failure: SortedMap<SupervisorId, OnFailure>,
     kill_reasons: SortedMap<ActorId, String>,
     /// Hosted actors with the notice [`ActorNotice::EndsNormally`].
     normal_ends: SortedSet<ActorId>,
-    proxies: SortedSet<ActorId>,
+    proxies: SortedSet<MemberId>,
     /// The actor that is about to exit after a completed call.
     served: Option<ActorId>,
     effects: Vec<Effect>,
@@ -301,43 +314,37 @@ impl NodeSupervisor {
             SupervisorEvent::Notice(actor, notice) => self.on_notice(actor, notice),
             SupervisorEvent::Served(actor) => {
                 self.served = Some(actor);
-                self.core.on_served(actor);
+                self.core.on_served(member_of(actor));
             }
-            SupervisorEvent::Exited(actor, exit) => self.core.on_exit(now, actor, exit, effects),
+            SupervisorEvent::Exited(actor, exit) => self.core.on_exit(now, member_of(actor), exit, effects),
             SupervisorEvent::CannotStart(actor, reason) => {
-                if self.core.on_cannot_start(now, actor, reason, effects) {
+                if self.core.on_cannot_start(now, member_of(actor), reason, effects) {
                     let is_entity = self.node.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
                     let why_now =
                         || if is_entity { "the next call tries again" } else { "it does not start again" }.to_owned();
                     self.kill_reasons.entry(actor).or_insert_with(why_now);
                 }
             }
-            SupervisorEvent::Alive(actor) => self.core.on_restarted(actor),
+            SupervisorEvent::Alive(actor) => self.core.on_restarted(member_of(actor)),
             SupervisorEvent::Kill(actor, reason) => {
                 self.kill_reasons.insert(actor, reason);
-                if !self.core.kill(actor, effects) {
+                if !self.core.kill(member_of(actor), effects) {
                     self.kill_reasons.remove(&actor);
                 }
             }
             SupervisorEvent::End(actor, reason) => {
                 self.kill_reasons.insert(actor, reason);
-                if !self.core.end(actor, effects) {
+                if !self.core.end(member_of(actor), effects) {
                     self.kill_reasons.remove(&actor);
                 }
             }
             SupervisorEvent::Watch(actor, on_death) => self.watch(actor, on_death),
-            SupervisorEvent::Link(one, other, true) => match self.core.link(one, other) {
-                Ok(()) => {}
-                Err(SupervisionError::DeadActor(dead)) => {
-                    self.core.link_to_dead(if dead == one { other } else { one }, dead, effects);
-                }
-                Err(error) => crate::log!(warn, %error, "actors cannot be linked"),
-            },
+            SupervisorEvent::Link(one, other, true) => self.link(member_of(one), member_of(other)),
             SupervisorEvent::Link(one, other, false) => {
-                self.core.unlink(one, other);
+                self.core.unlink(member_of(one), member_of(other));
             }
             SupervisorEvent::AddSupervisor(parent, spec, on_failure, reply) => {
-                let added = self.core.add_supervisor(parent, spec);
+                let added = self.core.add_supervisor(parent, spec).map_err(SupervisionError::from);
                 if let (Ok(supervisor), Some(on_failure)) = (&added, on_failure) {
                     self.on_failure.insert(*supervisor, on_failure);
                 }
@@ -346,32 +353,49 @@ impl NodeSupervisor {
             SupervisorEvent::StopSupervisor(supervisor, reply) => drop(reply.send(self.stop(supervisor))),
             SupervisorEvent::Sync(reply) => drop(reply.send(())),
             SupervisorEvent::StartOrder(reply) => {
-                let child = |id| if self.proxies.contains(&id) { proxy_of(id) } else { id };
-                let _ = reply.send(self.core.start_order().into_iter().map(child).collect());
+                let _ = reply.send(self.core.start_order().into_iter().map(|id| self.actor_or_child(id)).collect());
             }
             SupervisorEvent::Supervised(reply) => {
-                let child = |id| if self.proxies.contains(&id) { proxy_of(id) } else { id };
-                let _ = reply.send(self.core.supervised().map(|(id, above)| (child(id), above)).collect());
+                let _ =
+                    reply.send(self.core.supervised().map(|(id, above)| (self.actor_or_child(id), above)).collect());
             }
+        }
+    }
+
+    fn actor_or_child(&self, member: MemberId) -> ActorId {
+        if self.proxies.contains(&member) {
+            child_of(member)
+        } else {
+            actor_of(member)
+        }
+    }
+
+    fn link(&mut self, one: MemberId, other: MemberId) {
+        match self.core.link(one, other) {
+            Ok(()) => {}
+            Err(Refusal::DeadActor(dead)) => {
+                self.core.link_to_dead(if dead == one { other } else { one }, dead, &mut self.effects);
+            }
+            Err(refusal) => crate::log!(warn, error = %SupervisionError::from(refusal), "actors cannot be linked"),
         }
     }
 
     fn add(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Arc<ActorSpec>) {
         // An actor of the cluster can return to a process in which it has ended.
         if self.node.config.cluster.is_some() {
-            let _ = self.core.remove(actor);
+            let _ = self.core.remove(member_of(actor));
         }
-        if let Err(error) = self.core.add_child(actor, supervisor, spec) {
+        if let Err(error) = self.core.add_child(member_of(actor), supervisor, spec).map_err(SupervisionError::from) {
             crate::log!(error, %error, "an actor cannot be supervised with these options and ends");
             // It ends below the root, so that watchers get the cause.
-            let _ = self.core.add_child(actor, None, Arc::default());
+            let _ = self.core.add_child(member_of(actor), None, Arc::default());
             self.on_event(SupervisorEvent::CannotStart(actor, error.to_string()));
         }
     }
 
     fn add_proxy(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Arc<ActorSpec>) {
         let proxy = proxy_of(actor);
-        match self.core.add_child(proxy, supervisor, spec) {
+        match self.core.add_child(proxy, supervisor, spec).map_err(SupervisionError::from) {
             Ok(()) => drop(self.proxies.insert(proxy)),
             Err(error) => {
                 crate::log!(error, %error, "an actor cannot be supervised with these options and ends");
@@ -382,12 +406,11 @@ impl NodeSupervisor {
     }
 
     fn stop(&mut self, supervisor: SupervisorId) -> Vec<ActorId> {
-        if let Err(error) = self.core.stop_supervisor(supervisor, &mut self.effects) {
+        if let Err(error) = self.core.stop_supervisor(supervisor, &mut self.effects).map_err(SupervisionError::from) {
             crate::log!(warn, %error, "a supervisor cannot be stopped");
         }
         let stopped = |effect: &Effect| match *effect {
-            Effect::Stop { actor } if self.proxies.contains(&actor) => Some(proxy_of(actor)),
-            Effect::Stop { actor } => Some(actor),
+            Effect::Stop { actor } => Some(self.actor_or_child(actor)),
             _ => None,
         };
         self.effects.iter().filter_map(stopped).collect()
@@ -396,8 +419,8 @@ impl NodeSupervisor {
     fn on_notice(&mut self, actor: ActorId, notice: ActorNotice) {
         let (now, effects) = (self.now(), &mut self.effects);
         match notice {
-            ActorNotice::Stop(origin) => self.core.stop_for(actor, origin, effects),
-            ActorNotice::Restart => self.core.start_again(now, actor, effects),
+            ActorNotice::Stop(origin) => self.core.stop_for(member_of(actor), member_of(origin), effects),
+            ActorNotice::Restart => self.core.start_again(now, member_of(actor), effects),
             ActorNotice::Exited(ExitReport { exit, has_served, .. }) => {
                 if has_served {
                     self.core.on_served(proxy_of(actor));
@@ -410,23 +433,23 @@ impl NodeSupervisor {
         }
     }
 
-    fn command(&self, proxy: ActorId, command: SupervisorCommand) {
+    fn command(&self, proxy: MemberId, command: SupervisorCommand) {
         if let Some(cluster) = &self.node.config.cluster {
-            cluster.supervise(proxy_of(proxy), command);
+            cluster.supervise(child_of(proxy), command);
         }
     }
 
     fn watch(&mut self, actor: ActorId, on_death: OnDeath) {
         self.next_watcher += 1;
-        let watcher = ActorId(self.next_watcher);
+        let watcher = MemberId(self.next_watcher);
         self.watchers.insert(watcher, on_death);
-        if self.core.watch(watcher, actor, &mut self.effects).is_err() {
+        if self.core.watch(watcher, member_of(actor), &mut self.effects).is_err() {
             // The actor died so long ago that the core no longer has its record.
             self.notify(watcher, Exit::Normal);
         }
     }
 
-    fn notify(&mut self, watcher: ActorId, exit: Exit) {
+    fn notify(&mut self, watcher: MemberId, exit: Exit) {
         if let Some(on_death) = self.watchers.remove(&watcher) {
             self.node.call_program("on_death", move |_| on_death(exit));
         }
@@ -457,7 +480,7 @@ impl NodeSupervisor {
             None => {
                 let now = self.now();
                 let gone = Exit::Failed("it has ended".to_owned());
-                self.core.on_exit(now, actor, gone, &mut self.effects);
+                self.core.on_exit(now, member_of(actor), gone, &mut self.effects);
             }
         }
     }
@@ -469,13 +492,14 @@ impl NodeSupervisor {
                 self.command(actor, SupervisorCommand::Restart);
             }
             Effect::Report { actor, exit, is_requested } => {
+                let actor = actor_of(actor);
                 let has_served = self.served.take() == Some(actor);
                 if let Some(cluster) = self.node.managing_worker(actor) {
                     cluster.hosted_exited(actor, ExitReport { exit, has_served, is_requested });
                 }
             }
             Effect::Stop { actor } => {
-                match self.node.actors.address(actor) {
+                match self.node.actors.address(actor_of(actor)) {
                     // The `UserActor` reports the exit.
                     Some(address) => address.do_send(Stop),
                     None => {
@@ -484,16 +508,17 @@ impl NodeSupervisor {
                     }
                 }
             }
-            Effect::Restart { actor, .. } => self.restart(actor),
-            Effect::Dead { actor, cause, exit } => {
+            Effect::Restart { actor, .. } => self.restart(actor_of(actor)),
+            Effect::Dead { actor: member, cause, exit } => {
+                let actor = actor_of(member);
                 let exit = if self.normal_ends.remove(&actor) { Exit::Normal } else { exit };
                 let why_now = self.kill_reasons.remove(&actor).unwrap_or_else(|| cause.to_string());
                 let reason = match &exit {
                     Exit::Failed(failure) => format!("{failure}; {why_now}"),
                     Exit::Normal | Exit::Killed => why_now,
                 };
-                if self.proxies.remove(&actor) {
-                    self.command(actor, SupervisorCommand::End { reason, exit });
+                if self.proxies.remove(&member) {
+                    self.command(member, SupervisorCommand::End { reason, exit });
                 } else if let Some(cell) = self.node.actors.get(actor) {
                     bury(&self.node, cell, reason, exit);
                 }

@@ -1,7 +1,7 @@
 //! Tests of supervisors: strategies, rounds, escalation and stopping.
 
 use super::*;
-use crate::supervision::{Cause, SupervisionError};
+use crate::{Cause, Refusal};
 
 /// Actors 1 to 4 below one supervisor.
 fn four(strategy: Strategy, failures: u32) -> (Shell, SupervisorId) {
@@ -21,7 +21,7 @@ fn one_for_one_restarts_the_failed_child_only() {
 fn one_for_all_stops_in_reverse_and_restarts_in_start_order() {
     let (mut shell, _) = four(Strategy::OneForAll, 9);
     assert_eq!(shell.fails(2), "stop 4, stop 3, stop 1, restart 1, restart 2, restart 3, restart 4");
-    assert_eq!(shell.core.restarts(ActorId(4)), Some(1));
+    assert_eq!(shell.core.restarts(MemberId(4)), Some(1));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_child_added_during_a_round_runs_on() {
     shell.exit(2, failed());
     shell.add(5, supervisor, eager());
     assert_eq!(shell.carry_out(), "stop 4, stop 3, stop 1, restart 1, restart 2, restart 3, restart 4");
-    assert_eq!(shell.core.restarts(ActorId(5)), Some(0));
+    assert_eq!(shell.core.restarts(MemberId(5)), Some(0));
 }
 
 #[test]
@@ -279,12 +279,9 @@ fn a_stopped_supervisor_ends_its_children_in_reverse_order() {
     let (outer, inner) = (supervisor.0, inner.0);
     let deaths = format!("dead 5 SupervisorStopped, gone {inner}, dead 3 SupervisorStopped, dead 2 SupervisorStopped");
     assert_eq!(shell.carry_out(), format!("{deaths}, gone {outer}"));
-    assert_eq!(shell.core.exit_of(ActorId(5)), Some(&Exit::Normal));
-    assert_eq!(
-        shell.core.stop_supervisor(supervisor, &mut shell.effects),
-        Err(SupervisionError::UnknownSupervisor(supervisor))
-    );
-    assert!(shell.core.is_alive(ActorId(6)), "an end in good order fires no link");
+    assert_eq!(shell.core.exit_of(MemberId(5)), Some(&Exit::Normal));
+    assert_eq!(shell.core.stop_supervisor(supervisor, &mut shell.effects), Err(Refusal::UnknownSupervisor(supervisor)));
+    assert!(shell.core.is_alive(MemberId(6)), "an end in good order fires no link");
 }
 
 #[test]
@@ -307,7 +304,7 @@ fn the_depth_of_a_supervision_tree_is_bounded() {
     }
     assert_eq!(levels, 64);
     let refused = shell.core.add_supervisor(parent, SupervisorSpec::default());
-    assert!(matches!(refused, Err(SupervisionError::TooDeep { max: 64, .. })));
+    assert!(matches!(refused, Err(Refusal::TooDeep { max: 64, .. })));
 }
 
 #[test]

@@ -2,14 +2,9 @@
 
 use std::time::Duration;
 
-use rand_xoshiro::{
-    rand_core::{Rng as _, SeedableRng},
-    SplitMix64,
-};
-use serde::{Deserialize, Serialize};
-
 /// How an actor ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Exit {
     /// It stopped by itself, or was stopped normally.
     Normal,
@@ -37,7 +32,8 @@ impl Exit {
 ///
 /// An actor is dead for any policy if it was killed through its handle, or its supervisor was stopped. A `Never` actor is also dead
 /// if it was stopped because the failure of a sibling restarts the group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum RestartPolicy {
     /// The actor never restarts.
     Never,
@@ -67,7 +63,8 @@ impl RestartPolicy {
 /// | `None`         | any       | unlimited (Ray's `max_restarts = -1`)          |
 /// | `Some(n)`      | `None`    | `n` in the whole life (Ray's `max_restarts`)   |
 /// | `Some(n)`      | `Some(w)` | `n` within any period `w` (OTP's intensity)    |
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct RestartLimit {
     /// The maximum number of restarts. `None` for no limit.
     pub max_restarts: Option<u32>,
@@ -103,7 +100,8 @@ impl Default for RestartLimit {
 ///
 /// The `n`-th consecutive restart (from 0) waits `min(first · factorⁿ, max) · (1 − jitter · u)`, with a pseudo-random `u` in `[0,
 /// 1)`. So no wait exceeds `max`. After an actor has completed a call or message, or has run for `max` or for ten times its last wait, the next wait is `first` again.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Backoff {
     /// The wait before the first restart. Zero restarts at once.
     pub first: Duration,
@@ -135,9 +133,17 @@ impl Backoff {
         let jitter = f64::from(if self.jitter > 0.0 { self.jitter.min(1.0) } else { 0.0 });
         let folded = seed ^ (salt as u64) ^ ((salt >> 64) as u64).rotate_left(32) ^ u64::from(attempt).rotate_left(17);
         // The upper 53 bits give a uniform `f64` in [0, 1).
-        let chance = (SplitMix64::seed_from_u64(folded).next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
+        let chance = (split_mix(folded) >> 11) as f64 / (1_u64 << 53) as f64;
         Duration::try_from_secs_f64(wait.min(max) * (1.0 - jitter * chance)).unwrap_or(self.max).min(self.max)
     }
+}
+
+/// The first output of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014) for this seed.
+fn split_mix(seed: u64) -> u64 {
+    let mut mixed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
 }
 
 impl Default for Backoff {
@@ -154,7 +160,8 @@ impl Default for Backoff {
 /// | `OneForOne`  | none                            | the failed child                |
 /// | `OneForAll`  | all its siblings                | all children                    |
 /// | `RestForOne` | siblings started after it       | it and those started after it   |
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Strategy {
     /// Only the failed child restarts.
     #[default]
@@ -166,7 +173,8 @@ pub enum Strategy {
 }
 
 /// How an actor is supervised. The actors of a class share it (`Arc`).
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ActorSpec {
     /// After which kinds of end it restarts.
     pub policy: RestartPolicy,
@@ -181,7 +189,8 @@ pub struct ActorSpec {
 }
 
 /// The part of a process in the supervision of one of its actors.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Role {
     /// No other process takes part.
     #[default]
@@ -207,7 +216,8 @@ impl ActorSpec {
 }
 
 /// How a supervisor treats its children, and how its parent restarts it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SupervisorSpec {
     /// Which children restart together with a failed one.
     pub strategy: Strategy,

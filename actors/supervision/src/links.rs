@@ -3,54 +3,51 @@
 //! Invariant: a failure stops or notifies each actor at most once, whatever the structure of the links. The whole chain is
 //! determined at the time of the failure, and an actor that is stopped by it does not fire its links again.
 
-use std::collections::VecDeque;
-
-use actinic_gcs::ActorId;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::{
     core::SupervisionCore,
-    effect::Effect,
+    effect::{Effect, MemberId},
     policy::Exit,
     tree::{Fate, Tree},
 };
-use crate::sorted::SortedSet;
 
 /// Ordered pairs, indexed from both sides.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pairs {
-    forward: SortedSet<(ActorId, ActorId)>,
-    backward: SortedSet<(ActorId, ActorId)>,
+    forward: BTreeSet<(MemberId, MemberId)>,
+    backward: BTreeSet<(MemberId, MemberId)>,
 }
 
-fn after(pairs: &SortedSet<(ActorId, ActorId)>, first: ActorId) -> impl Iterator<Item = ActorId> + '_ {
-    pairs.range((first, ActorId(0))..=(first, ActorId(u128::MAX))).map(|(_, second)| *second)
+fn after(pairs: &BTreeSet<(MemberId, MemberId)>, first: MemberId) -> impl Iterator<Item = MemberId> + '_ {
+    pairs.range((first, MemberId(0))..=(first, MemberId(u128::MAX))).map(|(_, second)| *second)
 }
 
 impl Pairs {
     /// Adds a pair. Returns whether it is new.
-    pub(super) fn insert(&mut self, first: ActorId, second: ActorId) -> bool {
+    pub(super) fn insert(&mut self, first: MemberId, second: MemberId) -> bool {
         self.backward.insert((second, first));
         self.forward.insert((first, second))
     }
 
     /// Removes a pair. Returns whether it existed.
-    pub(super) fn remove(&mut self, first: ActorId, second: ActorId) -> bool {
+    pub(super) fn remove(&mut self, first: MemberId, second: MemberId) -> bool {
         self.backward.remove(&(second, first));
         self.forward.remove(&(first, second))
     }
 
     /// All partners of `first`.
-    pub(super) fn seconds(&self, first: ActorId) -> Vec<ActorId> {
+    pub(super) fn seconds(&self, first: MemberId) -> Vec<MemberId> {
         after(&self.forward, first).collect()
     }
 
     /// All partners of `second`.
-    pub(super) fn firsts(&self, second: ActorId) -> Vec<ActorId> {
+    pub(super) fn firsts(&self, second: MemberId) -> Vec<MemberId> {
         after(&self.backward, second).collect()
     }
 
     /// Removes all pairs of `actor`.
-    pub(super) fn forget(&mut self, actor: ActorId) {
+    pub(super) fn forget(&mut self, actor: MemberId) {
         for second in self.seconds(actor) {
             self.remove(actor, second);
         }
@@ -60,7 +57,7 @@ impl Pairs {
     }
 
     /// Checks that both indexes agree, and that `holds` is true for every pair.
-    pub(super) fn sanity_check(&self, holds: impl Fn(ActorId, ActorId) -> bool) {
+    pub(super) fn sanity_check(&self, holds: impl Fn(MemberId, MemberId) -> bool) {
         assert_eq!(self.forward.len(), self.backward.len());
         assert!(self.forward.iter().all(|(a, b)| self.backward.contains(&(*b, *a)) && holds(*a, *b)));
     }
@@ -70,26 +67,26 @@ impl Pairs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strike {
     /// The actor is stopped.
-    Down(ActorId),
+    Down(MemberId),
     /// The actor traps exits, and is notified of the failed link.
-    Tell { actor: ActorId, failed: ActorId },
+    Tell { actor: MemberId, failed: MemberId },
 }
 
 impl SupervisionCore {
     /// The actors that a failure of `origin` affects, the nearest first. The chain ends at actors that are already down.
-    pub(super) fn struck(&self, origin: ActorId) -> Vec<Strike> {
+    pub(super) fn struck(&self, origin: MemberId) -> Vec<Strike> {
         struck(&self.tree, &self.links, origin)
     }
 
     /// Carries out the result of [`struck`](Self::struck), as far as it still applies.
-    pub(super) fn strike(&mut self, origin: ActorId, strikes: Vec<Strike>, exit: &Exit, effects: &mut Vec<Effect>) {
+    pub(super) fn strike(&mut self, origin: MemberId, strikes: Vec<Strike>, exit: &Exit, effects: &mut Vec<Effect>) {
         for strike in strikes {
             let (Strike::Down(actor) | Strike::Tell { actor, .. }) = strike;
             if !self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
                 continue;
             }
             match strike {
-                Strike::Down(actor) => self.request_stop(actor, Fate::Linked(origin.into()), effects),
+                Strike::Down(actor) => self.request_stop(actor, Fate::Linked(origin), effects),
                 Strike::Tell { actor, failed } => {
                     effects.push(Effect::LinkFailed { actor, failed, exit: exit.clone() });
                 }
@@ -98,8 +95,8 @@ impl SupervisionCore {
     }
 }
 
-fn struck(tree: &Tree, links: &Pairs, origin: ActorId) -> Vec<Strike> {
-    let (mut strikes, mut seen) = (Vec::new(), SortedSet::from([origin]));
+fn struck(tree: &Tree, links: &Pairs, origin: MemberId) -> Vec<Strike> {
+    let (mut strikes, mut seen) = (Vec::new(), BTreeSet::from([origin]));
     let mut failing = VecDeque::from([origin]);
     while let Some(failed) = failing.pop_front() {
         let partners = after(&links.forward, failed).chain(after(&links.backward, failed));

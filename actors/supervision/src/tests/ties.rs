@@ -1,7 +1,7 @@
 //! Tests of links and watches.
 
 use super::*;
-use crate::supervision::{policy::Role, SupervisionError};
+use crate::{policy::Role, Refusal};
 
 fn actors(count: u128) -> Shell {
     let mut shell = Shell::new(0);
@@ -24,7 +24,7 @@ fn a_linked_actor_that_is_never_restarted_dies_with_the_other() {
     shell.link(2, 1);
     shell.watch(9, 2);
     assert_eq!(shell.fails(1), "restart 1, stop 2, dead 2 Ended, tell 9 of 2");
-    let Some(Exit::Failed(text)) = shell.core.exit_of(ActorId(2)) else { panic!("it counts as failed") };
+    let Some(Exit::Failed(text)) = shell.core.exit_of(MemberId(2)) else { panic!("it counts as failed") };
     assert!(text.contains("linked actor"));
     assert_eq!(shell.fails(1), "restart 1", "a link ends with either actor");
 }
@@ -71,8 +71,8 @@ fn a_stop_for_a_group_restart_fires_no_link() {
     shell.link(2, 3);
     shell.link(1, 2);
     assert_eq!(shell.fails(1), "stop 2, stop 3, restart 1, restart 2, restart 3");
-    assert!(shell.core.unlink(ActorId(2), ActorId(1)));
-    assert!(!shell.core.unlink(ActorId(1), ActorId(2)));
+    assert!(shell.core.unlink(MemberId(2), MemberId(1)));
+    assert!(!shell.core.unlink(MemberId(1), MemberId(2)));
     assert_eq!(shell.fails(1), "stop 2, restart 1, restart 2");
 }
 
@@ -109,9 +109,9 @@ fn a_dead_or_removed_watcher_is_not_notified() {
     let mut shell = actors(4);
     [2, 3, 4, 77].into_iter().for_each(|watcher| shell.watch(watcher, 1));
     shell.exit(2, Exit::Normal);
-    assert!(shell.core.unwatch(ActorId(3), ActorId(1)));
-    assert!(!shell.core.unwatch(ActorId(3), ActorId(1)));
-    shell.core.forget_watcher(ActorId(77));
+    assert!(shell.core.unwatch(MemberId(3), MemberId(1)));
+    assert!(!shell.core.unwatch(MemberId(3), MemberId(1)));
+    shell.core.forget_watcher(MemberId(77));
     shell.exit(1, Exit::Normal);
     assert_eq!(shell.carry_out(), "dead 2 Ended, dead 1 Ended, tell 4 of 1");
 }
@@ -120,14 +120,14 @@ fn a_dead_or_removed_watcher_is_not_notified() {
 fn links_with_dead_unknown_and_the_same_actor_are_refused() {
     let mut shell = actors(2);
     shell.exit(2, Exit::Normal);
-    let (one, two, nine) = (ActorId(1), ActorId(2), ActorId(9));
-    assert_eq!(shell.core.link(one, one), Err(SupervisionError::SameActor(one)));
-    assert_eq!(shell.core.link(one, two), Err(SupervisionError::DeadActor(two)));
-    assert_eq!(shell.core.link(nine, one), Err(SupervisionError::UnknownActor(nine)));
+    let (one, two, nine) = (MemberId(1), MemberId(2), MemberId(9));
+    assert_eq!(shell.core.link(one, one), Err(Refusal::SameActor(one)));
+    assert_eq!(shell.core.link(one, two), Err(Refusal::DeadActor(two)));
+    assert_eq!(shell.core.link(nine, one), Err(Refusal::UnknownActor(nine)));
     let effects = &mut Vec::new();
-    assert_eq!(shell.core.watch(one, one, effects), Err(SupervisionError::SameActor(one)));
-    assert_eq!(shell.core.watch(two, one, effects), Err(SupervisionError::DeadActor(two)));
-    assert_eq!(shell.core.watch(one, nine, effects), Err(SupervisionError::UnknownActor(nine)));
+    assert_eq!(shell.core.watch(one, one, effects), Err(Refusal::SameActor(one)));
+    assert_eq!(shell.core.watch(two, one, effects), Err(Refusal::DeadActor(two)));
+    assert_eq!(shell.core.watch(one, nine, effects), Err(Refusal::UnknownActor(nine)));
     assert!(effects.is_empty());
 }
 
@@ -135,8 +135,8 @@ fn links_with_dead_unknown_and_the_same_actor_are_refused() {
 fn an_end_during_the_restart_of_a_remote_group_is_normal() {
     let mut shell = Shell::new(0);
     shell.add(1, ROOT, ActorSpec { role: Role::Delegating, ..eager() });
-    shell.core.stop_for(ActorId(1), ActorId(1), &mut shell.effects);
+    shell.core.stop_for(MemberId(1), MemberId(1), &mut shell.effects);
     assert_eq!(shell.carry_out(), "stop 1, stop 1", "it stops, and reports that");
-    shell.core.end(ActorId(1), &mut shell.effects);
-    assert!(matches!(shell.core.exit_of(ActorId(1)), Some(Exit::Normal)));
+    shell.core.end(MemberId(1), &mut shell.effects);
+    assert!(matches!(shell.core.exit_of(MemberId(1)), Some(Exit::Normal)));
 }

@@ -3,15 +3,14 @@
 //! Invariants: a dead actor has no links or watches, so no effect names it again; each watcher is notified exactly once; a closing
 //! supervisor accepts no children, and is removed with its last one.
 
-use actinic_gcs::ActorId;
+use std::collections::BTreeMap;
 
 use super::{
     core::{SupervisionCore, Timer},
-    effect::{Cause, Effect, SupervisorId},
+    effect::{Cause, Effect, MemberId, SupervisorId},
     policy::Exit,
     tree::{Child, Fate, Life, Phase},
 };
-use crate::sorted::SortedMap;
 
 /// How a dead actor ended.
 #[derive(Clone, Debug)]
@@ -24,17 +23,17 @@ pub(super) struct Grave {
 /// The latest dead actors, for late queries. The oldest are removed first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Graveyard {
-    graves: SortedMap<ActorId, Grave>,
-    by_age: SortedMap<u64, ActorId>,
+    graves: BTreeMap<MemberId, Grave>,
+    by_age: BTreeMap<u64, MemberId>,
     next: u64,
 }
 
 impl Graveyard {
-    pub(super) fn find(&self, actor: ActorId) -> Option<&Grave> {
+    pub(super) fn find(&self, actor: MemberId) -> Option<&Grave> {
         self.graves.get(&actor)
     }
 
-    pub(super) fn insert(&mut self, actor: ActorId, exit: Exit, restarts: u32) {
+    pub(super) fn insert(&mut self, actor: MemberId, exit: Exit, restarts: u32) {
         self.graves.insert(actor, Grave { exit, restarts, number: self.next });
         self.by_age.insert(self.next, actor);
         self.next += 1;
@@ -45,7 +44,7 @@ impl Graveyard {
         }
     }
 
-    pub(super) fn remove(&mut self, actor: ActorId) -> bool {
+    pub(super) fn remove(&mut self, actor: MemberId) -> bool {
         let Some(grave) = self.graves.remove(&actor) else {
             return false;
         };
@@ -61,7 +60,7 @@ impl Graveyard {
 
 impl SupervisionCore {
     /// Tells a running actor to stop, or changes what follows the stop of one that is stopping.
-    pub(super) fn request_stop(&mut self, actor: ActorId, fate: Fate, effects: &mut Vec<Effect>) {
+    pub(super) fn request_stop(&mut self, actor: MemberId, fate: Fate, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         let (supervisor, order, was) = (member.supervisor, member.order, member.phase);
         member.phase = Phase::Stopping(fate);
@@ -75,7 +74,7 @@ impl SupervisionCore {
     }
 
     /// Ends an actor for ever that is down. `fire` tells whether its links fire after an abnormal end.
-    pub(super) fn bury(&mut self, actor: ActorId, cause: Cause, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
+    pub(super) fn bury(&mut self, actor: MemberId, cause: Cause, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
         let strikes = if fire && exit.is_abnormal() { self.struck(actor) } else { Vec::new() };
         let Some(member) = self.tree.members.remove(&actor) else {
             return;
@@ -97,7 +96,7 @@ impl SupervisionCore {
     }
 
     /// Ends an actor that is down and no longer needed. If its last life has failed, the links have fired before.
-    pub(super) fn bury_unneeded(&mut self, actor: ActorId, effects: &mut Vec<Effect>) {
+    pub(super) fn bury_unneeded(&mut self, actor: MemberId, effects: &mut Vec<Effect>) {
         let exit = self.tree.member_mut(actor).take_failure().unwrap_or(Exit::Normal);
         self.bury(actor, Cause::Ended, exit, false, effects);
     }

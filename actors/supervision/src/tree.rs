@@ -7,16 +7,17 @@
 //! - An actor is in at most one restart round.
 //! - A round counts exactly its actors that are still stopping.
 
-use std::{sync::Arc, time::Duration};
-
-use actinic_gcs::{ActorId, PackedActorId};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
-    effect::{Cause, SupervisorId},
+    effect::{Cause, MemberId, SupervisorId},
     policy::{ActorSpec, Exit, SupervisorSpec},
     record::Record,
 };
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
 
 /// The maximum number of levels, so that traversals can use recursion.
 pub(super) const DEPTH_MAX: usize = 64;
@@ -49,7 +50,7 @@ pub(super) enum Fate {
     /// It restarts with its group.
     Restart,
     /// A linked actor failed. This one counts as failed, too.
-    Linked(PackedActorId),
+    Linked(MemberId),
     /// It was killed.
     Kill,
     /// It is no longer needed.
@@ -84,7 +85,7 @@ impl Member {
 /// A child of a supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Child {
-    Actor(PackedActorId),
+    Actor(MemberId),
     Supervisor(SupervisorId),
 }
 
@@ -117,7 +118,7 @@ pub(super) struct Branch {
     pub(super) depth: usize,
     pub(super) spec: SupervisorSpec,
     /// By start order. The root can have millions of actors and never restarts them together, so it lists only its supervisors.
-    pub(super) children: SortedMap<u64, Child>,
+    pub(super) children: BTreeMap<u64, Child>,
     pub(super) record: Record,
     /// Its own failures, if its parent is the root.
     pub(super) escalations: Record,
@@ -128,8 +129,8 @@ pub(super) struct Branch {
 /// All living actors and supervisors.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
-    pub(super) members: SortedMap<ActorId, Member>,
-    pub(super) branches: SortedMap<SupervisorId, Branch>,
+    pub(super) members: BTreeMap<MemberId, Member>,
+    pub(super) branches: BTreeMap<SupervisorId, Branch>,
     /// Consecutive actors share equal specs.
     latest_spec: Arc<ActorSpec>,
     /// The number of the next child. It is also the id of a supervisor.
@@ -139,13 +140,13 @@ pub(super) struct Tree {
 impl Tree {
     pub(super) fn new(root: SupervisorSpec) -> Self {
         let mut tree =
-            Self { members: SortedMap::new(), branches: SortedMap::new(), latest_spec: Arc::default(), next: 1 };
+            Self { members: BTreeMap::new(), branches: BTreeMap::new(), latest_spec: Arc::default(), next: 1 };
         tree.branches.insert(SupervisorId::ROOT, Branch::new(None, 1, root));
         tree
     }
 
     /// Adds a running actor as the last child of `supervisor`, which must exist.
-    pub(super) fn add_actor(&mut self, actor: ActorId, supervisor: SupervisorId, spec: Arc<ActorSpec>) {
+    pub(super) fn add_actor(&mut self, actor: MemberId, supervisor: SupervisorId, spec: Arc<ActorSpec>) {
         let order = self.next_number();
         let phase = Phase::Running;
         if spec != self.latest_spec {
@@ -155,7 +156,7 @@ impl Tree {
         let member = Member { supervisor, order, spec, phase, record: None };
         self.members.insert(actor, member);
         if supervisor != SupervisorId::ROOT {
-            self.branch_mut(supervisor).children.insert(order, Child::Actor(actor.into()));
+            self.branch_mut(supervisor).children.insert(order, Child::Actor(actor));
         }
     }
 
@@ -172,7 +173,7 @@ impl Tree {
         self.branches.get_mut(&supervisor).expect("invariant: a supervisor outlives its children")
     }
 
-    pub(super) fn member_mut(&mut self, actor: ActorId) -> &mut Member {
+    pub(super) fn member_mut(&mut self, actor: MemberId) -> &mut Member {
         self.members.get_mut(&actor).expect("invariant: a supervisor's children are members")
     }
 
@@ -191,7 +192,7 @@ impl Tree {
 
     /// All actors below the children of `supervisor` from start order `from` on, in start order, and all supervisors among them,
     /// each before its own children.
-    pub(super) fn below(&self, supervisor: SupervisorId, from: u64) -> (Vec<ActorId>, Vec<SupervisorId>) {
+    pub(super) fn below(&self, supervisor: SupervisorId, from: u64) -> (Vec<MemberId>, Vec<SupervisorId>) {
         let (mut actors, mut supervisors) = (Vec::new(), Vec::new());
         self.collect(supervisor, from, &mut actors, &mut supervisors);
         (actors, supervisors)
@@ -203,8 +204,8 @@ impl Tree {
         let mut all: Vec<(u64, Child)> = listed.map(|(order, child)| (*order, *child)).collect();
         if supervisor == SupervisorId::ROOT {
             let own = self.members.iter().filter(|(_, member)| member.supervisor == supervisor && member.order >= from);
-            all.extend(own.map(|(actor, member)| (member.order, Child::Actor((*actor).into()))));
-            all.order_by_key(|(order, _)| *order);
+            all.extend(own.map(|(actor, member)| (member.order, Child::Actor(*actor))));
+            all.sort_by_key(|(order, _)| *order);
         }
         all.into_iter().map(|(_, child)| child)
     }
@@ -214,10 +215,10 @@ impl Tree {
             || (supervisor == SupervisorId::ROOT && !self.members.is_empty())
     }
 
-    fn collect(&self, at: SupervisorId, from: u64, actors: &mut Vec<ActorId>, supervisors: &mut Vec<SupervisorId>) {
+    fn collect(&self, at: SupervisorId, from: u64, actors: &mut Vec<MemberId>, supervisors: &mut Vec<SupervisorId>) {
         for child in self.children(at, from) {
             match child {
-                Child::Actor(actor) => actors.push(actor.into()),
+                Child::Actor(actor) => actors.push(actor),
                 Child::Supervisor(supervisor) => {
                     supervisors.push(supervisor);
                     self.collect(supervisor, 0, actors, supervisors);
@@ -235,12 +236,12 @@ impl Tree {
     /// Checks the invariants of this module.
     pub(super) fn sanity_check(&self) {
         let (actors, supervisors) = self.below(SupervisorId::ROOT, 0);
-        assert_eq!(actors.iter().collect::<SortedSet<_>>().len(), actors.len(), "an actor has one supervisor");
+        assert_eq!(actors.iter().collect::<BTreeSet<_>>().len(), actors.len(), "an actor has one supervisor");
         assert!(actors.len() == self.members.len() && actors.iter().all(|actor| self.members.contains_key(actor)));
         assert_eq!(supervisors.len() + 1, self.branches.len(), "every supervisor but the root is a child");
         for (actor, member) in &self.members {
             let child = self.branches[&member.supervisor].children.get(&member.order);
-            let listed = (member.supervisor != SupervisorId::ROOT).then(|| Child::Actor((*actor).into()));
+            let listed = (member.supervisor != SupervisorId::ROOT).then_some(Child::Actor(*actor));
             assert_eq!(child.copied(), listed);
             let covered =
                 self.covering(member.supervisor, member.order).is_some() || member.spec.role == super::Role::Delegating;
@@ -262,7 +263,7 @@ impl Tree {
 
 impl Branch {
     fn new(parent: Option<(SupervisorId, u64)>, depth: usize, spec: SupervisorSpec) -> Self {
-        let (children, record, escalations) = (SortedMap::new(), Record::default(), Record::default());
+        let (children, record, escalations) = (BTreeMap::new(), Record::default(), Record::default());
         Self { parent, depth, spec, children, record, escalations, round: None, life: Life::Open }
     }
 }

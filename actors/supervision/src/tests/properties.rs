@@ -4,17 +4,23 @@
 //! invariants of the core are checked. At the end failures stop, all effects are carried out, and every actor must be running or
 //! dead.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use proptest::{
     prelude::{any, prop_assert_eq, prop_oneof, proptest, ProptestConfig},
     strategy::Strategy as Generator,
 };
 
 use super::*;
-use crate::{
-    random_cases::random_cases,
-    sorted::{SortedMap, SortedSet},
-    supervision::SupervisionError,
-};
+use crate::Refusal;
+
+/// `make check` requests few cases.
+fn cases() -> u32 {
+    match std::env::var("ACTINIC_TEST_CASES").as_deref() {
+        Ok("few") => 200,
+        _ => 2_000,
+    }
+}
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -65,11 +71,11 @@ enum State {
 struct Model {
     shell: Shell,
     supervisors: Vec<SupervisorId>,
-    actors: Vec<ActorId>,
-    states: SortedMap<ActorId, State>,
-    to_stop: SortedSet<ActorId>,
-    watches: SortedSet<(ActorId, ActorId)>,
-    restarts: SortedMap<ActorId, u32>,
+    actors: Vec<MemberId>,
+    states: BTreeMap<MemberId, State>,
+    to_stop: BTreeSet<MemberId>,
+    watches: BTreeSet<(MemberId, MemberId)>,
+    restarts: BTreeMap<MemberId, u32>,
 }
 
 impl Model {
@@ -80,14 +86,14 @@ impl Model {
             shell,
             supervisors: vec![ROOT],
             actors: Vec::new(),
-            states: SortedMap::new(),
-            to_stop: SortedSet::new(),
-            watches: SortedSet::new(),
-            restarts: SortedMap::new(),
+            states: BTreeMap::new(),
+            to_stop: BTreeSet::new(),
+            watches: BTreeSet::new(),
+            restarts: BTreeMap::new(),
         }
     }
 
-    fn actor(&self, index: usize) -> Option<ActorId> {
+    fn actor(&self, index: usize) -> Option<MemberId> {
         (!self.actors.is_empty()).then(|| self.actors[index % self.actors.len()])
     }
 
@@ -105,7 +111,7 @@ impl Model {
                 let limit = RestartLimit { max_restarts: limit, window: windowed.then_some(MS * 20) };
                 let backoff = if backoff { Backoff::default() } else { Backoff::NONE };
                 let spec = ActorSpec { policy, limit, backoff, trap_exits: traps, ..ActorSpec::default() };
-                let (actor, parent) = (ActorId(self.states.len() as u128), parent % self.supervisors.len());
+                let (actor, parent) = (MemberId(self.states.len() as u128), parent % self.supervisors.len());
                 let parent = self.supervisors[parent];
                 if self.shell.core.add_child(actor, Some(parent), Arc::new(spec)).is_ok() {
                     self.actors.push(actor);
@@ -144,7 +150,7 @@ impl Model {
         self.check();
     }
 
-    fn forget(&mut self, actor: ActorId) -> bool {
+    fn forget(&mut self, actor: MemberId) -> bool {
         let dead = self.states[&actor] == State::Dead;
         self.actors.retain(|other| *other != actor || !dead);
         dead
@@ -174,11 +180,11 @@ impl Model {
             Ok(()) => {
                 self.watches.insert((watched, watcher));
             }
-            Err(error) => assert!(matches!(error, SupervisionError::SameActor(_) | SupervisionError::DeadActor(_))),
+            Err(error) => assert!(matches!(error, Refusal::SameActor(_) | Refusal::DeadActor(_))),
         }
     }
 
-    fn report(&mut self, actor: ActorId, exit: Exit) {
+    fn report(&mut self, actor: MemberId, exit: Exit) {
         self.to_stop.remove(&actor);
         self.states.insert(actor, State::Owed);
         self.shell.core.on_exit(self.shell.now, actor, exit, &mut self.shell.effects);
@@ -257,7 +263,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: random_cases(2_000), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
     #[test]
     fn every_end_is_followed_by_a_restart_or_a_death(
@@ -277,11 +283,11 @@ proptest! {
             let supervisor = core.add_supervisor(ROOT, all).expect("the root is open");
             for actor in 0..8 {
                 let under = (actor % 2 == 0).then_some(supervisor);
-                core.add_child(ActorId(actor), under, Arc::default()).expect("the root is open");
+                core.add_child(MemberId(actor), under, Arc::default()).expect("the root is open");
             }
             let mut effects = Vec::new();
             for (at, actor) in exits.iter().enumerate() {
-                core.on_exit(MS * at as u32, ActorId(*actor), failed(), &mut effects);
+                core.on_exit(MS * at as u32, MemberId(*actor), failed(), &mut effects);
                 core.on_timer(MS * at as u32, &mut effects);
             }
             effects

@@ -1,7 +1,7 @@
 //! Tests of one actor below the root: policies, limits, back-off and kill.
 
 use super::*;
-use crate::supervision::SupervisionError;
+use crate::Refusal;
 
 #[test]
 fn each_policy_handles_each_exit_as_documented() {
@@ -67,8 +67,8 @@ fn an_actor_over_its_limit_is_dead_and_others_live_on() {
     assert_eq!(shell.fails(1), "restart 1");
     assert_eq!(shell.fails(1), "restart 1");
     assert_eq!(shell.fails(1), "dead 1 OverLimit");
-    assert_eq!(shell.core.restarts(ActorId(1)), Some(2));
-    assert_eq!(shell.core.exit_of(ActorId(1)), Some(&failed()));
+    assert_eq!(shell.core.restarts(MemberId(1)), Some(2));
+    assert_eq!(shell.core.exit_of(MemberId(1)), Some(&failed()));
     assert_eq!(shell.fails(2), "restart 2");
 }
 
@@ -102,8 +102,8 @@ fn a_killed_actor_is_dead_whatever_its_policy() {
     shell.kill(1);
     shell.kill(1);
     assert_eq!(shell.carry_out(), "stop 1, dead 1 Killed");
-    assert_eq!(shell.core.exit_of(ActorId(1)), Some(&Exit::Killed));
-    assert!(!shell.core.kill(ActorId(1), &mut shell.effects));
+    assert_eq!(shell.core.exit_of(MemberId(1)), Some(&Exit::Killed));
+    assert!(!shell.core.kill(MemberId(1), &mut shell.effects));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn an_actor_killed_while_it_starts_is_stopped() {
     shell.exit(1, failed());
     shell.kill(1);
     assert_eq!(shell.pending(), "restart 1, stop 1");
-    shell.core.on_restarted(ActorId(1));
+    shell.core.on_restarted(MemberId(1));
     shell.exit(1, Exit::Normal);
     assert_eq!(shell.carry_out(), "dead 1 Killed");
 }
@@ -137,25 +137,25 @@ fn late_and_unknown_reports_change_nothing() {
     shell.effects.clear();
     shell.exit(1, failed());
     shell.exit(9, failed());
-    shell.core.on_restarted(ActorId(1));
-    shell.core.on_restarted(ActorId(9));
+    shell.core.on_restarted(MemberId(1));
+    shell.core.on_restarted(MemberId(9));
     assert!(shell.effects.is_empty());
     assert_eq!(shell.pass(MS), "restart 1");
-    assert_eq!(shell.core.restarts(ActorId(1)), Some(1));
+    assert_eq!(shell.core.restarts(MemberId(1)), Some(1));
 }
 
 #[test]
 fn an_id_is_used_once_until_its_death_is_forgotten() {
     let mut shell = Shell::new(0);
     let spec = Arc::new(of_policy(RestartPolicy::Never));
-    let one = ActorId(1);
+    let one = MemberId(1);
     shell.add(1, ROOT, eager());
-    assert_eq!(shell.core.add_child(one, None, spec.clone()), Err(SupervisionError::AlreadySupervised(one)));
-    assert_eq!(shell.core.remove(one), Err(SupervisionError::StillAlive(one)));
+    assert_eq!(shell.core.add_child(one, None, spec.clone()), Err(Refusal::AlreadySupervised(one)));
+    assert_eq!(shell.core.remove(one), Err(Refusal::StillAlive(one)));
     shell.exit(1, Exit::Normal);
-    assert_eq!(shell.core.add_child(one, None, spec.clone()), Err(SupervisionError::DeadActor(one)));
+    assert_eq!(shell.core.add_child(one, None, spec.clone()), Err(Refusal::DeadActor(one)));
     assert_eq!(shell.core.remove(one), Ok(()));
-    assert_eq!(shell.core.remove(one), Err(SupervisionError::UnknownActor(one)));
+    assert_eq!(shell.core.remove(one), Err(Refusal::UnknownActor(one)));
     assert_eq!(shell.core.restarts(one), None);
     assert_eq!(shell.core.add_child(one, None, spec), Ok(()));
 }
@@ -166,16 +166,16 @@ fn a_hundred_thousand_actors_fail_and_come_back() {
     let (spec, count) = (Arc::new(ActorSpec::default()), 100_000_u32);
     let mut effects = Vec::new();
     for n in 0..count {
-        shell.core.add_child(ActorId(u128::from(n)), None, spec.clone()).expect("the root is open");
+        shell.core.add_child(MemberId(u128::from(n)), None, spec.clone()).expect("the root is open");
     }
     for n in 0..count {
-        shell.core.on_exit(Duration::from_nanos(u64::from(n)), ActorId(u128::from(n)), failed(), &mut effects);
+        shell.core.on_exit(Duration::from_nanos(u64::from(n)), MemberId(u128::from(n)), failed(), &mut effects);
     }
     assert!(effects.len() < 200, "a timer is requested only if it is earlier: {}", effects.len());
     effects.clear();
     shell.core.on_timer(MS * 2, &mut effects);
     assert_eq!(effects.len(), count as usize);
-    assert!((0..count).all(|n| shell.core.restarts(ActorId(u128::from(n))) == Some(1)));
+    assert!((0..count).all(|n| shell.core.restarts(MemberId(u128::from(n))) == Some(1)));
     shell.core.sanity_check();
 }
 
@@ -185,10 +185,10 @@ fn only_the_latest_deaths_are_remembered() {
     let spec = Arc::new(of_policy(RestartPolicy::Never));
     let most = SupervisionCore::GRAVES_MAX as u128;
     for n in 0..=most {
-        shell.core.add_child(ActorId(n), None, spec.clone()).expect("the root is open");
-        shell.core.on_exit(MS, ActorId(n), Exit::Normal, &mut shell.effects);
+        shell.core.add_child(MemberId(n), None, spec.clone()).expect("the root is open");
+        shell.core.on_exit(MS, MemberId(n), Exit::Normal, &mut shell.effects);
     }
-    assert_eq!(shell.core.exit_of(ActorId(0)), None);
-    assert_eq!(shell.core.exit_of(ActorId(1)), Some(&Exit::Normal));
+    assert_eq!(shell.core.exit_of(MemberId(0)), None);
+    assert_eq!(shell.core.exit_of(MemberId(1)), Some(&Exit::Normal));
     shell.core.sanity_check();
 }

@@ -17,18 +17,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use actinic_gcs::ActorId;
-
 use super::{
     core::{SupervisionCore, Timer},
-    effect::{Cause, Effect, SupervisorId},
+    effect::{Cause, Effect, MemberId, SupervisorId},
     policy::{Exit, RestartPolicy, Role, Strategy},
     tree::{Fate, Phase, Round},
 };
 
 impl SupervisionCore {
     /// The failure of `actor`, which is down, with `exit`. `fire` tells whether its links fire.
-    pub(super) fn fail(&mut self, now: Duration, actor: ActorId, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
+    pub(super) fn fail(&mut self, now: Duration, actor: MemberId, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         let (spec, supervisor) = (Arc::clone(&member.spec), member.supervisor);
         member.record.get_or_insert_default().failure = matches!(exit, Exit::Failed(_)).then(|| exit.clone());
@@ -58,7 +56,7 @@ impl SupervisionCore {
     }
 
     /// Restarts an actor that is down, as the strategy of its supervisor requires.
-    fn restart(&mut self, now: Duration, actor: ActorId, effects: &mut Vec<Effect>) {
+    fn restart(&mut self, now: Duration, actor: MemberId, effects: &mut Vec<Effect>) {
         let seed = self.seed;
         let member = self.tree.member_mut(actor);
         let (supervisor, order) = (member.supervisor, member.order);
@@ -197,7 +195,7 @@ impl SupervisionCore {
     }
 
     /// Requests the start of an actor that is down.
-    pub(super) fn start(&mut self, actor: ActorId, at: Duration, effects: &mut Vec<Effect>) {
+    pub(super) fn start(&mut self, actor: MemberId, at: Duration, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         member.phase = Phase::Starting;
         let record = member.record.get_or_insert_default();
@@ -207,7 +205,14 @@ impl SupervisionCore {
     }
 
     /// An actor has stopped as requested, or has failed just before.
-    pub(super) fn stopped(&mut self, now: Duration, actor: ActorId, fate: Fate, exit: Exit, effects: &mut Vec<Effect>) {
+    pub(super) fn stopped(
+        &mut self,
+        now: Duration,
+        actor: MemberId,
+        fate: Fate,
+        exit: Exit,
+        effects: &mut Vec<Effect>,
+    ) {
         let member = self.tree.member_mut(actor);
         let (supervisor, order, policy, role) = (member.supervisor, member.order, member.spec.policy, member.spec.role);
         member.phase = Phase::Stopped;
@@ -221,12 +226,11 @@ impl SupervisionCore {
             }
             Fate::Restart => {}
             // Its supervisor in another process restarts it for a sibling. That is no failure of its own.
-            Fate::Linked(origin) if ActorId::from(origin) == actor && role == Role::Delegating => {
+            Fate::Linked(origin) if origin == actor && role == Role::Delegating => {
                 let exit = Exit::Failed("its supervisor has restarted its group".to_owned());
                 effects.push(Effect::Report { actor, exit, is_requested: true });
             }
             Fate::Linked(origin) => {
-                let origin = ActorId::from(origin);
                 let exit = Exit::Failed(format!("linked actor {origin} failed"));
                 self.fail(now, actor, exit, false, effects);
             }

@@ -9,10 +9,8 @@ mod ties;
 
 use std::{sync::Arc, time::Duration};
 
-use actinic_gcs::ActorId;
-
 use super::{ActorSpec, Backoff, Effect, Exit, RestartLimit, RestartPolicy, Strategy, SupervisionCore};
-use super::{SupervisorId, SupervisorSpec};
+use super::{MemberId, SupervisorId, SupervisorSpec};
 
 const MS: Duration = Duration::from_millis(1);
 const ROOT: SupervisorId = SupervisorId::ROOT;
@@ -49,7 +47,7 @@ impl Shell {
     }
 
     fn add(&mut self, actor: u128, supervisor: SupervisorId, spec: ActorSpec) {
-        self.core.add_child(ActorId(actor), Some(supervisor), Arc::new(spec)).expect("the actor can be added");
+        self.core.add_child(MemberId(actor), Some(supervisor), Arc::new(spec)).expect("the actor can be added");
     }
 
     fn supervisor(&mut self, parent: SupervisorId, strategy: Strategy, failures: u32) -> SupervisorId {
@@ -58,21 +56,21 @@ impl Shell {
 
     /// Reports an end without carrying out the effects.
     fn exit(&mut self, actor: u128, exit: Exit) {
-        self.core.on_exit(self.now, ActorId(actor), exit, &mut self.effects);
+        self.core.on_exit(self.now, MemberId(actor), exit, &mut self.effects);
         self.core.sanity_check();
     }
 
     fn kill(&mut self, actor: u128) {
-        assert!(self.core.kill(ActorId(actor), &mut self.effects));
+        assert!(self.core.kill(MemberId(actor), &mut self.effects));
         self.core.sanity_check();
     }
 
     fn watch(&mut self, watcher: u128, watched: u128) {
-        self.core.watch(ActorId(watcher), ActorId(watched), &mut self.effects).expect("the watch can be set");
+        self.core.watch(MemberId(watcher), MemberId(watched), &mut self.effects).expect("the watch can be set");
     }
 
     fn link(&mut self, one: u128, other: u128) {
-        self.core.link(ActorId(one), ActorId(other)).expect("both can be linked");
+        self.core.link(MemberId(one), MemberId(other)).expect("both can be linked");
     }
 
     /// Advances the time and carries out what is due.
@@ -113,11 +111,11 @@ impl Shell {
 
 fn written(effect: &Effect) -> Option<String> {
     Some(match effect {
-        Effect::Stop { actor } | Effect::Report { actor, .. } => format!("stop {}", actor.0),
-        Effect::Restart { actor, .. } => format!("restart {}", actor.0),
-        Effect::Dead { actor, cause, .. } => format!("dead {} {cause:?}", actor.0),
-        Effect::Notify { watcher, watched, .. } => format!("tell {} of {}", watcher.0, watched.0),
-        Effect::LinkFailed { actor, failed, .. } => format!("warn {} of {}", actor.0, failed.0),
+        Effect::Stop { actor } | Effect::Report { actor, .. } => format!("stop {}", { actor.0 }),
+        Effect::Restart { actor, .. } => format!("restart {}", { actor.0 }),
+        Effect::Dead { actor, cause, .. } => format!("dead {} {cause:?}", { actor.0 }),
+        Effect::Notify { watcher, watched, .. } => format!("tell {} of {}", { watcher.0 }, { watched.0 }),
+        Effect::LinkFailed { actor, failed, .. } => format!("warn {} of {}", { actor.0 }, { failed.0 }),
         Effect::Escalated { supervisor, parent } => format!("escalate {} to {}", supervisor.0, parent.0),
         Effect::SupervisorFailed { supervisor } => format!("failed {}", supervisor.0),
         Effect::SupervisorGone { supervisor } => format!("gone {}", supervisor.0),

@@ -15,24 +15,21 @@
 //! supervisor orders, for a restart or at the end, is not a failure. A watch reports the final death, once. Links and watches end
 //! with either actor.
 
-use std::{sync::Arc, time::Duration};
-
-use actinic_gcs::ActorId;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
-    effect::{Cause, Effect, SupervisionError, SupervisorId},
+    effect::{Cause, Effect, MemberId, Refusal, SupervisorId},
     links::Pairs,
     policy::{ActorSpec, Exit, Role, SupervisorSpec},
     stop::Graveyard,
     tree::{Fate, Life, Phase, Tree, DEPTH_MAX},
 };
-use crate::sorted::SortedSet;
 
 /// The purpose of a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
     /// The restart of one actor.
-    Actor(ActorId),
+    Actor(MemberId),
     /// The restart of a group.
     Round(SupervisorId),
 }
@@ -41,9 +38,8 @@ pub(super) enum Timer {
 ///
 /// ```
 /// # use std::{sync::Arc, time::Duration};
-/// # use actinic_gcs::ActorId;
-/// # use actinic_actors_base::supervision::{ActorSpec, Effect, Exit, SupervisionCore, SupervisorSpec};
-/// let (actor, mut effects) = (ActorId(1), Vec::new());
+/// # use actinic_actors_supervision::{ActorSpec, Effect, Exit, MemberId, SupervisionCore, SupervisorSpec};
+/// let (actor, mut effects) = (MemberId(1), Vec::new());
 /// let mut core = SupervisionCore::new(SupervisorSpec::default(), 42);
 /// core.add_child(actor, None, Arc::new(ActorSpec::default()))?;
 /// core.on_exit(Duration::ZERO, actor, Exit::Failed("it panicked".to_owned()), &mut effects);
@@ -52,7 +48,7 @@ pub(super) enum Timer {
 /// assert_eq!(effects, [Effect::Restart { actor, at }]);
 /// core.on_restarted(actor);
 /// assert_eq!(core.restarts(actor), Some(1));
-/// # Ok::<_, actinic_actors_base::supervision::SupervisionError>(())
+/// # Ok::<_, actinic_actors_supervision::Refusal>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct SupervisionCore {
@@ -62,7 +58,7 @@ pub struct SupervisionCore {
     /// Pairs of watched actor and watcher.
     pub(super) watches: Pairs,
     pub(super) graves: Graveyard,
-    pub(super) timers: SortedSet<(Duration, Timer)>,
+    pub(super) timers: BTreeSet<(Duration, Timer)>,
     armed: Option<Duration>,
 }
 
@@ -75,7 +71,7 @@ impl SupervisionCore {
     }
 
     /// Each actor that is not directly below the root, with its supervisors, the outermost first.
-    pub fn supervised(&self) -> impl Iterator<Item = (ActorId, Vec<String>)> + '_ {
+    pub fn supervised(&self) -> impl Iterator<Item = (MemberId, Vec<String>)> + '_ {
         let below_root = |id: SupervisorId| {
             let branch = self.tree.branches.get(&id)?;
             Some((format!("supervisor {} ({:?})", id.0, branch.spec.strategy), branch.parent?.0))
@@ -90,7 +86,7 @@ impl SupervisionCore {
 
     /// All actors, depth first and in start order within each supervisor.
     #[must_use]
-    pub fn start_order(&self) -> Vec<ActorId> {
+    pub fn start_order(&self) -> Vec<MemberId> {
         self.tree.below(SupervisorId::ROOT, 0).0
     }
 
@@ -107,27 +103,27 @@ impl SupervisionCore {
             links: Pairs::default(),
             watches: Pairs::default(),
             graves: Graveyard::default(),
-            timers: SortedSet::new(),
+            timers: BTreeSet::new(),
             armed: None,
         }
     }
 
     /// How often `actor` was restarted, alone or with a group. `None` if it is unknown.
     #[must_use]
-    pub fn restarts(&self, actor: ActorId) -> Option<u32> {
+    pub fn restarts(&self, actor: MemberId) -> Option<u32> {
         let alive = self.tree.members.get(&actor).map(|member| member.restarts());
         alive.or_else(|| self.graves.find(actor).map(|grave| grave.restarts))
     }
 
     /// Whether `actor` is supervised and not dead. It may be waiting for a restart.
     #[must_use]
-    pub fn is_alive(&self, actor: ActorId) -> bool {
+    pub fn is_alive(&self, actor: MemberId) -> bool {
         self.tree.members.contains_key(&actor)
     }
 
     /// How `actor` ended, if it is dead and remembered.
     #[must_use]
-    pub fn exit_of(&self, actor: ActorId) -> Option<&Exit> {
+    pub fn exit_of(&self, actor: MemberId) -> Option<&Exit> {
         self.graves.find(actor).map(|grave| &grave.exit)
     }
 
@@ -153,14 +149,10 @@ impl SupervisionCore {
     ///
     /// # Errors
     /// If `parent` does not exist or is being stopped, or the tree would be too deep.
-    pub fn add_supervisor(
-        &mut self,
-        parent: SupervisorId,
-        spec: SupervisorSpec,
-    ) -> Result<SupervisorId, SupervisionError> {
+    pub fn add_supervisor(&mut self, parent: SupervisorId, spec: SupervisorSpec) -> Result<SupervisorId, Refusal> {
         self.open(parent)?;
         if self.tree.branches[&parent].depth >= DEPTH_MAX {
-            return Err(SupervisionError::TooDeep { parent, max: DEPTH_MAX });
+            return Err(Refusal::TooDeep { parent, max: DEPTH_MAX });
         }
         Ok(self.tree.add_branch(parent, spec))
     }
@@ -171,16 +163,16 @@ impl SupervisionCore {
     /// If the actor is known already, or the supervisor does not exist or is being stopped.
     pub fn add_child(
         &mut self,
-        actor: ActorId,
+        actor: MemberId,
         supervisor: Option<SupervisorId>,
         spec: Arc<ActorSpec>,
-    ) -> Result<(), SupervisionError> {
+    ) -> Result<(), Refusal> {
         let supervisor = supervisor.unwrap_or(SupervisorId::ROOT);
         if self.is_alive(actor) {
-            return Err(SupervisionError::AlreadySupervised(actor));
+            return Err(Refusal::AlreadySupervised(actor));
         }
         if self.graves.find(actor).is_some() {
-            return Err(SupervisionError::DeadActor(actor));
+            return Err(Refusal::DeadActor(actor));
         }
         self.open(supervisor)?;
         self.tree.add_actor(actor, supervisor, spec);
@@ -192,14 +184,14 @@ impl SupervisionCore {
     ///
     /// # Errors
     /// If the actor is alive or unknown.
-    pub fn remove(&mut self, actor: ActorId) -> Result<(), SupervisionError> {
+    pub fn remove(&mut self, actor: MemberId) -> Result<(), Refusal> {
         if self.is_alive(actor) {
-            return Err(SupervisionError::StillAlive(actor));
+            return Err(Refusal::StillAlive(actor));
         }
         if self.graves.remove(actor) {
             Ok(())
         } else {
-            Err(SupervisionError::UnknownActor(actor))
+            Err(Refusal::UnknownActor(actor))
         }
     }
 
@@ -207,9 +199,9 @@ impl SupervisionCore {
     ///
     /// # Errors
     /// If both are the same, or one is dead or unknown.
-    pub fn link(&mut self, one: ActorId, other: ActorId) -> Result<(), SupervisionError> {
+    pub fn link(&mut self, one: MemberId, other: MemberId) -> Result<(), Refusal> {
         if one == other {
-            return Err(SupervisionError::SameActor(one));
+            return Err(Refusal::SameActor(one));
         }
         self.alive(one)?;
         self.alive(other)?;
@@ -219,7 +211,7 @@ impl SupervisionCore {
 
     /// `actor` was to be linked to `dead`, which had ended before. If that was a failure, it has the effect that it would have had
     /// with the link.
-    pub fn link_to_dead(&mut self, actor: ActorId, dead: ActorId, effects: &mut Vec<Effect>) {
+    pub fn link_to_dead(&mut self, actor: MemberId, dead: MemberId, effects: &mut Vec<Effect>) {
         let exit = self.exit_of(dead).filter(|exit| exit.is_abnormal()).cloned();
         let Some(exit) = exit.filter(|_| self.is_alive(actor)) else { return };
         let link = (dead.min(actor), dead.max(actor));
@@ -231,7 +223,7 @@ impl SupervisionCore {
     }
 
     /// Removes a link. Returns whether there was one.
-    pub fn unlink(&mut self, one: ActorId, other: ActorId) -> bool {
+    pub fn unlink(&mut self, one: MemberId, other: MemberId) -> bool {
         self.links.remove(one.min(other), one.max(other))
     }
 
@@ -240,17 +232,12 @@ impl SupervisionCore {
     ///
     /// # Errors
     /// If both are the same, `watched` is unknown, or `watcher` is dead.
-    pub fn watch(
-        &mut self,
-        watcher: ActorId,
-        watched: ActorId,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), SupervisionError> {
+    pub fn watch(&mut self, watcher: MemberId, watched: MemberId, effects: &mut Vec<Effect>) -> Result<(), Refusal> {
         if watcher == watched {
-            return Err(SupervisionError::SameActor(watcher));
+            return Err(Refusal::SameActor(watcher));
         }
         if self.graves.find(watcher).is_some() {
-            return Err(SupervisionError::DeadActor(watcher));
+            return Err(Refusal::DeadActor(watcher));
         }
         match self.graves.find(watched) {
             Some(grave) => effects.push(Effect::Notify { watcher, watched, exit: grave.exit.clone() }),
@@ -263,12 +250,12 @@ impl SupervisionCore {
     }
 
     /// Ends a watch. Returns whether there was one.
-    pub fn unwatch(&mut self, watcher: ActorId, watched: ActorId) -> bool {
+    pub fn unwatch(&mut self, watcher: MemberId, watched: MemberId) -> bool {
         self.watches.remove(watched, watcher)
     }
 
     /// Ends all watches of a watcher, for example after the loss of its node.
-    pub fn forget_watcher(&mut self, watcher: ActorId) {
+    pub fn forget_watcher(&mut self, watcher: MemberId) {
         for watched in self.watches.firsts(watcher) {
             self.watches.remove(watched, watcher);
         }
@@ -276,7 +263,7 @@ impl SupervisionCore {
 
     /// `actor` has ended: by itself, because it was stopped, or because it could not start. A report about an actor that is down,
     /// dead or unknown is late, and has no effect.
-    pub fn on_exit(&mut self, now: Duration, actor: ActorId, exit: Exit, effects: &mut Vec<Effect>) {
+    pub fn on_exit(&mut self, now: Duration, actor: MemberId, exit: Exit, effects: &mut Vec<Effect>) {
         let Some(member) = self.tree.members.get_mut(&actor) else { return };
         if member.phase == Phase::Starting {
             // The time of a constructor that fails does not count as a life.
@@ -291,14 +278,14 @@ impl SupervisionCore {
     }
 
     /// `actor` has completed a call since its last start: its next restart waits no longer than the first one.
-    pub fn on_served(&mut self, actor: ActorId) {
+    pub fn on_served(&mut self, actor: MemberId) {
         if let Some(member) = self.tree.members.get_mut(&actor) {
             member.record.get_or_insert_default().streak.end();
         }
     }
 
     /// `actor` runs again.
-    pub fn on_restarted(&mut self, actor: ActorId) {
+    pub fn on_restarted(&mut self, actor: MemberId) {
         if let Some(member) = self.tree.members.get_mut(&actor).filter(|member| member.phase == Phase::Starting) {
             member.phase = Phase::Running;
             member.take_failure();
@@ -319,7 +306,7 @@ impl SupervisionCore {
     }
 
     /// Stops `actor` for ever, whatever its policy. Returns whether it was alive.
-    pub fn kill(&mut self, actor: ActorId, effects: &mut Vec<Effect>) -> bool {
+    pub fn kill(&mut self, actor: MemberId, effects: &mut Vec<Effect>) -> bool {
         match self.tree.members.get(&actor).map(|member| member.phase) {
             None => return false,
             Some(Phase::Waiting(_) | Phase::Stopped) => self.bury(actor, Cause::Killed, Exit::Killed, true, effects),
@@ -332,14 +319,14 @@ impl SupervisionCore {
 
     /// Stops `actor` because of `origin`, an actor of another process. It counts as failed, unless `origin` is itself:
     /// then its supervisor restarts its group.
-    pub fn stop_for(&mut self, actor: ActorId, origin: ActorId, effects: &mut Vec<Effect>) {
+    pub fn stop_for(&mut self, actor: MemberId, origin: MemberId, effects: &mut Vec<Effect>) {
         if self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
-            self.request_stop(actor, Fate::Linked(origin.into()), effects);
+            self.request_stop(actor, Fate::Linked(origin), effects);
         }
     }
 
     /// A supervisor in another process restarts `actor`.
-    pub fn start_again(&mut self, now: Duration, actor: ActorId, effects: &mut Vec<Effect>) {
+    pub fn start_again(&mut self, now: Duration, actor: MemberId, effects: &mut Vec<Effect>) {
         let member = self.tree.members.get(&actor).filter(|member| member.spec.role == Role::Delegating);
         if member.is_some_and(|member| member.phase == Phase::Stopped) {
             self.start(actor, now, effects);
@@ -348,7 +335,7 @@ impl SupervisionCore {
 
     /// Stops `actor` for ever because it is no longer needed. Its links do not fire. Returns whether it
     /// was alive.
-    pub fn end(&mut self, actor: ActorId, effects: &mut Vec<Effect>) -> bool {
+    pub fn end(&mut self, actor: MemberId, effects: &mut Vec<Effect>) -> bool {
         match self.tree.members.get(&actor).map(|member| member.phase) {
             None => return false,
             Some(Phase::Waiting(_) | Phase::Stopped) => self.bury_unneeded(actor, effects),
@@ -364,7 +351,7 @@ impl SupervisionCore {
     pub fn on_cannot_start(
         &mut self,
         now: Duration,
-        actor: ActorId,
+        actor: MemberId,
         reason: String,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -379,14 +366,10 @@ impl SupervisionCore {
     ///
     /// # Errors
     /// If the supervisor does not exist.
-    pub fn stop_supervisor(
-        &mut self,
-        supervisor: SupervisorId,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), SupervisionError> {
+    pub fn stop_supervisor(&mut self, supervisor: SupervisorId, effects: &mut Vec<Effect>) -> Result<(), Refusal> {
         match self.open(supervisor) {
             Ok(()) => self.close(supervisor, Cause::SupervisorStopped, effects),
-            Err(SupervisionError::Closing(_)) => {}
+            Err(Refusal::Closing(_)) => {}
             Err(error) => return Err(error),
         }
         self.arm(effects);
@@ -415,21 +398,21 @@ impl SupervisionCore {
         assert!(self.next_timer().is_none_or(|next| self.armed.is_some_and(|armed| armed <= next)));
     }
 
-    fn open(&self, supervisor: SupervisorId) -> Result<(), SupervisionError> {
+    fn open(&self, supervisor: SupervisorId) -> Result<(), Refusal> {
         match self.tree.branches.get(&supervisor).map(|branch| branch.life) {
-            None => Err(SupervisionError::UnknownSupervisor(supervisor)),
+            None => Err(Refusal::UnknownSupervisor(supervisor)),
             Some(Life::Open) => Ok(()),
-            Some(Life::Closing | Life::Closed) => Err(SupervisionError::Closing(supervisor)),
+            Some(Life::Closing | Life::Closed) => Err(Refusal::Closing(supervisor)),
         }
     }
 
-    fn alive(&self, actor: ActorId) -> Result<(), SupervisionError> {
+    fn alive(&self, actor: MemberId) -> Result<(), Refusal> {
         if self.is_alive(actor) {
             Ok(())
         } else if self.graves.find(actor).is_some() {
-            Err(SupervisionError::DeadActor(actor))
+            Err(Refusal::DeadActor(actor))
         } else {
-            Err(SupervisionError::UnknownActor(actor))
+            Err(Refusal::UnknownActor(actor))
         }
     }
 

@@ -1,0 +1,65 @@
+//! The keeper of an actor without a supervisor: it restarts the actor after its back-off, up to its limit.
+
+use std::{
+    cell::{Cell, RefCell},
+    future::Future,
+    pin::Pin,
+    task::Context,
+};
+
+use actinic_actors_supervision::{ActorSpec, RestartCounter};
+use tokio::time::{sleep, Instant, Sleep};
+
+use crate::host::{Admission, Crash, Keeper, LifeStage, Wanted};
+
+pub(crate) struct Alone {
+    restarts: RefCell<RestartCounter>,
+    wanted: Cell<Wanted>,
+    /// The time of the first crash, from which the times of `restarts` count.
+    began: Cell<Option<Instant>>,
+    backoff: RefCell<Option<Pin<Box<Sleep>>>>,
+}
+
+impl Alone {
+    /// `salt` determines the jitter of the back-off.
+    pub(crate) fn new(spec: ActorSpec, salt: u128) -> Self {
+        Self {
+            restarts: RefCell::new(RestartCounter::of_actor(spec, salt)),
+            wanted: Cell::new(Wanted::Life(0)),
+            began: Cell::new(None),
+            backoff: RefCell::new(None),
+        }
+    }
+}
+
+impl Keeper for Alone {
+    fn wanted(&self, cx: &mut Context<'_>) -> Wanted {
+        let mut backoff = self.backoff.borrow_mut();
+        backoff.take_if(|backoff| backoff.as_mut().poll(cx).is_ready());
+        if backoff.is_some() {
+            Wanted::Wait
+        } else {
+            self.wanted.get()
+        }
+    }
+
+    fn admission(&self, _life: u32) -> Admission {
+        Admission::Open
+    }
+
+    fn on_crash(&self, crash: Crash) {
+        let began = self.began.get().unwrap_or_else(Instant::now);
+        self.began.set(Some(began));
+        let now = began.elapsed();
+        let mut restarts = self.restarts.borrow_mut();
+        match crash.stage {
+            LifeStage::Starting => restarts.on_failed_start(now),
+            LifeStage::Started => {}
+            // A row of bad messages must not delay the good ones by a growing back-off.
+            LifeStage::InFirstMessage | LifeStage::HasServed => restarts.on_served(),
+        }
+        let Some(due) = restarts.on_crash(now) else { return self.wanted.set(Wanted::End) };
+        self.wanted.set(Wanted::Life(crash.life + 1));
+        self.backoff.replace(Some(Box::pin(sleep(due - now))));
+    }
+}

@@ -1,0 +1,351 @@
+//! The host of a plain Actix actor: the future that runs its lives one after the other. Internal to Actinic.
+//!
+//! A *life* is one state of the actor with its Actix context. A host has three parts:
+//!
+//! | part | job |
+//! |---|---|
+//! | [`Host`] | begins, polls and ends the lives, and catches their panics |
+//! | [`Keeper`] | decides which life may run: a counter of restarts, a supervisor, or the runtime of `actinic` |
+//! | `Body` | has the types of the actor: its state, context and mailbox |
+//!
+//! There are two bodies, because an Actix context closes its mailbox when it is dropped. An actor without a factory has one life, so
+//! `single` gives the mailbox to Actix. For an actor with a factory, `repeated` keeps the mailbox, and lends its messages to each life.
+//!
+//! Invariants:
+//! - Any panic of the actor ends its life: in the factory, a hook, a handler, a timer or a stream. That is a *crash*.
+//! - A crashed state gets no further message, and is dropped before the factory runs again.
+//! - After the last life, the mailbox is closed.
+
+mod context;
+mod inbox;
+mod keeper;
+mod plan;
+mod record;
+mod repeated;
+mod single;
+mod waker;
+
+use std::{
+    future::Future,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use actinic_actors_supervision::RestartStreak;
+use tokio::time::{sleep, Instant, Sleep};
+
+pub(crate) use self::keeper::{catch, warn};
+pub use self::{
+    keeper::{Admission, Keeper, Panic, Wanted},
+    plan::{new_service, AfterStop, Mailbox, Plan, Rules},
+    record::{Crash, LifeStage, Record},
+};
+
+/// How long the hook `stopping` can delay a requested stop with `Running::Continue`.
+const CONTINUE_MAX: Duration = Duration::from_secs(3);
+
+/// What a host needs of an actor, without its type. A method that runs code of the actor may panic.
+trait Body {
+    /// Creates the state and its context.
+    fn begin(&mut self, is_restart: bool);
+    /// Polls the context. Ready when it has stopped.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+    /// Prepares a stopped context to start again with its state, unless the actor has no address. Returns whether it has.
+    fn resume(&mut self) -> bool;
+    /// As `ctx.stop()`.
+    fn request_stop(&mut self);
+    /// Runs `stopping` and `stopped`, unless the context has stopped.
+    fn run_last_hooks(&mut self);
+    /// Drops the state and its context, without a hook.
+    fn discard(&mut self);
+    /// Drops the state and its context as Actix does when its arbiter stops.
+    fn abandon(&mut self);
+    /// Drops the waiting messages, and returns their number. `cx` is woken by the next one.
+    fn refuse_messages(&mut self, cx: &mut Context<'_>) -> usize;
+    fn has_address(&self) -> bool;
+    fn has_messages(&self) -> bool;
+    /// Whether a `ctx.wait` keeps the actor from its mailbox.
+    fn is_blocked(&self) -> bool;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// There is no state.
+    Down,
+    /// The first state exists, and waits for the permit of the keeper.
+    Prepared,
+    Living,
+}
+
+type Timer = Pin<Box<Sleep>>;
+
+fn is_over(timer: &mut Timer, cx: &mut Context<'_>) -> bool {
+    timer.as_mut().poll(cx).is_ready()
+}
+
+/// Runs the lives of one actor. It is ready when the actor has ended.
+pub struct Host {
+    body: Box<dyn Body>,
+    record: Arc<Record>,
+    rules: Rules,
+    phase: Phase,
+    /// The panic of a factory that has run before the first poll.
+    early_panic: Option<Panic>,
+    /// The lowest number of a life that has not begun.
+    next_life: u32,
+    /// The time limit of a life that was requested to stop.
+    grace: Option<Timer>,
+    /// The time limit of waiting messages, while each start fails.
+    patience: Option<Timer>,
+    stops: Stops,
+    /// The last field, so that it is dropped after the state and the mailbox.
+    keeper: Rc<dyn Keeper>,
+}
+
+/// The back-off of an actor that starts again after `ctx.stop()`.
+struct Stops {
+    began: Instant,
+    streak: RestartStreak,
+    pause: Option<Timer>,
+}
+
+impl Host {
+    fn new(body: Box<dyn Body>, record: Arc<Record>, rules: Rules, keeper: Rc<dyn Keeper>) -> Self {
+        let stops = Stops { began: Instant::now(), streak: RestartStreak::default(), pause: None };
+        Self {
+            body,
+            record,
+            rules,
+            phase: Phase::Down,
+            early_panic: None,
+            next_life: 0,
+            grace: None,
+            patience: None,
+            stops,
+            keeper,
+        }
+    }
+
+    /// Runs the factory before the first poll, so that its settings apply to the first messages.
+    pub fn prepare(&mut self) {
+        self.early_panic = self.keeper.run(&mut || self.body.begin(false)).err();
+        self.phase = Phase::Prepared;
+    }
+
+    /// Whether the actor has no message, and has answered all.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let is_blocked = self.body.is_blocked() && self.stops.pause.is_none();
+        !is_blocked && !self.body.has_messages() && !self.keeper.has_open_answers()
+    }
+
+    /// Whether a life runs that needs a poll only for its timers and sockets.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        let is_serving = self.phase == Phase::Living && !self.record.has_crashed();
+        let may_continue = self.keeper.admission(self.record.life()) == Admission::Open;
+        is_serving && may_continue && self.body.has_address() && self.is_idle()
+    }
+
+    /// Whether messages are waiting.
+    #[must_use]
+    pub fn has_messages(&self) -> bool {
+        self.body.has_messages()
+    }
+
+    /// Whether the last life has crashed, and was not stopping on request.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.record.has_crashed() && self.grace.is_none()
+    }
+
+    fn run(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            let wanted = self.keeper.wanted(cx);
+            let is_permitted = wanted == Wanted::Life(self.record.life());
+            if self.phase == Phase::Living && !is_permitted && !self.record.has_crashed() {
+                self.end_life(true);
+            }
+            let polled = match wanted {
+                _ if self.phase == Phase::Living => self.poll_life(cx),
+                Wanted::Life(number) if number >= self.next_life => {
+                    self.begin_life(number).and_then(|()| self.poll_life(cx))
+                }
+                Wanted::End => return Poll::Ready(()),
+                _ if self.needs_no_further_life() => return Poll::Ready(()),
+                _ => {
+                    self.refuse_overdue_messages(cx);
+                    return Poll::Pending;
+                }
+            };
+            let panic = match polled {
+                Ok(Poll::Ready(())) => return Poll::Ready(()),
+                // A response future has panicked outside of the context.
+                Ok(Poll::Pending) if self.record.has_crashed() => None,
+                Ok(Poll::Pending) if self.begin_requested_stop() => continue,
+                Ok(Poll::Pending) => return self.end_if_overdue(cx),
+                Err(panic) => Some(panic),
+            };
+            if !self.on_crash(panic) {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    fn begin_life(&mut self, number: u32) -> Result<(), Panic> {
+        let is_prepared = self.phase == Phase::Prepared;
+        self.phase = Phase::Living;
+        self.next_life = number + 1;
+        self.keeper.on_life_begun();
+        self.record.begin(number);
+        if is_prepared {
+            return self.early_panic.take().map_or(Ok(()), Err);
+        }
+        self.keeper.run(&mut || self.body.begin(number > 0))
+    }
+
+    /// Ready when the actor has ended by itself.
+    fn poll_life(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Panic> {
+        let is_paused = self.stops.pause.as_mut().is_some_and(|pause| !is_over(pause, cx));
+        if self.record.has_crashed() || (is_paused && !self.keeper.is_closing()) {
+            return Ok(Poll::Pending);
+        }
+        self.stops.pause = None;
+        let mut polled = Poll::Pending;
+        self.keeper.run(&mut || polled = self.body.poll(cx))?;
+        if polled.is_ready() && self.resume()? {
+            // An actor that stops in `started` must not keep its thread.
+            cx.waker().wake_by_ref();
+            return Ok(Poll::Pending);
+        }
+        Ok(polled)
+    }
+
+    /// The context has stopped. Returns whether it starts again.
+    fn resume(&mut self) -> Result<bool, Panic> {
+        let AfterStop::Resume(backoff) = self.rules.after_stop else { return Ok(false) };
+        let mut has_resumed = false;
+        if !self.keeper.is_closing() {
+            self.keeper.run(&mut || has_resumed = self.body.resume())?;
+        }
+        if let Some(backoff) = backoff.filter(|_| has_resumed) {
+            let stops = &mut self.stops;
+            let salt = Arc::as_ptr(&self.record).addr() as u128;
+            let due = stops.streak.due(stops.began.elapsed(), &backoff, 0, salt);
+            stops.streak.started(due);
+            stops.pause = Some(Box::pin(sleep(due.saturating_sub(stops.began.elapsed()))));
+        }
+        Ok(has_resumed)
+    }
+
+    /// Stops the context of a closed actor, once it has answered its messages. Returns whether that time has just come.
+    fn begin_requested_stop(&mut self) -> bool {
+        let is_due = self.grace.is_none() && self.keeper.is_closing() && self.is_idle();
+        if is_due {
+            self.body.request_stop();
+            self.grace = Some(Box::pin(sleep(CONTINUE_MAX)));
+        }
+        is_due
+    }
+
+    fn end_if_overdue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.grace.as_mut().is_some_and(|grace| is_over(grace, cx)) {
+            return Poll::Pending;
+        }
+        self.warn(&format!("was ended {CONTINUE_MAX:?} after `stopping` returned `Running::Continue`"));
+        self.end_life(true);
+        Poll::Ready(())
+    }
+
+    /// Ends the crashed life. Returns whether another one may be needed.
+    fn on_crash(&mut self, panic: Option<Panic>) -> bool {
+        if self.grace.is_some() {
+            self.end_life(false);
+            self.warn(&format!("panicked while it was stopping: {}", panic.unwrap_or_default().message));
+            return false;
+        }
+        let life = self.record.life();
+        if let Some(crash) = panic.and_then(|panic| self.record.crash(life, panic)) {
+            self.keeper.on_crash(crash);
+        }
+        self.warn(&format!("has crashed: the actor {}", self.record.panic_of(life).unwrap_or_default()));
+        self.end_life(self.rules.runs_hooks_after_panic);
+        if !self.record.has_started() && self.patience.is_none() {
+            self.patience = self.rules.patience.map(|patience| Box::pin(sleep(patience)));
+        }
+        // Without an address, messages may still be waiting. Each life that takes one makes progress.
+        let is_open = self.body.has_address() && !self.keeper.is_closing();
+        is_open || self.record.taken() > 0
+    }
+
+    fn end_life(&mut self, runs_hooks: bool) {
+        // A context in its back-off has run them.
+        let is_paused = self.stops.pause.take().is_some();
+        if runs_hooks && !is_paused {
+            self.contain("in `stopping` or `stopped`", |body| body.run_last_hooks());
+        }
+        self.contain("in its `Drop`", |body| body.discard());
+        self.phase = Phase::Down;
+        if self.record.has_started() {
+            self.patience = None;
+        }
+        self.keeper.on_life_over();
+    }
+
+    /// Whether an actor without a state can end before its back-off does.
+    fn needs_no_further_life(&self) -> bool {
+        let has_nothing_to_do = self.record.has_crashed() && !self.body.has_messages();
+        self.keeper.is_closing() && (has_nothing_to_do || self.rules.is_relayed)
+    }
+
+    fn refuse_overdue_messages(&mut self, cx: &mut Context<'_>) {
+        let is_overdue = |patience: &mut Timer| patience.deadline() <= Instant::now() || is_over(patience, cx);
+        if !self.patience.as_mut().is_some_and(is_overdue) {
+            return;
+        }
+        let count = self.body.refuse_messages(cx);
+        if count > 0 {
+            self.warn(&format!("panics in each start, so {count} of its messages are dropped"));
+            self.keeper.on_dead_letters(count);
+        }
+    }
+
+    /// Runs code of the actor after which the state is dropped anyway.
+    fn contain(&mut self, place: &str, code: fn(&mut dyn Body)) {
+        if let Err(panic) = self.keeper.run(&mut || code(&mut *self.body)) {
+            self.warn(&format!("{panic} ({place})"));
+        }
+    }
+
+    fn warn(&self, event: &str) {
+        self.keeper.warn(&format!("`{}` {event}", self.record.actor()));
+    }
+}
+
+impl Future for Host {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        self.get_mut().run(cx)
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        match self.phase {
+            Phase::Down => {}
+            Phase::Living if self.stops.pause.is_some() => self.contain("in its `Drop`", |body| body.discard()),
+            Phase::Prepared | Phase::Living => self.contain("at its end", |body| body.abandon()),
+        }
+        let count = self.body.refuse_messages(&mut Context::from_waker(std::task::Waker::noop()));
+        if count > 0 {
+            let actor = self.record.actor();
+            self.keeper
+                .warn(&format!("dead letters: `{actor}` has ended, and has not handled {count} of its messages"));
+            self.keeper.on_dead_letters(count);
+        }
+    }
+}

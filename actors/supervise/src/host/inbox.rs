@@ -1,0 +1,171 @@
+//! `Inbox`: the mailbox of an actor with a factory, which outlasts its lives. `TakeMessages` reads it within the context of a life.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context as TaskContext, Poll},
+};
+
+use actix::{
+    dev::{channel::AddressReceiver, ContextParts, Envelope, EnvelopeProxy},
+    prelude::*,
+};
+
+use super::{Admission, Keeper, Record};
+
+/// The number of messages after which Actix lets the other actors of its arbiter run.
+pub(super) const MESSAGES_PER_POLL: usize = 256;
+
+/// The most messages that are dropped at once. Senders could keep that going for ever.
+const REFUSED_MAX: usize = 100_000;
+
+pub(super) struct Inbox<A: Actor> {
+    queue: RefCell<Queue<A>>,
+    /// The number of messages that the present poll of the context may still take.
+    pub(super) budget: Cell<usize>,
+    /// Set for a poll in which [`TakeMessages`] ends, unless the actor is in use again.
+    pub(super) is_leaving: Cell<bool>,
+    pub(super) record: Arc<Record>,
+    pub(super) keeper: Rc<dyn Keeper>,
+}
+
+struct Queue<A: Actor> {
+    receiver: AddressReceiver<A>,
+    /// A message that an ending life has left for the next one.
+    put_back: Option<Envelope<A>>,
+    /// Once the actor is closed: the messages that it has accepted before. Later ones are dropped.
+    accepted: Option<VecDeque<Envelope<A>>>,
+}
+
+impl<A: Actor> Queue<A> {
+    fn receive(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
+        self.put_back.take().or_else(|| match Pin::new(&mut self.receiver).poll_next(cx) {
+            Poll::Ready(message) => message,
+            Poll::Pending => None,
+        })
+    }
+
+    /// Receives up to `limit` messages. If more may follow, `cx` is woken.
+    fn receive_many(&mut self, limit: usize, cx: &mut TaskContext<'_>) -> VecDeque<Envelope<A>> {
+        let received: VecDeque<_> = std::iter::from_fn(|| self.receive(cx)).take(limit).collect();
+        if received.len() == limit {
+            cx.waker().wake_by_ref();
+        }
+        received
+    }
+
+    fn next_accepted(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
+        let limit = if self.accepted.is_some() { MESSAGES_PER_POLL } else { usize::MAX };
+        let received = self.receive_many(limit, cx);
+        self.accepted.get_or_insert(received).pop_front()
+    }
+
+    fn put_back(&mut self, message: Envelope<A>) {
+        match &mut self.accepted {
+            Some(accepted) => accepted.push_front(message),
+            None => self.put_back = Some(message),
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        match &self.accepted {
+            Some(accepted) => accepted.is_empty(),
+            None => self.receiver.is_empty() && self.put_back.is_none(),
+        }
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> Inbox<A> {
+    pub(super) fn new(receiver: AddressReceiver<A>, record: Arc<Record>, keeper: Rc<dyn Keeper>) -> Rc<Self> {
+        let queue = RefCell::new(Queue { receiver, put_back: None, accepted: None });
+        Rc::new(Self { queue, budget: Cell::new(0), is_leaving: Cell::new(false), record, keeper })
+    }
+
+    /// The parts of a new context. Its `address()` leads to this mailbox.
+    pub(super) fn context_parts(&self) -> ContextParts<A> {
+        ContextParts::new(self.queue.borrow().receiver.sender_producer())
+    }
+
+    pub(super) fn has_address(&self) -> bool {
+        self.queue.borrow().receiver.connected()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.borrow().is_empty()
+    }
+
+    /// Whether nothing needs the actor but its own futures. The futures of a closed actor may still be answering.
+    pub(super) fn is_unused(&self) -> bool {
+        // In this order, since a sender adds its message before it drops its address.
+        !self.has_address() && self.is_empty() && !self.keeper.is_closing()
+    }
+
+    /// Wakes `cx` at the next message, or at the drop of the last address.
+    pub(super) fn listen(&self, cx: &mut TaskContext<'_>) {
+        let mut queue = self.queue.borrow_mut();
+        queue.put_back = queue.receive(cx);
+    }
+
+    /// Drops the waiting messages, and returns their number.
+    pub(super) fn refuse(&self, cx: &mut TaskContext<'_>) -> usize {
+        let mut queue = self.queue.borrow_mut();
+        let accepted = queue.accepted.as_mut().map(std::mem::take).unwrap_or_default();
+        accepted.len() + queue.receive_many(REFUSED_MAX, cx).len()
+    }
+}
+
+/// The first future of each context. Actix polls it where it would poll its own mailbox: after the waits, before timers and streams.
+pub(super) struct TakeMessages<A: Actor> {
+    inbox: Rc<Inbox<A>>,
+    /// Set if the last poll has found no message. `None` once a successor has taken over.
+    found_none: Option<Rc<Cell<bool>>>,
+}
+
+impl<A: Actor> TakeMessages<A> {
+    pub(super) fn new(inbox: Rc<Inbox<A>>, found_none: Rc<Cell<bool>>) -> Self {
+        Self { inbox, found_none: Some(found_none) }
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
+        let Self { inbox, found_none } = self.get_mut();
+        let Some(flag) = found_none else { return Poll::Ready(()) };
+        flag.set(false);
+        inbox.record.on_started();
+        let life = inbox.record.life();
+        while inbox.budget.get() > 0 && !ctx.waiting() {
+            let mut queue = inbox.queue.borrow_mut();
+            let next = match inbox.keeper.admission(life) {
+                Admission::Open => queue.receive(cx),
+                Admission::Closing => queue.next_accepted(cx),
+                Admission::Over => return Poll::Pending,
+            };
+            let Some(mut message) = next else {
+                drop(queue);
+                flag.set(true);
+                return if inbox.is_leaving.get() && inbox.is_unused() { Poll::Ready(()) } else { Poll::Pending };
+            };
+            // A kill or a restart, and then this message, can have followed the check above.
+            if inbox.keeper.admission(life) == Admission::Over {
+                queue.put_back(message);
+                return Poll::Pending;
+            }
+            inbox.budget.set(inbox.budget.get() - 1);
+            inbox.record.on_message();
+            inbox.keeper.on_message(queue.is_empty());
+            drop(queue);
+            message.handle(state, ctx);
+        }
+        if ctx.waiting() && ctx.state() == ActorState::Running {
+            // Actix swaps a future that has begun a wait with the last one. So the successor becomes the first.
+            ctx.spawn(Self { inbox: inbox.clone(), found_none: found_none.take() });
+        }
+        Poll::Pending
+    }
+}

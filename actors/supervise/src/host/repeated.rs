@@ -1,0 +1,189 @@
+//! The body of an actor with a factory. Each life has a new context, and takes its messages from the one [`Inbox`].
+//!
+//! Actix needs a mailbox in each context, and stops a context that has neither a future nor an address of that mailbox. So each life
+//! has an empty *stand-in* mailbox. The life holds an address of it, and drops that only to let Actix end an unused actor.
+
+use std::{
+    cell::Cell,
+    future::Future,
+    pin::Pin,
+    rc::{Rc, Weak},
+    task::{Context as TaskContext, Poll},
+};
+
+use actix::{dev::AsyncContextParts, prelude::*};
+
+use super::{
+    context::{self, Running},
+    inbox::{Inbox, TakeMessages, MESSAGES_PER_POLL},
+    waker::{drop_quietly, RelayWaker},
+    Body,
+};
+
+/// Creates the state of each life.
+pub(super) type Factory<A> = Box<dyn FnMut(&mut Context<A>) -> A>;
+
+/// The functions that exist only for an actor that implements `Supervised`.
+pub(super) struct SupervisedHooks<A: Actor<Context = Context<A>>> {
+    pub(super) restarting: fn(&mut A, &mut Context<A>),
+    pub(super) restart_context: fn(&mut Running<A>) -> bool,
+}
+
+pub(super) struct Repeated<A: Actor<Context = Context<A>>> {
+    life: Option<Life<A>>,
+    inbox: Rc<Inbox<A>>,
+    factory: Factory<A>,
+    hooks: Option<SupervisedHooks<A>>,
+    /// The number of messages for each poll of the context, within one poll of the host.
+    budgets: &'static [usize],
+    waker: RelayWaker,
+}
+
+struct Life<A: Actor<Context = Context<A>>> {
+    running: Box<Running<A>>,
+    stand_in: Option<Addr<A>>,
+    /// The flag of the context's [`TakeMessages`], which ends with that future.
+    found_none: Weak<Cell<bool>>,
+}
+
+fn take_messages<A: Actor<Context = Context<A>>>(inbox: &Rc<Inbox<A>>, ctx: &mut Context<A>) -> Weak<Cell<bool>> {
+    let found_none = Rc::new(Cell::new(false));
+    ctx.spawn(TakeMessages::new(inbox.clone(), found_none.clone()));
+    Rc::downgrade(&found_none)
+}
+
+impl<A: Actor<Context = Context<A>>> Life<A> {
+    fn takes_messages(&self) -> bool {
+        self.found_none.strong_count() > 0
+    }
+
+    fn poll_context(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
+        Pin::new(&mut *self.running).poll(cx)
+    }
+
+    /// The actor has no address and no message. Lets Actix stop it if it has no future either.
+    fn end_if_done(&mut self, inbox: &Inbox<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
+        // Actix moves its last future to the place of one that ends. So this follows a poll in which the others had their order.
+        if self.takes_messages() {
+            inbox.is_leaving.set(true);
+            if self.poll_context(cx).is_ready() {
+                return Poll::Ready(());
+            }
+        }
+        // A weak address, or the context, can create a new one.
+        inbox.listen(cx);
+        drop_quietly(self.stand_in.take());
+        let is_done = !self.running.alive() && inbox.is_unused() && inbox.keeper.confirm_no_address();
+        let polled = if is_done { self.poll_context(cx) } else { Poll::Pending };
+        self.stand_in = Some(self.running.address());
+        polled
+    }
+
+    fn poll(&mut self, inbox: &Rc<Inbox<A>>, budgets: &[usize], cx: &mut TaskContext<'_>) -> Poll<()> {
+        inbox.is_leaving.set(false);
+        if !self.takes_messages() && !inbox.is_unused() {
+            self.found_none = take_messages(inbox, self.running.ctx());
+        }
+        if let Some(found_none) = self.found_none.upgrade() {
+            found_none.set(false);
+        }
+        for budget in budgets {
+            inbox.budget.set(*budget);
+            if self.poll_context(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            if inbox.record.has_crashed() {
+                return Poll::Pending;
+            }
+        }
+        let has_budget = inbox.budget.get() > 0;
+        if has_budget && inbox.is_unused() && self.end_if_done(inbox, cx).is_ready() {
+            return Poll::Ready(());
+        }
+        // The actor may have created an address of itself after the last one was dropped.
+        let has_new_address = !self.takes_messages() && !inbox.is_unused();
+        if has_new_address || inbox.budget.get() == 0 {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> Repeated<A> {
+    pub(super) fn new(
+        inbox: Rc<Inbox<A>>,
+        factory: Factory<A>,
+        hooks: Option<SupervisedHooks<A>>,
+        is_relayed: bool,
+    ) -> Self {
+        let budgets: &[usize] = if is_relayed { &[0, 1] } else { &[MESSAGES_PER_POLL] };
+        Self { life: None, inbox, factory, hooks, budgets, waker: RelayWaker::default() }
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
+    fn begin(&mut self, is_restart: bool) {
+        let mut ctx = Context::new();
+        *ctx.parts() = self.inbox.context_parts();
+        let found_none = take_messages(&self.inbox, &mut ctx);
+        let mut state = (self.factory)(&mut ctx);
+        if let Some(hooks) = self.hooks.as_ref().filter(|_| is_restart) {
+            (hooks.restarting)(&mut state, &mut ctx);
+        }
+        let running = Box::new(ctx.into_future(state));
+        self.life = Some(Life { stand_in: Some(running.address()), running, found_none });
+    }
+
+    fn poll(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
+        let Some(life) = &mut self.life else { return Poll::Ready(()) };
+        life.poll(&self.inbox, self.budgets, &mut TaskContext::from_waker(self.waker.for_poll(cx)))
+    }
+
+    fn resume(&mut self) -> bool {
+        let (Some(life), Some(hooks)) = (&mut self.life, &self.hooks) else { return false };
+        if !self.inbox.has_address() || !(hooks.restart_context)(&mut life.running) {
+            return false;
+        }
+        life.found_none = take_messages(&self.inbox, life.running.ctx());
+        true
+    }
+
+    fn request_stop(&mut self) {
+        if let Some(life) = &mut self.life {
+            life.running.ctx().stop();
+        }
+    }
+
+    fn run_last_hooks(&mut self) {
+        if let Some(life) = &mut self.life {
+            context::run_last_hooks(&mut life.running, self.inbox.context_parts());
+        }
+    }
+
+    fn discard(&mut self) {
+        if let Some(life) = self.life.take() {
+            context::discard(*life.running);
+        }
+    }
+
+    fn abandon(&mut self) {
+        self.life = None;
+    }
+
+    fn refuse_messages(&mut self, cx: &mut TaskContext<'_>) -> usize {
+        self.inbox.refuse(cx)
+    }
+
+    fn has_address(&self) -> bool {
+        self.inbox.has_address()
+    }
+
+    fn has_messages(&self) -> bool {
+        !self.inbox.is_empty()
+    }
+
+    fn is_blocked(&self) -> bool {
+        let found_none = self.life.as_ref().and_then(|life| life.found_none.upgrade());
+        found_none.is_some_and(|found_none| !found_none.get())
+    }
+}

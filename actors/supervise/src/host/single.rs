@@ -1,0 +1,125 @@
+//! The body of an actor with one life. Its context has the mailbox, so it runs exactly as after `Actor::start`.
+//!
+//! Actix does not show that mailbox. While the keeper watches, the body concludes that it is empty from two facts: the context has
+//! reached its spawned futures, which follow the messages, and has not requested another poll.
+
+use std::{
+    cell::Cell,
+    future::Future,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context as TaskContext, Poll},
+};
+
+use actix::{dev::ContextParts, prelude::*};
+
+use super::{
+    context::{self, Running},
+    waker::RelayWaker,
+    Body, Keeper, Record,
+};
+
+/// After so many polls with work, a closed actor counts as idle. Its addresses cannot be refused, so they could keep it busy for ever.
+const CLOSING_POLLS_MAX: u32 = 1_000;
+
+/// Creates new parts for a context, with its mailbox.
+pub(super) type BlankParts<A> = Box<dyn FnOnce() -> ContextParts<A>>;
+
+pub(super) struct Single<A: Actor<Context = Context<A>>> {
+    running: Option<Box<Running<A>>>,
+    blank: Option<BlankParts<A>>,
+    record: Arc<Record>,
+    keeper: Rc<dyn Keeper>,
+    /// Set if the keeper has watched the last poll.
+    watch: Option<Watch>,
+}
+
+#[derive(Default)]
+struct Watch {
+    waker: RelayWaker,
+    /// Whether a future of this module waits in the context for its first poll.
+    has_marker: Rc<Cell<bool>>,
+    /// Whether the context has requested another poll during the last one.
+    is_busy: bool,
+    closing_polls: u32,
+}
+
+impl<A: Actor<Context = Context<A>>> Single<A> {
+    pub(super) fn new(
+        running: Box<Running<A>>,
+        blank: BlankParts<A>,
+        record: Arc<Record>,
+        keeper: Rc<dyn Keeper>,
+    ) -> Self {
+        Self { running: Some(running), blank: Some(blank), record, keeper, watch: None }
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> Body for Single<A> {
+    fn begin(&mut self, _is_restart: bool) {}
+
+    fn poll(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
+        let Some(running) = &mut self.running else { return Poll::Ready(()) };
+        self.record.on_started();
+        if !self.keeper.is_watching() {
+            self.watch = None;
+            return Pin::new(&mut **running).poll(cx);
+        }
+        let watch = self.watch.get_or_insert_default();
+        if watch.waker.is_woken() {
+            self.keeper.on_message(true);
+            watch.closing_polls += u32::from(self.keeper.is_closing());
+        }
+        if !watch.has_marker.replace(true) {
+            let has_marker = watch.has_marker.clone();
+            running.ctx().spawn(fut::ready(()).map(move |(), _, _| has_marker.set(false)));
+        }
+        let polled = Pin::new(&mut **running).poll(&mut TaskContext::from_waker(watch.waker.for_poll(cx)));
+        watch.is_busy = watch.waker.is_woken() && watch.closing_polls < CLOSING_POLLS_MAX;
+        polled
+    }
+
+    fn resume(&mut self) -> bool {
+        false
+    }
+
+    fn request_stop(&mut self) {
+        if let Some(running) = &mut self.running {
+            running.ctx().stop();
+        }
+    }
+
+    fn run_last_hooks(&mut self) {
+        if let (Some(running), Some(blank)) = (&mut self.running, self.blank.take()) {
+            context::run_last_hooks(running, blank());
+        }
+    }
+
+    fn discard(&mut self) {
+        if let Some(running) = self.running.take() {
+            context::discard(*running);
+        }
+    }
+
+    fn abandon(&mut self) {
+        self.running = None;
+    }
+
+    fn refuse_messages(&mut self, _cx: &mut TaskContext<'_>) -> usize {
+        0
+    }
+
+    /// Actix ends the actor without one, so the host need not.
+    fn has_address(&self) -> bool {
+        true
+    }
+
+    fn has_messages(&self) -> bool {
+        self.running.is_some() && self.watch.as_ref().is_none_or(|watch| watch.is_busy)
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.running.is_some() && self.watch.as_ref().is_some_and(|watch| watch.has_marker.get())
+    }
+}

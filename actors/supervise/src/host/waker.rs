@@ -1,0 +1,60 @@
+//! `RelayWaker`: the waker of a context. It passes each wake-up on to the host, and records it.
+
+use std::{
+    cell::Cell,
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc,
+    },
+    task::{Context, Wake, Waker},
+};
+
+thread_local! {
+    static IS_MUTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Drops `value`, and ignores the wake-ups of contexts that this causes.
+pub(super) fn drop_quietly<T>(value: T) {
+    IS_MUTED.set(true);
+    drop(value);
+    IS_MUTED.set(false);
+}
+
+struct Relay {
+    host: Waker,
+    is_woken: AtomicBool,
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if !IS_MUTED.get() {
+            self.is_woken.store(true, Ordering::Release);
+            self.host.wake_by_ref();
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct RelayWaker(Option<(Arc<Relay>, Waker)>);
+
+impl RelayWaker {
+    /// The waker for a poll that begins now.
+    pub(super) fn for_poll(&mut self, cx: &Context<'_>) -> &Waker {
+        self.0.take_if(|(relay, _)| !relay.host.will_wake(cx.waker()));
+        let (relay, waker) = self.0.get_or_insert_with(|| {
+            let relay = Arc::new(Relay { host: cx.waker().clone(), is_woken: AtomicBool::new(false) });
+            (relay.clone(), relay.into())
+        });
+        relay.is_woken.store(false, Ordering::Release);
+        waker
+    }
+
+    /// Whether the context may have work: it was woken since the last poll began, or was never polled with this waker.
+    pub(super) fn is_woken(&self) -> bool {
+        self.0.as_ref().is_none_or(|(relay, _)| relay.is_woken.load(Ordering::Acquire))
+    }
+}

@@ -1,0 +1,185 @@
+//! Actix actors that survive panics: restarts with back-off and limits, and supervision trees. This crate needs only Actix.
+//!
+//! Change the line that starts an actor. The actor keeps its code, its `Addr` and its arbiter.
+//!
+//! ```
+//! use actix::prelude::*;
+//!
+//! struct Sum(u32);
+//!
+//! impl Actor for Sum {
+//!     type Context = Context<Self>;
+//! }
+//!
+//! #[derive(Message)]
+//! #[rtype(result = "u32")]
+//! struct AddShare(u32);
+//!
+//! impl Handler<AddShare> for Sum {
+//!     type Result = u32;
+//!
+//!     fn handle(&mut self, AddShare(parts): AddShare, _ctx: &mut Context<Self>) -> u32 {
+//!         self.0 += 100 / parts;
+//!         self.0
+//!     }
+//! }
+//!
+//! #[actix::main]
+//! async fn main() {
+//!     let sum = actinic_supervise::restartable(|_ctx| Sum(0)); // in place of `Sum(0).start()`
+//!     assert_eq!(sum.send(AddShare(4)).await, Ok(25));
+//!     assert_eq!(sum.send(AddShare(0)).await, Err(MailboxError::Closed)); // a panic
+//!     assert_eq!(sum.send(AddShare(2)).await, Ok(50)); // a new state, at the same address
+//! }
+//! ```
+//!
+//! | function | in place of | after `ctx.stop()` or the end of a stream | after a panic |
+//! |---|---|---|---|
+//! | [`start`], [`create`] | `Actor::start`, `Actor::create` | ends | ends; its callers get an error at once |
+//! | [`restartable`] | the same, if a closure can create the actor again | ends | restarts with a new state |
+//! | [`supervise`] | `Supervisor::start` | restarts with the same state | restarts with a new state |
+//!
+//! After a panic, the hooks `stopping` and `stopped` run, and the state is dropped with its timers and streams. The sender of the
+//! message gets `MailboxError::Closed`. The other messages wait for the next state.
+//!
+//! [`SpawnOptions`] sets a back-off, a limit of restarts, a [`Supervisor`] or another arbiter. [`system_service`] is for a
+//! `SystemService`, and [`catch_panic`] for the actors of a `SyncArbiter`.
+//!
+//! The crate `actinic` has the same functions. There, these actors also take part in names, drains, the state API and the dashboard.
+//!
+//! A program with `panic = "abort"` in its profile ends at the first panic, also with this crate.
+#![deny(missing_docs)]
+
+mod alone;
+mod caught;
+#[doc(hidden)]
+#[allow(missing_docs)]
+pub mod host;
+mod options;
+mod supervisor;
+
+pub use actinic_actors_supervision::{Backoff, RestartLimit, RestartPolicy, Strategy};
+use actix::{Actor, Addr, ArbiterHandle, Context, Supervised, SystemService};
+
+pub use self::{
+    caught::{catch_panic, Caught},
+    options::{InArbiter, SpawnOptions},
+    supervisor::{Supervisor, SupervisorBuilder},
+};
+
+/// Takes the place of `actor.start()`, for an actor that cannot be created again, such as one that owns a socket.
+///
+/// Until it panics, the actor runs exactly as in Actix. After a panic, `stopping` and `stopped` run once, the actor ends, and each
+/// waiting `send` fails. Unlike in Actix, a further panic in these hooks does not abort the process.
+///
+/// ```
+/// # use actix::prelude::*;
+/// struct Session(std::net::UdpSocket);
+/// # impl Actor for Session { type Context = Context<Self>; }
+///
+/// # System::new().block_on(async {
+/// let socket = std::net::UdpSocket::bind("127.0.0.1:0")?;
+/// let session: Addr<Session> = actinic_supervise::start(Session(socket));
+/// # assert!(session.connected());
+/// # std::io::Result::Ok(())
+/// # }).unwrap();
+/// ```
+///
+/// # Panics
+/// Outside of an Actix system or a `LocalSet`, as `Actor::start`.
+pub fn start<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
+    SpawnOptions::new().start(actor)
+}
+
+/// Takes the place of `Actor::create`: as [`start`], for an actor that needs its context when it is created.
+///
+/// ```
+/// # use actix::prelude::*;
+/// struct Counter(u32);
+/// # impl Actor for Counter { type Context = Context<Self>; }
+///
+/// impl StreamHandler<u32> for Counter {
+///     fn handle(&mut self, item: u32, _ctx: &mut Context<Self>) {
+///         self.0 += item;
+///     }
+/// }
+///
+/// # System::new().block_on(async {
+/// let items = futures::stream::iter([1, 2, 3]);
+/// actinic_supervise::create(|ctx| {
+///     ctx.add_stream(items); // the actor ends with this stream
+///     Counter(0)
+/// });
+/// # });
+/// ```
+///
+/// # Panics
+/// As [`start`], and if the closure panics.
+pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A>) -> A) -> Addr<A> {
+    SpawnOptions::new().create(create)
+}
+
+/// As [`create`], but after a panic `factory` creates a new state. The address and the waiting messages remain.
+///
+/// The actor ends as in Actix: at `ctx.stop()`, with a stream, or without an address and a future. The [crate's page](crate) has an
+/// example.
+///
+/// If `factory` or `started` panics, each waiting message is dropped, so its `send` fails at once. So are further messages until the
+/// next attempt, which follows after a [back-off](SpawnOptions::backoff).
+///
+/// # Panics
+/// As [`start`].
+pub fn restartable<A: Actor<Context = Context<A>>>(factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Addr<A> {
+    SpawnOptions::new().restartable(factory)
+}
+
+/// Takes the place of `actix::Supervisor::start`, and also restarts the actor after a panic.
+///
+/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state, as long as it has an address. So this is
+/// for an actor that connects again, not for a session that must end. `factory` runs only for a new state; add streams in `started`.
+/// `Supervised::restarting` runs before each further `started`.
+///
+/// While `factory`, `restarting` or `started` panics in each attempt, messages wait for ten seconds. Then they are dropped, as for
+/// [`restartable`].
+///
+/// ```
+/// # use actix::prelude::*;
+/// struct Client;
+/// # impl Actor for Client { type Context = Context<Self>; }
+///
+/// impl Supervised for Client {}
+///
+/// # System::new().block_on(async {
+/// let client: Addr<Client> = actinic_supervise::supervise(|_ctx| Client);
+/// # assert!(client.connected());
+/// # });
+/// ```
+///
+/// # Panics
+/// As [`start`].
+pub fn supervise<A>(factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Addr<A>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    SpawnOptions::new().supervise(factory)
+}
+
+/// Starts a `SystemService` as Actix does, but with [`supervise`]. So the address from `from_registry` outlasts a panic.
+///
+/// ```
+/// # use actix::prelude::*;
+/// #[derive(Default)]
+/// struct Statistics;
+/// # impl Actor for Statistics { type Context = Context<Self>; }
+/// # impl Supervised for Statistics {}
+///
+/// impl SystemService for Statistics {
+///     fn start_service(arbiter: &ArbiterHandle) -> Addr<Self> {
+///         actinic_supervise::system_service(arbiter)
+///     }
+/// }
+/// # System::new().block_on(async { assert!(Statistics::from_registry().connected()) });
+/// ```
+pub fn system_service<A: SystemService>(arbiter: &ArbiterHandle) -> Addr<A> {
+    SpawnOptions::new().in_arbiter(arbiter).supervise(host::new_service)
+}

@@ -1,0 +1,211 @@
+//! `SpawnOptions`: how an actor restarts, and where it runs.
+
+use std::{
+    any::type_name,
+    rc::Rc,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use actinic_actors_supervision::{ActorSpec, Backoff, MemberId, RestartLimit, RestartPolicy};
+use actix::{Actor, Addr, ArbiterHandle, Context, Supervised};
+
+use crate::{
+    alone::Alone,
+    host::{Keeper, Mailbox, Plan, Record, Rules},
+    Supervisor,
+};
+
+/// The options of an actor. By default it restarts after each panic, without a limit.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use actinic_supervise::{Backoff, SpawnOptions};
+/// # use actix::prelude::*;
+/// # struct Mailer;
+/// # impl Actor for Mailer { type Context = Context<Self>; }
+///
+/// # System::new().block_on(async {
+/// let mailer = SpawnOptions::new()
+///     .max_restarts(5)
+///     .restart_window(Duration::from_secs(60))
+///     .backoff(Backoff { first: Duration::from_millis(100), ..Backoff::default() })
+///     .restartable(|_ctx| Mailer);
+/// # assert!(mailer.connected());
+/// # });
+/// ```
+#[derive(Clone, Debug, Default)]
+#[must_use = "options start no actor by themselves"]
+pub struct SpawnOptions {
+    max_restarts: Option<u32>,
+    window: Option<Duration>,
+    policy: Option<RestartPolicy>,
+    backoff: Option<Backoff>,
+    mailbox: Option<usize>,
+    supervisor: Option<Supervisor>,
+}
+
+impl SpawnOptions {
+    /// The default options.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The maximum number of restarts after a panic; -1 means no limit. At the next panic the actor ends, and each `send` fails.
+    pub fn max_restarts(mut self, times: impl Into<i64>) -> Self {
+        self.max_restarts = ActorSpec::of_max_restarts(times.into()).limit.max_restarts;
+        self
+    }
+
+    /// Counts only the restarts within this time towards [`max_restarts`](Self::max_restarts).
+    pub fn restart_window(mut self, window: Duration) -> Self {
+        self.window = Some(window);
+        self
+    }
+
+    /// With `Never`, a panic ends the actor. With `Never` or `OnFailure`, an actor of [`supervise`](Self::supervise) also ends at
+    /// `ctx.stop()`; its default is `Always`. The other functions never restart an actor that has stopped.
+    pub fn restart_policy(mut self, policy: RestartPolicy) -> Self {
+        self.policy = Some(policy);
+        self
+    }
+
+    /// The wait before a restart. By default it doubles from 1 ms to 30 s while the actor panics before its first message.
+    ///
+    /// If this is set, [`supervise`](Self::supervise) also waits after `ctx.stop()`. Otherwise it restarts at once then, as Actix does.
+    pub fn backoff(mut self, backoff: Backoff) -> Self {
+        self.backoff = Some(backoff);
+        self
+    }
+
+    /// The capacity of the mailbox for `try_send` and `send`. The default is 16, as in Actix.
+    pub fn mailbox(mut self, messages: usize) -> Self {
+        self.mailbox = Some(messages.max(1));
+        self
+    }
+
+    /// The supervisor of the actor. An actor without a factory ends when its group restarts.
+    pub fn supervisor(mut self, supervisor: &Supervisor) -> Self {
+        self.supervisor = Some(supervisor.clone());
+        self
+    }
+
+    /// Runs the actor on another arbiter, as `Actor::start_in_arbiter` does.
+    pub fn in_arbiter(self, arbiter: &ArbiterHandle) -> InArbiter {
+        InArbiter { options: self, arbiter: arbiter.clone() }
+    }
+
+    /// [`start`](crate::start) with these options.
+    pub fn start<A: Actor<Context = Context<A>>>(&self, actor: A) -> Addr<A> {
+        self.create(|_ctx| actor)
+    }
+
+    /// [`create`](crate::create) with these options.
+    pub fn create<A: Actor<Context = Context<A>>>(&self, create: impl FnOnce(&mut Context<A>) -> A) -> Addr<A> {
+        self.spawn_here(Plan::single(Mailbox::new(self.mailbox), create))
+    }
+
+    /// [`restartable`](crate::restartable) with these options.
+    pub fn restartable<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Addr<A>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        self.spawn_here(Plan::restartable(Mailbox::new(self.mailbox), factory))
+    }
+
+    /// [`supervise`](crate::supervise) with these options.
+    pub fn supervise<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Addr<A>
+    where
+        A: Actor<Context = Context<A>> + Supervised,
+    {
+        let rules = Rules::like_supervisor(self.policy, self.backoff);
+        self.spawn_here(Plan::supervised(Mailbox::new(self.mailbox), factory, rules))
+    }
+
+    fn spawn_here<A: Actor<Context = Context<A>>>(&self, plan: Plan<A>) -> Addr<A> {
+        let address = plan.address();
+        let keeper = self.keeper(plan.has_factory());
+        spawn(plan, keeper);
+        address
+    }
+
+    fn keeper(&self, has_factory: bool) -> Box<dyn Keeper + Send> {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        let id = MemberId(NEXT_ID.fetch_add(1, Ordering::Relaxed).into());
+        let restarts = has_factory && self.policy != Some(RestartPolicy::Never);
+        let spec = ActorSpec {
+            policy: if restarts { RestartPolicy::OnFailure } else { RestartPolicy::Never },
+            limit: RestartLimit { max_restarts: self.max_restarts, window: self.window },
+            backoff: self.backoff.unwrap_or_default(),
+            ..ActorSpec::default()
+        };
+        match &self.supervisor {
+            Some(supervisor) => Box::new(supervisor.add(id, spec)),
+            None => Box::new(Alone::new(spec, id.0)),
+        }
+    }
+}
+
+fn spawn<A: Actor<Context = Context<A>>>(plan: Plan<A>, keeper: Box<dyn Keeper>) {
+    let mut host = plan.into_host(Record::new(type_name::<A>()), Rc::from(keeper));
+    host.prepare();
+    actix::spawn(host);
+}
+
+/// From [`SpawnOptions::in_arbiter`]. Its closures run on that arbiter, so the actor itself need not be `Send`.
+///
+/// ```
+/// # use actix::prelude::*;
+/// # struct Indexer;
+/// # impl Actor for Indexer { type Context = Context<Self>; }
+/// # System::new().block_on(async {
+/// let arbiter = Arbiter::new();
+/// let indexer = actinic_supervise::SpawnOptions::new().in_arbiter(&arbiter.handle()).restartable(|_ctx| Indexer);
+/// # assert!(indexer.connected());
+/// # });
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "options start no actor by themselves"]
+pub struct InArbiter {
+    options: SpawnOptions,
+    arbiter: ArbiterHandle,
+}
+
+impl InArbiter {
+    /// Takes the place of `Actor::start_in_arbiter`; see [`create`](crate::create).
+    pub fn create<A>(&self, create: impl FnOnce(&mut Context<A>) -> A + Send + 'static) -> Addr<A>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        self.spawn(false, |mailbox| Plan::single(mailbox, create))
+    }
+
+    /// See [`restartable`](crate::restartable).
+    pub fn restartable<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + Send + 'static) -> Addr<A>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        self.spawn(true, |mailbox| Plan::restartable(mailbox, factory))
+    }
+
+    /// Takes the place of `Supervisor::start_in_arbiter`; see [`supervise`](crate::supervise).
+    pub fn supervise<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + Send + 'static) -> Addr<A>
+    where
+        A: Actor<Context = Context<A>> + Supervised,
+    {
+        let rules = Rules::like_supervisor(self.options.policy, self.options.backoff);
+        self.spawn(true, move |mailbox| Plan::supervised(mailbox, factory, rules))
+    }
+
+    fn spawn<A>(&self, has_factory: bool, plan: impl FnOnce(Mailbox<A>) -> Plan<A> + Send + 'static) -> Addr<A>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        let mailbox = Mailbox::new(self.options.mailbox);
+        let address = mailbox.address();
+        let keeper = self.options.keeper(has_factory);
+        self.arbiter.spawn_fn(move || spawn(plan(mailbox), keeper));
+        address
+    }
+}

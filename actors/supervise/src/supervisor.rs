@@ -1,0 +1,139 @@
+//! `Supervisor`: a group of actors that restart and end together. Supervisors form a tree.
+
+mod member;
+mod tree;
+
+use std::{
+    fmt,
+    future::Future,
+    sync::{Arc, OnceLock},
+};
+
+use actinic_actors_supervision::{ActorSpec, Backoff, MemberId, RestartLimit, Strategy, SupervisorId, SupervisorSpec};
+use actix::{Actor, Addr};
+use tokio::sync::watch;
+
+use self::{
+    member::{MemberKeeper, Permit},
+    tree::{Event, Tree},
+};
+
+/// Restarts a group of actors by a strategy, as a supervisor of Erlang does.
+///
+/// ```
+/// use actinic_supervise::{SpawnOptions, Strategy, Supervisor};
+/// # use actix::prelude::*;
+/// # struct Cache;
+/// # impl Actor for Cache { type Context = Context<Self>; }
+/// # struct Reader(Addr<Cache>);
+/// # impl Actor for Reader { type Context = Context<Self>; }
+///
+/// # System::new().block_on(async {
+/// // A panic of the cache also restarts the reader, but not the other way round.
+/// let supervisor = Supervisor::builder().strategy(Strategy::RestForOne).start();
+/// let options = SpawnOptions::new().supervisor(&supervisor);
+/// let cache = options.restartable(|_ctx| Cache);
+/// let reader = options.restartable(move |_ctx| Reader(cache.clone()));
+///
+/// supervisor.stop();
+/// supervisor.ended().await;
+/// assert!(!reader.connected());
+/// # });
+/// ```
+///
+/// The actors may run on any arbiters. The tree itself is an Actix actor on the arbiter that has started its top supervisor. All its
+/// actors end with that arbiter. Dropping a `Supervisor` stops none.
+#[derive(Clone)]
+pub struct Supervisor {
+    tree: Addr<Tree>,
+    /// Set by the tree, before it handles any message that was sent through this value.
+    id: Arc<OnceLock<SupervisorId>>,
+    /// Its sender is dropped when the supervisor has ended.
+    alive: watch::Receiver<()>,
+}
+
+impl Supervisor {
+    /// The settings of the top supervisor of a new tree.
+    pub fn builder() -> SupervisorBuilder {
+        SupervisorBuilder { parent: None, spec: SupervisorSpec::default() }
+    }
+
+    /// The settings of a supervisor below this one. A tree has at most 63 levels.
+    pub fn child(&self) -> SupervisorBuilder {
+        SupervisorBuilder { parent: Some(self.clone()), spec: SupervisorSpec::default() }
+    }
+
+    /// Ends all actors and supervisors below this one. Their hooks `stopping` and `stopped` run, and their waiting messages are dropped.
+    /// So are actors that are added later.
+    pub fn stop(&self) {
+        self.tree.do_send(Event::StopSupervisor(self.id.clone()));
+    }
+
+    /// Waits until the supervisor has ended with all its actors: after [`stop`](Self::stop), or after too many panics.
+    pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
+        let mut alive = self.alive.clone();
+        async move {
+            let _ = alive.changed().await;
+        }
+    }
+
+    pub(crate) fn add(&self, id: MemberId, spec: ActorSpec) -> MemberKeeper {
+        let permit = Permit::new();
+        let keeper = MemberKeeper::new(id, &permit, self.tree.clone());
+        self.tree.do_send(Event::AddActor { id, supervisor: self.id.clone(), spec, permit });
+        keeper
+    }
+}
+
+impl fmt::Debug for Supervisor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Supervisor").finish_non_exhaustive()
+    }
+}
+
+/// The settings of a new [`Supervisor`].
+#[derive(Debug)]
+#[must_use = "nothing is supervised before start()"]
+pub struct SupervisorBuilder {
+    parent: Option<Supervisor>,
+    spec: SupervisorSpec,
+}
+
+impl SupervisorBuilder {
+    /// Which actors restart when one panics. The default is `OneForOne`.
+    pub fn strategy(mut self, strategy: Strategy) -> Self {
+        self.spec.strategy = strategy;
+        self
+    }
+
+    /// The number of restarts of its actors before the supervisor fails itself. The default is five within ten seconds.
+    ///
+    /// Its parent then restarts it with all its actors, and counts that towards its own limit. A top supervisor restarts in this way
+    /// at most five times within ten seconds, and never with a limit from [`RestartLimit::in_all`]. Then it [ends](Supervisor::ended).
+    pub fn limit(mut self, limit: RestartLimit) -> Self {
+        self.spec.limit = limit;
+        self
+    }
+
+    /// The wait before the supervisor restarts after its own failure.
+    pub fn backoff(mut self, backoff: Backoff) -> Self {
+        self.spec.backoff = backoff;
+        self
+    }
+
+    /// Starts the supervisor.
+    ///
+    /// # Panics
+    /// For a top supervisor: outside of an Actix system or a `LocalSet`.
+    #[must_use]
+    pub fn start(self) -> Supervisor {
+        let (tree, parent) = match self.parent {
+            Some(parent) => (parent.tree, parent.id),
+            None => (Tree::new().start(), Arc::new(OnceLock::from(SupervisorId::ROOT))),
+        };
+        let (sender, alive) = watch::channel(());
+        let id = Arc::new(OnceLock::new());
+        tree.do_send(Event::AddSupervisor { id: id.clone(), parent, spec: self.spec, alive: sender });
+        Supervisor { tree, id, alive }
+    }
+}

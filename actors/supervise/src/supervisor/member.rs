@@ -1,0 +1,142 @@
+//! The keeper of an actor with a supervisor. It reports the end of each life to the [tree](super::tree), which permits the next one.
+
+use std::{
+    cell::Cell,
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        Arc,
+    },
+    task::Context,
+};
+
+use actinic_actors_supervision::{Exit, MemberId};
+use actix::Addr;
+use futures_util::task::AtomicWaker;
+
+use super::tree::{Event, Tree};
+use crate::host::{Admission, Crash, Keeper, LifeStage, Wanted};
+
+/// The flags of `Orders::word`, above the number of the latest permitted life.
+const MUST_WAIT: u64 = 1 << 32;
+const MUST_END: u64 = 1 << 33;
+
+#[derive(Default)]
+struct Orders {
+    word: AtomicU64,
+    host: AtomicWaker,
+}
+
+impl Orders {
+    fn latest_life(&self) -> u32 {
+        self.word.load(Ordering::Acquire) as u32
+    }
+
+    fn set(&self, life: u32, flags: u64) {
+        self.word.store(u64::from(life) | flags, Ordering::Release);
+        self.host.wake();
+    }
+
+    /// With the number of the latest permitted life.
+    fn read(&self) -> (Wanted, u32) {
+        let word = self.word.load(Ordering::Acquire);
+        let life = word as u32;
+        let wanted = match word & (MUST_WAIT | MUST_END) {
+            0 => Wanted::Life(life),
+            MUST_WAIT => Wanted::Wait,
+            _ => Wanted::End,
+        };
+        (wanted, life)
+    }
+}
+
+/// The tree's side of an actor. It begins with a permit for the first life, and its drop ends the actor.
+pub(super) struct Permit(Arc<Orders>);
+
+impl Permit {
+    pub(super) fn new() -> Self {
+        Self(Arc::default())
+    }
+
+    pub(super) fn latest_life(&self) -> u32 {
+        self.0.latest_life()
+    }
+
+    pub(super) fn stop_life(&self) {
+        self.0.set(self.latest_life(), MUST_WAIT);
+    }
+
+    pub(super) fn next_life(&self) {
+        self.0.set(self.latest_life() + 1, 0);
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.0.set(self.latest_life(), MUST_END);
+    }
+}
+
+pub(crate) struct MemberKeeper {
+    id: MemberId,
+    orders: Arc<Orders>,
+    tree: Addr<Tree>,
+    has_life: Cell<bool>,
+    /// The last life with an end that the tree has been sent.
+    reported: Cell<Option<u32>>,
+}
+
+impl MemberKeeper {
+    pub(super) fn new(id: MemberId, permit: &Permit, tree: Addr<Tree>) -> Self {
+        Self { id, orders: permit.0.clone(), tree, has_life: Cell::new(false), reported: Cell::new(None) }
+    }
+
+    fn report(&self, life: u32, exit: Exit, has_served: bool) {
+        if self.reported.replace(Some(life)) != Some(life) {
+            self.tree.do_send(Event::Exited { id: self.id, life, exit, has_served });
+        }
+    }
+
+    /// Reports a requested stop once there is no state. The life may never have begun.
+    fn read_orders(&self) -> Wanted {
+        let (wanted, life) = self.orders.read();
+        if wanted == Wanted::Wait && !self.has_life.get() {
+            self.report(life, Exit::Normal, false);
+        }
+        wanted
+    }
+}
+
+impl Keeper for MemberKeeper {
+    fn wanted(&self, cx: &mut Context<'_>) -> Wanted {
+        self.orders.host.register(cx.waker());
+        self.read_orders()
+    }
+
+    fn admission(&self, life: u32) -> Admission {
+        if self.orders.read().0 == Wanted::Life(life) {
+            Admission::Open
+        } else {
+            Admission::Over
+        }
+    }
+
+    fn on_crash(&self, crash: Crash) {
+        let has_served = matches!(crash.stage, LifeStage::InFirstMessage | LifeStage::HasServed);
+        self.report(crash.life, Exit::Failed(crash.panic.message), has_served);
+    }
+
+    fn on_life_begun(&self) {
+        self.has_life.set(true);
+    }
+
+    fn on_life_over(&self) {
+        self.has_life.set(false);
+        self.read_orders();
+    }
+}
+
+impl Drop for MemberKeeper {
+    fn drop(&mut self) {
+        self.tree.do_send(Event::Ended(self.id));
+    }
+}

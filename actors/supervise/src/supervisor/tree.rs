@@ -1,0 +1,174 @@
+//! `Tree`: the Actix actor around the supervision core. It carries out the effects of the core on the [permits](Permit) of its actors.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
+
+use actinic_actors_supervision::{ActorSpec, Effect, Exit, MemberId, SupervisionCore, SupervisorId, SupervisorSpec};
+use actix::prelude::*;
+use tokio::{sync::watch, time::Instant};
+
+use super::member::Permit;
+use crate::host::warn;
+
+/// Empty if the supervisor could not be added.
+type IdSlot = Arc<OnceLock<SupervisorId>>;
+
+pub(super) enum Event {
+    AddSupervisor {
+        id: IdSlot,
+        parent: IdSlot,
+        spec: SupervisorSpec,
+        alive: watch::Sender<()>,
+    },
+    AddActor {
+        id: MemberId,
+        supervisor: IdSlot,
+        spec: ActorSpec,
+        permit: Permit,
+    },
+    StopSupervisor(IdSlot),
+    Exited {
+        id: MemberId,
+        life: u32,
+        exit: Exit,
+        has_served: bool,
+    },
+    /// The host has ended, and its mailbox is closed.
+    Ended(MemberId),
+}
+
+impl Message for Event {
+    type Result = ();
+}
+
+/// Each supervisor and each host below it holds a clone. `Supervisor::ended` waits for the drop of the last one.
+type Alive = Vec<watch::Sender<()>>;
+
+pub(super) struct Tree {
+    core: SupervisionCore,
+    began: Instant,
+    permits: BTreeMap<MemberId, Permit>,
+    /// For each supervisor and each host: the senders of the supervisors from there upwards.
+    supervisors: BTreeMap<SupervisorId, Alive>,
+    hosts: BTreeMap<MemberId, Alive>,
+    timer: SpawnHandle,
+    effects: Vec<Effect>,
+}
+
+impl Tree {
+    pub(super) fn new() -> Self {
+        Self {
+            core: SupervisionCore::new(SupervisorSpec::default(), 0),
+            began: Instant::now(),
+            permits: BTreeMap::new(),
+            supervisors: BTreeMap::new(),
+            hosts: BTreeMap::new(),
+            timer: SpawnHandle::default(),
+            effects: Vec::new(),
+        }
+    }
+
+    fn upwards(&self, supervisor: SupervisorId) -> Alive {
+        self.supervisors.get(&supervisor).cloned().unwrap_or_default()
+    }
+
+    fn add_supervisor(
+        &mut self,
+        parent: &IdSlot,
+        spec: SupervisorSpec,
+        own: watch::Sender<()>,
+    ) -> Option<SupervisorId> {
+        let parent = *parent.get()?;
+        let id = self.core.add_supervisor(parent, spec).ok()?;
+        let mut alive = self.upwards(parent);
+        alive.push(own);
+        self.supervisors.insert(id, alive);
+        Some(id)
+    }
+
+    fn add_actor(&mut self, id: MemberId, supervisor: &IdSlot, spec: ActorSpec, permit: Permit) -> Option<()> {
+        let supervisor = *supervisor.get()?;
+        self.core.add_child(id, Some(supervisor), Arc::new(spec)).ok()?;
+        self.permits.insert(id, permit);
+        self.hosts.insert(id, self.upwards(supervisor));
+        Some(())
+    }
+
+    fn on_event(&mut self, event: Event) {
+        let now = self.began.elapsed();
+        match event {
+            Event::AddSupervisor { id, parent, spec, alive } => match self.add_supervisor(&parent, spec, alive) {
+                Some(added) => drop(id.set(added)),
+                None => warn("a new supervisor has ended at once, since its parent has ended or is on the last level"),
+            },
+            Event::AddActor { id, supervisor, spec, permit } => {
+                if self.add_actor(id, &supervisor, spec, permit).is_none() {
+                    warn("a new actor is stopped, since its supervisor has ended");
+                }
+            }
+            Event::StopSupervisor(supervisor) => {
+                if let Some(supervisor) = supervisor.get() {
+                    // It may have ended before.
+                    let _ = self.core.stop_supervisor(*supervisor, &mut self.effects);
+                }
+            }
+            Event::Exited { id, life, exit, has_served } => {
+                if self.permits.get(&id).is_none_or(|permit| permit.latest_life() != life) {
+                    return;
+                }
+                if has_served {
+                    self.core.on_served(id);
+                }
+                self.core.on_exit(now, id, exit, &mut self.effects);
+            }
+            Event::Ended(id) => {
+                self.core.end(id, &mut self.effects);
+                self.core.on_exit(now, id, Exit::Normal, &mut self.effects);
+                let _ = self.core.remove(id);
+                self.hosts.remove(&id);
+            }
+        }
+    }
+
+    fn carry_out(&mut self, ctx: &mut Context<Self>) {
+        for effect in std::mem::take(&mut self.effects) {
+            match effect {
+                Effect::Stop { actor } => self.permits[&actor].stop_life(),
+                Effect::Restart { actor, .. } => {
+                    self.permits[&actor].next_life();
+                    self.core.on_restarted(actor);
+                }
+                Effect::Dead { actor, .. } => drop(self.permits.remove(&actor)),
+                Effect::SupervisorGone { supervisor } => drop(self.supervisors.remove(&supervisor)),
+                Effect::SetTimer { at } => {
+                    ctx.cancel_future(self.timer);
+                    self.timer = ctx.run_later(at.saturating_sub(self.began.elapsed()), |tree, ctx| {
+                        tree.core.on_timer(tree.began.elapsed(), &mut tree.effects);
+                        tree.carry_out(ctx);
+                    });
+                }
+                Effect::Escalated { .. } => warn("a supervisor has exceeded its limit of restarts, and has failed"),
+                Effect::SupervisorFailed { .. } => {
+                    warn("a supervisor has exceeded its limit of restarts, and ends with all its actors");
+                }
+                // They are about links, watches and other processes.
+                Effect::Report { .. } | Effect::Notify { .. } | Effect::LinkFailed { .. } => {}
+            }
+        }
+    }
+}
+
+impl Actor for Tree {
+    type Context = Context<Self>;
+}
+
+impl Handler<Event> for Tree {
+    type Result = ();
+
+    fn handle(&mut self, event: Event, ctx: &mut Context<Self>) {
+        self.on_event(event);
+        self.carry_out(ctx);
+    }
+}
