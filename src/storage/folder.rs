@@ -1,6 +1,9 @@
 //! A local folder as a [`Storage`]: one SQLite database for each namespace, in WAL mode, synced at each commit.
 //!
 //! SQLite lets the processes of a cluster on one machine share the folder, and compiles in a small part of the time of RocksDB.
+//! This module must compile with each version of rusqlite that the manifest allows: `scripts/publishable.sh sqlite_range` checks it.
+
+mod checkpoints;
 
 use std::{
     fs::{self, File, TryLockError},
@@ -11,8 +14,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rusqlite::{params, Connection, OpenFlags, TransactionBehavior};
+use rusqlite::{params, Connection, OpenFlags, Row, TransactionBehavior};
 
+use self::checkpoints::Checkpoints;
 use super::{
     tables::{self, Dialect, TableShape, Tables},
     Batch, Location, Page, Role, Storage, StorageError,
@@ -41,8 +45,8 @@ const SCHEMA: &str = "
         partition INTEGER NOT NULL, key BLOB NOT NULL, value BLOB NOT NULL, PRIMARY KEY (partition, key)
     ) WITHOUT ROWID;";
 
-/// A cache of 64 MiB, and a checkpoint after 64 MiB of log.
-const WRITER: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536; PRAGMA wal_autocheckpoint = 16384;";
+/// A cache of 64 MiB.
+const WRITER: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536;";
 
 pub(super) struct Folder {
     database: PathBuf,
@@ -51,6 +55,7 @@ pub(super) struct Folder {
     /// Each is opened at its first use.
     readers: [Mutex<Option<Connection>>; READERS_MAX],
     writer: Mutex<Connection>,
+    checkpoints: Checkpoints,
     /// Locked while the store is open: exclusively by an embedded runtime.
     _lock: FileLock,
 }
@@ -100,6 +105,12 @@ fn connect(database: &Path) -> rusqlite::Result<Connection> {
     let connection = Connection::open_with_flags(database, flags)?;
     connection.busy_timeout(BUSY_MAX)?;
     Ok(connection)
+}
+
+/// Some versions of rusqlite convert a `u64` only with a feature that others lack.
+fn epoch(row: &Row<'_>) -> rusqlite::Result<u64> {
+    let stored: i64 = row.get(0)?;
+    u64::try_from(stored).map_err(|_| rusqlite::Error::IntegralValueOutOfRange(0, stored))
 }
 
 /// Takes the shared lock, unless processes of another cluster have it. The file `.cluster` has the id of the cluster that uses it.
@@ -154,6 +165,9 @@ impl Folder {
             private_file(&database).map_err(|error| failed(&error))?;
         }
         let writer = connect(&database).map_err(|error| failed(&error))?;
+        let checkpoints =
+            Checkpoints::for_version(rusqlite::version_number(), &database).map_err(|error| failed(&error))?;
+        checkpoints.configure(&writer).map_err(|error| failed(&error))?;
         match writer.pragma_query_value(None, "user_version", |row| row.get(0)).map_err(|error| failed(&error))? {
             0 => writer
                 .execute_batch(&format!("{SCHEMA} PRAGMA user_version = {FORMAT};"))
@@ -172,6 +186,7 @@ impl Folder {
             tables: Tables::default(),
             readers: Default::default(),
             writer: Mutex::new(writer),
+            checkpoints,
             _lock: lock,
         })
     }
@@ -180,7 +195,12 @@ impl Folder {
         let mut writer = self.writer.lock();
         let transaction = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let result = change(&transaction)?;
-        transaction.commit().map(|()| result)
+        transaction.commit()?;
+        // The commit is durable without it, and the next commit tries again.
+        if let Err(error) = self.checkpoints.after_commit(&mut writer) {
+            tracing::warn!(database = %self.database.display(), %error, "a checkpoint of SQLite has failed");
+        }
+        Ok(result)
     }
 
     fn write_batches(&self, batches: &[Batch]) -> rusqlite::Result<Vec<bool>> {
@@ -191,7 +211,7 @@ impl Folder {
             let mut put = database
                 .prepare_cached("INSERT INTO rows VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET value = excluded.value")?;
             let write = |batch: &Batch| {
-                if !check.exists(params![batch.partition, batch.epoch])? {
+                if !check.exists(params![batch.partition, batch.epoch.cast_signed()])? {
                     return Ok(false);
                 }
                 for keys in &batch.deletes {
@@ -220,7 +240,7 @@ impl Storage for Folder {
             let mut claim = database.prepare_cached(
                 "INSERT INTO partitions VALUES (?, 1) ON CONFLICT DO UPDATE SET epoch = epoch + 1 RETURNING epoch",
             )?;
-            partitions.iter().map(|partition| claim.query_row([partition], |row| row.get(0))).collect()
+            partitions.iter().map(|partition| claim.query_row([partition], epoch)).collect()
         })
         .map_err(|error| failed(&self.database, error))
     }

@@ -293,7 +293,7 @@ fn durable_state_in_the_memory_of_a_cluster_gives_a_warning() {
     }
 }
 
-/// Earlier versions can corrupt a database that several processes write.
+/// The lock file has a SQLite without the WAL-reset bug.
 #[test]
 fn sqlite_has_no_race_at_the_reset_of_its_log() {
     assert!(rusqlite::version_number() >= 3_051_003, "{}", rusqlite::version());

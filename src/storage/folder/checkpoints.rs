@@ -1,0 +1,144 @@
+//! Checkpoints for versions of SQLite with the [WAL-reset bug](https://sqlite.org/wal.html#walresetbug).
+//!
+//! The other crates of a program can choose such a version. If a connection resets the log while another one begins a checkpoint,
+//! that checkpoint marks frames as copied that it has not copied. The database then loses them.
+//!
+//! Only a writer resets the log, and the faulty code is in the checkpoint. So a checkpoint under SQLite's write lock is safe beside
+//! any writer: another host, another build, or an SQL client that adds an index.
+//!
+//! Invariants:
+//! - With such a version, automatic checkpoints are off, since they run after the commit has released the write lock.
+//! - The only other checkpoint is that at the close of the last connection, for which SQLite locks the whole database.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use rusqlite::{Connection, TransactionBehavior};
+
+/// 3.51.3. The fix is also in 3.44.6 and 3.50.7, where the lock does no harm.
+const FIRST_FIXED_VERSION: i32 = 3_051_003;
+/// A checkpoint follows after 64 MiB of log.
+const LOG_PAGES_MAX: u64 = 16_384;
+const LOG_BYTES_MAX: u64 = LOG_PAGES_MAX * 4_096;
+
+pub(super) enum Checkpoints {
+    Automatic,
+    UnderWriteLock { database: PathBuf },
+}
+
+impl Checkpoints {
+    /// `version` is a number of [`rusqlite::version_number`].
+    pub(super) fn for_version(version: i32, database: &Path) -> std::io::Result<Self> {
+        if version >= FIRST_FIXED_VERSION {
+            return Ok(Self::Automatic);
+        }
+        // SQLite follows links, and puts the log beside their target.
+        Ok(Self::UnderWriteLock { database: database.canonicalize()? })
+    }
+
+    /// Must precede the first write.
+    pub(super) fn configure(&self, writer: &Connection) -> rusqlite::Result<()> {
+        writer.execute_batch(&match self {
+            Self::Automatic => format!("PRAGMA wal_autocheckpoint = {LOG_PAGES_MAX};"),
+            // A reset cuts the file back to the limit, so a larger file needs a checkpoint.
+            Self::UnderWriteLock { .. } => {
+                format!("PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = {LOG_BYTES_MAX};")
+            }
+        })
+    }
+
+    /// Runs a checkpoint if one is due, and SQLite does not.
+    pub(super) fn after_commit(&self, writer: &mut Connection) -> rusqlite::Result<()> {
+        let Self::UnderWriteLock { database } = self else { return Ok(()) };
+        if log_bytes(database) <= LOG_BYTES_MAX {
+            return Ok(());
+        }
+        // A connection in a transaction cannot run a checkpoint. The mode FULL would go on without the lock if that is busy.
+        let checkpointer = super::connect(database)?;
+        let write_lock = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        checkpointer.pragma_update(None, "synchronous", "FULL")?;
+        checkpointer.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
+        write_lock.rollback()
+    }
+}
+
+fn log_bytes(database: &Path) -> u64 {
+    let mut log = database.as_os_str().to_owned();
+    log.push("-wal");
+    fs::metadata(log).map_or(0, |found| found.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const OLD_VERSION: i32 = 3_046_000;
+    const MIB: u64 = 1 << 20;
+
+    fn open(database: &Path, version: i32) -> (Connection, Checkpoints) {
+        let writer = Connection::open(database).unwrap();
+        let checkpoints = Checkpoints::for_version(version, database).unwrap();
+        checkpoints.configure(&writer).unwrap();
+        writer.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE IF NOT EXISTS blobs (value BLOB);").unwrap();
+        (writer, checkpoints)
+    }
+
+    fn insert(writer: &Connection, bytes: u64) {
+        writer.execute_batch(&format!("INSERT INTO blobs VALUES (zeroblob({bytes}))")).unwrap();
+    }
+
+    fn has_had_a_checkpoint(database: &Path) -> bool {
+        fs::metadata(database).unwrap().len() > MIB
+    }
+
+    #[test]
+    fn only_a_fixed_sqlite_runs_its_own_checkpoints() {
+        for (version, is_fixed) in [(OLD_VERSION, false), (3_051_002, false), (3_051_003, true), (3_055_000, true)] {
+            let folder = tempfile::tempdir().unwrap();
+            let database = folder.path().join("default.sqlite");
+            let (writer, _) = open(&database, version);
+            insert(&writer, LOG_BYTES_MAX + MIB);
+            assert_eq!(has_had_a_checkpoint(&database), is_fixed, "{version}");
+        }
+    }
+
+    #[test]
+    fn an_old_sqlite_runs_no_checkpoint_beside_a_writer() {
+        let folder = tempfile::tempdir().unwrap();
+        let database = folder.path().join("default.sqlite");
+        let (mut writer, checkpoints) = open(&database, OLD_VERSION);
+        writer.busy_timeout(Duration::ZERO).unwrap();
+        insert(&writer, LOG_BYTES_MAX + MIB);
+
+        let other = Connection::open(&database).unwrap();
+        other.execute_batch("BEGIN IMMEDIATE").unwrap();
+        checkpoints.after_commit(&mut writer).unwrap_err();
+        assert!(!has_had_a_checkpoint(&database));
+
+        other.execute_batch("COMMIT").unwrap();
+        checkpoints.after_commit(&mut writer).unwrap();
+        assert!(has_had_a_checkpoint(&database));
+    }
+
+    #[test]
+    fn the_log_of_an_old_sqlite_stays_bounded() {
+        let folder = tempfile::tempdir().unwrap();
+        let database = folder.path().join("default.sqlite");
+        let mut hosts = [open(&database, OLD_VERSION), open(&database, OLD_VERSION)];
+        let mut checkpoints_due = 0;
+        for round in 0..20 {
+            let (writer, checkpoints) = &mut hosts[round % 2];
+            insert(writer, 8 * MIB);
+            assert!(log_bytes(&database) < LOG_BYTES_MAX + 9 * MIB);
+            if log_bytes(&database) > LOG_BYTES_MAX {
+                checkpoints_due += 1;
+            }
+            checkpoints.after_commit(writer).unwrap();
+        }
+        assert_eq!(checkpoints_due, 2);
+    }
+}
