@@ -5,6 +5,7 @@
 //! - `on_close` runs once, after `on_open`, however the session ends. A drain waits for it.
 
 mod connection;
+mod inbox;
 
 use std::{
     future::{poll_fn, Future},
@@ -91,6 +92,8 @@ impl Socket {
 
     /// Runs for each text of the client, which has at most 1 MiB. The texts that have arrived before the close are still
     /// handled, within the time of [`Socket::patience`].
+    ///
+    /// While a callback runs, the socket answers pings, and reads ahead until 1,024 texts or 1 MiB wait. Then it stops reading.
     pub fn on_text<F: Future<Output = ()> + 'static>(self, mut on_text: impl FnMut(String) -> F + 'static) -> Self {
         Self { on_text: Box::new(move |text| Box::pin(on_text(text))), ..self }
     }
@@ -101,7 +104,7 @@ impl Socket {
     }
 
     /// The time that the client has to answer a ping, and to take a message: 30 seconds by default. It gets a ping after a silence of
-    /// half that time.
+    /// half that time. The time in callbacks does not count as silence.
     pub fn patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }

@@ -1,6 +1,8 @@
 //! The frames of one WebSocket, and the deadlines of its client.
 
 use std::{
+    collections::VecDeque,
+    convert::Infallible,
     future::{pending, Future},
     net::SocketAddr,
     panic::AssertUnwindSafe,
@@ -22,7 +24,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Closed, Texts};
+use super::{inbox::Inbox, Closed, Texts};
 use crate::runtime::services::Services;
 
 /// The maximum size of a message from the client.
@@ -101,17 +103,21 @@ impl Connection {
         stop: impl Future<Output = ()>,
     ) -> Closed {
         let mut running = pin!(None);
+        let inbox = Inbox::default();
         let open = async {
-            on_open.await;
+            tokio::select! {
+                biased;
+                () = on_open => {}
+                never = read(&mut self.incoming, &mut self.session, &self.deadline, &inbox) => match never {},
+            }
             tokio::select! {
                 biased;
                 () = stop => Closed::GoingAway,
-                why = self.run(texts, &mut on_text, running.as_mut()) => why,
+                why = self.run(texts, &inbox, &mut on_text, running.as_mut()) => why,
             }
         };
         let why = AssertUnwindSafe(open).catch_unwind().await.unwrap_or(Closed::Panicked);
-        let unread =
-            (!matches!(why, Closed::Panicked | Closed::Invalid | Closed::Binary)).then(|| self.arrived_texts());
+        let unread = (why != Closed::Panicked).then(|| self.arrived_texts(inbox));
         let patience = self.deadline.patience;
         actix_web::rt::spawn(self.close(why));
         let Some(unread) = unread else { return why };
@@ -133,11 +139,15 @@ impl Connection {
     }
 
     /// The loss of the connection is reported before the texts that have arrived with it.
-    fn arrived_texts(&mut self) -> Vec<String> {
-        let mut texts = Vec::new();
+    fn arrived_texts(&mut self, inbox: Inbox) -> VecDeque<String> {
+        let is_refused = matches!(inbox.end(), Some(Closed::Invalid | Closed::Binary));
+        let mut texts = inbox.into_texts();
+        if is_refused {
+            return texts;
+        }
         loop {
             match self.incoming.next().now_or_never().flatten() {
-                Some(Ok(AggregatedMessage::Text(text))) => texts.push(text.to_string()),
+                Some(Ok(AggregatedMessage::Text(text))) => texts.push_back(text.to_string()),
                 Some(Ok(AggregatedMessage::Ping(_) | AggregatedMessage::Pong(_))) => {}
                 Some(Err(error)) if is_loss(&error) => {}
                 _ => return texts,
@@ -149,6 +159,7 @@ impl Connection {
     async fn run<F: Future<Output = ()>>(
         &mut self,
         mut texts: Texts,
+        inbox: &Inbox,
         mut on_text: impl FnMut(String) -> F,
         mut running: Pin<&mut Option<F>>,
     ) -> Closed {
@@ -166,9 +177,9 @@ impl Connection {
                 Closed::StreamEnded
             }
         };
-        let receive = async {
+        let handle = async {
             loop {
-                match next_text(&mut self.incoming, &mut self.session, &self.deadline).await {
+                match inbox.pop().await {
                     Ok(text) => running.set(Some(on_text(text))),
                     Err(why) => return why,
                 }
@@ -178,7 +189,8 @@ impl Connection {
         };
         tokio::select! {
             why = send => why,
-            why = receive => why,
+            why = handle => why,
+            never = read(&mut self.incoming, &mut self.session, &self.deadline, inbox) => match never {},
         }
     }
 
@@ -206,19 +218,42 @@ impl Connection {
     }
 }
 
+/// Fills the inbox. The end of the client's messages goes through it too, so that the texts before it are handled without a deadline.
+async fn read(
+    incoming: &mut AggregatedMessageStream,
+    session: &mut Session,
+    deadline: &Deadline,
+    inbox: &Inbox,
+) -> Infallible {
+    loop {
+        inbox.wait_for_room().await;
+        inbox.push(next_text(incoming, session, deadline, inbox).await);
+    }
+}
+
+/// Sends a ping, and ends when the client's time for an answer is over. That time begins when the callbacks have ended.
+async fn silence(session: &mut Session, deadline: &Deadline, inbox: &Inbox) -> Closed {
+    inbox.wait_until_idle().await;
+    sleep(deadline.patience / 2).await;
+    if let Err(why) = deadline.of_write(session.ping(b"")).await {
+        return why;
+    }
+    sleep(deadline.patience).await;
+    Closed::TimedOut
+}
+
 /// Meanwhile, this sends and answers pings.
 async fn next_text(
     incoming: &mut AggregatedMessageStream,
     session: &mut Session,
     deadline: &Deadline,
+    inbox: &Inbox,
 ) -> Result<String, Closed> {
     loop {
-        let message = match timeout(deadline.patience / 2, incoming.next()).await {
-            Ok(message) => message,
-            Err(_) => {
-                deadline.of_write(session.ping(b"")).await?;
-                timeout(deadline.patience, incoming.next()).await.map_err(|_| Closed::TimedOut)?
-            }
+        let message = tokio::select! {
+            biased;
+            message = incoming.next() => message,
+            why = silence(session, deadline, inbox) => return Err(why),
         };
         match message {
             Some(Ok(AggregatedMessage::Text(text))) => return Ok(text.to_string()),
