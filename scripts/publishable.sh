@@ -73,6 +73,33 @@ example_from_packages() (
     run_example "$folder/example"
 )
 
+# Runs an application with the oldest and the newest rusqlite that the manifest allows.
+sqlite_range() (
+    folder=$(mktemp -d)
+    trap 'rm -rf "$folder"' EXIT
+    range=$(sed -n 's/^rusqlite = { version = "\([^"]*\)".*/\1/p' Cargo.toml)
+    oldest=${range%%,*}
+    mkdir "$folder/src"
+    cp tests/guest/application.rs "$folder/src/main.rs"
+    for version in "=${oldest#>=}" "$range"; do
+        rm -f "$folder/Cargo.lock"
+        cat >"$folder/Cargo.toml" <<END
+[package]
+name = "application"
+edition = "2024"
+
+[dependencies]
+actinic = { path = "$PWD", default-features = false, features = ["sqlite", "web"] }
+anyhow = "1"
+rusqlite = "$version"
+rustls = "0.23"
+serde = { version = "1", features = ["derive"] }
+tempfile = "3"
+END
+        run_example "$folder"
+    done
+)
+
 # OLDEST_CARGO names the Cargo of that version if rustup does not manage it.
 oldest_rust() {
     local version oldest
@@ -86,7 +113,7 @@ oldest_rust() {
     "${oldest[@]}" --version | grep -F " $version."
     "${oldest[@]}" check --locked --target-dir "$target/oldest" --no-default-features \
         -p actinic -p actinic-python -p actinic-rl -p actinic-serve -p actinic-tune \
-        --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite,actinic/topics
+        --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite,actinic/web
 }
 
 # Checks the types for Apple Silicon. Nothing is linked, so `true` replaces the C tools, which would need Apple's SDK.
@@ -111,7 +138,7 @@ command_size() {
     ((bytes < COMMAND_BYTES_MAX))
 }
 
-(($#)) || set -- packages example_from_git example_from_packages oldest_rust apple licences command_size
+(($#)) || set -- packages example_from_git example_from_packages sqlite_range oldest_rust apple licences command_size
 for check; do
     echo
     echo "== $check"

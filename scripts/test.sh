@@ -164,8 +164,17 @@ embeddings() {
     passed=$((passed - 1))
 }
 
+neighbours() {
+    local status=0
+    output_of neighbours || status=$?
+    ((status == 77)) || return "$status"
+    skip "Actinic beside other crates" "the registry cannot be reached"
+    passed=$((passed - 1))
+}
+
 tests "doctests" output_of doctests
 
+start neighbours bounded 300 tests/guest/resolve.py
 start digits bounded 600 "$target/suite/digits"
 step "the demo" bounded 120 "$target/suite/cartpole"
 if [[ -n $ACTINIC_PYTHON ]]; then
@@ -189,6 +198,7 @@ step "task graphs with checked results" bounded 300 "$target/suite/actinic-bench
 step "actor programs and maps with checked results" bounded 300 "$target/suite/actinic-bench-programs" --quick
 step "the code that each method compiles" output_of lines
 step "programs that must not compile" with_libraries tests/compile_fail/check.py
+step "Actinic beside other crates" neighbours
 step "tests of the page of benchmarks" python3 benches/test_page.py
 if [[ ${BENCHES:-} == yes ]]; then
     step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"
