@@ -157,7 +157,8 @@ pub use self::{
     entity::Entity,
     error::{Error, Result, TaskError, TaskErrorKind},
     message::{
-        spawn_actor, spawn_actor_with, spawn_remote_actor, supervise, supervise_with, ActorRef, AskError, SpawnOptions,
+        catch_panic, create, restartable, spawn_actor, spawn_actor_with, spawn_remote_actor, start, stop_at_drain,
+        supervise, supervise_with, system_service, ActorRef, AskError, Caught, SpawnOptions,
     },
     object_ref::as_completed::AsCompleted,
     object_ref::ObjectRef,

@@ -1,7 +1,7 @@
 //! Plain Actix actors with their own messages, with the names, the supervision and the placement of class actors.
 //!
-//! [`supervise`] takes the place of `actix::Supervisor::start`, and returns an ordinary `Addr`. Two other functions run an actor on the
-//! threads of the runtime:
+//! [`start`], [`create`], [`restartable`] and [`supervise`] are the functions of [`actinic_supervise`]. They run an actor on an arbiter
+//! of the program, and return an ordinary `Addr`. Two other functions run it on the threads of the runtime:
 //!
 //! | | [`spawn_actor`], from a factory | [`spawn_remote_actor`], from a value |
 //! |---|---|---|
@@ -26,11 +26,7 @@
 //!   `ctx.address().do_send`.
 //! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
 //! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
-//!
-//! With [`supervise`], a start that keeps failing has a back-off of up to 30 seconds. For a `SystemService`, call `service_started` in
-//! the closure, and pass the `Addr` to `SystemRegistry::set`. A `ResponseFuture` runs outside of its actor, so its panic restarts
-//! nothing; a drain waits for it if its handler has `#[remote_message]`. Call `drain` within `spawn_blocking` if the last messages need
-//! timers or sockets.
+//! - After a panic, `stopping` and `stopped` do not run, as for a class.
 //!
 //! | | from a factory | from a value |
 //! |---|---|---|
@@ -47,12 +43,16 @@ mod caller_thread;
 mod delivery;
 pub(crate) mod forwarder;
 mod host;
+mod keeper;
 pub(crate) mod lives;
 pub(crate) mod open_responses;
+mod paused_clock;
 mod pauses;
 pub(crate) mod proxy;
 pub(crate) mod reference;
 mod spawn;
+mod start;
+mod stop_at_drain;
 pub(crate) mod system;
 
 use std::{
@@ -79,8 +79,11 @@ use self::{
 pub use self::{
     proxy::{ActixActor, ActixActorHandle},
     reference::{ActorRef, SendTimeout, WeakActorRef},
-    spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, supervise, supervise_with, SpawnOptions},
+    spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, SpawnOptions},
+    start::{create, restartable, start, supervise, supervise_with, system_service, InArbiter},
+    stop_at_drain::stop_at_drain,
 };
+pub use actinic_supervise::{catch_panic, Caught};
 
 pub use crate::error::families::AskError;
 use crate::task::trace::within;
@@ -261,7 +264,7 @@ struct Answer<A, M: Message> {
 
 impl<A, M: Message> Answer<A, M> {
     fn give(mut self, answer: M::Result) {
-        self.hosting.on_answered(self.life);
+        self.hosting.lives.record.on_answered(self.life);
         if let Some(asker) = self.asker.take() {
             asker.send(Ok(answer));
         }
@@ -274,18 +277,18 @@ impl<A, M: Message> Answer<A, M> {
             let (text, location) = (panic.message.clone(), panic.location.clone());
             asker.send(Err(AskError::Panicked { actor, message, text, location }));
         }
-        self.hosting.crash(self.life, panic);
+        self.hosting.lives.crash(self.life, panic);
     }
 }
 
 impl<A, M: Message> Drop for Answer<A, M> {
     fn drop(&mut self) {
-        self.hosting.on_answer_ended();
+        self.hosting.lives.on_answer_ended();
         if let Some(asker) = self.asker.take() {
             let (actor, message) = (type_name::<A>(), type_name::<M>());
             let cause = if self.hosting.lives.killed.is_closed() { "it was killed" } else { "the answer was dropped" };
-            let crash = self.hosting.crash_of(self.life);
-            let reason = crash.unwrap_or_else(|| cause.to_owned());
+            let panic = self.hosting.lives.record.panic_of(self.life);
+            let reason = panic.map_or_else(|| cause.to_owned(), |panic| format!("the actor {panic}"));
             asker.send(Err(AskError::Lost { actor, message, reason }));
         }
     }
@@ -299,7 +302,7 @@ where
 {
     fn handle(self, ctx: &mut Context<A>, sender: Option<AnswerSender<M>>) {
         let Self { reply, hosting, life, completion } = self;
-        hosting.on_answer_begun();
+        hosting.lives.on_answer_begun();
         let thread = hosting.keep_thread();
         let proxy = || completion.as_ref().map(|handled| Asker::Proxy(handled.0.clone()));
         let answer = Answer::<A, M> { asker: sender.map(Asker::Actix).or_else(proxy), hosting, life };

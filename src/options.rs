@@ -168,11 +168,11 @@ macro_rules! __task_options {
     };
 }
 
-/// The methods of an actor class's options.
+/// The methods of an actor class's options. The field `$given`, if there is one, records a `restart_policy` and a `backoff`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __actor_options {
-    ([$($generics:tt)*] $name:ty, $class:ty, [$($bounds:tt)*]) => {
+    ([$($generics:tt)*] $name:ty, $class:ty, [$($bounds:tt)*] $(, $given:ident)?) => {
         #[allow(dead_code, unreachable_pub)]
         impl $($generics)* $name $($bounds)* {
             /// Keeps the actor in this process, also on a cluster, so that its calls can take and return `Local` values. Its handle
@@ -253,11 +253,13 @@ macro_rules! __actor_options {
             /// After which kinds of end the actor restarts: never, after a failure, or always.
             pub fn restart_policy(mut self, policy_: $crate::supervision::RestartPolicy) -> Self {
                 self.creation.options.restarts.policy = policy_;
+                $(self.$given.policy = Some(policy_);)?
                 self
             }
             /// The wait before a restart.
             pub fn backoff(mut self, backoff_: $crate::supervision::Backoff) -> Self {
                 self.creation.options.restarts.backoff = backoff_;
+                $(self.$given.backoff = Some(backoff_);)?
                 self
             }
             /// How often a call that crashed the actor is retried. The default is 0. -1 means no limit.

@@ -3,6 +3,7 @@
 pub(crate) mod accepted_work;
 pub(crate) mod cancel_on_drop;
 mod control_store;
+pub(crate) mod drain_watchers;
 pub(crate) mod group;
 mod refs;
 pub(crate) mod services;
@@ -12,6 +13,7 @@ use std::{borrow::Cow, collections::BTreeMap, marker::PhantomData, sync::Arc, ti
 use actinic_actors::{
     core_worker::{last_calls, CoreWorker},
     protocol::{CancelMode, NodeStatus},
+    report,
     runtime::{
         blocking,
         context::{self, Entered},
@@ -29,6 +31,7 @@ use actinic_actors::{
 };
 use actinic_gcs::{resources::GPU, spec::Lifetime, NodeId, ResourceSet};
 use parking_lot::RwLock;
+use tokio::runtime::RuntimeFlavor;
 
 pub use self::refs::{Cancel, Get};
 use crate::{
@@ -119,7 +122,8 @@ impl Runtime {
     }
 
     /// The runtime of this thread: the one of the current task, the one that the thread has started or [entered](Self::enter), or
-    /// else the one that was started last: within the Tokio runtime of this thread if there is such a one, or in the process.
+    /// else the one that was started last: within the Tokio runtime of this thread, or else by the thread from which this one
+    /// descends (on Linux), or else in the process.
     ///
     /// # Errors
     /// `NoRuntime` if no runtime is running.
@@ -128,8 +132,7 @@ impl Runtime {
     }
 
     /// Makes this the runtime of the current thread until the result is dropped. Tasks and actors that the thread creates belong to
-    /// it. Only a process with several runtimes needs this, for example one in which tests run side by side: a new thread uses the
-    /// runtime that was started last.
+    /// it. Only a process with several runtimes needs this, for a thread that would [find](Self::current) another one.
     ///
     /// # Examples
     /// ```
@@ -505,6 +508,7 @@ impl Runtime {
     ///
     /// 1. New tasks and calls from the threads of the program are refused with `NoRuntime`, and web requests with status 503.
     ///    Repeating timers and reminders stop. Running tasks, calls and requests can still submit what they need.
+    ///    Subscriptions to topics end, and the Actix actors that read them can make their last calls in `stopping`.
     /// 2. All tasks, calls and accepted requests end. A streaming task ends only when its stream is read to the end or dropped.
     ///    Plain Actix actors get half of the remaining time to become idle, since an `Addr` or a `Recipient` is never refused here.
     /// 3. Entities are passivated, and the calls of their hooks run.
@@ -520,7 +524,41 @@ impl Runtime {
     /// On a cluster, values over 100 KiB end with the job. Read them before the drain.
     ///
     /// On a cluster, a drain does not stop detached actors, and it reaches workers a moment after it begins.
+    ///
+    /// It blocks the calling thread, and so the timers and sockets of that thread. In `async` code, use [`Runtime::drain_async`].
     pub fn drain(self, timeout: Duration) -> bool {
-        running(&self.node).is_none_or(|running| running.drain(timeout))
+        let is_drained = running(&self.node).is_none_or(|running| running.drain(timeout));
+        if !is_drained && is_only_thread_of_executor() {
+            report::warn(
+                "a drain has timed out while it blocked the timers and sockets of its thread; \
+                 in `async` code, use `drain_async(..).await`",
+            );
+        }
+        is_drained
     }
+
+    /// As [`Runtime::drain`], for an `async` main. Its thread keeps running, so hooks and actors can still use timers and connections
+    /// of that thread. Once the future was polled, the drain continues even if it is dropped.
+    ///
+    /// ```
+    /// #[actix::main]
+    /// async fn main() -> actinic::Result<()> {
+    ///     let rt = actinic::Runtime::init()?;
+    ///     assert!(rt.drain_async(std::time::Duration::from_secs(30)).await);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Panics
+    /// Outside of a Tokio or Actix runtime.
+    pub async fn drain_async(self, timeout: Duration) -> bool {
+        tokio::task::spawn_blocking(move || self.drain(timeout)).await.unwrap_or(false)
+    }
+}
+
+/// Whether this thread drives the timers and sockets of an Actix arbiter, or of the `block_on` of a Tokio runtime with one thread.
+fn is_only_thread_of_executor() -> bool {
+    let flavor = tokio::runtime::Handle::try_current().map(|executor| executor.runtime_flavor());
+    let is_in_block_on = matches!(flavor, Ok(RuntimeFlavor::CurrentThread)) && tokio::task::try_id().is_none();
+    is_in_block_on || actix::Arbiter::try_current().is_some()
 }

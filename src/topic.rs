@@ -48,7 +48,7 @@ pub use crate::error::families::TopicError;
 use crate::{
     entity::{self, Activation, Input},
     object_ref::opaque::Opaque,
-    runtime::services::Services,
+    runtime::{drain_watchers::DrainWatcher, services::Services},
     Cancel, Data, Entity, Handle, ObjectRef, TaskError, TaskErrorKind,
 };
 
@@ -262,6 +262,8 @@ pub struct Subscription<T> {
     repeats: u32,
     /// After a failed request of the stream. Without it, an outage would give errors as fast as they are read.
     pause: Option<tokio::task::JoinHandle<()>>,
+    /// Set once the stream has waited for a message.
+    watcher: Option<DrainWatcher>,
     message: PhantomData<fn() -> T>,
 }
 
@@ -275,6 +277,7 @@ impl<T: Data> Subscription<T> {
             request: None,
             repeats: 0,
             pause: None,
+            watcher: None,
             message: PhantomData,
         }
     }
@@ -406,22 +409,34 @@ impl<T: Data> Stream for Subscription<T> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
+        let polled = this.poll_message(cx);
+        match (&polled, this.watcher.take()) {
+            (Poll::Pending, None) => this.watcher = this.node.upgrade().as_ref().and_then(DrainWatcher::of_this_task),
+            (Poll::Ready(None), Some(watcher)) => watcher.on_drain(),
+            (_, watcher) => this.watcher = watcher,
+        }
+        polled
+    }
+}
+
+impl<T: Data> Subscription<T> {
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, TopicError>>> {
         loop {
-            if let Some(message) = this.next_received() {
+            if let Some(message) = self.next_received() {
                 return Poll::Ready(Some(message));
             }
-            if let Some(pause) = &mut this.pause {
+            if let Some(pause) = &mut self.pause {
                 let _ = ready!(Pin::new(pause).poll(cx));
-                this.pause = None;
+                self.pause = None;
             }
-            let Ok(request) = this.request() else { return Poll::Ready(None) };
+            let Ok(request) = self.request() else { return Poll::Ready(None) };
             let batch = ready!(Pin::new(&mut request.batch).poll(cx));
-            match this.on_batch(batch) {
+            match self.on_batch(batch) {
                 Ok(()) => {}
                 Err(TopicError::Closed) => return Poll::Ready(None),
                 Err(error) => {
-                    let node = this.node.upgrade().filter(|_| matches!(error, TopicError::Failed(_)));
-                    this.pause = node.map(|node| node.io.spawn(async { tokio::time::sleep(FAILURE_PAUSE).await }));
+                    let node = self.node.upgrade().filter(|_| matches!(error, TopicError::Failed(_)));
+                    self.pause = node.map(|node| node.io.spawn(async { tokio::time::sleep(FAILURE_PAUSE).await }));
                     return Poll::Ready(Some(Err(error)));
                 }
             }
@@ -435,7 +450,10 @@ impl<T> Drop for Subscription<T> {
         if let (Source::Live(topic, id), Some(_running)) =
             (&self.source, self.node.upgrade().filter(|node| !node.is_down()))
         {
-            topic.unsubscribe(*id);
+            // A drain may refuse it, which is no loss.
+            if let Some(error) = topic.unsubscribe(*id).as_object().error() {
+                error.mark_read();
+            }
         }
     }
 }

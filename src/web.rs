@@ -206,7 +206,7 @@ pub async fn serve(
             return (Err(error), CLOSE_MIN);
         }
         let began = Instant::now();
-        let is_drained = tokio::task::spawn_blocking(move || rt.drain(timeout)).await.unwrap_or(false);
+        let is_drained = rt.drain_async(timeout).await;
         drop(handle.stop(is_drained));
         (Ok(is_drained), timeout.saturating_sub(began.elapsed()).max(CLOSE_MIN))
     };

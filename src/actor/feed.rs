@@ -2,11 +2,14 @@
 
 use std::pin::pin;
 
-use futures::{Stream, StreamExt};
+use futures::{
+    future::{pending, select, Either},
+    Stream, StreamExt,
+};
 
 use super::{ActorClass, ActorHandle, Handle, Place};
-use crate::{Data, ObjectRef, TaskError};
-use actinic_actors::runtime::actor::AnyActor;
+use crate::{Data, ObjectRef, TaskError, TaskErrorKind};
+use actinic_actors::{runtime::actor::AnyActor, supervision::Exit};
 
 /// The capacity of a mailbox in Actix.
 const UNANSWERED_MAX: usize = 16;
@@ -17,7 +20,8 @@ impl<A: ActorClass> ActorHandle<A> {
     /// The stream is not read while 16 of these calls have no answer, or `max_pending_calls` if that is less.
     ///
     /// # Errors
-    /// The first error of a call. The calls that were made by then still run.
+    /// The first error of a call. The calls that were made by then still run. `ActorDied` as soon as the actor is killed or has
+    /// failed for good, also while the stream has no item.
     pub async fn feed<S: Stream, T: Data>(
         &self,
         items: S,
@@ -31,9 +35,27 @@ impl<A: ActorClass> ActorHandle<A> {
         let handle = A::Handle::from_raw(self.clone());
         let mut answers = pin!(items.map(|item| call(&handle, item)).buffered(room.min(UNANSWERED_MAX)));
         let mut count = 0;
-        while answers.next().await.transpose()?.is_some() {
+        let mut failure = pin!(self.failure());
+        loop {
+            match select(answers.next(), &mut failure).await {
+                Either::Left((Some(answer), _)) => drop(answer?),
+                Either::Left((None, _)) => return Ok(count),
+                Either::Right((error, _)) => return Err(error),
+            }
             count += 1;
         }
-        Ok(count)
+    }
+
+    /// Waits until the actor is killed or has failed for good. After a stop, the stream may still end without a further item.
+    async fn failure(&self) -> TaskError {
+        if A::IS_ENTITY {
+            return pending().await;
+        }
+        let reason = match self.watch().await {
+            Ok(Exit::Killed) => "it was killed".to_owned(),
+            Ok(Exit::Failed(reason)) => reason,
+            Ok(Exit::Normal) | Err(_) => return pending().await,
+        };
+        TaskErrorKind::ActorDied { actor: A::NAME.to_owned(), method: "feed".to_owned(), reason }.into()
     }
 }

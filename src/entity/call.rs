@@ -7,7 +7,7 @@ use actinic_actors::{
     runtime::{
         actor::{dropping_here, ActorCell},
         context::{self, ThreadState},
-        services::refused_by_drain,
+        services::refusal_of,
     },
 };
 
@@ -53,7 +53,7 @@ impl EntityRef {
     fn call_uncached(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
         // A refused call must not activate its entity, which the drain would have to passivate again.
         if thread.is_refused_by_drain(context::current_id(&thread.node)) {
-            return Err(refused_by_drain());
+            return Err(refusal_of(draft.method().info.name));
         }
         let name = draft.method().info.name;
         let is_own =

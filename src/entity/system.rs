@@ -17,7 +17,7 @@ use actinic_actors::{
         context,
         drain::let_all_end,
         engine::Engine,
-        services::refused_by_drain,
+        services::refusal_of,
         shutdown::wait_until,
         slot::Stored,
     },
@@ -173,7 +173,7 @@ pub(super) fn request_with<T: Data>(
         }
         let (parent, id) = context::next_put(&thread.node);
         if thread.is_refused_by_drain(parent) {
-            return Err(refused_by_drain());
+            return Err(refusal_of(name));
         }
         let (object, to) = (ObjectCell::pending(id), message.to.clone());
         let filled = object.clone();

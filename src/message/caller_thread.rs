@@ -1,4 +1,4 @@
-//! The hosts that [`supervise`](super::supervise) has started on this thread. A drain that blocks the thread polls them itself.
+//! The hosts on this thread of the program. A drain that blocks the thread polls them itself.
 
 use std::{
     cell::RefCell,
@@ -7,11 +7,13 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use futures::{future::LocalBoxFuture, FutureExt};
+use futures::FutureExt;
+
+use super::keeper::KeptHost;
 
 struct SharedHost {
     /// `None` after its end.
-    host: Option<LocalBoxFuture<'static, ()>>,
+    host: Option<KeptHost>,
     /// That of its task in the executor.
     waker: Waker,
 }
@@ -31,7 +33,7 @@ thread_local! {
     static HOSTS: RefCell<Vec<Weak<RefCell<SharedHost>>>> = const { RefCell::new(Vec::new()) };
 }
 
-pub(super) fn spawn(host: LocalBoxFuture<'static, ()>) {
+pub(super) fn spawn(host: KeptHost) {
     let shared = Rc::new(RefCell::new(SharedHost { host: Some(host), waker: Waker::noop().clone() }));
     HOSTS.with_borrow_mut(|hosts| {
         if hosts.len() == hosts.capacity() {

@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     sync::{
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering},
         Arc, OnceLock, Weak,
     },
     thread::{self, ThreadId},
@@ -11,7 +11,7 @@ use std::{
 };
 
 use actinic_actors::{
-    report,
+    panics,
     runtime::{
         actor::{mailbox::ActorPhase, AnyActor},
         blocking, context,
@@ -23,6 +23,7 @@ use actinic_actors::{
     supervision::{DeadLetter, DeadLetterReason},
 };
 use actinic_gcs::ActorId;
+use actinic_supervise::host::{self, LifeStage, Panic, Record, Wanted};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::{watch, Semaphore};
@@ -32,27 +33,12 @@ use super::{delivery::Delivery, forwarder::Forwarders, proxy::ActixActorHandle};
 /// The longest time that a spawn or a lookup waits for the end of the actor with its name.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// What the host must do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
-    /// Run the life with this number.
-    Life(u32),
-    Wait,
-    End,
-}
-
-/// How far a life has come.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LifeStage {
-    /// In the factory, `restarting`, `started` or its `ctx.wait`.
-    Starting,
-    Started,
-    InFirstMessage,
-    HasServed,
-}
-
 /// Marks the reason of a crash in [`LifeStage::Starting`]. Other processes get only that text.
 pub(super) const IN_START: &str = actinic_actors::error::KnownCause::PanicInStart.mark();
+
+pub(super) fn located(panic: panics::Panic) -> Panic {
+    Panic { message: panic.message, location: Some(panic.location) }
+}
 
 /// A crash that the proxy does not have yet.
 struct Crash {
@@ -104,6 +90,9 @@ const NO_LIFE: u32 = u32::MAX;
 
 pub struct Lives {
     pub(super) type_name: &'static str,
+    pub(super) record: Arc<Record>,
+    /// The number of messages from an `ActorRef` that were taken and have no answer yet.
+    unanswered: AtomicUsize,
     pub(super) node: Weak<Engine>,
     state: Mutex<State>,
     /// Locked while the crash is reported.
@@ -133,13 +122,15 @@ pub struct Lives {
 
 impl Lives {
     pub(super) fn new(
-        type_name: &'static str,
+        record: Arc<Record>,
         node: Weak<Engine>,
         waiting: Weak<()>,
         has_address: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
-            type_name,
+            type_name: record.actor(),
+            record,
+            unanswered: AtomicUsize::new(0),
             node,
             state: Mutex::new(State { waiting, ..State::default() }),
             crash: Mutex::default(),
@@ -206,21 +197,24 @@ impl Lives {
         self.state.lock().thread == Some(thread::current().id())
     }
 
+    /// Ends an actor of the thread that a drain blocks, with its hooks. It cannot wait for a timer or a socket.
+    pub(super) fn end_on_this_thread(&self) {
+        self.close();
+        super::caller_thread::poll_hosts();
+        if !self.has_ended() {
+            self.end();
+            super::caller_thread::poll_hosts();
+        }
+    }
+
     /// Whether the thread of the host may be waiting for the end of the runtime.
     pub(super) fn may_be_blocked(&self) -> bool {
         let is_ending = |node: Arc<Engine>| node.actors.port.is_ending() || node.actors.port.is_draining();
         self.is_in_program() && self.node.upgrade().is_none_or(is_ending)
     }
 
-    /// The actor has ended with so many messages in its mailbox.
+    /// The host has dropped so many messages.
     pub(super) fn on_dead_letters(&self, count: usize) {
-        if count == 0 {
-            return;
-        }
-        report::warn(&format!(
-            "dead letters: `{}` has ended, and has not handled {count} of its messages",
-            self.type_name
-        ));
         let Some((node, proxy)) = self.node.upgrade().zip(self.proxy()) else { return };
         let message = format!("a message to `{}`", self.type_name);
         let letter =
@@ -287,6 +281,21 @@ impl Lives {
     pub(super) fn confirm_no_address(&self) -> bool {
         self.may_end.store(true, Ordering::SeqCst);
         !(self.has_address)()
+    }
+
+    /// A handler has returned, and its answer follows.
+    pub(super) fn on_answer_begun(&self) {
+        self.unanswered.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn on_answer_ended(&self) {
+        if self.unanswered.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.on_answered_all();
+        }
+    }
+
+    pub(super) fn has_unanswered(&self) -> bool {
+        self.unanswered.load(Ordering::Relaxed) > 0
     }
 
     /// The last response future has ended.
@@ -388,8 +397,21 @@ impl Lives {
         drop(handle);
     }
 
+    /// Ends the life with this number, if it is the current one.
+    pub(super) fn crash(self: &Arc<Self>, life: u32, panic: panics::Panic) {
+        if let Some(crash) = self.record.crash(life, located(panic)) {
+            self.on_crash(crash);
+            self.host.wake();
+        }
+    }
+
     /// A life has crashed. A worker thread reports it.
-    pub(super) fn on_crash(self: &Arc<Self>, life: u32, reason: String, stage: LifeStage) {
+    pub(super) fn on_crash(self: &Arc<Self>, host::Crash { life, stage, panic }: host::Crash) {
+        let when = if stage == LifeStage::Starting { IN_START } else { "" };
+        let location = panic.location.unwrap_or_default();
+        let reason = format!("`{}` panicked{when} at {location}: {}", self.type_name, panic.message);
+        // The answers to an `Addr` are unknown. A row of bad messages must not delay the good ones by a growing back-off.
+        let has_served = stage == LifeStage::HasServed || (stage == LifeStage::InFirstMessage && self.is_in_program());
         let failed_start = (stage == LifeStage::Starting).then(|| reason.clone());
         let mut state = self.state.lock();
         state.failure.clone_from(&reason);
@@ -400,7 +422,7 @@ impl Lives {
         if failed_start.is_some() {
             self.failed_start.send_replace(Some((life, reason.clone())));
         }
-        *crash = Some(Crash { life, reason, has_served: stage == LifeStage::HasServed });
+        *crash = Some(Crash { life, reason, has_served });
         drop(crash);
         self.untaken().iter().for_each(|delivery| delivery.on_crash(failed_start.as_deref()));
         if let Some(node) = self.node.upgrade() {

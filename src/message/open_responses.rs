@@ -47,10 +47,11 @@ impl OpenResponses {
         struct Leave;
         impl Drop for Leave {
             fn drop(&mut self) {
-                CURRENT.set(None);
+                let _ = CURRENT.try_with(RefCell::take);
             }
         }
-        CURRENT.set(Some(self.clone()));
+        // A thread that is ending drops its actors, which can handle messages.
+        let _ = CURRENT.try_with(|current| current.replace(Some(self.clone())));
         Leave
     }
 

@@ -270,8 +270,8 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// The recipient of Actix for one type of message, as in `Subscribe(actor.recipient()?)`. If the message has no answer, its sender gets
     /// `MailboxError::Closed`.
     ///
-    /// For an actor from a value, each call returns a new sender with a buffer of 16 messages. So a later `send` can overtake its messages, and it
-    /// equals only its clones. Its `WeakRecipient` ends with them. While the mailbox is full, ten messages a second leave the buffer.
+    /// For an actor from a value, the recipients of a process share a buffer of 16 messages. So a later `send` can overtake their
+    /// messages. While the mailbox is full, ten messages a second leave the buffer.
     ///
     /// # Errors
     /// For an actor from a value: if no runtime is running.
@@ -282,10 +282,9 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     {
         match &self.hosted {
             Some(hosted) => Ok(Addr::clone(&hosted.address).recipient()),
-            None => {
-                let actor = self.clone();
-                super::forwarder::start(self.handle(), move |message| actor.request::<M>(message, false))
-            }
+            None => super::forwarder::start(self.handle(), |proxy, message| {
+                Self { proxy: proxy.clone(), hosted: None, is_of_this_build: false }.request::<M>(message, false)
+            }),
         }
     }
 

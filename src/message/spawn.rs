@@ -6,7 +6,7 @@ use actinic_actors::{
     options::{Lifetime, MAX_PENDING_CALLS_DEFAULT},
     report,
     runtime::{actor::AnyActor, context, engine::Engine},
-    supervision::Exit,
+    supervision::{Backoff, Exit, RestartPolicy},
     type_names::type_name,
 };
 use actix::prelude::*;
@@ -35,17 +35,26 @@ const LOOKUPS_MAX: usize = 64;
 /// The options of a plain Actix actor: those of [class actors](crate::options::ClassOptions), a thread and a mailbox.
 ///
 /// Unlike for a class, there is no limit of restarts by default. Resources, placement, `max_pending_calls` and `overflow` are for
-/// [`spawn_remote_actor`], and `mailbox` is for [`spawn_actor_with`].
+/// [`spawn_remote_actor`], and `mailbox` is for all other starts.
 #[must_use]
 pub struct SpawnOptions {
-    creation: Creation<ActixActor>,
-    own_thread: bool,
-    mailbox: Option<usize>,
+    pub(super) creation: Creation<ActixActor>,
+    pub(super) own_thread: bool,
+    pub(super) mailbox: Option<usize>,
+    pub(super) given: GivenRestarts,
+}
+
+/// The options that the program has set itself. Only these apply to the restart of [`supervise`](super::supervise) after `ctx.stop()`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct GivenRestarts {
+    pub(super) policy: Option<RestartPolicy>,
+    pub(super) backoff: Option<Backoff>,
 }
 
 impl Default for SpawnOptions {
     fn default() -> Self {
-        Self { creation: Creation::default(), own_thread: false, mailbox: None }.max_restarts(-1)
+        Self { creation: Creation::default(), own_thread: false, mailbox: None, given: GivenRestarts::default() }
+            .max_restarts(-1)
     }
 }
 
@@ -95,7 +104,7 @@ impl SpawnOptions {
     }
 }
 
-crate::__actor_options!([] SpawnOptions, ActixActor, []);
+crate::__actor_options!([] SpawnOptions, ActixActor, [], given);
 
 /// Returns the reference to an actor of this process, if it has an address.
 type Lookup<A> = Box<dyn Fn() -> Option<Hosted<A>> + Send + Sync>;
@@ -132,58 +141,15 @@ where
     register(node, &options, address, hosting)
 }
 
-/// Takes the place of `actix::Supervisor::start`. The actor runs on the arbiter of the caller, and its handlers need no attribute.
-///
-/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state, as long as it has an address. After a panic,
-/// the actor restarts with a new state from `factory`, and keeps its waiting messages. The sender of the message gets `MailboxError::Closed`.
-///
-/// The actor ends with the runtime. A [drain](Runtime::drain) lets it handle its messages first. If its handlers wait for timers or
-/// sockets, drain from another thread, as with `spawn_blocking`.
-///
-/// # Errors
-/// If no runtime is running, or this thread has no Actix arbiter.
-pub fn supervise<A>(factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
-where
-    A: Actor<Context = Context<A>> + Supervised,
-{
-    supervise_with(SpawnOptions::new(), factory)
-}
-
-/// As [`supervise`], with a name, a supervisor, a back-off or a limit of restarts. [`Runtime::get_actor_ref`] finds a named actor.
-///
-/// # Errors
-/// As [`supervise`]. Also if the name is taken, or an option is invalid.
-pub fn supervise_with<A>(options: SpawnOptions, factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
-where
-    A: Actor<Context = Context<A>> + Supervised,
-{
-    if options.own_thread || Arbiter::try_current().is_none() {
-        let advice = "`supervise` runs an actor on the arbiter of its caller; call it within `#[actix::main]` or `Arbiter::spawn_fn`";
-        return Err(Error::Unsupported(advice.to_owned()));
-    }
-    let node = context::with_thread(|thread| thread.node.clone())?;
-    let (address, hosting, run) = host::start_here(&node, options.mailbox, Box::new(factory));
-    match register(node, &options, address.clone(), hosting)?.address() {
-        Some(found) if *found != address => Ok(found.clone()),
-        Some(_) => {
-            run();
-            Ok(address)
-        }
-        None => Err(Error::Unsupported(
-            "the actor with this name is from `spawn_remote_actor`, and has no `Addr`".to_owned(),
-        )),
-    }
-}
-
 /// Gives a host its proxy.
-fn register<A>(
+pub(super) fn register<A>(
     node: Arc<Engine>,
     options: &SpawnOptions,
     address: Addr<A>,
     hosting: Arc<Hosting<A>>,
 ) -> Result<ActorRef<A>>
 where
-    A: Actor<Context = Context<A>> + Supervised,
+    A: Actor<Context = Context<A>>,
 {
     if options.creation.options.max_pending_calls != MAX_PENDING_CALLS_DEFAULT {
         report::warn_once(&format!("`max_pending_calls` has no effect on `{}`; set `mailbox`", type_name::<A>()));
@@ -208,9 +174,11 @@ where
     let stopper = Arc::new(move || {
         let proxy = weak.upgrade()?;
         if closed.is_on_this_thread() {
-            // The host cannot end before the drain has.
+            let exit = proxy.watch();
+            closed.end_on_this_thread();
+            // The actor itself may have begun the drain.
             closed.proxy()?.stop();
-            return Some(proxy.watch());
+            return Some(exit);
         }
         Some(super::reference::close(&closed, &proxy))
     });

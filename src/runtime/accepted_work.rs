@@ -19,6 +19,11 @@ pub(crate) struct AcceptedCounts {
 }
 
 impl AcceptedCounts {
+    pub(super) fn begin_work(&self) -> AcceptedWork {
+        self.work.fetch_add(1, Ordering::SeqCst);
+        AcceptedWork(self.work.clone())
+    }
+
     pub(crate) fn are_zero(&self) -> bool {
         self.requests.lock().iter().chain([&self.work]).all(|open| open.load(Ordering::SeqCst) == 0)
     }
@@ -41,9 +46,8 @@ impl Runtime {
     /// # Errors
     /// `NoRuntime` if a drain would refuse a task of this thread.
     pub fn accept_work(&self) -> Result<AcceptedWork, TaskError> {
-        let work = AcceptedWork(Services::of(&self.node).accepted.work.clone());
         // Counted first: either the drain sees the work, or the work sees the drain.
-        work.0.fetch_add(1, Ordering::SeqCst);
+        let work = Services::of(&self.node).accepted.begin_work();
         if self.node.actors.port.is_draining() {
             let _entered = self.enter();
             let (parent, _) = context::next_child(&self.node);

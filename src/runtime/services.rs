@@ -32,7 +32,7 @@ use tokio::sync::watch;
 
 use crate::{
     object_ref::ObjectRef,
-    runtime::{accepted_work::AcceptedCounts, group::GroupsOfTasks},
+    runtime::{accepted_work::AcceptedCounts, drain_watchers::DrainWatchers, group::GroupsOfTasks},
 };
 
 /// Stops an actor, and returns its watch. `None` if it has no handle left, so that it ends by itself.
@@ -126,6 +126,7 @@ pub(crate) struct Services {
     /// Calls that wait for events without end. A drain cancels them.
     pub(crate) polls: Mutex<Slab<Weak<dyn Task>>>,
     pub(crate) accepted: AcceptedCounts,
+    pub(super) drain_watchers: DrainWatchers,
     /// Held while a name of an in-process actor is checked and taken on a cluster.
     pub(crate) local_names: Mutex<()>,
     /// Whether a drain has begun, or the runtime has ended.
@@ -150,6 +151,7 @@ impl Services {
                 next_stopper: AtomicU64::new(0),
                 polls: Mutex::default(),
                 accepted: AcceptedCounts::default(),
+                drain_watchers: DrainWatchers::default(),
                 local_names: Mutex::default(),
                 is_closing: watch::Sender::new(false),
                 has_ended: watch::Sender::new(false),
@@ -216,6 +218,7 @@ impl services::Services for Services {
                 self.messages.get().inspect(|messages| messages.begin_drain());
                 self.end_polls();
                 self.entities.get().inspect(|entities| entities.begin_drain(&node, until));
+                self.drain_watchers.wait(until);
                 self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until))
                     && wait_until(until, || self.accepted.are_zero())
             }

@@ -65,6 +65,8 @@ trait Body {
     fn abandon(&mut self);
     /// Drops the waiting messages, and returns their number. `cx` is woken by the next one.
     fn refuse_messages(&mut self, cx: &mut Context<'_>) -> usize;
+    /// Whether the actor has begun to end, and no other life is needed for that reason.
+    fn is_stopping(&mut self) -> bool;
     fn has_address(&self) -> bool;
     fn has_messages(&self) -> bool;
     /// Whether a `ctx.wait` keeps the actor from its mailbox.
@@ -145,9 +147,15 @@ impl Host {
     /// Whether a life runs that needs a poll only for its timers and sockets.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        let is_serving = self.phase == Phase::Living && !self.record.has_crashed();
+        let is_serving = self.has_life() && !self.record.has_crashed();
         let may_continue = self.keeper.admission(self.record.life()) == Admission::Open;
         is_serving && may_continue && self.body.has_address() && self.is_idle()
+    }
+
+    /// Whether a life has begun, and has not ended.
+    #[must_use]
+    pub fn has_life(&self) -> bool {
+        self.phase == Phase::Living
     }
 
     /// Whether messages are waiting.
@@ -262,9 +270,10 @@ impl Host {
 
     /// Ends the crashed life. Returns whether another one may be needed.
     fn on_crash(&mut self, panic: Option<Panic>) -> bool {
-        if self.grace.is_some() {
-            self.end_life(false);
+        let ends_at_stop = self.rules.runs_hooks_after_panic && matches!(self.rules.after_stop, AfterStop::End);
+        if self.grace.is_some() || (ends_at_stop && self.body.is_stopping()) {
             self.warn(&format!("panicked while it was stopping: {}", panic.unwrap_or_default().message));
+            self.end_life(self.grace.is_none());
             return false;
         }
         let life = self.record.life();
@@ -277,8 +286,8 @@ impl Host {
             self.patience = self.rules.patience.map(|patience| Box::pin(sleep(patience)));
         }
         // Without an address, messages may still be waiting. Each life that takes one makes progress.
-        let is_open = self.body.has_address() && !self.keeper.is_closing();
-        is_open || self.record.taken() > 0
+        let is_needed = self.rules.restarts_without_address || self.body.has_address();
+        (is_needed && !self.keeper.is_closing()) || self.record.taken() > 0
     }
 
     fn end_life(&mut self, runs_hooks: bool) {

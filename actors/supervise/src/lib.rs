@@ -40,7 +40,8 @@
 //! | [`supervise`] | `Supervisor::start` | restarts with the same state | restarts with a new state |
 //!
 //! After a panic, the hooks `stopping` and `stopped` run, and the state is dropped with its timers and streams. The sender of the
-//! message gets `MailboxError::Closed`. The other messages wait for the next state.
+//! message gets `MailboxError::Closed`. If the actor restarts, the other messages wait for the next state. A `ResponseFuture` runs
+//! outside of its actor, so its panic fails only its own message, as in Actix.
 //!
 //! [`SpawnOptions`] sets a back-off, a limit of restarts, a [`Supervisor`] or another arbiter. [`system_service`] is for a
 //! `SystemService`, and [`catch_panic`] for the actors of a `SyncArbiter`.
@@ -69,8 +70,8 @@ pub use self::{
 
 /// Takes the place of `actor.start()`, for an actor that cannot be created again, such as one that owns a socket.
 ///
-/// Until it panics, the actor runs exactly as in Actix. After a panic, `stopping` and `stopped` run once, the actor ends, and each
-/// waiting `send` fails. Unlike in Actix, a further panic in these hooks does not abort the process.
+/// Until it panics, the actor runs exactly as in Actix. After a panic, `stopping` and `stopped` run, the actor ends, and each
+/// waiting `send` fails. A further panic in `stopping` skips `stopped`; in Actix it would abort the process.
 ///
 /// ```
 /// # use actix::prelude::*;
@@ -124,6 +125,8 @@ pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A
 /// The actor ends as in Actix: at `ctx.stop()`, with a stream, or without an address and a future. The [crate's page](crate) has an
 /// example.
 ///
+/// Work that is ready at the same moment, such as a due timer and a `ctx.wait`, can run in another order than in Actix.
+///
 /// If `factory` or `started` panics, each waiting message is dropped, so its `send` fails at once. So are further messages until the
 /// next attempt, which follows after a [back-off](SpawnOptions::backoff).
 ///
@@ -165,6 +168,8 @@ where
 }
 
 /// Starts a `SystemService` as Actix does, but with [`supervise`]. So the address from `from_registry` outlasts a panic.
+///
+/// For an `ArbiterService`, call [`supervise`] in `start_service`, and `service_started` in its closure.
 ///
 /// ```
 /// # use actix::prelude::*;

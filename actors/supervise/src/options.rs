@@ -79,13 +79,13 @@ impl SpawnOptions {
         self
     }
 
-    /// The capacity of the mailbox for `try_send` and `send`. The default is 16, as in Actix.
+    /// The capacity of the mailbox for `try_send` and `send`, at least 1. The default is 16, as in Actix.
     pub fn mailbox(mut self, messages: usize) -> Self {
         self.mailbox = Some(messages.max(1));
         self
     }
 
-    /// The supervisor of the actor. An actor without a factory ends when its group restarts.
+    /// The supervisor of the actor. An actor that cannot restart ends when its group restarts, and its own panic restarts no other.
     pub fn supervisor(mut self, supervisor: &Supervisor) -> Self {
         self.supervisor = Some(supervisor.clone());
         self
@@ -123,7 +123,9 @@ impl SpawnOptions {
         self.spawn_here(Plan::supervised(Mailbox::new(self.mailbox), factory, rules))
     }
 
-    fn spawn_here<A: Actor<Context = Context<A>>>(&self, plan: Plan<A>) -> Addr<A> {
+    /// For `actinic`, which makes its own plans.
+    #[doc(hidden)]
+    pub fn spawn_here<A: Actor<Context = Context<A>>>(&self, plan: Plan<A>) -> Addr<A> {
         let address = plan.address();
         let keeper = self.keeper(plan.has_factory());
         spawn(plan, keeper);

@@ -13,7 +13,7 @@ use actinic_actors::{
         counters::Count,
         dependencies::MissingArgs,
         engine::Engine,
-        services::refused_by_drain,
+        services::refusal_of,
         slot::{Dependent, Waiter},
         task::TaskKind,
     },
@@ -104,7 +104,7 @@ pub(crate) fn register(thread: &ThreadState, node: &Engine, call: &Arc<dyn AnyCa
     thread.counters.add(Count::ActorCalls, 1);
     let is_refused = thread.is_refused_by(node, head.parent) && !call.envelope().method.is_stop;
     if is_refused {
-        call.fail(refused_by_drain());
+        call.fail(refusal_of(head.function()));
     }
     !is_refused
 }

@@ -21,6 +21,8 @@ pub enum KnownCause {
     FailedConstructor,
     /// A plain Actix actor has panicked while it started.
     PanicInStart,
+    /// A drain has refused a task or call of the program.
+    Drain,
 }
 
 /// What surrounds the name of a task or method in a [`KnownCause::TimeLimit`].
@@ -36,6 +38,7 @@ impl KnownCause {
             Self::UnloadableState => "its stored state does not load",
             Self::FailedConstructor => "its constructor",
             Self::PanicInStart => " in its start",
+            Self::Drain => "; it has refused ",
         }
     }
 
@@ -45,7 +48,9 @@ impl KnownCause {
         match self {
             Self::TimeLimit => reason.starts_with(self.mark()),
             Self::RepeatedCrashes | Self::EarlyMessage => reason == self.mark(),
-            Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart => reason.contains(self.mark()),
+            Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart | Self::Drain => {
+                reason.contains(self.mark())
+            }
         }
     }
 
@@ -54,7 +59,8 @@ impl KnownCause {
     pub fn explains(self, kind: &TaskErrorKind) -> bool {
         match (self, kind) {
             (Self::TimeLimit | Self::RepeatedCrashes, TaskErrorKind::LimitExceeded { what, .. }) => self.is_in(what),
-            (Self::TimeLimit | Self::RepeatedCrashes, _) => false,
+            (Self::Drain, TaskErrorKind::NoRuntime { hint }) => self.is_in(hint),
+            (Self::TimeLimit | Self::RepeatedCrashes | Self::Drain, _) => false,
             (_, TaskErrorKind::ActorDied { reason, .. }) => self.is_in(reason),
             _ => false,
         }

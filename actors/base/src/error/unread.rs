@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Failure, TaskError, TaskErrorKind};
+use super::{Failure, KnownCause, TaskError, TaskErrorKind};
 use crate::{
     log_rate::LogRateLimit,
     report,
@@ -34,7 +34,8 @@ impl TaskError {
     #[doc(hidden)]
     pub fn mark_unread(&self) {
         use TaskErrorKind as K;
-        let is_exempt = self.is_cancelled() || matches!(self.kind(), K::NoRuntime { .. } | K::ActorUnavailable { .. });
+        let is_shutdown = matches!(self.kind(), K::NoRuntime { .. }) && !KnownCause::Drain.explains(self.kind());
+        let is_exempt = self.is_cancelled() || is_shutdown || matches!(self.kind(), K::ActorUnavailable { .. });
         self.0.reading.is_due.store(!is_exempt, Ordering::Relaxed);
     }
 

@@ -3,8 +3,8 @@
 //! The stack has one [`Frame`] for each task that runs on the thread: a caller that runs the task for which it waits is below that
 //! task. Frames are pushed and popped in pairs, also when a task panics.
 //!
-//! A thread of the program without a running engine uses the latest one that was started within its Tokio runtime, or else within
-//! the process. So parallel tests, each with a Tokio runtime, stay apart.
+//! A thread of the program without a running engine uses the latest one that was started within its Tokio runtime, or else by the
+//! thread from which it descends, or else within the process. So parallel tests stay apart.
 //!
 //! Invariant: the tasks and threads of an ended engine never join another one.
 
@@ -36,7 +36,7 @@ use crate::{
         log_label,
         run_queue::LifoSlot,
         task::{Task, TaskHead, TaskKind},
-        thread_origin::Origin,
+        thread_origin::{self, Origin},
     },
 };
 
@@ -155,7 +155,8 @@ impl ThreadState {
     #[must_use]
     #[inline]
     pub fn is_refused_by(&self, node: &Engine, parent: TaskId) -> bool {
-        node.actors.port.is_draining() && self.is_of_program.get() && parent == self.node.driver.id()
+        let port = &node.actors.port;
+        port.is_draining() && self.is_of_program.get() && parent == self.node.driver.id() && !port.admits_this_task()
     }
 
     /// Sets whether a drain refuses the work of this thread. Returns the former setting.
@@ -248,6 +249,7 @@ pub fn set_latest(node: &Arc<Engine>) {
     let mut started = STARTED.write();
     started.retain(|(node, _)| node.strong_count() > 0);
     started.push((Arc::downgrade(node), executor()));
+    thread_origin::mark_program(node.tag);
 }
 
 /// Marks this thread as one that the engine with this id has started. It joins no other engine by itself.
@@ -400,6 +402,7 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     let origin = Origin::current();
     let of_task = running.iter().find(|(node, _)| depth() == 0 && origin.is_task_of(node.tag));
     let related = of_task.or_else(|| running.iter().find(|(_, within)| within.is_some() && *within == executor()));
+    let related = related.or_else(|| running.iter().find(|(node, _)| origin.is_program_of(node.tag)));
     if related.is_none() && running.len() > 1 {
         actinic_actors_base::report::warn_once(
             "a thread uses the latest of several runtimes; call `rt.enter()` on it to choose one",

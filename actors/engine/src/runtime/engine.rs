@@ -227,7 +227,7 @@ impl Engine {
             return task.fail(shutdown::not_run());
         }
         if thread.is_refused_by_drain(head.parent) {
-            return task.fail(services::refused_by_drain());
+            return task.fail(services::refusal_of(head.function()));
         }
         // Most tasks of an embedded runtime need none of the checks below.
         if head.dependencies().is_none() && head.options.is_none() && self.config.cluster.is_none() {

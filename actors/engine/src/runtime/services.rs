@@ -17,7 +17,7 @@ use super::{
     task::{Task, TaskState},
 };
 use crate::{
-    error::{TaskError, TaskErrorKind},
+    error::{KnownCause, TaskError, TaskErrorKind},
     protocol::DrainStep,
     recent::push_pruned,
     sorted::SortedSet,
@@ -60,6 +60,8 @@ pub struct ServicePort {
     /// Read-locked within [`ServicePort::unless_ending`].
     submitting: RwLock<()>,
     side_work: Arc<()>,
+    /// The Tokio tasks of the program from which a drain accepts work.
+    admitted: Mutex<SortedSet<tokio::task::Id>>,
     /// The [arbiter](super::actor::arbiter) of each class actor has a clone.
     pub(super) arbiters: Arc<()>,
 }
@@ -107,6 +109,20 @@ impl ServicePort {
 
     pub fn has_side_work(&self) -> bool {
         Arc::strong_count(&self.side_work) > 1
+    }
+
+    /// The drain accepts the tasks and calls of this Tokio task, until [`ServicePort::end_admission`].
+    pub fn admit(&self, task: tokio::task::Id) {
+        self.admitted.lock().insert(task);
+    }
+
+    pub fn end_admission(&self, task: tokio::task::Id) {
+        self.admitted.lock().remove(&task);
+    }
+
+    #[cold]
+    pub(super) fn admits_this_task(&self) -> bool {
+        tokio::task::try_id().is_some_and(|task| self.admitted.lock().contains(&task))
     }
 
     /// Whether the shutdown has begun.
@@ -161,4 +177,15 @@ impl ServicePort {
 #[must_use]
 pub fn refused_by_drain() -> TaskError {
     TaskErrorKind::NoRuntime { hint: "it is being drained, and accepts no new tasks or calls".to_owned() }.into()
+}
+
+/// As [`refused_by_drain`], for the task or call of this function. The error is reported if the program drops it unread.
+#[must_use]
+#[cold]
+pub fn refusal_of(function: &str) -> TaskError {
+    let hint =
+        format!("it is being drained, and accepts no new tasks or calls{}`{function}`", KnownCause::Drain.mark());
+    let error = TaskError::from(TaskErrorKind::NoRuntime { hint });
+    error.mark_unread();
+    error
 }

@@ -1,4 +1,4 @@
-//! Threads that tasks start.
+//! Threads that tasks start, and threads that descend from the one that has started an engine.
 //!
 //! A task may use threads of its own, such as a thread pool, and wait until they have ended. If one of them waits for an object, the
 //! CPU of the task must be available to others, or the tasks that produce the object may never run.
@@ -7,7 +7,10 @@
 //! (`PR_SET_TIMERSLACK` in prctl(2)). Threads that run tasks have a timer slack that identifies their engine. It exceeds the default
 //! of 50 µs by 10 µs at most. On other systems, threads that tasks start count as threads outside of tasks.
 //!
-//! Each such thread lends a CPU while it waits, even if others are free. The runtime does not know which tasks wait for the thread,
+//! The thread that starts an engine gets a timer slack up to 10 µs below the default. So in a process with several engines, the workers
+//! of a web server find the engine of their own test.
+//!
+//! Each thread of a task lends a CPU while it waits, even if others are free. The runtime does not know which tasks wait for the thread,
 //! and such a task may take the last free CPU later. So one task more than there are CPUs can run for each waiting thread.
 
 use std::cell::Cell;
@@ -20,6 +23,10 @@ const ENGINES: u64 = 10_000;
 
 fn slack_of(tag: u32) -> u64 {
     DEFAULT_NS + 1 + u64::from(tag) % ENGINES
+}
+
+fn program_slack_of(tag: u32) -> u64 {
+    DEFAULT_NS - 1 - u64::from(tag) % ENGINES
 }
 
 #[cfg(target_os = "linux")]
@@ -58,6 +65,19 @@ impl Origin {
     #[must_use]
     pub fn is_task_of(self, tag: u32) -> bool {
         self.0 == Some(slack_of(tag))
+    }
+
+    /// Whether the thread descends from the one that has started the engine with this tag.
+    #[must_use]
+    pub fn is_program_of(self, tag: u32) -> bool {
+        self.0 == Some(program_slack_of(tag))
+    }
+}
+
+/// This thread has started the engine with this tag. The mark of a task stays, and so does a slack that the program has set.
+pub fn mark_program(tag: u32) {
+    if os::slack().is_some_and(|slack| (DEFAULT_NS - ENGINES..=DEFAULT_NS).contains(&slack)) {
+        os::set_slack(program_slack_of(tag));
     }
 }
 

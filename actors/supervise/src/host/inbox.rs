@@ -103,6 +103,31 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
         !self.has_address() && self.is_empty() && !self.keeper.is_closing()
     }
 
+    /// Handles messages while the life may. Returns whether it has found the mailbox empty.
+    fn handle_messages(&self, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> bool {
+        let life = self.record.life();
+        while self.budget.get() > 0 && !ctx.waiting() {
+            let mut queue = self.queue.borrow_mut();
+            let next = match self.keeper.admission(life) {
+                Admission::Open => queue.receive(cx),
+                Admission::Closing => queue.next_accepted(cx),
+                Admission::Over => return false,
+            };
+            let Some(mut message) = next else { return true };
+            // A kill or a restart, and then this message, can have followed the check above.
+            if self.keeper.admission(life) == Admission::Over {
+                queue.put_back(message);
+                return false;
+            }
+            self.budget.set(self.budget.get() - 1);
+            self.record.on_message();
+            self.keeper.on_message(queue.is_empty());
+            drop(queue);
+            message.handle(state, ctx);
+        }
+        false
+    }
+
     /// Wakes `cx` at the next message, or at the drop of the last address.
     pub(super) fn listen(&self, cx: &mut TaskContext<'_>) {
         let mut queue = self.queue.borrow_mut();
@@ -138,29 +163,9 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
         let Some(flag) = found_none else { return Poll::Ready(()) };
         flag.set(false);
         inbox.record.on_started();
-        let life = inbox.record.life();
-        while inbox.budget.get() > 0 && !ctx.waiting() {
-            let mut queue = inbox.queue.borrow_mut();
-            let next = match inbox.keeper.admission(life) {
-                Admission::Open => queue.receive(cx),
-                Admission::Closing => queue.next_accepted(cx),
-                Admission::Over => return Poll::Pending,
-            };
-            let Some(mut message) = next else {
-                drop(queue);
-                flag.set(true);
-                return if inbox.is_leaving.get() && inbox.is_unused() { Poll::Ready(()) } else { Poll::Pending };
-            };
-            // A kill or a restart, and then this message, can have followed the check above.
-            if inbox.keeper.admission(life) == Admission::Over {
-                queue.put_back(message);
-                return Poll::Pending;
-            }
-            inbox.budget.set(inbox.budget.get() - 1);
-            inbox.record.on_message();
-            inbox.keeper.on_message(queue.is_empty());
-            drop(queue);
-            message.handle(state, ctx);
+        inbox.keeper.take_messages(&mut || flag.set(inbox.handle_messages(state, ctx, cx)));
+        if flag.get() && inbox.is_leaving.get() && inbox.is_unused() {
+            return Poll::Ready(());
         }
         if ctx.waiting() && ctx.state() == ActorState::Running {
             // Actix swaps a future that has begun a wait with the last one. So the successor becomes the first.

@@ -73,6 +73,11 @@ pub trait Keeper {
         catch(code)
     }
 
+    /// Calls `take`, which runs the handlers of waiting messages. It is called within [`Keeper::run`].
+    fn take_messages(&self, take: &mut dyn FnMut()) {
+        take();
+    }
+
     /// Whether the actor must end after the messages that it has accepted.
     fn is_closing(&self) -> bool {
         false

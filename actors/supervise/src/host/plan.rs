@@ -37,8 +37,10 @@ pub enum AfterStop {
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     pub after_stop: AfterStop,
-    /// Whether `stopping` and `stopped` run on a crashed state, as in Actix.
+    /// Whether `stopping` and `stopped` run on a crashed state, as in Actix. A panic then does not undo a stop.
     pub runs_hooks_after_panic: bool,
+    /// Whether a crashed actor restarts although it has no address, since its timers and streams are its work.
+    pub restarts_without_address: bool,
     /// How long messages wait while each start fails. `None` for no limit.
     pub patience: Option<Duration>,
     /// Whether a proxy passes the messages on one at a time. Notifications then precede each message, and a closed actor needs no
@@ -51,6 +53,7 @@ impl Rules {
     pub const LIKE_START: Self = Self {
         after_stop: AfterStop::End,
         runs_hooks_after_panic: true,
+        restarts_without_address: true,
         patience: Some(Duration::ZERO),
         is_relayed: false,
     };
@@ -62,7 +65,7 @@ impl Rules {
             None | Some(RestartPolicy::Always) => AfterStop::Resume(backoff),
             Some(RestartPolicy::Never | RestartPolicy::OnFailure) => AfterStop::End,
         };
-        Self { after_stop, patience: Some(SUPERVISE_PATIENCE), ..Self::LIKE_START }
+        Self { after_stop, restarts_without_address: false, patience: Some(SUPERVISE_PATIENCE), ..Self::LIKE_START }
     }
 }
 

@@ -174,6 +174,11 @@ impl<A: Actor<Context = Context<A>>> Body for Repeated<A> {
         self.inbox.refuse(cx)
     }
 
+    fn is_stopping(&mut self) -> bool {
+        // A life lacks its stand-in address only while Actix ends it.
+        self.life.as_mut().is_some_and(|life| life.stand_in.is_none() || life.running.ctx().state().stopping())
+    }
+
     fn has_address(&self) -> bool {
         self.inbox.has_address()
     }

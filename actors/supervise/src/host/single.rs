@@ -110,6 +110,11 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
         0
     }
 
+    /// No life follows anyway, so the keeper gets each panic as a failure.
+    fn is_stopping(&mut self) -> bool {
+        false
+    }
+
     /// Actix ends the actor without one, so the host need not.
     fn has_address(&self) -> bool {
         true

@@ -1,0 +1,235 @@
+//! The runtime's side of a [`Host`]: `ProxyKeeper` gives it the decisions of the [proxy](super::proxy), and `KeptHost` polls it.
+//!
+//! Invariant: during a drain, the timers of an idle actor have [pauses](super::pauses).
+
+use std::{
+    cell::RefCell,
+    future::Future,
+    pin::Pin,
+    rc::Rc,
+    sync::{atomic::Ordering, Arc, Weak},
+    task::{Context, Poll},
+};
+
+use actinic_actors::{
+    panics, report,
+    runtime::{actor::AnyActor, context, engine::Engine},
+};
+use actinic_supervise::host::{Admission, Crash, Host, Keeper, Panic, Plan, Wanted};
+use actix::Actor;
+
+use super::{
+    backlog::Backlog,
+    host::OwnThread,
+    lives::{located, Lives},
+    open_responses::OpenResponses,
+    paused_clock::ClockHold,
+    pauses::Pauses,
+};
+use crate::runtime::accepted_work::continue_work;
+
+/// The owner of the thread on which a host runs.
+pub(super) enum Home {
+    Program(Arc<Engine>),
+    Runtime { thread: Option<Arc<OwnThread>>, is_from_value: bool },
+}
+
+/// Reports the end of a host, also if its arbiter is stopped.
+pub(super) struct End(pub(super) Arc<Lives>);
+
+impl Drop for End {
+    fn drop(&mut self) {
+        self.0.on_ended();
+    }
+}
+
+struct ProxyKeeper {
+    lives: Arc<Lives>,
+    /// The engine, if the thread belongs to the program.
+    program: Option<Arc<Engine>>,
+    is_from_value: bool,
+    /// The proxy of the present life.
+    proxy: RefCell<Option<Weak<dyn AnyActor>>>,
+    /// The same, while the life takes messages.
+    held_proxy: RefCell<Option<Arc<dyn AnyActor>>>,
+    responses: Rc<OpenResponses>,
+    backlog: RefCell<Backlog>,
+}
+
+impl ProxyKeeper {
+    fn draining_engine(&self) -> Option<Arc<Engine>> {
+        match &self.program {
+            Some(engine) => engine.actors.port.is_draining().then(|| engine.clone()),
+            None => self.lives.node.upgrade().filter(|engine| engine.actors.port.is_draining()),
+        }
+    }
+}
+
+impl Keeper for ProxyKeeper {
+    /// [`KeptHost`] has registered the waker of its task.
+    fn wanted(&self, _cx: &mut Context<'_>) -> Wanted {
+        self.lives.wanted()
+    }
+
+    fn admission(&self, life: u32) -> Admission {
+        // The proxy is taken down at once. The change of its permit follows, and wakes the host.
+        let is_taken_down = self.held_proxy.borrow().as_ref().is_some_and(|proxy| proxy.is_taken_down());
+        if is_taken_down || !self.lives.is_permitted(life) {
+            Admission::Over
+        } else if self.lives.is_closing() {
+            Admission::Closing
+        } else {
+            Admission::Open
+        }
+    }
+
+    fn on_crash(&self, crash: Crash) {
+        self.lives.on_crash(crash);
+    }
+
+    fn on_life_begun(&self) {
+        self.lives.set_has_life(true);
+        self.proxy.replace(self.lives.proxy().as_ref().map(Arc::downgrade));
+    }
+
+    fn on_life_over(&self) {
+        self.lives.set_has_life(false);
+    }
+
+    fn run(&self, code: &mut dyn FnMut()) -> Result<(), Panic> {
+        let run = || context::with_gpus(self.lives.gpus.get().cloned(), || panics::catch(code));
+        let result = match &self.program {
+            // A drain refuses the calls of the program's threads, but not those of their actors.
+            Some(engine) => continue_work(engine, run),
+            None => run(),
+        };
+        self.held_proxy.take();
+        result.map_err(located)
+    }
+
+    fn take_messages(&self, take: &mut dyn FnMut()) {
+        // An actor from a value is closed after the end of its proxy, and then handles its own messages.
+        let needs_proxy = !self.is_from_value || !self.lives.is_closing();
+        self.held_proxy.replace(self.proxy.borrow().as_ref().filter(|_| needs_proxy).and_then(Weak::upgrade));
+        let _entered = self.responses.enter();
+        take();
+    }
+
+    fn is_closing(&self) -> bool {
+        self.lives.is_closing()
+    }
+
+    fn is_watching(&self) -> bool {
+        self.lives.is_probed.load(Ordering::SeqCst) || self.lives.is_closing() || self.draining_engine().is_some()
+    }
+
+    fn has_open_answers(&self) -> bool {
+        !self.responses.are_over() || self.lives.has_unanswered()
+    }
+
+    fn confirm_no_address(&self) -> bool {
+        self.lives.confirm_no_address()
+    }
+
+    fn on_message(&self, is_last: bool) {
+        self.backlog.borrow_mut().on_message(is_last, self.lives.type_name);
+        self.lives.taken.store(self.lives.taken.load(Ordering::Relaxed) + 1, Ordering::Release);
+    }
+
+    fn on_dead_letters(&self, count: usize) {
+        self.lives.on_dead_letters(count);
+    }
+
+    fn warn(&self, text: &str) {
+        report::warn(text);
+    }
+}
+
+/// A host under a runtime. Its fields are dropped in this order.
+pub(super) struct KeptHost {
+    host: Host,
+    keeper: Rc<ProxyKeeper>,
+    /// Set during a drain.
+    pauses: Option<Pauses>,
+    /// Set during a restart, if a test has paused the clock.
+    clock_hold: Option<ClockHold>,
+    _end: End,
+    thread: Option<Arc<OwnThread>>,
+}
+
+impl KeptHost {
+    /// Must run on the thread of the actor.
+    pub(super) fn new<A: Actor<Context = actix::Context<A>>>(plan: Plan<A>, home: Home, end: End) -> Self {
+        let lives = end.0.clone();
+        lives.on_started();
+        let (program, thread, is_from_value) = match home {
+            Home::Program(engine) => (Some(engine), None, false),
+            Home::Runtime { thread, is_from_value } => (None, thread, is_from_value),
+        };
+        let keeper = Rc::new(ProxyKeeper {
+            lives: lives.clone(),
+            program,
+            is_from_value,
+            proxy: RefCell::default(),
+            held_proxy: RefCell::default(),
+            responses: OpenResponses::new(lives.clone()),
+            backlog: RefCell::default(),
+        });
+        let mut host = plan.into_host(lives.record.clone(), keeper.clone());
+        if keeper.program.is_some() {
+            host.prepare();
+        }
+        Self { host, keeper, pauses: None, clock_hold: None, _end: end, thread }
+    }
+
+    /// During a drain, this skips the polls that only timers have caused.
+    fn poll_unless_paused(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(engine) = self.keeper.draining_engine() else { return Pin::new(&mut self.host).poll(cx) };
+        let pause_ends = engine.actors.port.pause_ends().filter(|_| self.host.is_at_rest());
+        let pauses = self.pauses.get_or_insert_with(|| Pauses::new(self.keeper.lives.clone()));
+        match pauses.waker_for_poll(pause_ends, cx) {
+            Some(waker) => Pin::new(&mut self.host).poll(&mut Context::from_waker(&waker)),
+            None => Poll::Pending,
+        }
+    }
+
+    /// The proxy restarts in real time. An actor that fails to start may never return, so it does not hold the clock.
+    fn hold_clock_during_restart(&mut self) {
+        let is_real = self.keeper.program.as_ref().is_some_and(|engine| !engine.threads.are_simulated);
+        if !is_real || self.host.has_life() || self.keeper.lives.start_failure().is_some() {
+            self.clock_hold = None;
+        } else if self.clock_hold.is_none() {
+            self.clock_hold = ClockHold::if_paused();
+        }
+    }
+}
+
+impl Future for KeptHost {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let this = self.get_mut();
+        this.keeper.lives.host.register(cx.waker());
+        // Read first, so that this poll sees all that has happened before the probe.
+        let is_probed = this.keeper.lives.is_probed.load(Ordering::SeqCst);
+        let has_ended = this.poll_unless_paused(cx).is_ready();
+        let lives = &this.keeper.lives;
+        let is_ending = has_ended || (lives.is_closing() && !this.host.has_messages());
+        if is_ending && lives.wanted() != Wanted::End {
+            this.keeper.responses.begin_wait(this.thread.clone());
+        }
+        if has_ended {
+            // Otherwise the stop of the proxy could overtake the report of the crash.
+            if !this.keeper.is_from_value && lives.is_closing() && this.host.has_failed() {
+                lives.fail_proxy();
+            }
+            return Poll::Ready(());
+        }
+        lives.on_continued();
+        if is_probed && this.host.is_idle() {
+            lives.is_probed.store(false, Ordering::SeqCst);
+        }
+        this.hold_clock_during_restart();
+        Poll::Pending
+    }
+}

@@ -1,0 +1,25 @@
+//! `ClockHold`: keeps the paused clock of a Tokio test from advancing while the threads of the runtime work for it.
+//!
+//! A paused clock jumps to the next timer as soon as its thread is idle, so each timeout would expire. It waits while a task of
+//! `spawn_blocking` runs.
+
+use std::sync::mpsc;
+
+/// The clock can advance again when this is dropped.
+pub(super) struct ClockHold {
+    _release: mpsc::Sender<()>,
+}
+
+impl ClockHold {
+    pub(super) fn if_paused() -> Option<Self> {
+        let before = tokio::time::Instant::now();
+        let real = std::time::Instant::now();
+        while std::time::Instant::now() == real {}
+        if tokio::time::Instant::now() != before {
+            return None;
+        }
+        let (release, released) = mpsc::channel();
+        tokio::task::spawn_blocking(move || released.recv());
+        Some(Self { _release: release })
+    }
+}

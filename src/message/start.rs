@@ -1,0 +1,312 @@
+//! The functions of `actinic-supervise` under a runtime: they start a plain Actix actor on an arbiter of the program.
+
+use std::sync::{Arc, Weak};
+
+use actinic_actors::{
+    panics,
+    runtime::{context, engine::Engine},
+    supervision::RestartPolicy,
+};
+use actinic_supervise::host::{new_service, Mailbox, Plan, Rules};
+use actix::prelude::*;
+
+use super::{
+    caller_thread,
+    host::Hosting,
+    keeper::{End, Home, KeptHost},
+    spawn::{register, SpawnOptions},
+};
+use crate::error::{Error, Result};
+
+/// Takes the place of `actor.start()`: see [`actinic_supervise::start`].
+///
+/// Under a runtime, the state API lists the actor, a [drain](crate::Runtime::drain) lets it handle its messages and run its hooks, and it
+/// ends with the runtime. Without one, this is the function of that crate. The same holds for [`create`], [`restartable`] and
+/// [`supervise`].
+///
+/// ```
+/// use actix::prelude::*;
+///
+/// struct Session;
+///
+/// impl Actor for Session {
+///     type Context = Context<Self>;
+/// }
+///
+/// #[actix::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = actinic::Runtime::init()?;
+///     let session = actinic::start(Session);
+///     assert!(rt.drain_async(std::time::Duration::from_secs(30)).await);
+///     assert!(!session.connected());
+///     Ok(())
+/// }
+/// ```
+///
+/// # Panics
+/// Outside of an Actix system or a `LocalSet`, as `Actor::start`.
+pub fn start<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
+    create(|_ctx| actor)
+}
+
+/// Takes the place of `Actor::create`: see [`actinic_supervise::create`] and [`start`].
+///
+/// # Panics
+/// As [`start`], and if the closure panics.
+pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A>) -> A) -> Addr<A> {
+    or_closed(SpawnOptions::new().never_restarting().start_here(|mailbox| Plan::single(mailbox, create)))
+}
+
+/// As [`create`], but after a panic `factory` creates a new state: see [`actinic_supervise::restartable`] and [`start`].
+///
+/// # Panics
+/// As [`start`].
+pub fn restartable<A: Actor<Context = Context<A>>>(factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Addr<A> {
+    or_closed(SpawnOptions::new().start_here(|mailbox| Plan::restartable(mailbox, factory)))
+}
+
+/// Takes the place of `actix::Supervisor::start`: see [`actinic_supervise::supervise`] and [`start`].
+///
+/// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state. For an actor that must end then, use
+/// [`restartable`] or [`start`].
+///
+/// # Errors
+/// Outside of an Actix system or a `LocalSet`.
+pub fn supervise<A>(factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    SpawnOptions::new().supervise(factory)
+}
+
+/// The same as [`SpawnOptions::supervise`].
+///
+/// # Errors
+/// As that method.
+pub fn supervise_with<A>(options: SpawnOptions, factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    options.supervise(factory)
+}
+
+/// For `SystemService::start_service`: see [`actinic_supervise::system_service`] and [`start`].
+pub fn system_service<A: SystemService>(arbiter: &ArbiterHandle) -> Addr<A> {
+    or_closed(SpawnOptions::new().in_arbiter(arbiter).supervise(new_service))
+}
+
+/// Without options, a start fails only if the runtime ends at that moment. The actor has ended with it.
+fn or_closed<A: Actor>(started: Result<Addr<A>>) -> Addr<A> {
+    started.unwrap_or_else(|_| Mailbox::new(None).address())
+}
+
+/// The result of giving an actor its proxy.
+enum Registered<A: Actor> {
+    New(End),
+    /// With `get_if_exists`, another actor has the name.
+    Found(Addr<A>),
+}
+
+/// The starts on an arbiter of the program. [`Runtime::get_actor_ref`](crate::Runtime::get_actor_ref) finds an actor with a name.
+impl SpawnOptions {
+    /// [`start`] with these options.
+    ///
+    /// # Errors
+    /// Outside of an Actix system or a `LocalSet`, if the name is taken, or if an option is invalid. A name needs a runtime.
+    pub fn start<A: Actor<Context = Context<A>>>(&self, actor: A) -> Result<Addr<A>> {
+        self.create(|_ctx| actor)
+    }
+
+    /// [`create`] with these options.
+    ///
+    /// # Errors
+    /// As [`SpawnOptions::start`].
+    pub fn create<A: Actor<Context = Context<A>>>(&self, create: impl FnOnce(&mut Context<A>) -> A) -> Result<Addr<A>> {
+        self.check_thread()?;
+        self.never_restarting().start_here(|mailbox| Plan::single(mailbox, create))
+    }
+
+    /// [`restartable`] with these options.
+    ///
+    /// # Errors
+    /// As [`SpawnOptions::start`].
+    pub fn restartable<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        self.check_thread()?;
+        self.start_here(|mailbox| Plan::restartable(mailbox, factory))
+    }
+
+    /// [`supervise`] with these options.
+    ///
+    /// If `restart_policy` is set to `Never` or `OnFailure`, the actor ends at `ctx.stop()`. If `backoff` is set, it also applies to the
+    /// restart after `ctx.stop()`. `max_restarts` counts only panics.
+    ///
+    /// # Errors
+    /// As [`SpawnOptions::start`].
+    pub fn supervise<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Result<Addr<A>>
+    where
+        A: Actor<Context = Context<A>> + Supervised,
+    {
+        self.check_thread()?;
+        let (options, rules) = self.for_supervise();
+        options.start_here(|mailbox| Plan::supervised(mailbox, factory, rules))
+    }
+
+    /// Runs the actor on another arbiter of the program, as `Actor::start_in_arbiter` does.
+    pub fn in_arbiter(self, arbiter: &ArbiterHandle) -> InArbiter {
+        InArbiter { options: self, arbiter: arbiter.clone() }
+    }
+
+    fn check_thread(&self) -> Result<()> {
+        // Tokio has no other way to ask for a `LocalSet`.
+        let has_local_set = || panics::catch(|| tokio::task::spawn_local(async {})).is_ok();
+        if !self.own_thread && (Arbiter::try_current().is_some() || has_local_set()) {
+            return Ok(());
+        }
+        let advice = "this actor runs on the arbiter of its caller; start it within `#[actix::main]` or a `LocalSet`, \
+                      or use `in_arbiter`";
+        Err(Error::Unsupported(advice.to_owned()))
+    }
+
+    fn never_restarting(&self) -> Self {
+        self.clone().restart_policy(RestartPolicy::Never)
+    }
+
+    /// The host restarts after `ctx.stop()`, so the proxy needs a policy only for panics.
+    fn for_supervise(&self) -> (Self, Rules) {
+        let rules = Rules::like_supervisor(self.given.policy, self.given.backoff);
+        match self.given.policy {
+            Some(RestartPolicy::Always) => (self.clone().restart_policy(RestartPolicy::OnFailure), rules),
+            _ => (self.clone(), rules),
+        }
+    }
+
+    /// The runtime of this thread. `None` if there is none, and no option needs one.
+    fn engine(&self) -> Result<Option<Arc<Engine>>> {
+        let options = &self.creation.options;
+        match context::with_thread(|thread| thread.node.clone()) {
+            Ok(engine) => Ok(Some(engine)),
+            Err(_) if options.name.is_none() && options.supervisor.is_none() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn without_runtime(&self) -> actinic_supervise::SpawnOptions {
+        let restarts = self.creation.options.restarts;
+        let options = actinic_supervise::SpawnOptions::new()
+            .max_restarts(restarts.max.map_or(-1, i64::from))
+            .restart_policy(restarts.policy)
+            .backoff(restarts.backoff);
+        match restarts.window {
+            Some(window) => options.restart_window(window),
+            None => options,
+        }
+    }
+
+    fn register<A: Actor<Context = Context<A>>>(
+        &self,
+        engine: &Arc<Engine>,
+        address: &Addr<A>,
+        hosting: Arc<Hosting<A>>,
+    ) -> Result<Registered<A>> {
+        let end = End(hosting.lives.clone());
+        hosting.lives.set_in_program();
+        match register(engine.clone(), self, address.clone(), hosting)?.address() {
+            Some(found) if found == address => Ok(Registered::New(end)),
+            Some(found) => Ok(Registered::Found(found.clone())),
+            None => Err(Error::Unsupported(
+                "the actor with this name is from `spawn_remote_actor`, and has no `Addr`".to_owned(),
+            )),
+        }
+    }
+
+    fn start_here<A>(&self, plan: impl FnOnce(Mailbox<A>) -> Plan<A>) -> Result<Addr<A>>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        let mailbox = Mailbox::new(self.mailbox);
+        let Some(engine) = self.engine()? else { return Ok(self.without_runtime().spawn_here(plan(mailbox))) };
+        let hosting = Hosting::new(Arc::downgrade(&engine), &mailbox, Weak::new());
+        let plan = plan(mailbox);
+        let address = plan.address();
+        let outcome = match self.register(&engine, &address, hosting) {
+            Ok(Registered::New(end)) => {
+                caller_thread::spawn(KeptHost::new(plan, Home::Program(engine), end));
+                return Ok(address);
+            }
+            Ok(Registered::Found(found)) => Ok(found),
+            Err(error) => Err(error),
+        };
+        plan.discard();
+        outcome
+    }
+}
+
+/// From [`SpawnOptions::in_arbiter`]. Its closures run on that arbiter, so the actor itself need not be `Send`.
+#[derive(Clone, Debug)]
+#[must_use = "options start no actor by themselves"]
+pub struct InArbiter {
+    options: SpawnOptions,
+    arbiter: ArbiterHandle,
+}
+
+impl InArbiter {
+    /// Takes the place of `Actor::start_in_arbiter`; see [`create`].
+    ///
+    /// # Errors
+    /// If the name is taken, or an option is invalid. A name needs a runtime.
+    pub fn create<A>(&self, create: impl FnOnce(&mut Context<A>) -> A + Send + 'static) -> Result<Addr<A>>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        self.start(&self.options.never_restarting(), |mailbox| Plan::single(mailbox, create))
+    }
+
+    /// See [`restartable`].
+    ///
+    /// # Errors
+    /// As [`InArbiter::create`].
+    pub fn restartable<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + Send + 'static) -> Result<Addr<A>>
+    where
+        A: Actor<Context = Context<A>>,
+    {
+        self.start(&self.options, |mailbox| Plan::restartable(mailbox, factory))
+    }
+
+    /// Takes the place of `Supervisor::start_in_arbiter`; see [`SpawnOptions::supervise`].
+    ///
+    /// # Errors
+    /// As [`InArbiter::create`].
+    pub fn supervise<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + Send + 'static) -> Result<Addr<A>>
+    where
+        A: Actor<Context = Context<A>> + Supervised,
+    {
+        let (options, rules) = self.options.for_supervise();
+        self.start(&options, move |mailbox| Plan::supervised(mailbox, factory, rules))
+    }
+
+    fn start<A: Actor<Context = Context<A>>>(
+        &self,
+        options: &SpawnOptions,
+        plan: impl FnOnce(Mailbox<A>) -> Plan<A> + Send + 'static,
+    ) -> Result<Addr<A>> {
+        let mailbox = Mailbox::new(options.mailbox);
+        let address = mailbox.address();
+        let Some(engine) = options.engine()? else {
+            let options = options.without_runtime();
+            self.arbiter.spawn_fn(move || drop(options.spawn_here(plan(mailbox))));
+            return Ok(address);
+        };
+        let hosting = Hosting::new(Arc::downgrade(&engine), &mailbox, Weak::new());
+        match options.register(&engine, &address, hosting)? {
+            Registered::New(end) => {
+                let home = Home::Program(engine);
+                self.arbiter.spawn_fn(move || caller_thread::spawn(KeptHost::new(plan(mailbox), home, end)));
+                Ok(address)
+            }
+            Registered::Found(found) => Ok(found),
+        }
+    }
+}
