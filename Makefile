@@ -132,7 +132,7 @@ libraries: #benches# Serving and data beside Ray Serve, Ray Data, Polars and Dat
 	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
 	ACTINIC_PYTHON=$$(scripts/python.sh) $(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
 
-released-tests: setup #stress# The unchanged integration tests of 5ac21ebe, from git, against this checkout; ONLY=cluster picks some.
+released-tests: setup #stress# The unchanged integration tests of 5ac21ebe, from git, against this checkout; ONLY=cluster picks some, ONLY="--release 44262130" that release.
 	@CARGO="$(CARGO)" scripts/test.sh --released $(ONLY)
 
 upgrade: setup ## Upgrade the nodes and replicas of the releases while they work; then to a build with the next protocol version.

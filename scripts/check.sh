@@ -10,7 +10,7 @@ cargo=${CARGO:-cargo}
 if (($#)); then
     package=$1
     [[ $1 == actinic* ]] || package=actinic-$1
-    [[ ! -e actors/$1/Cargo.toml ]] || package=actinic-actors-$1
+    [[ $1 == supervise || ! -e actors/$1/Cargo.toml ]] || package=actinic-actors-$1
     linted=(-p "$package" --lib --profile test --no-deps)
     tested=(-p "$package" -- "${@:2}")
 else

@@ -176,6 +176,7 @@ tests "doctests" output_of doctests
 
 start neighbours bounded 300 tests/guest/resolve.py
 start digits bounded 600 "$target/suite/digits"
+step "example tcp_chat" bounded 120 "$target/suite/examples/tcp_chat"
 step "the demo" bounded 120 "$target/suite/cartpole"
 if [[ -n $ACTINIC_PYTHON ]]; then
     step "the hopper, short" bounded 300 "$target/suite/hopper" --quick --out "$results/hopper"

@@ -26,7 +26,7 @@
 //! |---|---|---|
 //! | `base` | [`data`] | tensors, bytes, record batches and their codec |
 //! | | [`store`] | the object store: shared memory and spill files |
-//! | | [`placement`], [`supervision`], [`collective`] | cores for resources and placement groups, supervision trees, and collectives |
+//! | | [`placement`], [`supervision`], [`collective`] | cores for resources and placement groups, supervision trees (from `actinic-actors-supervision`), and collectives |
 //! | `wire` | [`net`] | frames, handshake and encryption of connections |
 //! | | [`gcs`] | clients and replicas of the control store |
 //! | | [`protocol`] | messages between the processes of a cluster |
@@ -52,6 +52,7 @@
 //! |---|---|
 //! | **component** of entities | a part of a host or client that works in steps, such as its journal or its clock |
 //! | **keeper** of hosts | the component of a driver that keeps one host on each node |
+//! | **life**, **keeper** of a plain Actix actor | one state with its context; the part of its host that decides which life may run |
 //! | **tenure**, **epoch** | the use of a partition's rows by one host; the fencing token of that use |
 //! | **journal**, **ticket** | the group commit of a host; the position of a change in it |
 //! | **ledger** | the *outbox* (undelivered messages), the *receipts* (messages that have taken effect) and the reminders of a partition |

@@ -91,7 +91,7 @@ where
     let mailbox = Mailbox::new(place.mailbox);
     let address = mailbox.address();
     let hosting = Hosting::new(place.node, &mailbox, thread.as_ref().map(Arc::downgrade).unwrap_or_default());
-    let end = End(hosting.lives.clone());
+    let end = End::of(&hosting);
     // As for a class, no hook runs on a crashed state. An `ActorRef` withdraws its own sends after a failed start.
     let rules = Rules {
         after_stop: AfterStop::End,

@@ -20,7 +20,7 @@ use actix::Actor;
 
 use super::{
     backlog::Backlog,
-    host::OwnThread,
+    host::{Hosting, OwnThread},
     lives::{located, Lives},
     open_responses::OpenResponses,
     paused_clock::ClockHold,
@@ -35,11 +35,21 @@ pub(super) enum Home {
 }
 
 /// Reports the end of a host, also if its arbiter is stopped.
-pub(super) struct End(pub(super) Arc<Lives>);
+pub(super) struct End {
+    lives: Arc<Lives>,
+    /// A lookup by name and a weak reference need it.
+    _hosting: Arc<dyn Send + Sync>,
+}
+
+impl End {
+    pub(super) fn of<A: 'static>(hosting: &Arc<Hosting<A>>) -> Self {
+        Self { lives: hosting.lives.clone(), _hosting: hosting.clone() }
+    }
+}
 
 impl Drop for End {
     fn drop(&mut self) {
-        self.0.on_ended();
+        self.lives.on_ended();
     }
 }
 
@@ -160,7 +170,7 @@ pub(super) struct KeptHost {
 impl KeptHost {
     /// Must run on the thread of the actor.
     pub(super) fn new<A: Actor<Context = actix::Context<A>>>(plan: Plan<A>, home: Home, end: End) -> Self {
-        let lives = end.0.clone();
+        let lives = end.lives.clone();
         lives.on_started();
         let (program, thread, is_from_value) = match home {
             Home::Program(engine) => (Some(engine), None, false),

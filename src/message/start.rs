@@ -211,7 +211,7 @@ impl SpawnOptions {
         address: &Addr<A>,
         hosting: Arc<Hosting<A>>,
     ) -> Result<Registered<A>> {
-        let end = End(hosting.lives.clone());
+        let end = End::of(&hosting);
         hosting.lives.set_in_program();
         match register(engine.clone(), self, address.clone(), hosting)?.address() {
             Some(found) if found == address => Ok(Registered::New(end)),

@@ -1,8 +1,12 @@
-//! `supervise` beside the supervisor of Actix, which is the control. Then what only `supervise` does.
+//! `supervise` beside the supervisor of Actix, which is the control. Then what only the starts of this crate do.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use actinic::{supervise, supervise_with, supervision::Strategy, Runtime, SpawnOptions};
+use actinic::{
+    state, supervise, supervise_with,
+    supervision::{Backoff, Exit, RestartPolicy, Strategy},
+    Runtime, SpawnOptions,
+};
 use actix::prelude::*;
 
 use crate::processes::PATIENCE;
@@ -220,4 +224,198 @@ async fn a_drain_does_not_wait_for_actors_of_its_own_thread() {
     probe.send(add(1)).await.unwrap();
     assert!(rt.drain(PATIENCE / 4));
     until(|| !probe.connected()).await;
+}
+
+fn crash() -> Run<impl FnOnce(&mut Probe, &mut Context<Probe>)> {
+    run(|_, _| panic!("broken"))
+}
+
+fn stop() -> Run<impl FnOnce(&mut Probe, &mut Context<Probe>)> {
+    run(|_, ctx| ctx.stop())
+}
+
+/// Runs the behaviour without a runtime, where the crate `actinic-supervise` decides, and with one.
+fn with_and_without_runtime(behaviour: impl AsyncFn(Log)) {
+    System::new().block_on(behaviour(Log::default()));
+    println!("it has passed without a runtime");
+    let _rt = Runtime::init().unwrap();
+    System::new().block_on(behaviour(Log::default()));
+}
+
+#[test]
+fn an_actor_of_start_ends_at_a_panic_with_its_hooks() {
+    with_and_without_runtime(async |log| {
+        let probe = actinic::start(Probe { sum: 0, log: log.clone() });
+        let answers = futures::join!(probe.send(crash()), probe.send(add(1)));
+        assert_eq!(answers, (Err(MailboxError::Closed), Err(MailboxError::Closed)));
+        assert_eq!(*log.borrow(), ["started", "stopped"]);
+        assert!(!probe.connected());
+    });
+}
+
+#[test]
+fn a_restartable_actor_survives_a_panic_and_ends_at_a_stop() {
+    with_and_without_runtime(async |log| {
+        let probe = actinic::restartable(logging(&log));
+        let answers = futures::join!(probe.send(add(5)), probe.send(crash()), probe.send(add(1)));
+        assert_eq!(answers, (Ok(5), Err(MailboxError::Closed), Ok(1)));
+        probe.do_send(stop());
+        until(|| !probe.connected()).await;
+        assert_eq!(*log.borrow(), ["started", "stopped", "started", "stopped"]);
+    });
+}
+
+#[test]
+fn supervise_runs_the_hooks_of_a_crashed_state() {
+    with_and_without_runtime(async |log| {
+        let probe = supervise(logging(&log)).unwrap();
+        probe.do_send(crash());
+        assert_eq!(probe.send(add(1)).await, Ok(1));
+        assert_eq!(*log.borrow(), ["started", "stopped", "restarting", "started"]);
+    });
+}
+
+#[test]
+fn supervise_obeys_a_policy_after_a_stop_of_the_context() {
+    with_and_without_runtime(async |_| {
+        let closed = Err(MailboxError::Closed);
+        let options = SpawnOptions::new;
+        let cases = [
+            (options().restart_policy(RestartPolicy::Never), closed),
+            (options().restart_policy(RestartPolicy::OnFailure), closed),
+            (options().restart_policy(RestartPolicy::Always), Ok(1)),
+            (options().max_restarts(0), Ok(1)),
+        ];
+        for (options, answer) in cases {
+            let probe = options.supervise(|_| Probe::default()).unwrap();
+            probe.do_send(stop());
+            assert_eq!(probe.send(add(1)).await, answer, "{options:?}");
+        }
+    });
+}
+
+#[cfg(feature = "simulation")]
+#[test]
+fn supervise_obeys_a_backoff_after_a_stop_of_the_context() {
+    with_and_without_runtime(async |_| {
+        const MINUTE: Duration = Duration::from_secs(60);
+        tokio::time::pause();
+        let options = SpawnOptions::new().backoff(Backoff { first: MINUTE, max: MINUTE, ..Backoff::NONE });
+        let probe = options.supervise(|_| Probe::default()).unwrap();
+        let began = tokio::time::Instant::now();
+        probe.do_send(stop());
+        probe.do_send(stop());
+        assert_eq!(probe.send(add(1)).await, Ok(1));
+        assert_eq!(began.elapsed().as_secs(), 120);
+    });
+}
+
+#[cfg(feature = "simulation")]
+#[test]
+fn a_paused_clock_waits_for_a_restart() {
+    with_and_without_runtime(async |_| {
+        tokio::time::pause();
+        let probe = supervise(|_| Probe::default()).unwrap();
+        for _ in 0..20 {
+            probe.do_send(crash());
+            assert_eq!(probe.send(add(1)).timeout(Duration::from_secs(60)).await, Ok(1));
+        }
+    });
+}
+
+#[test]
+fn a_send_fails_if_the_factory_cannot_run_again() {
+    with_and_without_runtime(async |_| {
+        let once = || {
+            let mut socket = Some(Probe::default());
+            move |_: &mut Context<Probe>| socket.take().unwrap()
+        };
+        for probe in [actinic::restartable(once()), supervise(once()).unwrap()] {
+            probe.do_send(crash());
+            assert_eq!(probe.send(add(1)).timeout(PATIENCE).await, Err(MailboxError::Closed));
+        }
+    });
+}
+
+#[test]
+fn supervise_works_in_a_local_set() {
+    let _rt = Runtime::init().unwrap();
+    let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    tokio::task::LocalSet::new().block_on(&executor, async {
+        let probe = supervise(|_| Probe::default()).unwrap();
+        probe.do_send(crash());
+        assert_eq!(probe.send(add(1)).await, Ok(1));
+    });
+}
+
+#[test]
+fn actors_run_on_another_arbiter_of_the_program() {
+    with_and_without_runtime(async |_| {
+        let arbiter = Arbiter::new();
+        let there = SpawnOptions::new().in_arbiter(&arbiter.handle());
+        let own = std::thread::current().id();
+        let closed = Err(MailboxError::Closed);
+        let cases = [
+            (there.create(|_| Probe::default()).unwrap(), closed),
+            (there.restartable(|_| Probe::default()).unwrap(), Ok(1)),
+            (there.supervise(|_| Probe::default()).unwrap(), Ok(1)),
+            (actinic::system_service(&arbiter.handle()), Ok(1)),
+        ];
+        for (probe, after_panic) in cases {
+            assert_eq!(probe.send(run(move |_, _| assert_ne!(std::thread::current().id(), own))).await, Ok(0));
+            probe.do_send(crash());
+            assert_eq!(probe.send(add(1)).await, after_panic);
+        }
+    });
+}
+
+fn actor_rows(rt: &Runtime) -> Vec<state::ActorRow> {
+    rt.state().list(&state::StateQuery::default().limit(2_000)).unwrap().rows
+}
+
+#[actix::test]
+async fn an_actor_of_start_has_a_name_a_row_and_an_exit() {
+    let rt = Runtime::init().unwrap();
+    let probe = SpawnOptions::new().name("session").start(Probe::default()).unwrap();
+    let found = rt.get_actor_ref::<Probe>("session").unwrap();
+    assert_eq!(found.address(), Some(&probe));
+    let rows = actor_rows(&rt);
+    assert!(rows.iter().any(|row| row.name.as_deref() == Some("session")), "{rows:?}");
+
+    let log = Log::default();
+    assert!(SpawnOptions::new().name("session").create(logging(&log)).is_err());
+    assert!(log.borrow().is_empty(), "a refused actor runs no hook");
+
+    probe.do_send(crash());
+    assert!(matches!(found.handle().watch().await.unwrap(), Exit::Failed(reason) if reason.contains("broken")));
+}
+
+#[actix::test]
+async fn a_stop_of_an_actor_of_start_follows_its_messages() {
+    let rt = Runtime::init().unwrap();
+    let log = Log::default();
+    let probe = SpawnOptions::new().name("session").create(logging(&log)).unwrap();
+    for _ in 0..5_000 {
+        probe.do_send(run(|probe, _| probe.log.borrow_mut().push("handled")));
+    }
+    assert_eq!(rt.get_actor_ref::<Probe>("session").unwrap().stop().await.unwrap(), Exit::Normal);
+    assert_eq!(log.borrow().len(), 5_002);
+    assert_eq!(log.borrow().last(), Some(&"stopped"));
+}
+
+#[actix::test]
+async fn ended_sessions_leave_no_living_row() {
+    let rt = Runtime::init().unwrap();
+    let log = Log::default();
+    for number in 0..1_000 {
+        let session = actinic::create(logging(&log));
+        match number % 3 {
+            0 => session.do_send(crash()),
+            1 => session.do_send(stop()),
+            _ => drop(session),
+        }
+    }
+    until(|| Rc::strong_count(&log) == 1).await;
+    assert_eq!(log.borrow().iter().filter(|event| **event == "stopped").count(), 1_000);
+    until(|| actor_rows(&rt).iter().all(|row| row.state == state::ActorState::Dead)).await;
 }

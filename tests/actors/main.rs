@@ -7,6 +7,8 @@ mod collective;
 mod embedded;
 #[path = "../support/handles.rs"]
 mod handles;
+#[cfg(feature = "simulation")]
+mod histories;
 #[path = "../support/kit.rs"]
 mod kit;
 #[path = "../support/leftovers.rs"]

@@ -197,3 +197,56 @@ async fn a_row_of_bad_messages_does_not_delay_a_good_one() {
     let (handled, _receiver) = mpsc::channel();
     assert_eq!(actor.send(Note(handled)).timeout(crate::processes::PATIENCE).await, Ok(()));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_threads_of_a_test_use_its_runtime() {
+    let both_run = Barrier::new(2);
+    let test = |name: &str| {
+        let _rt = Runtime::builder().namespace(name).init().unwrap();
+        both_run.wait();
+        let namespace = || Runtime::current().unwrap().namespace().to_owned();
+        let found = tokio::runtime::Runtime::new().unwrap().block_on(async {
+            [
+                tokio::spawn(async move { namespace() }).await.unwrap(),
+                tokio::task::spawn_blocking(namespace).await.unwrap(),
+            ]
+        });
+        both_run.wait();
+        assert_eq!(found, [name, name]);
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| test("first"));
+        scope.spawn(|| test("second"));
+    });
+}
+
+fn lose_work_in_a_drain() {
+    actix::System::new().block_on(async {
+        let rt = Runtime::init().unwrap();
+        let fragile = Fragile::remote();
+        let _endless = rt.accept_work().unwrap();
+        let own = rt.clone();
+        let caller = std::thread::spawn(move || {
+            crate::wait_until("the drain begins", || own.is_draining());
+            drop(fragile.idle());
+            fragile.refuse().get().unwrap_err();
+        });
+        assert!(!rt.drain(Duration::from_secs(3)));
+        caller.join().unwrap();
+    });
+}
+
+#[test]
+fn a_drain_reports_a_dropped_refusal_and_a_blocked_thread() {
+    const CHILD: &str = "ACTINIC_TEST_CHILD";
+    if std::env::var_os(CHILD).is_some() {
+        return lose_work_in_a_drain();
+    }
+    let mut program = Command::new(std::env::current_exe().unwrap());
+    let output = program.args(["a_drain_reports_a_dropped_refusal", "--nocapture"]).env(CHILD, "yes").output().unwrap();
+    let log = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{log}");
+    assert!(log.contains("it has refused `Fragile.idle`") && log.contains("drain_async"), "{log}");
+    assert!(!log.contains("Fragile.refuse"), "an error that the program has read is not reported: {log}");
+}

@@ -11,12 +11,14 @@ import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 SKIPPED = 77
 ACTINIC = f'actinic = {{ path = {json.dumps(str(ROOT))}, default-features = false, features = ["sqlite", "web"] }}'
-TLS_CRATES = {"aws-lc-rs", "aws-lc-sys", "native-tls", "openssl", "openssl-sys", "rcgen", "ring", "rustls", "rustls-webpki"}
+SUPERVISE = f'actinic-supervise = {{ path = {json.dumps(str(ROOT / "actors/supervise"))} }}'
 NETWORK_ERRORS = re.compile(r"spurious network error|download of \S+ failed|failed to download|offline mode|--offline")
 
 # The other dependency of each application.
@@ -30,7 +32,8 @@ NEIGHBOURS = [
     'diesel = { version = "2", features = ["sqlite"] }',
     'inventory = "*"',
 ]
-OLDEST_RUSQLITE_MINOR = 37
+# A newer release of rusqlite only gives a notice, so that it does not fail the tests of an unchanged checkout.
+RUSQLITE_MINORS = range(37, 45)
 
 
 class CheckError(Exception):
@@ -72,11 +75,12 @@ def check_beside(neighbour: str) -> str:
     return f"{name} {alone}, rusqlite {' and '.join(sorted(together['rusqlite']))}"
 
 
-def check_supervise_links_no_tls() -> None:
-    arguments = ["--locked", "--package", "actinic-supervise", "--edges", "normal", "--prefix", "none", "--target", "all"]
-    linked = {line.split()[0] for line in cargo(ROOT, "tree", *arguments).splitlines() if line}
-    if found := linked & TLS_CRATES:
-        raise CheckError(f"actinic-supervise links {sorted(found)}")
+def check_supervise_needs_only_actix() -> str:
+    """So it links no TLS."""
+    beside_actix = resolve(SUPERVISE).keys() - resolve('actix = "0.13"').keys()
+    if beside_actix != {"actinic-supervise", "actinic-actors-supervision"}:
+        raise CheckError(f"actinic-supervise adds {sorted(beside_actix)} to Actix")
+    return "it adds no other crate to Actix"
 
 
 def main() -> int:
@@ -85,15 +89,18 @@ def main() -> int:
     except CheckError as error:
         print(error)
         return SKIPPED if NETWORK_ERRORS.search(str(error)) else 1
-    minors = range(OLDEST_RUSQLITE_MINOR, int(newest_rusqlite.split(".")[1]) + 1)
-    rusqlites = [f'rusqlite = "0.{minor}"' for minor in minors]
+    if int(newest_rusqlite.split(".")[1]) not in RUSQLITE_MINORS:
+        print(f"notice: rusqlite {newest_rusqlite} exists; raise the range in Cargo.toml and in this file")
 
+    neighbours = [*NEIGHBOURS, *(f'rusqlite = "0.{minor}"' for minor in RUSQLITE_MINORS)]
+    checks: dict[str, Callable[[], str]] = {neighbour: partial(check_beside, neighbour) for neighbour in neighbours}
+    checks["actinic-supervise"] = check_supervise_needs_only_actix
     status = 0
-    for neighbour in [*NEIGHBOURS, *rusqlites, 'rusqlite = "*"']:
+    for name, check in checks.items():
         try:
-            print(f"ok: {neighbour}: {check_beside(neighbour)}", flush=True)
+            print(f"ok: {name}: {check()}", flush=True)
         except CheckError as error:
-            print(f"FAILED: {neighbour}\n{error}", flush=True)
+            print(f"FAILED: {name}\n{error}", flush=True)
             status = 1
     return status
 

@@ -560,3 +560,50 @@ both! {
         drop(rt);
     }
 }
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Note(&'static str);
+
+fn note_recipient(notes: &crate::NotesHandle) -> Recipient<Note> {
+    notes.recipient(|notes, Note(text)| notes.add(text)).unwrap()
+}
+
+both! {
+    fn recipients_of_one_actor_are_equal(_rt: Runtime) {
+        let notes = Notes::remote();
+        let recipient = note_recipient(&notes);
+        assert!(recipient == note_recipient(&notes.clone()));
+        assert!(recipient != note_recipient(&Notes::remote()));
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        assert!(sum.recipient::<Add>().unwrap() == sum.recipient().unwrap());
+    }
+
+    fn a_weak_recipient_lasts_as_long_as_its_actor(rt: Runtime) {
+        let notes = Notes::remote();
+        let weak = note_recipient(&notes).downgrade();
+        for count in 1..=200 {
+            block_on(weak.upgrade().unwrap().send(Note("weak"))).unwrap();
+            assert_eq!(notes.all().get().unwrap().len(), count);
+        }
+        let strong = note_recipient(&notes);
+        let exit = notes.watch();
+        drop(notes);
+        block_on(strong.send(Note("a recipient counts as a handle"))).unwrap();
+        drop(strong);
+        assert_eq!(rt.get_timeout(exit, PATIENCE).unwrap(), Exit::Normal);
+        wait_until("the weak recipient has ended", || weak.upgrade().is_none());
+    }
+
+    fn a_feed_of_a_quiet_stream_ends_with_a_kill(_rt: Runtime) {
+        let notes = Notes::remote();
+        let texts = futures::StreamExt::chain(futures::stream::iter(["only"]), futures::stream::pending());
+        let error = std::thread::scope(|scope| {
+            let feeding = scope.spawn(|| block_on(notes.feed(texts, |notes, text| notes.add(text))));
+            notes.wait_for(1);
+            notes.kill();
+            feeding.join().unwrap().unwrap_err()
+        });
+        assert!(error.to_string().contains("killed"), "{error}");
+    }
+}

@@ -47,6 +47,8 @@ mod modes;
 mod network;
 mod outside_calls;
 mod passivations;
+#[cfg(feature = "web")]
+mod plain_drains;
 #[cfg(feature = "postgres")]
 #[path = "../support/postgres.rs"]
 mod postgres;

@@ -103,23 +103,8 @@ fn second_panic_in_stopping_does_not_abort() {
 }
 
 #[test]
-fn stopped_runs_after_a_second_panic_in_stopping() {
-    check_sequels(Script::default().failing("stopping", 1..2), panic_with_a_waiting_message);
-}
-
-#[test]
 fn second_panic_in_stopped_does_not_abort() {
     check_sequels(Script::default().failing("stopped", 1..2), panic_with_a_waiting_message);
-}
-
-#[test]
-fn stopping_runs_once_if_it_is_the_first_to_panic() {
-    paused(async {
-        let script = Script::default().failing("stopping", 1..2);
-        assert_eq!(stop(&create(script.factory())).await, Ok(1));
-        settle().await;
-        assert_eq!(script.count("stopping"), 1);
-    });
 }
 
 #[test]

@@ -6,7 +6,7 @@ use actix::prelude::*;
 use futures::StreamExt;
 use tokio::time::{sleep, Instant};
 
-use crate::script::{Action, Actions, Reply, Script, Step};
+use super::script::{Action, Actions, Reply, Script, Step};
 
 /// After the last step: longer than any chain of delays in a script.
 const TIME_TO_SETTLE: Duration = Duration::from_secs(10_000_000);
