@@ -81,7 +81,10 @@ fn an_idempotent_call_runs_again_only_after_an_error() {
     let folder = data.path().join("sqlite");
     // An answer expires, so it moves to the current day.
     let update = "UPDATE rows SET key = unhex(printf('05%016x', ?) || hex(substr(key, 10))) WHERE hex(key) LIKE '05%'";
-    assert_eq!(database(&folder).execute(update, [UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400]).unwrap(), 1);
+    assert_eq!(
+        database(&folder).execute(update, [UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() / 86_400]).unwrap(),
+        1
+    );
     let rt = in_folder(&folder).init().unwrap();
     let ada = Diary::of("ada");
     assert_eq!(rt.get(ada.idempotent("ok").note("once", Some(None))).unwrap(), "release");

@@ -100,7 +100,7 @@ fn a_released_key_is_refused_with_another_request() {
     // An answer expires, so it moves to the current day.
     let update = "UPDATE rows SET key = unhex(printf('05%016x', ?) || hex(substr(key, 10))) WHERE hex(key) LIKE '05%'";
     let today = UNIX_EPOCH.elapsed().unwrap().as_secs() / DAY.as_secs();
-    assert_eq!(database(&folder).execute(update, [today]).unwrap(), 4);
+    assert_eq!(database(&folder).execute(update, [today.cast_signed()]).unwrap(), 4);
     let rt = in_folder(&folder).init().unwrap();
 
     // The answer of the call to `ada` cannot reveal the first of these.

@@ -48,7 +48,7 @@ fn a_move_continues_a_released_state() {
     let at = released.windows(ended.len()).position(|part| part == ended).unwrap();
     let row = [&released[..at], &running, &released[at + ended.len()..]].concat();
     let database = database(&folder);
-    let epoch: u64 =
+    let epoch: i64 =
         database.query_row("SELECT epoch FROM partitions WHERE id = ?", [partition], |row| row.get(0)).unwrap();
     let key = numbered(CARRIED, &epoch.to_be_bytes(), 0);
     database.execute("INSERT INTO rows VALUES (?, ?, ?)", params![partition, key, row]).unwrap();
@@ -63,7 +63,7 @@ fn a_carried_state_ends_with_its_service() {
     let folder = data.path().join("moved");
     // As if the service had stopped before the next host claimed the partition.
     let (partition, key, _) = rows_where(&folder, IS_CARRIED).remove(0);
-    let epoch = u64::from_be_bytes(*key[CARRIED.len()..].first_chunk().unwrap());
+    let epoch = i64::from_be_bytes(*key[CARRIED.len()..].first_chunk().unwrap());
     database(&folder).execute("UPDATE partitions SET epoch = ? WHERE id = ?", params![epoch, partition]).unwrap();
     let rt = replica(&folder, "later");
     assert_eq!(add_to_basket(&rt, "today"), ["today"]);
