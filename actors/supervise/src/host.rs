@@ -111,12 +111,14 @@ pub struct Host {
 struct Stops {
     began: Instant,
     streak: RestartStreak,
+    /// The number of messages that the life had taken at its last stop.
+    taken: u32,
     pause: Option<Timer>,
 }
 
 impl Host {
     fn new(body: Box<dyn Body>, record: Arc<Record>, rules: Rules, keeper: Rc<dyn Keeper>) -> Self {
-        let stops = Stops { began: Instant::now(), streak: RestartStreak::default(), pause: None };
+        let stops = Stops { began: Instant::now(), streak: RestartStreak::default(), taken: 0, pause: None };
         Self {
             body,
             record,
@@ -207,6 +209,7 @@ impl Host {
         let is_prepared = self.phase == Phase::Prepared;
         self.phase = Phase::Living;
         self.next_life = number + 1;
+        self.stops.taken = 0;
         self.keeper.on_life_begun();
         self.record.begin(number);
         if is_prepared {
@@ -241,6 +244,10 @@ impl Host {
         }
         if let Some(backoff) = backoff.filter(|_| has_resumed) {
             let stops = &mut self.stops;
+            if stops.taken != self.record.taken() {
+                stops.taken = self.record.taken();
+                stops.streak.end();
+            }
             let salt = Arc::as_ptr(&self.record).addr() as u128;
             let due = stops.streak.due(stops.began.elapsed(), &backoff, 0, salt);
             stops.streak.started(due);

@@ -37,9 +37,10 @@
 //! |---|---|---|---|
 //! | [`start`], [`create`] | `Actor::start`, `Actor::create` | ends | ends; its callers get an error at once |
 //! | [`restartable`] | the same, if a closure can create the actor again | ends | restarts with a new state |
-//! | [`supervise`] | `Supervisor::start` | restarts with the same state | restarts with a new state |
+//! | [`supervise`] | `Supervisor::start` | restarts with the same state, while it has an address | restarts with a new state, while it has an address |
 //!
-//! After a panic, the hooks `stopping` and `stopped` run, and the state is dropped with its timers and streams. The sender of the
+//! After a panic, the hooks `stopping` and `stopped` run, and the state is dropped with its timers, streams, futures and
+//! notifications. The sender of the
 //! message gets `MailboxError::Closed`. If the actor restarts, the other messages wait for the next state. A `ResponseFuture` runs
 //! outside of its actor, so its panic fails only its own message, as in Actix.
 //!

@@ -41,8 +41,11 @@ use self::{
 /// # });
 /// ```
 ///
-/// The actors may run on any arbiters. The tree itself is an Actix actor on the arbiter that has started its top supervisor. All its
-/// actors end with that arbiter. Dropping a `Supervisor` stops none.
+/// The actors may run on any arbiters, but only those of one arbiter stop and start in order. A group restarts once all its actors have
+/// stopped.
+///
+/// The tree itself is an Actix actor on the arbiter that has started its top supervisor, and all its actors end with that arbiter. A
+/// supervisor stays in its tree until it [is stopped](Self::stop), also after this value is dropped.
 #[derive(Clone)]
 pub struct Supervisor {
     tree: Addr<Tree>,
@@ -110,12 +113,15 @@ impl SupervisorBuilder {
     ///
     /// Its parent then restarts it with all its actors, and counts that towards its own limit. A top supervisor restarts in this way
     /// at most five times within ten seconds, and never with a limit from [`RestartLimit::in_all`]. Then it [ends](Supervisor::ended).
+    ///
+    /// The back-off of an actor that never starts outgrows a short window. To give up on such an actor, use `RestartLimit::in_all`.
     pub fn limit(mut self, limit: RestartLimit) -> Self {
         self.spec.limit = limit;
         self
     }
 
-    /// The wait before the supervisor restarts after its own failure.
+    /// The wait before the supervisor restarts after its own failure. By default it doubles from 1 ms to 30 s, while each failure
+    /// follows within ten times the last wait.
     pub fn backoff(mut self, backoff: Backoff) -> Self {
         self.spec.backoff = backoff;
         self

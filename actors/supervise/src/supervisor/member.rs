@@ -4,7 +4,7 @@ use std::{
     cell::Cell,
     sync::{
         atomic::{AtomicU64, Ordering},
-        Arc,
+        Arc, OnceLock,
     },
     task::Context,
 };
@@ -13,7 +13,7 @@ use actinic_actors_supervision::{Exit, MemberId};
 use actix::Addr;
 use futures_util::task::AtomicWaker;
 
-use super::tree::{Event, Tree};
+use super::tree::{Alive, Event, Tree};
 use crate::host::{Admission, Crash, Keeper, LifeStage, Wanted};
 
 /// The flags of `Orders::word`, above the number of the latest permitted life.
@@ -24,6 +24,8 @@ const MUST_END: u64 = 1 << 33;
 struct Orders {
     word: AtomicU64,
     host: AtomicWaker,
+    /// It lasts as long as the host, also if the tree ends first.
+    alive: OnceLock<Alive>,
 }
 
 impl Orders {
@@ -55,6 +57,11 @@ pub(super) struct Permit(Arc<Orders>);
 impl Permit {
     pub(super) fn new() -> Self {
         Self(Arc::default())
+    }
+
+    /// The supervisors above the actor end only after its host.
+    pub(super) fn delay_ends(&self, alive: Alive) {
+        let _ = self.0.alive.set(alive);
     }
 
     pub(super) fn latest_life(&self) -> u32 {

@@ -44,15 +44,14 @@ impl Message for Event {
 }
 
 /// Each supervisor and each host below it holds a clone. `Supervisor::ended` waits for the drop of the last one.
-type Alive = Vec<watch::Sender<()>>;
+pub(super) type Alive = Vec<watch::Sender<()>>;
 
 pub(super) struct Tree {
     core: SupervisionCore,
     began: Instant,
     permits: BTreeMap<MemberId, Permit>,
-    /// For each supervisor and each host: the senders of the supervisors from there upwards.
+    /// For each supervisor: the senders of the supervisors from there upwards.
     supervisors: BTreeMap<SupervisorId, Alive>,
-    hosts: BTreeMap<MemberId, Alive>,
     timer: SpawnHandle,
     effects: Vec<Effect>,
 }
@@ -64,7 +63,6 @@ impl Tree {
             began: Instant::now(),
             permits: BTreeMap::new(),
             supervisors: BTreeMap::new(),
-            hosts: BTreeMap::new(),
             timer: SpawnHandle::default(),
             effects: Vec::new(),
         }
@@ -91,8 +89,8 @@ impl Tree {
     fn add_actor(&mut self, id: MemberId, supervisor: &IdSlot, spec: ActorSpec, permit: Permit) -> Option<()> {
         let supervisor = *supervisor.get()?;
         self.core.add_child(id, Some(supervisor), Arc::new(spec)).ok()?;
+        permit.delay_ends(self.upwards(supervisor));
         self.permits.insert(id, permit);
-        self.hosts.insert(id, self.upwards(supervisor));
         Some(())
     }
 
@@ -127,7 +125,6 @@ impl Tree {
                 self.core.end(id, &mut self.effects);
                 self.core.on_exit(now, id, Exit::Normal, &mut self.effects);
                 let _ = self.core.remove(id);
-                self.hosts.remove(&id);
             }
         }
     }
@@ -149,9 +146,11 @@ impl Tree {
                         tree.carry_out(ctx);
                     });
                 }
-                Effect::Escalated { .. } => warn("a supervisor has exceeded its limit of restarts, and has failed"),
-                Effect::SupervisorFailed { .. } => {
-                    warn("a supervisor has exceeded its limit of restarts, and ends with all its actors");
+                Effect::Escalated { supervisor, .. } => {
+                    warn(&format!("{supervisor} has exceeded its limit of restarts, and has failed"));
+                }
+                Effect::SupervisorFailed { supervisor } => {
+                    warn(&format!("{supervisor} has exceeded its limit of restarts, and ends with all its actors"));
                 }
                 // They are about links, watches and other processes.
                 Effect::Report { .. } | Effect::Notify { .. } | Effect::LinkFailed { .. } => {}

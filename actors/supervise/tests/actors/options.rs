@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actinic_supervise::{restartable, supervise, RestartPolicy, SpawnOptions};
+use actinic_supervise::{restartable, supervise, Backoff, RestartPolicy, SpawnOptions};
 use actix::prelude::*;
 use tokio::time::{sleep, Instant};
 
@@ -58,6 +58,19 @@ fn backoff_limits_the_starts_of_an_actor_that_stops() {
         sleep(10 * SECOND + SECOND / 2).await;
         assert_eq!(script.count("started"), 11);
         assert_eq!(script.count("created"), 1);
+    });
+}
+
+#[test]
+fn backoff_after_a_stop_does_not_grow_while_messages_are_handled() {
+    paused(async {
+        let backoff = Backoff { first: SECOND, jitter: 0.0, ..Backoff::default() };
+        let probe = SpawnOptions::new().backoff(backoff).supervise(Script::default().factory());
+        let begin = Instant::now();
+        for handled in 1..=10 {
+            assert_eq!(stop(&probe).await, Ok(handled));
+        }
+        assert_eq!(begin.elapsed().as_secs(), 9);
     });
 }
 

@@ -217,7 +217,6 @@ fn members_end_with_the_arbiter_of_the_tree() {
         let probe = under(&top).supervise(script.factory());
         assert_eq!(ping(&probe).await, Ok(1));
         arbiter.stop();
-        script.wait_for("dropped", 1).await;
         top.ended().await;
         assert_eq!(script.take(), "created started stopping stopped dropped");
         assert_eq!(ping(&probe).await, CLOSED);
