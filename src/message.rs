@@ -45,6 +45,7 @@ pub(crate) mod forwarder;
 mod host;
 mod keeper;
 pub(crate) mod lives;
+mod local_actors;
 pub(crate) mod open_responses;
 mod paused_clock;
 mod pauses;

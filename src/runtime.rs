@@ -8,7 +8,13 @@ pub(crate) mod group;
 mod refs;
 pub(crate) mod services;
 
-use std::{borrow::Cow, collections::BTreeMap, marker::PhantomData, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    marker::PhantomData,
+    sync::{atomic::Ordering, Arc},
+    time::Duration,
+};
 
 use actinic_actors::{
     core_worker::{last_calls, CoreWorker},
@@ -34,6 +40,7 @@ use parking_lot::RwLock;
 use tokio::runtime::RuntimeFlavor;
 
 pub use self::refs::{Cancel, Get};
+use self::services::Services;
 use crate::{
     data::Data,
     error::{Result, TaskError},
@@ -515,6 +522,8 @@ impl Runtime {
     /// 4. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the
     ///    other: supervised ones in reverse order of the tree, and the others between them, the latest first. So a hook can still
     ///    call the earlier ones. A parent stops just before its children, so a child's hook cannot call its parent.
+    ///    Actors of [`start`](crate::start), `create` and `restartable` without a supervisor stop together with all of their type. Those
+    ///    that still make calls after half of `timeout` stop then. Those that cannot stop in time are cut off, with their hooks.
     ///    On a cluster, this step covers only the actors that the driver has created.
     /// 5. Entities that these hooks have activated are passivated again. On a cluster, other jobs of the namespace take all of them over.
     ///
@@ -527,7 +536,8 @@ impl Runtime {
     ///
     /// It blocks the calling thread, and so the timers and sockets of that thread. In `async` code, use [`Runtime::drain_async`].
     pub fn drain(self, timeout: Duration) -> bool {
-        let is_drained = running(&self.node).is_none_or(|running| running.drain(timeout));
+        let is_drained = running(&self.node).is_none_or(|running| running.drain(timeout))
+            && !Services::of(&self.node).has_cut_off.load(Ordering::Relaxed);
         if !is_drained && is_only_thread_of_executor() {
             report::warn(
                 "a drain has timed out while it blocked the timers and sockets of its thread; \

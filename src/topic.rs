@@ -48,7 +48,10 @@ pub use crate::error::families::TopicError;
 use crate::{
     entity::{self, Activation, Input},
     object_ref::opaque::Opaque,
-    runtime::{drain_watchers::DrainWatcher, services::Services},
+    runtime::{
+        drain_watchers::{DrainWatcher, Watching},
+        services::Services,
+    },
     Cancel, Data, Entity, Handle, ObjectRef, TaskError, TaskErrorKind,
 };
 
@@ -411,8 +414,10 @@ impl<T: Data> Stream for Subscription<T> {
         let this = self.get_mut();
         let polled = this.poll_message(cx);
         match (&polled, this.watcher.take()) {
-            (Poll::Pending, None) => this.watcher = this.node.upgrade().as_ref().and_then(DrainWatcher::of_this_task),
-            (Poll::Ready(None), Some(watcher)) => watcher.on_drain(),
+            (Poll::Pending, None) => {
+                this.watcher = this.node.upgrade().and_then(|node| DrainWatcher::of_this_task(&node, Watching::Reader));
+            }
+            (Poll::Ready(None), Some(watcher)) => watcher.drop_after_poll(),
             (_, watcher) => this.watcher = watcher,
         }
         polled

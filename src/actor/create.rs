@@ -40,7 +40,10 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
-    runtime::{running, services::Services},
+    runtime::{
+        running,
+        services::{Services, StopBy},
+    },
     task::task_cell::args::{AnyArgs, ArgSlot},
 };
 
@@ -204,7 +207,7 @@ fn on_created(node: &Arc<Engine>, id: ActorId, handle: &AnyHandle, stops_in_orde
             node,
             id,
             is_supervised,
-            Arc::new(move || Some(weak.upgrade()?.stop_for_drain())),
+            StopBy::Itself(Arc::new(move || Some(weak.upgrade()?.stop_for_drain()))),
         ));
     }
 }

@@ -2,20 +2,24 @@
 
 use std::{
     cell::RefCell,
+    collections::HashMap,
     future::poll_fn,
     rc::{Rc, Weak},
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
 use futures::FutureExt;
 
-use super::keeper::KeptHost;
+use super::{keeper::KeptHost, lives::Lives};
 
 struct SharedHost {
     /// `None` after its end.
     host: Option<KeptHost>,
     /// That of its task in the executor.
     waker: Waker,
+    /// Its address is the key in `HOSTS`.
+    lives: Arc<Lives>,
 }
 
 impl SharedHost {
@@ -29,19 +33,25 @@ impl SharedHost {
     }
 }
 
+impl Drop for SharedHost {
+    fn drop(&mut self) {
+        let _ = HOSTS.try_with(|hosts| hosts.borrow_mut().remove(&key_of(&self.lives)));
+    }
+}
+
 thread_local! {
-    static HOSTS: RefCell<Vec<Weak<RefCell<SharedHost>>>> = const { RefCell::new(Vec::new()) };
+    static HOSTS: RefCell<HashMap<usize, Weak<RefCell<SharedHost>>>> = RefCell::default();
+}
+
+fn key_of(lives: &Lives) -> usize {
+    std::ptr::from_ref(lives).addr()
 }
 
 pub(super) fn spawn(host: KeptHost) {
-    let shared = Rc::new(RefCell::new(SharedHost { host: Some(host), waker: Waker::noop().clone() }));
-    HOSTS.with_borrow_mut(|hosts| {
-        if hosts.len() == hosts.capacity() {
-            hosts.retain(|host| host.strong_count() > 0);
-            hosts.reserve(hosts.len());
-        }
-        hosts.push(Rc::downgrade(&shared));
-    });
+    let lives = host.lives().clone();
+    let key = key_of(&lives);
+    let shared = Rc::new(RefCell::new(SharedHost { host: Some(host), waker: Waker::noop().clone(), lives }));
+    HOSTS.with_borrow_mut(|hosts| hosts.insert(key, Rc::downgrade(&shared)));
     actix::spawn(poll_fn(move |cx| {
         let mut shared = shared.borrow_mut();
         shared.waker.clone_from(cx.waker());
@@ -49,15 +59,11 @@ pub(super) fn spawn(host: KeptHost) {
     }));
 }
 
-/// Lets the actors of this thread handle messages, except one that is running.
-pub(super) fn poll_hosts() {
-    if tokio::runtime::Handle::try_current().is_err() {
-        return;
-    }
-    for host in HOSTS.with_borrow(Clone::clone).iter().filter_map(Weak::upgrade) {
-        if let Ok(mut host) = host.try_borrow_mut() {
-            let _ = host.poll();
-            host.waker.wake_by_ref();
-        }
-    }
+/// Lets an actor handle messages if it belongs to this thread, unless it is running.
+pub(super) fn poll_host(lives: &Lives) {
+    let Some(host) = HOSTS.with_borrow(|hosts| hosts.get(&key_of(lives))?.upgrade()) else { return };
+    if let (Ok(mut host), Ok(_executor)) = (host.try_borrow_mut(), tokio::runtime::Handle::try_current()) {
+        let _ = host.poll();
+        host.waker.wake_by_ref();
+    };
 }

@@ -192,6 +192,10 @@ impl KeptHost {
         Self { host, keeper, pauses: None, clock_hold: None, _end: end, thread }
     }
 
+    pub(super) fn lives(&self) -> &Arc<Lives> {
+        &self.keeper.lives
+    }
+
     /// During a drain, this skips the polls that only timers have caused.
     fn poll_unless_paused(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(engine) = self.keeper.draining_engine() else { return Pin::new(&mut self.host).poll(cx) };

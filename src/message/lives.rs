@@ -7,7 +7,7 @@ use std::{
         Arc, OnceLock, Weak,
     },
     thread::{self, ThreadId},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use actinic_actors::{
@@ -15,20 +15,17 @@ use actinic_actors::{
     runtime::{
         actor::{mailbox::ActorPhase, AnyActor},
         blocking, context,
-        drain::let_all_end,
         engine::Engine,
         shutdown::wait_until,
     },
-    sorted::SortedMap,
     supervision::{DeadLetter, DeadLetterReason},
 };
-use actinic_gcs::ActorId;
 use actinic_supervise::host::{self, LifeStage, Panic, Record, Wanted};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::{watch, Semaphore};
 
-use super::{delivery::Delivery, forwarder::Forwarders, proxy::ActixActorHandle};
+use super::{delivery::Delivery, proxy::ActixActorHandle};
 
 /// The longest time that a spawn or a lookup waits for the end of the actor with its name.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -68,6 +65,8 @@ struct State {
     thread: Option<ThreadId>,
     /// Whether that thread belongs to the program. A drain or a shutdown may block it.
     is_in_program: bool,
+    /// See [`local_actors`](super::local_actors).
+    stops_with_type: bool,
     proxy: Option<Weak<dyn AnyActor>>,
     /// Keeps the proxy alive as long as the host runs.
     handle: Option<ActixActorHandle>,
@@ -107,6 +106,8 @@ pub struct Lives {
     pub(super) is_probed: AtomicBool,
     /// The number of messages that all lives have taken.
     pub(super) taken: AtomicU64,
+    /// The polls during a drain for which neither a timer, a socket nor a probe was the cause.
+    pub(super) polls_with_work: AtomicU64,
     pub(super) host: AtomicWaker,
     /// Whether an address of the mailbox exists.
     has_address: Box<dyn Fn() -> bool + Send + Sync>,
@@ -139,7 +140,7 @@ impl Lives {
             is_draining: AtomicBool::new(false),
             is_probed: AtomicBool::new(false),
             taken: AtomicU64::new(0),
-
+            polls_with_work: AtomicU64::new(0),
             host: AtomicWaker::new(),
             has_address: Box::new(has_address),
             may_end: AtomicBool::new(false),
@@ -149,27 +150,31 @@ impl Lives {
         })
     }
 
+    /// The host is woken only if it has something to do, and before it can see that. While a wake-up from another thread is on its
+    /// way, the timers of the host cannot wake it, and a [paused clock](super::paused_clock) would pass them.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
+        let before = state.wanted();
         change(&mut state);
-        let permitted = if let Wanted::Life(life) = state.wanted() { life } else { NO_LIFE };
+        let wanted = state.wanted();
+        let permitted = if let Wanted::Life(life) = wanted { life } else { NO_LIFE };
         self.permitted.store(permitted, Ordering::Release);
-        drop(state);
-        self.host.wake();
+        if wanted != before {
+            self.host.wake();
+        }
     }
 
     /// The proxy exists. The first life can begin, unless it `waits` for the constructor of the proxy.
     pub(super) fn begin(&self, proxy: &Arc<dyn AnyActor>, handle: ActixActorHandle, waits: bool) {
-        let mut state = self.state.lock();
-        state.proxy = Some(Arc::downgrade(proxy));
-        state.is_permitted |= state.permits == 0 && !waits;
-        if state.has_ended {
-            drop(state);
-            return proxy.clone().stop();
+        let mut handle = Some(handle);
+        self.change(|state| {
+            state.proxy = Some(Arc::downgrade(proxy));
+            state.is_permitted |= state.permits == 0 && !waits;
+            state.handle = handle.take_if(|_| !state.has_ended);
+        });
+        if handle.is_some() {
+            proxy.clone().stop();
         }
-        state.handle = Some(handle);
-        drop(state);
-        self.change(|_| {});
     }
 
     pub(super) fn set_lookup(&self, lookup: Arc<dyn Any + Send + Sync>) {
@@ -185,8 +190,19 @@ impl Lives {
         self.state.lock().thread = Some(thread::current().id());
     }
 
-    pub(super) fn set_in_program(&self) {
-        self.state.lock().is_in_program = true;
+    pub(super) fn set_in_program(&self, stops_with_type: bool) {
+        let mut state = self.state.lock();
+        state.is_in_program = true;
+        state.stops_with_type = stops_with_type;
+    }
+
+    pub(super) fn stops_with_type(&self) -> bool {
+        self.state.lock().stops_with_type
+    }
+
+    /// Refuses further messages from the threads of the program.
+    pub(super) fn begin_drain(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn is_in_program(&self) -> bool {
@@ -200,10 +216,10 @@ impl Lives {
     /// Ends an actor of the thread that a drain blocks, with its hooks. It cannot wait for a timer or a socket.
     pub(super) fn end_on_this_thread(&self) {
         self.close();
-        super::caller_thread::poll_hosts();
+        super::caller_thread::poll_host(self);
         if !self.has_ended() {
             self.end();
-            super::caller_thread::poll_hosts();
+            super::caller_thread::poll_host(self);
         }
     }
 
@@ -324,7 +340,7 @@ impl Lives {
         }
     }
 
-    fn probe(&self) {
+    pub(super) fn probe(&self) {
         self.is_probed.store(true, Ordering::SeqCst);
         self.host.wake();
     }
@@ -458,53 +474,5 @@ impl Lives {
             }
             proxy.crash(reason);
         }
-    }
-}
-
-/// The plain actors of a runtime that come from a factory. The engine does not see their messages.
-#[derive(Default)]
-pub(crate) struct LocalActors(pub(super) Mutex<SortedMap<ActorId, Arc<Lives>>>);
-
-impl LocalActors {
-    fn all(&self) -> Vec<Arc<Lives>> {
-        self.0.lock().values().cloned().collect()
-    }
-
-    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
-    pub(crate) fn close(&self, proxy: ActorId) -> bool {
-        let lives = self.0.lock().get(&proxy).cloned();
-        lives.inspect(|lives| lives.close()).is_some()
-    }
-
-    /// Refuses further messages from the threads of the program.
-    pub(crate) fn begin_drain(&self) {
-        self.all().iter().for_each(|lives| lives.is_draining.store(true, Ordering::Relaxed));
-    }
-
-    /// Waits until these actors, the forwarders and all tasks are idle at the same time, but not after `until`.
-    pub(crate) fn settle(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
-        // A probe can continue a future of a context, which submits its next task.
-        let progress = |all: &[Arc<Lives>]| {
-            let submitted = (!all.is_empty()).then(|| node.stats()).map(|stats| stats.tasks_submitted);
-            (all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>(), submitted)
-        };
-        let probe = |all: &[Arc<Lives>]| {
-            all.iter().for_each(|lives| lives.probe());
-            // The timers and sockets of this thread do not run before the drain has ended, so it cannot wait for these actors.
-            super::caller_thread::poll_hosts();
-            all.iter()
-                .filter(|lives| !lives.is_on_this_thread())
-                .all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
-        };
-        wait_until(until, || {
-            let all = self.all();
-            let before = progress(&all);
-            // The second probe makes each actor take the messages that were sent after its first one.
-            probe(&all)
-                && forwarders.wait_for_all(until)
-                && let_all_end(node, until)
-                && probe(&self.all())
-                && progress(&self.all()) == before
-        });
     }
 }

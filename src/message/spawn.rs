@@ -24,7 +24,7 @@ use crate::{
     error::{Error, Result},
     message::system::MessageSystem,
     object_ref::opaque::Opaque,
-    runtime::services::Services,
+    runtime::services::{Services, StopBy},
     task::arg::Arg,
     Runtime,
 };
@@ -42,6 +42,8 @@ pub struct SpawnOptions {
     pub(super) own_thread: bool,
     pub(super) mailbox: Option<usize>,
     pub(super) given: GivenRestarts,
+    /// Whether they start an actor of `supervise`.
+    pub(super) is_for_supervise: bool,
 }
 
 /// The options that the program has set itself. Only these apply to the restart of [`supervise`](super::supervise) after `ctx.stop()`.
@@ -53,8 +55,14 @@ pub(super) struct GivenRestarts {
 
 impl Default for SpawnOptions {
     fn default() -> Self {
-        Self { creation: Creation::default(), own_thread: false, mailbox: None, given: GivenRestarts::default() }
-            .max_restarts(-1)
+        Self {
+            creation: Creation::default(),
+            own_thread: false,
+            mailbox: None,
+            given: GivenRestarts::default(),
+            is_for_supervise: false,
+        }
+        .max_restarts(-1)
     }
 }
 
@@ -183,7 +191,9 @@ where
         Some(super::reference::close(&closed, &proxy))
     });
     let (id, kept) = (proxy.id()?, is_detached.then(|| address.clone()));
-    let (on_death, weak_node) = (Services::stop_in_order(&node, id, is_supervised, stopper), Arc::downgrade(&node));
+    let by = if lives.stops_with_type() { StopBy::Type(lives.type_name) } else { StopBy::Itself(stopper) };
+    let on_death = Services::stop_in_order(&node, id, is_supervised, by);
+    let weak_node = Arc::downgrade(&node);
     MessageSystem::of(&node).local_actors.0.lock().insert(id, lives.clone());
     proxy.after_death(move |exit| {
         // Before its first life and between two, the proxy has no state that could do this in its `Drop`.
@@ -300,7 +310,7 @@ where
             &node,
             proxy.id()?,
             is_supervised,
-            Arc::new(move || Some(weak.upgrade()?.stop())),
+            StopBy::Itself(Arc::new(move || Some(weak.upgrade()?.stop()))),
         ));
     }
     Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })

@@ -16,13 +16,19 @@ use super::{
     keeper::{End, Home, KeptHost},
     spawn::{register, SpawnOptions},
 };
-use crate::error::{Error, Result};
+use crate::{
+    error::{Error, Result},
+    runtime::accepted_work::accept_work,
+};
 
 /// Takes the place of `actor.start()`: see [`actinic_supervise::start`].
 ///
 /// Under a runtime, the state API lists the actor, a [drain](crate::Runtime::drain) lets it handle its messages and run its hooks, and it
 /// ends with the runtime. Without one, this is the function of that crate. The same holds for [`create`], [`restartable`] and
 /// [`supervise`].
+///
+/// During a drain, only actors and requests can start a further actor. For other code of the program, the actor is dropped without a
+/// hook, and its address is closed. So a loop that accepts connections needs no change. [`supervise`] is never refused.
 ///
 /// ```
 /// use actix::prelude::*;
@@ -95,7 +101,7 @@ pub fn system_service<A: SystemService>(arbiter: &ArbiterHandle) -> Addr<A> {
     or_closed(SpawnOptions::new().in_arbiter(arbiter).supervise(new_service))
 }
 
-/// Without options, a start fails only if the runtime ends at that moment. The actor has ended with it.
+/// Without options, a start fails only if the runtime is drained or ends.
 fn or_closed<A: Actor>(started: Result<Addr<A>>) -> Addr<A> {
     started.unwrap_or_else(|_| Mailbox::new(None).address())
 }
@@ -112,7 +118,8 @@ impl SpawnOptions {
     /// [`start`] with these options.
     ///
     /// # Errors
-    /// Outside of an Actix system or a `LocalSet`, if the name is taken, or if an option is invalid. A name needs a runtime.
+    /// Outside of an Actix system or a `LocalSet`, if the name is taken, if an option is invalid, or if a drain refuses the actor. A
+    /// name needs a runtime.
     pub fn start<A: Actor<Context = Context<A>>>(&self, actor: A) -> Result<Addr<A>> {
         self.create(|_ctx| actor)
     }
@@ -177,10 +184,11 @@ impl SpawnOptions {
     /// The host restarts after `ctx.stop()`, so the proxy needs a policy only for panics.
     fn for_supervise(&self) -> (Self, Rules) {
         let rules = Rules::like_supervisor(self.given.policy, self.given.backoff);
-        match self.given.policy {
-            Some(RestartPolicy::Always) => (self.clone().restart_policy(RestartPolicy::OnFailure), rules),
-            _ => (self.clone(), rules),
+        let mut options = Self { is_for_supervise: true, ..self.clone() };
+        if self.given.policy == Some(RestartPolicy::Always) {
+            options = options.restart_policy(RestartPolicy::OnFailure);
         }
+        (options, rules)
     }
 
     /// The runtime of this thread. `None` if there is none, and no option needs one.
@@ -212,7 +220,9 @@ impl SpawnOptions {
         hosting: Arc<Hosting<A>>,
     ) -> Result<Registered<A>> {
         let end = End::of(&hosting);
-        hosting.lives.set_in_program();
+        hosting.lives.set_in_program(!self.is_for_supervise && self.creation.options.supervisor.is_none());
+        // A drain either waits until the actor has its proxy, or refuses it.
+        let _work = if self.is_for_supervise { None } else { Some(accept_work(engine)?) };
         match register(engine.clone(), self, address.clone(), hosting)?.address() {
             Some(found) if found == address => Ok(Registered::New(end)),
             Some(found) => Ok(Registered::Found(found.clone())),

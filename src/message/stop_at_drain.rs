@@ -1,17 +1,23 @@
 //! Lets a drain stop an Actix actor that Actinic has not started.
 
-use std::{future::Future, sync::Arc};
+use std::future::pending;
 
-use actinic_actors::runtime::{context, engine::Engine};
+use actinic_actors::{runtime::context, type_names::type_name};
 use actix::prelude::*;
 
-use crate::runtime::{drain_watchers::DrainWatcher, services::Services};
+use crate::runtime::{
+    drain_watchers::{DrainWatcher, Watching},
+    services::Services,
+};
 
-/// Stops the actor of `ctx` when a [drain](crate::Runtime::drain) begins, or the runtime ends. The drain accepts the calls of its
-/// `stopping` and `stopped`. Call it in `started`.
+/// Stops the actor of `ctx` when a [drain](crate::Runtime::drain) begins, or the runtime ends. Call it at the beginning of `started`.
 ///
-/// This is for an actor that only Actix can start, such as one with a `WebsocketContext`. Like a timer, it keeps an actor without an
-/// address alive. Without a runtime it has no effect.
+/// The drain accepts the calls of the actor until it has ended, and waits up to half of its time for that. It cannot wait for an actor
+/// of the thread that it blocks.
+///
+/// This is for a session with a client, above all for one that only Actix can start, such as one with a `WebsocketContext`. It does not
+/// suit an actor that restarts after `ctx.stop()`. Like a timer, it keeps an actor without an address alive. Without a runtime it has no
+/// effect.
 ///
 /// ```
 /// use actix::prelude::*;
@@ -41,19 +47,14 @@ where
     A: Actor<Context = C>,
     C: AsyncContext<A>,
 {
-    if let Ok(engine) = context::with_thread(|thread| thread.node.clone()) {
-        ctx.spawn(fut::wrap_future(drain_begins(&engine)).map(|(), _: &mut A, ctx: &mut C| ctx.stop()));
-    }
-}
-
-fn drain_begins(engine: &Arc<Engine>) -> impl Future<Output = ()> {
-    let mut is_closing = Services::of(engine).is_closing.subscribe();
-    let engine = Arc::downgrade(engine);
-    async move {
-        let watcher = engine.upgrade().and_then(|engine| DrainWatcher::of_this_task(&engine));
-        let _ = is_closing.wait_for(|is_closing| *is_closing).await;
-        if let Some(watcher) = watcher {
-            watcher.on_drain();
-        }
-    }
+    let Ok(engine) = context::with_thread(|thread| thread.node.clone()) else { return };
+    let watcher = DrainWatcher::of_this_task(&engine, Watching::Actor(type_name::<A>()));
+    let mut is_closing = Services::of(&engine).is_closing.subscribe();
+    let drain_begins = async move { drop(is_closing.wait_for(|is_closing| *is_closing).await) };
+    ctx.spawn(fut::wrap_future(drain_begins).map(|(), _: &mut A, ctx: &mut C| ctx.stop()));
+    // Actix drops the futures of a context after `stopped`.
+    ctx.spawn(fut::wrap_future(async move {
+        let _watcher = watcher;
+        pending().await
+    }));
 }

@@ -5,7 +5,7 @@ use std::{any::Any, sync::Arc, time::Instant};
 use actinic_actors::runtime::engine::Engine;
 use actinic_gcs::ActorId;
 
-use super::{forwarder::Forwarders, lives::LocalActors, proxy::ValueHosts};
+use super::{forwarder::Forwarders, local_actors::LocalActors, proxy::ValueHosts};
 use crate::runtime::services::{Messages, Services};
 
 #[derive(Default)]
@@ -38,6 +38,18 @@ impl Messages for MessageSystem {
 
     fn settle(&self, node: &Engine, until: Option<Instant>) {
         self.local_actors.settle(node, &self.forwarders, until);
+    }
+
+    fn close_restless(&self, node: &Engine, until: Option<Instant>) {
+        self.local_actors.close_restless(node, &self.forwarders, until);
+    }
+
+    fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool {
+        self.local_actors.stop_type(type_name, until)
+    }
+
+    fn type_left(&self) -> Option<&'static str> {
+        self.local_actors.type_left()
     }
 
     fn waiting(&self, proxy: ActorId) -> usize {

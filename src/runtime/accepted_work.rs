@@ -19,11 +19,6 @@ pub(crate) struct AcceptedCounts {
 }
 
 impl AcceptedCounts {
-    pub(super) fn begin_work(&self) -> AcceptedWork {
-        self.work.fetch_add(1, Ordering::SeqCst);
-        AcceptedWork(self.work.clone())
-    }
-
     pub(crate) fn are_zero(&self) -> bool {
         self.requests.lock().iter().chain([&self.work]).all(|open| open.load(Ordering::SeqCst) == 0)
     }
@@ -46,16 +41,7 @@ impl Runtime {
     /// # Errors
     /// `NoRuntime` if a drain would refuse a task of this thread.
     pub fn accept_work(&self) -> Result<AcceptedWork, TaskError> {
-        // Counted first: either the drain sees the work, or the work sees the drain.
-        let work = Services::of(&self.node).accepted.begin_work();
-        if self.node.actors.port.is_draining() {
-            let _entered = self.enter();
-            let (parent, _) = context::next_child(&self.node);
-            if context::with_thread(|thread| thread.is_refused_by_drain(parent))? {
-                return Err(refused_by_drain());
-            }
-        }
-        Ok(work)
+        accept_work(&self.node)
     }
 
     /// Whether any [accepted work](Runtime::accept_work) or web request has not ended.
@@ -68,6 +54,21 @@ impl Runtime {
     pub fn continue_work<R>(&self, submit: impl FnOnce() -> R) -> R {
         continue_work(&self.node, submit)
     }
+}
+
+/// See [`Runtime::accept_work`].
+pub(crate) fn accept_work(node: &Arc<Engine>) -> Result<AcceptedWork, TaskError> {
+    let work = AcceptedWork(Services::of(node).accepted.work.clone());
+    // Counted first: either the drain sees the work, or the work sees the drain.
+    work.0.fetch_add(1, Ordering::SeqCst);
+    if node.actors.port.is_draining() {
+        let _entered = context::enter(node);
+        let (parent, _) = context::next_child(node);
+        if context::with_thread(|thread| thread.is_refused_by_drain(parent))? {
+            return Err(refused_by_drain());
+        }
+    }
+    Ok(work)
 }
 
 /// See [`Runtime::continue_work`].

@@ -1,7 +1,7 @@
-//! `DrainWatcher`: a future of the program that ends when a drain begins, such as the reader of a topic.
+//! `DrainWatcher`: code of the program that ends when a drain begins: the reader of a topic, or an actor with `stop_at_drain`.
 //!
-//! The code around it often has a last call to make, as a socket actor does in `stopping`. The runtime does not know that code, but
-//! knows its Tokio task. So a drain waits until each watcher was polled, and accepts the calls of that one poll.
+//! Such code often has a last call to make, as a socket actor does in `stopping`. The runtime does not know that code, but knows its
+//! Tokio task. So a drain accepts the calls of that task while its watcher exists, and waits until the watcher is dropped.
 
 use std::{
     sync::{Arc, Weak},
@@ -9,26 +9,69 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::runtime::{blocking::deadline_after, context, engine::Engine, shutdown::wait_until};
+use actinic_actors::{
+    report,
+    runtime::{context, engine::Engine, shutdown::wait_until},
+};
 use parking_lot::Mutex;
 use slab::Slab;
 
-use super::services::Services;
+use super::services::{half_of, Services};
 
-/// The longest wait of a drain for its watchers. A task may hold a future that it no longer polls.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The longest wait of a drain for the reader of a topic. A task may hold a subscription that it no longer polls.
+const READER_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The threads of the watchers of one runtime.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Watching {
+    Reader,
+    /// With the name of its type.
+    Actor(&'static str),
+}
+
+/// While it exists, a drain accepts the calls of a Tokio task.
+struct Admission(Weak<Engine>, tokio::task::Id);
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        if let Some(engine) = self.0.upgrade() {
+            engine.actors.port.end_admission(self.1);
+        }
+    }
+}
+
+struct Entry {
+    watching: Watching,
+    thread: ThreadId,
+    admission: Option<Admission>,
+}
+
+/// The watchers of one runtime.
 #[derive(Default)]
-pub(crate) struct DrainWatchers(Mutex<Slab<ThreadId>>);
+pub(crate) struct DrainWatchers(Mutex<Slab<Entry>>);
 
 impl DrainWatchers {
-    /// Those of the calling thread cannot be polled meanwhile.
-    pub(super) fn wait(&self, until: Option<Instant>) {
+    /// Waits up to half of the time, and then accepts no further call of the watchers. Returns whether all actors have stopped.
+    pub(super) fn wait(&self, until: Option<Instant>) -> bool {
+        // Those of the calling thread cannot run meanwhile.
         let own = thread::current().id();
-        let half = until.map(|until| until.saturating_duration_since(Instant::now()) / 2);
-        let longest = half.map_or(WAIT_MAX, |half| half.min(WAIT_MAX));
-        wait_until(deadline_after(longest), || self.0.lock().iter().all(|(_, thread)| *thread == own));
+        let readers_until = Instant::now() + READER_WAIT_MAX;
+        wait_until(half_of(until), || {
+            let awaits_readers = Instant::now() < readers_until;
+            let is_awaited =
+                |entry: &Entry| entry.thread != own && (awaits_readers || entry.watching != Watching::Reader);
+            !self.0.lock().iter().any(|(_, entry)| is_awaited(entry))
+        });
+        let mut late_actor = None;
+        for (_, entry) in self.0.lock().iter_mut() {
+            entry.admission = None;
+            if let (Watching::Actor(type_name), true) = (entry.watching, entry.thread != own) {
+                late_actor = Some(type_name);
+            }
+        }
+        if let Some(type_name) = late_actor {
+            report::warn(&format!("a drain goes on without an actor of `{type_name}`, which has not stopped in time"));
+        }
+        late_actor.is_none()
     }
 }
 
@@ -38,25 +81,22 @@ pub(crate) struct DrainWatcher {
 }
 
 impl DrainWatcher {
-    /// `None` unless this thread polls a Tokio task of the program.
-    pub(crate) fn of_this_task(engine: &Arc<Engine>) -> Option<Self> {
-        if tokio::task::try_id().is_none() || context::current_task().is_some() {
-            return None;
-        }
-        let key = Services::of(engine).drain_watchers.0.lock().insert(thread::current().id());
-        Some(Self { engine: Arc::downgrade(engine), key })
+    /// `None` unless this thread polls a Tokio task of the program, and no drain has begun.
+    pub(crate) fn of_this_task(engine: &Arc<Engine>, watching: Watching) -> Option<Self> {
+        let task = tokio::task::try_id().filter(|_| context::current_task().is_none())?;
+        engine.actors.port.admit(task);
+        let admission = Some(Admission(Arc::downgrade(engine), task));
+        let entry = Entry { watching, thread: thread::current().id(), admission };
+        let key = Services::of(engine).drain_watchers.0.lock().insert(entry);
+        // Entered first: either the drain sees the watcher, or the watcher sees the drain.
+        Some(Self { engine: Arc::downgrade(engine), key }).filter(|_| !engine.actors.port.is_draining())
     }
 
-    /// The future has seen the drain, which accepts calls until the present poll of its task is over.
-    pub(crate) fn on_drain(self) {
-        let (Some(engine), Some(task)) = (self.engine.upgrade(), tokio::task::try_id()) else { return };
-        engine.actors.port.admit(task);
-        let work = Services::of(&engine).accepted.begin_work();
-        // An executor with one thread runs this after the present poll.
-        tokio::spawn(async move {
-            engine.actors.port.end_admission(task);
-            drop(work);
-        });
+    /// Drops it after the present poll of its task, if the executor has one thread.
+    pub(crate) fn drop_after_poll(self) {
+        if let Ok(executor) = tokio::runtime::Handle::try_current() {
+            executor.spawn(async move { drop(self) });
+        }
     }
 }
 

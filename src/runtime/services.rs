@@ -3,7 +3,7 @@
 use std::{
     any::{Any, TypeId},
     sync::{
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         Arc, OnceLock, Weak,
     },
     time::Instant,
@@ -38,13 +38,26 @@ use crate::{
 /// Stops an actor, and returns its watch. `None` if it has no handle left, so that it ends by itself.
 pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>;
 
+/// How a drain stops an actor.
+pub(crate) enum StopBy {
+    Itself(Stopper),
+    /// Together with all plain actors of the type with this name.
+    Type(&'static str),
+}
+
+/// The middle between now and a deadline.
+pub(crate) fn half_of(until: Option<Instant>) -> Option<Instant> {
+    let now = Instant::now();
+    until.map(|until| now + until.saturating_duration_since(now) / 2)
+}
+
 struct Stop {
     /// The number of the actor's creation.
     number: u64,
     /// The actor that has created it.
     parent: Option<ActorId>,
     is_supervised: bool,
-    stopper: Stopper,
+    by: StopBy,
     /// Exists until the actor is dead.
     life: Weak<()>,
 }
@@ -66,8 +79,8 @@ fn number_by_families(stops: &mut SortedMap<ActorId, Stop>) {
 
 impl Stop {
     /// Stops the actor. Returns whether it has ended by `until`.
-    fn run(&self, until: Option<Instant>) -> bool {
-        match (self.stopper)() {
+    fn run(&self, stopper: &Stopper, until: Option<Instant>) -> bool {
+        match stopper() {
             Some(exit) => exit.get_until(until).is_ok(),
             // An actor that was stopped before may have had the last handle. The hook of this one can still call the next ones.
             None => wait_until(until, || self.life.strong_count() == 0),
@@ -102,6 +115,12 @@ pub(crate) trait Messages: Any + Send + Sync {
     fn flush(&self, actor: Option<ActorId>, guard: Arc<dyn Send + Sync>);
     /// Waits until the plain actors, the recipients and all tasks are idle at the same time, but not after `until`.
     fn settle(&self, node: &Engine, until: Option<Instant>);
+    /// Waits up to half of the time for an idle runtime. Then it closes the sessions that keep it busy.
+    fn close_restless(&self, node: &Engine, until: Option<Instant>);
+    /// Stops the actors that stop with this type. Returns whether none was cut off.
+    fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool;
+    /// A type with actors that are left to stop.
+    fn type_left(&self) -> Option<&'static str>;
     /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
     fn close(&self, proxy: ActorId) -> bool;
     /// The number of messages from an `ActorRef` that wait for the plain actor of `proxy`.
@@ -126,6 +145,8 @@ pub(crate) struct Services {
     /// Calls that wait for events without end. A drain cancels them.
     pub(crate) polls: Mutex<Slab<Weak<dyn Task>>>,
     pub(crate) accepted: AcceptedCounts,
+    /// Whether a drain has gone on without an actor that has not stopped in time.
+    pub(super) has_cut_off: AtomicBool,
     pub(super) drain_watchers: DrainWatchers,
     /// Held while a name of an in-process actor is checked and taken on a cluster.
     pub(crate) local_names: Mutex<()>,
@@ -151,6 +172,7 @@ impl Services {
                 next_stopper: AtomicU64::new(0),
                 polls: Mutex::default(),
                 accepted: AcceptedCounts::default(),
+                has_cut_off: AtomicBool::new(false),
                 drain_watchers: DrainWatchers::default(),
                 local_names: Mutex::default(),
                 is_closing: watch::Sender::new(false),
@@ -165,7 +187,7 @@ impl Services {
         node: &Arc<Engine>,
         actor: ActorId,
         is_supervised: bool,
-        stopper: Stopper,
+        by: StopBy,
     ) -> impl FnOnce(Exit) + Send {
         let services = Self::of(node);
         let number = services.next_stopper.fetch_add(1, Ordering::Relaxed);
@@ -174,7 +196,7 @@ impl Services {
             TaskKind::Function => None,
         });
         let life = Arc::new(());
-        let stop = Stop { number, parent, is_supervised, stopper, life: Arc::downgrade(&life) };
+        let stop = Stop { number, parent, is_supervised, by, life: Arc::downgrade(&life) };
         services.stoppers.lock().insert(actor, stop);
         let node = Arc::downgrade(node);
         move |_| {
@@ -187,6 +209,43 @@ impl Services {
         let polls: Vec<_> = self.polls.lock().iter().filter_map(|(_, poll)| poll.upgrade()).collect();
         for poll in &polls {
             cancel::cancel(poll);
+        }
+    }
+
+    /// Ends the sources of new work, and waits for what they have accepted.
+    fn end_requests(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+        self.is_closing.send_replace(true);
+        self.messages.get().inspect(|messages| messages.begin_drain());
+        self.end_polls();
+        self.entities.get().inspect(|entities| entities.begin_drain(node, until));
+        self.has_cut_off.fetch_or(!self.drain_watchers.wait(until), Ordering::Relaxed);
+        let have_ended = self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until))
+            && wait_until(until, || self.accepted.are_zero());
+        if let Some(messages) = self.messages.get().filter(|_| have_ended) {
+            let _entered = context::enter(node);
+            messages.close_restless(node, until);
+        }
+        have_ended
+    }
+
+    fn stop_actors(&self, node: &Engine, until: Option<Instant>) -> bool {
+        let mut stopped_types = SortedSet::new();
+        for stop in self.stop_order(node) {
+            match &stop.by {
+                StopBy::Itself(stopper) if !stop.run(stopper, until) => return false,
+                StopBy::Type(type_name) if stopped_types.insert(*type_name) => self.stop_type(type_name, until),
+                _ => {}
+            }
+        }
+        wait_until(until, || {
+            let type_name = self.messages.get().and_then(|messages| messages.type_left());
+            type_name.inspect(|type_name| self.stop_type(type_name, until)).is_none()
+        })
+    }
+
+    fn stop_type(&self, type_name: &str, until: Option<Instant>) {
+        if self.messages.get().is_some_and(|messages| !messages.stop_type(type_name, until)) {
+            self.has_cut_off.store(true, Ordering::Relaxed);
         }
     }
 
@@ -213,21 +272,13 @@ impl services::Services for Services {
         let Some(node) = self.node.upgrade() else { return true };
         let _entered = (phase != DrainPhase::Requests).then(|| context::enter(&node));
         match phase {
-            DrainPhase::Requests => {
-                self.is_closing.send_replace(true);
-                self.messages.get().inspect(|messages| messages.begin_drain());
-                self.end_polls();
-                self.entities.get().inspect(|entities| entities.begin_drain(&node, until));
-                self.drain_watchers.wait(until);
-                self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until))
-                    && wait_until(until, || self.accepted.are_zero())
-            }
+            DrainPhase::Requests => self.end_requests(&node, until),
             DrainPhase::Messages => {
                 self.messages.get().inspect(|messages| messages.settle(&node, until));
                 true
             }
             DrainPhase::Entities => self.entities.get().is_none_or(|entities| entities.passivate(&node, until)),
-            DrainPhase::Actors => self.stop_order(&node).iter().all(|stop| stop.run(until)),
+            DrainPhase::Actors => self.stop_actors(&node, until),
             DrainPhase::Hosts => self.entities.get().is_none_or(|entities| entities.drain(&node, until)),
             DrainPhase::Tasks | DrainPhase::LastTasks => true,
         }

@@ -1,5 +1,7 @@
 //! A drain includes the last calls of Actix code: of hosted actors, of WebSocket actors, and of hooks that need the thread of `main`.
 
+mod sessions;
+
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc};
 
 use actinic::{

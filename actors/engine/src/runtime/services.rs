@@ -20,7 +20,7 @@ use crate::{
     error::{KnownCause, TaskError, TaskErrorKind},
     protocol::DrainStep,
     recent::push_pruned,
-    sorted::SortedSet,
+    sorted::{SortedMap, SortedSet},
     state::rows::EntityRow,
 };
 
@@ -60,8 +60,8 @@ pub struct ServicePort {
     /// Read-locked within [`ServicePort::unless_ending`].
     submitting: RwLock<()>,
     side_work: Arc<()>,
-    /// The Tokio tasks of the program from which a drain accepts work.
-    admitted: Mutex<SortedSet<tokio::task::Id>>,
+    /// The Tokio tasks of the program from which a drain accepts work, each with its number of admissions.
+    admitted: Mutex<SortedMap<tokio::task::Id, usize>>,
     /// The [arbiter](super::actor::arbiter) of each class actor has a clone.
     pub(super) arbiters: Arc<()>,
 }
@@ -113,16 +113,19 @@ impl ServicePort {
 
     /// The drain accepts the tasks and calls of this Tokio task, until [`ServicePort::end_admission`].
     pub fn admit(&self, task: tokio::task::Id) {
-        self.admitted.lock().insert(task);
+        *self.admitted.lock().entry(task).or_default() += 1;
     }
 
     pub fn end_admission(&self, task: tokio::task::Id) {
-        self.admitted.lock().remove(&task);
+        let mut admitted = self.admitted.lock();
+        if let Some(count) = admitted.remove(&task).filter(|count| *count > 1) {
+            admitted.insert(task, count - 1);
+        }
     }
 
     #[cold]
     pub(super) fn admits_this_task(&self) -> bool {
-        tokio::task::try_id().is_some_and(|task| self.admitted.lock().contains(&task))
+        tokio::task::try_id().is_some_and(|task| self.admitted.lock().contains_key(&task))
     }
 
     /// Whether the shutdown has begun.

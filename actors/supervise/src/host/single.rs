@@ -20,8 +20,8 @@ use super::{
     Body, Keeper, Record,
 };
 
-/// After so many polls with work, a closed actor counts as idle. Its addresses cannot be refused, so they could keep it busy for ever.
-const CLOSING_POLLS_MAX: u32 = 1_000;
+/// After so many polls with work, a closed actor counts as idle. Its addresses and streams could keep it busy for ever.
+const CLOSING_POLLS_MAX: u32 = 200;
 
 /// Creates new parts for a context, with its mailbox.
 pub(super) type BlankParts<A> = Box<dyn FnOnce() -> ContextParts<A>>;
@@ -43,6 +43,12 @@ struct Watch {
     /// Whether the context has requested another poll during the last one.
     is_busy: bool,
     closing_polls: u32,
+}
+
+impl Watch {
+    fn is_patient(&self) -> bool {
+        self.closing_polls < CLOSING_POLLS_MAX
+    }
 }
 
 impl<A: Actor<Context = Context<A>>> Single<A> {
@@ -71,12 +77,17 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
             self.keeper.on_message(true);
             watch.closing_polls += u32::from(self.keeper.is_closing());
         }
+        let cx = &mut TaskContext::from_waker(watch.waker.for_poll(cx));
+        // The first poll does the work. The second one finds out whether that has left a wait.
+        if Pin::new(&mut **running).poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
         if !watch.has_marker.replace(true) {
             let has_marker = watch.has_marker.clone();
             running.ctx().spawn(fut::ready(()).map(move |(), _, _| has_marker.set(false)));
         }
-        let polled = Pin::new(&mut **running).poll(&mut TaskContext::from_waker(watch.waker.for_poll(cx)));
-        watch.is_busy = watch.waker.is_woken() && watch.closing_polls < CLOSING_POLLS_MAX;
+        let polled = Pin::new(&mut **running).poll(cx);
+        watch.is_busy = watch.waker.is_woken();
         polled
     }
 
@@ -121,10 +132,10 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
     }
 
     fn has_messages(&self) -> bool {
-        self.running.is_some() && self.watch.as_ref().is_none_or(|watch| watch.is_busy)
+        self.running.is_some() && self.watch.as_ref().is_none_or(|watch| watch.is_busy && watch.is_patient())
     }
 
     fn is_blocked(&self) -> bool {
-        self.running.is_some() && self.watch.as_ref().is_some_and(|watch| watch.has_marker.get())
+        self.running.is_some() && self.watch.as_ref().is_some_and(|watch| watch.has_marker.get() && watch.is_patient())
     }
 }

@@ -1,0 +1,136 @@
+//! `LocalActors`: the plain actors of a runtime that have an `Addr`, and their part in a drain. The engine does not see their messages.
+//!
+//! An actor of `start`, `create` or `restartable` without a supervisor is often one of thousands of sessions. It *stops with its type*:
+//!
+//! 1. Once a drain has begun, the threads of the program start no further one.
+//! 2. If the runtime is still busy after half of the time, those that have work are closed. Their clients could keep it busy for ever.
+//! 3. In the turn of the latest one, all of that type are closed together. Those that need over half of the remaining time are cut off.
+
+use std::{
+    sync::{atomic::Ordering, Arc},
+    time::Instant,
+};
+
+use actinic_actors::{
+    report,
+    runtime::{drain::let_all_end, engine::Engine, shutdown::wait_until},
+    sorted::SortedMap,
+};
+use actinic_gcs::ActorId;
+use parking_lot::Mutex;
+
+use super::{caller_thread, forwarder::Forwarders, lives::Lives};
+use crate::runtime::services::half_of;
+
+#[derive(Default)]
+pub(crate) struct LocalActors(pub(super) Mutex<SortedMap<ActorId, Arc<Lives>>>);
+
+impl LocalActors {
+    fn all(&self) -> Vec<Arc<Lives>> {
+        self.0.lock().values().cloned().collect()
+    }
+
+    fn stopping_with_type(&self) -> Vec<Arc<Lives>> {
+        let mut all = self.all();
+        all.retain(|lives| lives.stops_with_type() && !lives.has_ended());
+        all
+    }
+
+    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
+    pub(super) fn close(&self, proxy: ActorId) -> bool {
+        let lives = self.0.lock().get(&proxy).cloned();
+        lives.inspect(|lives| lives.close()).is_some()
+    }
+
+    /// Refuses further messages from the threads of the program.
+    pub(super) fn begin_drain(&self) {
+        for lives in self.all() {
+            lives.begin_drain();
+        }
+    }
+
+    /// Waits until these actors, the forwarders and all tasks are idle at the same time. Returns whether they are by `until`.
+    pub(super) fn settle(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) -> bool {
+        // A probe can continue a future of a context, which submits its next task.
+        let progress = |all: &[Arc<Lives>]| {
+            let submitted = (!all.is_empty()).then(|| node.stats()).map(|stats| stats.tasks_submitted);
+            (all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>(), submitted)
+        };
+        wait_until(until, || {
+            let all = self.all();
+            let before = progress(&all);
+            // The second probe makes each actor take the messages that were sent after its first one.
+            probe(&all, until)
+                && forwarders.wait_for_all(until)
+                && let_all_end(node, until)
+                && probe(&self.all(), until)
+                && progress(&self.all()) == before
+        })
+    }
+
+    /// Step 2 of this module's list.
+    pub(super) fn close_restless(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
+        let half = half_of(until);
+        if self.stopping_with_type().is_empty() || self.settle(node, forwarders, half_of(half)) {
+            return;
+        }
+        let actors = self.stopping_with_type();
+        let before: Vec<u64> = actors.iter().map(|lives| lives.polls_with_work.load(Ordering::Relaxed)).collect();
+        if self.settle(node, forwarders, half) {
+            return;
+        }
+        for (lives, before) in actors.iter().zip(before) {
+            if lives.polls_with_work.load(Ordering::Relaxed) != before {
+                lives.close();
+            }
+        }
+    }
+
+    /// Step 3 of this module's list. Returns whether none was cut off.
+    pub(super) fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool {
+        let mut actors = self.stopping_with_type();
+        actors.retain(|lives| lives.type_name == type_name);
+        for lives in &actors {
+            lives.close();
+        }
+        if wait_for_ends(&mut actors, half_of(until)) {
+            return true;
+        }
+        report::warn(&format!(
+            "a drain cuts off {} actors of `{type_name}`, which have not stopped in time",
+            actors.len()
+        ));
+        for lives in &actors {
+            lives.end();
+        }
+        wait_for_ends(&mut actors, half_of(until));
+        false
+    }
+
+    /// The type of an actor that is left to stop. Other actors may have started it during the drain.
+    pub(super) fn type_left(&self) -> Option<&'static str> {
+        self.stopping_with_type().iter().find(|lives| !lives.is_closing()).map(|lives| lives.type_name)
+    }
+}
+
+/// Returns whether each actor was idle at some time before `until`.
+fn probe(all: &[Arc<Lives>], until: Option<Instant>) -> bool {
+    for lives in all {
+        lives.probe();
+        caller_thread::poll_host(lives);
+    }
+    // The timers and sockets of this thread do not run before the drain has ended, so it cannot wait for its own actors.
+    let mut others = all.iter().filter(|lives| !lives.is_on_this_thread());
+    others.all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
+}
+
+/// Removes the actors that end by `until`, and returns whether all have.
+fn wait_for_ends(actors: &mut Vec<Arc<Lives>>, until: Option<Instant>) -> bool {
+    wait_until(until, || {
+        for lives in &*actors {
+            caller_thread::poll_host(lives);
+        }
+        actors.retain(|lives| !lives.has_ended());
+        actors.is_empty()
+    })
+}
