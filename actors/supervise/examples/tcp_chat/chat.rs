@@ -3,13 +3,16 @@
 //! It has two bugs on purpose: `/me` without a text panics in the session, and `/roll 0` panics in the room.
 //! The parent module supplies `start_room` and `start_session`, and so decides what follows a panic.
 
-use std::{collections::HashMap, io, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use actix::{
     io::{FramedWrite, WriteHandler},
     prelude::*,
 };
-use tokio::net::{tcp::OwnedWriteHalf, TcpListener, TcpStream};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpListener,
+};
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 
 use super::{start_room, start_session};
@@ -26,14 +29,23 @@ pub(crate) fn open_room() -> Addr<Room> {
 pub(crate) async fn serve(listener: TcpListener, room: Addr<Room>) -> io::Result<()> {
     for number in 1_u64.. {
         let (socket, _) = listener.accept().await?;
-        start_session(|ctx| Session::new(format!("guest{number}"), socket, room.clone(), ctx));
+        connect(format!("guest{number}"), socket, room.clone());
     }
     Ok(())
 }
 
+/// Starts the session of one connection.
+pub(crate) fn connect(name: String, socket: impl AsyncRead + AsyncWrite + 'static, room: Addr<Room>) {
+    let (reader, writer) = tokio::io::split(socket);
+    start_session(|ctx| {
+        ctx.add_stream(FramedRead::new(reader, LinesCodec::new_with_max_length(LINE_BYTES_MAX)));
+        Session { name, room, writer: FramedWrite::new(Box::new(writer), LinesCodec::new(), ctx) }
+    });
+}
+
 #[derive(Default)]
 pub(crate) struct Room {
-    members: HashMap<String, Recipient<Line>>,
+    members: BTreeMap<String, Recipient<Line>>,
 }
 
 /// The result is the number of members after the request.
@@ -96,7 +108,7 @@ impl Handler<Request> for Room {
 pub(crate) struct Session {
     name: String,
     room: Addr<Room>,
-    writer: FramedWrite<String, OwnedWriteHalf, LinesCodec>,
+    writer: FramedWrite<String, Box<dyn AsyncWrite + Unpin>, LinesCodec>,
 }
 
 /// A line for the client of a session.
@@ -105,12 +117,6 @@ pub(crate) struct Session {
 pub(crate) struct Line(String);
 
 impl Session {
-    fn new(name: String, socket: TcpStream, room: Addr<Room>, ctx: &mut Context<Self>) -> Self {
-        let (reader, writer) = socket.into_split();
-        ctx.add_stream(FramedRead::new(reader, LinesCodec::new_with_max_length(LINE_BYTES_MAX)));
-        Self { name, room, writer: FramedWrite::new(writer, LinesCodec::new(), ctx) }
-    }
-
     /// Each heartbeat joins again, since a restarted room has no members.
     fn join(&mut self, ctx: &mut Context<Self>) {
         if self.room.connected() {
