@@ -23,7 +23,11 @@
 //! |---|---|
 //! | a task | the function: `square` |
 //! | a method of an actor | class and method: `Account.deposit` |
-//! | a message that is sent through an [`ActorRef`](crate::ActorRef), not through its plain Actix address | the type of the message: `Ping` |
+//! | a message through an [`ActorRef`](crate::ActorRef) | the type of the message: `Ping` |
+//! | a message through an `Addr` or a `Recipient` | the type of the actor: `Room` |
+//!
+//! Actinic must have started that actor, as with [`start`](crate::start) or [`supervise`](crate::supervise). While a message from an
+//! `ActorRef` waits for it, those from its `Addr` meet no fault.
 //!
 //! A name may start with modules (`shapes::square`), and may end in `*` (`Account.*`). `*` alone matches every call.
 //!
@@ -71,19 +75,16 @@ pub enum Fault {
     LoseNode,
     /// The worker's connections to processes of other machines break. Their sessions continue on new connections.
     LoseConnections,
-    /// For messages to plain Actix actors only: the handler does not run, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
+    /// For messages to plain Actix actors only: the handler does not run. The sender gets [`AskError::Lost`](crate::message::AskError::Lost),
+    /// or `MailboxError::Closed` from an `Addr`.
     DropMessage,
-    /// For messages to plain Actix actors only: the handler runs, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
+    /// For messages through an `ActorRef` only: the handler runs, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
     DropAnswer,
 }
 
 impl Fault {
     fn needs_worker(self) -> bool {
         matches!(self, Self::LoseWorker | Self::LoseResult | Self::LoseNode | Self::LoseConnections)
-    }
-
-    fn needs_message(self) -> bool {
-        matches!(self, Self::DropMessage | Self::DropAnswer)
     }
 }
 
@@ -159,12 +160,21 @@ impl Chaos {
         self
     }
 
-    /// The faults so far, ordered by rule and number. Check them: a rule with a misspelt name injects nothing.
+    /// The faults so far, ordered by rule and number.
     ///
     /// # Errors
     /// If the control store cannot be reached.
     pub fn injected(&self, rt: &Runtime) -> Result<Vec<Injection>> {
         inject::injected(self, &rt.node)
+    }
+
+    /// The names of the rules that have matched no call so far, such as misspelt ones. An embedded runtime also warns of them when it
+    /// is dropped or shut down.
+    ///
+    /// # Errors
+    /// If the control store cannot be reached.
+    pub fn unmatched(&self, rt: &Runtime) -> Result<Vec<String>> {
+        inject::unmatched(self, &rt.node)
     }
 
     /// Whether the call with this number meets the fault of the rule with this index.
@@ -182,7 +192,7 @@ impl Chaos {
     /// Refuses rules that cannot take effect.
     pub(crate) fn check(&self, has_cluster: bool) -> Result<()> {
         for Rule { name, trigger, fault } in &self.rules {
-            if fault.needs_message() && name.contains('.') {
+            if matches!(fault, Fault::DropMessage | Fault::DropAnswer) && name.contains('.') {
                 eprintln!(
                     "actinic: {fault:?} has no effect on the method `{name}`; for entities, use `actinic::simulation`"
                 );

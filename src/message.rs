@@ -41,6 +41,8 @@
 mod backlog;
 mod caller_thread;
 mod delivery;
+#[cfg_attr(not(feature = "chaos"), path = "message/no_faults.rs")]
+mod faults;
 pub(crate) mod forwarder;
 mod host;
 mod keeper;
@@ -144,7 +146,7 @@ where
             if is_withdrawn {
                 return None;
             }
-            let mut response = Some(within(trace.as_deref(), || run_handler(actor, message, ctx))?);
+            let mut response = Some(within(trace.as_deref(), || faults::run_handler(actor, message, ctx))?);
             // Futures are polled by this module, so that their panics are caught with their text.
             let any: &mut dyn Any = &mut response;
             if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
@@ -164,31 +166,6 @@ where
         };
         GuardedReply { reply, hosting, life, completion }
     }
-}
-
-/// Runs the handler of a message. `None` if its answer is lost.
-#[cfg(not(feature = "chaos"))]
-fn run_handler<A: Handler<M>, M: Message>(actor: &mut A, message: M, ctx: &mut A::Context) -> Option<A::Result> {
-    Some(actor.handle(message, ctx))
-}
-
-/// Runs the handler of a message with its injected faults. `None` if its answer is lost.
-#[cfg(feature = "chaos")]
-fn run_handler<A: Handler<M>, M: Message>(actor: &mut A, message: M, ctx: &mut A::Context) -> Option<A::Result> {
-    use crate::chaos::{inject::CallFaults, Fault};
-    let faults = CallFaults::of(type_name::<M>(), true);
-    faults.before();
-    if faults.contains(Fault::DropMessage) {
-        return None;
-    }
-    let response = actor.handle(message, ctx);
-    faults.after();
-    if faults.contains(Fault::DropAnswer) {
-        // A response future runs, too.
-        response.handle(ctx, None);
-        return None;
-    }
-    Some(response)
 }
 
 enum Reply<A: Actor, M: Message> {

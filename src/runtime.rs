@@ -7,6 +7,7 @@ pub(crate) mod drain_watchers;
 pub(crate) mod group;
 mod refs;
 pub(crate) mod services;
+pub(crate) mod simulator;
 
 use std::{
     borrow::Cow,
@@ -80,6 +81,7 @@ struct Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         last_calls::on_return(self.running.node());
+        Services::before_end(self.running.node());
         self.running.shut_down();
     }
 }
@@ -506,6 +508,7 @@ impl Runtime {
     pub fn shutdown(self) {
         if let Some(running) = running(&self.node) {
             last_calls::on_shutdown(&self.node);
+            Services::before_end(&self.node);
             running.shut_down();
         }
     }

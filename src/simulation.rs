@@ -1,7 +1,7 @@
 //! Tests of a service on simulated replicas, in one thread and virtual time. Needs the feature `simulation`.
 //!
-//! The entities, workflows, topics and handlers of the program run on the code of production. Only clock, storage and links are
-//! replaced. A seed decides the order of all work and each fault, so a failing run repeats exactly. `docs/guide/simulation.md` is the guide.
+//! The entities, workflows, topics, handlers and plain actors of the program run on the code of production. Only clock, storage and links
+//! are replaced. A seed decides the order of all work and each fault, so a failing run repeats exactly. `docs/guide/simulation.md` is the guide.
 //!
 //! ```no_run,standalone_crate
 //! use actinic::{prelude::*, simulation::Simulation};
@@ -32,11 +32,19 @@
 //! # fn main() {}
 //! ```
 
+mod client;
 mod database;
+mod doubts;
 mod faults;
+mod limits;
 mod links;
 mod process;
+mod program;
 mod run;
+mod script;
+mod shrink;
+mod spawned;
+mod tokio_tasks;
 mod trace;
 mod world;
 
@@ -44,12 +52,14 @@ use std::{any::TypeId, fmt, future::Future, ops::Range, rc::Rc, sync::Arc, time:
 
 use tokio::time::sleep;
 
-pub use self::run::{Failure, Plan, Verdict};
 use self::world::World;
+pub use self::{
+    program::Program,
+    run::{Failure, Plan, Verdict},
+};
 
 /// The pause before a client tries again.
 const RETRY: Duration = Duration::from_millis(100);
-const ATTEMPTS_MAX: u32 = 1_000;
 /// The longest wait of [`Simulation::heal`] for stored messages.
 const MESSAGES_MAX: Duration = Duration::from_secs(600);
 
@@ -68,6 +78,11 @@ impl Simulation {
     /// # Errors
     /// If that replica ends first.
     pub async fn request<T>(&self, handler: impl Future<Output = T>) -> Result<T, Crashed> {
+        let answer = self.attempt(handler).await;
+        answer.inspect(|_| self.0.on_answer())
+    }
+
+    async fn attempt<T>(&self, handler: impl Future<Output = T>) -> Result<T, Crashed> {
         loop {
             match self.0.any_serving() {
                 Some(process) => return process.serve(&self.0, handler).await,
@@ -84,17 +99,12 @@ impl Simulation {
         &self,
         mut handler: impl FnMut() -> F,
     ) -> T {
-        let mut error = String::new();
-        for _ in 0..ATTEMPTS_MAX {
-            error = match self.request(async { handler().await }).await {
-                Ok(Ok(value)) => return value,
-                Ok(Err(error)) => error.to_string(),
-                Err(crashed) => crashed.to_string(),
-            };
-            self.note(format_args!("a request is repeated: {error}"));
-            sleep(RETRY).await;
-        }
-        panic!("a request has failed {ATTEMPTS_MAX} times: {error}")
+        client::until_ok(&self.0, async || self.attempt(async { handler().await }).await).await
+    }
+
+    /// Declares the later panics that have `text` in their message. [`Plan::strict`] then accepts them.
+    pub fn expect_panics(&self, text: &str) {
+        self.0.doubts.expect_panics(text);
     }
 
     /// Injects no further fault. Waits until all replicas are back, and the stored messages have taken effect or have failed.

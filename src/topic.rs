@@ -441,7 +441,8 @@ impl<T: Data> Subscription<T> {
                 Err(TopicError::Closed) => return Poll::Ready(None),
                 Err(error) => {
                     let node = self.node.upgrade().filter(|_| matches!(error, TopicError::Failed(_)));
-                    self.pause = node.map(|node| node.io.spawn(async { tokio::time::sleep(FAILURE_PAUSE).await }));
+                    let pause = async { tokio::time::sleep(FAILURE_PAUSE).await };
+                    self.pause = node.map(|node| actinic_actors::runtime::own_tasks::spawn(&node.io, pause));
                     return Poll::Ready(Some(Err(error)));
                 }
             }

@@ -198,7 +198,9 @@ impl<I: Data, T: Data> Run<I, T> {
                 Status::Queued | Status::Running { .. } => has_started = true,
             }
             // A kept `Reply` would keep a drain from ending.
-            let _ = engine.io.spawn(async move { tokio::time::sleep(pause).await }).await;
+            let _ =
+                actinic_actors::runtime::own_tasks::spawn(&engine.io, async move { tokio::time::sleep(pause).await })
+                    .await;
             pause = (pause * 3 / 2).min(POLL.1);
         }
     }

@@ -4,16 +4,18 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{punctuated::Punctuated, ItemFn, MetaNameValue, Token};
 
+const OPTIONS: [&str; 4] = ["seeds", "replicas", "strict", "ordinary_days"];
+
 pub(crate) type Settings = Punctuated<MetaNameValue, Token![,]>;
 
 pub(crate) fn expand(settings: &Settings, mut function: ItemFn) -> syn::Result<TokenStream> {
     if function.sig.asyncness.is_none() || function.sig.inputs.len() != 1 {
         return Err(syn::Error::new_spanned(&function.sig, "a simulated test is `async fn name(sim: Simulation)`"));
     }
-    if let Some(other) =
-        settings.iter().find(|setting| !["seeds", "replicas"].iter().any(|name| setting.path.is_ident(name)))
-    {
-        return Err(syn::Error::new_spanned(&other.path, "the options are `seeds` and `replicas`"));
+    let is_known = |setting: &&MetaNameValue| OPTIONS.iter().any(|name| setting.path.is_ident(name));
+    if let Some(other) = settings.iter().find(|setting| !is_known(setting)) {
+        let message = "the options are `seeds` and `replicas`, `strict` and `ordinary_days`";
+        return Err(syn::Error::new_spanned(&other.path, message));
     }
     let settings = settings.iter().map(|MetaNameValue { path, value, .. }| quote!(.#path(#value)));
     let (attributes, name) = (std::mem::take(&mut function.attrs), &function.sig.ident);

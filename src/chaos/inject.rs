@@ -13,13 +13,14 @@ use actinic_actors::{
         CoreWorker,
     },
     gcs::client::GcsError,
+    report,
     runtime::{blocking, context, engine::Engine},
 };
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
 use super::{Chaos, Fault, Injection};
-use crate::error::Result;
+use crate::{error::Result, runtime::services::Services};
 
 /// The environment variable of workers with the plan of their job.
 pub(crate) const VARIABLE: &str = "ACTINIC_CHAOS";
@@ -43,6 +44,7 @@ pub(crate) fn start_in_worker() {
 }
 
 pub(crate) fn start_in_driver(engine: &Arc<Engine>, plan: Chaos) {
+    let _ = Services::of(engine).last_report.set(warn_of_unmatched);
     let mut plans = OF_DRIVERS.write();
     plans.retain(|(engine, _)| engine.strong_count() > 0);
     plans.push((Arc::downgrade(engine), Arc::new(plan)));
@@ -70,9 +72,33 @@ pub(super) fn injected(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<Injecti
     })
 }
 
+fn calls_key(plan: &Chaos, rule: usize) -> String {
+    format!("{:016x}/calls/{rule}", plan.id)
+}
+
+pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String>> {
+    blocking::briefly_blocked(engine, || {
+        let mut names = Vec::new();
+        for (at, rule) in plan.rules.iter().enumerate() {
+            if engine.gcs.kv_get(NAMESPACE, calls_key(plan, at))?.is_none() {
+                names.push(rule.name.clone());
+            }
+        }
+        Ok(names)
+    })
+}
+
+/// Before the end of a runtime. On a cluster, the faults may have taken the control store, for which this would wait.
+fn warn_of_unmatched(engine: &Arc<Engine>) {
+    let Some(plan) = plan_of(engine).filter(|_| engine.config.cluster.is_none()) else { return };
+    for name in unmatched(&plan, engine).unwrap_or_default() {
+        report::warn(&format!("the chaos rule `{name}` has matched no call"));
+    }
+}
+
 /// Gives a call the next number of a rule.
 fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>, GcsError> {
-    let key = format!("{:016x}/calls/{rule}", plan.id);
+    let key = calls_key(plan, rule);
     for _ in 0..RACES_MAX {
         let last = engine.gcs.kv_get(NAMESPACE, key.clone())?;
         let next = last.as_deref().and_then(|last| last.try_into().ok()).map_or(0, u64::from_be_bytes) + 1;
@@ -84,11 +110,42 @@ fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>
     Ok(None)
 }
 
-fn record_faults(engine: &Engine, plan: &Chaos, call: &str, is_message: bool) -> Result<Vec<Fault>, GcsError> {
-    let can_meet =
-        |fault: Fault| (is_message || !fault.needs_message()) && (OF_WORKER.get().is_some() || !fault.needs_worker());
+/// Whether the plan of this thread's runtime has a rule for calls with this name.
+pub(crate) fn has_rule_for(call: &str) -> bool {
+    let plan = || plan_of(&context::with_thread(|thread| thread.node.clone()).ok()?);
+    is_active() && plan().is_some_and(|plan| plan.rules.iter().any(|rule| rule.matches(call)))
+}
+
+#[inline]
+pub(crate) fn is_active() -> bool {
+    IS_ACTIVE.load(Ordering::Acquire)
+}
+
+/// What a call is, which decides the faults that it can meet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallKind {
+    /// Of a function or a method.
+    Task,
+    /// From an `ActorRef`.
+    Message,
+    /// From an `Addr` or a `Recipient`. Its envelope hides its answer.
+    PlainMessage,
+}
+
+impl CallKind {
+    fn can_meet(self, fault: Fault) -> bool {
+        match fault {
+            Fault::DropMessage => self != Self::Task,
+            Fault::DropAnswer => self == Self::Message,
+            _ => !fault.needs_worker() || OF_WORKER.get().is_some(),
+        }
+    }
+}
+
+fn record_faults(engine: &Engine, plan: &Chaos, call: &str, kind: CallKind) -> Result<Vec<Fault>, GcsError> {
     let mut faults = Vec::new();
-    for (at, rule) in plan.rules.iter().enumerate().filter(|(_, rule)| can_meet(rule.fault) && rule.matches(call)) {
+    for (at, rule) in plan.rules.iter().enumerate().filter(|(_, rule)| kind.can_meet(rule.fault) && rule.matches(call))
+    {
         let Some(number) = next_number(engine, plan, at)?.filter(|number| plan.fires(at, *number)) else { continue };
         let record = serde_json::to_vec(&Injection { call: call.to_owned(), number, fault: rule.fault });
         let key = format!("{}{at:08x}/{number:016x}", records_prefix(plan));
@@ -104,19 +161,19 @@ pub(crate) struct CallFaults(Vec<Fault>);
 
 impl CallFaults {
     #[inline]
-    pub(crate) fn of(call: &str, is_message: bool) -> Self {
-        if IS_ACTIVE.load(Ordering::Acquire) {
-            Self::by_plan(call, is_message).unwrap_or_default()
+    pub(crate) fn of(call: &str, kind: CallKind) -> Self {
+        if is_active() {
+            Self::by_plan(call, kind).unwrap_or_default()
         } else {
             Self::default()
         }
     }
 
     #[cold]
-    fn by_plan(call: &str, is_message: bool) -> Option<Self> {
+    fn by_plan(call: &str, kind: CallKind) -> Option<Self> {
         let engine = context::with_thread(|thread| thread.node.clone()).ok()?;
         let plan = plan_of(&engine)?;
-        let faults = record_faults(&engine, &plan, call, is_message);
+        let faults = record_faults(&engine, &plan, call, kind);
         faults.inspect_err(|error| tracing::warn!(call, %error, "cannot inject faults into a call")).map(Self).ok()
     }
 

@@ -369,7 +369,7 @@ impl AnyEntity for EntityRef {
         };
         let object = ObjectCell::pending(context::next_put(&node).1);
         let watcher = Watcher(object.clone());
-        node.io.spawn(async move {
+        actinic_actors::runtime::own_tasks::spawn(&node.io, async move {
             match exit.await {
                 Ok(exit) => watcher.fill(exit),
                 Err(error) => watcher.0.fill(Err(error)),

@@ -14,31 +14,7 @@ use actinic_actors::{
 use rustix::time::{clock_gettime, ClockId};
 
 use crate::entity::system::EntitySystem;
-
-/// What a simulation puts in place of the machine.
-pub(crate) trait Simulator {
-    fn wall(&self) -> SystemTime;
-    fn lease_time(&self) -> Duration;
-    fn random_bits(&self) -> u64;
-    fn start(&self, node: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
-    /// Runs the rest of the simulation until `holds`, which is checked again after `recheck`. Returns `false` if the caller cannot wait.
-    fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool;
-    /// Adds a line to the trace.
-    fn note(&self, text: &str);
-}
-
-#[cfg(feature = "simulation")]
-thread_local! {
-    pub(crate) static SIMULATOR: std::cell::RefCell<Option<std::rc::Rc<dyn Simulator>>> = const { std::cell::RefCell::new(None) };
-}
-
-#[inline]
-pub(crate) fn simulator() -> Option<std::rc::Rc<dyn Simulator>> {
-    #[cfg(feature = "simulation")]
-    return SIMULATOR.try_with(|simulator| simulator.borrow().clone()).ok().flatten();
-    #[cfg(not(feature = "simulation"))]
-    None
-}
+pub(crate) use crate::runtime::simulator::simulator;
 
 pub(crate) fn wall() -> SystemTime {
     simulator().map_or_else(SystemTime::now, |simulator| simulator.wall())

@@ -19,7 +19,10 @@ use super::{
     keeper::{End, Home, KeptHost},
     lives::Lives,
 };
-use crate::{error::Result, runtime::running};
+use crate::{
+    error::Result,
+    runtime::{running, simulator},
+};
 
 /// The state that the host shares with references and messages.
 pub(super) struct Hosting<A> {
@@ -76,6 +79,7 @@ pub(super) struct Place {
 
 impl Place {
     pub(super) fn new(node: &Arc<Engine>, own: bool, mailbox: Option<usize>) -> Result<Self> {
+        simulator::on_escape("an actor of `spawn_actor` or `spawn_remote_actor`");
         let running = running(node).ok_or_else(|| TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() })?;
         let arbiter = running.message_arbiter(own)?;
         Ok(Self { node: Arc::downgrade(node), arbiter, own, mailbox, is_from_value: false })

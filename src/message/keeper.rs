@@ -20,6 +20,7 @@ use actix::Actor;
 
 use super::{
     backlog::Backlog,
+    faults,
     host::{Hosting, OwnThread},
     lives::{located, Lives},
     open_responses::OpenResponses,
@@ -123,6 +124,11 @@ impl Keeper for ProxyKeeper {
         self.held_proxy.replace(self.proxy.borrow().as_ref().filter(|_| needs_proxy).and_then(Weak::upgrade));
         let _entered = self.responses.enter();
         take();
+    }
+
+    fn run_handler(&self, handle: &mut dyn FnMut()) {
+        // The message of an `ActorRef` or a proxy meets its faults in its own envelope, and looks like any other from here.
+        faults::around_plain_handler(self.lives.type_name, || !self.is_from_value && self.lives.waiting() == 0, handle);
     }
 
     fn is_closing(&self) -> bool {

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::{watch, Semaphore};
 
 use super::{delivery::Delivery, proxy::ActixActorHandle};
+use crate::runtime::simulator;
 
 /// The longest time that a spawn or a lookup waits for the end of the actor with its name.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -223,10 +224,10 @@ impl Lives {
         }
     }
 
-    /// Whether the thread of the host may be waiting for the end of the runtime.
+    /// Whether the thread of the host is this one, or may be waiting for the end of the runtime.
     pub(super) fn may_be_blocked(&self) -> bool {
         let is_ending = |node: Arc<Engine>| node.actors.port.is_ending() || node.actors.port.is_draining();
-        self.is_in_program() && self.node.upgrade().is_none_or(is_ending)
+        self.is_in_program() && (self.is_on_this_thread() || self.node.upgrade().is_none_or(is_ending))
     }
 
     /// The host has dropped so many messages.
@@ -467,7 +468,7 @@ impl Lives {
         let is_replaced = || self.state.lock().permits > 0 && proxy.is_taken_down();
         let is_current = || self.wanted() == Wanted::Life(life) && !is_replaced();
         // The constructor may not have returned yet.
-        wait_until(None, || !is_current() || !matches!(proxy.phase(), ActorPhase::Pending | ActorPhase::Creating));
+        simulator::wait_until(|| !is_current() || !matches!(proxy.phase(), ActorPhase::Pending | ActorPhase::Creating));
         if is_current() {
             if has_served {
                 proxy.on_served();

@@ -42,6 +42,26 @@ impl LocalActors {
         lives.inspect(|lives| lives.close()).is_some()
     }
 
+    /// Stops all after their accepted messages. Returns whether they have ended.
+    #[cfg(feature = "simulation")]
+    pub(super) fn close_all(&self) -> bool {
+        let all = self.all();
+        for lives in &all {
+            lives.close();
+        }
+        all.iter().all(|lives| lives.has_ended())
+    }
+
+    /// The types of those that have work which a poll does not end. It polls those of this thread.
+    #[cfg(feature = "simulation")]
+    pub(super) fn busy_types(&self) -> std::collections::BTreeSet<&'static str> {
+        let mut all = self.all();
+        all.retain(|lives| lives.is_on_this_thread());
+        probe(&all, None);
+        all.retain(|lives| lives.is_probed.load(Ordering::SeqCst) && !lives.has_ended());
+        all.iter().map(|lives| lives.type_name).collect()
+    }
+
     /// Refuses further messages from the threads of the program.
     pub(super) fn begin_drain(&self) {
         for lives in self.all() {

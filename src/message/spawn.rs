@@ -319,7 +319,7 @@ where
 /// Asks a proxy for its plain actor.
 fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Result<ActorRef<A>> {
     let ended = || AskError::Gone { actor: type_name::<A>(), message: "the lookup" };
-    let (found, lives) = match proxy.__describe().get() {
+    let (found, lives) = match describe(&proxy) {
         Err(_) if matches!(proxy.place(), Ok(ActorPlace::Here(cell)) if !cell.is_held()) => return Err(ended().into()),
         described => described?,
     };
@@ -335,6 +335,17 @@ fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Resu
         proxy,
         is_of_this_build: false,
     })
+}
+
+/// The type of the plain actor of `proxy`, and its link if it is from a factory.
+fn describe(proxy: &ActixActorHandle) -> Result<(String, Option<crate::Local<Lives>>), crate::TaskError> {
+    // A simulation cannot wait for an answer.
+    let simulated = context::with_thread(|thread| thread.node.clone()).ok().filter(|node| node.threads.are_simulated);
+    let find = |node: Arc<Engine>| MessageSystem::of(&node).local_actors.0.lock().get(&proxy.id().ok()?).cloned();
+    match simulated.and_then(find) {
+        Some(lives) => Ok((lives.type_name.to_owned(), Some(lives.into()))),
+        None => proxy.__describe().get(),
+    }
 }
 
 impl Runtime {

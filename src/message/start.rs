@@ -6,19 +6,20 @@ use actinic_actors::{
     panics,
     runtime::{context, engine::Engine},
     supervision::RestartPolicy,
+    type_names::type_name,
 };
 use actinic_supervise::host::{new_service, Mailbox, Plan, Rules};
 use actix::prelude::*;
 
 use super::{
-    caller_thread,
+    caller_thread, faults,
     host::Hosting,
     keeper::{End, Home, KeptHost},
     spawn::{register, SpawnOptions},
 };
 use crate::{
     error::{Error, Result},
-    runtime::accepted_work::accept_work,
+    runtime::{accepted_work::accept_work, simulator},
 };
 
 /// Takes the place of `actor.start()`: see [`actinic_supervise::start`].
@@ -60,7 +61,7 @@ pub fn start<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
 /// # Panics
 /// As [`start`], and if the closure panics.
 pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A>) -> A) -> Addr<A> {
-    or_closed(SpawnOptions::new().never_restarting().start_here(|mailbox| Plan::single(mailbox, create)))
+    or_closed(SpawnOptions::new().never_restarting().start_here(|mailbox| plan_single(mailbox, create)))
 }
 
 /// As [`create`], but after a panic `factory` creates a new state: see [`actinic_supervise::restartable`] and [`start`].
@@ -101,6 +102,18 @@ pub fn system_service<A: SystemService>(arbiter: &ArbiterHandle) -> Addr<A> {
     or_closed(SpawnOptions::new().in_arbiter(arbiter).supervise(new_service))
 }
 
+/// Actix hides the messages of an actor with one life from its host, which injects their faults.
+fn plan_single<A>(mailbox: Mailbox<A>, create: impl FnOnce(&mut Context<A>) -> A) -> Plan<A>
+where
+    A: Actor<Context = Context<A>>,
+{
+    if faults::has_rule_for(type_name::<A>()) {
+        Plan::single_with_inbox(mailbox, create)
+    } else {
+        Plan::single(mailbox, create)
+    }
+}
+
 /// Without options, a start fails only if the runtime is drained or ends.
 fn or_closed<A: Actor>(started: Result<Addr<A>>) -> Addr<A> {
     started.unwrap_or_else(|_| Mailbox::new(None).address())
@@ -130,7 +143,7 @@ impl SpawnOptions {
     /// As [`SpawnOptions::start`].
     pub fn create<A: Actor<Context = Context<A>>>(&self, create: impl FnOnce(&mut Context<A>) -> A) -> Result<Addr<A>> {
         self.check_thread()?;
-        self.never_restarting().start_here(|mailbox| Plan::single(mailbox, create))
+        self.never_restarting().start_here(|mailbox| plan_single(mailbox, create))
     }
 
     /// [`restartable`] with these options.
@@ -271,7 +284,7 @@ impl InArbiter {
     where
         A: Actor<Context = Context<A>>,
     {
-        self.start(&self.options.never_restarting(), |mailbox| Plan::single(mailbox, create))
+        self.start(&self.options.never_restarting(), |mailbox| plan_single(mailbox, create))
     }
 
     /// See [`restartable`].
@@ -302,6 +315,7 @@ impl InArbiter {
         options: &SpawnOptions,
         plan: impl FnOnce(Mailbox<A>) -> Plan<A> + Send + 'static,
     ) -> Result<Addr<A>> {
+        simulator::on_escape("an actor of `in_arbiter` or `system_service`");
         let mailbox = Mailbox::new(options.mailbox);
         let address = mailbox.address();
         let Some(engine) = options.engine()? else {

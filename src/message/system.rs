@@ -21,6 +21,18 @@ impl MessageSystem {
         let own: &dyn Any = &**Services::of(node).messages.get_or_init(|| Box::<Self>::default());
         own.downcast_ref().expect("invariant: only this function sets that service")
     }
+
+    /// A step of a simulated drain. Returns whether all plain actors have ended.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn close_all(&self) -> bool {
+        self.local_actors.close_all()
+    }
+
+    /// For the report of a simulation: the types of the plain actors that are not idle.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn busy_types(&self) -> std::collections::BTreeSet<&'static str> {
+        self.local_actors.busy_types()
+    }
 }
 
 impl Messages for MessageSystem {

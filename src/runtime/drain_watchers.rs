@@ -50,6 +50,11 @@ struct Entry {
 pub(crate) struct DrainWatchers(Mutex<Slab<Entry>>);
 
 impl DrainWatchers {
+    #[cfg(feature = "simulation")]
+    pub(crate) fn have_actors(&self) -> bool {
+        self.0.lock().iter().any(|(_, entry)| entry.watching != Watching::Reader)
+    }
+
     /// Waits up to half of the time, and then accepts no further call of the watchers. Returns whether all actors have stopped.
     pub(super) fn wait(&self, until: Option<Instant>) -> bool {
         // Those of the calling thread cannot run meanwhile.
@@ -95,7 +100,7 @@ impl DrainWatcher {
     /// Drops it after the present poll of its task, if the executor has one thread.
     pub(crate) fn drop_after_poll(self) {
         if let Ok(executor) = tokio::runtime::Handle::try_current() {
-            executor.spawn(async move { drop(self) });
+            actinic_actors::runtime::own_tasks::spawn(&executor, async move { drop(self) });
         }
     }
 }

@@ -135,6 +135,8 @@ pub(crate) struct Services {
     /// Each of these two is set by its first use.
     pub(crate) entities: OnceLock<Box<dyn Entities>>,
     pub(crate) messages: OnceLock<Box<dyn Messages>>,
+    /// A report that needs the control store, for the end of the runtime.
+    pub(crate) last_report: OnceLock<fn(&Arc<Engine>)>,
     /// The watches of living actors.
     pub(crate) watches: Mutex<SortedMap<ActorId, ObjectRef<Exit>>>,
     pub(crate) dependencies: Mutex<Dependencies>,
@@ -147,7 +149,7 @@ pub(crate) struct Services {
     pub(crate) accepted: AcceptedCounts,
     /// Whether a drain has gone on without an actor that has not stopped in time.
     pub(super) has_cut_off: AtomicBool,
-    pub(super) drain_watchers: DrainWatchers,
+    pub(crate) drain_watchers: DrainWatchers,
     /// Held while a name of an in-process actor is checked and taken on a cluster.
     pub(crate) local_names: Mutex<()>,
     /// Whether a drain has begun, or the runtime has ended.
@@ -165,6 +167,7 @@ impl Services {
                 node: Arc::downgrade(node),
                 entities: OnceLock::new(),
                 messages: OnceLock::new(),
+                last_report: OnceLock::new(),
                 watches: Mutex::default(),
                 dependencies: Mutex::default(),
                 groups: GroupsOfTasks::default(),
@@ -180,6 +183,12 @@ impl Services {
             })
         });
         (&**services as &dyn Any).downcast_ref().expect("invariant: only this function sets the services")
+    }
+
+    pub(super) fn before_end(node: &Arc<Engine>) {
+        if let Some(report) = Self::of(node).last_report.get() {
+            report(node);
+        }
     }
 
     /// A drain stops this actor in its turn. Returns the callback for its death.

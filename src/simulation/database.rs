@@ -117,6 +117,7 @@ impl Storage for Connection {
             let write = |batch: &Batch| {
                 let is_written = world.database.borrow_mut().commit(batch);
                 if is_written && !is_routine {
+                    world.limits.on_progress();
                     world.trace.borrow_mut().on_commit(world.now(), self.0, batch);
                 }
                 if batch.partition == DIRECTORY {

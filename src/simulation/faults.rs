@@ -9,14 +9,17 @@ use actinic_actors::entities::{core::directory::Selection, links::SILENCE_MAX};
 use super::{
     database, links,
     process::Process,
+    script::{Script, Strike},
     world::{Time, World},
 };
 use crate::{entity::replica::roster::StoredRoster, storage::Role};
 
 const SILENCE: Time = SILENCE_MAX.as_millis() as Time;
 
-#[derive(Clone, Copy)]
-enum Kind {
+const HOUR: Time = 3_600_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
     Crash,
     LoseMachine,
     CrashOthers,
@@ -31,6 +34,15 @@ enum Kind {
     LoseAnswers,
     Drain,
     Deploy,
+    StepClock,
+    ClientIsAway,
+    ClientRepeats,
+}
+
+impl Kind {
+    fn strikes_client(self) -> bool {
+        matches!(self, Self::ClientIsAway | Self::ClientRepeats)
+    }
 }
 
 const KINDS: [Kind; 15] = {
@@ -71,6 +83,10 @@ pub(super) struct Faults {
     /// One of so many opportunities has a fault.
     rarity: u64,
     left: Cell<u32>,
+    pub(super) script: Script,
+    kinds_of_clients: Vec<Kind>,
+    /// By how many milliseconds the wall clock has stepped.
+    pub(super) clock_offset: Cell<i64>,
     processes: Cell<u32>,
     release: Cell<u32>,
     /// The delay of each answer of the storage, and when that ends.
@@ -78,11 +94,28 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn new(random: &mut fastrand::Rng) -> Self {
+    pub(super) fn new(random: &mut fastrand::Rng, ordinary_days: bool, script: Script) -> Self {
         let mut kinds: Vec<Kind> = KINDS.into_iter().filter(|_| random.bool()).collect();
-        kinds.extend(kinds.is_empty().then_some(Kind::Crash));
-        let (rarity, left) = ([3, 10, 30, 100][random.usize(..4)], Cell::new(random.u32(1..=10)));
-        Self { kinds, rarity, left, processes: Cell::new(0), release: Cell::new(1), slowness: Cell::default() }
+        if kinds.is_empty() {
+            kinds.push(Kind::Crash);
+        }
+        if ordinary_days && random.bool() {
+            kinds.push(Kind::StepClock);
+        }
+        Self {
+            kinds,
+            rarity: [3, 10, 30, 100][random.usize(..4)],
+            left: Cell::new(random.u32(1..=10)),
+            script,
+            kinds_of_clients: [Kind::ClientIsAway, Kind::ClientRepeats]
+                .into_iter()
+                .filter(|_| ordinary_days && random.bool())
+                .collect(),
+            clock_offset: Cell::new(0),
+            processes: Cell::new(0),
+            release: Cell::new(1),
+            slowness: Cell::default(),
+        }
     }
 
     pub(super) fn stop(&self) {
@@ -108,18 +141,70 @@ impl Faults {
     }
 }
 
+/// Returns the fault of an opportunity, if it has one. `choose` lets the seed decide its kind, and whether it hits another replica.
+fn next_strike(
+    world: &World,
+    suits: impl Fn(Kind) -> bool,
+    choose: impl FnOnce() -> Option<(Kind, bool)>,
+) -> Option<Strike> {
+    let Faults { left, script, .. } = &world.faults;
+    if left.get() == 0 {
+        return None;
+    }
+    let moment = script.on_opportunity();
+    let chosen =
+        choose().map(|(kind, hits_other)| Strike { moment, kind, hits_other, seed: world.random(0..u64::MAX) });
+    let strike = script.decide(moment, chosen, suits)?;
+    left.set(left.get() - 1);
+    Some(strike)
+}
+
 /// An opportunity for a fault, mostly of this replica.
 pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
-    let Faults { kinds, rarity, left, .. } = &world.faults;
-    if left.get() == 0 || !world.one_in(*rarity) {
+    let Faults { kinds, rarity, .. } = &world.faults;
+    if !process.is_alive() {
         return;
     }
-    let other = world.one_in(4).then(|| world.any_serving()).flatten();
-    let victim = other.as_ref().unwrap_or(process);
-    if victim.is_alive() {
-        left.set(left.get() - 1);
-        inject(world, victim, kinds[world.random(0..kinds.len() as u64) as usize]);
+    let any_kind = || kinds[world.random(0..kinds.len() as u64) as usize];
+    let choose = || world.one_in(*rarity).then(|| (any_kind(), world.one_in(4)));
+    if let Some(strike) = next_strike(world, |kind| !kind.strikes_client(), choose) {
+        world.with_seed(strike.seed, || {
+            let other = strike.hits_other.then(|| world.any_serving()).flatten();
+            inject(world, other.as_ref().unwrap_or(process), strike.kind);
+        });
     }
+}
+
+/// A client has fewer opportunities than a replica, so more of them have a fault.
+fn tempt_client(world: &World, kind: Kind) -> Option<Strike> {
+    let Faults { kinds_of_clients, rarity, .. } = &world.faults;
+    let choose = || (kinds_of_clients.contains(&kind) && world.one_in(5.min(*rarity))).then_some((kind, false));
+    next_strike(world, |given| given == kind, choose)
+}
+
+/// An opportunity before a request, or before its repetition.
+pub(super) fn absence_of_client(world: &World) -> Option<Time> {
+    let strike = tempt_client(world, Kind::ClientIsAway)?;
+    let hours = world.with_seed(strike.seed, || world.random(1..[6, 30, 8 * 24][world.random(0..3) as usize]));
+    world.note(format!("FAULT: a client is away for {hours} h"));
+    Some(hours * HOUR)
+}
+
+/// An opportunity after a request.
+pub(super) fn loses_answer_to_client(world: &World) -> bool {
+    let is_lost = tempt_client(world, Kind::ClientRepeats).is_some();
+    if is_lost {
+        world.note("FAULT: a client repeats an answered request".to_owned());
+    }
+    is_lost
+}
+
+fn step_clock(world: &World) {
+    let size = world.random(1..[1_000, 60_000, HOUR][world.random(0..3) as usize]) as i64;
+    let step = if world.one_in(2) { size } else { -size };
+    world.note(format!("FAULT: the wall clock steps by {step} ms"));
+    world.faults.clock_offset.set(world.faults.clock_offset.get() + step);
+    world.disturb(0);
 }
 
 /// Most are shorter than a lease, or a little longer. Some outlast the patience with a storage.
@@ -212,6 +297,8 @@ fn inject(world: &Rc<World>, victim: &Rc<Process>, kind: Kind) {
             victim.drain(world, Process::start);
         }
         Kind::Deploy => deploy(world, victim, time),
+        Kind::StepClock => step_clock(world),
+        Kind::ClientIsAway | Kind::ClientRepeats => unreachable!("invariant: a replica gets no fault of a client"),
     }
 }
 

@@ -1,12 +1,12 @@
 //! `Process`: one life of a simulated replica, with its engine and its components.
 
+mod code;
+mod waits;
+
 use std::{
     cell::{Cell, RefCell},
-    future::{poll_fn, Future},
-    pin::pin,
     rc::Rc,
     sync::Arc,
-    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -19,10 +19,11 @@ use tokio::sync::Notify;
 
 use super::{
     database,
-    faults::{self, Troubles},
+    faults::Troubles,
     links,
+    spawned::Spawned,
+    tokio_tasks::TokioTasks,
     world::{Event, EventKey, Time, World},
-    Crashed,
 };
 use crate::{
     entity::{
@@ -30,7 +31,8 @@ use crate::{
         system::EntitySystem,
     },
     error::Result,
-    runtime::services::Entities,
+    message::system::MessageSystem,
+    runtime::services::{Entities, Services},
     storage::Role,
     Runtime,
 };
@@ -68,12 +70,16 @@ pub(super) struct Process {
     running: Arc<RunningEngine>,
     seat: Seat,
     parts: RefCell<Vec<Part>>,
+    spawned: Spawned,
+    /// `None` while the replicas share one Tokio runtime.
+    tokio_tasks: Option<TokioTasks>,
     life: Cell<Life>,
     pub(super) troubles: Troubles,
     /// How often it is on the stack of the thread.
     depth: Cell<usize>,
-    requests: Cell<usize>,
-    /// For its requests: it has ended, or its pause has.
+    /// When each open request has begun.
+    requests: RefCell<Vec<Time>>,
+    /// For its requests and futures: it has ended, or its pause has.
     pub(super) changed: Notify,
 }
 
@@ -109,21 +115,27 @@ impl Process {
         let (number, release) = (world.faults.next_number(), world.faults.release());
         let settings = Runtime::builder().num_cpus(2).num_gpus(0).memory(1 << 30).task_events(0);
         let (config, id) = (settings.config()?, u128::from(number) << 96 | u128::from(world.random(0..u64::MAX)) << 32);
-        let running = world.in_executor(|| RunningEngine::start_simulated(config, NodeId(id), number));
+        let tokio_tasks = world.settings.has_runtime_per_replica.then(|| TokioTasks::new(world.now(), world.clock()));
+        let io = tokio_tasks.as_ref().map_or(world.tokio(), TokioTasks::handle).clone();
+        let control = world.control.handle();
+        let running = world.in_executor(|| RunningEngine::start_simulated(config, NodeId(id), number, io, &control));
         let process = Rc::new(Self {
             number,
             runtime: Runtime::own(running.clone()),
             seat: Seat::new(running.node()),
             running,
             parts: RefCell::default(),
+            spawned: Spawned::new(),
+            tokio_tasks,
             life: Cell::new(Life::Serves),
             troubles: Troubles::default(),
             depth: Cell::new(0),
-            requests: Cell::new(0),
+            requests: RefCell::default(),
             changed: Notify::new(),
         });
         world.processes.borrow_mut().push(process.clone());
         world.disturb(0);
+        world.in_executor(|| drop(actix_rt::spawn(process.clone().drive_futures())));
         process.within(world, || {
             world.note(format!("starts as release {release}"));
             crate::entity::class::check()?;
@@ -132,7 +144,11 @@ impl Process {
             let job = JobId((world.random(0..1 << 15) as u32) << 16 | number);
             Replica::start(node, (job, release), (url, roster), |on_event| Ok(links::listen(world, number, on_event)))
                 .map(drop)
-        })
+        })?;
+        for launch in world.programs.borrow().clone() {
+            launch(world, &process);
+        }
+        Ok(())
     }
 
     pub(super) fn is_alive(&self) -> bool {
@@ -143,6 +159,10 @@ impl Process {
         self.life.get() == Life::Serves
     }
 
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requests.borrow().is_empty()
+    }
+
     fn runs(&self, now: Time) -> bool {
         self.is_alive() && now >= self.troubles.paused_until.get()
     }
@@ -150,61 +170,6 @@ impl Process {
     /// Whether a blocked turn may return.
     pub(super) fn may_continue(&self, now: Time) -> bool {
         self.runs(now) || self.life.get() == Life::Closed
-    }
-
-    fn within<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
-        self.entered(world, || self.seat.within(f))
-    }
-
-    fn entered<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
-        struct Leave<'a>(&'a World, Option<Rc<Process>>);
-        impl Drop for Leave<'_> {
-            fn drop(&mut self) {
-                self.0.current.replace(self.1.take());
-            }
-        }
-        let _on_stack = Counted::new(&self.depth);
-        let _leave = Leave(world, world.current.replace(Some(self.clone())));
-        f()
-    }
-
-    pub(super) fn work_len(&self, now: Time) -> usize {
-        if self.runs(now) {
-            self.seat.work_len()
-        } else {
-            0
-        }
-    }
-
-    pub(super) fn run(self: &Rc<Self>, world: &World, index: usize) {
-        self.entered(world, || self.seat.run(index));
-    }
-
-    pub(super) async fn serve<T>(
-        self: Rc<Self>,
-        world: &Rc<World>,
-        handler: impl Future<Output = T>,
-    ) -> Result<T, Crashed> {
-        let _open = Counted::new(&self.requests);
-        let (mut handler, mut changed) = (pin!(Some(handler)), pin!(self.changed.notified()));
-        faults::tempt(world, &self);
-        poll_fn(|cx| {
-            while changed.as_mut().poll(cx).is_ready() {
-                changed.set(self.changed.notified());
-            }
-            let polled = match handler.as_mut().as_pin_mut() {
-                Some(handler) if self.runs(world.now()) => self.within(world, || handler.poll(cx)).map(Ok),
-                Some(_) if self.is_alive() => Poll::Pending,
-                _ => Poll::Ready(Err(Crashed)),
-            };
-            if polled.is_ready() {
-                self.within(world, || handler.set(None));
-            }
-            polled
-        })
-        .await
-        // A handler can respond before its work is stored.
-        .inspect(|_| faults::tempt(world, &self))
     }
 
     // --- components ------------------------------------------------------------------------------------------------
@@ -323,14 +288,26 @@ impl Process {
             self.seat.clear();
         });
         world.processes.borrow_mut().retain(|process| process.number != self.number);
+        world.ended.borrow_mut().push(self);
     }
 
     /// Ends it in order, as `Runtime::drain` does. Then `then` follows.
     pub(super) fn drain(self: &Rc<Self>, world: &Rc<World>, then: impl FnOnce(&Rc<World>) + 'static) {
         self.life.set(Life::Drains);
         self.running.begin_simulated_drain();
+        // Without a program, a subscription lasts as long as its request.
+        if !world.programs.borrow().is_empty() {
+            Services::of(&self.runtime.node).is_closing.send_replace(true);
+        }
         EntitySystem::of(&self.runtime.node).replica().iter().for_each(|replica| replica.advance(Stage::Drains));
         self.clone().go_on_draining(world, world.now() + DRAIN_MAX, Box::new(then));
+    }
+
+    /// A step of a drain. Returns whether the plain actors have ended.
+    fn stop_actors(&self, is_overdue: bool) -> bool {
+        let node = &self.runtime.node;
+        let may_stop = is_overdue || !(self.has_requests() || Services::of(node).drain_watchers.have_actors());
+        may_stop && MessageSystem::of(node).close_all()
     }
 
     fn go_on_draining(self: Rc<Self>, world: &Rc<World>, until: Time, then: Event) {
@@ -339,7 +316,9 @@ impl Process {
         world.at(now + DRAIN_TICK, move |world| {
             let entities = EntitySystem::of(&self.runtime.node);
             let try_leave = || !entities.has_calls() && entities.replica().is_some_and(|replica| replica.try_leave());
-            let has_left = self.runs(world.now()) && self.requests.get() == 0 && self.within(world, try_leave);
+            let is_overdue = now + DRAIN_MAX / 2 >= until;
+            let is_idle = self.runs(world.now()) && self.stop_actors(is_overdue) && !self.has_requests();
+            let has_left = is_idle && self.within(world, try_leave);
             if self.is_alive() && !has_left && now < until {
                 return self.go_on_draining(world, until, then);
             }

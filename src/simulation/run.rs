@@ -1,13 +1,15 @@
 //! `Plan`: runs a test with many seeds, and reports the first that fails or does not repeat.
 
-use std::{fmt, future::Future, panic::AssertUnwindSafe, rc::Rc};
+use std::{fmt, future::Future, io::Write, panic::AssertUnwindSafe, rc::Rc};
 
 use futures::FutureExt;
 
 use super::{
     process::Process,
+    script::Strike,
+    shrink,
     trace::Trace,
-    world::{self, World},
+    world::{self, Settings, World},
     Simulation,
 };
 
@@ -51,7 +53,7 @@ pub struct Failure {
     pub message: String,
     /// Whether a second run was the same.
     pub repeats: bool,
-    /// One line for each fault, warning, note and stored change.
+    /// One line for each fault, panic, warning, note and stored change. It is from the run of this seed with the fewest faults.
     pub trace: Vec<String>,
 }
 
@@ -59,8 +61,9 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, message, trace, .. } = self;
         let left_out = if variable(SEED_VARIABLE).is_some() { 0 } else { trace.len().saturating_sub(LINES_MAX) };
-        writeln!(f, "the trace of seed {seed}, without the first {left_out} lines other than faults:")?;
-        for (_, line) in trace.iter().enumerate().filter(|(at, line)| *at >= left_out || line.contains("  FAULT: ")) {
+        writeln!(f, "the trace of seed {seed}, without the first {left_out} lines other than faults and panics:")?;
+        let is_cause = |line: &str| line.contains("  FAULT: ") || line.contains("  PANIC at ");
+        for (_, line) in trace.iter().enumerate().filter(|(at, line)| *at >= left_out || is_cause(line)) {
             writeln!(f, "  {line}")?;
         }
         write!(f, "seed {seed} fails: {message}\nreplay it with {SEED_VARIABLE}={seed}")
@@ -86,11 +89,40 @@ fn variable(name: &str) -> Option<u64> {
 pub struct Plan {
     seeds: u64,
     replicas: u32,
+    is_strict: bool,
+    has_ordinary_days: bool,
+}
+
+/// The result of one run.
+pub(super) struct Outcome {
+    pub(super) verdict: Result<(), String>,
+    trace: Trace,
+    doubt: Option<String>,
+    pub(super) strikes: Vec<Strike>,
+    pub(super) steps: u64,
+    needs_runtime_per_replica: bool,
+}
+
+impl Outcome {
+    fn aborted(reason: String) -> Self {
+        Self {
+            verdict: Err(reason),
+            trace: Trace::default(),
+            doubt: None,
+            strikes: Vec::new(),
+            steps: 0,
+            needs_runtime_per_replica: false,
+        }
+    }
+
+    fn is_repeated_by(&self, second: &Self) -> bool {
+        self.verdict.is_ok() == second.verdict.is_ok() && self.trace == second.trace
+    }
 }
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { seeds: 100, replicas: 3 }
+        Self { seeds: 100, replicas: 3, is_strict: false, has_ordinary_days: false }
     }
 }
 
@@ -113,6 +145,21 @@ impl Plan {
         Self { replicas, ..self }
     }
 
+    /// Fails a run in which code has panicked, even if a retry has made up for it, or has used what cannot be simulated.
+    ///
+    /// By default such a run passes, and the first one is named in a warning. [`Simulation::expect_panics`] declares panics.
+    ///
+    /// A strict run also fails once a request is open, and nothing was stored, noted or answered for 100,000 steps.
+    pub fn strict(self, is_strict: bool) -> Self {
+        Self { is_strict, ..self }
+    }
+
+    /// Adds three kinds of fault. A client of `until_ok` is away for up to eight days before an attempt, or repeats an answered request.
+    /// The wall clock steps forward or back by up to an hour.
+    pub fn ordinary_days(self, has_ordinary_days: bool) -> Self {
+        Self { has_ordinary_days, ..self }
+    }
+
     /// Runs the test with each seed.
     ///
     /// # Panics
@@ -132,27 +179,45 @@ impl Plan {
         test: impl Fn(Simulation) -> F + Sync,
     ) -> Result<(), Failure> {
         let all = || 0..=variable(SEEDS_VARIABLE).unwrap_or(self.seeds).max(1) - 1;
+        let mut doubts = Vec::new();
         for seed in variable(SEED_VARIABLE).map_or_else(all, |seed| seed..=seed) {
-            let (verdict, trace) = self.run_once(seed, &test);
-            let is_repeated = verdict.is_err() || seed < REPEATED_FIRST || seed.is_multiple_of(REPEATED);
-            let second = is_repeated.then(|| self.run_once(seed, &test));
-            let differing = second.filter(|second| second.0.is_ok() != verdict.is_ok() || second.1 != trace);
-            let message = match (verdict.err(), &differing) {
-                (None, None) => continue,
-                (Some(message), None) => message,
-                (message, Some((_, second))) => format!(
-                    "{}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, and calls in the order of a `HashMap`\n{}",
-                    message.map(|message| message + "\nAlso, ").unwrap_or_default(),
-                    trace.difference(second),
-                ),
-            };
-            return Err(Failure { seed, message, repeats: differing.is_none(), trace: trace.lines() });
+            let (settings, first) = self.run_first(seed, &test);
+            let run = |strikes| self.run_once(Settings { strikes, ..settings.clone() }, &test);
+            if first.verdict.is_err() || seed < REPEATED_FIRST || seed.is_multiple_of(REPEATED) {
+                let second = run(None);
+                if !first.is_repeated_by(&second) {
+                    return Err(not_repeated(seed, first, &second));
+                }
+            }
+            if first.verdict.is_err() {
+                let smallest = shrink::find_smallest(first, |strikes| run(Some(strikes)));
+                let message = smallest.verdict.err().unwrap_or_default();
+                return Err(Failure { seed, message, repeats: true, trace: smallest.trace.lines() });
+            }
+            doubts.extend(first.doubt.map(|doubt| (seed, doubt)));
         }
+        warn_of(&doubts);
         Ok(())
     }
 
+    /// Returns the settings that the seed needs, and its outcome.
+    fn run_first<F>(self, seed: u64, test: &(impl Fn(Simulation) -> F + Sync)) -> (Settings, Outcome)
+    where
+        F: Future<Output: Verdict> + 'static,
+    {
+        let Self { is_strict, has_ordinary_days, .. } = self;
+        let mut settings =
+            Settings { seed, is_strict, has_ordinary_days, has_runtime_per_replica: false, strikes: None };
+        let mut outcome = self.run_once(settings.clone(), test);
+        if outcome.needs_runtime_per_replica {
+            settings.has_runtime_per_replica = true;
+            outcome = self.run_once(settings.clone(), test);
+        }
+        (settings, outcome)
+    }
+
     /// Each run has a new thread, so that no thread-local value passes to the next.
-    fn run_once<F>(self, seed: u64, test: &(impl Fn(Simulation) -> F + Sync)) -> (Result<(), String>, Trace)
+    fn run_once<F>(self, settings: Settings, test: &(impl Fn(Simulation) -> F + Sync)) -> Outcome
     where
         F: Future<Output: Verdict> + 'static,
     {
@@ -160,7 +225,7 @@ impl Plan {
             let system = Rc::new(world::system());
             let runtime = system.block_on(async { tokio::runtime::Handle::current() });
             let _entered = runtime.enter();
-            let world = World::begin(seed, system);
+            let world = World::begin(settings, system);
             (0..self.replicas).for_each(|_| Process::start(&world));
             let (own, test) = (Rc::downgrade(&world), test(Simulation(world.clone())));
             let judge = async move {
@@ -173,19 +238,55 @@ impl Plan {
             let judge = world.in_executor(|| actix_rt::spawn(judge));
             world.run();
             judge.abort();
-            (world.verdict.take().unwrap_or(Ok(())), world.trace.take())
+            let doubt = world.doubts.take_first();
+            let needs_runtime_per_replica = world.needs_runtime_per_replica.get();
+            let verdict = match (world.verdict.take(), &doubt) {
+                _ if needs_runtime_per_replica => Ok(()),
+                (Some(Err(message)), _) => Err(message),
+                (_, Some(doubt)) if self.is_strict => Err(doubt.clone()),
+                _ => Ok(()),
+            };
+            Outcome {
+                verdict,
+                trace: world.trace.take(),
+                doubt,
+                strikes: world.faults.script.take_strikes(),
+                steps: world.limits.steps(),
+                needs_runtime_per_replica,
+            }
         };
         let thread = std::thread::Builder::new().name("actinic-simulation".to_owned()).stack_size(STACK_BYTES);
         let ran = std::thread::scope(|scope| thread.spawn_scoped(scope, run).map(|thread| thread.join()));
         match ran {
             Ok(Ok(ran)) => ran,
-            Ok(Err(panic)) => (Err(text_of(&*panic)), Trace::default()),
-            Err(error) => (Err(format!("a thread cannot be started: {error}")), Trace::default()),
+            Ok(Err(panic)) => Outcome::aborted(text_of(&*panic)),
+            Err(error) => Outcome::aborted(format!("a thread cannot be started: {error}")),
         }
     }
 }
 
-fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
+fn not_repeated(seed: u64, first: Outcome, second: &Outcome) -> Failure {
+    let message = format!(
+        "{}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, and calls in the order of a `HashMap`\n{}",
+        first.verdict.err().map(|message| message + "\nAlso, ").unwrap_or_default(),
+        first.trace.difference(&second.trace),
+    );
+    Failure { seed, message, repeats: false, trace: first.trace.lines() }
+}
+
+/// The test harness hides what a passing test prints with `eprintln!`.
+fn warn_of(doubts: &[(u64, String)]) {
+    let Some((seed, doubt)) = doubts.first() else { return };
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("a simulated test");
+    let count = doubts.len();
+    let _ = writeln!(
+        std::io::stderr(),
+        "actinic: {test} passes, but `strict = true` would fail {count} of its seeds. With seed {seed}, {doubt}"
+    );
+}
+
+pub(super) fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
     text.unwrap_or("the test has panicked").to_owned()
 }

@@ -58,6 +58,12 @@ fn shares(directory: &[u8]) -> Option<String> {
     Some(format!("changes the partitions: {}", shares.collect::<Vec<_>>().join(", ")))
 }
 
+pub(super) fn time_of_day(time: Time) -> String {
+    let (seconds, millis) = (time / 1_000, time % 1_000);
+    let days = if seconds >= 86_400 { format!("{} d ", seconds / 86_400) } else { String::new() };
+    format!("{days}{:02}:{:02}:{:02}.{millis:03}", seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60)
+}
+
 impl Entry {
     fn lines(&self) -> Vec<String> {
         let texts = match &self.what {
@@ -65,10 +71,7 @@ impl Entry {
             What::Rows(DIRECTORY, rows) => rows.iter().filter_map(|(_, directory)| shares(directory)).collect(),
             What::Rows(_, rows) => rows.iter().filter_map(|(key, value)| describe::row(key, value)).collect(),
         };
-        let (seconds, millis) = (self.time / 1_000, self.time % 1_000);
-        let days = if seconds >= 86_400 { format!("{} d ", seconds / 86_400) } else { String::new() };
-        let time =
-            format!("{days}{:02}:{:02}:{:02}.{millis:03}", seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+        let time = time_of_day(self.time);
         let replica = self.replica.map_or("test".to_owned(), |number| format!("replica {number}"));
         texts.iter().map(|text| format!("{time}  {replica:<10}  {text}")).collect()
     }

@@ -24,11 +24,25 @@ use actinic_actors::{
     panics,
     runtime::{context::seat, engine::Engine},
 };
-use actix_rt::SystemRunner;
-use tokio::time::Instant;
+use actix_rt::{Arbiter, SystemRunner};
+use tokio::{
+    runtime::{Builder, Handle, Runtime},
+    time::Instant,
+};
 
-use super::{database::Database, faults::Faults, links::Links, process::Process, trace::Trace};
-use crate::entity::pace::{self, Simulator};
+use super::{
+    database::Database,
+    doubts::{self, Doubts},
+    faults::Faults,
+    limits::Limits,
+    links::Links,
+    process::Process,
+    program::Launch,
+    script::{Script, Strike},
+    tokio_tasks::SpawnWatch,
+    trace::Trace,
+};
+use crate::runtime::simulator::{Simulator, SIMULATOR};
 
 /// Milliseconds since the start of the run.
 pub(super) type Time = u64;
@@ -39,9 +53,10 @@ pub(super) type Event = Box<dyn FnOnce(&Rc<World>)>;
 /// The time without a disturbance after which the service is calm. It covers the removal of a silent replica.
 const CALM_AFTER: Time = 2_500;
 /// Within the range of tokio's timers.
-const TIME_MAX: Time = 2 * 365 * DAY;
+pub(super) const TIME_MAX: Time = 2 * 365 * DAY;
 const DAY: Time = 86_400_000;
-const STEPS_MAX: u64 = 5_000_000;
+/// The clock of a run begins so far ahead of the real one, at which a later Tokio runtime begins.
+const HEAD_START: Duration = Duration::from_secs(86_400);
 /// The first of January 2030.
 const WALL_START: Time = 1_893_456_000_000;
 
@@ -66,18 +81,42 @@ struct Idle {
     is_over: bool,
 }
 
+/// All that decides a run.
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub(super) seed: u64,
+    pub(super) is_strict: bool,
+    pub(super) has_ordinary_days: bool,
+    /// See [`tokio_tasks`](super::tokio_tasks).
+    pub(super) has_runtime_per_replica: bool,
+    /// If set, they replace the faults of the seed.
+    pub(super) strikes: Option<Vec<Strike>>,
+}
+
 pub(super) struct World {
+    pub(super) settings: Settings,
+    pub(super) limits: Limits,
+    /// Set when a replica has spawned a task on the shared Tokio runtime. The run then counts for nothing.
+    pub(super) needs_runtime_per_replica: Cell<bool>,
     executor: Executor,
     random: RefCell<fastrand::Rng>,
+    /// Gives `random` its seed after each answer.
+    seeds: RefCell<fastrand::Rng>,
     events: RefCell<(BTreeMap<EventKey, Event>, u64)>,
     unrest: Cell<Unrest>,
     /// Those that have not ended, or have a turn that blocks.
     pub(super) processes: RefCell<Vec<Rc<Process>>>,
+    /// Those that have ended. They keep their futures until the verdict.
+    pub(super) ended: RefCell<Vec<Rc<Process>>>,
+    pub(super) programs: RefCell<Vec<Launch>>,
+    /// The thread of the replicas' control stores.
+    pub(super) control: Arbiter,
     /// The process of which code runs.
     pub(super) current: RefCell<Option<Rc<Process>>>,
     pub(super) database: RefCell<Database>,
     pub(super) links: RefCell<Links>,
     pub(super) faults: Faults,
+    pub(super) doubts: Doubts,
     pub(super) trace: RefCell<Trace>,
     pub(super) shared: RefCell<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     pub(super) verdict: RefCell<Option<Result<(), String>>>,
@@ -85,40 +124,59 @@ pub(super) struct World {
 
 struct Executor {
     system: Rc<SystemRunner>,
+    tokio: Handle,
+    spawns: SpawnWatch,
     began: Instant,
     wall_start: Time,
     /// `Some` while tokio runs.
     idle: RefCell<Option<Idle>>,
-    steps: Cell<u64>,
+    /// Whether a Tokio runtime polls its tasks. It cannot run the scheduler within one.
+    is_polling: Cell<bool>,
 }
 
-/// The Actix system of a run. It has no sockets.
+/// A Tokio runtime with a paused clock, and without sockets.
+pub(super) fn tokio_runtime(configure: impl FnOnce(&mut Builder) -> &mut Builder) -> Runtime {
+    let mut builder = Builder::new_current_thread();
+    builder.enable_time().start_paused(true).thread_name_fn(doubts::on_blocking_thread);
+    configure(&mut builder).build().expect("invariant: it opens no file")
+}
+
+/// The Actix system of a run.
 pub(super) fn system() -> SystemRunner {
-    actix_rt::System::with_tokio_rt(|| {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let on_park = || World::current().iter().for_each(|world| world.on_park());
-        runtime.enable_time().start_paused(true).on_thread_park(on_park).build().expect("invariant: it opens no file")
-    })
+    let on_park = || World::current().iter().for_each(|world| world.end_idle_if_due());
+    let system = actix_rt::System::with_tokio_rt(|| tokio_runtime(|builder| builder.on_thread_park(on_park)));
+    system.block_on(tokio::time::advance(HEAD_START));
+    system
 }
 
 impl World {
     /// Makes it the world of this thread, which has entered the runtime of `system`.
-    pub(super) fn begin(seed: u64, system: Rc<SystemRunner>) -> Rc<Self> {
-        let mut random = fastrand::Rng::with_seed(seed);
+    pub(super) fn begin(settings: Settings, system: Rc<SystemRunner>) -> Rc<Self> {
+        let mut random = fastrand::Rng::with_seed(settings.seed);
         let wall_start = WALL_START + random.u64(..DAY);
         let world = Rc::new(Self {
             executor: Executor {
                 system,
+                tokio: Handle::current(),
+                spawns: SpawnWatch::new(Handle::current()),
                 began: Instant::now(),
                 wall_start,
                 idle: RefCell::default(),
-                steps: Cell::new(0),
+                is_polling: Cell::new(false),
             },
-            faults: Faults::new(&mut random),
-            random: RefCell::new(random),
+            faults: Faults::new(&mut random, settings.has_ordinary_days, Script::new(settings.strikes.clone())),
+            limits: Limits::new(settings.is_strict),
+            settings,
+            needs_runtime_per_replica: Cell::new(false),
+            doubts: Doubts::default(),
+            random: RefCell::new(random.fork()),
+            seeds: RefCell::new(random),
             events: RefCell::default(),
             unrest: Cell::new(Unrest { since: 0, until: CALM_AFTER, base: DAY }),
             processes: RefCell::default(),
+            ended: RefCell::default(),
+            programs: RefCell::default(),
+            control: Arbiter::new(),
             current: RefCell::default(),
             database: RefCell::default(),
             links: RefCell::default(),
@@ -127,8 +185,9 @@ impl World {
             verdict: RefCell::default(),
         });
         seat::isolate_thread();
+        panics::show_to(doubts::on_panic);
         WORLD.set(Some(world.clone()));
-        pace::SIMULATOR.set(Some(Rc::new(world.clone())));
+        SIMULATOR.set(Some(Rc::new(world.clone())));
         world
     }
 
@@ -137,8 +196,12 @@ impl World {
         while self.verdict.borrow().is_none() || !self.processes.borrow().is_empty() {
             self.step();
         }
+        for process in self.ended.take() {
+            process.drop_futures(self);
+        }
+        self.control.stop();
         let events = self.events.take();
-        drop((events, self.links.take(), pace::SIMULATOR.take(), WORLD.take()));
+        drop((events, self.programs.take(), self.links.take(), SIMULATOR.take(), WORLD.take()));
     }
 
     pub(super) fn current() -> Option<Rc<Self>> {
@@ -155,8 +218,48 @@ impl World {
         }
     }
 
+    /// The Tokio runtime of the test.
+    pub(super) fn tokio(&self) -> &Handle {
+        &self.executor.tokio
+    }
+
+    /// The present time, as Tokio gives it to the test.
+    pub(super) fn clock(&self) -> Instant {
+        let _entered = self.settings.has_runtime_per_replica.then(|| self.tokio().enter());
+        Instant::now()
+    }
+
     pub(super) fn now(&self) -> Time {
-        (Instant::now() - self.executor.began).as_millis() as u64
+        (self.clock() - self.executor.began).as_millis() as u64
+    }
+
+    /// Makes `next` the process of which code runs, and returns the former one.
+    pub(super) fn switch_to(&self, next: Option<Rc<Process>>) -> Option<Rc<Process>> {
+        if let Some(process) = &next {
+            process.set_clock(self);
+        }
+        let former = self.current.replace(next);
+        let may_spawn = !self.settings.has_runtime_per_replica && self.verdict.borrow().is_none();
+        if may_spawn && self.executor.spawns.has_new_task() && former.is_some() {
+            self.needs_runtime_per_replica.set(true);
+            self.at(self.now(), |world| world.end(Ok(())));
+            self.end_idle_if_due();
+        }
+        former
+    }
+
+    /// A client of the test has its answer. The random numbers begin anew, so that an earlier fault changes fewer later ones.
+    pub(super) fn on_answer(&self) {
+        self.faults.script.on_answer();
+        self.random.replace(self.seeds.borrow_mut().fork());
+    }
+
+    /// Runs `f` with the random numbers of `seed`.
+    pub(super) fn with_seed<R>(&self, seed: u64, f: impl FnOnce() -> R) -> R {
+        let former = self.random.replace(fastrand::Rng::with_seed(seed));
+        let result = f();
+        self.random.replace(former);
+        result
     }
 
     pub(super) fn random(&self, range: Range<u64>) -> u64 {
@@ -174,6 +277,7 @@ impl World {
 
     pub(super) fn note(&self, text: String) {
         let process = self.current.borrow().as_ref().map(|process| process.number);
+        self.limits.on_progress();
         self.trace.borrow_mut().note(self.now(), process, text);
     }
 
@@ -187,8 +291,12 @@ impl World {
 
     /// A replica that takes requests.
     pub(super) fn any_serving(&self) -> Option<Rc<Process>> {
+        self.any_serving_with(|_| true)
+    }
+
+    pub(super) fn any_serving_with(&self, suits: impl Fn(&Process) -> bool) -> Option<Rc<Process>> {
         let mut serving = self.processes();
-        serving.retain(|process| process.is_serving());
+        serving.retain(|process| process.is_serving() && suits(process));
         (!serving.is_empty()).then(|| serving.swap_remove(self.random(0..serving.len() as u64) as usize))
     }
 
@@ -227,17 +335,26 @@ impl World {
     // --- the scheduler ---------------------------------------------------------------------------------------------
 
     fn next_event(&self) -> Time {
-        self.events.borrow().0.keys().next().map_or(TIME_MAX, |(time, _)| TIME_MAX.min(*time))
+        let event = self.events.borrow().0.keys().next().map(|(time, _)| *time);
+        let tick = self.processes.borrow().iter().filter_map(|process| process.next_tick()).min();
+        [event, tick].into_iter().flatten().fold(TIME_MAX, Time::min)
+    }
+
+    /// Ends a run that is beyond its limits.
+    pub(super) fn count_step(self: &Rc<Self>) {
+        self.limits.on_step();
+        let has_open_request = || self.processes.borrow().iter().any(|process| process.has_requests());
+        let Some(reason) = self.limits.find_excess(self.now(), has_open_request) else { return };
+        let mut lines = vec![reason];
+        for process in self.processes() {
+            lines.extend(process.describe_waits(self));
+        }
+        self.end(Err(lines.join("\n  ")));
     }
 
     fn step(self: &Rc<Self>) {
-        let (now, steps) = (self.now(), self.executor.steps.get() + 1);
-        self.executor.steps.set(steps);
-        if steps > STEPS_MAX {
-            self.end(Err(format!("the test has not ended after {STEPS_MAX} steps")));
-        } else if now >= TIME_MAX {
-            self.end(Err("the test still waits after two years".to_owned()));
-        }
+        self.count_step();
+        let now = self.now();
         let turns: usize = self.processes.borrow().iter().map(|process| process.work_len(now)).sum();
         let has_event = self.events.borrow().0.keys().next().is_some_and(|(time, _)| *time <= now);
         let ready = (turns + usize::from(has_event)) as u64;
@@ -265,13 +382,25 @@ impl World {
         self.executor.system.block_on(async { f() })
     }
 
+    /// Runs `f`, which polls tasks. They cannot block.
+    pub(super) fn without_blocking<R>(&self, f: impl FnOnce() -> R) -> R {
+        self.executor.is_polling.set(true);
+        let result = f();
+        self.executor.is_polling.set(false);
+        result
+    }
+
     /// Polls the futures until they rest. Unless that has made work ready, the time advances to the next timer or event.
     fn run_tokio(&self) {
         let Executor { system, began, idle, .. } = &self.executor;
         let until = self.next_event();
+        if self.needs_runtime_per_replica.get() {
+            // A task of the program may never rest, and only the end of the replicas matters.
+            return system.block_on(tokio::time::advance(Duration::from_millis(until.saturating_sub(self.now()))));
+        }
         idle.replace(Some(Idle { until, ..Idle::default() }));
         let is_later = until > self.now();
-        system.block_on(async {
+        let rest = async {
             let mut timer = pin!(tokio::time::sleep_until(*began + Duration::from_millis(until)));
             poll_fn(|cx| match idle.borrow_mut().as_mut().filter(|idle| !idle.is_over) {
                 Some(idle) => {
@@ -285,16 +414,17 @@ impl World {
                 None => Poll::Ready(()),
             })
             .await;
-        });
+        };
+        self.without_blocking(|| system.block_on(rest));
         idle.take();
     }
 
-    /// Tokio is about to advance the time.
-    fn on_park(&self) {
+    /// Ends the wait for Tokio if the scheduler has work. Tokio calls this before it advances the time.
+    fn end_idle_if_due(&self) {
         let Some(idle) = &mut *self.executor.idle.borrow_mut() else { return };
         let (now, next) = (self.now(), self.next_event());
         let has_turns = || self.processes.borrow().iter().any(|process| process.work_len(now) > 0);
-        if next <= now || next < idle.until || has_turns() {
+        if next.min(idle.until) <= now || next < idle.until || has_turns() {
             idle.is_over = true;
             idle.waker.iter().for_each(Waker::wake_by_ref);
         }
@@ -303,7 +433,8 @@ impl World {
 
 impl Simulator for Rc<World> {
     fn wall(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.executor.wall_start + self.now())
+        let wall = (self.executor.wall_start + self.now()).saturating_add_signed(self.faults.clock_offset.get());
+        SystemTime::UNIX_EPOCH + Duration::from_millis(wall)
     }
 
     fn random_bits(&self) -> u64 {
@@ -322,18 +453,23 @@ impl Simulator for Rc<World> {
 
     fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool {
         let process = self.current.borrow().clone();
-        let Some(process) = process.filter(|_| self.executor.idle.borrow().is_none()) else { return false };
+        let Some(process) = process.filter(|_| !self.executor.is_polling.get()) else { return false };
         let mut checked_at = None;
         while !(process.may_continue(self.now()) && holds()) {
             if let Some(recheck) = recheck.filter(|_| checked_at.is_none_or(|at| at <= self.now())) {
                 self.disturb(0);
                 checked_at = Some(self.at(self.now() + 1 + recheck.as_millis() as u64, |_| ()).0);
             }
-            self.current.take();
+            let _entered = self.tokio().enter();
+            self.switch_to(None);
             seat::aside(|| self.step());
-            self.current.replace(Some(process.clone()));
+            self.switch_to(Some(process.clone()));
         }
         true
+    }
+
+    fn on_escape(&self, what: &str) {
+        self.doubts.add_escape(what);
     }
 
     fn note(&self, text: &str) {

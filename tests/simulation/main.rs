@@ -1,9 +1,15 @@
 //! Entities as a whole under seeded faults, and the simulator itself. `make sim-entities` runs 10,000 seeds.
 #![allow(clippy::unwrap_used)]
 
+mod chat;
 mod failing;
 mod guarantees;
+mod plain;
+mod planted;
 mod program;
 mod progress;
+mod rooms;
 mod runs;
 mod simulator;
+mod stalls;
+mod tokio_tasks;

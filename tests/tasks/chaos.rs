@@ -45,6 +45,14 @@ fn on_cluster(cluster: &Cluster, plan: &Chaos) -> Runtime {
     Runtime::builder().address(cluster.address()).chaos(plan).init().unwrap()
 }
 
+#[test]
+fn a_rule_without_a_call_is_reported() {
+    let plan = Chaos::with_seed(0).at_call("worker", 9, Fault::Panic).at_call("wroker", 1, Fault::Panic);
+    let rt = Runtime::builder().chaos(&plan).init().unwrap();
+    rt.get(worker.remote()).unwrap();
+    assert_eq!(plan.unmatched(&rt).unwrap(), ["wroker"]);
+}
+
 fn numbers(plan: &Chaos, rt: &Runtime) -> Vec<u64> {
     plan.injected(rt).unwrap().into_iter().map(|injection| injection.number).collect()
 }
@@ -137,6 +145,38 @@ fn a_dropped_message_does_not_run_and_a_dropped_answer_does() {
     let door = spawn_actor(|| Door(0)).unwrap();
     let answers = [(); 3].map(|()| System::new().block_on(door.send(Knock)));
     assert!(matches!(answers, [Err(AskError::Lost { .. }), Err(AskError::Lost { .. }), Ok(2)]), "{answers:?}");
+}
+
+#[actix::test]
+async fn faults_reach_an_actor_through_its_addr() {
+    type Start = fn() -> Addr<Door>;
+    let starts: [(Start, _); 3] = [
+        (|| actinic::start(Door(0)), None),
+        (|| actinic::restartable(|_| Door(0)), Some(1)),
+        (|| actinic::supervise(|_| Door(0)).unwrap(), Some(1)),
+    ];
+    for (start, after_panic) in starts {
+        let plan = Chaos::with_seed(0).at_call("Door", 2, Fault::DropMessage).at_call("*", 4, Fault::Panic);
+        let rt = Runtime::builder().chaos(&plan).init().unwrap();
+        let door = start();
+        let mut answers = Vec::new();
+        for _ in 0..5 {
+            answers.push(door.send(Knock).await.ok());
+        }
+        assert_eq!(answers, [Some(1), None, Some(2), None, after_panic]);
+        assert_eq!(numbers(&plan, &rt), [2, 4]);
+    }
+}
+
+#[actix::test]
+async fn a_message_has_one_number_on_either_way() {
+    let plan = Chaos::with_seed(0).every("*", 1, Fault::Delay(Duration::ZERO));
+    let rt = Runtime::builder().chaos(&plan).init().unwrap();
+    let door = spawn_actor(|| Door(0)).unwrap();
+    door.send(Knock).await.unwrap();
+    door.address().unwrap().send(Knock).await.unwrap();
+    let calls: Vec<String> = plan.injected(&rt).unwrap().into_iter().map(|injection| injection.call).collect();
+    assert!(matches!(&calls[..], [first, second] if first.ends_with("Knock") && second.ends_with("Door")), "{calls:?}");
 }
 
 #[test]

@@ -41,6 +41,7 @@ pub fn lose_worker(reason: &str) -> ! {
 thread_local! {
     static GUARDED: Cell<u32> = const { Cell::new(0) };
     static LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
+    static WITNESS: Cell<Option<fn(&Panic)>> = const { Cell::new(None) };
 }
 
 /// How the panics of Tokio and Actix begin on a thread without an arbiter.
@@ -51,6 +52,11 @@ static HOOK: Once = Once::new();
 /// Installs the hook, once for each process.
 pub fn install_hook() {
     HOOK.call_once(precede_hook);
+}
+
+/// From now on, the hook shows `witness` each panic of this thread, also one that is caught. `resume_unwind` runs no hook.
+pub fn show_to(witness: fn(&Panic)) {
+    WITNESS.set(Some(witness));
 }
 
 /// Part of the hook. `set_hook` drops the former hook after it has released its lock.
@@ -73,9 +79,13 @@ fn precede_hook() {
     panic::set_hook(Box::new(move |info| {
         let _owned = &reinstall;
         let is_guarded = GUARDED.try_with(Cell::get).unwrap_or(0) > 0;
+        let location = || info.location().map(|at| format!("{}:{}:{}", at.file(), at.line(), at.column()));
         if is_guarded {
-            let location = info.location().map(|at| format!("{}:{}:{}", at.file(), at.line(), at.column()));
-            let _ = LOCATION.try_with(|kept| kept.replace(location));
+            let _ = LOCATION.try_with(|kept| kept.replace(location()));
+        }
+        if let Some(witness) = WITNESS.get() {
+            let message = message_of(info.payload());
+            witness(&Panic { message, location: location().unwrap_or_default(), is_loss: false });
         }
         if passes_all || !is_guarded {
             former(info);

@@ -48,6 +48,7 @@ pub mod library;
 pub mod log_label;
 mod long_waits;
 pub mod observer;
+pub mod own_tasks;
 pub mod polling;
 pub mod portable;
 pub mod recursion;

@@ -115,7 +115,8 @@ impl dyn AnyCell {
     /// As `observed`, for an `async` method.
     pub(crate) fn observed_later(&self, future: AnyFuture) -> AnyFuture {
         #[cfg(feature = "chaos")]
-        let future = crate::chaos::inject::CallFaults::of(self.head().function(), false).around(future);
+        let future = crate::chaos::inject::CallFaults::of(self.head().function(), crate::chaos::inject::CallKind::Task)
+            .around(future);
         #[cfg(feature = "opentelemetry")]
         let future = crate::task::spans::around_future(self.head(), self.head().trace_context(), future);
         match self.span_of_caller() {

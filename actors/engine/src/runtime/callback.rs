@@ -67,7 +67,7 @@ impl Engine {
         body: impl FnOnce(&Arc<Engine>) + Send + 'static,
     ) {
         let engine = Arc::downgrade(self);
-        self.io.spawn(async move {
+        super::own_tasks::spawn(&self.io, async move {
             tokio::time::sleep(delay).await;
             if let Some(engine) = engine.upgrade() {
                 engine.call_back(name, body);

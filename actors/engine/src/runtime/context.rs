@@ -409,9 +409,12 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
         );
     }
     let Some((node, _)) = related.or(running.first()) else {
-        let hint = home
-            .map_or("call actinic::Runtime::init() first and keep its value alive", |_| "it was shut down")
-            .to_owned();
+        let hint = match home {
+            None => "call actinic::Runtime::init() first and keep its value alive",
+            Some(seat::NO_HOME) => seat::OUTSIDE_OF_SEATS,
+            Some(_) => "it was shut down",
+        };
+        let hint = hint.to_owned();
         return Err(TaskErrorKind::NoRuntime { hint }.into());
     };
     let state = Rc::new(ThreadState::new(node, of_task.is_some()));

@@ -349,7 +349,7 @@ impl Observer {
             return;
         }
         let (weak, Some(engine)) = (self.engine.clone(), self.engine.upgrade()) else { return };
-        engine.io.spawn(async move {
+        super::own_tasks::spawn(&engine.io, async move {
             loop {
                 tokio::time::sleep(FLUSH_EVERY).await;
                 if !weak.upgrade().is_some_and(|engine| engine.observer.on_timer(engine.config.cluster.is_some())) {

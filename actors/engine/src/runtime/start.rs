@@ -146,14 +146,24 @@ impl RunningEngine {
         }))
     }
 
-    /// Starts an engine without threads and without a control store, on the current arbiter. A [seat](context::seat) runs its work.
-    /// `number` differs between the engines of one simulation.
+    /// Starts an engine without threads, on the current arbiter. A [seat](context::seat) runs its work. `number` differs between the
+    /// engines of one simulation.
+    ///
+    /// Its control store runs on `control`. Each request blocks until its answer, so that other thread changes no order.
     #[must_use]
-    pub fn start_simulated(config: EngineConfig, id: actinic_gcs::NodeId, number: u32) -> Arc<Self> {
+    pub fn start_simulated(
+        config: EngineConfig,
+        id: actinic_gcs::NodeId,
+        number: u32,
+        io: tokio::runtime::Handle,
+        control: &ArbiterHandle,
+    ) -> Arc<Self> {
         panics::install_hook();
-        let node = Engine::numbered(config, id, tokio::runtime::Handle::current(), Some(number));
+        let node = Engine::numbered(config, id, io, Some(number));
         ResourceScheduler::new(node.clone()).start();
         NodeSupervisor::new(node.clone()).start();
+        let shard = start_on(control, || GcsShard::new(ShardSetup::alone(0)));
+        start_on(control, || GcsClient::new(node.clone(), vec![shard.recipient()]));
         let _ = node.actors.arbiter.set(Arbiter::current());
         Arc::new(Self {
             node,
@@ -182,6 +192,7 @@ impl RunningEngine {
         drop_turns(&self.node.run_queue);
         self.node.scheduler.disconnect();
         self.node.supervisor.disconnect();
+        self.node.gcs.disconnect();
         self.node.store_if_open().into_iter().for_each(|store| store.close());
         crate::runtime::task_registry::release_spent();
     }

@@ -123,7 +123,7 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
             self.record.on_message();
             self.keeper.on_message(queue.is_empty());
             drop(queue);
-            message.handle(state, ctx);
+            self.keeper.run_handler(&mut || message.handle(state, ctx));
         }
         false
     }

@@ -78,6 +78,11 @@ pub trait Keeper {
         take();
     }
 
+    /// Calls `handle`, which runs the handler of one message. If it does not, the message is dropped.
+    fn run_handler(&self, handle: &mut dyn FnMut()) {
+        handle();
+    }
+
     /// Whether the actor must end after the messages that it has accepted.
     fn is_closing(&self) -> bool {
         false

@@ -6,7 +6,7 @@ use actinic_actors_supervision::{Backoff, RestartPolicy};
 use actix::{
     dev::{
         channel::{channel, AddressReceiver},
-        ContextParts,
+        AsyncContextParts, ContextParts,
     },
     Actor, Addr, Context, Supervised, SystemService,
 };
@@ -117,6 +117,18 @@ impl<A: Actor<Context = Context<A>>> Plan<A> {
         let mut context = Context::with_receiver(mailbox.0);
         let state = create(&mut context);
         Self { origin: Origin::Value(Box::new(context.into_future(state)), blank), rules: Rules::LIKE_START }
+    }
+
+    /// As [`Plan::single`], but each message passes [`Keeper::run_handler`]. The keeper must permit no second life.
+    pub fn single_with_inbox(mailbox: Mailbox<A>, create: impl FnOnce(&mut Context<A>) -> A) -> Self {
+        let mut context = Context::new();
+        *context.parts() = ContextParts::new(mailbox.0.sender_producer());
+        let mut only_life = Some((create(&mut context), context));
+        Self::restartable(mailbox, move |ctx| {
+            let (state, context) = only_life.take().expect("an actor without a factory has one life");
+            *ctx = context;
+            state
+        })
     }
 
     /// An actor that gets each state from `factory`, and ends at `ctx.stop()`.

@@ -94,6 +94,10 @@ impl Engine {
         }
         // The supervisor removes an actor before a worker thread marks it as dead.
         let Some(address) = self.actors.address(actor.id()) else { return self.actors.get(actor.id()).is_none() };
+        // A simulation runs the supervisor on this thread.
+        if self.threads.are_simulated {
+            return false;
+        }
         let (reply, decided) = reply::channel();
         address.do_send(Sync(reply));
         // Neither thread runs user code.

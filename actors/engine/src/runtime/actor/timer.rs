@@ -185,7 +185,7 @@ pub fn start(node: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duratio
     let handle = TimerHandle(Arc::downgrade(&timer));
     node.actors.timers.insert(&timer);
     let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
-    let _ = timer.keeps_time.set(node.io.spawn(keep_time).abort_handle());
+    let _ = timer.keeps_time.set(crate::runtime::own_tasks::spawn(&node.io, keep_time).abort_handle());
     // Checked after the insertion, since a shutdown ends only the timers that it finds.
     if node.is_down() {
         timer.end();

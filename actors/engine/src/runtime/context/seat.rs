@@ -10,6 +10,11 @@ use crossbeam::deque::Worker as Deque;
 use super::{cpu, with_io, with_permit, Frame, ThreadState, HOME, IO, STACK, THREAD};
 use crate::runtime::{blocking, engine::Engine, run_queue::Work, task::Task};
 
+/// The home of a thread with seats. No engine has this id.
+pub(super) const NO_HOME: NodeId = NodeId(0);
+pub(super) const OUTSIDE_OF_SEATS: &str =
+    "this code belongs to no replica of the simulation; run it in a request, or in `Simulation::start`";
+
 pub struct Seat {
     state: Rc<ThreadState>,
     /// What has left the run queue, and has not run.
@@ -42,7 +47,7 @@ impl Drop for Former {
 
 /// From now on, this thread joins no engine by itself.
 pub fn isolate_thread() {
-    HOME.set(Some(NodeId(0)));
+    HOME.set(Some(NO_HOME));
 }
 
 /// Runs `f` without an engine, and without the tasks that wait on this thread.

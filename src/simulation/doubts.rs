@@ -1,0 +1,54 @@
+//! `Doubts`: the reasons why a run that has passed may prove nothing.
+
+use std::cell::RefCell;
+
+use actinic_actors::panics::Panic;
+
+use super::world::World;
+
+#[derive(Default)]
+pub(super) struct Doubts {
+    /// Parts of the messages of the panics that the test has declared.
+    expected: RefCell<Vec<String>>,
+    first: RefCell<Option<String>>,
+}
+
+impl Doubts {
+    pub(super) fn expect_panics(&self, text: &str) {
+        self.expected.borrow_mut().push(text.to_owned());
+    }
+
+    fn add(&self, doubt: String) {
+        self.first.borrow_mut().get_or_insert(doubt);
+    }
+
+    /// The program has used something that runs outside of its replica.
+    pub(super) fn add_escape(&self, what: &str) {
+        self.add(format!("{what} cannot be simulated: it has no virtual time, or survives the crash of its replica"));
+    }
+
+    pub(super) fn take_first(&self) -> Option<String> {
+        self.first.take()
+    }
+}
+
+/// Tokio asks the thread that calls `spawn_blocking` for the name of a new thread.
+pub(super) fn on_blocking_thread() -> String {
+    if let Some(world) = World::current() {
+        world.doubts.add_escape("`spawn_blocking` or `web::block`");
+    }
+    "actinic-simulation-blocking".to_owned()
+}
+
+/// Runs in the panic hook.
+pub(super) fn on_panic(Panic { message, location, .. }: &Panic) {
+    let Some(world) = World::current().filter(|world| world.verdict.borrow().is_none()) else { return };
+    if world.doubts.expected.borrow().iter().any(|text| message.contains(text)) {
+        return;
+    }
+    world.doubts.add(format!("code has panicked at {location}: {message}"));
+    // The message may differ between two runs, as the order of a `HashMap` does.
+    if world.trace.try_borrow_mut().is_ok() {
+        world.note(format!("PANIC at {location}"));
+    }
+}

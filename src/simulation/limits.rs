@@ -1,0 +1,63 @@
+//! `Limits`: counts the steps of a run, and tells when it must be given up.
+
+use std::cell::Cell;
+
+use super::world::{Time, TIME_MAX};
+
+const STEPS_MAX: u64 = 5_000_000;
+/// For a strict test with an open request.
+const STEPS_WITHOUT_PROGRESS_MAX: u64 = 100_000;
+/// A tick, and the wait for it.
+const STEPS_PER_TICK: u64 = 2;
+
+#[derive(Default)]
+pub(super) struct Limits {
+    is_strict: bool,
+    steps: Cell<u64>,
+    /// The [ticks](super::tokio_tasks) that have found no task. They count for no limit.
+    idle_ticks: Cell<u64>,
+    /// The work at the last progress.
+    progress_at: Cell<u64>,
+}
+
+impl Limits {
+    pub(super) fn new(is_strict: bool) -> Self {
+        Self { is_strict, ..Self::default() }
+    }
+
+    /// A measure of the real time that the run has taken, which is the same in its replay.
+    pub(super) fn steps(&self) -> u64 {
+        self.steps.get()
+    }
+
+    fn work(&self) -> u64 {
+        self.steps().saturating_sub(STEPS_PER_TICK * self.idle_ticks.get())
+    }
+
+    pub(super) fn on_step(&self) {
+        self.steps.set(self.steps() + 1);
+    }
+
+    pub(super) fn on_idle_tick(&self) {
+        self.idle_ticks.set(self.idle_ticks.get() + 1);
+    }
+
+    /// A request has begun or ended, or the trace has a new line.
+    pub(super) fn on_progress(&self) {
+        self.progress_at.set(self.work());
+    }
+
+    /// The reason to give up, if there is one.
+    pub(super) fn find_excess(&self, now: Time, has_open_request: impl FnOnce() -> bool) -> Option<String> {
+        let is_stalled = self.work() > self.progress_at.get() + STEPS_WITHOUT_PROGRESS_MAX;
+        if self.work() > STEPS_MAX {
+            Some(format!("the test has not ended after {STEPS_MAX} steps"))
+        } else if now >= TIME_MAX {
+            Some("the test still waits after two years".to_owned())
+        } else if self.is_strict && is_stalled && has_open_request() {
+            Some(format!("for {STEPS_WITHOUT_PROGRESS_MAX} steps, nothing was stored, noted or answered"))
+        } else {
+            None
+        }
+    }
+}

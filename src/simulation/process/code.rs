@@ -1,0 +1,174 @@
+//! Runs code as a part of a replica: its requests, its local futures, and its Tokio tasks.
+
+use std::{
+    future::{poll_fn, Future},
+    pin::pin,
+    rc::Rc,
+    task::Poll,
+};
+
+use super::{Counted, Process};
+use crate::simulation::{
+    faults,
+    tokio_tasks::TokioTasks,
+    world::{Time, World},
+    Crashed,
+};
+
+/// Lists a request as open while it exists.
+struct OpenRequest<'a> {
+    process: &'a Process,
+    world: &'a World,
+    began: Time,
+}
+
+impl<'a> OpenRequest<'a> {
+    fn new(process: &'a Process, world: &'a World) -> Self {
+        let began = world.now();
+        process.requests.borrow_mut().push(began);
+        world.limits.on_progress();
+        Self { process, world, began }
+    }
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        let mut requests = self.process.requests.borrow_mut();
+        if let Some(at) = requests.iter().position(|began| *began == self.began) {
+            requests.remove(at);
+        }
+        self.world.limits.on_progress();
+    }
+}
+
+impl Process {
+    /// Runs `f` as a thread of its engine.
+    pub(super) fn within<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
+        self.entered(world, || self.seat.within(f))
+    }
+
+    fn entered<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
+        struct Leave<'a>(&'a World, Option<Rc<Process>>);
+        impl Drop for Leave<'_> {
+            fn drop(&mut self) {
+                self.0.switch_to(self.1.take());
+            }
+        }
+        let _on_stack = Counted::new(&self.depth);
+        let _leave = Leave(world, world.switch_to(Some(self.clone())));
+        let _tokio = self.tokio_tasks.as_ref().map(|tasks| tasks.handle().enter());
+        f()
+    }
+
+    /// Runs code that has an arbiter in production.
+    pub(super) fn on_arbiter<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
+        let result = self.within(world, || self.spawned.collect(f));
+        self.on_activity(world);
+        result
+    }
+
+    fn on_activity(&self, world: &World) {
+        if let Some(tasks) = &self.tokio_tasks {
+            tasks.on_activity(world.now());
+        }
+    }
+
+    /// Its code is about to run.
+    pub(in crate::simulation) fn set_clock(&self, world: &World) {
+        if let Some(tasks) = &self.tokio_tasks {
+            tasks.set_clock(world.clock());
+        }
+    }
+
+    /// When its Tokio runtime must next fire its timers, if it has one.
+    pub(in crate::simulation) fn next_tick(&self) -> Option<Time> {
+        let tasks = self.tokio_tasks.as_ref().filter(|_| self.is_alive())?;
+        Some(tasks.next_tick().max(self.troubles.paused_until.get()))
+    }
+
+    /// The number of turns that it can run: those of its engine, and then one for its Tokio tasks.
+    pub(in crate::simulation) fn work_len(&self, now: Time) -> usize {
+        if !self.runs(now) {
+            return 0;
+        }
+        let has_tasks = self.tokio_tasks.as_ref().is_some_and(|tasks| tasks.needs_turn(now));
+        self.seat.work_len() + usize::from(has_tasks)
+    }
+
+    pub(in crate::simulation) fn run(self: &Rc<Self>, world: &World, index: usize) {
+        match &self.tokio_tasks {
+            Some(tasks) if index == self.seat.work_len() => self.run_tokio_tasks(world, tasks),
+            _ => {
+                self.entered(world, || self.seat.run(index));
+                self.on_activity(world);
+            }
+        }
+    }
+
+    fn run_tokio_tasks(self: &Rc<Self>, world: &World, tasks: &TokioTasks) {
+        let now = world.now();
+        if !self.within(world, || world.without_blocking(|| tasks.run_turn(now))) {
+            world.limits.on_idle_tick();
+        }
+    }
+
+    pub(in crate::simulation) async fn serve<T>(
+        self: Rc<Self>,
+        world: &Rc<World>,
+        handler: impl Future<Output = T>,
+    ) -> Result<T, Crashed> {
+        let _open = OpenRequest::new(&self, world);
+        let mut handler = pin!(Some(handler));
+        let mut changed = pin!(self.changed.notified());
+        faults::tempt(world, &self);
+        poll_fn(|cx| {
+            while changed.as_mut().poll(cx).is_ready() {
+                changed.set(self.changed.notified());
+            }
+            let polled = match handler.as_mut().as_pin_mut() {
+                Some(handler) if self.runs(world.now()) => self.on_arbiter(world, || handler.poll(cx)).map(Ok),
+                Some(_) if self.is_alive() => Poll::Pending,
+                _ => Poll::Ready(Err(Crashed)),
+            };
+            if polled.is_ready() {
+                self.on_arbiter(world, || handler.set(None));
+            }
+            polled
+        })
+        .await
+        // A handler can respond before its work is stored.
+        .inspect(|_| faults::tempt(world, &self))
+    }
+
+    pub(in crate::simulation) fn launch(self: &Rc<Self>, world: &World, program: impl Future<Output = ()> + 'static) {
+        self.on_arbiter(world, || drop(actix_rt::spawn(program)));
+    }
+
+    /// Polls its local futures while it runs.
+    pub(super) async fn drive_futures(self: Rc<Self>) {
+        let mut changed = pin!(self.changed.notified());
+        poll_fn(|cx| {
+            while changed.as_mut().poll(cx).is_ready() {
+                changed.set(self.changed.notified());
+            }
+            let Some(world) = World::current().filter(|_| self.is_alive()) else { return Poll::Ready(()) };
+            if self.runs(world.now()) {
+                self.on_arbiter(&world, || self.spawned.poll(cx));
+                world.count_step();
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// After the verdict.
+    pub(in crate::simulation) fn drop_futures(self: &Rc<Self>, world: &World) {
+        self.within(world, || {
+            self.spawned.clear();
+            if let Some(tasks) = &self.tokio_tasks {
+                tasks.clear();
+            }
+        });
+        self.within(world, || self.seat.clear());
+    }
+}

@@ -1,0 +1,59 @@
+//! Says what waits for what in a replica, when a run makes no progress.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+use actinic_actors::runtime::{task::TaskState, task_registry};
+
+use super::Process;
+use crate::{
+    message::system::MessageSystem,
+    simulation::{trace::time_of_day, world::World},
+};
+
+impl Process {
+    /// One line for its open requests, and one for each kind of call and of plain actor that has not answered.
+    pub(in crate::simulation) fn describe_waits(self: &Rc<Self>, world: &World) -> Vec<String> {
+        if !self.is_alive() {
+            return Vec::new();
+        }
+        let mut waits = Vec::new();
+        match self.requests.borrow()[..] {
+            [] => {}
+            [began] => waits.push(format!("a request has waited since {}", time_of_day(began))),
+            ref all @ [first, ..] => {
+                waits.push(format!("{} requests wait, one since {}", all.len(), time_of_day(first)))
+            }
+        }
+        let actors = self.on_arbiter(world, || MessageSystem::of(&self.runtime.node).busy_types());
+        waits.extend(actors.iter().map(|actor| format!("the actor `{actor}` is in `ctx.wait`, or owes an answer")));
+        waits.extend(self.describe_calls());
+        waits.iter().map(|wait| format!("on replica {}, {wait}", self.number)).collect()
+    }
+
+    fn describe_calls(&self) -> Vec<String> {
+        let tasks = task_registry::snapshot(self.runtime.node.tag);
+        let open: Vec<_> =
+            tasks.iter().map(|task| task.head()).filter(|call| call.state() != TaskState::Done).collect();
+        // A call of an entity has two tasks with one name: that of its caller, and that of its host.
+        let mut waits: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+        for call in &open {
+            let other = match call.has_begun() {
+                true => open.iter().find(|other| other.parent == call.id).map(|child| ("for its call", child)),
+                false => open
+                    .iter()
+                    .find(|other| other.actor() == call.actor() && other.has_begun())
+                    .map(|ahead| ("behind", ahead)),
+            };
+            let wait = other.map(|(relation, other)| format!("{relation} `{}`", *other.function()));
+            waits.entry(*call.function()).or_default().extend(wait);
+        }
+        let describe = |(call, waits): (&str, BTreeSet<String>)| match waits.is_empty() {
+            true => format!("the call `{call}` has not ended"),
+            false => format!("the call `{call}` waits {}", Vec::from_iter(waits).join(", and ")),
+        };
+        waits.into_iter().map(describe).collect()
+    }
+}

@@ -1,0 +1,78 @@
+//! Finds the fewest faults with which a seed still fails.
+//!
+//! The search runs the seed with subsets of its faults, and begins again with each subset that fails alike. A run without one fault has
+//! another history from there on, so a later fault is tried at several opportunities near the place of the missing one.
+
+use std::collections::BTreeSet;
+
+use super::{
+    run::Outcome,
+    script::{Moment, Strike},
+};
+
+/// The steps of all runs of a search. It is no time, so a replay finds the same run.
+const STEPS_MAX: u64 = 2_000_000;
+/// The numbers of opportunities by which the faults of a subset move.
+const SHIFTS: [i64; 13] = [0, -1, 1, -2, 2, -3, 3, -4, 4, -5, 5, -6, 6];
+
+/// Two failures are of one kind if their first lines differ only in numbers.
+fn kind_of(outcome: &Outcome) -> Option<String> {
+    let message = outcome.verdict.as_ref().err()?;
+    Some(message.chars().take_while(|char| *char != '\n').filter(|char| !char.is_ascii_digit()).collect())
+}
+
+/// The strikes that have a bit in `set`. A strike after a missing one of its request takes that place, moved by `shift` opportunities.
+fn script_of(strikes: &[Strike], set: u32, shift: Option<i64>) -> Vec<Strike> {
+    let mut script = Vec::new();
+    let mut gap: Option<Moment> = None;
+    for (bit, strike) in strikes.iter().enumerate() {
+        if set & (1 << bit) == 0 {
+            gap = gap.filter(|gap| gap.is_in_request_of(strike.moment)).or(Some(strike.moment));
+            continue;
+        }
+        let moment = match (gap, shift) {
+            (Some(gap), Some(shift)) if gap.is_in_request_of(strike.moment) => gap.moved_by(shift),
+            (Some(_), Some(shift)) => strike.moment.moved_by(shift),
+            _ => strike.moment,
+        };
+        script.push(Strike { moment, ..*strike });
+    }
+    script
+}
+
+/// First those without one fault, which are few and often fail. Then all others, the smallest first.
+fn smaller_scripts(strikes: &[Strike]) -> Vec<Vec<Strike>> {
+    // A run has at most ten faults.
+    let all = (1_u32 << strikes.len()) - 1;
+    let without_one = (0..strikes.len()).rev().map(|bit| (all & !(1 << bit), None));
+    let mut sets: Vec<u32> = (0..all).collect();
+    sets.sort_by_key(|set| set.count_ones());
+    let shifts = || std::iter::once(None).chain(SHIFTS.map(Some));
+    let tries = sets.into_iter().flat_map(|set| shifts().map(move |shift| (set, shift)));
+
+    let mut seen = BTreeSet::new();
+    let mut scripts = Vec::new();
+    for (set, shift) in without_one.chain(tries) {
+        let script = script_of(strikes, set, shift);
+        let moments: Vec<_> = script.iter().map(|strike| strike.moment).collect();
+        if seen.insert((set, moments)) {
+            scripts.push(script);
+        }
+    }
+    scripts
+}
+
+/// Returns `failed`, or a run that fails in the same way with fewer faults.
+pub(super) fn find_smallest(mut failed: Outcome, run: impl Fn(Vec<Strike>) -> Outcome) -> Outcome {
+    let mut steps = failed.steps;
+    let mut scripts = smaller_scripts(&failed.strikes).into_iter();
+    while let Some(script) = scripts.next().filter(|_| steps <= STEPS_MAX) {
+        let outcome = run(script);
+        steps += outcome.steps;
+        if kind_of(&outcome) == kind_of(&failed) {
+            scripts = smaller_scripts(&outcome.strikes).into_iter();
+            failed = outcome;
+        }
+    }
+    failed
+}

@@ -1,0 +1,43 @@
+//! `Spawned`: the local futures of one replica, which include its plain Actix actors.
+//!
+//! A crash does not drop them, since Actix runs the hooks of a dropped actor. They are never polled again, and are dropped after the
+//! verdict.
+
+use std::{
+    cell::RefCell,
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::task::LocalSet;
+
+pub(super) struct Spawned(RefCell<Option<LocalSet>>);
+
+impl Spawned {
+    pub(super) fn new() -> Self {
+        Self(RefCell::new(Some(LocalSet::new())))
+    }
+
+    /// Runs `f`, in which `actix::spawn` adds to these futures.
+    pub(super) fn collect<R>(&self, f: impl FnOnce() -> R) -> R {
+        // During a poll, the set is current already.
+        let set = self.0.try_borrow().ok();
+        let entered = set.as_ref().and_then(|set| set.as_ref()).map(LocalSet::enter);
+        drop(set);
+        let result = f();
+        drop(entered);
+        result
+    }
+
+    /// Polls those that are ready. `cx` is woken when further ones are.
+    pub(super) fn poll(&self, cx: &mut Context<'_>) {
+        if let Some(set) = &mut *self.0.borrow_mut() {
+            let _: Poll<()> = Pin::new(set).poll(cx);
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        actinic_actors::panics::contain_drop(self.0.take());
+    }
+}

@@ -1,0 +1,138 @@
+//! The tasks of `tokio::spawn`, which only a Tokio runtime of their own lets end with their replica.
+//!
+//! Such a runtime has its own clock, and does not tell its next timer. So it *ticks*: it fires its due timers at intervals that grow
+//! while its replica runs no code. That costs time, and timers are late. A run therefore begins with one runtime for all, and begins
+//! again with one for each replica when [`SpawnWatch`] sees a task of the program.
+
+use std::{
+    cell::{Cell, RefCell},
+    future::poll_fn,
+    task::Poll,
+    time::Duration,
+};
+
+use actinic_actors::{panics, runtime::own_tasks};
+use futures::FutureExt;
+use tokio::{
+    runtime::{Handle, Runtime},
+    time::Instant,
+};
+
+use super::world::{self, Time};
+
+/// The interval of ticks is this part of the time without code. So it is also the part of its delay by which a timer can be late.
+const SLACK: Time = 50;
+
+/// Notices that code has spawned a task on the runtime that all replicas share.
+pub(super) struct SpawnWatch {
+    shared: Handle,
+    /// Its tasks and the spawns of Actinic, at the last look.
+    seen: Cell<(usize, usize)>,
+}
+
+impl SpawnWatch {
+    pub(super) fn new(shared: Handle) -> Self {
+        Self { shared, seen: Cell::default() }
+    }
+
+    /// Whether the program has spawned one since the last call. No task may have run meanwhile.
+    pub(super) fn has_new_task(&self) -> bool {
+        let alive = self.shared.metrics().num_alive_tasks();
+        let own = own_tasks::spawned();
+        let (alive_before, own_before) = self.seen.replace((alive, own));
+        alive > alive_before + (own - own_before)
+    }
+}
+
+/// The Tokio runtime of one replica.
+pub(super) struct TokioTasks {
+    runtime: RefCell<Option<Runtime>>,
+    handle: Handle,
+    /// Whether the last turn has run a task, which may have woken further ones.
+    is_busy: Cell<bool>,
+    /// When the replica has last run code that can set a timer.
+    active_at: Cell<Time>,
+    next_tick: Cell<Time>,
+}
+
+impl TokioTasks {
+    /// `now` is the time of the run, and `clock` what Tokio reads then.
+    pub(super) fn new(now: Time, clock: Instant) -> Self {
+        let runtime = loop {
+            let runtime = world::tokio_runtime(|builder| builder.event_interval(1).global_queue_interval(1));
+            // Tokio rounds each deadline up to whole milliseconds since the real start of its runtime. All runs must round alike.
+            let start = runtime.block_on(async { Instant::now() });
+            if !(clock - start).subsec_nanos().is_multiple_of(1_000_000) {
+                break runtime;
+            }
+        };
+        Self {
+            handle: runtime.handle().clone(),
+            runtime: RefCell::new(Some(runtime)),
+            is_busy: Cell::new(false),
+            active_at: Cell::new(now),
+            next_tick: Cell::new(now),
+        }
+    }
+
+    pub(super) fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// Advances its clock to that of the run. No timer fires before the next turn.
+    pub(super) fn set_clock(&self, clock: Instant) {
+        let _entered = self.handle.enter();
+        let behind = clock - Instant::now();
+        if behind > Duration::ZERO {
+            // Its first poll sets the clock.
+            tokio::time::advance(behind).now_or_never();
+        }
+    }
+
+    pub(super) fn on_activity(&self, now: Time) {
+        self.active_at.set(now);
+        self.next_tick.set(self.next_tick().min(now + 1));
+    }
+
+    pub(super) fn next_tick(&self) -> Time {
+        self.next_tick.get()
+    }
+
+    pub(super) fn needs_turn(&self, now: Time) -> bool {
+        self.is_busy.get() || self.next_tick() <= now || self.handle.metrics().global_queue_depth() > 0
+    }
+
+    /// Fires the due timers, and polls the tasks that are ready. Returns whether there was one.
+    pub(super) fn run_turn(&self, now: Time) -> bool {
+        let runtime = self.runtime.borrow();
+        let Some(runtime) = &*runtime else { return false };
+        // Timers fire after each task, so at the latest after the first marker.
+        let has_run = runtime.block_on(async { run_ready_tasks().await | run_ready_tasks().await });
+        self.next_tick.set(now + ((now - self.active_at.get()) / SLACK).max(1));
+        self.is_busy.set(has_run);
+        if has_run {
+            self.on_activity(now);
+        }
+        has_run
+    }
+
+    pub(super) fn clear(&self) {
+        panics::contain_drop(self.runtime.take());
+    }
+}
+
+/// Waits for a *marker* task at the end of the queue. Returns whether another task has run before it.
+async fn run_ready_tasks() -> bool {
+    let marker = tokio::spawn(async {});
+    let mut tasks = 0;
+    poll_fn(|cx| {
+        if marker.is_finished() {
+            return Poll::Ready(tasks > 1);
+        }
+        // With an `event_interval` of 1, Tokio runs one task between two polls.
+        tasks += 1;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await
+}
