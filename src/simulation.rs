@@ -75,6 +75,8 @@ pub struct Crashed;
 impl Simulation {
     /// Runs a future on a random replica, as the handler of a request. If none runs, it waits for one.
     ///
+    /// The future can borrow from the test, so a crash must drop it. To test code that cleans up in `Drop`, use [`Program::request`].
+    ///
     /// # Errors
     /// If that replica ends first.
     pub async fn request<T>(&self, handler: impl Future<Output = T>) -> Result<T, Crashed> {
@@ -85,7 +87,7 @@ impl Simulation {
     async fn attempt<T>(&self, handler: impl Future<Output = T>) -> Result<T, Crashed> {
         loop {
             match self.0.any_serving() {
-                Some(process) => return process.serve(&self.0, handler).await,
+                Some(process) => return process.serve(&self.0, handler, |_, handler| drop(handler)).await,
                 None => sleep(RETRY).await,
             }
         }
@@ -158,6 +160,7 @@ impl Simulation {
 #[must_use]
 pub fn shared<T: Default + Send + Sync + 'static>() -> Option<Arc<T>> {
     let world = World::current()?;
+    world.faults.on_use_of_mock();
     let found = world.shared.borrow().get(&TypeId::of::<T>()).cloned();
     let value = found.unwrap_or_else(|| Arc::new(T::default()));
     world.shared.borrow_mut().insert(TypeId::of::<T>(), value.clone());
@@ -170,5 +173,8 @@ pub fn note(text: impl fmt::Display) {
 }
 
 pub(crate) fn provided(key: TypeId) -> Option<Arc<dyn std::any::Any + Send + Sync>> {
-    World::current()?.shared.borrow().get(&key).cloned()
+    let world = World::current()?;
+    world.faults.on_use_of_mock();
+    let provided = world.shared.borrow().get(&key).cloned();
+    provided
 }

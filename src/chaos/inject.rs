@@ -92,7 +92,7 @@ pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String
 fn warn_of_unmatched(engine: &Arc<Engine>) {
     let Some(plan) = plan_of(engine).filter(|_| engine.config.cluster.is_none()) else { return };
     for name in unmatched(&plan, engine).unwrap_or_default() {
-        report::warn(&format!("the chaos rule `{name}` has matched no call"));
+        report::warn(&format!("the chaos rule `{name}` has matched no call that can meet its fault"));
     }
 }
 

@@ -52,9 +52,9 @@ impl LocalActors {
         all.iter().all(|lives| lives.has_ended())
     }
 
-    /// The types of those that have work which a poll does not end. It polls those of this thread.
+    /// The type of each one that has work which a poll does not end. It polls those of this thread.
     #[cfg(feature = "simulation")]
-    pub(super) fn busy_types(&self) -> std::collections::BTreeSet<&'static str> {
+    pub(super) fn busy_types(&self) -> Vec<&'static str> {
         let mut all = self.all();
         all.retain(|lives| lives.is_on_this_thread());
         probe(&all, None);

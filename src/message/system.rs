@@ -30,7 +30,7 @@ impl MessageSystem {
 
     /// For the report of a simulation: the types of the plain actors that are not idle.
     #[cfg(feature = "simulation")]
-    pub(crate) fn busy_types(&self) -> std::collections::BTreeSet<&'static str> {
+    pub(crate) fn busy_types(&self) -> Vec<&'static str> {
         self.local_actors.busy_types()
     }
 }

@@ -7,8 +7,12 @@ use tokio::time::sleep;
 use super::{faults, world::World, Crashed, RETRY};
 
 const ATTEMPTS_MAX: u32 = 1_000;
-/// An absence ends early after so many steps, since days of a frequent timer would take minutes.
-const ABSENCE_STEPS_MAX: u64 = 20_000;
+/// After so many steps of an absence, the replicas [doze](World::is_dozing). Days of a frequent timer would take minutes.
+const STEPS_BEFORE_DOZE: u64 = 5_000;
+/// After so many, it ends early.
+const ABSENCE_STEPS_MAX: u64 = 30_000;
+/// The longest time between two counts of those steps.
+const PIECE_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) async fn until_ok<T, E: fmt::Display>(
     world: &World,
@@ -34,14 +38,36 @@ pub(super) async fn until_ok<T, E: fmt::Display>(
     panic!("a request has failed {ATTEMPTS_MAX} times: {error}")
 }
 
+/// Lets the replicas doze while it exists.
+struct Doze<'a>(&'a World);
+
+impl<'a> Doze<'a> {
+    fn new(world: &'a World) -> Self {
+        world.dozes.set(world.dozes.get() + 1);
+        Self(world)
+    }
+}
+
+impl Drop for Doze<'_> {
+    fn drop(&mut self) {
+        self.0.end_doze();
+        self.0.dozes.set(self.0.dozes.get() - 1);
+    }
+}
+
 async fn stay_away(world: &World, time: Duration) {
-    let steps_max = world.limits.steps() + ABSENCE_STEPS_MAX;
+    let first_step = world.limits.steps();
     let mut passed = Duration::ZERO;
+    let mut doze = None;
     while passed < time {
-        if world.limits.steps() > steps_max {
-            return world.note("the client returns early, since the timers of the program are busy".to_owned());
+        let steps = world.limits.steps() - first_step;
+        if steps > ABSENCE_STEPS_MAX {
+            return world.note("the client returns early, since the replicas stay busy".to_owned());
         }
-        let piece = (passed + Duration::from_secs(1)).min(time.saturating_sub(passed));
+        if steps > STEPS_BEFORE_DOZE {
+            doze.get_or_insert_with(|| Doze::new(world));
+        }
+        let piece = (passed + Duration::from_secs(1)).min(PIECE_MAX).min(time.saturating_sub(passed));
         sleep(piece).await;
         passed += piece;
     }

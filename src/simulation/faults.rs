@@ -1,4 +1,4 @@
-//! The faults of a run. They strike at requests and commits, where they do most harm.
+//! The faults of a run. They strike at requests, commits and uses of mocks, where they do most harm.
 //!
 //! Each seed has its own kinds, rate and number of faults (Groce et al., *Swarm Testing*, 2012).
 
@@ -85,6 +85,8 @@ pub(super) struct Faults {
     left: Cell<u32>,
     pub(super) script: Script,
     kinds_of_clients: Vec<Kind>,
+    /// Whether code has looked up a mock since the last poll of the program.
+    has_used_mock: Cell<bool>,
     /// By how many milliseconds the wall clock has stepped.
     pub(super) clock_offset: Cell<i64>,
     processes: Cell<u32>,
@@ -111,11 +113,16 @@ impl Faults {
                 .into_iter()
                 .filter(|_| ordinary_days && random.bool())
                 .collect(),
+            has_used_mock: Cell::new(false),
             clock_offset: Cell::new(0),
             processes: Cell::new(0),
             release: Cell::new(1),
             slowness: Cell::default(),
         }
+    }
+
+    pub(super) fn on_use_of_mock(&self) {
+        self.has_used_mock.set(true);
     }
 
     pub(super) fn stop(&self) {
@@ -172,6 +179,16 @@ pub(super) fn tempt(world: &Rc<World>, process: &Rc<Process>) {
             let other = strike.hits_other.then(|| world.any_serving()).flatten();
             inject(world, other.as_ref().unwrap_or(process), strike.kind);
         });
+    }
+}
+
+/// An opportunity after a poll of a handler, a plain actor or a spawned future. Only tests that ask for the newer checks have it.
+pub(super) fn tempt_after_poll(world: &Rc<World>, process: &Rc<Process>) {
+    let is_wanted = world.settings.is_strict || !world.programs.borrow().is_empty();
+    // With such a seed, a frequent timer gets all faults of the run.
+    let strikes_any_poll = world.settings.seed % 3 == 2;
+    if is_wanted && (world.faults.has_used_mock.take() || strikes_any_poll) {
+        tempt(world, process);
     }
 }
 

@@ -9,12 +9,14 @@ const STEPS_MAX: u64 = 5_000_000;
 const STEPS_WITHOUT_PROGRESS_MAX: u64 = 100_000;
 /// A tick, and the wait for it.
 const STEPS_PER_TICK: u64 = 2;
+/// So many idle ticks count as one step.
+const TICKS_PER_STEP: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Limits {
     is_strict: bool,
     steps: Cell<u64>,
-    /// The [ticks](super::tokio_tasks) that have found no task. They count for no limit.
+    /// The [ticks](super::tokio_tasks) that have found no task.
     idle_ticks: Cell<u64>,
     /// The work at the last progress.
     progress_at: Cell<u64>,
@@ -31,7 +33,8 @@ impl Limits {
     }
 
     fn work(&self) -> u64 {
-        self.steps().saturating_sub(STEPS_PER_TICK * self.idle_ticks.get())
+        let ticks = self.idle_ticks.get();
+        self.steps().saturating_sub(STEPS_PER_TICK * ticks) + ticks / TICKS_PER_STEP
     }
 
     pub(super) fn on_step(&self) {
@@ -55,7 +58,7 @@ impl Limits {
         } else if now >= TIME_MAX {
             Some("the test still waits after two years".to_owned())
         } else if self.is_strict && is_stalled && has_open_request() {
-            Some(format!("for {STEPS_WITHOUT_PROGRESS_MAX} steps, nothing was stored, noted or answered"))
+            Some(format!("for {STEPS_WITHOUT_PROGRESS_MAX} steps, nothing was stored, noted or answered; if that is intended, call `note` now and then"))
         } else {
             None
         }

@@ -283,10 +283,13 @@ impl Process {
             world.at(world.now() + DRAIN_TICK, move |world| self.free(world));
             return;
         }
-        self.within(world, || {
-            self.running.end_simulated();
-            self.seat.clear();
-        });
+        // That drops the futures of its methods. A strict test sees no `Drop` before its verdict.
+        if !world.settings.is_strict {
+            self.within(world, || {
+                self.running.end_simulated();
+                self.seat.clear();
+            });
+        }
         world.processes.borrow_mut().retain(|process| process.number != self.number);
         world.ended.borrow_mut().push(self);
     }

@@ -68,23 +68,31 @@ fn fail_start(replica: u32, reason: &str) {
     }
 }
 
-impl<S> Program<S> {
+impl<S: 'static> Program<S> {
     /// As [`Simulation::request`], on a replica that has finished its start-up code. A request can last as long as a connection.
+    /// After a crash, its future is dropped only at the end of the run.
     ///
     /// # Errors
     /// If that replica ends first.
-    pub async fn request<T, F: Future<Output = T>>(&self, handler: impl FnOnce(Rc<S>) -> F) -> Result<T, Crashed> {
+    pub async fn request<T, F: Future<Output = T> + 'static>(
+        &self,
+        handler: impl FnOnce(Rc<S>) -> F,
+    ) -> Result<T, Crashed> {
         let answer = self.attempt(handler).await;
         answer.inspect(|_| self.sim.0.on_answer())
     }
 
-    async fn attempt<T, F: Future<Output = T>>(&self, handler: impl FnOnce(Rc<S>) -> F) -> Result<T, Crashed> {
+    async fn attempt<T, F: Future<Output = T> + 'static>(
+        &self,
+        handler: impl FnOnce(Rc<S>) -> F,
+    ) -> Result<T, Crashed> {
         let world = &self.sim.0;
         let state_of = |process: &Process| self.states.borrow().get(&process.number).and_then(Weak::upgrade);
         loop {
             let process = world.any_serving_with(|process| state_of(process).is_some());
             if let Some((state, process)) = process.and_then(|process| Some((state_of(&process)?, process))) {
-                return process.serve(world, async { handler(state).await }).await;
+                let handler = process.on_arbiter(world, || handler(state));
+                return process.serve(world, handler, Process::keep_until_verdict).await;
             }
             sleep(RETRY).await;
         }
@@ -94,7 +102,7 @@ impl<S> Program<S> {
     ///
     /// # Panics
     /// After 1,000 attempts.
-    pub async fn until_ok<T, E: fmt::Display, F: Future<Output = Result<T, E>>>(
+    pub async fn until_ok<T, E: fmt::Display, F: Future<Output = Result<T, E>> + 'static>(
         &self,
         mut handler: impl FnMut(Rc<S>) -> F,
     ) -> T {

@@ -61,7 +61,13 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, message, trace, .. } = self;
         let left_out = if variable(SEED_VARIABLE).is_some() { 0 } else { trace.len().saturating_sub(LINES_MAX) };
-        writeln!(f, "the trace of seed {seed}, without the first {left_out} lines other than faults and panics:")?;
+        match left_out {
+            0 => writeln!(f, "the trace of seed {seed}:")?,
+            _ => writeln!(
+                f,
+                "the trace of seed {seed}; of its first {left_out} lines, only faults and panics are shown:"
+            )?,
+        }
         let is_cause = |line: &str| line.contains("  FAULT: ") || line.contains("  PANIC at ");
         for (_, line) in trace.iter().enumerate().filter(|(at, line)| *at >= left_out || is_cause(line)) {
             writeln!(f, "  {line}")?;
@@ -182,7 +188,7 @@ impl Plan {
         let mut doubts = Vec::new();
         for seed in variable(SEED_VARIABLE).map_or_else(all, |seed| seed..=seed) {
             let (settings, first) = self.run_first(seed, &test);
-            let run = |strikes| self.run_once(Settings { strikes, ..settings.clone() }, &test);
+            let run = |strikes| self.run_once(Settings { strikes, is_quiet: true, ..settings.clone() }, &test);
             if first.verdict.is_err() || seed < REPEATED_FIRST || seed.is_multiple_of(REPEATED) {
                 let second = run(None);
                 if !first.is_repeated_by(&second) {
@@ -193,6 +199,9 @@ impl Plan {
                 let smallest = shrink::find_smallest(first, |strikes| run(Some(strikes)));
                 let message = smallest.verdict.err().unwrap_or_default();
                 return Err(Failure { seed, message, repeats: true, trace: smallest.trace.lines() });
+            }
+            if variable(SEED_VARIABLE).is_some() {
+                println!("seed {seed} passes:\n  {}", first.trace.lines().join("\n  "));
             }
             doubts.extend(first.doubt.map(|doubt| (seed, doubt)));
         }
@@ -206,8 +215,14 @@ impl Plan {
         F: Future<Output: Verdict> + 'static,
     {
         let Self { is_strict, has_ordinary_days, .. } = self;
-        let mut settings =
-            Settings { seed, is_strict, has_ordinary_days, has_runtime_per_replica: false, strikes: None };
+        let mut settings = Settings {
+            seed,
+            is_strict,
+            has_ordinary_days,
+            has_runtime_per_replica: false,
+            strikes: None,
+            is_quiet: false,
+        };
         let mut outcome = self.run_once(settings.clone(), test);
         if outcome.needs_runtime_per_replica {
             settings.has_runtime_per_replica = true;
@@ -267,7 +282,7 @@ impl Plan {
 
 fn not_repeated(seed: u64, first: Outcome, second: &Outcome) -> Failure {
     let message = format!(
-        "{}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, and calls in the order of a `HashMap`\n{}",
+        "{}the run does not repeat. Use `actinic::now`, `random` and `new_id`. Avoid statics, threads, further arbiters, a `select!` without `biased;`, and calls in the order of a `HashMap`\n{}",
         first.verdict.err().map(|message| message + "\nAlso, ").unwrap_or_default(),
         first.trace.difference(&second.trace),
     );

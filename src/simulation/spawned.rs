@@ -4,6 +4,7 @@
 //! verdict.
 
 use std::{
+    any::Any,
     cell::RefCell,
     future::Future,
     pin::Pin,
@@ -12,17 +13,21 @@ use std::{
 
 use tokio::task::LocalSet;
 
-pub(super) struct Spawned(RefCell<Option<LocalSet>>);
+pub(super) struct Spawned {
+    set: RefCell<Option<LocalSet>>,
+    /// The handlers of crashed requests.
+    kept: RefCell<Vec<Box<dyn Any>>>,
+}
 
 impl Spawned {
     pub(super) fn new() -> Self {
-        Self(RefCell::new(Some(LocalSet::new())))
+        Self { set: RefCell::new(Some(LocalSet::new())), kept: RefCell::default() }
     }
 
     /// Runs `f`, in which `actix::spawn` adds to these futures.
     pub(super) fn collect<R>(&self, f: impl FnOnce() -> R) -> R {
         // During a poll, the set is current already.
-        let set = self.0.try_borrow().ok();
+        let set = self.set.try_borrow().ok();
         let entered = set.as_ref().and_then(|set| set.as_ref()).map(LocalSet::enter);
         drop(set);
         let result = f();
@@ -32,12 +37,17 @@ impl Spawned {
 
     /// Polls those that are ready. `cx` is woken when further ones are.
     pub(super) fn poll(&self, cx: &mut Context<'_>) {
-        if let Some(set) = &mut *self.0.borrow_mut() {
+        if let Some(set) = &mut *self.set.borrow_mut() {
             let _: Poll<()> = Pin::new(set).poll(cx);
         }
     }
 
+    pub(super) fn keep(&self, handler: Box<dyn Any>) {
+        self.kept.borrow_mut().push(handler);
+    }
+
     pub(super) fn clear(&self) {
-        actinic_actors::panics::contain_drop(self.0.take());
+        self.collect(|| actinic_actors::panics::contain_drop(self.kept.take()));
+        actinic_actors::panics::contain_drop(self.set.take());
     }
 }

@@ -21,7 +21,7 @@ use tokio::{
 use super::world::{self, Time};
 
 /// The interval of ticks is this part of the time without code. So it is also the part of its delay by which a timer can be late.
-const SLACK: Time = 50;
+const SLACK: Time = 20;
 
 /// Notices that code has spawned a task on the runtime that all replicas share.
 pub(super) struct SpawnWatch {
@@ -98,8 +98,9 @@ impl TokioTasks {
         self.next_tick.get()
     }
 
-    pub(super) fn needs_turn(&self, now: Time) -> bool {
-        self.is_busy.get() || self.next_tick() <= now || self.handle.metrics().global_queue_depth() > 0
+    pub(super) fn needs_turn(&self, now: Time, is_dozing: bool) -> bool {
+        let is_due = !is_dozing && self.next_tick() <= now;
+        is_due || self.is_busy.get() || self.handle.metrics().global_queue_depth() > 0
     }
 
     /// Fires the due timers, and polls the tasks that are ready. Returns whether there was one.

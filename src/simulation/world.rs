@@ -91,11 +91,15 @@ pub(super) struct Settings {
     pub(super) has_runtime_per_replica: bool,
     /// If set, they replace the faults of the seed.
     pub(super) strikes: Option<Vec<Strike>>,
+    /// Whether its panics are not printed, since an earlier run of the seed has printed its own.
+    pub(super) is_quiet: bool,
 }
 
 pub(super) struct World {
     pub(super) settings: Settings,
     pub(super) limits: Limits,
+    /// The number of absent clients that let the replicas doze.
+    pub(super) dozes: Cell<usize>,
     /// Set when a replica has spawned a task on the shared Tokio runtime. The run then counts for nothing.
     pub(super) needs_runtime_per_replica: Cell<bool>,
     executor: Executor,
@@ -168,6 +172,7 @@ impl World {
             limits: Limits::new(settings.is_strict),
             settings,
             needs_runtime_per_replica: Cell::new(false),
+            dozes: Cell::new(0),
             doubts: Doubts::default(),
             random: RefCell::new(random.fork()),
             seeds: RefCell::new(random),
@@ -186,6 +191,7 @@ impl World {
         });
         seat::isolate_thread();
         panics::show_to(doubts::on_panic);
+        panics::set_quiet(world.settings.is_quiet);
         WORLD.set(Some(world.clone()));
         SIMULATOR.set(Some(Rc::new(world.clone())));
         world
@@ -300,6 +306,24 @@ impl World {
         (!serving.is_empty()).then(|| serving.swap_remove(self.random(0..serving.len() as u64) as usize))
     }
 
+    pub(super) fn has_open_request(&self) -> bool {
+        self.processes.borrow().iter().any(|process| process.has_requests())
+    }
+
+    /// Whether the timers of plain actors and spawned futures wait for the next request. They then catch up.
+    pub(super) fn is_dozing(&self) -> bool {
+        self.dozes.get() > 0 && !self.has_open_request()
+    }
+
+    /// Must precede a change that can end a doze.
+    pub(super) fn end_doze(&self) {
+        if self.is_dozing() {
+            for process in self.processes() {
+                process.changed.notify_waiters();
+            }
+        }
+    }
+
     // --- time ------------------------------------------------------------------------------------------------------
 
     pub(super) fn at(&self, time: Time, event: impl FnOnce(&Rc<Self>) + 'static) -> EventKey {
@@ -336,15 +360,14 @@ impl World {
 
     fn next_event(&self) -> Time {
         let event = self.events.borrow().0.keys().next().map(|(time, _)| *time);
-        let tick = self.processes.borrow().iter().filter_map(|process| process.next_tick()).min();
+        let tick = self.processes.borrow().iter().filter_map(|process| process.next_tick(self)).min();
         [event, tick].into_iter().flatten().fold(TIME_MAX, Time::min)
     }
 
     /// Ends a run that is beyond its limits.
     pub(super) fn count_step(self: &Rc<Self>) {
         self.limits.on_step();
-        let has_open_request = || self.processes.borrow().iter().any(|process| process.has_requests());
-        let Some(reason) = self.limits.find_excess(self.now(), has_open_request) else { return };
+        let Some(reason) = self.limits.find_excess(self.now(), || self.has_open_request()) else { return };
         let mut lines = vec![reason];
         for process in self.processes() {
             lines.extend(process.describe_waits(self));
@@ -355,7 +378,7 @@ impl World {
     fn step(self: &Rc<Self>) {
         self.count_step();
         let now = self.now();
-        let turns: usize = self.processes.borrow().iter().map(|process| process.work_len(now)).sum();
+        let turns: usize = self.processes.borrow().iter().map(|process| process.work_len(self, now)).sum();
         let has_event = self.events.borrow().0.keys().next().is_some_and(|(time, _)| *time <= now);
         let ready = (turns + usize::from(has_event)) as u64;
         if ready == 0 || self.one_in(16) {
@@ -363,7 +386,7 @@ impl World {
         }
         let mut index = self.random(0..ready) as usize;
         let has_turn =
-            |process: &&Rc<Process>| index.checked_sub(process.work_len(now)).map(|rest| index = rest).is_none();
+            |process: &&Rc<Process>| index.checked_sub(process.work_len(self, now)).map(|rest| index = rest).is_none();
         let process = self.processes.borrow().iter().find(has_turn).cloned();
         let ran = panics::catch(|| match process {
             Some(process) => process.run(self, index),
@@ -423,7 +446,7 @@ impl World {
     fn end_idle_if_due(&self) {
         let Some(idle) = &mut *self.executor.idle.borrow_mut() else { return };
         let (now, next) = (self.now(), self.next_event());
-        let has_turns = || self.processes.borrow().iter().any(|process| process.work_len(now) > 0);
+        let has_turns = || self.processes.borrow().iter().any(|process| process.work_len(self, now) > 0);
         if next.min(idle.until) <= now || next < idle.until || has_turns() {
             idle.is_over = true;
             idle.waker.iter().for_each(Waker::wake_by_ref);

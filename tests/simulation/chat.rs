@@ -18,9 +18,9 @@ use tokio_util::codec::{Framed, LinesCodec};
 use self::example::{Request, Room};
 
 /// Says a line until it hears it. A restarted room may have lost it.
-async fn visit(room: Rc<Addr<Room>>, name: &str, first_line: &str) -> Result<(), &'static str> {
+async fn visit(room: Rc<Addr<Room>>, name: String, first_line: &'static str) -> Result<(), &'static str> {
     let (client, server) = tokio::io::duplex(4_096);
-    example::connect(name.to_owned(), server, (*room).clone());
+    example::connect(name.clone(), server, (*room).clone());
     let mut lines = Framed::new(client, LinesCodec::new());
     lines.send(first_line).await.map_err(|_| "closed")?;
     let echo = format!("{name}: hello");
@@ -39,7 +39,7 @@ async fn play_guest(sim: &Simulation, chat: &Program<Addr<Room>>, name: String) 
     for _ in 0..3 {
         sleep(Duration::from_millis(sim.random(0..1_000))).await;
         let mut first_line = Some(["hi", "/me waves", "/me", "/roll 0"][sim.random(0..4) as usize]);
-        chat.until_ok(|room| visit(room, &name, first_line.take().unwrap_or("hi"))).await;
+        chat.until_ok(|room| visit(room, name.clone(), first_line.take().unwrap_or("hi"))).await;
     }
 }
 

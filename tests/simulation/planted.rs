@@ -1,6 +1,12 @@
 //! A shop of handlers, plain actors and spawned futures. Each of its planted bugs fails a seed, and without one it passes.
 
-use std::{collections::BTreeSet, sync::Mutex};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        atomic::{AtomicI64, Ordering::Relaxed},
+        Arc, Mutex,
+    },
+};
 
 use actinic::{
     entity::call_id,
@@ -33,6 +39,7 @@ enum Bug {
     RememberOrdersInKv,
     UnwrapInActor,
     TrustTheIdempotencyKey,
+    UnlockInDrop,
 }
 
 /// The mock of a mail provider: each order with the idempotency key of its mail.
@@ -40,6 +47,23 @@ type Mails = Mutex<BTreeSet<(u64, String)>>;
 
 fn mail(order: u64, key: String) {
     shared::<Mails>().unwrap().lock().unwrap().insert((order, key));
+}
+
+/// Holds a lock of another service. The mock counts the held ones.
+struct OutsideLock(Arc<AtomicI64>);
+
+impl OutsideLock {
+    fn take() -> Self {
+        let held = shared::<AtomicI64>().unwrap();
+        held.fetch_add(1, Relaxed);
+        Self(held)
+    }
+}
+
+impl Drop for OutsideLock {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
 }
 
 #[remote(durable)]
@@ -119,6 +143,13 @@ impl Clerk {
 impl Actor for Clerk {
     type Context = Context<Self>;
 
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        // A frequent timer must not hide the absence of a client.
+        if self.bug == Bug::TrustTheIdempotencyKey {
+            ctx.run_interval(Duration::from_secs(100), |_, _| ());
+        }
+    }
+
     fn stopping(&mut self, _ctx: &mut Context<Self>) -> Running {
         self.flush();
         Running::Stop
@@ -159,6 +190,7 @@ async fn place(order: Path<u64>, bug: Data<Bug>, clerk: Data<Addr<Clerk>>) -> Ht
         });
         return HttpResponse::Ok().finish();
     }
+    let _lock = (**bug == Bug::UnlockInDrop).then(OutsideLock::take);
     if clerk.send(Place(order)).await != Ok(true) {
         return HttpResponse::ServiceUnavailable().finish();
     }
@@ -199,6 +231,7 @@ async fn run_shop(sim: Simulation, bug: Bug) {
     assert_eq!(stored, expected, "an order is lost or stored twice");
     let mailed: Vec<u64> = shared::<Mails>().unwrap().lock().unwrap().iter().map(|(order, _)| *order).collect();
     assert_eq!(mailed, expected, "a mail is lost or sent twice");
+    assert_eq!(shared::<AtomicI64>().unwrap().load(Relaxed), 0, "a lock is held for ever");
 }
 
 fn check(bug: Bug, seeds: u64) -> Result<(), Failure> {
@@ -225,6 +258,56 @@ fn a_crash_loses_the_mails_of_futures_timers_and_hooks() {
     for bug in [Bug::MailFromSpawnedFuture, Bug::MailFromTokioTask, Bug::MailFromTimer, Bug::MailFromStopping] {
         assert_eq!(assert_is_found(bug, "a mail is lost").len(), 1);
     }
+}
+
+#[test]
+fn a_crash_runs_no_drop_of_a_handler() {
+    assert_is_found(Bug::UnlockInDrop, "a lock is held");
+}
+
+#[remote(entity)]
+struct Locker;
+
+#[remote]
+impl Locker {
+    fn new(_key: u64) -> Self {
+        Self
+    }
+
+    async fn work(&self) {
+        let _lock = OutsideLock::take();
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[test]
+fn a_crash_runs_no_drop_of_a_method() {
+    let failure = Plan::default().seeds(200).strict(true).check(|sim| async move {
+        futures::future::join_all(
+            (0..20_u64).map(|key| sim.until_ok(move || async move { Locker::of(key).work().await })),
+        )
+        .await;
+        sim.heal().await;
+        assert_eq!(shared::<AtomicI64>().unwrap().load(Relaxed), 0, "a lock is held for ever");
+    });
+    assert!(failure.unwrap_err().message.contains("a lock is held"));
+}
+
+#[test]
+fn a_crash_strikes_between_two_timers() {
+    let failure = Plan::default().seeds(500).check(|sim| async move {
+        sim.start(|| async {
+            actix::spawn(async {
+                for change in [1, -1] {
+                    sleep(Duration::from_secs(120)).await;
+                    shared::<AtomicI64>().unwrap().fetch_add(change, Relaxed);
+                }
+            });
+        });
+        sleep(Duration::from_secs(7_200)).await;
+        assert_eq!(shared::<AtomicI64>().unwrap().load(Relaxed), 0, "a debit has no credit");
+    });
+    assert!(failure.unwrap_err().message.contains("a debit has no credit"));
 }
 
 #[test]

@@ -80,7 +80,7 @@ async fn the_replicas_have_the_clock_of_the_test_and_timers_are_hardly_late(sim:
         };
         let (began, ended) = sim.request(async { tokio::spawn(timed).await.unwrap() }).await.unwrap();
         assert_eq!((began, ended), (before, Instant::now()));
-        let latest = delay + delay / 50 + Duration::from_millis(2);
+        let latest = delay + delay / 20 + Duration::from_millis(2);
         assert!((delay..=latest).contains(&(ended - began)), "{delay:?} has taken {:?}", ended - began);
     }
 }

@@ -41,6 +41,7 @@ pub fn lose_worker(reason: &str) -> ! {
 thread_local! {
     static GUARDED: Cell<u32> = const { Cell::new(0) };
     static LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
+    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
     static WITNESS: Cell<Option<fn(&Panic)>> = const { Cell::new(None) };
 }
 
@@ -57,6 +58,11 @@ pub fn install_hook() {
 /// From now on, the hook shows `witness` each panic of this thread, also one that is caught. `resume_unwind` runs no hook.
 pub fn show_to(witness: fn(&Panic)) {
     WITNESS.set(Some(witness));
+}
+
+/// While it is set, the hook prints no panic of this thread.
+pub fn set_quiet(is_quiet: bool) {
+    IS_QUIET.set(is_quiet);
 }
 
 /// Part of the hook. `set_hook` drops the former hook after it has released its lock.
@@ -87,7 +93,7 @@ fn precede_hook() {
             let message = message_of(info.payload());
             witness(&Panic { message, location: location().unwrap_or_default(), is_loss: false });
         }
-        if passes_all || !is_guarded {
+        if (passes_all || !is_guarded) && !IS_QUIET.get() {
             former(info);
         }
     }));

@@ -2,7 +2,7 @@
 
 use std::{
     future::{poll_fn, Future},
-    pin::pin,
+    pin::{pin, Pin},
     rc::Rc,
     task::Poll,
 };
@@ -25,6 +25,7 @@ struct OpenRequest<'a> {
 impl<'a> OpenRequest<'a> {
     fn new(process: &'a Process, world: &'a World) -> Self {
         let began = world.now();
+        world.end_doze();
         process.requests.borrow_mut().push(began);
         world.limits.on_progress();
         Self { process, world, began }
@@ -61,7 +62,7 @@ impl Process {
     }
 
     /// Runs code that has an arbiter in production.
-    pub(super) fn on_arbiter<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
+    pub(in crate::simulation) fn on_arbiter<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
         let result = self.within(world, || self.spawned.collect(f));
         self.on_activity(world);
         result
@@ -81,21 +82,21 @@ impl Process {
     }
 
     /// When its Tokio runtime must next fire its timers, if it has one.
-    pub(in crate::simulation) fn next_tick(&self) -> Option<Time> {
-        let tasks = self.tokio_tasks.as_ref().filter(|_| self.is_alive())?;
+    pub(in crate::simulation) fn next_tick(&self, world: &World) -> Option<Time> {
+        let tasks = self.tokio_tasks.as_ref().filter(|_| self.is_alive() && !world.is_dozing())?;
         Some(tasks.next_tick().max(self.troubles.paused_until.get()))
     }
 
     /// The number of turns that it can run: those of its engine, and then one for its Tokio tasks.
-    pub(in crate::simulation) fn work_len(&self, now: Time) -> usize {
+    pub(in crate::simulation) fn work_len(&self, world: &World, now: Time) -> usize {
         if !self.runs(now) {
             return 0;
         }
-        let has_tasks = self.tokio_tasks.as_ref().is_some_and(|tasks| tasks.needs_turn(now));
+        let has_tasks = self.tokio_tasks.as_ref().is_some_and(|tasks| tasks.needs_turn(now, world.is_dozing()));
         self.seat.work_len() + usize::from(has_tasks)
     }
 
-    pub(in crate::simulation) fn run(self: &Rc<Self>, world: &World, index: usize) {
+    pub(in crate::simulation) fn run(self: &Rc<Self>, world: &Rc<World>, index: usize) {
         match &self.tokio_tasks {
             Some(tasks) if index == self.seat.work_len() => self.run_tokio_tasks(world, tasks),
             _ => {
@@ -105,39 +106,51 @@ impl Process {
         }
     }
 
-    fn run_tokio_tasks(self: &Rc<Self>, world: &World, tasks: &TokioTasks) {
+    fn run_tokio_tasks(self: &Rc<Self>, world: &Rc<World>, tasks: &TokioTasks) {
         let now = world.now();
-        if !self.within(world, || world.without_blocking(|| tasks.run_turn(now))) {
+        if self.within(world, || world.without_blocking(|| tasks.run_turn(now))) {
+            faults::tempt_after_poll(world, self);
+        } else {
             world.limits.on_idle_tick();
         }
     }
 
-    pub(in crate::simulation) async fn serve<T>(
+    /// Runs a request. At a crash, `leave` gets the handler.
+    pub(in crate::simulation) async fn serve<F: Future>(
         self: Rc<Self>,
         world: &Rc<World>,
-        handler: impl Future<Output = T>,
-    ) -> Result<T, Crashed> {
+        handler: F,
+        leave: fn(&Self, Pin<Box<F>>),
+    ) -> Result<F::Output, Crashed> {
         let _open = OpenRequest::new(&self, world);
-        let mut handler = pin!(Some(handler));
+        let mut handler = Box::pin(handler);
         let mut changed = pin!(self.changed.notified());
         faults::tempt(world, &self);
-        poll_fn(|cx| {
+        let answer = poll_fn(|cx| {
             while changed.as_mut().poll(cx).is_ready() {
                 changed.set(self.changed.notified());
             }
-            let polled = match handler.as_mut().as_pin_mut() {
-                Some(handler) if self.runs(world.now()) => self.on_arbiter(world, || handler.poll(cx)).map(Ok),
-                Some(_) if self.is_alive() => Poll::Pending,
-                _ => Poll::Ready(Err(Crashed)),
-            };
-            if polled.is_ready() {
-                self.on_arbiter(world, || handler.set(None));
+            if !self.is_alive() {
+                return Poll::Ready(Err(Crashed));
             }
-            polled
+            if !self.runs(world.now()) {
+                return Poll::Pending;
+            }
+            let polled = self.on_arbiter(world, || handler.as_mut().poll(cx));
+            if polled.is_pending() {
+                faults::tempt_after_poll(world, &self);
+            }
+            polled.map(Ok)
         })
-        .await
+        .await;
+        self.on_arbiter(world, || if answer.is_ok() { drop(handler) } else { leave(&self, handler) });
         // A handler can respond before its work is stored.
-        .inspect(|_| faults::tempt(world, &self))
+        answer.inspect(|_| faults::tempt(world, &self))
+    }
+
+    /// Drops the handler of a crashed request only after the verdict.
+    pub(in crate::simulation) fn keep_until_verdict<F: 'static>(&self, handler: Pin<Box<F>>) {
+        self.spawned.keep(Box::new(handler));
     }
 
     pub(in crate::simulation) fn launch(self: &Rc<Self>, world: &World, program: impl Future<Output = ()> + 'static) {
@@ -152,8 +165,9 @@ impl Process {
                 changed.set(self.changed.notified());
             }
             let Some(world) = World::current().filter(|_| self.is_alive()) else { return Poll::Ready(()) };
-            if self.runs(world.now()) {
+            if self.runs(world.now()) && !world.is_dozing() {
                 self.on_arbiter(&world, || self.spawned.poll(cx));
+                faults::tempt_after_poll(&world, &self);
                 world.count_step();
             }
             Poll::Pending
@@ -164,6 +178,9 @@ impl Process {
     /// After the verdict.
     pub(in crate::simulation) fn drop_futures(self: &Rc<Self>, world: &World) {
         self.within(world, || {
+            if world.settings.is_strict {
+                self.running.end_simulated();
+            }
             self.spawned.clear();
             if let Some(tasks) = &self.tokio_tasks {
                 tasks.clear();

@@ -27,8 +27,14 @@ impl Process {
                 waits.push(format!("{} requests wait, one since {}", all.len(), time_of_day(first)))
             }
         }
-        let actors = self.on_arbiter(world, || MessageSystem::of(&self.runtime.node).busy_types());
-        waits.extend(actors.iter().map(|actor| format!("the actor `{actor}` is in `ctx.wait`, or owes an answer")));
+        let mut actors = self.on_arbiter(world, || MessageSystem::of(&self.runtime.node).busy_types());
+        actors.sort_unstable();
+        for same in actors.chunk_by(|one, other| one == other) {
+            waits.push(match same {
+                [actor] => format!("the actor `{actor}` is in `ctx.wait`, or owes an answer"),
+                _ => format!("{} actors `{}` are in `ctx.wait`, or owe an answer", same.len(), same[0]),
+            });
+        }
         waits.extend(self.describe_calls());
         waits.iter().map(|wait| format!("on replica {}, {wait}", self.number)).collect()
     }
