@@ -118,6 +118,7 @@ pub(crate) mod rows;
 mod schedule;
 pub(crate) mod schema;
 mod slowness;
+mod step_answers;
 mod store;
 pub(crate) mod system;
 mod table;
@@ -144,7 +145,7 @@ use self::request_key::{CallKey, HandleKey, RequestKey};
 #[cfg(feature = "calendar")]
 pub use self::schedule::Schedule;
 #[cfg(any(feature = "web", feature = "workflows"))]
-pub(crate) use self::tenure::warn;
+pub(crate) use self::tenure::{now_ms, warn};
 #[cfg(any(feature = "topics", feature = "workflows"))]
 pub(crate) use self::wire::stored;
 pub(crate) use self::{
@@ -154,7 +155,7 @@ pub(crate) use self::{
 #[cfg(feature = "workflows")]
 pub(crate) use self::{
     activation::{Effects, StateWrite},
-    tenure::{now_ms, unix_ms as to_unix_ms},
+    tenure::unix_ms as to_unix_ms,
 };
 use self::{
     address::{Address, EntityRef},
@@ -272,7 +273,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
     /// a message, so a cancel from a third caller can arrive first. A cancel in `started` also withdraws the tick that has caused the
     /// activation.
     fn cancel_reminder(&self, name: &str) -> ObjectRef<()> {
-        let action = checked(name).map(|name| Action::CancelReminder { name });
+        let action = checked(name).map(|name| Action::CancelReminder { name, answers: Vec::new() });
         address_of(self).and_then(|to| Ok(Message { to, action: action? })).map_or_else(ObjectRef::failed, post)
     }
 }
@@ -368,6 +369,7 @@ impl Dispatch {
                 key: self.key.filter(|_| is_once).map(|key| key.hash),
                 request: self.key.and_then(|key| key.request),
                 first_key: None,
+                rules: self.key.map(|key| key.rules).unwrap_or_default(),
                 schedule: self.schedule,
             };
             let message = wire::stored_record(&Message { to: to.clone(), action })?;

@@ -44,7 +44,9 @@
 mod claims;
 mod errors;
 mod extract;
+mod first_response;
 mod idempotency;
+mod repetitions;
 mod requests;
 #[cfg(feature = "opentelemetry")]
 mod server_span;
@@ -89,6 +91,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | no actor has the name | 404 | fixed |
 /// | the call did not run: a full mailbox, a dead actor, a drain | 503, with `Retry-After: 1` | fixed |
 /// | the call may have run: its actor, worker or result was lost | 502 | fixed |
+/// | the run of a workflow was cancelled | 409 | fixed |
 /// | a timeout, or a `time_limit` | 504 | fixed |
 /// | a panic, and all others | 500 | fixed |
 ///

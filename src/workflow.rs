@@ -4,19 +4,27 @@
 //! [`Run`] with this id. The option `name = "…"` keeps the stored name when the function gets another one.
 //! With `max_running = N`, so many of its runs are under way in the whole service, and further ones wait in the order of their starts.
 //!
+//! With `version = N`, a run keeps the [version](Steps::version) at which it has begun. Such a workflow is also strict: a run stops
+//! where a change may have mixed up its results, and calls with other arguments get other [ids](crate::entity::call_id).
+//!
 //! A run is a durable [entity](crate::entity). After a wait or a crash, its function starts again, and [`Steps`] returns the stored results.
 //! So all effects belong within steps. `docs/guide/workflows.md` is the guide.
 
 mod attempt;
 mod change;
+mod check;
 mod definition;
 mod driver;
 mod entity;
+mod hold;
 mod pass;
 mod player;
 mod queue;
 mod rehearsal;
+mod replay;
+mod retry;
 mod steps;
+mod warnings;
 
 use std::{marker::PhantomData, time::Duration};
 
@@ -25,7 +33,10 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use self::definition::Definition;
-pub use self::steps::{StepError, Steps};
+pub use self::{
+    check::{stopped_runs, StoppedRun},
+    steps::{StepError, Steps},
+};
 use self::{
     entity::{RunEntity, RunEntityHandle},
     pass::Order,
@@ -48,6 +59,8 @@ const POLL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_sec
 const START_WAIT: Duration = Duration::from_secs(10);
 
 const DELETED: &str = "the run was deleted";
+const OWN_START: &str =
+    "a durable method sends the start of a run when it returns, so it cannot await that run; let its caller do that";
 
 /// How far a run has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +121,7 @@ impl<I: Data, T: Data> Run<I, T> {
         }
     }
 
-    /// Starts the run. It has no effect if a run with this id exists, also one that has ended.
+    /// Starts the run. It has no effect if a run with this id exists, also one that has ended. Another input then gives a warning.
     pub fn start(&self, input: I) -> ObjectRef<()> {
         Definition::named(&self.key.0)
             .and_then(|_| stored(&input))
@@ -131,12 +144,20 @@ impl<I: Data, T: Data> Run<I, T> {
         self.entity.tell().cancel()
     }
 
-    /// Continues a run that has failed. If its last step had no attempt left, that gets them all again, with the same key.
-    /// It fails if no run has this id.
+    /// Continues a run that has failed. Its failed steps get all their attempts again, with the same keys, and its failed children are
+    /// retried. A failure stays if later steps have acted on it, such as a refund.
     ///
-    /// The failed step runs again only if no later step has run, such as a refund.
+    /// It fails if no run has this id, or if the run would only fail again.
     pub fn retry(&self) -> ObjectRef<()> {
         self.entity.retry()
+    }
+
+    /// Lets the run continue in a build that has removed or changed its steps with this name. Their effects stay, and a renamed step
+    /// runs again. You can call it before the deploy, for the runs that [`stopped_runs`] lists.
+    ///
+    /// It fails if the run has no such step.
+    pub fn allow_change(&self, step: &str) -> ObjectRef<()> {
+        self.entity.allow_change(step)
     }
 
     /// Ends the run after its current step, and deletes its state. Its id can then be used again, with new keys.
@@ -171,7 +192,7 @@ impl<I: Data, T: Data> Run<I, T> {
             TaskErrorKind::Failed { task: self.key.0.clone(), node: engine.name.clone(), message, causes: Vec::new() }
                 .into()
         };
-        let cancelled = || TaskErrorKind::Cancelled { task: self.key.0.clone() }.into();
+        let cancelled = || TaskError::of_cancelled_run(&self.key.0);
         let scope = Scope::current();
         if let Some(Scope { pass, attempt, .. }) = &scope {
             if attempt.is_none() {
@@ -183,14 +204,19 @@ impl<I: Data, T: Data> Run<I, T> {
             let bytes = start.size_bytes()?;
             pass.lock().write(None, Order::Messages(start), bytes);
         }
+        let is_started_by_caller = Effects::of_call(|effects| effects.reach(&self.entity)).unwrap_or(false);
         let mut has_started = false;
         let mut waited = Duration::ZERO;
         loop {
             match self.status().await? {
                 Status::Done(value) => return Ok(value),
+                Status::Failed(message) if self.entity.has_opaque_error().await.unwrap_or(false) => {
+                    return Err(TaskError::opaque(&self.key.0, &engine.name, message));
+                }
                 Status::Failed(message) => return Err(failed(message)),
                 Status::Cancelled => return Err(cancelled()),
                 Status::NotStarted if has_started => return Err(failed(DELETED.to_owned())),
+                Status::NotStarted if is_started_by_caller => return Err(failed(OWN_START.to_owned())),
                 Status::NotStarted if waited >= START_WAIT => report::warn_once_for(&self.key.0, || {
                     format!("`result` waits for the run {} of `{}`, which has not been started", self.key.1, self.key.0)
                 }),

@@ -9,7 +9,7 @@ use crate::{arguments::Arguments, signature};
 pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStream> {
     let ItemFn { attrs, vis, mut sig, block } = function;
     arguments.without_num_returns()?;
-    arguments.calls(&["workflow", "name", "max_running"])?;
+    arguments.calls(&["workflow", "name", "max_running", "version"])?;
     signature::check(&sig)?;
     let output = match &sig.output {
         ReturnType::Type(_, of) if sig.asyncness.is_some() => signature::inside_result(of),
@@ -29,6 +29,13 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     let queue =
         limit.map(|_| quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::QUEUE }));
     let limit = limit.map_or(quote!(None), |limit| quote!(Some(#limit)));
+    let version = arguments.value("version").map_or(quote!(0), |version| {
+        quote!({
+            const VERSION: u32 = #version;
+            assert!(VERSION > 0, "the first version of a workflow is 1");
+            VERSION
+        })
+    });
     Ok(quote! {
         #(#docs)*
         #[allow(dead_code)]
@@ -48,6 +55,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
                 ::actinic::workflow::Definition {
                     name: #stored_name,
                     max_running: || ::std::option::Option::#limit,
+                    version: #version,
                     start: |__steps, __input| ::actinic::workflow::Definition::call(__body, __steps, __input),
                 }
             }

@@ -84,6 +84,8 @@ pub(crate) struct Effects {
     pub(super) deletes_state: bool,
     pub(crate) write: Option<StateWrite>,
     pub(crate) id: Option<CallId>,
+    /// Set within the attempt of a step.
+    pub(crate) lasting_answers: Option<std::collections::BTreeSet<actinic_actors::entities::core::run::LastingAnswer>>,
     /// Why a message of the call cannot be stored.
     pub(super) failure: Option<TaskError>,
 }

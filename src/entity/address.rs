@@ -105,9 +105,15 @@ impl Address {
 
     /// An address that leads a request to the ledger of a partition.
     pub(super) fn within(partition: u16) -> Option<Self> {
-        let mut all =
-            (0..u16::MAX).filter_map(|key| Self::new("actinic.Ledger", |bytes| to_stored_key(&key, bytes)).ok());
-        all.find(|address| address.partition() == partition)
+        static OF_PARTITIONS: std::sync::LazyLock<Vec<Option<Address>>> = std::sync::LazyLock::new(|| {
+            let all = || {
+                (0..u16::MAX).filter_map(|key| Address::new("actinic.Ledger", |bytes| to_stored_key(&key, bytes)).ok())
+            };
+            (0..super::rows::PARTITIONS)
+                .map(|partition| all().find(|address| address.partition() == partition))
+                .collect()
+        });
+        OF_PARTITIONS.get(usize::from(partition))?.clone()
     }
 
     fn class_end(&self) -> usize {
@@ -359,6 +365,7 @@ impl AnyEntity for EntityRef {
             key: None,
             request: None,
             first_key: None,
+            rules: super::request_key::KeyRules::default(),
             schedule: None,
         };
         let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);

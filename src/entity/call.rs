@@ -42,6 +42,12 @@ impl EntityRef {
                 Some(request) => return request.call(thread, self, draft),
                 None => self.warn_if_repeated(draft.method()),
             }
+            let key = self.call_key().filter(|key| !key.rules.is_lasting);
+            if let Some(key) =
+                key.and_then(|key| super::step_answers::lasting_key(&self.address, draft.method(), key, true))
+            {
+                return self.with_idempotency_key(super::request_key::HandleKey::Call(key))?.submit(thread, draft);
+            }
         }
         let Some(to) = self.target.get().filter(|to| to.client.calls_from_outside(&thread.node)) else {
             return self.call_uncached(thread, draft);

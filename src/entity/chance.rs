@@ -8,16 +8,51 @@ use std::{
 
 use actinic_actors::runtime::context;
 use actinic_gcs::ids::TaskId;
+use sha2::{Digest, Sha256};
 
 use super::{activation::StateWrite, identity::hash, pace, Activation};
 
-/// Time and chance for code that must repeat exactly: the function of a workflow, outside of its steps.
+/// The source of random values that repeat.
+#[derive(Clone, Copy)]
+#[cfg_attr(not(all(feature = "web", feature = "workflows")), allow(dead_code))]
+pub(crate) enum Chance {
+    /// Each value is the hash of the one before it.
+    Chain(u128),
+    /// No value tells anything about another one.
+    Secret(u128),
+}
+
+/// Time and chance for code that must repeat exactly: the function of a workflow outside of its steps, or the handler of a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Script {
-    pub(crate) task: Option<TaskId>,
+    task: Option<TaskId>,
     /// Zero if it was not stored.
     pub(crate) time_ms: u64,
-    pub(crate) seed: u128,
+    chance: Chance,
+    /// The number of random values so far.
+    pub(crate) draws: u32,
+}
+
+impl Script {
+    /// It applies to the task that runs now, or to no task.
+    #[cfg(any(feature = "web", feature = "workflows"))]
+    pub(crate) fn new(time_ms: u64, chance: Chance) -> Self {
+        Self { task: context::current_task().map(|task| task.head().id), time_ms, chance, draws: 0 }
+    }
+
+    fn draw(&mut self) -> u128 {
+        self.draws = self.draws.wrapping_add(1);
+        match &mut self.chance {
+            Chance::Chain(last) => {
+                *last = hash(&[&last.to_be_bytes()]);
+                *last
+            }
+            Chance::Secret(seed) => {
+                let digest = Sha256::new().chain_update(seed.to_be_bytes()).chain_update(self.draws.to_be_bytes());
+                digest.finalize()[..16].iter().fold(0, |bits, byte| bits << 8 | u128::from(*byte))
+            }
+        }
+    }
 }
 
 thread_local! {
@@ -33,11 +68,11 @@ fn script() -> Option<Script> {
     script
 }
 
-fn bits() -> u128 {
-    if let Some(script) = script() {
-        let seed = hash(&[&script.seed.to_be_bytes()]);
-        SCRIPT.set(Some(Script { seed, ..script }));
-        return seed;
+pub(crate) fn bits() -> u128 {
+    if let Some(mut script) = script() {
+        let bits = script.draw();
+        SCRIPT.set(Some(script));
+        return bits;
     }
     let half = || {
         pace::simulator().map_or_else(
@@ -50,7 +85,8 @@ fn bits() -> u128 {
 
 /// The current time: that of the system, or the virtual one of a simulation. Reminders follow this clock.
 ///
-/// An `event` method that uses it stores its whole state. In a workflow, outside of steps, it is the end of the latest step.
+/// An `event` method that uses it stores its whole state. In a workflow, outside of steps, it is the end of the latest step. With
+/// `Requests::first_responses`, a handler gets the time at which its request first came.
 #[must_use]
 pub fn now() -> SystemTime {
     let script = script().filter(|script| script.time_ms > 0);

@@ -372,8 +372,8 @@ impl Host {
                 delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
                 Ok(())
             }
-            Action::Call { method, input, version, trace, key, request, first_key, .. } => {
-                let key = key.map(|hash| CallKey { hash, request, first: first_key });
+            Action::Call { method, input, version, trace, key, request, first_key, rules, .. } => {
+                let key = key.map(|hash| CallKey { hash, request, first: first_key, rules });
                 let is_failure = method == STORE_FAILURE;
                 let method = if is_failure { input.decode::<(String, Bytes)>()?.0 } else { method };
                 let unknown = || {

@@ -1,6 +1,7 @@
 //! The identity of a durable call, and the stored answers of idempotent ones.
 //!
-//! An answer is stored under its day. So one range deletes the old ones, and none is held in memory.
+//! An answer is stored under its day. So one range deletes the old ones, and none is held in memory. The answers to
+//! the calls of a step also have a [lasting](super::step_answers) row.
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -14,7 +15,7 @@ use super::{
     activation::Activation,
     address::Address,
     ledger::{Receipt, UnixMs},
-    request_key::CallKey,
+    request_key::{CallKey, KeyRules},
     rows,
     rows::{Change, ANSWER},
     store::json,
@@ -29,6 +30,8 @@ use crate::{
 use serde_json::Value;
 
 const DAY_MS: u64 = 86_400_000;
+/// The day of lasting rows.
+const LAST_DAY: u64 = u64::MAX;
 
 /// Stands for the hash of the arguments before a [stored failure](super::held_calls), which answers any arguments.
 const FAILURE: [u8; 8] = [0xff; 8];
@@ -46,6 +49,7 @@ pub(crate) struct CallId {
     request: Option<u64>,
     /// If the arguments contain a list: their hash without the order of lists.
     unordered: Option<u64>,
+    rules: KeyRules,
 }
 
 pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
@@ -75,6 +79,14 @@ fn unordered_hash(seed: u64, value: &Value) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(&inner.to_be_bytes(), seed)
 }
 
+/// A hash of a stored value that is the same for each order of its maps, sets and lists.
+#[cfg(feature = "workflows")]
+pub(crate) fn hash_without_order(value: &[u8]) -> u64 {
+    let mut json = json(value).unwrap_or_default();
+    json.sort_all_objects();
+    unordered_hash(0, &json)
+}
+
 /// Whether parameters contain a `HashSet`. Serde shows it as a list, but each copy has an order of its own. Runs user code.
 pub(super) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
     const COPIES: usize = 32;
@@ -86,13 +98,27 @@ pub(super) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
 
 impl CallId {
     pub(crate) fn new(hash: u128) -> Self {
-        Self { hash, shown: hash, is_idempotent: false, arguments: [0; 8], request: None, unordered: None }
+        Self {
+            hash,
+            shown: hash,
+            is_idempotent: false,
+            arguments: [0; 8],
+            request: None,
+            unordered: None,
+            rules: KeyRules::default(),
+        }
     }
 
     pub(super) fn of_key(to: &Address, method: &str, key: CallKey) -> Self {
         let of = |key: u128| hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]);
         let own = Self::new(of(key.hash));
-        Self { is_idempotent: true, request: key.request, shown: key.first.map_or(own.hash, of), ..own }
+        Self {
+            is_idempotent: true,
+            request: key.request,
+            rules: key.rules,
+            shown: key.first.map_or(own.hash, of),
+            ..own
+        }
     }
 
     /// The id of a request that stores a failure for this call, instead of running it.
@@ -125,7 +151,12 @@ impl CallId {
         let text = json.to_string();
         let unordered =
             json.as_array().filter(|_| text[1..].contains('[')).map(|all| all.iter().fold(0, unordered_hash));
-        Self { arguments: xxh3_64(text.as_bytes()).to_be_bytes(), unordered, ..self }
+        let arguments = xxh3_64(text.as_bytes());
+        let shown = match self.rules.names_arguments {
+            true => hash(&[&self.shown.to_be_bytes(), &unordered.unwrap_or(arguments).to_be_bytes()]),
+            false => self.shown,
+        };
+        Self { arguments: arguments.to_be_bytes(), unordered, shown, ..self }
     }
 
     /// `None` if the rows belong to another request with other arguments.
@@ -152,11 +183,20 @@ impl CallId {
         [ANSWER, &day.to_be_bytes(), &self.hash.to_be_bytes()].concat()
     }
 
-    /// The rows of today or yesterday.
+    fn lasting_day(self) -> Option<u64> {
+        self.rules.is_lasting.then_some(LAST_DAY)
+    }
+
+    /// Deletes the lasting rows of the call with this hash.
+    pub(super) fn forget(hash: u128) -> Change {
+        Change::Delete(rows::starting_with(&Self::new(hash).row(LAST_DAY)))
+    }
+
+    /// The rows of today or yesterday, or the lasting ones.
     pub(super) fn read_answer(self, tenure: &Tenure, now: UnixMs) -> Result<Option<Vec<Row>>, StorageError> {
         /// The clock of the former host may be ahead by this.
         const SKEW_MS: u64 = 60_000;
-        let days = (now.saturating_sub(DAY_MS) / DAY_MS..=(now + SKEW_MS) / DAY_MS).rev();
+        let days = (now.saturating_sub(DAY_MS) / DAY_MS..=(now + SKEW_MS) / DAY_MS).rev().chain(self.lasting_day());
         let scans: Vec<_> = days
             .map(|day| Scan { partition: tenure.partition, keys: rows::starting_with(&self.row(day)), limit: 2 })
             .collect();
@@ -166,12 +206,13 @@ impl CallId {
     /// Stores an answer, and deletes those before yesterday.
     pub(super) fn write_answer(self, answer: &[u8], now: UnixMs) -> Vec<Change> {
         let kept_from = [ANSWER, &(now / DAY_MS).saturating_sub(1).to_be_bytes()].concat();
-        let row = self.row(now / DAY_MS);
-        let of_request =
-            self.request.or(self.unordered).map(|request| Change::Put(rows::numbered(&row, &[], request), Vec::new()));
-        let mut changes =
-            vec![Change::Delete(ANSWER.to_vec()..kept_from), Change::Put(row, [&self.arguments, answer].concat())];
-        changes.extend(of_request);
+        let mut changes = vec![Change::Delete(ANSWER.to_vec()..kept_from)];
+        for day in [now / DAY_MS].into_iter().chain(self.lasting_day()) {
+            let row = self.row(day);
+            let of_request = self.request.or(self.unordered).map(|request| rows::numbered(&row, &[], request));
+            changes.push(Change::Put(row, [&self.arguments, answer].concat()));
+            changes.extend(of_request.map(|key| Change::Put(key, Vec::new())));
+        }
         changes
     }
 }

@@ -9,7 +9,7 @@
 #![cfg_attr(not(feature = "web"), allow(dead_code))]
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     sync::{Arc, OnceLock},
 };
 
@@ -25,12 +25,14 @@ use actinic_actors::{
     sorted::SortedMap,
 };
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::{
     activation::Activation,
     address::{Address, EntityRef},
     held_calls::{FailedCall, HeldCalls},
     identity::hash,
+    step_answers,
 };
 use crate::{
     actor::{
@@ -53,11 +55,29 @@ pub(crate) struct CallKey {
     pub(crate) request: Option<u64>,
     /// For the retry of a call with a stored failure: the key of the first try. The retry keeps its `call_id`.
     pub(crate) first: Option<u128>,
+    pub(crate) rules: KeyRules,
+}
+
+/// How an entity treats a key.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeyRules {
+    /// See [`step_answers`].
+    pub(crate) is_lasting: bool,
+    /// Whether the `call_id` depends on the arguments, so that a retry with others has its own.
+    pub(crate) names_arguments: bool,
+}
+
+impl KeyRules {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "Serde passes a reference")]
+    pub(super) fn are_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl CallKey {
     pub(crate) fn new(hash: u128, request: Option<u64>) -> Self {
-        Self { hash, request, first: None }
+        Self { hash, request, first: None, rules: KeyRules::default() }
     }
 }
 
@@ -97,6 +117,7 @@ pub(crate) struct Request {
     content: Arc<OnceLock<u64>>,
     /// False for a request such as GET, which a client repeats in order to get fresh answers.
     keeps_reads: bool,
+    rules: KeyRules,
     calls: Mutex<Calls>,
 }
 
@@ -108,6 +129,8 @@ pub(crate) struct RequestKey {
 thread_local! {
     /// The request of which all calls are idempotent, while its code runs on this thread. A step runs within a task.
     static CURRENT: RefCell<Option<(Arc<RequestKey>, Option<TaskId>)>> = const { RefCell::new(None) };
+    /// Set while the handler of a request runs that has an idempotency key, if no middleware applies that.
+    pub(crate) static IS_KEY_IGNORED: Cell<bool> = const { Cell::new(false) };
 }
 
 fn current_task() -> Option<TaskId> {
@@ -158,8 +181,8 @@ impl Calls {
 }
 
 impl Request {
-    pub(crate) fn new(content: Arc<OnceLock<u64>>, keeps_reads: bool) -> Arc<Self> {
-        Arc::new(Self { content, keeps_reads, calls: Mutex::default() })
+    pub(crate) fn new(content: Arc<OnceLock<u64>>, keeps_reads: bool, rules: KeyRules) -> Arc<Self> {
+        Arc::new(Self { content, keeps_reads, rules, calls: Mutex::default() })
     }
 
     pub(crate) fn key(self: &Arc<Self>, key: u128) -> Arc<RequestKey> {
@@ -176,8 +199,16 @@ impl RequestKey {
 
     /// For one attempt of the step with this key.
     #[cfg(feature = "workflows")]
-    pub(crate) fn of_step(key: u128) -> Arc<Self> {
-        Request::new(Arc::new(OnceLock::from(0)), true).key(key).for_all_calls()
+    pub(crate) fn of_step(key: u128, rules: KeyRules) -> Arc<Self> {
+        Request::new(Arc::new(OnceLock::from(0)), true, rules).key(key).for_all_calls()
+    }
+
+    /// Whether a call has no answer from its method, so that it may or may not have run.
+    pub(crate) fn has_uncertain_call(&self) -> bool {
+        let calls = self.request.calls.lock();
+        let is_certain = |result: &ResultWatch| result.has_succeeded() || result.has_exception();
+        let is_uncertain = |call: &Numbered| !call.is_failure_stored && !call.result.as_ref().is_some_and(is_certain);
+        calls.numbered.values().flatten().any(is_uncertain)
     }
 
     /// Whether the calls of this method get keys.
@@ -205,7 +236,7 @@ impl RequestKey {
             None if number == 0 => self.key,
             None => hash(&[&key, &ordinal]),
         };
-        CallKey::new(hash, request)
+        CallKey { rules: self.request.rules, ..CallKey::new(hash, request) }
     }
 
     /// Gives the next call to this method its key.
@@ -217,6 +248,7 @@ impl RequestKey {
         let repeated = earlier.iter().position(is_repeated);
         let number = repeated.unwrap_or(earlier.len());
         let key = earlier.get(number).map_or_else(|| self.first_key(number, is_change), Numbered::key_of_retry);
+        let key = step_answers::lasting_key(to, entry, key, false).unwrap_or(key);
         let call = Numbered { key, result: None, is_failure_stored: false };
         match earlier.get_mut(number) {
             Some(former) => *former = call,
@@ -263,7 +295,9 @@ impl Numbered {
     fn key_of_retry(&self) -> CallKey {
         let CallKey { hash: own, first, .. } = self.key;
         match self.is_failure_stored {
-            true => CallKey { hash: hash(&[&own.to_be_bytes()]), request: None, first: first.or(Some(own)) },
+            true => {
+                CallKey { hash: hash(&[&own.to_be_bytes()]), request: None, first: first.or(Some(own)), ..self.key }
+            }
             false => CallKey { request: None, ..self.key },
         }
     }
@@ -276,10 +310,21 @@ impl EntityRef {
     }
 
     /// A workflow repeats the calls of a failed attempt. They get no key by default, since a step may poll by them.
+    /// A client repeats its requests.
     pub(super) fn warn_if_repeated(&self, method: &MethodEntry) {
         let is_in_run = || Activation::current().is_some_and(|(own, _)| own.address.class_name() == run::CLASS);
-        if method.info.exclusive && self.idempotency_key.is_none() && is_in_run() {
-            let name = method.info.name;
+        if !method.info.exclusive || self.idempotency_key.is_some() {
+            return;
+        }
+        let name = method.info.name;
+        if IS_KEY_IGNORED.get() && current_task().is_none() {
+            warn_once_for(&format!("request {name}"), || {
+                format!(
+                    "a request with an `Idempotency-Key` calls `{name}` without a key, so its repetition repeats that change; \
+                     add `Requests::first_responses`"
+                )
+            });
+        } else if is_in_run() {
             warn_once_for(&format!("workflow {name}"), || {
                 format!(
                     "a workflow calls `{name}` without a key, so a retry or a crash repeats that change; \

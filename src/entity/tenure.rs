@@ -64,6 +64,14 @@ pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
     }
 }
 
+fn warn_of_missed_ticks(message: &[u8]) {
+    let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else { return };
+    let name = format!("{}.{method}", to.class_name());
+    actinic_actors::report::warn_once_for(&format!("ticks {name}"), || {
+        format!("a reminder for `{name}` has missed several dates, and fires once for all; let the method catch up by `actinic::now()`")
+    });
+}
+
 fn addressee(message: &[u8]) -> Addressee {
     let Ok(Message { to, action }) = from_stored(message) else { return Addressee::default() };
     let lane = match action {
@@ -328,6 +336,7 @@ impl Tenure {
                         }
                         ledger.remind(name, due, period_ms, message, changes)
                     }
+                    Step::Forget(answers) => changes.extend(answers.into_iter().map(super::identity::CallId::forget)),
                     Step::Cancel(name) => {
                         ledger.withdraw_ticks(&name, now_ms(), changes);
                         ledger.cancel_reminder(name, changes);
@@ -376,13 +385,17 @@ impl Tenure {
             self.sweep(host, now);
         }
         let mut next = 0;
+        let mut missed_ticks = Vec::new();
         self.change(host, |ledger, changes| {
             if ledger.next_due(now) <= now {
                 self.unsent.lock().extend(ledger.on_time(now, changes));
             }
             next = ledger.next_due(now);
+            missed_ticks = std::mem::take(&mut ledger.missed_ticks);
         });
-
+        for message in missed_ticks {
+            warn_of_missed_ticks(&message);
+        }
         next
     }
 
@@ -469,8 +482,17 @@ impl Tenure {
 /// What a ledger does for a message.
 enum Step {
     Post(u16, Bytes),
-    Remind { name: Bytes, due: UnixMs, period_ms: u64, message: Bytes, keeps_ticks: bool, if_absent: bool },
+    Remind {
+        name: Bytes,
+        due: UnixMs,
+        period_ms: u64,
+        message: Bytes,
+        keeps_ticks: bool,
+        if_absent: bool,
+    },
     Cancel(Bytes),
+    /// Deletes lasting answers.
+    Forget(Vec<u128>),
 }
 
 impl Step {
@@ -484,7 +506,10 @@ impl Step {
             {
                 Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks, if_absent }
             }
-            Action::CancelReminder { name } if partition == own_partition => Self::Cancel(name_of(name)),
+            Action::CancelReminder { answers, .. } if partition == own_partition && !answers.is_empty() => {
+                Self::Forget(answers.clone())
+            }
+            Action::CancelReminder { name, .. } if partition == own_partition => Self::Cancel(name_of(name)),
             _ => Self::Post(partition, stored_record(&message)?),
         })
     }
@@ -506,6 +531,7 @@ impl Step {
                 Self::Post(_, message) => message.len(),
                 Self::Remind { name, message, .. } => name.len() + message.len(),
                 Self::Cancel(name) => 2 * name.len(),
+                Self::Forget(answers) => size_of_val(&answers[..]),
             }
     }
 }

@@ -19,7 +19,7 @@ use super::{
     class::{self, EntityType},
     identity::CallId,
     ledger::{Receipt, UnixMs},
-    request_key::CallKey,
+    request_key::{CallKey, KeyRules},
 };
 pub(crate) use crate::actor::stored::*;
 use crate::object_ref::opaque::Opaque;
@@ -49,6 +49,8 @@ pub(crate) enum Action {
         /// See [`CallKey::first`]. A stored message has none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         first_key: Option<u128>,
+        #[serde(default, skip_serializing_if = "KeyRules::are_default")]
+        rules: KeyRules,
         /// The pattern and the time zone of a reminder that follows a calendar.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         schedule: Option<Box<str>>,
@@ -70,6 +72,9 @@ pub(crate) enum Action {
     },
     CancelReminder {
         name: String,
+        /// Instead, delete these [lasting answers](super::step_answers). A host of release 44262130 could not read another action.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        answers: Vec<u128>,
     },
     Passivate,
     /// Retry or drop a message that the partition has set aside.
@@ -102,6 +107,7 @@ impl Action {
             key: key.map(|key| key.hash),
             request: key.and_then(|key| key.request),
             first_key: key.and_then(|key| key.first),
+            rules: key.map(|key| key.rules).unwrap_or_default(),
             schedule: None,
         }
     }

@@ -123,7 +123,7 @@ fn reminder_row(StoredReminder { class, key, name, due_ms, period_ms, call, .. }
     }
 }
 
-fn run_row(StoredRun { workflow, id, status, step, error, started_ms, steps }: StoredRun) -> RunRow {
+fn run_row(StoredRun { workflow, id, status, step, error, started_ms, steps, .. }: StoredRun) -> RunRow {
     let steps = steps[steps.len().saturating_sub(100)..].iter().map(|step| json!(step)).collect();
     RunRow {
         workflow,

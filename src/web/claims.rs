@@ -1,4 +1,4 @@
-//! Binds an idempotency key to the content of its first request, before the handler runs.
+//! Binds an idempotency key to its first request, before the handler runs: to its content, and on demand to its time and its response.
 //!
 //! The stored answers of single calls cannot do that: a request with another body would get those of the entities that it shares with
 //! the first request, and change the others.
@@ -7,12 +7,13 @@ use actix_web::{dev::Payload, HttpMessage, HttpRequest};
 use futures::{future::LocalBoxFuture, stream, StreamExt};
 use serde::{Deserialize, Serialize};
 
-use super::Error;
+use super::{first_response::StoredResponse, Error};
 use crate::{
     entity::{
+        chance::{self, Chance, Script},
         identity::hash,
         request_key::{CallKey, HandleKey},
-        with_key,
+        with_key, Activation,
     },
     remote, TaskError,
 };
@@ -22,7 +23,7 @@ const BODY_BYTES_MAX: usize = 2 << 20;
 /// The keys share so many entities, each of which reads the storage for one request at a time.
 const ENTITIES: u128 = 1_024;
 
-/// It stores no state. A claim is the stored answer of `first`, and so expires with those of its request's calls.
+/// It stores no state. Each of its methods gives its first answer again, which expires with those of the request's calls.
 #[remote(durable, entity_name = "actinic.Request")]
 #[derive(Serialize, Deserialize)]
 struct Claims {}
@@ -36,6 +37,38 @@ impl Claims {
     fn first(&self, content: u64) -> u64 {
         content
     }
+
+    fn first_visit(&self, visit: Visit) -> Visit {
+        visit
+    }
+
+    /// With `None`, it only reads.
+    fn first_response(&self, response: Option<StoredResponse>) -> Option<StoredResponse> {
+        if let Some((activation, call)) = Activation::current().filter(|_| response.is_none()) {
+            activation.with_effects(call, |effects| effects.id = None);
+        }
+        response
+    }
+}
+
+fn claims_of(key: u128) -> ClaimsHandle {
+    with_key(&Claims::of((key % ENTITIES) as u16), HandleKey::Call(CallKey::new(key, Some(0))))
+}
+
+/// Stores `own` unless the key has a response, and returns the stored one.
+pub(super) async fn first_response(
+    key: u128,
+    own: Option<StoredResponse>,
+) -> Result<Option<StoredResponse>, TaskError> {
+    claims_of(key).first_response(own).await
+}
+
+/// One arrival of a request.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Visit {
+    content: u64,
+    time_ms: u64,
+    seed: u128,
 }
 
 /// A client that encodes its request again can choose another boundary of parts, or another order of fields.
@@ -48,10 +81,21 @@ fn content_of(body: &[u8], boundary: Option<&str>) -> u128 {
     boundary.map_or_else(|| hash(&[body]), without)
 }
 
-/// Gives the body back for the handler, or the reason why the handler must not run.
-pub(super) type Claim = LocalBoxFuture<'static, actix_web::Result<Payload>>;
+pub(super) enum Claimed {
+    /// The handler runs, with this body. With a script, its response is stored.
+    Open(Payload, Option<Script>),
+    Answered(StoredResponse),
+}
 
-pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128) -> Claim {
+/// Its error is the reason why the handler must not run.
+pub(super) type Claim = LocalBoxFuture<'static, actix_web::Result<Claimed>>;
+
+fn check_content(first: u64, own: u64) -> Result<(), Error> {
+    let reused = "this idempotency key was used for a request with another body or query; send a new key";
+    (first == own).then_some(()).ok_or_else(|| TaskError::failed("a request", "", reused.into()).into())
+}
+
+pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stores_response: bool) -> Claim {
     let query = request.query_string().to_owned();
     let boundary = request.mime_type().ok().flatten().and_then(|mime| Some(mime.get_param("boundary")?.to_string()));
     Box::pin(async move {
@@ -62,13 +106,22 @@ pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128) -> C
         }
         let content = content_of(&body[..body.len().min(BODY_BYTES_MAX)], boundary.as_deref());
         let own = hash(&[query.as_bytes(), &content.to_be_bytes()]) as u64;
-        let claims = with_key(&Claims::of((key % ENTITIES) as u16), HandleKey::Call(CallKey::new(key, Some(0))));
-        if claims.first(own).await? != own {
-            let reused = "this idempotency key was used for a request with another body or query; send a new key";
-            return Err(Error::from(TaskError::failed("a request", "", reused.into())).into());
+        let mut script = None;
+        if stores_response {
+            let visit = Visit { content: own, time_ms: crate::entity::now_ms(), seed: chance::bits() };
+            let first = claims_of(key).first_visit(visit).await?;
+            check_content(first.content, own)?;
+            if first != visit {
+                if let Some(response) = first_response(key, None).await? {
+                    return Ok(Claimed::Answered(response));
+                }
+            }
+            script = Some(Script::new(first.time_ms, Chance::Secret(first.seed)));
+        } else {
+            check_content(claims_of(key).first(own).await?, own)?;
         }
         let rest = if body.len() > BODY_BYTES_MAX { payload } else { Payload::None };
         let read = stream::iter((!body.is_empty()).then(|| Ok(body.into())));
-        Ok(Payload::Stream { payload: Box::pin(read.chain(rest)) as _ })
+        Ok(Claimed::Open(Payload::Stream { payload: Box::pin(read.chain(rest)) as _ }, script))
     })
 }

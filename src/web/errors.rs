@@ -66,7 +66,7 @@ respond_as!(crate::Error, |error| error);
 respond_as!(AskError, |error| &error.clone().into());
 respond_as!(TopicError, |error| &error.clone().into());
 
-fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
+pub(super) fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
     match error.as_error::<Error>().map(|error| &error.0).or(error.as_error()) {
         Some(crate::Error::Task(error)) => Some(error),
         _ => error.as_error(),

@@ -105,9 +105,11 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Idempotent<H> {
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
         let entity = Of::<H>::from_request(request, payload).into_inner();
-        future::ready(entity.and_then(|Of(entity)| match super::idempotency::keys(request, payload, None)? {
-            None => Ok(Self(entity)),
-            Some(keys) => Ok(Self(crate::entity::with_key(&entity, HandleKey::Request(keys.of_entity)))),
+        future::ready(entity.and_then(|Of(entity)| {
+            match super::idempotency::keys(request, payload, None, super::idempotency::Mode::Extractor)? {
+                None => Ok(Self(entity)),
+                Some(keys) => Ok(Self(crate::entity::with_key(&entity, HandleKey::Request(keys.of_entity)))),
+            }
         }))
     }
 }

@@ -8,13 +8,22 @@ use xxhash_rust::xxh3::{xxh3_128, Xxh3};
 
 use crate::entity::{
     identity::hash,
-    request_key::{Request, RequestKey},
+    request_key::{KeyRules, Request, RequestKey},
 };
 
 pub(super) static HEADER: header::HeaderName = header::HeaderName::from_static("idempotency-key");
 
 /// Names the user of a request.
 pub(super) type UserOf = fn(&HttpRequest) -> String;
+
+/// What the middleware does with the key of a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// It leaves the key to an extractor.
+    Extractor,
+    AllCalls,
+    FirstResponse,
+}
 
 #[derive(Clone)]
 pub(super) struct Keys {
@@ -37,16 +46,26 @@ pub(super) fn keys(
     request: &HttpRequest,
     payload: &mut Payload,
     user: Option<UserOf>,
+    mode: Mode,
 ) -> actix_web::Result<Option<Keys>> {
     let Some(key) = request.headers().get(&HEADER) else { return Ok(None) };
     if !(1..=255).contains(&key.len()) {
         return Err(ErrorBadRequest("an Idempotency-Key has 1 to 255 bytes"));
     }
     let known = request.extensions().get::<Keys>().cloned();
-    let mut keys = known.unwrap_or_else(|| {
-        let shared = Request::new(content_hash(request, payload), !request.method().is_safe());
-        Keys::new(shared, request, key.as_bytes())
-    });
+    let keeps_reads = !request.method().is_safe();
+    let mut keys = match known {
+        // A claim compares the content before the handler runs.
+        _ if mode == Mode::FirstResponse && keeps_reads => {
+            let rules = KeyRules { names_arguments: true, ..KeyRules::default() };
+            Keys::new(Request::new(Arc::new(OnceLock::from(0)), true, rules), request, key.as_bytes())
+        }
+        Some(known) => known,
+        None => {
+            let content = content_hash(request, payload, user.is_none());
+            Keys::new(Request::new(content, keeps_reads, KeyRules::default()), request, key.as_bytes())
+        }
+    };
     if let Some(user) = user {
         // No header contains a zero byte, so no key without a user equals this one.
         keys = Keys::new(keys.shared, request, &[key.as_bytes(), &[0], user(request).as_bytes()].concat());
@@ -56,11 +75,16 @@ pub(super) fn keys(
 }
 
 /// It is set at the end of the body, unless another extractor has taken that before.
-fn content_hash(request: &HttpRequest, payload: &mut Payload) -> Arc<OnceLock<u64>> {
+///
+/// `has_credentials`: nothing else tells the users apart. Otherwise a renewed token must not count.
+fn content_hash(request: &HttpRequest, payload: &mut Payload, has_credentials: bool) -> Arc<OnceLock<u64>> {
     let value = |name| request.headers().get(name).map_or(&[][..], |value| value.as_bytes());
     let [method, path, query] = [request.method().as_str(), request.path(), request.query_string()].map(str::as_bytes);
     let mut hasher = Xxh3::new();
-    hasher.update(&hash(&[method, path, query, value(header::AUTHORIZATION), value(header::COOKIE)]).to_be_bytes());
+    let credential = |name| if has_credentials { value(name) } else { &[] };
+    hasher.update(
+        &hash(&[method, path, query, credential(header::AUTHORIZATION), credential(header::COOKIE)]).to_be_bytes(),
+    );
     let content = Arc::new(OnceLock::new());
     // From HTTP/2 on, a body needs no header.
     let is_unannounced =

@@ -24,22 +24,18 @@ use actix_web::{
     body::MessageBody,
     dev::{Service, ServiceRequest, ServiceResponse, Transform},
     http::header::HeaderName,
-    HttpRequest,
+    HttpRequest, HttpResponse,
 };
 use tokio::time::{sleep, Instant, Sleep};
 
 #[cfg(feature = "opentelemetry")]
 use super::server_span::ServerSpan;
 use super::{
-    claims::{claim, Claim},
+    idempotency::{self, Mode},
+    repetitions::Keyed,
     Error,
 };
-use crate::{
-    entity::{class, request_key::RequestKey},
-    runtime::services::Services,
-    web::idempotency,
-    Runtime, TaskErrorKind,
-};
+use crate::{runtime::services::Services, Runtime, TaskErrorKind};
 
 /// The header with which a client shortens the timeout, in seconds.
 static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
@@ -74,7 +70,7 @@ const TIMERS_KEPT_MAX: usize = 256;
 pub struct Requests {
     node: Arc<Engine>,
     timeout: Option<Duration>,
-    is_idempotent: bool,
+    mode: Mode,
     user: Option<idempotency::UserOf>,
 }
 
@@ -82,20 +78,66 @@ impl Requests {
     /// The middleware for this runtime, without a timeout. It does not keep the runtime running.
     #[must_use]
     pub fn new(rt: &Runtime) -> Self {
-        Self { node: rt.node.clone(), timeout: None, is_idempotent: false, user: None }
+        Self { node: rt.node.clone(), timeout: None, mode: Mode::Extractor, user: None }
+    }
+
+    /// A request that repeats an `Idempotency-Key` gets the first response, and its handler does not run again.
+    ///
+    /// `user` names the user of a request. A key belongs to that user, the method and the path, and lasts for at least a day. With another
+    /// body or query, a repetition gets status 422. A stored response has the header `Idempotent-Replayed: true`. `GET` is never stored.
+    ///
+    /// ```no_run
+    /// use actinic::{web::Requests, Runtime};
+    /// use actix_web::HttpRequest;
+    ///
+    /// /// A gateway has checked the login, and has set this header.
+    /// fn user_of(request: &HttpRequest) -> String {
+    ///     let user = request.headers().get("x-user").and_then(|user| user.to_str().ok());
+    ///     user.unwrap_or_default().to_owned()
+    /// }
+    ///
+    /// let requests = Requests::new(&Runtime::init()?).first_responses(user_of);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// A stored response skips the middleware within this one. So wrap the check of a login, and `Compress`, around it.
+    ///
+    /// # Responses that are not stored
+    ///
+    /// | response | reason |
+    /// |---|---|
+    /// | an error after a call that may or may not have run, or a timeout | the repetition must finish the work |
+    /// | an error with `Retry-After`, or with status 401, 403, 408 or 429 | it invites a repetition |
+    /// | a stream, or over 60 KiB | it is too large, and gives a warning |
+    ///
+    /// Until a response is stored, a repetition runs the handler again, as with [`Requests::idempotent`]. It then also sees the same
+    /// [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). The [id](crate::entity::call_id) of each call depends
+    /// on its arguments. Two repetitions at once both get the response that is stored first.
+    #[must_use]
+    pub fn first_responses(self, user: fn(&HttpRequest) -> String) -> Self {
+        Self { mode: Mode::FirstResponse, user: Some(user), ..self }
     }
 
     /// The header `Idempotency-Key` applies to all that a handler sends to durable entities: calls, messages, signals and publications.
-    /// A repeated request runs its handler again, and the calls that have succeeded give their first answers.
-    /// A failed call runs again, unless its handler has gone on with another change, such as a refund.
+    /// A repeated request runs its handler again, and the calls that have succeeded give their first answers. Prefer
+    /// [`Requests::first_responses`], which also covers the other effects of a handler.
     ///
     /// The key is first stored with a hash of the query and of the body's first 2 MiB, which takes one write. If a repetition differs in
     /// these, it gets status 422, and its handler does not run.
     ///
     /// Reads of up to 64 KiB give their first answers, too, except in a GET. If several calls can fail one by one, give each its own key.
+    ///
+    /// | after a call has failed, the handler | a repetition of the request |
+    /// |---|---|
+    /// | returns | runs that call again |
+    /// | calls the same method of that entity | gets the answer of this retry, which has the same `call_id()` |
+    /// | makes another change, such as a refund | gets the same failure. With the extractor alone, it runs the call again |
+    ///
+    /// A repetition must reach the same entities in the same order. So make a new id, and call other services, within a durable method.
     #[must_use]
     pub fn idempotent(self) -> Self {
-        Self { is_idempotent: true, ..self }
+        let mode = if self.mode == Mode::Extractor { Mode::AllCalls } else { self.mode };
+        Self { mode, ..self }
     }
 
     /// Each user has idempotency keys of their own, also in [`Idempotent`](super::Idempotent). `user` names the user of a request.
@@ -194,47 +236,55 @@ struct OpenRequest<S> {
     thread: Rc<ServerThread<S>>,
     /// Most requests end at their first poll, and need no timer.
     timer: Option<Pin<Box<Sleep>>>,
-    /// Set if it applies to all calls.
-    key: Option<Arc<RequestKey>>,
-    claim: Option<Claim>,
+    /// Set if it has an idempotency key.
+    keyed: Option<Box<Keyed>>,
     #[cfg(feature = "opentelemetry")]
     span: Option<ServerSpan>,
 }
 
 impl<S> OpenRequest<S> {
-    /// It precedes the extractors, since one of them can take the body.
-    #[inline]
-    fn read_key(&mut self, request: &mut ServiceRequest) -> actix_web::Result<()> {
-        if request.headers().keys().any(|name| *name == idempotency::HEADER) {
-            let (request, payload) = request.parts_mut();
-            let keys = idempotency::keys(request, payload, self.thread.settings.user);
-            if self.thread.settings.is_idempotent {
-                self.key = keys?.map(|keys| keys.of_path.for_all_calls());
-                let key = self.key.as_ref().filter(|_| !request.method().is_safe() && class::has_durable());
-                self.claim = key.map(|key| claim(request, payload.take(), key.key));
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether the handler can start.
+    /// Gives the response of a request for which the handler must not run.
     #[inline]
     fn poll_key(
         &mut self,
         request: &mut ServiceRequest,
         requested: Option<Duration>,
         cx: &mut Context<'_>,
-    ) -> Poll<actix_web::Result<()>> {
-        if self.claim.is_none() {
-            self.read_key(request)?;
+    ) -> Poll<Option<HttpResponse>> {
+        if self.keyed.is_none() && request.headers().keys().any(|name| *name == idempotency::HEADER) {
+            match Keyed::new(request, self.thread.settings.user, self.thread.settings.mode) {
+                Ok(keyed) => self.keyed = Some(keyed),
+                Err(error) => return Poll::Ready(Some(HttpResponse::from_error(error))),
+            }
         }
-        match self.claim.as_mut().map(|claim| claim.as_mut().poll(cx)) {
-            None => Poll::Ready(Ok(())),
-            Some(Poll::Ready(payload)) => Poll::Ready(payload.map(|payload| request.set_payload(payload))),
-            Some(Poll::Pending) => self
-                .poll_timeout(requested, cx)
-                .map(|waited| Err(Error::from(TaskErrorKind::TimedOut { waited }).into())),
+        match self.keyed.as_mut().map(|keyed| keyed.poll_claim(request, cx)) {
+            None => Poll::Ready(None),
+            Some(Poll::Pending) => {
+                self.poll_timeout(requested, cx).map(|waited| Some(HttpResponse::from_error(timed_out(waited))))
+            }
+            Some(ready) => ready,
         }
+    }
+
+    /// Runs code of the handler.
+    #[inline]
+    fn within_key<R>(&mut self, code: impl FnOnce() -> R) -> R {
+        match &mut self.keyed {
+            Some(keyed) => keyed.within(code),
+            None => code(),
+        }
+    }
+
+    /// `None` unless the response of the handler is being stored.
+    fn poll_storing(
+        &mut self,
+        requested: Option<Duration>,
+        cx: &mut Context<'_>,
+    ) -> Option<Poll<actix_web::Result<ServiceResponse>>> {
+        Some(match self.keyed.as_mut()?.poll_storing(cx)? {
+            Poll::Ready(response) => Poll::Ready(Ok(response)),
+            Poll::Pending => self.poll_timeout(requested, cx).map(|waited| Err(timed_out(waited))),
+        })
     }
 
     /// Returns the timeout once that has passed since the first call. `requested` is that of the client.
@@ -296,8 +346,7 @@ where
         let open = Some(OpenRequest {
             thread: thread.clone(),
             timer: None,
-            key: None,
-            claim: None,
+            keyed: None,
             #[cfg(feature = "opentelemetry")]
             span: None,
         });
@@ -347,20 +396,20 @@ where
         let open = this.open.as_mut().expect("invariant: a future is not polled after its end");
         let _frame = (*this.admission != Admission::Nested).then(|| this.caller.enter(FRAME_NAME));
         #[cfg(feature = "opentelemetry")]
-        if let Some(request) = this.unstarted.as_ref().filter(|_| open.claim.is_none()) {
+        if let Some(request) = this.unstarted.as_ref().filter(|_| open.keyed.is_none()) {
             open.span = ServerSpan::start(request);
         }
         #[cfg(feature = "opentelemetry")]
         let _in_span = open.span.as_ref().map(ServerSpan::enter);
-        let invalid = match this.unstarted.as_mut().filter(|_| *this.admission != Admission::Refused) {
-            Some(request) => ready!(open.poll_key(request, *this.requested_timeout, cx)).err(),
+        let answered = match this.unstarted.as_mut().filter(|_| *this.admission != Admission::Refused) {
+            Some(request) => ready!(open.poll_key(request, *this.requested_timeout, cx)),
             None => None,
         };
-        let _with_key = open.key.as_ref().map(RequestKey::enter);
         if let Some(request) = this.unstarted.take() {
-            if *this.admission == Admission::Refused || invalid.is_some() {
-                let response = match invalid {
-                    Some(error) => request.error_response(error),
+            if *this.admission == Admission::Refused || answered.is_some() {
+                let response = match answered {
+                    // `into_response` would drop its error, which other middleware reads.
+                    Some(response) => ServiceResponse::new(request.into_parts().0, response),
                     None => refusal(request),
                 };
                 #[cfg(feature = "opentelemetry")]
@@ -368,24 +417,40 @@ where
                 *this.open = None;
                 return Poll::Ready(Ok(response));
             }
-            this.handler.set(Some(open.thread.service.call(request)));
+            let thread = open.thread.clone();
+            this.handler.set(Some(open.within_key(|| thread.service.call(request))));
         }
-        let mut handler = this.handler.as_mut().as_pin_mut().expect("invariant: the first poll has started it");
-        let mut response = handler.as_mut().poll(cx);
-        if response.is_pending() {
-            response = Poll::Ready(expire(handler, ready!(open.poll_timeout(*this.requested_timeout, cx)), cx));
+        let mut response = None;
+        if let Some(mut handler) = this.handler.as_mut().as_pin_mut() {
+            let handled = match open.within_key(|| handler.as_mut().poll(cx)) {
+                Poll::Ready(handled) => handled,
+                Poll::Pending => {
+                    let waited = ready!(open.poll_timeout(*this.requested_timeout, cx));
+                    open.within_key(|| expire(handler, waited, cx))
+                }
+            };
+            // The server may keep this future while it sends the body.
+            this.handler.set(None);
+            response = match (handled.map(ServiceResponse::map_into_boxed_body), &mut open.keyed) {
+                (Ok(handled), Some(keyed)) => keyed.begin_storing(handled).map(Ok),
+                (handled, _) => Some(handled),
+            };
         }
+        let response = match response {
+            Some(response) => response,
+            None => {
+                ready!(open.poll_storing(*this.requested_timeout, cx).expect("invariant: it has taken the response"))
+            }
+        };
         #[cfg(feature = "opentelemetry")]
-        if let (Some(span), Poll::Ready(response)) = (&open.span, &response) {
-            span.set_status(match response {
+        if let Some(span) = &open.span {
+            span.set_status(match &response {
                 Ok(response) => response.status(),
                 Err(error) => error.as_response_error().status_code(),
             });
         }
-        // The server may keep this future while it sends the body.
-        this.handler.set(None);
         *this.open = None;
-        response.map_ok(ServiceResponse::map_into_boxed_body)
+        Poll::Ready(response)
     }
 }
 
@@ -416,6 +481,10 @@ fn expire<R>(
     EXPIRED.set(Some(waited));
     match handler.poll(cx) {
         Poll::Ready(response) => response,
-        Poll::Pending => Err(Error::from(TaskErrorKind::TimedOut { waited }).into()),
+        Poll::Pending => Err(timed_out(waited)),
     }
+}
+
+fn timed_out(waited: Duration) -> actix_web::Error {
+    Error::from(TaskErrorKind::TimedOut { waited }).into()
 }

@@ -1,6 +1,7 @@
 //! A step while the function waits for it, and its attempts.
 
 use std::{
+    collections::BTreeSet,
     future::{poll_fn, Future},
     pin::{pin, Pin},
     sync::Arc,
@@ -8,20 +9,21 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::entities::core::run::{kind_and_name, Entry, StepOutcome};
+use actinic_actors::entities::core::run::{kind_and_name, Entry, LastingAnswer, StepOutcome};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{
     pass::{Order, Pass, Stage, Want},
     player::Scope,
+    warnings,
 };
 use crate::{
     entity::{
         identity::{hash, CallId},
         now_ms,
         policy::CallPolicy,
-        request_key::RequestKey,
+        request_key::{KeyRules, RequestKey},
         Activation, Effects,
     },
     TaskError,
@@ -103,6 +105,12 @@ impl Awaited {
         is_idempotent: bool,
         mut code: Pin<&mut impl Future<Output = Attempted>>,
     ) {
+        // Another host may have ended the step, and may have undone it. The next pass finds that out.
+        if Activation::current().is_some_and(|(activation, _)| !activation.is_current()) {
+            let mut pass = self.0.lock();
+            pass.slot(self.1).stage = Stage::Spent;
+            return;
+        }
         let mut attempt = StepAttempt::new(self, is_idempotent);
         let limit = policy.time_limit.unwrap_or(TIME_LIMIT_DEFAULT);
         let mut timer = pin!(tokio::time::sleep(limit));
@@ -121,6 +129,8 @@ struct StepAttempt<'a> {
     /// See [`Scope::attempt`].
     awaited_runs: Arc<()>,
     has_panicked: bool,
+    /// The number of lasting answers that its slot has.
+    listed_answers: usize,
     /// Set if it applies to all calls.
     key: Option<Arc<RequestKey>>,
 }
@@ -129,14 +139,22 @@ impl<'a> StepAttempt<'a> {
     fn new(step: &'a Awaited, is_idempotent: bool) -> Self {
         let mut effects = Effects::default();
         effects.id = Some(CallId::new(step.key()));
-        let key = is_idempotent.then(|| RequestKey::of_step(step.key()));
-        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, key }
+        effects.lasting_answers = Some(BTreeSet::new());
+        // The ids of calls must stay as they were when the run began.
+        let rules = KeyRules { names_arguments: step.0.lock().run.version > 0, ..KeyRules::default() };
+        let key = is_idempotent.then(|| RequestKey::of_step(step.key(), rules));
+        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, listed_answers: 0, key }
     }
 
     fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
         let _with_key = self.key.as_ref().map(RequestKey::enter);
         let polled = Scope::run(&self.step.0, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
         self.has_panicked = polled.is_err();
+        if let Some(answers) = self.effects.lasting_answers.as_ref().filter(|all| all.len() > self.listed_answers) {
+            self.listed_answers = answers.len();
+            // The function can drop the attempt at any wait.
+            self.step.0.lock().slot(self.step.1).answers.clone_from(answers);
+        }
         polled?
     }
 
@@ -145,26 +163,25 @@ impl<'a> StepAttempt<'a> {
         let Awaited(pass, number) = self.step;
         let pass = &mut *pass.lock();
         pass.slot(*number).stage = Stage::Spent;
+        let step = pass.slots[number].step.clone();
+        let answers = std::mem::take(&mut pass.slot(*number).answers);
+        let ended = match ended {
+            Ok(Ok(value)) => return end_with_value(pass, *number, value, self.effects, answers),
+            Ok(Err(error)) => Ok(error),
+            Err(limit) => Err(limit),
+        };
+        pass.keep_answers(&step, answers);
         let error = match ended {
-            // It has had its effect, so a value that cannot be stored causes no retry.
-            Ok(Ok(value)) => {
-                return match value
-                    .map_err(|error| error.to_string())
-                    .and_then(|value| Ok((check_size(value.len(), &self.effects)?, value)))
-                {
-                    Ok((bytes, value)) => {
-                        pass.end(*number, now_ms(), StepOutcome::Value(value), (Order::Messages(self.effects), bytes))
-                    }
-                    Err(error) => pass.end(*number, now_ms(), StepOutcome::Failed(error), (Order::None, 0)),
-                }
-            }
-            Ok(Err(error)) => brief(error),
+            Ok(error) => brief(error),
             // Another run can take any time, so the wait for it uses up no attempt.
             Err(_) if policy.time_limit.is_none() && Arc::strong_count(&self.awaited_runs) > 1 => return,
             Err(limit) => format!("it has not ended within {limit:?}"),
         };
-        let step = pass.slots[number].step.clone();
         let bytes = error.len();
+        if pass.cancel_watchers.is_some() && pass.is_cancelled(&pass.slots[number]) {
+            // The step now ends as cancelled, also if this was its last attempt.
+            return pass.write(Some(Entry::Failed { step, error, until_ms: 0, halted_in: None }), Order::None, bytes);
+        }
         match policy.pause_after(pass.run.steps[&step].failures + 1) {
             Some(pause) => {
                 let warning = Order::Warn(format!("tries its step `{}` again: {error}", kind_and_name(&step).1));
@@ -181,6 +198,30 @@ impl<'a> StepAttempt<'a> {
                 bytes,
             ),
             None => pass.end(*number, now_ms(), StepOutcome::Failed(error), (Order::None, bytes)),
+        }
+    }
+}
+
+/// The attempt has had its effect, so a value that cannot be stored causes no further one.
+fn end_with_value(
+    pass: &mut Pass,
+    number: usize,
+    value: Result<Bytes, TaskError>,
+    mut effects: Effects,
+    answers: BTreeSet<LastingAnswer>,
+) {
+    let step = pass.slots[&number].step.clone();
+    let earlier = &pass.run.steps[&step].answers;
+    if earlier.difference(&answers).any(|answer| answer.is_change) {
+        warnings::on_abandoned_calls(&pass.key.0, kind_and_name(&step).1);
+    }
+    effects.forget(answers.union(earlier));
+    let value = value.map_err(|error| error.to_string());
+    match value.and_then(|value| Ok((check_size(value.len(), &effects)?, value))) {
+        Ok((bytes, value)) => pass.end(number, now_ms(), StepOutcome::Value(value), (Order::Messages(effects), bytes)),
+        Err(error) => {
+            pass.keep_answers(&step, answers);
+            pass.end(number, now_ms(), StepOutcome::Failed(error), (Order::None, 0));
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use actinic_actors::entities::core::run::{Entry, Phase, RunKey, RunState, StepOutcome, Watcher};
+use actinic_actors::entities::core::run::{
+    kind_and_name, Entry, Origin, Phase, RunKey, RunState, StepOutcome, StepState, Watcher,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -11,10 +13,15 @@ use super::{
     entity::{RunEntity, RunEntityHandle},
     pass::{Order, Pass},
     queue::RunQueue,
+    retry,
 };
 use crate::{
     actor::stored::stored_record,
-    entity::{call_id, now_ms, warn, Activation, StateWrite},
+    entity::{
+        call_id,
+        identity::{hash, hash_without_order},
+        now_ms, warn, Activation, Effects, StateWrite,
+    },
     Entity, Handle,
 };
 
@@ -52,6 +59,7 @@ impl Live {
     pub(super) fn begin_pass(&mut self, epoch: u64) -> Option<Arc<Mutex<Pass>>> {
         let mut pass = (self.run.phase == Phase::Running).then(|| Pass::new(key(), self.run.clone()))?;
         pass.epoch = epoch;
+        pass.is_real = true;
         Some(self.pass.insert(Arc::new(Mutex::new(pass))).clone())
     }
 }
@@ -85,12 +93,18 @@ impl Change<'_> {
     }
 
     fn add(&mut self, entry: Entry) {
-        if let Entry::Finished { phase } = &entry {
-            self.on_end(phase);
+        match &entry {
+            Entry::Finished { phase, .. } => self.on_end(phase),
+            Entry::StartedOver { .. } => self.forget_answers(),
+            _ => {}
         }
         self.run.apply(entry.clone());
-        if self.run.is_final() || matches!(entry, Entry::StartedOver { .. }) {
+        if self.run.is_final() || entry.needs_snapshot() {
             self.write = Some(StateWrite::Snapshot);
+        }
+        // Such a run could keep its place for ever.
+        if matches!(entry, Entry::Cancel | Entry::Stuck(_)) && self.run.is_cancelled && self.run.stuck.is_some() {
+            self.leave_queue();
         }
         self.entries.push(entry);
     }
@@ -99,10 +113,7 @@ impl Change<'_> {
     fn input(&mut self, entry: Entry) {
         self.add(entry.clone());
         match self.pass.map(Mutex::lock).filter(|pass| !pass.is_closed) {
-            Some(mut pass) => {
-                pass.run.apply(entry);
-                pass.waker.wake_by_ref();
-            }
+            Some(mut pass) => pass.on_input(entry),
             None if self.run.phase == Phase::Running => drop(myself().tell().advance()),
             None => {}
         }
@@ -119,11 +130,23 @@ impl Change<'_> {
                 .for_each(|(name, _)| warn_of_run(&format!("has ended, so its signal `{name}` is dropped"))),
         }
         self.run.watchers.iter().for_each(|watcher| tell_end(watcher.clone(), phase));
+        self.leave_queue();
+        if !matches!(phase, Phase::Failed(_)) {
+            self.forget_answers();
+        }
+        myself().cancel_reminder(WAKE);
+    }
+
+    /// No step can run again.
+    fn forget_answers(&self) {
+        Effects::of_call(|effects| effects.forget(self.run.steps.values().flat_map(|step| &step.answers)));
+    }
+
+    fn leave_queue(&self) {
         if let Some(ticket) = self.run.ticket.clone() {
             let (workflow, _) = key();
             RunQueue::of(&workflow).tell().leave(ticket, limit(&workflow).unwrap_or(usize::MAX));
         }
-        myself().cancel_reminder(WAKE);
     }
 
     fn enter_queue(&self) {
@@ -141,7 +164,11 @@ impl Change<'_> {
             (bytes < FLUSH_BYTES_MAX).then(|| pass.writes.waiting.pop_front()).flatten()
         {
             bytes += WRITE_BYTES + size;
-            entry.into_iter().filter(|_| !pass.is_orphan).for_each(|entry| self.add(entry));
+            match entry {
+                Some(entry) if !pass.is_orphan => self.add(entry),
+                Some(Entry::Called { answers, .. }) => _ = Effects::of_call(|effects| effects.forget(&answers)),
+                _ => {}
+            }
             match order {
                 Order::Messages(effects) => effects.send(),
                 _ if pass.is_orphan => {}
@@ -158,14 +185,21 @@ impl Change<'_> {
         pass.writes.count - pass.writes.waiting.len() as u64
     }
 
-    /// `is_limited`: the run counts towards `max_running`.
-    pub(super) fn start(&mut self, input: Bytes, is_limited: bool) {
-        if self.run.phase == Phase::NotStarted {
-            let seed = call_id().unwrap_or_default();
-            let ticket = (is_limited && !self.run.is_cancelled && limit(&key().0).is_some()).then(|| seed.clone());
-            self.input(Entry::Started { seed, input, at_ms: now_ms(), ticket });
-            self.enter_queue();
+    /// `parent` is the step that starts a child. The error says why that step must not get the result of the existing run.
+    pub(super) fn start(&mut self, input: Bytes, parent: Option<&Watcher>) -> Result<(), String> {
+        let origin = origin_of(&input, parent);
+        if self.run.phase != Phase::NotStarted {
+            return self.run.origin.map_or(Ok(()), |first| check_reuse(first, origin));
         }
+        let (workflow, _) = key();
+        // Parents of the same workflow could take all places while they wait for their children.
+        let is_limited = parent.is_none_or(|parent| parent.run.0 != workflow) && limit(&workflow).is_some();
+        let seed = call_id().unwrap_or_default();
+        let ticket = (is_limited && !self.run.is_cancelled).then(|| seed.clone());
+        let version = Definition::named(&workflow).map_or(0, |workflow| workflow.version);
+        self.input(Entry::Started { seed, input, at_ms: now_ms(), ticket, version, origin: Some(origin) });
+        self.enter_queue();
+        Ok(())
     }
 
     pub(super) fn admit(&mut self, ticket: String) {
@@ -192,8 +226,14 @@ impl Change<'_> {
 
     /// A step of another run waits for this one, and starts it if it has an input.
     pub(super) fn follow(&mut self, input: Option<Bytes>, watcher: Watcher) {
-        // Parents of the same workflow could take all places while they wait for their children.
-        input.into_iter().for_each(|input| self.start(input, watcher.run.0 != key().0));
+        if let Some(input) = input {
+            let must_retry = watcher.is_retried && matches!(self.run.phase, Phase::Failed(_));
+            let continued =
+                self.start(input, Some(&watcher)).and_then(|()| if must_retry { self.retry() } else { Ok(()) });
+            if let Err(error) = continued {
+                return tell_end(watcher, &Phase::Failed(error));
+            }
+        }
         match &self.run.phase {
             Phase::NotStarted | Phase::Queued | Phase::Running => self.add(Entry::Watched(watcher)),
             end => tell_end(watcher, end),
@@ -218,6 +258,10 @@ impl Change<'_> {
         match self.run.phase {
             Phase::NotStarted => return Err(format!("the run {:?} has not started, or was deleted", key())),
             Phase::Failed(_) => {
+                let further = retry::further_steps(&key(), self.run)?;
+                if !further.is_empty() {
+                    self.add(Entry::Reopened(further));
+                }
                 self.input(Entry::Retry);
                 self.enter_queue();
             }
@@ -231,7 +275,23 @@ impl Change<'_> {
         Ok(())
     }
 
+    pub(super) fn allow_change(&mut self, name: String) -> Result<(), String> {
+        if !self.run.steps.keys().any(|step| kind_and_name(step).1 == name) {
+            return Err(format!("the run {:?} has no step `{name}`", key()));
+        }
+        if !self.run.is_final() {
+            self.input(Entry::AllowedChange(name));
+            // The current pass may be about to end as stuck.
+            myself().tell().advance();
+        }
+        Ok(())
+    }
+
     pub(super) fn delete(&mut self) {
+        let is_open_child = |(step, state): (&String, &StepState)| kind_and_name(step).0 == "child" && state.is_open();
+        if !self.run.is_final() && self.run.steps.iter().any(is_open_child) {
+            warn_of_run("is deleted, and its children continue; cancel a run first to end them");
+        }
         self.on_end(&Phase::NotStarted);
         *self.run = RunState::default();
         self.write = Some(StateWrite::Delete);
@@ -241,6 +301,29 @@ impl Change<'_> {
             pass.waker.wake_by_ref();
         }
     }
+}
+
+fn origin_of(input: &[u8], parent: Option<&Watcher>) -> Origin {
+    let parent = parent.map(|Watcher { run, seed, step, .. }| {
+        (hash(&[run.0.as_bytes(), run.1.as_bytes()]) as u64, hash(&[seed.as_bytes(), step.as_bytes()]) as u64)
+    });
+    Origin { input: hash_without_order(input), parent }
+}
+
+/// Several callers may share a run on purpose, so only a parent that reuses its own child gets an error.
+fn check_reuse(first: Origin, again: Origin) -> Result<(), String> {
+    const OTHER_INPUT: &str = "exists with another input, so this start has no effect; use a new id";
+    let is_same_input = first.input == again.input;
+    match first.parent.zip(again.parent) {
+        Some((first, again)) if first == again => {}
+        Some((first, again)) if first.0 == again.0 && is_same_input => {
+            warn_of_run("is a child of the same parent again, which gets its first result; use a new id");
+        }
+        Some((first, again)) if first.0 == again.0 => return Err(format!("the run {:?} {OTHER_INPUT}", key())),
+        _ if is_same_input => {}
+        _ => warn_of_run(OTHER_INPUT),
+    }
+    Ok(())
 }
 
 fn tell_end(watcher: Watcher, phase: &Phase) {

@@ -14,7 +14,28 @@ use crate::{
     Data, TaskError, TaskErrorKind,
 };
 
-type Started = Result<BoxFuture<'static, Result<Bytes, String>>, TaskError>;
+type Started = Result<BoxFuture<'static, Result<Bytes, ErrorText>>, TaskError>;
+
+/// What a run keeps of an error.
+pub struct ErrorText {
+    pub(super) text: String,
+    /// See [`TaskError::is_opaque`].
+    pub(super) is_opaque: bool,
+}
+
+impl ErrorText {
+    /// The bounds of a step allow no other test than the name of the type.
+    pub(super) fn is_opaque<E>() -> bool {
+        matches!(std::any::type_name::<E>(), "anyhow::Error" | "eyre::Report")
+    }
+
+    pub(super) fn of<E: Display>(error: E) -> Self {
+        let is_opaque = Self::is_opaque::<E>();
+        // Only the alternate form of an opaque error has its causes.
+        let text = if is_opaque { format!("{error:#}") } else { error.to_string() };
+        Self { text, is_opaque }
+    }
+}
 
 /// A workflow of this program, collected at link time.
 pub struct Definition {
@@ -22,8 +43,10 @@ pub struct Definition {
     pub name: &'static str,
     /// The limit of its concurrent runs.
     pub max_running: fn() -> Option<usize>,
+    /// The version that it declares, or zero.
+    pub version: u32,
     /// Calls its function with the stored input.
-    pub start: fn(Steps, &[u8]) -> Started,
+    pub start: fn(Steps, &Bytes) -> Started,
 }
 
 inventory::collect!(Definition);
@@ -39,14 +62,13 @@ impl Definition {
     ///
     /// # Errors
     /// If the input does not fit.
-    pub fn call<I: Data, T: Data, E: Display, F>(function: fn(Steps, I) -> F, steps: Steps, input: &[u8]) -> Started
+    pub fn call<I: Data, T: Data, E: Display, F>(function: fn(Steps, I) -> F, steps: Steps, input: &Bytes) -> Started
     where
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
+        steps.on_value::<I>(input);
         let future = function(steps, from_stored(input)?);
-        Ok(Box::pin(async move {
-            stored(&future.await.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
-        }))
+        Ok(Box::pin(async move { stored(&future.await.map_err(ErrorText::of)?).map_err(ErrorText::of) }))
     }
 
     pub(super) fn named(name: &str) -> Result<&'static Self, TaskError> {

@@ -12,17 +12,20 @@ use actinic_actors::entities::core::{
     ledger::UnixMs,
     run::{Entry, Phase},
 };
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{sleep, Instant, Sleep};
 
 use super::{
     attempt::{brief, check_size},
+    definition::ErrorText,
     pass::{Order, Pass, Settled},
     player::Player,
-    rehearsal::missing_step,
+    rehearsal::{rehearse, TIME_LIMIT},
+    warnings,
 };
 use crate::{
-    entity::{identity::hash, now_ms, Activation},
+    entity::{identity::hash, now_ms, Activation, Effects},
     ObjectRef,
 };
 
@@ -32,7 +35,7 @@ const TURN: Duration = Duration::from_millis(250);
 enum Stop {
     /// The pass has queued its last write.
     Ended,
-    Doubt(String),
+    Doubt,
     Stuck(String),
     NotStored(crate::TaskError),
 }
@@ -54,7 +57,14 @@ impl Driver {
             let is_moving = self.first_attempt.is_some() && self.activation.is_moving();
             let pass = &mut *self.player.pass.lock();
             pass.waker.clone_from(cx.waker());
+            if let Some(reason) = pass.conflict() {
+                return Ok(Stop::Stuck(reason));
+            }
+            pass.warn_of_conflicts();
             if !self.player.effects.is_empty() {
+                if self.player.effects.reach_other_than_runs() {
+                    warnings::on_message_outside_of_steps(&pass.key.0);
+                }
                 let effects = std::mem::take(&mut self.player.effects);
                 self.player.effects.id = effects.id;
                 match check_size(0, &effects) {
@@ -63,21 +73,20 @@ impl Driver {
                 }
             }
             let now = now_ms();
-            match (polled, pass.reached.next_input.take()) {
+            let obstacle = match &polled {
+                Poll::Ready(Ok(result)) => pass.obstacle_to_end(result.is_err()),
+                _ => pass.next_input.as_ref().and_then(|_| pass.obstacle_to_end(false)),
+            };
+            if let Some(reason) = obstacle {
+                return Ok(Stop::Stuck(reason));
+            }
+            match (polled, pass.next_input.take()) {
                 (Poll::Ready(Err(reason)), _) => return Ok(Stop::Stuck(reason)),
-                (Poll::Ready(Ok(result)), _) => {
-                    let phase =
-                        match result.and_then(|value| check_size(value.len(), &self.player.effects).map(|_| value)) {
-                            Ok(value) => Phase::Done(value),
-                            // If a compensation has failed, a retry must remain possible.
-                            Err(_) if pass.run.is_cancelled && pass.run.failed.is_empty() => Phase::Cancelled,
-                            Err(error) => Phase::Failed(brief(error)),
-                        };
-                    pass.record(Entry::Finished { phase });
-                }
+                (Poll::Ready(Ok(result)), _) => finish(pass, result),
                 (Poll::Pending, Some(input)) => {
                     let seed = format!("{:032x}", hash(&[pass.run.seed.as_bytes(), b"again"]));
-                    pass.write(Some(Entry::StartedOver { seed, input, at_ms: now }), Order::Wake(now), 0);
+                    let version = pass.declared_version;
+                    pass.write(Some(Entry::StartedOver { seed, input, at_ms: now, version }), Order::Wake(now), 0);
                 }
                 (Poll::Pending, None) => {
                     pass.is_yielding |=
@@ -88,7 +97,7 @@ impl Driver {
                             self.first_attempt = self.first_attempt.or_else(|| pass.has_attempts().then(Instant::now));
                             return Err(until);
                         }
-                        Settled::Doubt(step) => return Ok(Stop::Doubt(step)),
+                        Settled::Doubt => return Ok(Stop::Doubt),
                         Settled::Halted(error) => return Ok(Stop::Stuck(error)),
                         Settled::Rests(until) => pass.write(None, Order::Wake(until), 0),
                     }
@@ -132,14 +141,24 @@ impl Driver {
             match poll_fn(|cx| self.poll(cx)).await {
                 Stop::Ended => return Ok(()),
                 Stop::NotStored(error) => restart(&self.activation, error).await,
-Stop::Stuck(reason) => return Err(reason),
-                Stop::Doubt(step) => match missing_step(&self.player.pass).await {
-                    Some(old) => return Err(format!("this build reaches `{step}`, and no path to the stored step `{old}` was found; keep the old steps where `Steps::has_run` is true")),
-                    None => self.player.pass.lock().reached.is_rehearsed = true,
-                },
+                Stop::Stuck(reason) => return Err(reason),
+                Stop::Doubt => rehearse(&self.player.pass, Some(TIME_LIMIT)).await,
             }
         }
     }
+}
+
+/// The function has returned.
+fn finish(pass: &mut Pass, result: Result<Bytes, ErrorText>) {
+    let is_opaque = result.as_ref().is_err_and(|error| error.is_opaque || pass.has_opaque_error);
+    let fitting = |value: Bytes| check_size(value.len(), &Effects::default()).map(|_| value);
+    let phase = match result.map_err(|error| error.text).and_then(fitting) {
+        Ok(value) => Phase::Done(value),
+        // If a compensation has failed, a retry must remain possible.
+        Err(_) if pass.run.is_cancelled && pass.run.failed.is_empty() => Phase::Cancelled,
+        Err(error) => Phase::Failed(brief(error)),
+    };
+    pass.record(Entry::Finished { phase, has_opaque_error: is_opaque });
 }
 
 /// Runs a pass, and stores all its writes. `flush` stores the next ones, and gives the number of all that are stored.

@@ -67,7 +67,7 @@ fn replays(state: &dyn Any) -> Result<(), String> {
     let hint = |why| format!("{why}; keep the types of a workflow while it has open runs");
     let pass = Arc::new(Mutex::new(Pass::new(myself().key().unwrap_or_default(), run)));
     let _ = Player::new(pass.clone()).map_err(hint)?.poll(&Context::from_waker(Waker::noop()));
-    let misfit = pass.lock().reached.misfit.take();
+    let misfit = pass.lock().misfit.take();
     misfit.map(hint).map_or(Ok(()), Err)
 }
 
@@ -114,8 +114,8 @@ impl RunEntity {
     }
 
     #[remote(concurrency_group = "actinic.changes")]
-    fn start(&self, input: Bytes) {
-        Change::make(&self.0, |change| change.start(input, true))
+    fn start(&self, input: Bytes) -> Result<(), String> {
+        Change::make(&self.0, |change| change.start(input, None))
     }
 
     #[remote(concurrency_group = "actinic.changes")]
@@ -146,6 +146,16 @@ impl RunEntity {
     #[remote(concurrency_group = "actinic.changes")]
     fn retry(&self) -> Result<(), String> {
         Change::make(&self.0, |change| change.retry())
+    }
+
+    #[remote(concurrency_group = "actinic.changes")]
+    fn allow_change(&self, name: String) -> Result<(), String> {
+        Change::make(&self.0, |change| change.allow_change(name))
+    }
+
+    #[remote(concurrency_group = "actinic.changes")]
+    fn has_opaque_error(&self) -> bool {
+        self.0.lock().run.has_opaque_error
     }
 
     #[remote(concurrency_group = "actinic.changes")]

@@ -3,13 +3,16 @@
 //! The life of a pass:
 //!
 //! 1. The function reaches steps, and each gets a *slot* while the function waits for it.
-//! 2. When the function rests, the pass *releases* one outcome: the earliest in the journal. So a replay sees the order of the first time.
+//! 2. When the function rests, the pass *releases* one outcome: the earliest in the journal. So a [replay](super::replay) sees the
+//!    order of the first time.
 //! 3. When no outcome is left, the pass *settles*: it begins the new steps, ends one wait, or starts attempts.
 //! 4. When only waits are left, the pass ends, and the function is dropped. A reminder or a message starts the next pass.
 //!
 //! Invariants:
 //! - The pass applies its entries to a copy of the run at once, and they are stored later, in their order.
 //! - An attempt starts only when its begin is stored. So no effect depends on an outcome that a crash can take back.
+
+mod obstacles;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,11 +21,12 @@ use std::{
 
 use actinic_actors::entities::core::{
     ledger::UnixMs,
-    run::{has_effects, kind_and_name, Entry, RunKey, RunState, StepOutcome, Watcher},
+    run::{kind_and_name, Entry, LastingAnswer, Position, RunKey, RunState, StepOutcome, Watcher},
 };
+use actinic_actors::report::warn_once_for;
 use bytes::Bytes;
 
-use super::rehearsal::Rehearsal;
+use super::{rehearsal::Rehearsal, replay::Replay, warnings::SeenValues};
 use crate::entity::Effects;
 
 /// Each pass replays all steps.
@@ -50,12 +54,19 @@ pub(super) enum Stage {
 
 pub(super) struct Slot {
     pub(super) step: String,
+    /// The length of its key without the number.
+    pub(super) stem_len: usize,
+    pub(super) position: Position,
+    /// Whether the function has reached it because of a failed step.
+    pub(super) follows_failure: bool,
     pub(super) want: Want,
     /// The end of its wait, unless that is stored.
     pub(super) until_ms: UnixMs,
     pub(super) is_shielded: bool,
     pub(super) stage: Stage,
     pub(super) waker: Waker,
+    /// Those of its running attempt.
+    pub(super) answers: BTreeSet<LastingAnswer>,
 }
 
 /// What a write sends.
@@ -77,31 +88,15 @@ pub(super) struct Writes {
     pub(super) stored: u64,
 }
 
-/// The steps that the function has reached.
-#[derive(Default)]
-pub(super) struct Reached {
-    pub(super) count: usize,
-    /// How often each kind and name was used.
-    uses: BTreeMap<String, usize>,
-    /// The stored steps with effects that it has not reached.
-    pub(super) missing: BTreeSet<String>,
-    /// Whether rehearsals have shown that it still has those.
-    pub(super) is_rehearsed: bool,
-    /// Why a stored value does not fit its step.
-    pub(super) misfit: Option<String>,
-    /// The input with which it starts over.
-    pub(super) next_input: Option<Bytes>,
-}
-
 pub(super) enum Settled {
     Progress,
     /// Attempts or other futures run. A wait ends at this time.
     Busy(UnixMs),
     /// The pass has ended, and the next one is due at this time.
     Rests(UnixMs),
-    /// This new step comes before stored ones.
-    Doubt(String),
-    /// A step has panicked in each of its attempts.
+    /// A new step comes before stored ones, so it needs [rehearsals](super::rehearsal).
+    Doubt,
+    /// The run must stop for this reason.
     Halted(String),
 }
 
@@ -111,7 +106,20 @@ pub(super) struct Pass {
     pub(super) slots: BTreeMap<usize, Slot>,
     /// The slots with an outcome that is not released, by its place in the journal.
     ended: BTreeSet<(u64, usize)>,
-    pub(super) reached: Reached,
+    pub(super) replay: Replay,
+    pub(super) values: SeenValues,
+    /// Why a stored value does not fit its step.
+    pub(super) misfit: Option<String>,
+    /// The input with which the function starts over.
+    pub(super) next_input: Option<Bytes>,
+    /// Whether a step has given the function an error of `anyhow` or `eyre`.
+    pub(super) has_opaque_error: bool,
+    /// The version that this build declares for the workflow, or zero.
+    pub(super) declared_version: u32,
+    /// Whether its steps really run. A copy for a decision warns of nothing.
+    pub(super) is_real: bool,
+    /// The attempts that wait for a cancel. `Some` once any has.
+    pub(super) cancel_watchers: Option<Vec<Waker>>,
     pub(super) writes: Writes,
     pub(super) epoch: u64,
     /// Whether it starts no further attempt.
@@ -133,13 +141,19 @@ impl Slot {
 
 impl Pass {
     pub(super) fn new(key: RunKey, run: RunState) -> Self {
-        let missing = run.steps.keys().filter(|step| has_effects(step)).cloned().collect();
         Self {
+            replay: Replay::new(&run),
             key,
             run,
             slots: BTreeMap::new(),
             ended: BTreeSet::new(),
-            reached: Reached { missing, ..Reached::default() },
+            values: SeenValues::default(),
+            misfit: None,
+            next_input: None,
+            has_opaque_error: false,
+            declared_version: 0,
+            is_real: false,
+            cancel_watchers: None,
             writes: Writes::default(),
             epoch: 0,
             is_yielding: false,
@@ -161,14 +175,22 @@ impl Pass {
         self.write(Some(entry), Order::None, 0);
     }
 
-    /// The function has reached a step. Returns the number of its slot, and its key.
-    pub(super) fn reach(&mut self, kind: &str, name: &str) -> (usize, String) {
-        let uses = self.reached.uses.entry(format!("{kind} {name}")).or_default();
-        *uses += 1;
-        let step = format!("{kind} {name} {uses}");
-        self.reached.missing.remove(&step);
-        self.reached.count += 1;
-        (self.reached.count, step)
+    /// Acts on an entry from outside.
+    pub(super) fn on_input(&mut self, entry: Entry) {
+        self.run.apply(entry);
+        if self.run.is_cancelled {
+            for attempt in self.cancel_watchers.iter_mut().flat_map(std::mem::take) {
+                attempt.wake();
+            }
+        }
+        self.waker.wake_by_ref();
+    }
+
+    /// Lists the answers of an attempt without a value, since a later one needs them.
+    pub(super) fn keep_answers(&mut self, step: &str, answers: BTreeSet<LastingAnswer>) {
+        if self.run.steps.get(step).is_some_and(|stored| !answers.is_subset(&stored.answers)) {
+            self.record(Entry::Called { step: step.to_owned(), answers });
+        }
     }
 
     pub(super) fn slot(&mut self, number: usize) -> &mut Slot {
@@ -183,23 +205,30 @@ impl Pass {
 
     /// The function has stopped waiting for a step.
     pub(super) fn leave(&mut self, number: usize) {
-        let Some(Slot { step, .. }) = self.slots.remove(&number) else { return };
-        match self.run.steps.get(&step) {
-            Some(state) if state.is_open() && !self.is_closed && !std::thread::panicking() => {
-                self.record(Entry::Left { step })
-            }
-            state => {
-                _ = state.and_then(|state| state.end.as_ref()).map(|(place, ..)| self.ended.remove(&(*place, number)))
-            }
+        let Some(Slot { step, stem_len, answers, .. }) = self.slots.remove(&number) else { return };
+        self.replay.leave(number, &step[..stem_len]);
+        let Some(stored) = self.run.steps.get(&step) else { return };
+        if let Some((place, ..)) = stored.end {
+            self.ended.remove(&(place, number));
+        } else if stored.is_open() && !self.is_closed && !std::thread::panicking() {
+            self.keep_answers(&step, answers);
+            self.record(Entry::Left { step });
         }
     }
 
-    /// Gives the function the earliest outcome for which it waits. Returns the time of that outcome.
+    /// Gives the function the earliest outcome for which it waits. Returns the time to which its clock advances.
     pub(super) fn release(&mut self) -> Option<UnixMs> {
-        let (_, number) = self.ended.pop_first()?;
-        let (_, at_ms, outcome) = self.run.steps[&self.slots[&number].step].end.clone()?;
+        self.replay.on_rest();
+        let (place, number) = *self.ended.iter().find(|(place, number)| self.replay.hold.lets_pass(*place, *number))?;
+        self.ended.remove(&(place, number));
+        let stored = &self.run.steps[&self.slots[&number].step];
+        let (_, at_ms, outcome) = stored.end.clone()?;
+        let is_in_hold = self.replay.hold.is_active();
+        self.replay.on_release(number, place, &outcome);
+        // The code behind an added step has run before, and must see the same time again.
+        let is_added = is_in_hold || (stored.is_added && stored.position.is_some());
         self.slot(number).advance(Stage::Released(outcome));
-        Some(at_ms)
+        Some(if is_added { 0 } else { at_ms })
     }
 
     pub(super) fn end(&mut self, number: usize, at_ms: UnixMs, outcome: StepOutcome, (order, bytes): (Order, usize)) {
@@ -218,7 +247,7 @@ impl Pass {
         let open: Vec<usize> = self
             .slots
             .iter()
-            .filter(|(_, slot)| !matches!(slot.stage, Stage::Released(_) | Stage::Runs))
+            .filter(|(_, slot)| slot.stage != Stage::Runs && !self.has_outcome(slot))
             .map(|(number, _)| *number)
             .collect();
         if self.is_orphan {
@@ -234,8 +263,25 @@ impl Pass {
         self.start_attempts(&open, now)
     }
 
-    fn is_cancelled(&self, slot: &Slot) -> bool {
-        self.run.is_cancelled && !slot.is_shielded
+    fn has_outcome(&self, slot: &Slot) -> bool {
+        self.run.steps.get(&slot.step).is_some_and(|step| step.end.is_some())
+    }
+
+    pub(super) fn is_cancelled(&self, slot: &Slot) -> bool {
+        // The run was past an inserted step before the cancel. The function must get there again to undo its work.
+        let makes_up = slot.position.holds_until.is_some() && matches!(slot.want, Want::Attempt);
+        self.run.is_cancelled && !slot.is_shielded && !makes_up
+    }
+
+    /// The rehearsals have not found these stored steps.
+    pub(super) fn on_rehearsed(&mut self, gone: BTreeSet<String>) {
+        let is_new = |(_, slot): &(&usize, &Slot)| !self.run.steps.contains_key(&slot.step);
+        let new_slots: Vec<usize> = self.slots.iter().filter(is_new).map(|(number, _)| *number).collect();
+        if !self.replay.on_rehearsed(gone, &self.run, &new_slots) {
+            for number in new_slots {
+                self.slot(number).position.holds_until = None;
+            }
+        }
     }
 
     fn begin(&mut self, number: usize, now: UnixMs) -> Option<Settled> {
@@ -245,19 +291,27 @@ impl Pass {
             return None;
         }
         let step = slot.step.clone();
-        let is_added = !self.reached.missing.is_empty();
-        if is_added && stored.is_none() && has_effects(&step) && !self.reached.is_rehearsed {
-            return Some(Settled::Doubt(kind_and_name(&step).1.to_owned()));
+        if let Some(settled) = stored.is_none().then(|| self.obstacle_to(&step)).flatten() {
+            return Some(settled);
         }
+        let is_added = self.replay.missing(&self.run).next().is_some();
+        let is_retried = stored.is_some_and(|step| step.is_retried);
         let is_cancelled = self.is_cancelled(slot);
         let (order, bytes) = match &slot.want {
             Want::Run(other, input) if !is_cancelled => {
-                let watcher = Watcher { run: self.key.clone(), seed: self.run.seed.clone(), step: step.clone() };
+                let watcher =
+                    Watcher { run: self.key.clone(), seed: self.run.seed.clone(), step: step.clone(), is_retried };
                 (Order::Watch(other.clone(), input.clone(), watcher), input.as_ref().map_or(0, Bytes::len))
             }
             _ => (Order::None, 0),
         };
-        self.write(Some(Entry::Began { step, at_ms: now, until_ms: slot.until_ms, is_added }), order, bytes);
+        let position = Some(slot.position);
+        let follows_failure = is_added && slot.follows_failure;
+        self.write(
+            Some(Entry::Began { step, at_ms: now, until_ms: slot.until_ms, is_added, follows_failure, position }),
+            order,
+            bytes,
+        );
         is_cancelled
             .then(|| self.end(number, now, StepOutcome::Cancelled, (Order::None, 0)))
             .map(|()| Settled::Progress)
@@ -270,20 +324,27 @@ impl Pass {
             _ => None,
         });
         let waits: BTreeMap<_, _> = waits.collect();
-        let taken =
-            self.run.signals.iter().find_map(|(name, value)| {
-                waits.get(&name[..]).map(|(number, fits)| (name.clone(), *number, fits(value)))
-            });
-        let Some((name, number, fit)) = taken else { return false };
-        let order = fit.err().map_or(Order::None, |wanted| {
-            Order::Warn(format!(
-                "drops a signal `{name}`, since its value is not of the type {wanted}; the run still waits"
-            ))
-        });
-        let step = fit.ok().map(|()| self.slots[&number].step.clone());
-        self.write(Some(Entry::Took { name, step, at_ms }), order, 0);
+        let find_wait = |(index, (name, value)): (usize, &(String, Bytes))| {
+            let (number, fits) = waits.get(&name[..])?;
+            fits(value).inspect_err(|wanted| self.warn_of_misfit(name, wanted)).ok()?;
+            Some((index, name.clone(), *number))
+        };
+        let Some((index, name, number)) = self.run.signals.iter().enumerate().find_map(find_wait) else { return false };
+        if self.run.signals[..index].iter().any(|(other, _)| *other == name) {
+            self.record(Entry::Overtook(index));
+        }
+        let step = Some(self.slots[&number].step.clone());
+        self.record(Entry::Took { name, step, at_ms });
         self.offer(number);
         true
+    }
+
+    /// Another build may have sent the signal, and may return to take it.
+    fn warn_of_misfit(&self, name: &str, wanted: &str) {
+        let (workflow, id) = &self.key;
+        warn_once_for(&format!("{workflow} signal {name}"), || {
+            format!("the run {id:?} of `{workflow}` leaves a signal `{name}`, since its value is not of the type {wanted}; the run still waits")
+        });
     }
 
     fn end_wait(&mut self, number: usize, now: UnixMs) -> bool {
@@ -315,6 +376,8 @@ impl Pass {
             let step = &self.run.steps[&slot.step];
             if step.halted_in.is_some() {
                 halt = step.error.as_ref().map(|error| format!("step `{}`: {error}", kind_and_name(&slot.step).1));
+            } else if matches!(slot.want, Want::Run(..)) {
+                // Only a notice ends it.
             } else if step.until_ms > now {
                 next = next.min(step.until_ms);
             } else if slot.stage == Stage::Spent || (self.is_yielding && slot.stage == Stage::Waits) {

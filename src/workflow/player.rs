@@ -9,15 +9,23 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-use actinic_actors::{panics, runtime::context};
+use actinic_actors::{
+    entities::core::run::{RunKey, RunState},
+    panics,
+    runtime::context,
+};
 use actinic_gcs::ids::TaskId;
 use bytes::Bytes;
-use futures::{future::BoxFuture, task::AtomicWaker};
+use futures::{future::BoxFuture, task::AtomicWaker, FutureExt};
 use parking_lot::Mutex;
 
-use super::{definition::Definition, pass::Pass, steps::Steps};
+use super::{
+    definition::{Definition, ErrorText},
+    pass::Pass,
+    steps::Steps,
+};
 use crate::entity::{
-    chance::{Script, SCRIPT},
+    chance::{Chance, Script, SCRIPT},
     identity::hash,
     Effects,
 };
@@ -26,7 +34,7 @@ use crate::entity::{
 const POLLS_MAX: usize = 16;
 
 /// The result of a function, or why it is stuck.
-pub(super) type Returned = Result<Result<Bytes, String>, String>;
+pub(super) type Returned = Result<Result<Bytes, ErrorText>, String>;
 
 /// The workflow of which code runs on this thread.
 #[derive(Clone)]
@@ -79,7 +87,7 @@ impl Wake for Woken {
 
 pub(super) struct Player {
     pub(super) pass: Arc<Mutex<Pass>>,
-    function: BoxFuture<'static, Result<Bytes, String>>,
+    function: BoxFuture<'static, Result<Bytes, ErrorText>>,
     woken: Arc<Woken>,
     script: Option<Script>,
     /// The messages that the function has sent outside of steps.
@@ -89,12 +97,13 @@ pub(super) struct Player {
 impl Player {
     /// Fails if this build lacks the workflow, or its input does not fit.
     pub(super) fn new(pass: Arc<Mutex<Pass>>) -> Result<Self, String> {
-        let own = pass.lock();
-        let function = Definition::named(&own.key.0)
-            .and_then(|workflow| (workflow.start)(Steps::new(pass.clone()), &own.run.input));
-        let script =
-            Script { task: current_task(), time_ms: own.run.started_ms, seed: hash(&[own.run.seed.as_bytes()]) };
+        let mut own = pass.lock();
+        let workflow = Definition::named(&own.key.0).map_err(|error| error.to_string())?;
+        own.declared_version = workflow.version;
+        let input = own.run.input.clone();
+        let script = Script::new(own.run.started_ms, Chance::Chain(hash(&[own.run.seed.as_bytes()])));
         drop(own);
+        let function = (workflow.start)(Steps::new(pass.clone()), &input);
         let mut effects = Effects::default();
         effects.id = Effects::of_call(|own| own.id).flatten();
         Ok(Self {
@@ -104,6 +113,24 @@ impl Player {
             script: Some(script),
             effects,
         })
+    }
+
+    /// Gives the function the stored outcomes of a run. It attempts no step, and its messages are dropped.
+    pub(super) fn replay(key: RunKey, run: RunState) -> (Arc<Mutex<Pass>>, Poll<Returned>) {
+        let pass = Arc::new(Mutex::new(Pass::new(key, run)));
+        let cx = Context::from_waker(Waker::noop());
+        let mut player = match Self::new(pass.clone()) {
+            Ok(player) => player,
+            Err(reason) => return (pass, Poll::Ready(Err(reason))),
+        };
+        let mut returned = player.poll(&cx);
+        if returned.is_pending() {
+            // Their result can end a hold.
+            super::rehearsal::rehearse(&pass, None).now_or_never();
+            returned = player.poll(&cx);
+        }
+        drop(player);
+        (pass, returned)
     }
 
     /// Runs the function until it returns, or has all outcomes for which it waits.

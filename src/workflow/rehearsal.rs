@@ -16,6 +16,7 @@ use std::{
 };
 
 use actinic_actors::entities::core::run::{has_effects, made_up::Choices};
+use futures::FutureExt;
 use parking_lot::Mutex;
 
 use super::{attempt::Awaited, pass::Pass, player::Player, StepError};
@@ -25,7 +26,7 @@ use crate::Data;
 const STEPS_MAX: usize = 1_000;
 const REHEARSALS_MAX: usize = 256;
 /// The total time for the rehearsals of one check. Outside of steps, a function can wait for anything.
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Rehearsal {
@@ -34,10 +35,13 @@ pub(super) struct Rehearsal {
     pub(super) missing: BTreeSet<String>,
 }
 
-/// One of the stored steps that a pass has not reached, and that its function does not have.
-pub(super) async fn missing_step(real: &Mutex<Pass>) -> Option<String> {
-    let mut skipped = real.lock().reached.missing.clone();
-    let deadline = tokio::time::Instant::now() + TIME_LIMIT;
+/// Searches for the stored steps that a pass has not reached, and tells it which its function does not have.
+///
+/// `patience` is for futures other than steps. Without it, a rehearsal ends at such a future.
+pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
+    let to_rehearse = |real: &Pass| real.replay.to_rehearse(&real.run);
+    let Some(mut skipped) = to_rehearse(&real.lock()) else { return };
+    let deadline = patience.map(|patience| tokio::time::Instant::now() + patience);
     // Breadth first, so the lists with the fewest other choices than zero come first.
     let mut open = VecDeque::from([Vec::new()]);
     for _ in 0..REHEARSALS_MAX {
@@ -47,7 +51,10 @@ pub(super) async fn missing_step(real: &Mutex<Pass>) -> Option<String> {
         let pass = Arc::new(Mutex::new(copy(&real.lock())));
         pass.lock().rehearsal = Some(rehearsal);
         if let Ok(player) = Player::new(pass.clone()) {
-            let _ = tokio::time::timeout_at(deadline, until_end(player)).await;
+            match deadline {
+                Some(deadline) => drop(tokio::time::timeout_at(deadline, until_end(player)).await),
+                None => drop(until_end(player).now_or_never()),
+            }
         }
         let Rehearsal { choices: Choices { given, met }, missing } = pass.lock().rehearsal.take().unwrap_or_default();
         let others =
@@ -56,12 +63,12 @@ pub(super) async fn missing_step(real: &Mutex<Pass>) -> Option<String> {
         open.extend(lists.take(REHEARSALS_MAX.saturating_sub(open.len())));
         skipped = missing;
     }
-    skipped.pop_first()
+    real.lock().on_rehearsed(skipped);
 }
 
 /// Polls a function until it returns, pauses, or panics at a made-up value.
 async fn until_end(mut player: Player) {
-    let is_elsewhere = |pass: &Pass| pass.slots.is_empty() && pass.reached.next_input.is_none();
+    let is_elsewhere = |pass: &Pass| pass.slots.is_empty() && pass.next_input.is_none();
     poll_fn(|cx| {
         if player.poll(cx).is_pending() && is_elsewhere(&player.pass.lock()) {
             Poll::Pending

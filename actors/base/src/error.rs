@@ -223,6 +223,11 @@ fn chain(causes: &[String]) -> String {
     causes.iter().map(|cause| format!("\n  caused by: {cause}")).collect()
 }
 
+/// Marks a cancel that is an ordinary end, and no fault of the server.
+#[derive(Debug, thiserror::Error)]
+#[error("the run was cancelled")]
+struct RunCancelled;
+
 /// The maximum number of sources that are examined.
 const SOURCES_MAX: usize = 32;
 
@@ -285,6 +290,22 @@ impl TaskError {
         }
         let kind = TaskErrorKind::Failed { task: task.to_owned(), node: node.to_owned(), message, causes };
         Self(Arc::new(Failure { kind, value: Some(ErrorValue::new(error)), cause, reading: Default::default() }))
+    }
+
+    /// A failure of which only the text of its [opaque error](TaskError::is_opaque) was stored.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn opaque(task: &str, node: &str, text: String) -> Self {
+        Self::failed(task, node, Box::new(opaque::OpaqueError::of_text(text)))
+    }
+
+    /// The result of a workflow's run after its cancel.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_cancelled_run(workflow: &str) -> Self {
+        let kind = TaskErrorKind::Cancelled { task: workflow.to_owned() };
+        let value = Some(ErrorValue::new(Box::new(RunCancelled)));
+        Self(Arc::new(Failure { kind, value, cause: None, reading: Default::default() }))
     }
 
     /// The error of a task that returned this error unchanged.

@@ -255,7 +255,7 @@ impl Attempt {
             self.is_committed = true;
             return Ok(None);
         };
-        let Effects { messages, mut changes, acks, deletes_state, failure, id, write } = self.take_effects();
+        let Effects { messages, mut changes, acks, deletes_state, failure, id, write, .. } = self.take_effects();
         let id = id.filter(|id| id.is_idempotent);
         failure.map_or(Ok(()), Err)?;
         let answer = LazyCell::new(answer);

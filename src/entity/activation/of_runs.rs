@@ -1,5 +1,7 @@
 //! What the runs of workflows need from their activations. Their steps share one call, and each has effects of its own.
 
+use actinic_actors::entities::core::run;
+
 use super::{Activation, Effects};
 use crate::{
     entity::{system::EntitySystem, wire::stored_record},
@@ -11,6 +13,11 @@ impl Activation {
     pub(crate) fn is_moving(&self) -> bool {
         let member = self.host.engine().and_then(|node| EntitySystem::of(&node).member.lock().upgrade());
         member.is_some_and(|member| member.is_parking(&self.address))
+    }
+
+    /// False if another host may have continued the run, as after a pause of this one.
+    pub(crate) fn is_current(&self) -> bool {
+        self.host.has_lease() && self.saved.lock().tenure.as_ref().is_none_or(|tenure| !tenure.is_lost())
     }
 
     /// It grows with each restart and move.
@@ -36,6 +43,16 @@ impl Effects {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.failure.is_none()
+    }
+
+    /// Whether it has a message to the entity of a handle.
+    pub(crate) fn reach(&self, entity: &impl crate::Handle) -> bool {
+        crate::entity::address_of(entity).is_ok_and(|to| self.messages.iter().any(|message| message.to == to))
+    }
+
+    /// A repeated start or cancel of a run does no harm, unlike other messages.
+    pub(crate) fn reach_other_than_runs(&self) -> bool {
+        self.messages.iter().any(|message| message.to.class_name() != run::CLASS)
     }
 
     /// Removes the messages to the entity of a handle.

@@ -38,8 +38,8 @@ fn classes() -> impl Iterator<Item = &'static EntityType> {
     class::of_program().filter(|class| class.is_durable())
 }
 
-/// Tells builds apart. `None` if this one has no durable class.
-pub(super) fn executable() -> Option<u64> {
+/// Tells executables apart. Zero if this one cannot be read.
+pub(crate) fn file_hash() -> u64 {
     /// It contains the linker's hash of the whole file, and the sizes of its segments.
     const HEAD_BYTES: u64 = 64 << 10;
     static OF_FILE: LazyLock<std::io::Result<u64>> = LazyLock::new(|| {
@@ -48,7 +48,12 @@ pub(super) fn executable() -> Option<u64> {
         (&file).take(HEAD_BYTES).read_to_end(&mut head)?;
         Ok(xxh3_64_with_seed(&head, file.metadata()?.len()))
     });
-    let seed = *OF_FILE.as_ref().unwrap_or(&0);
+    *OF_FILE.as_ref().unwrap_or(&0)
+}
+
+/// Tells builds apart. `None` if this one has no durable class.
+pub(super) fn executable() -> Option<u64> {
+    let seed = file_hash();
     classes()
         .map(|class| xxh3_64_with_seed([class.name, class.type_name()].concat().as_bytes(), seed))
         .reduce(u64::wrapping_add)

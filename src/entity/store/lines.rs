@@ -180,6 +180,7 @@ fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
         key: line.optional("idempotency_key", key)?,
         request: line.optional("request", to_u64)?,
         first_key: None,
+        rules: crate::entity::request_key::KeyRules::default(),
         schedule: line.optional("schedule", Json::as_text)?.map(Into::into),
     };
     stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string())

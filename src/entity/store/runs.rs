@@ -2,7 +2,7 @@
 
 use actinic_actors::{
     entities::core::run::{
-        kind_and_name, released::RunOfVersion1, Entry, Phase, RunState, StepOutcome, StepState, CLASS,
+        keys_of, kind_and_name, released::RunOfVersion1, Entry, Phase, RunKey, RunState, StepOutcome, StepState, CLASS,
     },
     sorted::SortedMap,
 };
@@ -26,6 +26,9 @@ pub struct StoredRun {
     pub workflow: String,
     /// Its id.
     pub id: String,
+    /// The version of its workflow at which it has begun, if that has declared one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
     /// `QUEUED`, `RUNNING`, `DONE`, `FAILED` or `CANCELLED`. `NOT_STARTED` if it has only signals or a cancel.
     pub status: &'static str,
     /// The name of its latest step.
@@ -46,6 +49,9 @@ pub struct StoredStep {
     pub kind: String,
     /// Its name.
     pub name: String,
+    /// Those of `Steps::keyed`, the outermost first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
     /// `RUNNING`, `WAITING`, `DONE`, `FAILED`, `CANCELLED`, or `DROPPED` if the function has stopped waiting for it.
     pub status: &'static str,
     /// The number of its failed attempts.
@@ -74,6 +80,7 @@ fn step_of((key, step): (&String, &StepState)) -> StoredStep {
     StoredStep {
         kind: kind.to_owned(),
         name: name.to_owned(),
+        keys: keys_of(key),
         status,
         failures: step.failures,
         error: error.or(step.error.as_ref()).cloned(),
@@ -82,7 +89,7 @@ fn step_of((key, step): (&String, &StepState)) -> StoredStep {
     }
 }
 
-fn run_of(rows: &EntityRows) -> Option<StoredRun> {
+fn state_of(rows: &EntityRows) -> Option<(RunKey, RunState)> {
     let (version, snapshot) = rows.snapshot.split_first_chunk()?;
     let mut run: RunState = match u32::from_be_bytes(*version) {
         1 => from_stored::<RunOfVersion1>(snapshot).ok()?.into(),
@@ -92,7 +99,10 @@ fn run_of(rows: &EntityRows) -> Option<StoredRun> {
         let (entries,): (Vec<Entry>,) = from_stored(rows::split_event(event)?.2).ok()?;
         entries.into_iter().for_each(|entry| run.apply(entry));
     }
-    let (workflow, id) = from_stored(rows.address.key()).ok()?;
+    Some((from_stored(rows.address.key()).ok()?, run))
+}
+
+fn run_of((workflow, id): RunKey, run: RunState) -> StoredRun {
     let (step, error) = run.progress();
     let (status, error) = match run.phase {
         Phase::NotStarted => ("NOT_STARTED", None),
@@ -103,24 +113,33 @@ fn run_of(rows: &EntityRows) -> Option<StoredRun> {
         Phase::Cancelled => ("CANCELLED", None),
     };
     let steps: SortedMap<u64, StoredStep> = run.steps.iter().map(|step| (step.1.number, step_of(step))).collect();
-    Some(StoredRun {
+    StoredRun {
         workflow,
         id,
+        version: (run.version > 0).then_some(run.version),
         status,
         step,
         error,
         started_ms: known(run.started_ms),
         steps: steps.into_values().collect(),
-    })
+    }
 }
 
 impl Store {
     /// The runs of all workflows. It activates none.
     pub fn runs(&self) -> impl Iterator<Item = Result<StoredRun>> + '_ {
-        self.entity_rows(CLASS, (0..PARTITIONS).collect()).map(|rows| {
-            rows.and_then(|rows| {
-                run_of(&rows).ok_or_else(|| damaged(rows.address.partition(), rows.address.as_bytes()))
-            })
+        self.examine_runs(run_of)
+    }
+
+    /// Applies `examine` to each run. Code of the program that it runs can call no entity.
+    pub(crate) fn examine_runs<T>(
+        &self,
+        examine: fn(RunKey, RunState) -> T,
+    ) -> impl Iterator<Item = Result<T>> + use<'_, T> {
+        self.entity_rows(CLASS, (0..PARTITIONS).collect()).map(move |rows| {
+            let rows = rows?;
+            let examined = rows.run(|| Ok(state_of(&rows).map(|(key, run)| examine(key, run))));
+            examined.ok().flatten().ok_or_else(|| damaged(rows.address.partition(), rows.address.as_bytes()))
         })
     }
 }

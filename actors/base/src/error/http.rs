@@ -5,7 +5,7 @@ use actix_web::{
     HttpResponse, ResponseError,
 };
 
-use super::{KnownCause, ServerFault, TaskError, TaskErrorKind as K};
+use super::{KnownCause, RunCancelled, ServerFault, TaskError, TaskErrorKind as K};
 
 /// What a client may learn of an error.
 pub struct PublicError {
@@ -51,6 +51,9 @@ impl PublicError {
                 Self::internal()
             }
             (_, K::Failed { message, .. }) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, message),
+            (_, K::Cancelled { .. }) if error.downcast_ref::<RunCancelled>().is_some() => {
+                Self::new(StatusCode::CONFLICT, &RunCancelled.to_string())
+            }
             (_, K::TimedOut { .. }) => late(),
             (_, origin) if KnownCause::TimeLimit.explains(origin) => late(),
             (_, K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. }) => {

@@ -9,6 +9,10 @@ type AnyError = dyn Error + Send + Sync;
 pub(super) struct OpaqueError(Box<dyn AsRef<AnyError> + Send + Sync>);
 
 impl OpaqueError {
+    pub(super) fn of_text(text: String) -> Self {
+        Self(Box::new(Box::<AnyError>::from(text)))
+    }
+
     fn inner(&self) -> &AnyError {
         (*self.0).as_ref()
     }

@@ -63,6 +63,8 @@ const BACKLOG_MAX: usize = 4_096;
 const BACKLOG_MS: u64 = 10;
 /// A reminder that fires with a longer delay counts as late.
 const LATE_MS: u64 = 1_000;
+/// Each restart leaves out ticks of a shorter period, so those are not reported.
+const RARE_PERIOD_MS: u64 = 3_600_000;
 
 /// The figures of a ledger for its metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -209,6 +211,8 @@ pub struct LedgerCore {
     outbox: Outbox,
     pub reminders: Reminders,
     late_reminders: u64,
+    /// The messages of the reminders that have left out ticks, until the shell takes them.
+    pub missed_ticks: Vec<Bytes>,
 }
 
 impl LedgerCore {
@@ -221,6 +225,7 @@ impl LedgerCore {
             outbox: Outbox { next: epoch << NUMBER_BITS, ..Outbox::default() },
             reminders: Reminders::default(),
             late_reminders: 0,
+            missed_ticks: Vec::new(),
         }
     }
 
@@ -540,6 +545,11 @@ impl LedgerCore {
             }
             match (now - due).checked_div(period_ms) {
                 Some(missed) => {
+                    let has_missed_date =
+                        self.reminders.next_date(period_ms, &message, due).is_some_and(|next| next <= now);
+                    if has_missed_date || (missed > 0 && period_ms >= RARE_PERIOD_MS) {
+                        self.missed_ticks.push(message.clone());
+                    }
                     let periodic = due.saturating_add((missed + 1).saturating_mul(period_ms));
                     let due = self.reminders.next_date(period_ms, &message, now).unwrap_or(periodic);
                     self.reminders.set(name, Reminder { due, period_ms, message }, changes);

@@ -1,16 +1,20 @@
 //! `RunState`: what a run of a workflow has done, as the sum of the entries of its journal. The names of its fields are a stored format.
 //!
 //! Invariants:
-//! - The key of a step is its kind, its name, and its number among the steps with that name.
+//! - Release 44262130 reads all that is stored, and skips the fields that it lacks. So a later kind of entry is stored as a snapshot.
 //! - The outcome of a step does not change once a later step has begun.
 //! - The entries from outside commute with those of the run's function, which works on a copy.
 
 pub mod made_up;
 pub mod released;
+mod step_key;
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::step_key::{has_effects, keys_of, kind_and_name, scope_within, stem};
 use super::ledger::UnixMs;
 use crate::sorted::SortedMap;
 
@@ -46,6 +50,61 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// The code of a step within its executable: a hash of each. Zero for a wait, which has no code.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Site(pub u32, pub u32);
+
+impl Site {
+    /// The sites of different builds cannot be compared.
+    #[must_use]
+    pub fn differs_within_build(self, other: Self) -> bool {
+        self.0 == other.0 && self.1 != other.1
+    }
+}
+
+/// Where the function has first reached a step. It is stored as a list.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredPosition", into = "StoredPosition")]
+pub struct Position {
+    /// The place of the outcome that the function had got last.
+    pub after: u64,
+    pub site: Site,
+    /// The number of random values that the function had drawn.
+    pub draws: u32,
+    /// Set if a changed function has inserted it before stored steps: the last place that existed then.
+    pub holds_until: Option<u64>,
+}
+
+type StoredPosition = (u64, Site, u32, Option<u64>);
+
+impl From<StoredPosition> for Position {
+    fn from((after, site, draws, holds_until): StoredPosition) -> Self {
+        Self { after, site, draws, holds_until }
+    }
+}
+
+impl From<Position> for StoredPosition {
+    fn from(Position { after, site, draws, holds_until }: Position) -> Self {
+        (after, site, draws, holds_until)
+    }
+}
+
+/// The stored answer of a call that an attempt has made with a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LastingAnswer {
+    pub partition: u16,
+    pub call: u128,
+    pub is_change: bool,
+}
+
+/// What tells a repeated start from the reuse of an id. Each part is a hash.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub input: u64,
+    /// For a child: the run and the step that have started it.
+    pub parent: Option<(u64, u64)>,
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepState {
@@ -68,6 +127,15 @@ pub struct StepState {
     /// Whether the function has stopped waiting for it.
     #[serde(skip_serializing_if = "is_default")]
     pub is_left: bool,
+    /// Whether a retry has opened it, and it has not begun again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_retried: bool,
+    /// `None` if release 44262130 or an earlier one has begun it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub position: Option<Position>,
+    /// Those of its failed attempts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub answers: BTreeSet<LastingAnswer>,
     /// Its place among the ends, the time, and the outcome.
     pub end: Option<(u64, UnixMs, StepOutcome)>,
 }
@@ -78,6 +146,9 @@ pub struct Watcher {
     pub run: RunKey,
     pub seed: String,
     pub step: String,
+    /// Whether a retry of that run has opened the step.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_retried: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -88,6 +159,10 @@ pub enum Entry {
         input: Bytes,
         at_ms: UnixMs,
         ticket: Option<String>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        version: u32,
+        #[serde(default)]
+        origin: Option<Origin>,
     },
     Admitted,
     Signal {
@@ -101,13 +176,26 @@ pub enum Entry {
     },
     Watched(Watcher),
     Cancel,
+    /// Adds steps to [`RunState::failed`], for the next entry.
+    Reopened(Vec<String>),
     Retry,
+    AllowedChange(String),
     // From the function.
     Began {
         step: String,
         at_ms: UnixMs,
         until_ms: UnixMs,
         is_added: bool,
+        /// For an added step: whether the function has reached it because of a failed one.
+        #[serde(default, skip_serializing_if = "is_default")]
+        follows_failure: bool,
+        #[serde(default)]
+        position: Option<Position>,
+    },
+    /// An attempt has made calls with keys, and has not succeeded.
+    Called {
+        step: String,
+        answers: BTreeSet<LastingAnswer>,
     },
     Failed {
         step: String,
@@ -126,6 +214,8 @@ pub enum Entry {
         step: Option<String>,
         at_ms: UnixMs,
     },
+    /// Lets the signal at this index precede the others, which the function cannot take.
+    Overtook(usize),
     Left {
         step: String,
     },
@@ -135,10 +225,24 @@ pub enum Entry {
         seed: String,
         input: Bytes,
         at_ms: UnixMs,
+        #[serde(default, skip_serializing_if = "is_default")]
+        version: u32,
     },
     Finished {
         phase: Phase,
+        #[serde(default, skip_serializing_if = "is_default")]
+        has_opaque_error: bool,
     },
+}
+
+impl Entry {
+    /// Whether the run must be stored whole after it.
+    #[must_use]
+    pub fn needs_snapshot(&self) -> bool {
+        let is_later_kind =
+            matches!(self, Self::Reopened(_) | Self::AllowedChange(_) | Self::Called { .. } | Self::Overtook(_));
+        is_later_kind || matches!(self, Self::StartedOver { .. })
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -169,18 +273,18 @@ pub struct RunState {
     /// Its name in the queue of its workflow, if that has a limit.
     #[serde(skip_serializing_if = "is_default")]
     pub ticket: Option<String>,
-}
-
-/// The kind and the name in the key of a step.
-#[must_use]
-pub fn kind_and_name(step: &str) -> (&str, &str) {
-    let (kind, rest) = step.split_once(' ').unwrap_or_default();
-    (kind, rest.rsplit_once(' ').unwrap_or_default().0)
-}
-
-#[must_use]
-pub fn has_effects(step: &str) -> bool {
-    matches!(kind_and_name(step).0, "run" | "child")
+    /// The version of the workflow at which it has begun. Zero if that has declared none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub version: u32,
+    /// `None` if release 44262130 or an earlier one has started it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub origin: Option<Origin>,
+    /// The names of the steps that a build may remove or change, by the word of an operator.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allowed_changes: BTreeSet<String>,
+    /// Whether the text of its failure is from an error of `anyhow` or `eyre`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_opaque_error: bool,
 }
 
 impl StepState {
@@ -196,6 +300,9 @@ impl StepState {
             began_ms: self.began_ms,
             is_added: self.is_added,
             is_left: true,
+            is_retried: true,
+            position: self.position,
+            answers: std::mem::take(&mut self.answers),
             ..Self::default()
         };
     }
@@ -204,10 +311,11 @@ impl StepState {
 impl RunState {
     pub fn apply(&mut self, entry: Entry) {
         match entry {
-            Entry::Started { seed, input, at_ms, ticket } => {
+            Entry::Started { seed, input, at_ms, ticket, version, origin } => {
                 self.ticket = ticket;
+                self.origin = origin;
                 self.phase = self.first_phase();
-                self.apply(Entry::StartedOver { seed, input, at_ms });
+                self.apply(Entry::StartedOver { seed, input, at_ms, version });
             }
             Entry::Admitted => self.phase = Phase::Running,
             Entry::Signal { name, value } => self.signals.push((name, value)),
@@ -217,10 +325,12 @@ impl RunState {
                 self.is_cancelled = true;
                 self.failed.clear();
             }
+            Entry::Reopened(steps) => self.failed.extend(steps),
             Entry::Retry => self.retry(),
-            Entry::Began { step, at_ms, until_ms, is_added } => {
+            Entry::AllowedChange(name) => _ = self.allowed_changes.insert(name),
+            Entry::Began { step, at_ms, until_ms, is_added, follows_failure, position } => {
                 let number = self.steps.len() as u64;
-                if has_effects(&step) && !is_added {
+                if has_effects(&step) && (!is_added || follows_failure) {
                     self.failed.clear();
                 }
                 let step = self.steps.entry(step).or_insert(StepState {
@@ -228,13 +338,20 @@ impl RunState {
                     began_ms: at_ms,
                     until_ms,
                     is_added,
+                    position,
                     ..StepState::default()
                 });
                 if step.halted_in.is_some() {
                     step.reopen();
                 }
+                // The wait for a child has no end.
+                if step.is_retried {
+                    step.until_ms = until_ms;
+                }
                 step.is_left = false;
+                step.is_retried = false;
             }
+            Entry::Called { step, answers } => self.steps.entry(step).or_default().answers.extend(answers),
             Entry::Failed { step, error, until_ms, halted_in } => {
                 let step = self.steps.entry(step).or_default();
                 *step =
@@ -247,10 +364,11 @@ impl RunState {
                     self.end(step, at_ms, StepOutcome::Value(value));
                 }
             }
+            Entry::Overtook(index) => self.signals[..=index].rotate_right(1),
             Entry::Left { step } => self.steps.entry(step).or_default().is_left = true,
             Entry::Stuck(reason) => self.stuck = reason,
-            Entry::StartedOver { seed, input, at_ms } => {
-                let Self { phase, signals, watchers, is_cancelled, ticket, .. } = std::mem::take(self);
+            Entry::StartedOver { seed, input, at_ms, version } => {
+                let Self { phase, signals, watchers, is_cancelled, ticket, origin, .. } = std::mem::take(self);
                 *self = Self {
                     phase,
                     seed,
@@ -260,10 +378,15 @@ impl RunState {
                     watchers,
                     is_cancelled,
                     ticket,
+                    version,
+                    origin,
                     ..Self::default()
                 };
             }
-            Entry::Finished { phase } => self.finish(phase),
+            Entry::Finished { phase, has_opaque_error } => {
+                self.has_opaque_error = has_opaque_error;
+                self.finish(phase);
+            }
         }
     }
 
@@ -282,6 +405,9 @@ impl RunState {
         self.ends += 1;
         let step = self.steps.entry(step).or_default();
         step.failures += u32::from(has_failed);
+        if matches!(outcome, StepOutcome::Value(_)) {
+            step.answers.clear();
+        }
         step.end = Some((self.ends, at_ms, outcome));
     }
 
@@ -303,15 +429,24 @@ impl RunState {
         self.stuck = None;
         self.phase = phase;
         if self.is_final() {
-            let Self { phase, started_ms, mut steps, .. } = std::mem::take(self);
+            let Self { phase, started_ms, mut steps, version, origin, .. } = std::mem::take(self);
             let first = (steps.len() as u64).saturating_sub(KEPT_STEPS_MAX);
             steps.retain(|_, step| step.number >= first);
-            let outcomes = steps.values_mut().filter_map(|step| Some(&mut step.end.as_mut()?.2));
-            outcomes
-                .filter(|outcome| matches!(outcome, StepOutcome::Value(_)))
-                .for_each(|outcome| *outcome = StepOutcome::Empty);
-            *self = Self { phase, started_ms, steps, ..Self::default() };
+            for step in steps.values_mut() {
+                step.position = None;
+                step.answers.clear();
+                if let Some((.., outcome @ StepOutcome::Value(_))) = &mut step.end {
+                    *outcome = StepOutcome::Empty;
+                }
+            }
+            *self = Self { phase, started_ms, steps, version, origin, ..Self::default() };
         }
+    }
+
+    /// The place of the latest outcome.
+    #[must_use]
+    pub fn ends(&self) -> u64 {
+        self.ends
     }
 
     /// Whether not even a retry continues it.

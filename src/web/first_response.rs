@@ -1,0 +1,125 @@
+//! Stores the final response to a request with an idempotency key, for [`Requests::first_responses`](super::Requests::first_responses).
+
+use std::sync::Arc;
+
+use actinic_actors::report::warn_once_for;
+use actix_web::{
+    body::{to_bytes, BodySize, MessageBody},
+    dev::ServiceResponse,
+    error::ErrorInternalServerError,
+    http::{
+        header::{self, HeaderName, HeaderValue},
+        StatusCode,
+    },
+    HttpResponse,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{claims, errors::task_error};
+use crate::{entity::request_key::RequestKey, TaskError, TaskErrorKind};
+
+/// Of its body and its headers. The stored answer of a read has at most 64 KiB.
+const BYTES_MAX: u64 = 60 << 10;
+/// What the storage needs for a header, besides its name and value.
+const HEADER_BYTES: usize = 8;
+
+/// Marks a response that is not from the handler.
+static REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct StoredResponse {
+    status: u16,
+    headers: Vec<(String, Bytes)>,
+    body: Bytes,
+    /// The text of its error, if [`hide_opaque_errors`](super::hide_opaque_errors) must recognise that again.
+    opaque_error: Option<String>,
+}
+
+impl StoredResponse {
+    pub(super) fn replay(self) -> HttpResponse {
+        let mut response = match self.opaque_error {
+            Some(text) => HttpResponse::from_error(TaskError::opaque("a request", "", text)),
+            None => {
+                let mut response = HttpResponse::build(StatusCode::from_u16(self.status).unwrap_or_default());
+                for (name, value) in &self.headers {
+                    response.append_header((&**name, &**value));
+                }
+                response.body(self.body)
+            }
+        };
+        response.headers_mut().insert(REPLAYED.clone(), HeaderValue::from_static("true"));
+        response
+    }
+}
+
+/// Whether a repetition must get this response. If not, it continues the work of the request.
+fn is_final(response: &ServiceResponse, key: &RequestKey) -> bool {
+    let status = response.status();
+    if !status.is_client_error() && !status.is_server_error() {
+        return true;
+    }
+    let invites_repetition =
+        response.headers().contains_key(header::RETRY_AFTER) || matches!(status.as_u16(), 401 | 403 | 408 | 429);
+    let is_from_runtime = response.response().error().and_then(task_error).is_some_and(|error| !error.is_exception());
+    let is_undecided = is_from_runtime && status.is_server_error();
+    !invites_repetition && !is_undecided && !key.has_uncertain_call()
+}
+
+fn fits(response: &ServiceResponse) -> bool {
+    let headers: usize =
+        response.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_BYTES).sum();
+    let body = match response.response().body().size() {
+        BodySize::None => 0,
+        BodySize::Sized(bytes) => bytes,
+        BodySize::Stream => return false,
+    };
+    // An opaque error is stored besides the body that shows it.
+    let copies = if opaque_text(response).is_some() { 2 } else { 1 };
+    body.saturating_mul(copies).saturating_add(headers as u64) <= BYTES_MAX
+}
+
+fn opaque_text(response: &ServiceResponse) -> Option<String> {
+    let error = task_error(response.response().error()?).filter(|error| error.is_opaque())?;
+    match error.origin().kind() {
+        TaskErrorKind::Failed { message, .. } if response.status() == StatusCode::UNPROCESSABLE_ENTITY => {
+            Some(message.clone())
+        }
+        _ => None,
+    }
+}
+
+/// Returns the response for the client. That is another one if a concurrent repetition has stored its own first.
+pub(super) async fn store(response: ServiceResponse, key: Arc<RequestKey>) -> ServiceResponse {
+    if !is_final(&response, &key) {
+        return response;
+    }
+    if !fits(&response) {
+        let route = response.request().match_pattern().unwrap_or_default();
+        warn_once_for(&format!("response {route}"), || {
+            format!(
+                "a response of the route `{route}` is a stream or exceeds {BYTES_MAX} bytes, so a repetition of its request runs \
+                 the handler again; return less, and wrap `Compress` around `Requests`"
+            )
+        });
+        return response;
+    }
+    let opaque_error = opaque_text(&response);
+    let (request, response) = response.into_parts();
+    let (head, body) = response.into_parts();
+    let body = match to_bytes(body).await {
+        Ok(body) => body,
+        Err(error) => return ServiceResponse::from_err(ErrorInternalServerError(error.to_string()), request),
+    };
+    let headers =
+        head.headers().iter().map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
+    let mut headers: Vec<_> = headers.collect();
+    headers.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let own = StoredResponse { status: head.status().as_u16(), headers, body: body.clone(), opaque_error };
+    let response = match claims::first_response(key.key, Some(own.clone())).await {
+        Ok(Some(first)) if first != own => first.replay(),
+        Ok(_) => head.set_body(body).map_into_boxed_body(),
+        Err(error) => HttpResponse::from_error(error),
+    };
+    ServiceResponse::new(request, response)
+}

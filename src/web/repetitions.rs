@@ -1,0 +1,109 @@
+//! `Keyed`: the part of a request in [`Requests`](super::Requests) that handles its idempotency key.
+
+use std::{
+    sync::Arc,
+    task::{ready, Context, Poll},
+};
+
+use actix_web::{
+    dev::{ServiceRequest, ServiceResponse},
+    HttpResponse,
+};
+use futures::{future::LocalBoxFuture, FutureExt};
+
+use super::{
+    claims::{claim, Claim, Claimed},
+    first_response,
+    idempotency::{self, Mode, UserOf},
+};
+use crate::entity::{
+    chance::{Script, SCRIPT},
+    class,
+    request_key::{RequestKey, IS_KEY_IGNORED},
+};
+
+#[derive(Default)]
+pub(super) struct Keyed {
+    /// Set if it applies to all calls.
+    key: Option<Arc<RequestKey>>,
+    claim: Option<Claim>,
+    /// Set if the response is to be stored.
+    script: Option<Script>,
+    storing: Option<LocalBoxFuture<'static, ServiceResponse>>,
+}
+
+/// Restores the thread after a poll of the handler, also one that panics.
+struct Entered<'a> {
+    script: &'a mut Option<Script>,
+    outer_script: Option<Script>,
+    was_key_ignored: bool,
+}
+
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        if self.script.is_some() {
+            *self.script = SCRIPT.replace(self.outer_script);
+        }
+        IS_KEY_IGNORED.set(self.was_key_ignored);
+    }
+}
+
+impl Keyed {
+    /// It precedes the extractors, since one of them can take the body.
+    #[cold]
+    pub(super) fn new(request: &mut ServiceRequest, user: Option<UserOf>, mode: Mode) -> actix_web::Result<Box<Self>> {
+        let (request, payload) = request.parts_mut();
+        let keys = idempotency::keys(request, payload, user, mode);
+        if mode == Mode::Extractor {
+            return Ok(Box::default());
+        }
+        let key = keys?.map(|keys| keys.of_path.for_all_calls());
+        let stores_response = mode == Mode::FirstResponse;
+        let needs_claim = !request.method().is_safe() && (stores_response || class::has_durable());
+        let claim =
+            key.as_ref().filter(|_| needs_claim).map(|key| claim(request, payload.take(), key.key, stores_response));
+        Ok(Box::new(Self { key, claim, ..Self::default() }))
+    }
+
+    /// Gives the response of a request for which the handler must not run.
+    pub(super) fn poll_claim(
+        &mut self,
+        request: &mut ServiceRequest,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<HttpResponse>> {
+        let Some(claim) = &mut self.claim else { return Poll::Ready(None) };
+        let claimed = ready!(claim.poll_unpin(cx));
+        self.claim = None;
+        Poll::Ready(match claimed {
+            Ok(Claimed::Open(payload, script)) => {
+                request.set_payload(payload);
+                self.script = script;
+                None
+            }
+            Ok(Claimed::Answered(response)) => Some(response.replay()),
+            Err(error) => Some(HttpResponse::from_error(error)),
+        })
+    }
+
+    /// Runs code of the handler.
+    pub(super) fn within<R>(&mut self, code: impl FnOnce() -> R) -> R {
+        let _with_key = self.key.as_ref().map(RequestKey::enter);
+        let outer_script = SCRIPT.get();
+        SCRIPT.set(self.script.or(outer_script));
+        let was_key_ignored = IS_KEY_IGNORED.replace(self.key.is_none());
+        let _entered = Entered { script: &mut self.script, outer_script, was_key_ignored };
+        code()
+    }
+
+    /// Takes the response of the handler if that must be stored.
+    pub(super) fn begin_storing(&mut self, response: ServiceResponse) -> Option<ServiceResponse> {
+        let Some(key) = self.key.clone().filter(|_| self.script.is_some()) else { return Some(response) };
+        self.storing = Some(Box::pin(first_response::store(response, key)));
+        None
+    }
+
+    /// `None` unless a response is being stored.
+    pub(super) fn poll_storing(&mut self, cx: &mut Context<'_>) -> Option<Poll<ServiceResponse>> {
+        Some(self.storing.as_mut()?.poll_unpin(cx))
+    }
+}

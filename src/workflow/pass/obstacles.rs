@@ -1,0 +1,76 @@
+//! The reasons for which a run stops in a changed build, instead of guessing.
+
+use std::collections::BTreeSet;
+
+use actinic_actors::{
+    entities::core::run::{has_effects, kind_and_name},
+    report::warn_once_for,
+};
+
+use super::{Pass, Settled};
+use crate::workflow::replay::Conflict;
+
+const ADVICE: &str = "keep it for the runs of its version, or let the run continue with `Run::allow_change`";
+
+impl Pass {
+    /// What keeps a new step from beginning.
+    pub(super) fn obstacle_to(&self, step: &str) -> Option<Settled> {
+        if self.replay.to_rehearse(&self.run).is_some() {
+            return Some(Settled::Doubt);
+        }
+        // Another wait does no harm, and its real outcome may lead to the stored steps.
+        let (kind, name) = kind_and_name(step);
+        let old = self.replay.lost_steps(&self.run).next()?;
+        let may_replace = has_effects(step) || kind == kind_and_name(old).0;
+        let reason = format!("this build reaches `{name}`, and no path to the stored step `{old}` was found; {ADVICE}");
+        may_replace.then_some(Settled::Halted(reason))
+    }
+
+    /// After the rehearsals: what will stop the run.
+    pub(in crate::workflow) fn obstacle_ahead(&self) -> Option<String> {
+        let old = self.replay.lost_steps(&self.run).next()?;
+        Some(format!("no path to the stored step `{old}` was found; {ADVICE}"))
+    }
+
+    /// What keeps the run from ending or starting over.
+    pub(in crate::workflow) fn obstacle_to_end(&self, is_error: bool) -> Option<String> {
+        // A retry continues at the failed step.
+        if is_error && !self.run.failed.is_empty() {
+            return None;
+        }
+        let old = self.replay.missing(&self.run).next()?;
+        Some(format!("the function ends before it has reached the stored step `{old}`; {ADVICE}"))
+    }
+
+    fn conflicts(&self) -> impl Iterator<Item = &Conflict> {
+        self.replay.conflicts.iter().filter(|conflict| !self.run.allowed_changes.contains(&conflict.name))
+    }
+
+    /// A workflow without a version keeps running where its change may be a correct one.
+    fn stops_at(&self, conflict: &Conflict) -> bool {
+        conflict.is_certain || self.declared_version > 0
+    }
+
+    /// The reason to stop after the steps that the function has reached so far.
+    pub(in crate::workflow) fn conflict(&self) -> Option<String> {
+        let conflict = self.conflicts().find(|conflict| self.stops_at(conflict))?;
+        Some(conflict.text.clone())
+    }
+
+    /// Removes the conflicts at which the run does not stop.
+    pub(in crate::workflow) fn warn_of_conflicts(&mut self) {
+        let workflow = &self.key.0;
+        if let Some(Conflict { text, .. }) = self.conflicts().next() {
+            warn_once_for(&format!("{workflow} {text}"), || format!("in the workflow `{workflow}`, {text}"));
+        }
+        self.replay.conflicts.clear();
+    }
+
+    /// The names of the stored steps that stop the run.
+    pub(in crate::workflow) fn changed_steps(&self) -> Vec<String> {
+        let lost = self.replay.lost_steps(&self.run).map(|step| kind_and_name(step).1);
+        let in_conflict = self.conflicts().filter(|conflict| self.stops_at(conflict)).map(|conflict| &*conflict.name);
+        let names: BTreeSet<&str> = lost.chain(in_conflict).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+}

@@ -1,0 +1,256 @@
+//! `Replay`: finds the stored step that belongs to each step which the function reaches, and tells where the two do not fit.
+//!
+//! Steps with one name are matched in their order. That is right as long as the function sees the outcomes in the order of the first
+//! time. A [hold](super::hold) keeps that order in a function with further steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actinic_actors::entities::core::run::{
+    has_effects, kind_and_name, Position, RunState, Site, StepOutcome, StepState,
+};
+
+use super::hold::Hold;
+
+// The texts of conflicts. Each follows the name of its step.
+const IN_FURTHER_PLACE: &str =
+    "is reached in a further place, so its stored result may belong to either place; give the new step another name";
+const OF_OTHER_BRANCH: &str =
+    "follows another step than at its first run, so its stored result may belong to another branch; \
+                               give each branch a key with `steps.keyed`";
+const OF_ENDED_BRANCH: &str =
+    "may belong to a branch that has ended at an added step; give each branch a key with `steps.keyed`";
+const AFTER_OTHER_DRAWS: &str =
+    "follows another number of calls to `new_id` and `random` than at its first run, so their values \
+                                 may have moved; make new calls within steps";
+
+/// A sign that a result may reach the wrong step of a changed function.
+pub(super) struct Conflict {
+    pub(super) name: String,
+    pub(super) text: String,
+    /// If not, a correct change can cause it, too.
+    pub(super) is_certain: bool,
+}
+
+/// The uses of one [stem](actinic_actors::entities::core::run::stem) in a pass.
+#[derive(Default)]
+pub(super) struct Uses {
+    pub(super) count: usize,
+    /// The lowest number that is not matched, less one.
+    matched: usize,
+    /// The higher numbers that are.
+    matched_ahead: BTreeSet<usize>,
+    pub(super) first_site: Site,
+    /// How many of them the function awaits.
+    pub(super) open: usize,
+    /// The place of the outcome of the last one, if that was stored.
+    last_place: Option<u64>,
+    /// The stored ones that were reached after another outcome than the first time: that first outcome, and their present site.
+    moved: BTreeMap<u64, Site>,
+    /// The present site of the last stored one that has moved, or is from another build.
+    uncertain_site: Option<Site>,
+}
+
+impl Uses {
+    /// `select!` polls its branches in a random order. So among steps that were reached together, the one from the same site is taken.
+    ///
+    /// It takes none of the first `steps_of_others` steps of the run.
+    fn take_number(&mut self, stem: &str, site: Site, steps_of_others: u64, run: &RunState) -> usize {
+        let position = |number: usize| run.steps.get(&format!("{stem}{number}"))?.position;
+        let is_of_other =
+            |number: usize| run.steps.get(&format!("{stem}{number}")).is_some_and(|step| step.number < steps_of_others);
+        let mut number = self.matched + 1;
+        while self.matched_ahead.contains(&number) || (steps_of_others > 0 && is_of_other(number)) {
+            number += 1;
+        }
+        if let Some(first) = position(number).filter(|first| first.site.differs_within_build(site)) {
+            let together = (number..).map_while(|number| Some((number, position(number)?)));
+            let mut together = together.take_while(|(_, other)| other.after == first.after);
+            let own = together.find(|(number, other)| other.site == site && !self.matched_ahead.contains(number));
+            number = own.map_or(number, |(own, _)| own);
+        }
+        self.matched_ahead.insert(number);
+        while self.matched_ahead.remove(&(self.matched + 1)) {
+            self.matched += 1;
+        }
+        number
+    }
+}
+
+pub(super) struct Replay {
+    /// The number of steps that the function has reached.
+    pub(super) count: usize,
+    pub(super) uses: BTreeMap<String, Uses>,
+    /// The stored steps that it has not reached.
+    unreached: BTreeSet<String>,
+    /// Whether it has begun to wait for a signal that the run has never waited for.
+    has_new_signal: bool,
+    /// The place of the last outcome that it has got, apart from those during a hold.
+    frontier: u64,
+    /// Whether the last outcome that it has got was a failure.
+    pub(super) follows_failure: bool,
+    pub(super) hold: Hold,
+    /// Whether it has awaited two steps with one stem at once.
+    has_twins: bool,
+    /// How many more random values it had drawn at its last stored step than the first time.
+    further_draws: u32,
+    /// The stored steps that no [rehearsal](super::rehearsal) has reached. `None` before the rehearsals.
+    gone: Option<BTreeSet<String>>,
+    /// After a twin has ended: a stored step that the function must reach before it rests, or it has taken that of the twin.
+    expected_sibling: Option<String>,
+    pub(super) conflicts: Vec<Conflict>,
+}
+
+impl Replay {
+    pub(super) fn new(run: &RunState) -> Self {
+        Self {
+            count: 0,
+            uses: BTreeMap::new(),
+            unreached: run.steps.keys().cloned().collect(),
+            has_new_signal: false,
+            frontier: 0,
+            follows_failure: false,
+            hold: Hold::default(),
+            has_twins: false,
+            further_draws: 0,
+            gone: None,
+            expected_sibling: None,
+            conflicts: Vec::new(),
+        }
+    }
+
+    /// The function has reached a step, which gets the slot with the number [`Replay::count`]. Returns its key and its position.
+    pub(super) fn reach(&mut self, stem: &str, site: Site, draws: u32, run: &RunState) -> (String, Position) {
+        self.count += 1;
+        let uses = self.uses.entry(stem.to_owned()).or_insert(Uses { first_site: site, ..Uses::default() });
+        uses.count += 1;
+        uses.open += 1;
+        let steps_of_others = if self.has_twins { self.hold.steps_of_others() } else { 0 };
+        let step = format!("{stem}{}", uses.take_number(stem, site, steps_of_others, run));
+        self.has_twins |= uses.open > 1;
+        self.unreached.remove(&step);
+
+        let here = Position { after: self.frontier, site, draws, holds_until: None };
+        let holds_until = match run.steps.get(&step) {
+            Some(stored) => self.reach_stored(stem, &step, stored, here),
+            None => self.reach_new(stem, &step, site, run),
+        };
+        let order = run.steps.get(&step).map_or(run.steps.len() as u64, |stored| stored.number);
+        let holds_until = self.hold.on_reach(self.count, stem, holds_until, order);
+        (step, Position { holds_until, ..here })
+    }
+
+    /// Returns [`Position::holds_until`].
+    fn reach_stored(&mut self, stem: &str, step: &str, stored: &StepState, here: Position) -> Option<u64> {
+        let first = stored.position?;
+        let uses = self.uses.get_mut(stem)?;
+        uses.last_place = stored.end.as_ref().map(|(place, ..)| *place);
+        if first.after != here.after {
+            uses.moved.insert(first.after, here.site);
+        }
+        if first.after != here.after || first.site != here.site {
+            uses.uncertain_site = Some(here.site);
+        }
+        if self.has_twins && first.after != here.after && kind_and_name(step).0 == "run" {
+            self.add_conflict(step, OF_OTHER_BRANCH, false);
+        }
+        let further_draws = here.draws.wrapping_sub(first.draws);
+        if has_effects(step) && std::mem::replace(&mut self.further_draws, further_draws) != further_draws {
+            self.add_conflict(step, AFTER_OTHER_DRAWS, false);
+        }
+        if self.hold.has_lost_twin {
+            let next = format!("{stem}{}", self.uses[stem].matched + 1);
+            let is_sibling =
+                run.steps.get(&next).and_then(|next| next.position).is_some_and(|next| next.after == first.after);
+            self.expected_sibling = is_sibling.then_some(next);
+        }
+        first.holds_until
+    }
+
+    /// Returns [`Position::holds_until`].
+    fn reach_new(&mut self, stem: &str, step: &str, site: Site, run: &RunState) -> Option<u64> {
+        self.has_new_signal |= kind_and_name(step).0 == "signal";
+        let is_inserted = self.has_overdue_step(run);
+        let uses = self.uses.get_mut(stem)?;
+        let moved_to = uses.moved.get(&self.frontier).copied();
+        let follows_namesake = uses.last_place.take() == Some(self.frontier);
+        let has_moved_namesake = moved_to.is_some() || uses.uncertain_site.is_some_and(|other| other != site);
+        if has_effects(step) && (has_moved_namesake || (is_inserted && follows_namesake)) {
+            self.add_conflict(step, IN_FURTHER_PLACE, moved_to.is_some_and(|other| other != site));
+        }
+        is_inserted.then(|| run.ends())
+    }
+
+    fn add_conflict(&mut self, step: &str, text: &str, is_certain: bool) {
+        let name = kind_and_name(step).1.to_owned();
+        self.conflicts.push(Conflict { text: format!("the step `{name}` {text}"), name, is_certain });
+    }
+
+    /// Whether the function has yet to reach a stored step that followed its last outcome the first time.
+    fn has_overdue_step(&self, run: &RunState) -> bool {
+        let is_overdue = |step: &&String| run.steps[*step].position.is_some_and(|first| first.after == self.frontier);
+        let is_gone = |step: &String| self.gone.as_ref().is_some_and(|gone| gone.contains(step));
+        self.unreached.iter().filter(is_overdue).any(|step| !is_gone(step))
+    }
+
+    /// The function has stopped waiting for the step in this slot.
+    pub(super) fn leave(&mut self, number: usize, stem: &str) {
+        self.hold.remove(number);
+        if let Some(uses) = self.uses.get_mut(stem) {
+            uses.open -= 1;
+        }
+    }
+
+    /// The function waits for an outcome.
+    pub(super) fn on_rest(&mut self) {
+        if let Some(step) = self.expected_sibling.take().filter(|step| self.unreached.contains(step)) {
+            self.add_conflict(&step, OF_ENDED_BRANCH, true);
+        }
+    }
+
+    /// The function gets the outcome at `place`.
+    pub(super) fn on_release(&mut self, number: usize, place: u64, outcome: &StepOutcome) {
+        if !self.hold.is_active() {
+            self.frontier = place;
+        }
+        self.follows_failure = matches!(outcome, StepOutcome::Failed(_));
+        self.hold.on_release(number);
+    }
+
+    /// The stored steps that the function must still reach: those with effects, and the taken signals if one may have a new name.
+    pub(super) fn missing<'a>(&'a self, run: &'a RunState) -> impl Iterator<Item = &'a String> {
+        self.unreached.iter().filter(|step| {
+            let (kind, name) = kind_and_name(step);
+            let stored = &run.steps[*step];
+            let counts = match &stored.end {
+                Some((.., StepOutcome::Value(_))) if kind == "signal" => self.has_new_signal,
+                // It was cancelled before its first attempt.
+                Some((.., StepOutcome::Cancelled)) if kind == "run" => stored.failures > 0,
+                _ => has_effects(step),
+            };
+            counts && !run.allowed_changes.contains(name)
+        })
+    }
+
+    /// The steps for which rehearsals must search before a new step begins. `None` if that is done or needless.
+    pub(super) fn to_rehearse(&self, run: &RunState) -> Option<BTreeSet<String>> {
+        let is_needed = || self.missing(run).next().is_some() || self.has_overdue_step(run);
+        (self.gone.is_none() && is_needed()).then(|| self.unreached.clone())
+    }
+
+    /// The rehearsals have not found these steps. Returns whether the new steps are inserted ones after all.
+    pub(super) fn on_rehearsed(&mut self, gone: BTreeSet<String>, run: &RunState, new_slots: &[usize]) -> bool {
+        self.gone = Some(gone);
+        let are_inserted = self.has_overdue_step(run);
+        if !are_inserted {
+            for number in new_slots {
+                self.hold.remove(*number);
+            }
+        }
+        are_inserted
+    }
+
+    /// The missing steps that no rehearsal has found.
+    pub(super) fn lost_steps<'a>(&'a self, run: &'a RunState) -> impl Iterator<Item = &'a String> {
+        self.missing(run).filter(|step| self.gone.as_ref().is_none_or(|gone| gone.contains(*step)))
+    }
+}

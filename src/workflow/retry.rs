@@ -1,0 +1,52 @@
+//! Decides which failed steps a retry opens again.
+//!
+//! A failure stays if the function has acted on it, as with a refund. A replay in which the step is still open shows that: it does not
+//! reach the steps that have followed from the failure.
+
+use std::task::Poll;
+
+use actinic_actors::entities::core::run::{kind_and_name, Entry, RunKey, RunState, StepOutcome};
+
+use super::player::{Player, Returned};
+
+/// Each costs a replay.
+const SINGLE_TRIES_MAX: usize = 1_000;
+
+struct Tried {
+    /// Whether the function does not reach a stored step with effects.
+    misses_steps: bool,
+    returned: Poll<Returned>,
+}
+
+fn try_retry(key: &RunKey, run: &RunState, steps: &[String]) -> Tried {
+    let mut run = run.clone();
+    run.apply(Entry::Reopened(steps.to_vec()));
+    run.apply(Entry::Retry);
+    let (pass, returned) = Player::replay(key.clone(), run);
+    let pass = pass.lock();
+    let misses_steps = pass.replay.missing(&pass.run).next().is_some();
+    Tried { misses_steps, returned }
+}
+
+/// The steps that the retry of a failed run opens besides [`RunState::failed`]. Runs user code.
+///
+/// The error says why the run would only fail again.
+pub(super) fn further_steps(key: &RunKey, run: &RunState) -> Result<Vec<String>, String> {
+    let failed = run.steps.iter().filter(|(_, step)| matches!(step.end, Some((.., StepOutcome::Failed(_)))));
+    let mut earlier: Vec<String> = failed.map(|(step, _)| step.clone()).collect();
+    // The steps before a cancel would not run anyway.
+    earlier.retain(|step| !run.failed.contains(step) && !run.is_cancelled);
+
+    let are_unused = |steps: &[String]| !try_retry(key, run, steps).misses_steps;
+    let mut reopened = earlier.clone();
+    if !earlier.is_empty() && !are_unused(&earlier) {
+        reopened.truncate(SINGLE_TRIES_MAX);
+        reopened.retain(|step| are_unused(std::slice::from_ref(step)));
+    }
+    let Poll::Ready(Ok(Err(error))) = try_retry(key, run, &reopened).returned else { return Ok(reopened) };
+    let cause = match earlier.iter().find(|step| !reopened.contains(step)) {
+        Some(step) => format!("later steps have acted on the failure of `{}`", kind_and_name(step).1),
+        None => "its error is from no step that can run again".to_owned(),
+    };
+    Err(format!("the run {key:?} would fail again, since {cause}: {}", error.text))
+}

@@ -1,0 +1,84 @@
+//! Warns of code in a workflow that a replay can get wrong, when it first runs. Each warning appears once in a process.
+
+use actinic_actors::{entities::core::run::Site, report::warn_once_for};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::replay::Uses;
+use crate::{
+    entity::{from_stored, stored},
+    Data,
+};
+
+/// Decodes a value of one type, and encodes it again.
+type Copy = fn(&[u8]) -> Option<Bytes>;
+
+/// The latest value of each type that the function has got.
+#[derive(Default)]
+pub(super) struct SeenValues(Vec<(&'static str, Copy, Bytes)>);
+
+impl SeenValues {
+    pub(super) fn add<T: Data>(&mut self, value: &Bytes) {
+        let of = std::any::type_name::<T>();
+        match self.0.iter_mut().find(|(other, ..)| *other == of) {
+            Some((.., latest)) => latest.clone_from(value),
+            None => self.0.push((of, |value| stored(&from_stored::<T>(value).ok()?).ok(), value.clone())),
+        }
+    }
+
+    /// The type of one that contains a `HashMap` or a `HashSet`. Each copy of those has an order of its own. Runs user code.
+    fn find_unordered(&self) -> Option<&'static str> {
+        const COPIES: usize = 16;
+        let varies = |copy: Copy, value: &[u8]| {
+            let first = copy(value);
+            (0..COPIES).any(|_| copy(value) != first)
+        };
+        self.0.iter().find(|(_, copy, value)| varies(*copy, value)).map(|(of, ..)| *of)
+    }
+}
+
+/// Whether this process meets this loop for the first time. Its check decodes values many times.
+fn is_first_loop(workflow: &str, name: &str) -> bool {
+    static CHECKED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
+    let mut checked = CHECKED.lock();
+    let is_first = checked.len() < 1_000 && !checked.iter().any(|loop_| (&*loop_.0, &*loop_.1) == (workflow, name));
+    if is_first {
+        checked.push((workflow.to_owned(), name.to_owned()));
+    }
+    is_first
+}
+
+/// The function has reached a step that the run has not stored.
+pub(super) fn check_new_step(workflow: &str, name: &str, site: Site, uses: &Uses, values: &SeenValues) {
+    let warn = |what: &str, advice: &str| {
+        warn_once_for(&format!("{workflow} {name} {advice}"), || {
+            format!("the workflow `{workflow}` has the step `{name}` {what}, so a replay can mix up their results; {advice}")
+        });
+    };
+    if site != uses.first_site {
+        warn("in two places", "give each a name of its own");
+    } else if uses.open > 1 {
+        warn("in two branches at once", "give each branch a key with `steps.keyed`");
+    }
+    if uses.count == 2 && is_first_loop(workflow, name) {
+        if let Some(of) = values.find_unordered() {
+            let what = format!("in a loop, and a value with a changing order (`{of}`)");
+            warn(&what, "give each turn a key with `steps.keyed`");
+        }
+    }
+}
+
+pub(super) fn on_message_outside_of_steps(workflow: &str) {
+    warn_once_for(&format!("{workflow} message"), || {
+        format!("the workflow `{workflow}` sends a message outside of its steps, so each replay sends it again; move it into a step")
+    });
+}
+
+pub(super) fn on_abandoned_calls(workflow: &str, name: &str) {
+    warn_once_for(&format!("{workflow} {name} abandoned"), || {
+        format!(
+            "the step `{name}` of the workflow `{workflow}` has succeeded without a change that a failed attempt has made. If \
+             that was a refund, it is still in effect; give a refund a step of its own"
+        )
+    });
+}
