@@ -16,6 +16,7 @@ use std::{
 };
 
 use actinic::service::Service;
+use actix_web::http::Method;
 use parking_lot::Mutex;
 use serde_json::Value;
 use shop_service::{
@@ -24,11 +25,11 @@ use shop_service::{
 };
 
 use crate::{
-    audit::{audit, subscribe, Client, Totals},
+    audit::{audit, subscribe, Client, Request, Totals},
     delay::Delay,
     load::{Figures, Load},
     postgres::Postgres,
-    replicas::{Launcher, Release, Replica},
+    replicas::{Launcher, Release, Replica, StoppedRun},
 };
 use rustix::process::Signal;
 
@@ -79,6 +80,10 @@ impl Drill<'_> {
         tokio::task::spawn_blocking(move || postgres.lock().restart()).await??;
         self.report("a crash and a restart of PostgreSQL").await?;
 
+        let stopped = self.launcher.check(NEXT).await?.len();
+        if stopped > 0 {
+            return Err(format!("the next release would stop {stopped} orders").into());
+        }
         // Without a selection, the first replica of the next release would take all entities.
         self.select(FIRST, 100).await?;
         self.start(NEXT, 1).await?;
@@ -94,11 +99,33 @@ impl Drill<'_> {
         println!("  its new stored field: largest_charge_cents = {}", largest.ok_or("the new field is not set")?);
 
         self.start(FIRST, 3).await?;
+        let before = self.allow_rollback().await?;
         self.select(FIRST, 100).await?;
+        // Further orders have got their labels since the first check.
+        let after = self.allow_rollback().await?;
         self.stop_oldest(3).await?;
         self.report("the rollback").await?;
+        println!("  open orders with the new step `label`: {before} were allowed to continue before it, and {after} after it");
+        if before + after == 0 {
+            return Err("no order was open during the rollback".into());
+        }
         self.load.is_ending.set(true);
         Ok(())
+    }
+
+    /// Lets the orders continue that the first release would stop, since a label needs no compensation. Returns their number.
+    async fn allow_rollback(&self) -> Outcome<usize> {
+        let stopped = self.launcher.check(FIRST).await?;
+        for StoppedRun { id, changed_steps } in &stopped {
+            if changed_steps != &["label"] {
+                return Err(format!("the order {id} would stop at {changed_steps:?}").into());
+            }
+            let path = format!("/orders/{id}/allow-change/label");
+            self.load
+                .send(Request { method: Method::POST, path, idempotency_key: String::new(), body: Value::Null })
+                .await?;
+        }
+        Ok(stopped.len())
     }
 
     /// The replica stays frozen until the others have taken its entities.

@@ -17,6 +17,13 @@ pub(crate) struct Release {
     pub(crate) executable: &'static str,
 }
 
+/// A line of the check of a release.
+#[derive(serde::Deserialize)]
+pub(crate) struct StoppedRun {
+    pub(crate) id: String,
+    pub(crate) changed_steps: Vec<String>,
+}
+
 /// Starts replicas in the process group of a shell, which kills that group when its input closes. So no replica outlives the drill.
 pub(crate) struct Launcher {
     shell: Child,
@@ -37,14 +44,29 @@ impl Launcher {
         Ok(Self { shell: shell.spawn()?, environment })
     }
 
-    pub(crate) async fn start(&self, release: Release) -> Outcome<Replica> {
-        let path = std::env::current_exe()?.with_file_name(release.executable);
-        let mut command = Command::new(&path);
+    fn command(&self, release: Release) -> Outcome<Command> {
+        let mut command = Command::new(std::env::current_exe()?.with_file_name(release.executable));
         // The caller's settings could name a real cluster.
         let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("ACTINIC_"));
         command.env_clear().envs(inherited).envs(self.environment.clone()).env("ACTINIC_RELEASE", release.name);
+        Ok(command)
+    }
+
+    /// The open runs that a release would stop.
+    pub(crate) async fn check(&self, release: Release) -> Outcome<Vec<StoppedRun>> {
+        let mut command = self.command(release)?;
+        let output =
+            tokio::task::spawn_blocking(move || command.arg("check").stderr(Stdio::inherit()).output()).await??;
+        if !output.status.success() {
+            return Err(format!("the check of {} has failed: {}", release.name, output.status).into());
+        }
+        Ok(serde_json::Deserializer::from_slice(&output.stdout).into_iter().collect::<Result<_, _>>()?)
+    }
+
+    pub(crate) async fn start(&self, release: Release) -> Outcome<Replica> {
+        let mut command = self.command(release)?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(self.shell.id().try_into()?);
-        let missing = |error| format!("cannot start {}: {error}; `make shop` builds it", path.display());
+        let missing = |error| format!("cannot start {}: {error}; `make shop` builds it", release.executable);
         let mut replica = Replica { process: command.spawn().map_err(missing)?, url: String::new() };
         let output = replica.process.stdout.take().ok_or("a replica has no output")?;
         let line = tokio::task::spawn_blocking(|| BufReader::new(output).lines().next()).await?;

@@ -3,11 +3,7 @@
 use actinic::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    books::DAY,
-    order::{fulfil, Order},
-    stock::product,
-};
+use crate::{books::DAY, fulfilment::fulfil, order::Order, stock::product};
 
 /// The body of a request for an order.
 #[derive(Clone, Serialize, Deserialize)]

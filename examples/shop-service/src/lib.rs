@@ -4,6 +4,7 @@
 
 pub mod books;
 pub mod customer;
+pub mod fulfilment;
 pub mod mock;
 pub mod order;
 pub mod payments;

@@ -3,9 +3,10 @@
 use std::{env, process::ExitCode, sync::Arc};
 
 use actinic::{
+    entity::Store,
     prelude::*,
-    web::{self, Idempotent, Requests},
-    workflow::Status,
+    web::{self, Of, Requests},
+    workflow::{stopped_runs, Status},
 };
 use actix_web::{
     web::{get, post, Json, Path, ServiceConfig},
@@ -15,12 +16,19 @@ use actix_web::{
 use crate::{
     books::Books,
     customer::{CustomerHandle, Wish},
+    fulfilment::fulfil,
     mock,
-    order::{events, fulfil},
+    order::events,
     payments::{Http, PROVIDER},
     stock::{product, Stock},
     subscription::SubscriptionHandle,
 };
+
+/// A request that repeats an `Idempotency-Key` gets its first response. The shop has no login, so all requests are of one user.
+#[must_use]
+pub fn requests(rt: &Runtime) -> Requests {
+    Requests::new(rt).timeout(Duration::from_secs(15)).first_responses(|_request| String::new())
+}
 
 pub fn routes(config: &mut ServiceConfig) {
     config
@@ -28,16 +36,16 @@ pub fn routes(config: &mut ServiceConfig) {
         .route("/orders/{id}", get().to(status))
         .route("/orders/{id}/packed", post().to(packed))
         .route("/orders/{id}/cancel", post().to(cancel))
+        .route("/orders/{id}/allow-change/{step}", post().to(allow_change))
         .route("/customers/{name}/subscription", post().to(subscribe))
-        .route("/customers/{name}/invoices", get().to(|own: web::Of<SubscriptionHandle>| web::json(own.invoices())))
+        .route("/customers/{name}/invoices", get().to(|own: Of<SubscriptionHandle>| web::json(own.invoices())))
         .route("/stock/{product}", get().to(stock))
         .route("/books", get().to(|| web::json(Books::of(()).view())))
         .route("/events", get().to(async |request: HttpRequest| web::topic_events(&request, &events()).await))
         .route("/ready", get().to(web::ready));
 }
 
-/// A request that repeats an `Idempotency-Key` gets the id of the first order.
-async fn place(customer: Idempotent<CustomerHandle>, wish: Json<Wish>) -> web::Result<Json<String>> {
+async fn place(customer: Of<CustomerHandle>, wish: Json<Wish>) -> web::Result<Json<String>> {
     web::json(customer.place(wish.0)).await
 }
 
@@ -64,7 +72,13 @@ async fn cancel(id: Path<String>) -> web::Result<HttpResponse> {
     Ok(HttpResponse::Accepted().json(run.cancel().await?))
 }
 
-async fn subscribe(own: Idempotent<SubscriptionHandle>, card: Json<String>) -> web::Result<Json<()>> {
+/// For an operator: lets an order continue in a build that lacks one of its steps.
+async fn allow_change(path: Path<(String, String)>) -> web::Result<Json<()>> {
+    let (id, step) = path.into_inner();
+    web::json(fulfil(id).allow_change(&step)).await
+}
+
+async fn subscribe(own: Of<SubscriptionHandle>, card: Json<String>) -> web::Result<Json<()>> {
     web::json(own.subscribe(card.0)).await
 }
 
@@ -73,15 +87,33 @@ async fn stock(name: Path<String>) -> web::Result<HttpResponse> {
     Ok(HttpResponse::Ok().json(Stock::of(product.name).view().await?))
 }
 
+/// Prints the open orders that this build would stop, each as a line of JSON.
+fn check() -> actinic::Result<ExitCode> {
+    let storage = env::var("ACTINIC_STORAGE").unwrap_or_else(|_| "folder:actinic-data".to_owned());
+    for run in stopped_runs(&Store::open(&storage, "default")?) {
+        println!("{}", serde_json::json!(run?));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Serves, or with the argument `check` only reads the storage.
+pub fn run() -> actinic::Result<ExitCode> {
+    if env::args().nth(1).is_some_and(|argument| argument == "check") {
+        check()
+    } else {
+        serve()
+    }
+}
+
 /// Prints its URL, and serves until `SIGTERM` or Ctrl-C. The environment decides whether it runs alone or as a replica.
 #[actix_web::main]
-pub async fn run() -> actinic::Result<ExitCode> {
+async fn serve() -> actinic::Result<ExitCode> {
     let termination = web::termination();
     let provider = env::var("SHOP_PROVIDER").or_else(|_| mock::serve(Arc::default(), 0))?;
     PROVIDER.get_or_init(|| Box::new(Http::new(provider)));
 
     let rt = Runtime::init()?;
-    let requests = Requests::new(&rt).timeout(Duration::from_secs(15));
+    let requests = requests(&rt);
     let server = HttpServer::new(move || App::new().wrap(requests.clone()).configure(routes));
     let address = env::var("SHOP_ADDRESS").unwrap_or_else(|_| "127.0.0.1:8080".to_owned());
     let server = server.h1_allow_half_closed(false).disable_signals().bind(address)?;

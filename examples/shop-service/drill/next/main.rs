@@ -1,8 +1,9 @@
-//! The next release of the shop. It has its own `books.rs`, and shares the other files.
+//! The next release of the shop. It has its own `books.rs` and `fulfilment.rs`, and shares the other files.
 
 pub mod books;
 #[path = "../../src/customer.rs"]
 pub mod customer;
+pub mod fulfilment;
 #[path = "../../src/mock.rs"]
 pub mod mock;
 #[path = "../../src/order.rs"]

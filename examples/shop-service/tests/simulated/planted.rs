@@ -10,7 +10,7 @@ use actinic::{
 use actix_web::web::{post, Json, Path, ServiceConfig};
 use shop_service::{
     customer::{CustomerHandle, Wish},
-    order::fulfil,
+    fulfilment::fulfil,
 };
 
 use crate::{a_day_of_orders, shop::Shop};
@@ -33,14 +33,10 @@ fn a_new_key_for_each_attempt_charges_twice() {
     assert!(complaint.contains("the payments of the order"), "{complaint}");
 }
 
-/// The handler takes `Of` instead of `Idempotent`. After a lost response, the retry of the client is a second order.
+/// The middleware lacks `first_responses`. After a lost response, the retry of the client is a second order.
 #[test]
-fn a_handler_that_ignores_the_key_orders_twice() {
-    fn routes(config: &mut ServiceConfig) {
-        let place = |customer: Of<CustomerHandle>, wish: Json<Wish>| web::json(customer.place(wish.0));
-        config.route("/customers/{name}/orders", post().to(place));
-    }
-    let complaint = find(|shop| shop.with_routes(routes));
+fn a_shop_that_ignores_the_key_orders_twice() {
+    let complaint = find(|shop| shop.with_requests(Requests::new));
     assert!(complaint.contains("instead of []"), "{complaint}");
 }
 

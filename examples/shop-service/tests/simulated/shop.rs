@@ -21,7 +21,7 @@ use shop_service::{
     mock::Ledger,
     order::{events, Event},
     payments::{Payment, Provider, PROVIDER},
-    server::routes,
+    server::{requests, routes},
 };
 use tokio::time::sleep;
 
@@ -71,12 +71,13 @@ impl Provider for InMemory {
 pub(crate) struct Shop {
     pub(crate) sim: Simulation,
     first_routes: fn(&mut ServiceConfig),
+    requests: fn(&Runtime) -> Requests,
 }
 
 impl Shop {
     pub(crate) fn new(sim: Simulation) -> Self {
         PROVIDER.get_or_init(|| Box::new(InMemory));
-        Self { sim, first_routes: |_| {} }
+        Self { sim, first_routes: |_| {}, requests }
     }
 
     /// Of five payments, the provider refuses one, and loses the answer of another.
@@ -91,6 +92,10 @@ impl Shop {
         self
     }
 
+    pub(crate) fn with_requests(self, requests: fn(&Runtime) -> Requests) -> Self {
+        Self { requests, ..self }
+    }
+
     /// These routes precede those of the shop.
     pub(crate) fn with_routes(self, first_routes: fn(&mut ServiceConfig)) -> Self {
         Self { first_routes, ..self }
@@ -102,9 +107,12 @@ impl Shop {
 
     /// The outer error allows a retry.
     async fn attempt(&self, Request { method, path, idempotency_key, body }: Request) -> Outcome<Outcome<Value>> {
-        let requests = Requests::new(&Runtime::current()?).timeout(Duration::from_secs(15));
+        let requests = (self.requests)(&Runtime::current()?);
         let app = init_service(App::new().wrap(requests).configure(self.first_routes).configure(routes)).await;
-        let request = TestRequest::with_uri(&path).method(method).insert_header(("idempotency-key", idempotency_key));
+        let mut request = TestRequest::with_uri(&path).method(method);
+        if !idempotency_key.is_empty() {
+            request = request.insert_header(("idempotency-key", idempotency_key));
+        }
         let response = try_call_service(&app, request.set_json(body).to_request()).await?;
         let status = response.status();
         let body = read_body(response).await;
