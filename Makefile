@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
+.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -205,6 +205,9 @@ SIMULATED = --release --no-default-features --features calendar,simulation,web,w
 sim-entities: #stress# Entities on three replicas under 10,000 seeds of faults, then past bugs; SEEDS=n, SEED=x replays one.
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test $(SIMULATED) --test simulation entities_keep_their_rules
 	$(if $(SEED),,CARGO="$(CARGO)" scripts/past_bugs.py $(SIMULATED))
+
+sim-workflows: #stress# Generated workflows under 10,000 seeds of edits, rollbacks, retries and faults; SEEDS=n, SEED=x replays one.
+	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test $(SIMULATED) --test simulation edited_workflows
 
 sim-chat: #stress# The chat with plain session actors, and its durable room, each under 1,000 seeds of faults; SEEDS=n, SEED=x replays one.
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),1000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test $(SIMULATED) --test simulation -- chat:: rooms::

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Puts bugs back into a copy of the entities' code, and checks that their simulation finds each.
+"""Puts bugs back into a copy of the code of entities and workflows, and checks that their simulation finds each.
 
 The copy is built once. A variable turns one bug on for each run. The arguments are options for `cargo test`.
 """
@@ -24,6 +24,7 @@ class Bug(NamedTuple):
     right: str
     # `BUG` stands for whether the bug is on.
     wrong: str
+    test: str = "entities_keep_their_rules"
 
 
 BUGS = [
@@ -42,6 +43,16 @@ BUGS = [
         "Step::Cancel(name) => {", "Step::Cancel(name) if BUG => ledger.cancel_reminder(name, changes),\nStep::Cancel(name) => {"),
     Bug("a host runs calls without its lease", "", "host.rs",
         "lease.is_valid(Duration::ZERO))", "BUG || lease.is_valid(Duration::ZERO))"),
+    Bug("the answers of a step expire", "", "identity.rs",
+        "self.rules.is_lasting.then_some", "(!BUG && self.rules.is_lasting).then_some", "edited_workflows"),
+    Bug("an added step lets other branches overtake", "", "../workflow/hold.rs",
+        "let until = *self.until.get_or_insert(until?);", "let until = *self.until.get_or_insert(until.filter(|_| !BUG)?);", "edited_workflows"),
+    Bug("namesakes in a race swap their results", "", "../workflow/replay.rs",
+        "first.site.differs_within_build(site)", "!BUG && first.site.differs_within_build(site)", "edited_workflows"),
+    Bug("a run ends before its stored steps", "", "../workflow/pass/obstacles.rs",
+        "if is_error && !self.run.failed.is_empty()", "if BUG || is_error && !self.run.failed.is_empty()", "edited_workflows"),
+    Bug("an added step moves the time", "", "../workflow/pass.rs",
+        "Some(if is_added {", "Some(if !BUG && is_added {", "edited_workflows"),
 ]
 
 
@@ -67,7 +78,7 @@ def main() -> None:
     subprocess.run([*test, "--no-run"], cwd=folder / "source", env=environment, check=True)
     missed = 0
     for number, bug in enumerate(BUGS):
-        ran = subprocess.run([*test, "entities_keep_their_rules"], cwd=folder / "source",
+        ran = subprocess.run([*test, bug.test], cwd=folder / "source",
                              env={**environment, "PAST_BUG": str(number)}, capture_output=True, text=True)
         found = re.search(r"^seed \d+ fails: .{0,110}", ran.stdout, re.MULTILINE)
         missed += found is None

@@ -29,6 +29,8 @@ mod ends;
 mod entities;
 mod exports;
 mod faults;
+#[cfg(feature = "web")]
+mod first_responses;
 mod held_resources;
 mod hook_order;
 #[cfg(all(feature = "postgres", target_os = "linux"))]
@@ -74,6 +76,8 @@ mod upgrades;
 mod values;
 #[cfg(feature = "web")]
 mod web;
+#[cfg(feature = "workflows")]
+mod workflow_warnings;
 #[cfg(feature = "workflows")]
 mod workflows;
 

@@ -152,3 +152,38 @@ both! {
         assert_eq!((cents_when_quiet(&rt, 1), lines(log.path()).len()), (100, 4));
     }
 }
+
+#[remote(workflow)]
+async fn debiting(mut steps: Steps, gate: PathBuf) -> Result<(), StepError> {
+    let debit = async |_| {
+        Pouch::of(1).add(-500).await.unwrap();
+        gate.exists().then_some(()).ok_or("the provider is down")
+    };
+    steps.retries(2, Duration::ZERO).idempotent().run("debit", debit).await
+}
+
+#[test]
+fn the_answers_of_a_step_are_deleted_with_its_end() {
+    let (folder, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let gate = outside.path().join("gate");
+    // Returns the number of lasting rows after `work`.
+    let lasting_after = |work: &dyn Fn()| {
+        let rt = crate::in_folder(folder.path());
+        work();
+        cents_when_quiet(&rt, 1);
+        assert!(rt.drain(crate::processes::PATIENCE));
+        let mut export = Vec::new();
+        Store::open_stopped(&crate::folder_url(folder.path()), "default").unwrap().export(&mut export).unwrap();
+        String::from_utf8(export).unwrap().matches(r#""key":"05ffffffffffffffff"#).count()
+    };
+    let run = |id| debiting(id).start(gate.clone()).get().and_then(|()| block_on(debiting(id).result()));
+    assert_eq!(lasting_after(&|| assert!(run("deleted").is_err() && run("retried").is_err())), 4);
+    std::fs::write(&gate, "").unwrap();
+    let end_all = || {
+        run("at once").unwrap();
+        debiting("deleted").delete().get().unwrap();
+        debiting("retried").retry().get().unwrap();
+        block_on(debiting("retried").result()).unwrap();
+    };
+    assert_eq!(lasting_after(&end_all), 0);
+}

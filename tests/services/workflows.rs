@@ -146,7 +146,7 @@ fn a_renamed_step_does_not_run_twice() {
 }
 
 #[test]
-fn added_steps_stop_no_run() {
+fn open_runs_make_up_for_added_steps() {
     use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
     static IS_NEW: AtomicBool = AtomicBool::new(false);
 
@@ -197,6 +197,13 @@ fn added_steps_stop_no_run() {
     IS_NEW.store(true, SeqCst);
     for (id, expected) in [("good", "screen 2, mail 1, ship 1"), ("fraud", "screen 2, refuse 1")] {
         growing(id).signal("go", ());
+        if id == "fraud" {
+            let is_stopped = |status| matches!(status, Ok(Status::Running { error: Some(error), .. }) if error.contains("ends before"));
+            wait_until("it stops, since it has charged", || is_stopped(block_on(growing(id).status())));
+            for step in ["charge", "pack"] {
+                growing(id).allow_change(step).get().unwrap();
+            }
+        }
         wait_until("it ends", || matches!(block_on(growing(id).status()), Ok(Status::Done(_))));
         assert_eq!(requests(&log(id)).join(", "), format!("charge 1, pack 1, {expected}"));
     }

@@ -2,12 +2,15 @@
 #![allow(clippy::unwrap_used)]
 
 mod chat;
+mod deploys;
+mod edits;
 mod failing;
 mod guarantees;
 mod plain;
 mod planted;
 mod program;
 mod progress;
+mod retries;
 mod rooms;
 mod runs;
 mod simulator;
