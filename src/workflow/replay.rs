@@ -131,7 +131,7 @@ impl Replay {
 
         let here = Position { after: self.frontier, site, draws, holds_until: None };
         let holds_until = match run.steps.get(&step) {
-            Some(stored) => self.reach_stored(stem, &step, stored, here),
+            Some(stored) => self.reach_stored(stem, &step, stored, here, run),
             None => self.reach_new(stem, &step, site, run),
         };
         let order = run.steps.get(&step).map_or(run.steps.len() as u64, |stored| stored.number);
@@ -140,7 +140,14 @@ impl Replay {
     }
 
     /// Returns [`Position::holds_until`].
-    fn reach_stored(&mut self, stem: &str, step: &str, stored: &StepState, here: Position) -> Option<u64> {
+    fn reach_stored(
+        &mut self,
+        stem: &str,
+        step: &str,
+        stored: &StepState,
+        here: Position,
+        run: &RunState,
+    ) -> Option<u64> {
         let first = stored.position?;
         let uses = self.uses.get_mut(stem)?;
         uses.last_place = stored.end.as_ref().map(|(place, ..)| *place);
