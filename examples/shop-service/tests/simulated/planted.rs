@@ -5,13 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use actinic::{
     prelude::*,
     simulation::{shared, Plan},
-    web::{self, Of},
+    web::{self, Requests},
 };
-use actix_web::web::{post, Json, Path, ServiceConfig};
-use shop_service::{
-    customer::{CustomerHandle, Wish},
-    fulfilment::fulfil,
-};
+use actix_web::web::{post, Path, ServiceConfig};
+use shop_service::fulfilment::fulfil;
 
 use crate::{a_day_of_orders, shop::Shop};
 
