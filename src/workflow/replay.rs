@@ -95,8 +95,8 @@ pub(super) struct Replay {
     further_draws: u32,
     /// The stored steps that no [rehearsal](super::rehearsal) has reached. `None` before the rehearsals.
     gone: Option<BTreeSet<String>>,
-    /// After a twin has ended: a stored step that the function must reach before it rests, or it has taken that of the twin.
-    expected_sibling: Option<String>,
+    /// After a twin has ended: the stored steps that the function must reach within the hold, or it has taken those of the twin.
+    expected_siblings: Vec<String>,
     pub(super) conflicts: Vec<Conflict>,
 }
 
@@ -113,7 +113,7 @@ impl Replay {
             has_twins: false,
             further_draws: 0,
             gone: None,
-            expected_sibling: None,
+            expected_siblings: Vec::new(),
             conflicts: Vec::new(),
         }
     }
@@ -168,7 +168,7 @@ impl Replay {
             let next = format!("{stem}{}", self.uses[stem].matched + 1);
             let is_sibling =
                 run.steps.get(&next).and_then(|next| next.position).is_some_and(|next| next.after == first.after);
-            self.expected_sibling = is_sibling.then_some(next);
+            self.expected_siblings.extend(is_sibling.then_some(next));
         }
         first.holds_until
     }
@@ -209,7 +209,11 @@ impl Replay {
 
     /// The function waits for an outcome.
     pub(super) fn on_rest(&mut self) {
-        if let Some(step) = self.expected_sibling.take().filter(|step| self.unreached.contains(step)) {
+        if self.hold.is_active() {
+            return;
+        }
+        let expected = std::mem::take(&mut self.expected_siblings);
+        if let Some(step) = expected.into_iter().find(|step| self.unreached.contains(step)) {
             self.add_conflict(&step, OF_ENDED_BRANCH, true);
         }
     }
