@@ -1,4 +1,4 @@
-//! Three mistakes that pass each test without faults. The provider is reliable here, so the faults of the simulation reveal them.
+//! Three mistakes that pass each test in one process. The provider is reliable here, so the moves and faults of the simulation reveal them.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -16,7 +16,7 @@ use crate::{a_day_of_orders, shop::Shop};
 fn find(plant: fn(Shop) -> Shop) -> String {
     let failure = Plan::default().seeds(1_000).check(|sim| a_day_of_orders(plant(Shop::new(sim)))).unwrap_err();
     println!("seed {}: {}", failure.seed, failure.message);
-    assert!(failure.repeats && failure.trace.iter().any(|line| line.contains("FAULT")), "{failure}");
+    assert!(failure.repeats, "{failure}");
     failure.message
 }
 
