@@ -40,7 +40,7 @@ BUGS = [
     Bug("an activation postpones a reminder", "74f1b2d1", "tenure.rs",
         "if keeps_ticks && period == period_ms", "if !BUG && keeps_ticks && period == period_ms"),
     Bug("a cancelled reminder fires", "c9f5c075", "tenure.rs",
-        "Step::Cancel(name) => {", "Step::Cancel(name) if BUG => ledger.cancel_reminder(name, changes),\nStep::Cancel(name) => {"),
+        "Self::Cancel(name) => {", "Self::Cancel(name) if BUG => ledger.cancel_reminder(name, changes),\nSelf::Cancel(name) => {"),
     Bug("a host runs calls without its lease", "", "host.rs",
         "lease.is_valid(Duration::ZERO))", "BUG || lease.is_valid(Duration::ZERO))"),
     Bug("the answers of a step expire", "", "identity.rs",

@@ -46,6 +46,8 @@
 //! | `entity_name = "…"` | the name in the storage. The default is the name of the type, without its module |
 //! | `atomic` | a durable call that returns `Err` stores nothing, and such a message is set aside |
 //! | `table = TABLE` | keeps a row for each durable entity in an SQL [`Table`] |
+//! | `keep_events` | a passivation does not rewrite the state for its events. A later build replays them, so raise `version` when you change an event |
+//! | `set_aside_retention = DURATION` | deletes a message to the class when it has been set aside for this time. By default it stays |
 //! | `version = N`, `upcast = f`, `upcast_event = g` | see [`Stored`] |
 //! | `max_pending_calls`, `max_concurrency`, `concurrency_group` | as for other actors |
 //!
@@ -74,8 +76,8 @@
 //!
 //! # What is stored
 //!
-//! - Changes by `started` are stored with the next call on `&mut self`, and those by `stopping` are not. A timer is not part of a
-//!   write.
+//! - Changes by `started` are stored with the next call on `&mut self`, and those by `stopping` are not.
+//! - A timer is not stored. But one that a call on `&mut self` sets fires only after the write, and an undone call sets and cancels none.
 //! - A load after an undone change, a panic or a cancel fails the `Reply` values that the entity has kept.
 //! - Each state, event and message is read back before it is stored, so its `Deserialize` and `Drop` run for a copy. The write fails if
 //!   the value does not load, or if an untagged or flattened type loads it with less data. If only its variant changes, the program
@@ -95,6 +97,7 @@ mod clock;
 pub(crate) mod describe;
 pub(crate) mod direct;
 pub(crate) mod directory;
+mod erasure;
 mod held_calls;
 mod host;
 mod host_actor;
@@ -102,16 +105,20 @@ pub(crate) mod hosted_call;
 pub(crate) mod identity;
 mod journal;
 mod keeper;
+pub(crate) mod key_text;
 mod member;
 mod mover;
 pub(crate) mod offline;
+mod orders;
 mod own_timer;
 pub(crate) mod pace;
 #[cfg(feature = "web")]
 mod probe;
+mod refusal;
 pub(crate) mod remote_call;
 pub(crate) mod replica;
 pub(crate) mod request_key;
+pub(crate) mod retention;
 mod router;
 pub(crate) mod rows;
 #[cfg(feature = "calendar")]
@@ -276,6 +283,35 @@ pub trait Entity: Handle<Actor: EntityClass> {
         let action = checked(name).map(|name| Action::CancelReminder { name, answers: Vec::new() });
         address_of(self).and_then(|to| Ok(Message { to, action: action? })).map_or_else(ObjectRef::failed, post)
     }
+
+    /// Removes all that the storage has about the entity: its state and events, its reminders, the messages that wait for it, its
+    /// stored answers, and the row of its [`Table`]. The stored response to a request that has called the entity goes, too.
+    ///
+    /// ```standalone_crate
+    /// # use actinic::prelude::*;
+    /// # #[remote(durable)]
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Customer { orders: u32 }
+    /// # #[remote]
+    /// # impl Customer {
+    /// #     fn new(_name: String) -> Self { Self { orders: 0 } }
+    /// #     fn order(&mut self) -> u32 { self.orders += 1; self.orders }
+    /// # }
+    /// # let rt = Runtime::builder().storage("control-store").init()?;
+    /// rt.get(Customer::of("ada").order())?;
+    /// rt.get(Customer::of("ada").erase())?;
+    /// assert_eq!(rt.get(Customer::of("ada").order())?, 1); // a new customer
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// The calls that the entity has accepted run first, and so does its hook `stopping`. A repetition of an earlier idempotent call
+    /// fails, and has no effect. What the entity has sent to others stays theirs, such as a message, a publication or a run.
+    ///
+    /// An erasure is no part of the write of a durable call, so await it. After an error, the messages may be gone while the state is
+    /// not; erase the entity again. Its own methods cannot erase it.
+    fn erase(&self) -> ObjectRef<()> {
+        address_of(self).and_then(|entity| system::erase(&entity)).unwrap_or_else(ObjectRef::failed)
+    }
 }
 
 impl<H: Handle<Actor: EntityClass>> Entity for H {}
@@ -420,7 +456,7 @@ pub(crate) fn is_in_durable_code() -> bool {
 }
 
 /// Within a method on `&mut self` of a durable entity: deletes the stored state when that method returns. The entity then restarts without
-/// its hook `stopping`: the constructor and `started` run. The reminders of the entity remain.
+/// its hook `stopping`: the constructor and `started` run. The reminders of the entity remain; [`Entity::erase`] removes all.
 ///
 /// Returns `false`, and has no effect, anywhere else.
 pub fn delete_state() -> bool {

@@ -193,8 +193,16 @@ pub mod prelude {
 
 /// Whether the current task is *interrupted*: it was cancelled, its actor was killed or restarted, or its stream was dropped.
 /// Its waits then fail with `Cancelled`. Unless its actor has ended, it can still wait for calls that it makes to clean up.
+///
+/// It is also true in a method on `&mut self` after its caller has left, as by a [timeout](ObjectRef::timeout), unless that method is
+/// durable. Such a method is not interrupted, so it can end where its state is in order.
 #[must_use]
 pub fn is_cancelled() -> bool {
+    context::current_task().is_some_and(|task| wait::is_interrupted(&*task) || wait::has_lost_caller(&*task))
+}
+
+/// As [`is_cancelled`], but not for a caller that has left.
+pub(crate) fn is_interrupted() -> bool {
     context::current_task().is_some_and(|task| wait::is_interrupted(&*task))
 }
 

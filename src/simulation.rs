@@ -149,6 +149,12 @@ impl Simulation {
         Duration::from_millis(self.0.now())
     }
 
+    /// The size of all keys and values in the storage. With a retention, it stops growing.
+    #[must_use]
+    pub fn stored_bytes(&self) -> usize {
+        self.0.database.borrow().size_bytes()
+    }
+
     /// Adds a line to the trace.
     pub fn note(&self, text: impl fmt::Display) {
         self.0.note(text.to_string());

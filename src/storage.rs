@@ -15,6 +15,7 @@
 mod control_store;
 #[cfg(feature = "sqlite")]
 mod folder;
+pub(crate) mod inbox;
 #[cfg(feature = "postgres")]
 mod postgres;
 pub(crate) mod tables;
@@ -82,6 +83,18 @@ pub trait Storage: Send + Sync + 'static {
     #[doc(hidden)]
     fn prepare_table(&self, _table: &tables::TableShape) -> Result<bool, StorageError> {
         Ok(false)
+    }
+
+    /// As [`Storage::commit`], for batches that can change SQL tables. After a refusal, none is written.
+    #[doc(hidden)]
+    fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, tables::Refusal>, StorageError> {
+        self.commit(batches).map(Ok)
+    }
+
+    /// The way in which a process without a claim reaches the hosts, if the store has one.
+    #[doc(hidden)]
+    fn inbox(&self) -> Option<&dyn inbox::Inbox> {
+        None
     }
 
     /// The maximum number of bytes that one call of an entity may write.

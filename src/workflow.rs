@@ -7,6 +7,9 @@
 //! With `version = N`, a run keeps the [version](Steps::version) at which it has begun. Such a workflow is also strict: a run stops
 //! where a change may have mixed up its results, and calls with other arguments get other [ids](crate::entity::call_id).
 //!
+//! With `retention = DURATION`, a run is [deleted](Run::delete) that long after its end, also if it has failed. So are the signals for
+//! an id that is never started. By default all stay.
+//!
 //! A run is a durable [entity](crate::entity). After a wait or a crash, its function starts again, and [`Steps`] returns the stored results.
 //! So all effects belong within steps. `docs/guide/workflows.md` is the guide.
 
@@ -42,6 +45,8 @@ use self::{
     pass::Order,
     player::Scope,
 };
+#[doc(hidden)]
+pub use crate::entity::retention::Retention;
 use crate::{
     entity::{
         fail_message, from_stored,

@@ -55,12 +55,23 @@ pub(crate) const OF_ACTIVATIONS: &[&str] = &["max_concurrency", "concurrency_gro
 pub(crate) const OF_ENTITIES: &[&str] = &["idle_timeout", "entity_name"];
 
 /// Options of durable entities only.
-pub(crate) const OF_DURABLE: &[&str] = &["version", "upcast", "upcast_event", "atomic", "table"];
+pub(crate) const OF_DURABLE: &[&str] =
+    &["version", "upcast", "upcast_event", "atomic", "table", "keep_events", "set_aside_retention"];
 
 /// Options without a value.
 const FLAGS: &[&str] = &[
-    "entity", "durable", "movable", "inline", "event", "extends", "arbiter", "fallible", "workflow", "atomic",
+    "entity",
+    "durable",
+    "movable",
+    "inline",
+    "event",
+    "extends",
+    "arbiter",
+    "fallible",
+    "workflow",
+    "atomic",
     "ordered",
+    "keep_events",
 ];
 
 /// Options that are allowed on types: those of the generated `options()`.

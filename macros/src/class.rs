@@ -195,7 +195,7 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
         }
     });
     let table = arguments.value("table").map(|table| quote_spanned!(table.span()=> .table::<#name>(#table)));
-    let set = arguments.calls_of(&["idle_timeout", "version", "atomic"]);
+    let set = arguments.calls_of(&["idle_timeout", "version", "atomic", "keep_events", "set_aside_retention"]);
     Ok(quote! {
         #[allow(private_interfaces, dead_code, unreachable_pub)]
         const _: () = {

@@ -9,7 +9,7 @@ use crate::{arguments::Arguments, signature};
 pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStream> {
     let ItemFn { attrs, vis, mut sig, block } = function;
     arguments.without_num_returns()?;
-    arguments.calls(&["workflow", "name", "max_running", "version"])?;
+    arguments.calls(&["workflow", "name", "max_running", "version", "retention"])?;
     signature::check(&sig)?;
     let output = match &sig.output {
         ReturnType::Type(_, of) if sig.asyncness.is_some() => signature::inside_result(of),
@@ -29,6 +29,9 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     let queue =
         limit.map(|_| quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::QUEUE }));
     let limit = limit.map_or(quote!(None), |limit| quote!(Some(#limit)));
+    let retention = arguments.value("retention").map(|retention| {
+        quote!(::actinic::__private::inventory::submit! { ::actinic::workflow::Retention(#stored_name, || #retention) })
+    });
     let version = arguments.value("version").map_or(quote!(0), |version| {
         quote!({
             const VERSION: u32 = #version;
@@ -49,6 +52,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
             #sig #block
 
             #queue
+            #retention
 
             ::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::CLASS }
             ::actinic::__private::inventory::submit! {

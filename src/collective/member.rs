@@ -91,7 +91,7 @@ impl Member {
 
     pub(super) fn next_step(&mut self) -> Outcome<u64> {
         // A rank that never sleeps would not notice that otherwise.
-        if let Some(task) = crate::is_cancelled().then(context::current_task).flatten() {
+        if let Some(task) = crate::is_interrupted().then(context::current_task).flatten() {
             return Err(task.head().cancelled_error().into());
         }
         self.sleeping = None;

@@ -22,8 +22,9 @@ use std::{
 use actinic_actors::{
     entities::core::passivation::Cause,
     error::{KnownCause, TaskError, TaskErrorKind},
+    report::warn_once_for,
     runtime::{
-        actor::{cell::Companion, ActorCell, AnyActor},
+        actor::{cell::Companion, timer::CallTimers, ActorCell, AnyActor},
         context::{self, ThreadState},
         engine::Engine,
         slot::Stored,
@@ -41,6 +42,7 @@ use super::{
     class::{Durability, EntityType, Unknown},
     host::Host,
     identity::CallId,
+    refusal::{Link, NotStored, WriteChain, Written},
     rows::{self, Change, STATE},
     tenure::{warn, Tenure, Transaction},
     wire::Message,
@@ -56,6 +58,8 @@ const CLOSED: usize = 1 << (usize::BITS - 1);
 const IN_USE: u64 = u64::MAX;
 /// Events are replaced by a snapshot when they are larger than the last one, and than this.
 const EVENT_BYTES_MIN: usize = 4 << 10;
+/// A passivation that rewrites a snapshot of this size for events of a sixteenth gives a warning.
+const LARGE_SNAPSHOT_BYTES: usize = 256 << 10;
 /// The number of subscribers of which an activation remembers the position.
 const ACKS_MAX: usize = 1_024;
 
@@ -63,7 +67,7 @@ const ACKS_MAX: usize = 1_024;
 type Acks = SortedMap<(String, String), u64>;
 
 /// Runs when the changes before an answer are decided. The error tells why they may not be written.
-type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), String>) + Send>;
+type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send>;
 
 /// How a call stores its state, if not as its method declares.
 #[cfg_attr(not(feature = "workflows"), allow(dead_code))]
@@ -88,6 +92,9 @@ pub(crate) struct Effects {
     pub(crate) lasting_answers: Option<std::collections::BTreeSet<actinic_actors::entities::core::run::LastingAnswer>>,
     /// Why a message of the call cannot be stored.
     pub(super) failure: Option<TaskError>,
+    /// The [owners](actinic_actors::entities::core::answers) of further entities that its stored answer concerns.
+    pub(crate) concerns: Vec<u64>,
+    pub(super) timers: CallTimers,
 }
 
 /// The rows of a durable entity, including those that are not written yet.
@@ -96,6 +103,8 @@ struct Saved {
     tenure: Option<Arc<Tenure>>,
     /// The ticket of the last change.
     ticket: u64,
+    /// Set if the class has a table.
+    chain: Option<Arc<WriteChain>>,
     /// The size and the hash of the snapshot. `None` if there is none of the current version.
     snapshot: Option<(usize, u128)>,
     /// The fields of the snapshot that a newer build has written.
@@ -113,6 +122,17 @@ struct Saved {
     has_reminded: bool,
     /// The ids of the idempotent calls that may not be written yet, each with its ticket.
     unwritten: Vec<(u128, u64)>,
+}
+
+impl Saved {
+    /// All writes so far.
+    fn written(&self) -> Option<Written> {
+        Some(Written { tenure: self.tenure.clone()?, ticket: self.ticket, chain: self.chain.clone(), is_own: false })
+    }
+
+    fn link(&self, needs_row: bool) -> Option<Link> {
+        Some(Link { chain: self.chain.clone()?, needs_row })
+    }
 }
 
 pub(crate) struct Activation {
@@ -162,17 +182,19 @@ impl Drop for Entered<'_> {
 }
 
 impl Activation {
-    /// Creates an activation after `former`. Its actor is not started.
+    /// Creates an activation after `former` and after the end of an erasure. Its actor is not started.
     pub(super) fn new(
         thread: &ThreadState,
         host: &Arc<Host>,
         (class, address): (&'static EntityType, Address),
         former: Option<&Arc<Self>>,
+        erasure: Option<Arc<ObjectCell<()>>>,
     ) -> Arc<Self> {
         let mut earlier = former.map(|former| former.earlier.lock().clone()).unwrap_or_default();
         earlier.extend(former.cloned());
         earlier.retain(|activation| !activation.gone.is_ready());
-        let awaited = earlier.iter().map(|activation| activation.gone.clone() as Arc<dyn Object>).collect();
+        let ends = earlier.iter().map(|activation| activation.gone.clone()).chain(erasure);
+        let awaited = ends.map(|end| end as Arc<dyn Object>).collect();
         Arc::new_cyclic(|myself| {
             let cell = class.create_cell(thread, myself.clone(), awaited);
             Self {
@@ -234,8 +256,22 @@ impl Activation {
         }
     }
 
+    /// The objects that are ready when this activation and the earlier ones are gone.
+    pub(super) fn ends(&self) -> Vec<Arc<ObjectCell<()>>> {
+        self.earlier.lock().iter().map(|earlier| earlier.gone.clone()).chain([self.gone.clone()]).collect()
+    }
+
     /// Must precede the stop of the actor.
     fn report_closed(&self, cause: Cause) {
+        if cause != Cause::Forced && self.cell.has_single_timer() {
+            let class = self.class.name;
+            warn_once_for(&format!("timer {class}"), || {
+                format!(
+                    "an entity of `{class}` is passivated, moved or stopped before its timer has fired, so that timer is \
+                     dropped; for a call that must follow, use `remind`"
+                )
+            });
+        }
         if self.host.is_routed() || self.class.has_stopping_hook {
             let mut passivations = self.host.passivations.lock();
             // Checked under the lock, so that `on_gone` removes the entry afterwards.
@@ -303,7 +339,7 @@ impl Activation {
     }
 
     /// Builds the state for a new life of the actor. Runs user code.
-    pub(super) fn build(&self) -> Result<Box<dyn Any>, TaskError> {
+    pub(super) fn build(self: &Arc<Self>) -> Result<Box<dyn Any>, TaskError> {
         /// A failure ends the actor, so later calls must not enter.
         struct CloseUnlessBuilt<'a>(Option<&'a Activation>);
         impl Drop for CloseUnlessBuilt<'_> {
@@ -358,13 +394,15 @@ impl Activation {
         Ok((tenure, rows))
     }
 
-    fn load(&self, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
+    fn load(self: &Arc<Self>, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
         let (tenure, rows) = self.host.patiently(|| self.read_rows()).map_err(|error| self.load_error(error))?;
         let mut former = self.saved.lock();
         let is_written = !tenure.is_lost() && former.tenure.as_ref().is_some_and(|former| Arc::ptr_eq(former, &tenure));
-        let acks = if is_written { std::mem::take(&mut former.acks) } else { Acks::new() };
+        let is_refused = former.chain.as_ref().is_some_and(|chain| chain.is_refused());
+        let acks = if is_written && !is_refused { std::mem::take(&mut former.acks) } else { Acks::new() };
         drop(former);
-        let mut saved = Saved { tenure: Some(tenure), acks, ..Saved::default() };
+        let chain = self.class.settings().table.as_ref().map(|_| WriteChain::of(Arc::downgrade(self)));
+        let mut saved = Saved { tenure: Some(tenure), chain, acks, ..Saved::default() };
         let Some(((_, snapshot), events)) = rows.split_first() else {
             *self.saved.lock() = saved;
             let state = self.new_state()?;
@@ -438,7 +476,8 @@ impl Activation {
     /// Queues a snapshot outside of calls.
     fn store_snapshot(&self, state: &dyn Any) -> Result<(), TaskError> {
         let Some(tenure) = self.saved.lock().tenure.clone() else { return Ok(()) };
-        let mut transaction = Transaction::default();
+        let link = self.saved.lock().link(false);
+        let mut transaction = Transaction { entity: Some(self.address.clone()), link, ..Transaction::default() };
         self.snapshot(state, &mut transaction.changes)?;
         transaction.changes.extend(super::table::row_change(
             &self.host,
@@ -512,13 +551,13 @@ impl Activation {
     pub(super) fn when_stored(
         &self,
         node: &Arc<Engine>,
-        then: impl FnOnce(&Arc<Engine>, Result<(), String>) + Send + 'static,
+        then: impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static,
     ) {
         let mut saved = self.saved.lock();
         if let Some(held) = &mut saved.held {
             return held.push(Box::new(then));
         }
-        let written = saved.tenure.clone().map(|tenure| (tenure, saved.ticket));
+        let written = saved.written();
         drop(saved);
         self.host.when_stored(node, written, then);
     }
@@ -539,18 +578,38 @@ impl Companion for Activation {
     /// Replaces the events by a snapshot, so that the code of a later build does not replay them.
     fn before_stopping(&self, state: &dyn Any) {
         let saved = self.saved.lock();
-        let has_events =
-            saved.events > 0 && saved.snapshot.is_some() && !saved.is_spoiled && !self.class.has_shared_changes();
+        let Some((snapshot_bytes, _)) = saved.snapshot.filter(|_| saved.events > 0 && !saved.is_spoiled) else {
+            return;
+        };
+        let is_wasteful = snapshot_bytes >= LARGE_SNAPSHOT_BYTES && saved.event_bytes < snapshot_bytes / 16;
         drop(saved);
-        if let Some(Err(error)) =
-            (has_events && self.is_closed() && !self.host.is_closed()).then(|| self.store_snapshot(state))
-        {
+        let keeps_events = self.class.settings().keeps_events || self.class.has_shared_changes();
+        if keeps_events || !self.is_closed() || self.host.is_closed() {
+            return;
+        }
+        if is_wasteful && !self.class.is_built_in() {
+            let class = self.class.name;
+            warn_once_for(&format!("events {class}"), || {
+                format!("each passivation of a `{class}` writes its large state for a few events; the option `keep_events` avoids that")
+            });
+        }
+        if let Err(error) = self.store_snapshot(state) {
             warn(self.host.is_on_cluster(), || format!("{} keeps its events: {error}", self.address));
         }
     }
 
     fn after_stopping(&self, state: &dyn Any) {
         self.carry(state);
+    }
+
+    fn predecessor(&self) -> Option<ActorId> {
+        self.earlier.lock().iter().find(|earlier| !earlier.gone.is_ready()).map(|earlier| earlier.cell.id())
+    }
+
+    fn with_timers_of(&self, call: TaskId, change: &mut dyn FnMut(&mut CallTimers)) {
+        if self.is_changing() {
+            self.with_effects(call, |effects| change(&mut effects.timers));
+        }
     }
 
     fn on_gone(self: Arc<Self>) {

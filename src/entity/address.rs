@@ -30,7 +30,7 @@ use xxhash_rust::xxh3::{xxh3_128, xxh3_64};
 use super::{
     activation::Activation,
     class::{self, EntityType},
-    direct, own_timer,
+    direct, key_text, own_timer,
     remote_call::Target,
     request_key::HandleKey,
     rows::PARTITIONS,
@@ -133,13 +133,12 @@ impl Address {
         self.0.get(self.class_end() + 2..).unwrap_or_default()
     }
 
-    /// The key as JSON, and a text without its quotes.
+    /// The [readable form](key_text) of the key. Runs user code.
     pub(crate) fn key_text(&self) -> String {
-        match rmp_serde::from_slice(self.key()) {
-            Ok(serde_json::Value::String(text)) => text,
-            Ok(key) => key.to_string(),
-            Err(_) => format!("{:02x?}", self.key()),
-        }
+        let typed = class::named(self.class_name()).and_then(|class| class.readable_key(self.key()));
+        typed
+            .or_else(|| key_text::without_type(self.key()).map(key_text::unquoted))
+            .unwrap_or_else(|| key_text::of_releases(self.key()))
     }
 
     #[inline]
@@ -159,6 +158,11 @@ impl Address {
     /// An id that all activations of the entity share.
     pub(crate) fn id(&self) -> ActorId {
         ActorId(xxh3_128(&self.0))
+    }
+
+    /// Names the entity in the marks of its [stored answers](actinic_actors::entities::core::answers).
+    pub(super) fn owner(&self) -> u64 {
+        self.id().0 as u64
     }
 
     /// The error of a call that has certainly not run.
@@ -182,9 +186,9 @@ impl std::borrow::Borrow<[u8]> for Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match rmp_serde::from_slice::<serde_json::Value>(self.key()) {
-            Ok(key) => write!(f, "{}({key})", self.class_name()),
-            Err(_) => write!(f, "{}({:02x?})", self.class_name(), self.key()),
+        match key_text::without_type(self.key()) {
+            Some(key) => write!(f, "{}({key})", self.class_name()),
+            None => write!(f, "{}({:02x?})", self.class_name(), self.key()),
         }
     }
 }

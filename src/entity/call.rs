@@ -88,7 +88,7 @@ impl EntityRef {
             Access::Embedded(host) => {
                 match (!self.class.is_durable()).then(|| host.find_actor(&self.address)).flatten() {
                     Some(actor) if call_if_open(thread, &actor, draft) => self.actor.set(actor),
-                    _ => host.with_activation(thread, self.class, &self.address, |found| {
+                    _ => host.with_activation(thread, self.class, &self.address, None, |found| {
                         self.call_activation(thread, found, draft)
                     })?,
                 }

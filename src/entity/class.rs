@@ -10,6 +10,7 @@ use actinic_actors::{
     data::codec::unknown_fields::UnknownFields,
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
+    panics,
     runtime::{
         actor::{
             cell::{replaying, ActorParts, StateRef},
@@ -29,6 +30,7 @@ use super::{
     activation::Activation,
     address::Address,
     carried::CarriedCodec,
+    key_text,
     ledger::Lane,
     policy::CallPolicy,
     schema::{
@@ -129,6 +131,8 @@ pub struct EntitySettings {
     pub(super) is_movable: bool,
     pub(super) is_atomic: bool,
     pub(super) table: Option<ClassTable>,
+    pub(super) keeps_events: bool,
+    pub(super) set_aside_retention: Option<Duration>,
 }
 
 impl EntitySettings {
@@ -146,6 +150,8 @@ impl EntitySettings {
             is_movable: false,
             is_atomic: false,
             table: None,
+            keeps_events: false,
+            set_aside_retention: None,
         }
     }
 
@@ -184,6 +190,16 @@ impl EntitySettings {
     /// A call that returns `Err` is undone.
     pub fn atomic(self) -> Self {
         Self { is_atomic: true, ..self }
+    }
+
+    /// A passivation does not replace the events by a snapshot.
+    pub fn keep_events(self) -> Self {
+        Self { keeps_events: true, ..self }
+    }
+
+    /// The time after which a message to the class is deleted once it is set aside.
+    pub fn set_aside_retention(self, retention: Duration) -> Self {
+        Self { set_aside_retention: Some(retention), ..self }
     }
 
     /// Keeps a row for each entity in this table.
@@ -227,6 +243,8 @@ pub struct EntityType {
     settings: OnceLock<EntitySettings>,
     /// Decodes the parameters of the constructor.
     load_params: fn(&[u8]) -> Result<AnyValue, TaskError>,
+    key_as_json: fn(&[u8]) -> Option<String>,
+    key_type: fn() -> &'static str,
     upcast: &'static MethodEntry,
 }
 
@@ -251,6 +269,8 @@ impl EntityType {
             settings_of: settings,
             settings: OnceLock::new(),
             load_params: entity_method::load::<<A::Args as ArgSet>::Params>,
+            key_as_json: key_text::of_type::<A::Key>,
+            key_type: std::any::type_name::<A::Key>,
             upcast: MethodEntry::of::<Upcast<A>>(),
         }
     }
@@ -277,6 +297,17 @@ impl EntityType {
 
     pub(super) fn type_name(&self) -> &'static str {
         self.actor.name
+    }
+
+    /// See [`key_text`]. `None` if the key does not fit its type. Runs user code.
+    pub(super) fn readable_key(&self, stored: &[u8]) -> Option<String> {
+        panics::catch(|| (self.key_as_json)(stored)).ok()?.map(key_text::of_json)
+    }
+
+    /// Whether each key certainly has its readable form in the tables of all releases.
+    pub(super) fn has_plain_keys(&self) -> bool {
+        let name = (self.key_type)();
+        name == std::any::type_name::<String>() || ["u16", "u32", "u64", "usize", "i16", "i32", "i64"].contains(&name)
     }
 
     /// Zero if the class is not durable.

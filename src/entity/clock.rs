@@ -160,6 +160,8 @@ pub(super) struct Ticks {
     pub(super) host: Arc<Host>,
     /// The time of the latest routine tick.
     pub(super) latest: Instant,
+    /// The system's clock at the latest step.
+    pub(super) latest_ms: UnixMs,
 }
 
 impl Component for Ticks {
@@ -170,7 +172,12 @@ impl Component for Ticks {
         }
         let routine = SLEEP_MAX.saturating_sub(now - self.latest);
         let (next, now_ms) = (clock.next.load(Ordering::SeqCst), now_ms());
-        if next > now_ms && !routine.is_zero() {
+        let step_back_ms = std::mem::replace(&mut self.latest_ms, now_ms).saturating_sub(now_ms);
+        if step_back_ms > 0 {
+            for tenure in self.host.partitions.iter().filter_map(Partition::tenure) {
+                tenure.on_clock_back(step_back_ms, now_ms);
+            }
+        } else if next > now_ms && !routine.is_zero() {
             let due = (next < u64::MAX).then(|| Duration::from_millis(next - now_ms));
             return Next::Wait { due, routine: Some(routine) };
         }

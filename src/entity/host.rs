@@ -11,10 +11,14 @@ use std::{
 };
 
 use actinic_actors::{
-    entities::core::{
-        directory::Directory,
-        passivation::{Cause, PassivationCore},
-        patience::{Patience, PATIENCE},
+    entities::{
+        component::Bell,
+        core::{
+            answers,
+            directory::Directory,
+            passivation::{Cause, PassivationCore},
+            patience::{Patience, PATIENCE},
+        },
     },
     error::{TaskError, TaskErrorKind},
     panics,
@@ -40,22 +44,26 @@ use super::{
     class::{self, EntityType},
     client::Client,
     clock::{Clock, Ticks, Watched},
+    erasure,
     identity::CallId,
     journal::{Journal, Writer},
     ledger::{Failure, Receipt, Seen},
+    orders::Orders,
     pace,
+    refusal::{NotStored, Written},
     request_key::CallKey,
+    retention::Sweeper,
     rows,
     rows::PARTITIONS,
     schema,
     slowness::Slowness,
     table,
-    tenure::{warn, Tenure, Transaction, EARLY},
+    tenure::{now_ms, warn, Tenure, Transaction, EARLY},
     trial::Trials,
     wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
 };
 use crate::{
-    object_ref::{opaque::Opaque, ObjectRef},
+    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
     runtime::running,
     storage::{Role, Scan, Storage, StorageError, StorageUrl},
 };
@@ -80,6 +88,8 @@ impl Listed {
 pub(super) struct Partition {
     /// The latest activation of each entity.
     activations: RwLock<HashMap<Address, Listed>>,
+    /// The end of the latest [erasure] of each entity that is being erased. It is locked after `activations`.
+    erasures: Mutex<HashMap<Address, Arc<ObjectCell<()>>>>,
     tenure: RwLock<Option<Arc<Tenure>>>,
     pub(super) is_owned: AtomicBool,
     pub(super) carried: Carried,
@@ -103,6 +113,24 @@ impl Partition {
     /// While the result exists, no activation is created or closed.
     pub(super) fn lock(&self) -> impl Sized + '_ {
         self.activations.write()
+    }
+
+    /// Later activations of the entity wait for `end`. Returns the latest activation, and the end of an erasure that is under way.
+    pub(super) fn begin_erasure(
+        &self,
+        entity: &Address,
+        end: Arc<ObjectCell<()>>,
+    ) -> (Option<Arc<Activation>>, Option<Arc<ObjectCell<()>>>) {
+        let activations = self.activations.write();
+        let earlier = self.erasures.lock().insert(entity.clone(), end);
+        (activations.get(entity).map(|listed| listed.activation.clone()), earlier)
+    }
+
+    pub(super) fn end_erasure(&self, entity: &Address, end: &Arc<ObjectCell<()>>) {
+        let mut erasures = self.erasures.lock();
+        if erasures.get(entity).is_some_and(|latest| Arc::ptr_eq(latest, end)) {
+            erasures.remove(entity);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -152,6 +180,9 @@ pub(crate) struct Host {
     is_stored: AtomicBool,
     pub(super) journal: Journal,
     pub(super) clock: Clock,
+    /// Those of the components for orders and for the retention of runs.
+    pub(super) orders: Arc<Bell>,
+    pub(super) sweeper: Arc<Bell>,
     pub(super) trials: Trials,
     pub(super) slowness: Slowness,
     pub(super) tables: table::TableStatus,
@@ -172,6 +203,8 @@ actinic_actors::thread_safe!(Host {
     is_stored,
     journal,
     clock,
+    orders,
+    sweeper,
     trials,
     slowness,
     tables,
@@ -207,6 +240,8 @@ impl Host {
             is_stored: AtomicBool::new(false),
             journal: Journal::default(),
             clock: Clock::default(),
+            orders: Arc::default(),
+            sweeper: Arc::default(),
             trials: Trials::default(),
             slowness: Slowness::default(),
             tables: Default::default(),
@@ -216,7 +251,12 @@ impl Host {
             directory: Mutex::default(),
             is_closed: AtomicBool::new(false),
         });
-        pace::start(node, "clock", &host.clock.bell, Ticks { host: host.clone(), latest: pace::instant() })?;
+        pace::start(
+            node,
+            "clock",
+            &host.clock.bell,
+            Ticks { host: host.clone(), latest: pace::instant(), latest_ms: now_ms() },
+        )?;
         Ok(host)
     }
 
@@ -307,15 +347,16 @@ impl Host {
         self.find(address).is_some_and(|latest| latest.is_or_follows(actor))
     }
 
-    /// Calls `add_call` with an activation that accepts calls.
+    /// Calls `add_call` with an activation that accepts calls. `receipt` is that of a stored message.
     ///
     /// # Errors
-    /// If the host has ended.
+    /// If the host has ended, or such a message would undo an erasure.
     pub(super) fn with_activation<R>(
         self: &Arc<Self>,
         thread: &ThreadState,
         class: &'static EntityType,
         address: &Address,
+        receipt: Option<&Receipt>,
         add_call: impl FnOnce(&Arc<Activation>) -> R,
     ) -> Result<R, TaskError> {
         let partition = &self.partitions[usize::from(address.partition())];
@@ -331,7 +372,12 @@ impl Host {
             if former.is_some_and(|former| !former.is_closed()) {
                 continue;
             }
-            let activation = Activation::new(thread, self, (class, address.clone()), former);
+            let erasure = partition.erasures.lock().get(address).cloned();
+            let is_dropped = |receipt| partition.tenure().is_some_and(|tenure| tenure.is_dropped(receipt));
+            if receipt.is_some_and(|receipt| erasure.is_some() || is_dropped(receipt)) {
+                return Err(address.not_run("a message", "its entity is being erased"));
+            }
+            let activation = Activation::new(thread, self, (class, address.clone()), former, erasure);
             // Entered first, so that the call reaches this activation even if its start fails at once.
             let entered = activation.enter();
             let former = all.insert(address.clone(), Listed::new(activation.clone()));
@@ -372,6 +418,9 @@ impl Host {
                 delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
                 Ok(())
             }
+            Action::Call { method, input, .. } if erasure::is_request(&method) => {
+                erasure::accept(self, &thread.node, message.to, &method, &input, delivery.clone())
+            }
             Action::Call { method, input, version, trace, key, request, first_key, rules, .. } => {
                 let key = key.map(|hash| CallKey { hash, request, first: first_key, rules });
                 let is_failure = method == STORE_FAILURE;
@@ -388,7 +437,8 @@ impl Host {
                     delivery.id.get_or_init(|| if is_failure { id.of_failure() } else { id });
                 }
                 let (method, input) = class.delivery_of(&message.to, &method, input, version)?;
-                self.with_activation(thread, class, &message.to, |activation| {
+                let receipt = delivery.receipt.as_ref().filter(|receipt| receipt.is_of_outbox());
+                self.with_activation(thread, class, &message.to, receipt, |activation| {
                     crate::task::trace::within(trace.as_deref(), || {
                         super::hosted_call::deliver(method, thread, activation, input, &delivery)
                     })
@@ -416,9 +466,9 @@ impl Host {
                     self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
                 let ((is_found, ticket), delivery) = (tenure.resolve(self, number, retries), delivery.clone());
                 let answer = Opaque::of(&is_found)?;
-                self.when_stored(&thread.node, Some((tenure, ticket)), move |_, stored| {
+                self.when_stored(&thread.node, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
                     delivery.end(Outcome::Done(
-                        stored.map(|()| vec![answer]).map_err(|why| message.to.unavailable("a message", why)),
+                        stored.map(|()| vec![answer]).map_err(|why| why.into_error(&message.to, "a message")),
                     ));
                 });
                 Ok(())
@@ -451,31 +501,30 @@ impl Host {
             tenure.last_ticket()
         } else {
             let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));
-            let committed = tenure.commit(self, Transaction { changes: Vec::new(), messages: vec![message], receipt });
+            let committed =
+                tenure.commit(self, Transaction { messages: vec![message], receipt, ..Transaction::default() });
             committed.inspect_err(|_| {
                 delivery.receipt.iter().for_each(|receipt| tenure.forget(receipt, Failure::OfMessage))
             })?
         };
-        self.when_stored(node, Some((tenure, ticket)), move |_, stored| {
+        self.when_stored(node, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
             delivery.end(stored.map_or_else(
-                |why| Outcome::Failed(to.unavailable("a message", why)),
+                |why| Outcome::Failed(why.into_error(&to, "a message")),
                 |()| Outcome::Done(Ok(Vec::new())),
             ));
         });
         Ok(())
     }
 
-    /// Calls `then` once the changes of a tenure up to a ticket are decided. Its error tells why they may not be written.
+    /// Calls `then` once the writes are decided.
     pub(super) fn when_stored(
         &self,
         node: &Arc<Engine>,
-        written: Option<(Arc<Tenure>, u64)>,
-        then: impl FnOnce(&Arc<Engine>, Result<(), String>) + Send + 'static,
+        written: Option<Written>,
+        then: impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static,
     ) {
         match written {
-            Some((tenure, ticket)) => self
-                .journal
-                .after(node, ticket, move |node| then(node, tenure.check_stored(ticket).map_err(str::to_owned))),
+            Some(written) => self.journal.after(node, written.ticket, move |node| then(node, written.check())),
             None => then(node, Ok(())),
         }
     }
@@ -552,9 +601,7 @@ impl Host {
             None => {
                 let storage: Arc<dyn Storage> =
                     store.url.open(&node, if self.is_routed() { Role::Host } else { Role::Embedded })?.into();
-                let started =
-                    pace::start(&node, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()));
-                started.map_err(|error| StorageError::new(&store.url, error))?;
+                self.start_components(&node, &storage).map_err(|error| StorageError::new(&store.url, error))?;
                 self.is_stored.store(true, Ordering::Release);
                 store.storage.insert(storage).clone()
             }
@@ -583,6 +630,17 @@ impl Host {
         self.load(&storage, &store.url, &missing)
     }
 
+    /// Starts those that need the storage.
+    fn start_components(self: &Arc<Self>, node: &Arc<Engine>, storage: &Arc<dyn Storage>) -> Result<(), TaskError> {
+        if storage.inbox().is_some() && !self.orders.is_served() {
+            pace::start(node, "orders", &self.orders, Orders::new(self.clone()))?;
+        }
+        if let Some(sweeper) = Sweeper::new(self.clone()).filter(|_| !self.sweeper.is_served()) {
+            pace::start(node, "retention", &self.sweeper, sweeper)?;
+        }
+        pace::start(node, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()))
+    }
+
     fn prepare(&self, storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
         self.tables.exist.store(table::prepare(storage, url)?, Ordering::Release);
         self.tables.are_prepared.store(true, Ordering::Release);
@@ -601,11 +659,12 @@ impl Host {
         }
         let ranges = [
             (rows::ledger(), LEDGER_PAGE_LEN),
+            (answers::expiring(), 1),
             (rows::starting_with(rows::CARRIED), 2),
             (rows::starting_with(rows::TABLES_MARK), 1),
         ];
         let has_tables = self.tables.exist.load(Ordering::Acquire);
-        let needed = ranges.iter().zip([true, self.is_routed(), has_tables]).filter(|(_, is_needed)| *is_needed);
+        let needed = ranges.iter().zip([true, true, self.is_routed(), has_tables]).filter(|(_, is_needed)| *is_needed);
         let scans: Vec<_> = needed
             .flat_map(|((keys, limit), _)| {
                 missing.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit: *limit })
@@ -615,14 +674,16 @@ impl Host {
         if has_tables {
             table::fill(storage, url, &claims, pages.split_off(scans.len() - missing.len()))?;
         }
-        let mut carried = pages.split_off(missing.len()).into_iter();
-        for ((number, epoch), ledger) in claims.into_iter().zip(pages) {
-            let tenure = Tenure::load(storage, number, epoch, ledger)?;
+        let mut carried = pages.split_off(2 * missing.len()).into_iter();
+        let answers = pages.split_off(missing.len());
+        for (((number, epoch), ledger), answers) in claims.into_iter().zip(pages).zip(answers) {
+            let tenure = Tenure::load(storage, number, epoch, ledger, answers)?;
             if let Some(first) = carried.next() {
                 partition(number).carried.load(self, &tenure, first)?;
             }
             *partition(number).tenure.write() = Some(tenure);
         }
+        self.sweeper.ring();
         Ok(())
     }
 
@@ -700,7 +761,10 @@ impl Host {
     /// Ends all activations now, and the components after the queued changes. Waits for these, but not after `until`.
     pub(super) fn close(&self, reason: &str, until: Instant) {
         self.is_closed.store(true, Ordering::Release);
-        self.clock.bell.ring();
+        let bells = [&self.clock.bell, &self.orders, &self.sweeper];
+        for bell in bells {
+            bell.ring();
+        }
         self.trials.close(self);
         self.journal.close();
         for partition in &self.partitions {
@@ -715,7 +779,7 @@ impl Host {
                 activation.cell.kill(reason);
             }
         }
-        wait_until(Some(until), || !self.clock.bell.is_served() && !self.journal.bell.is_served());
+        wait_until(Some(until), || !bells.iter().any(|bell| bell.is_served()) && !self.journal.bell.is_served());
         for partition in &self.partitions {
             partition.tenure.write().take().map(|tenure| tenure.end(reason));
         }

@@ -24,6 +24,7 @@ use super::{
     activation::{Activation, Attempt, Skipped},
     direct::{opaque_args, ReceivedCall},
     identity::CallId,
+    refusal::NotStored,
     wire::{from_stored, stored_record, Answer, Delivery, Input, Outcome},
     Stored,
 };
@@ -294,16 +295,12 @@ impl<'a> Run<'a> {
         match self.try_begin() {
             Ok(begun) => return Some(begun),
             Err(Skipped::Failed(error)) => self.fail(error),
-            Err(Skipped::Repeated(answer, tenure, ticket)) => {
+            Err(Skipped::Repeated(answer, written)) => {
                 const LOST: &str = "the call has taken effect, but its answer was lost: it was too large to be stored, or had a reference";
                 let lost = |_| Err(self.unavailable(LOST));
                 let answer =
                     if self.hosted.is_of_outbox() { Ok(Vec::new()) } else { from_stored(&answer).unwrap_or_else(lost) };
-                self.hosted.activation.host.when_stored(
-                    self.node,
-                    Some((tenure, ticket)),
-                    self.answer_with(Ended::Encoded(answer)),
-                );
+                self.hosted.activation.host.when_stored(self.node, written, self.answer_with(Ended::Encoded(answer)));
             }
         }
         None
@@ -342,13 +339,13 @@ impl<'a> Run<'a> {
     }
 
     /// Ends the call once the changes before its answer are decided.
-    fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), String>) + Send + 'static {
+    fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static {
         let call = self.call.clone();
         move |node, stored| {
             let run = Run::of(&call);
             match (stored, ended, run.hosted.delivery()) {
                 _ if call.head().state() == TaskState::Done => {}
-                (Err(reason), ..) => run.fail(run.unavailable(&reason)),
+                (Err(why), ..) => run.fail(why.into_error(&run.hosted.activation.address, run.method.info.name)),
                 (Ok(()), Ended::Given(given), _) => call.finish(node, given),
                 (Ok(()), Ended::Encoded(answer), None) => {
                     let forms =

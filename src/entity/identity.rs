@@ -1,13 +1,13 @@
 //! The identity of a durable call, and the stored answers of idempotent ones.
 //!
-//! An answer is stored under its day. So one range deletes the old ones, and none is held in memory. The answers to
-//! the calls of a step also have a [lasting](super::step_answers) row.
+//! The answers to the calls of a step also have a [lasting](super::step_answers) row.
 
 use std::{
     hash::{BuildHasher, RandomState},
     sync::LazyLock,
 };
 
+use actinic_actors::entities::core::answers::{self, DAY_MS, LAST_DAY};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, Xxh3};
 
@@ -17,7 +17,7 @@ use super::{
     ledger::{Receipt, UnixMs},
     request_key::{CallKey, KeyRules},
     rows,
-    rows::{Change, ANSWER},
+    rows::Change,
     store::json,
     tenure::Tenure,
     wire::Input,
@@ -28,10 +28,6 @@ use crate::{
     task::task_cell::AnyValue,
 };
 use serde_json::Value;
-
-const DAY_MS: u64 = 86_400_000;
-/// The day of lasting rows.
-const LAST_DAY: u64 = u64::MAX;
 
 /// Stands for the hash of the arguments before a [stored failure](super::held_calls), which answers any arguments.
 const FAILURE: [u8; 8] = [0xff; 8];
@@ -179,39 +175,45 @@ impl CallId {
         rows.first().is_some_and(|(_, value)| value.len() > self.arguments.len())
     }
 
-    fn row(self, day: u64) -> Vec<u8> {
-        [ANSWER, &day.to_be_bytes(), &self.hash.to_be_bytes()].concat()
-    }
-
     fn lasting_day(self) -> Option<u64> {
         self.rules.is_lasting.then_some(LAST_DAY)
     }
 
     /// Deletes the lasting rows of the call with this hash.
     pub(super) fn forget(hash: u128) -> Change {
-        Change::Delete(rows::starting_with(&Self::new(hash).row(LAST_DAY)))
+        Change::Delete(rows::starting_with(&answers::key(LAST_DAY, hash)))
     }
 
-    /// The rows of today or yesterday, or the lasting ones.
-    pub(super) fn read_answer(self, tenure: &Tenure, now: UnixMs) -> Result<Option<Vec<Row>>, StorageError> {
-        /// The clock of the former host may be ahead by this.
-        const SKEW_MS: u64 = 60_000;
-        let days = (now.saturating_sub(DAY_MS) / DAY_MS..=(now + SKEW_MS) / DAY_MS).rev().chain(self.lasting_day());
-        let scans: Vec<_> = days
-            .map(|day| Scan { partition: tenure.partition, keys: rows::starting_with(&self.row(day)), limit: 2 })
-            .collect();
+    /// Empties the answer that has this mark, and deletes the mark. A repetition of its call still has no effect.
+    pub(super) fn erase_answer((mark, id): Row) -> Option<[Change; 2]> {
+        let (day, _) = answers::split_key(&mark)?;
+        let answer = answers::key(day, u128::from_be_bytes(id.try_into().ok()?));
+        Some([Change::Put(answer, FAILURE.to_vec()), Change::delete(mark)])
+    }
+
+    /// The rows of the answer, if it has not expired.
+    pub(super) fn read_answer(self, tenure: &Tenure) -> Result<Option<Vec<Row>>, StorageError> {
+        let days = tenure.answer_days().into_iter().chain(self.lasting_day());
+        let keys = days.map(|day| rows::starting_with(&answers::key(day, self.hash)));
+        let scans: Vec<_> = keys.map(|keys| Scan { partition: tenure.partition, keys, limit: 2 }).collect();
+        if scans.is_empty() {
+            return Ok(None);
+        }
         Ok(tenure.storage()?.scan_many(&scans)?.into_iter().map(|page| page.rows).find(|rows| !rows.is_empty()))
     }
 
-    /// Stores an answer, and deletes those before yesterday.
-    pub(super) fn write_answer(self, answer: &[u8], now: UnixMs) -> Vec<Change> {
-        let kept_from = [ANSWER, &(now / DAY_MS).saturating_sub(1).to_be_bytes()].concat();
-        let mut changes = vec![Change::Delete(ANSWER.to_vec()..kept_from)];
+    /// Stores an answer. It is erased with each of its `owners`.
+    pub(super) fn write_answer(self, answer: &[u8], owners: &[u64], now: UnixMs) -> Vec<Change> {
+        let mut changes = Vec::new();
         for day in [now / DAY_MS].into_iter().chain(self.lasting_day()) {
-            let row = self.row(day);
+            let row = answers::key(day, self.hash);
             let of_request = self.request.or(self.unordered).map(|request| rows::numbered(&row, &[], request));
             changes.push(Change::Put(row, [&self.arguments, answer].concat()));
             changes.extend(of_request.map(|key| Change::Put(key, Vec::new())));
+            for owner in owners {
+                let mark = answers::key(day, answers::mark(*owner, self.hash));
+                changes.push(Change::Put(mark, self.hash.to_be_bytes().to_vec()));
+            }
         }
         changes
     }
@@ -229,17 +231,4 @@ pub fn call_id() -> Option<String> {
     let local = || hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]);
     let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]));
     Some(format!("{id:032x}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::entity::rows::batch_of;
-
-    #[test]
-    fn an_answer_stays_until_the_end_of_the_next_day() {
-        let write = |(hash, now)| CallId::new(hash).write_answer(&[hash as u8], now);
-        let changes = [(1, 8 * DAY_MS - 1), (2, 8 * DAY_MS), (3, 10 * DAY_MS - 1)].map(write).concat();
-        assert_eq!(batch_of(0, 1, changes).puts.iter().map(|(_, answer)| answer[8]).collect::<Vec<_>>(), [2, 3]);
-    }
 }

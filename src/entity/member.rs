@@ -316,7 +316,7 @@ impl Member {
             return Err(rejection());
         }
         let deliver = |activation: &_| deliver_direct(method, thread, activation, call);
-        self.host.with_activation(thread, class, &to, deliver).map_err(|_| rejection())
+        self.host.with_activation(thread, class, &to, None, deliver).map_err(|_| rejection())
     }
 
     pub(super) fn cancel(&self, partition: u16, id: RequestId) {

@@ -211,6 +211,13 @@ impl RequestKey {
         calls.numbered.values().flatten().any(is_uncertain)
     }
 
+    /// The [owners](Address::owner) of the entities that the request has called.
+    pub(crate) fn called_entities(&self) -> Vec<u64> {
+        let mut owners: Vec<u64> = self.request.calls.lock().numbered.keys().map(|(to, _)| to.owner()).collect();
+        owners.dedup();
+        owners
+    }
+
     /// Whether the calls of this method get keys.
     pub(super) fn covers(&self, method: &MethodEntry) -> bool {
         method.info.exclusive || (self.request.keeps_reads && self.request.content.get().is_some())

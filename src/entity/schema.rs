@@ -87,8 +87,9 @@ pub(super) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bo
             continue;
         };
         let error = StorageError::new(url, format!("it has {rows} of `{}`, but {}", conflict.class, conflict.text));
+        let keeps_events = class::named(&conflict.class).is_some_and(|class| class.settings().keeps_events);
         // A refusal must not keep a service from its rollback.
-        if !(schema.knows(&classes) || (is_rolling && rows == EVENTS)) {
+        if !(schema.knows(&classes) || (is_rolling && rows == EVENTS && !keeps_events)) {
             return Err(error);
         }
         warn(false, || error.to_string());

@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use actinic_actors::{entities::core::run::LastingAnswer, report::warn_once_for};
+use actinic_actors::{
+    entities::core::{answers::mark, run::LastingAnswer},
+    report::warn_once_for,
+};
 
 use super::{
     activation::{Activation, Effects},
@@ -24,7 +27,8 @@ const NO_REMINDER: &str = "\0";
 pub(super) fn lasting_key(to: &Address, method: &MethodEntry, key: CallKey, is_chosen: bool) -> Option<CallKey> {
     let (activation, call) = Activation::current()?;
     let id = CallId::of_key(to, method.own_name(), key);
-    let answer = LastingAnswer { partition: to.partition(), call: id.hash, is_change: method.is_change() };
+    let answer =
+        LastingAnswer { partition: to.partition(), call: id.hash, owner: to.owner(), is_change: method.is_change() };
     let list = |effects: &mut Effects| Some(effects.lasting_answers.as_mut()?.insert(answer));
     let is_new = activation.with_effects(call, list)??;
     if !is_new && is_chosen && answer.is_change {
@@ -47,7 +51,7 @@ impl Effects {
     pub(crate) fn forget<'a>(&mut self, answers: impl IntoIterator<Item = &'a LastingAnswer>) {
         let mut by_partition = BTreeMap::<u16, Vec<u128>>::new();
         for answer in answers {
-            by_partition.entry(answer.partition).or_default().push(answer.call);
+            by_partition.entry(answer.partition).or_default().extend([answer.call, mark(answer.owner, answer.call)]);
         }
         for (partition, answers) in by_partition {
             let action = Action::CancelReminder { name: NO_REMINDER.to_owned(), answers };

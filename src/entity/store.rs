@@ -18,7 +18,6 @@ use actinic_actors::{error::TaskError, runtime::engine::Engine, sorted::SortedMa
 use serde::Serialize;
 use serde_json::Value;
 
-pub(super) use self::records::json;
 #[cfg(feature = "simulation")]
 pub(super) use self::records::json_of;
 pub use self::{
@@ -26,9 +25,14 @@ pub use self::{
     records::{StoredCall, StoredEntity, StoredMessage, StoredReminder},
     runs::{StoredRun, StoredStep},
 };
+pub(super) use self::{
+    records::{json, readable_json},
+    runs::state_of_run,
+};
 use super::{
     address::Address,
     class::EntityClass,
+    key_text,
     ledger::FailureRecord,
     rows::{self, starting_with, FAILURES, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
     system,
@@ -46,8 +50,10 @@ const FIRST_PAGE_LEN: usize = 4;
 /// The tables with keys that continue with the address of an entity.
 const TABLES_OF_ENTITIES: [&[u8]; 3] = [STATE, REMINDER, LOG];
 
-/// Reads the storage of entities, also while a service runs. Only that of a [stopped](Store::open_stopped) one can be changed.
-/// Its methods block.
+/// Reads the storage of entities, also while a service runs. Its methods block.
+///
+/// A running service [erases](Store::erase) entities and resolves messages on its request. Other changes need a
+/// [stopped](Store::open_stopped) one.
 ///
 /// A list has no order, and is read page by page. So it can miss what changes meanwhile.
 pub struct Store {
@@ -67,6 +73,21 @@ impl StoredAddress {
     /// If the key cannot be encoded.
     pub fn new(class: &str, key: &impl Serialize) -> Result<Self> {
         Ok(Self(Address::new(class, |bytes| to_stored_key(key, bytes))?))
+    }
+
+    /// The entities that a typed key can name: as a text, as JSON, as a UUID, as a large number, or as an IP address.
+    #[must_use]
+    pub fn readings(class: &str, key: &str) -> Vec<Self> {
+        let is_json = serde_json::from_str::<Value>(key).is_ok();
+        let exported = is_json.then(|| values::to_stored(&Parser::new(key).ok()?.value(0).ok()?).ok()).flatten();
+        let of_128_bits = key_text::parse_uuid(key).or(key.parse().ok());
+        let readings = [
+            Self::new(class, &key).ok(),
+            exported.and_then(|key| address_of(class, &key).ok()).map(Self),
+            of_128_bits.and_then(|number| Self::new(class, &bytes::Bytes::copy_from_slice(&number.to_be_bytes())).ok()),
+            key.parse::<std::net::IpAddr>().ok().and_then(|address| Self::new(class, &address).ok()),
+        ];
+        readings.into_iter().flatten().collect()
     }
 
     fn partitions(&self) -> Range<u16> {
@@ -236,25 +257,26 @@ impl Store {
         self.entities_in(entity.partitions(), entity.keys_in(STATE)).next().transpose()
     }
 
-    /// The entity with a state or a reminder that has a typed key: a text, or else JSON as in a list or an export.
+    /// The entity with a state or a reminder that has a typed key: its readable form, or JSON as in a list or an export.
     ///
     /// # Errors
     /// If the storage cannot be read.
     pub fn find(&self, class: &str, key: &str) -> Result<Option<StoredAddress>> {
         let listed = serde_json::from_str::<Value>(key).ok();
-        let exported = listed.as_ref().and_then(|_| values::to_stored(&Parser::new(key).ok()?.value(0).ok()?).ok());
-        let exported = exported.and_then(|key| address_of(class, &key).ok()).map(StoredAddress);
-        for entity in StoredAddress::new(class, &key).into_iter().chain(exported) {
+        for entity in StoredAddress::readings(class, key) {
             if self.has_rows(&entity)? {
                 return Ok(Some(entity));
             }
         }
         // The stored bytes of such a key depend on its Rust type.
         let Some(listed) = listed.filter(|key| key.is_array() || key.is_object()) else { return Ok(None) };
+        let is_meant = |address: &Address| {
+            [json(address.key()), readable_json(address.key())].iter().flatten().any(|form| *form == listed)
+        };
         for table in TABLES_OF_ENTITIES {
             for row in self.rows(0..PARTITIONS, starting_with(&of_class(table, class))) {
                 let found = Address::split(&row?.1 .0[table.len()..]).map(|(address, _)| address);
-                if let Some(address) = found.filter(|address| records::json(address.key()).as_ref() == Some(&listed)) {
+                if let Some(address) = found.filter(is_meant) {
                     return Ok(Some(StoredAddress(address)));
                 }
             }

@@ -32,6 +32,7 @@ use super::{
     address::Address,
     class,
     client::Client,
+    erasure,
     host::{Host, Partition},
     keeper::Keeper,
     member::Member,
@@ -202,6 +203,32 @@ pub(super) fn request_with<T: Data>(
         Ok(ObjectRef::of(object))
     });
     requested.and_then(|requested| requested).unwrap_or_else(ObjectRef::failed)
+}
+
+/// See [`Entity::erase`](super::Entity::erase).
+pub(super) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
+    context::with_thread(|thread| {
+        if super::offline::is_active() {
+            return Err(super::offline::refusal());
+        }
+        let (parent, id) = context::next_put(&thread.node);
+        if thread.is_refused_by_drain(parent) {
+            return Err(refusal_of(erasure::NAME));
+        }
+        if running_entity(&thread.node).as_ref() == Some(entity) {
+            let why =
+                "an erasure waits for the calls of its entity, so let a handler or the step of a workflow request it";
+            return Err(entity.not_run(erasure::NAME, why));
+        }
+        let object = ObjectCell::pending(id);
+        if crate::is_replaying() {
+            object.fill(Ok(Stored::Live(())));
+        } else {
+            let filled = object.clone();
+            erasure::begin(&thread.node, entity, Box::new(move |erased| filled.fill(erased.map(Stored::Live))));
+        }
+        Ok(ObjectRef::of(object))
+    })?
 }
 
 /// Passes a message to the host of its entity, without regard to the calls of this thread.

@@ -1,41 +1,37 @@
 //! `Table`: a row in SQL for each entity of a durable class.
 //!
-//! A host marks each partition that it claims with its epoch and a hash of its tables. If the mark of the epoch before is missing or
-//! differs, something else has written the states, such as an older build or an import. The host then *fills* the tables anew.
+//! A call writes its row together with its state. A host [fills](fill) the tables anew if something else has written the states.
+
+mod fill;
 
 use std::{
     any::Any,
     marker::PhantomData,
-    sync::{
-        atomic::{AtomicBool, Ordering},
-        Arc,
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::SystemTime,
 };
 
 use serde_json::Value;
 
+pub(super) use self::fill::fill;
 use super::{
     address::Address,
     class::{self, EntityType},
     host::Host,
     pace,
-    rows::{self, Change, TABLES_MARK},
-    tenure::{warn, Tenure},
-    Store,
+    rows::Change,
+    tenure::Tenure,
 };
 use crate::{
     storage::{
         tables::{claim, RowAction, SqlType, TableShape, OWN_COLUMNS},
-        Page, Storage, StorageError, StorageUrl,
+        Storage, StorageError, StorageUrl,
     },
     TaskError, TaskErrorKind,
 };
-use actinic_actors::{report::warn_once, sorted::SortedMap};
+use actinic_actors::report::warn_once;
 
 const COLUMNS_MAX: usize = 256;
-/// The size after which a commit of a fill takes no further row.
-const COMMIT_BYTES: usize = 256 << 10;
 
 /// A value in a [`Table`].
 ///
@@ -117,7 +113,7 @@ pub(crate) struct ClassTable {
 /// An ordinary table of SQLite or PostgreSQL with a row for each stored entity of the class `A`, for its option `table`.
 ///
 /// A row is written in the transaction of its state. Besides your columns, it has the texts `key` and `namespace`, and `actinic_claim`.
-/// `docs/how-to/query-entities.md` is the guide.
+/// If the database refuses the row, that call fails and is undone. `docs/how-to/query-entities.md` is the guide.
 #[must_use]
 pub struct Table<A>(pub(super) ClassTable, PhantomData<fn(&A)>);
 
@@ -204,72 +200,4 @@ pub(super) fn prepare(storage: &dyn Storage, url: &StorageUrl) -> Result<bool, S
         }
     }
     Ok(has_tables)
-}
-
-fn mark(epoch: u64) -> Vec<u8> {
-    let hashes = all().map(|(class, table)| {
-        let definition = (class.name, class.version(), &table.shape, table.revision);
-        xxhash_rust::xxh3::xxh3_64(format!("{definition:?}").as_bytes())
-    });
-    [epoch, hashes.fold(0, u64::wrapping_add)].map(u64::to_be_bytes).concat()
-}
-
-/// Makes the tables current for partitions that were just claimed, before any of their entities runs. Runs user code.
-pub(super) fn fill(
-    storage: &Arc<dyn Storage>,
-    url: &StorageUrl,
-    claims: &[(u16, u64)],
-    marks: Vec<Page>,
-) -> Result<(), StorageError> {
-    let stale = claims
-        .iter()
-        .zip(marks)
-        .filter(|((_, epoch), page)| !page.rows.iter().any(|(_, found)| *found == mark(epoch - 1)));
-    let stale: SortedMap<u16, u64> =
-        stale.map(|(&(partition, epoch), _)| (partition, claim(partition, epoch))).collect();
-    let write = |mut changes: SortedMap<u16, Vec<Change>>| {
-        let batches: Vec<_> = claims
-            .iter()
-            .filter_map(|(partition, epoch)| Some(rows::batch_of(*partition, *epoch, changes.remove(partition)?)))
-            .collect();
-        let is_written = batches.is_empty() || !storage.commit(&batches)?.contains(&false);
-        is_written.then_some(()).ok_or_else(|| {
-            StorageError::new(url, "a table has refused a row, or another process has claimed a partition")
-        })
-    };
-    let mut ends: SortedMap<_, _> = claims
-        .iter()
-        .map(|(partition, epoch)| (*partition, vec![Change::Put(TABLES_MARK.to_vec(), mark(*epoch))]))
-        .collect();
-    for (class, table) in all() {
-        let mut changes = SortedMap::<u16, Vec<Change>>::new();
-        let mut bytes = 0;
-        let store = Store::reading(storage.clone());
-        let mut entities = store.entity_rows(class.name, stale.keys().copied().collect()).peekable();
-        // The build that has hosted these partitions may have added a column since this one has started.
-        if entities.peek().is_some() {
-            storage.prepare_table(&table.shape)?;
-        }
-        for rows in entities {
-            let rows = rows.map_err(|error| StorageError::new(url, error))?;
-            let partition = rows.address.partition();
-            let claim = stale[&partition];
-            match rows.run(|| table.change(RowAction::Fill, claim, &rows.address, Some(&*rows.state(class)?))) {
-                Ok(change) => {
-                    bytes += change.size_bytes();
-                    changes.entry(partition).or_default().push(change);
-                }
-                Err(why) => warn(false, || format!("{} gets no row in `{}`: {why}", rows.address, table.shape.name)),
-            }
-            if bytes > COMMIT_BYTES {
-                write(std::mem::take(&mut changes))?;
-                bytes = 0;
-            }
-        }
-        write(changes)?;
-        for (partition, claim) in &stale {
-            ends.entry(*partition).or_default().push(table.shape.change(RowAction::Sweep, *claim, "", Vec::new()));
-        }
-    }
-    write(ends)
 }

@@ -1,5 +1,7 @@
 //! `Tenure`: the use of one partition's rows by one host, from its claim until its release or loss. The shell of the [ledger](super::ledger).
 
+mod removals;
+
 use std::{
     ops::Range,
     sync::{
@@ -12,13 +14,14 @@ use std::{
 use actinic_actors::{
     error::{KnownCause, TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
-    panics,
+    panics, report,
     sorted::SortedMap,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
+    address::Address,
     class,
     gauges::{self, Share},
     host::Host,
@@ -27,6 +30,7 @@ use super::{
         Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs,
     },
     policy::CallPolicy,
+    refusal::Link,
     rows::{self, Change, REMINDER},
     trial::is_verdict,
     wire::{from_stored, stored_record, Action, Message, Outcome},
@@ -56,7 +60,7 @@ pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
     }
     static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
     let Some(omitted) = LINES.on_event(Instant::now()) else { return };
-    let text = text();
+    let text = report::as_one_line(&text());
     tracing::warn!(omitted, "{text}");
     // The events of a worker have no subscriber, but its error output appears at the driver.
     if is_on_cluster || !tracing::dispatcher::has_been_set() {
@@ -93,12 +97,18 @@ fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
     };
     let Some(class) = class::named(to.class_name()) else { return CallPolicy::default() };
     let policy = class.policy(&method);
-    let is_refused = class.settings().is_atomic && matches!(error.kind(), TaskErrorKind::Failed { .. });
-    if is_refused {
+    let is_undone = class.settings().is_atomic && matches!(error.kind(), TaskErrorKind::Failed { .. });
+    if is_undone || KnownCause::RefusedRow.explains(error.kind()) {
         policy.max_attempts(policy.max_attempts.unwrap_or(1))
     } else {
         policy
     }
+}
+
+fn retention_of(message: &[u8]) -> Option<u64> {
+    let Message { to, .. } = from_stored(message).ok()?;
+    let retention = class::named(to.class_name())?.settings().set_aside_retention?;
+    Some(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn damaged(partition: u16, key: &[u8]) -> StorageError {
@@ -115,6 +125,10 @@ pub(super) struct Transaction {
     pub(super) messages: Vec<Message>,
     /// The receipt of the call, with its stored answer.
     pub(super) receipt: Option<(Receipt, Bytes)>,
+    /// The entity of the call.
+    pub(super) entity: Option<Address>,
+    /// Set if that entity has a table.
+    pub(super) link: Option<Link>,
 }
 
 pub(super) struct Tenure {
@@ -142,15 +156,20 @@ pub(super) struct Tenure {
 }
 
 impl Tenure {
-    /// Loads the ledger of a partition that was just claimed. `first` is the first page of its rows.
+    /// Loads the ledger of a partition that was just claimed. `first` is the first page of its rows, and `answers` that of its answers.
     pub(super) fn load(
         storage: &Arc<dyn Storage>,
         partition: u16,
         epoch: u64,
         first: Page,
+        answers: Page,
     ) -> Result<Arc<Self>, StorageError> {
         let now = now_ms();
         let mut ledger = LedgerCore::new(partition, epoch, now, addressee);
+        ledger.retention_of = retention_of;
+        if let Some((key, _)) = answers.rows.first() {
+            ledger.answers.on_loaded(key, now);
+        }
         #[cfg(feature = "calendar")]
         ledger.reminders.calendar.replace(super::schedule::next_date);
         each_row_from(first, &**storage, partition, rows::ledger(), |(key, value)| {
@@ -232,10 +251,16 @@ impl Tenure {
 
     /// Changes the ledger, and queues the changes of its rows in the same order. Returns the ticket of the last change.
     fn change(self: &Arc<Self>, host: &Host, change: impl FnOnce(&mut LedgerCore, &mut Vec<Change>)) -> u64 {
-        let (mut ledger, mut changes) = (self.ledger.lock(), Vec::new());
+        let mut ledger = self.ledger.lock();
+        let mut changes = Vec::new();
         change(&mut ledger, &mut changes);
+        self.append(host, &mut ledger, changes, None)
+    }
+
+    fn append(self: &Arc<Self>, host: &Host, ledger: &mut LedgerCore, changes: Vec<Change>, link: Option<Link>) -> u64 {
         if !changes.is_empty() {
-            self.appended.store(host.journal.append(self.clone(), changes, ledger.outbox_end()), Ordering::Release);
+            let ticket = host.journal.append(self.clone(), changes, ledger.outbox_end(), link);
+            self.appended.store(ticket, Ordering::Release);
             ledger.reminders.on_queued(self.last_ticket());
         }
         self.metrics.lock().iter_mut().for_each(|share| share.set(ledger.backlog()));
@@ -299,15 +324,15 @@ impl Tenure {
     /// Queues the effects of a call. Returns their ticket. It may block to read a far reminder.
     ///
     /// # Errors
-    /// If they exceed a limit. Nothing is queued then.
+    /// If they exceed a limit, or follow a refused write. Nothing is queued then.
     pub(super) fn commit(self: &Arc<Self>, host: &Host, transaction: Transaction) -> Result<u64, TaskError> {
-        let Transaction { changes: own, messages, receipt } = transaction;
+        let Transaction { mut changes, messages, receipt, entity, link } = transaction;
         let exceeds = |what: String, limit| {
             Err(TaskErrorKind::LimitExceeded { what: format!("{what}; the call has had no effect"), limit }.into())
         };
         let steps: Vec<Step> =
             messages.into_iter().map(|message| Step::of(self.partition, message)).collect::<Result<_, _>>()?;
-        let bytes = own.iter().map(Change::size_bytes).chain(steps.iter().map(Step::size_bytes)).sum::<usize>();
+        let bytes = changes.iter().map(Change::size_bytes).chain(steps.iter().map(Step::size_bytes)).sum::<usize>();
         if bytes > self.write_bytes_max {
             return exceeds(
                 format!("state and messages of one call have {bytes} bytes, too many for this storage"),
@@ -317,38 +342,35 @@ impl Tenure {
         if !steps.is_empty() && self.ledger.lock().outbox_len() + steps.len() > OUTBOX_LEN_MAX {
             return exceeds("too many messages wait for their delivery".to_owned(), OUTBOX_LEN_MAX);
         }
-        let due =
-            steps.iter().filter_map(|step| if let Step::Remind { due, .. } = step { Some(*due) } else { None }).min();
         let (read, schedules) = self.look_up(host, &steps);
-        let ticket = self.change(host, |ledger, changes| {
-            *changes = own;
-            for step in steps {
-                match step {
-                    Step::Post(partition, message) => ledger.post(partition, message, now_ms(), changes),
-                    Step::Remind { name, due, period_ms, message, keeps_ticks, if_absent } => {
-                        let due = match ledger.reminders.schedule_of(&name, schedules.get(&name).copied()) {
-                            Some(_) if if_absent => continue,
-                            Some((due, period)) if keeps_ticks && period == period_ms && period > 0 => due,
-                            _ => due,
-                        };
-                        if !keeps_ticks && !if_absent {
-                            ledger.withdraw_ticks(&name, now_ms(), changes);
-                        }
-                        ledger.remind(name, due, period_ms, message, changes)
-                    }
-                    Step::Forget(answers) => changes.extend(answers.into_iter().map(super::identity::CallId::forget)),
-                    Step::Cancel(name) => {
-                        ledger.withdraw_ticks(&name, now_ms(), changes);
-                        ledger.cancel_reminder(name, changes);
-                    }
-                }
+        // Under this lock, so that no write joins a chain after its refusal.
+        let mut ledger = self.ledger.lock();
+        let first_due = ledger.reminders.first_due();
+        let admitted = link.as_ref().map_or(Ok(()), |link| link.chain.check(u64::MAX, false));
+        for step in steps.into_iter().filter(|_| admitted.is_ok()) {
+            step.apply(&mut ledger, &schedules, link.is_some(), &mut changes);
+        }
+        if let Some(read) = read {
+            ledger.reminders.end_read(read, now_ms());
+        }
+        if let Some((why, entity)) = admitted.err().zip(entity.as_ref()) {
+            return Err(why.into_error(entity, "a call"));
+        }
+        for change in &changes {
+            if let Change::Put(key, _) = change {
+                ledger.answers.on_written(key);
             }
-            read.into_iter().for_each(|read| ledger.reminders.end_read(read, now_ms()));
-            if let Some((receipt, answer)) = receipt {
-                ledger.record(&receipt, answer, changes);
-            }
-        });
-        due.into_iter().for_each(|due| host.clock.wake_at(due));
+        }
+        if let Some((receipt, answer)) = receipt {
+            ledger.record(&receipt, answer, entity.map(|entity| entity.id().0), &mut changes);
+        }
+        let ticket = self.append(host, &mut ledger, changes, link);
+        let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
+        let next = ledger.answers.next_expiry().into_iter().chain(earlier_due).min();
+        drop(ledger);
+        if let Some(next) = next {
+            host.clock.wake_at(next);
+        }
         Ok(ticket)
     }
 
@@ -364,10 +386,14 @@ impl Tenure {
     pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
         if !self.is_lost() {
             let mut ledger = self.ledger.lock();
+            let first_due = ledger.reminders.first_due();
             ledger.reminders.on_stored(self.stored.load(Ordering::Acquire), now_ms());
-            let sweep = ledger.reminders.next_sweep();
+            let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
+            let next = ledger.reminders.next_sweep().into_iter().chain(earlier_due).min();
             self.queue(ledger, |ledger| ledger.release(outbox_end));
-            sweep.into_iter().for_each(|at| host.clock.wake_at(at));
+            if let Some(next) = next {
+                host.clock.wake_at(next);
+            }
             self.send_queued(host);
         }
     }
@@ -397,6 +423,16 @@ impl Tenure {
             warn_of_missed_ticks(&message);
         }
         next
+    }
+
+    /// See [`LedgerCore::on_clock_back`].
+    pub(super) fn on_clock_back(&self, step_ms: u64, now: UnixMs) {
+        self.ledger.lock().on_clock_back(step_ms, now);
+    }
+
+    /// The days on which a stored answer can be.
+    pub(super) fn answer_days(&self) -> Vec<u64> {
+        self.ledger.lock().answers.to_read(now_ms())
     }
 
     /// See [`LedgerCore::retry_for_drain`].
@@ -440,6 +476,9 @@ impl Tenure {
             return;
         }
 
+        if !self.ledger.lock().has_message(number) {
+            return;
+        }
         let failure = match &outcome {
             Outcome::Failed(error) if error.is_exception() => Failure::OfMessage,
             Outcome::Failed(error) => match error.kind() {
@@ -512,6 +551,38 @@ impl Step {
             Action::CancelReminder { name, .. } if partition == own_partition => Self::Cancel(name_of(name)),
             _ => Self::Post(partition, stored_record(&message)?),
         })
+    }
+
+    /// `schedules` are from [`Tenure::look_up`]. `may_be_refused`: the write of the call can still be undone.
+    fn apply(
+        self,
+        ledger: &mut LedgerCore,
+        schedules: &SortedMap<Bytes, Schedule>,
+        may_be_refused: bool,
+        changes: &mut Vec<Change>,
+    ) {
+        match self {
+            Self::Post(partition, message) => ledger.post(partition, message, now_ms(), changes),
+            Self::Remind { name, due, period_ms, message, keeps_ticks, if_absent } => {
+                let due = match ledger.reminders.schedule_of(&name, schedules.get(&name).copied()) {
+                    Some(_) if if_absent => return,
+                    Some((due, period)) if keeps_ticks && period == period_ms && period > 0 => due,
+                    _ => due,
+                };
+                if !keeps_ticks && !if_absent {
+                    ledger.withdraw_ticks(&name, now_ms(), changes);
+                }
+                ledger.remind(name.clone(), due, period_ms, message, changes);
+                if may_be_refused {
+                    ledger.reminders.defer(&name);
+                }
+            }
+            Self::Forget(answers) => changes.extend(answers.into_iter().map(super::identity::CallId::forget)),
+            Self::Cancel(name) => {
+                ledger.withdraw_ticks(&name, now_ms(), changes);
+                ledger.cancel_reminder(name, changes);
+            }
+        }
     }
 
     /// The reminder on the schedule of which its effect depends.

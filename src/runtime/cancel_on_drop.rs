@@ -23,7 +23,8 @@ pub struct CancelOnDrop<T: Data> {
 
 impl<T: Data> ObjectRef<T> {
     /// A future of the value that [cancels](crate::Runtime::cancel) the task if it is dropped before the value is ready. So the work for a
-    /// web request ends when its client leaves. But a method on `&mut self` runs to its end once it has started.
+    /// web request ends when its client leaves. But a method on `&mut self` runs to its end once it has started, and can check
+    /// [`is_cancelled`](crate::is_cancelled).
     pub fn cancel_on_drop(self) -> CancelOnDrop<T> {
         CancelOnDrop { value: self, timeout: None, timer: None }
     }

@@ -48,6 +48,10 @@ impl Database {
         Page { has_more: rows.len() == *limit, rows }
     }
 
+    pub(super) fn size_bytes(&self) -> usize {
+        self.0.values().flat_map(|partition| &partition.rows).map(|(key, value)| key.len() + value.len()).sum()
+    }
+
     /// Whether a stored message has neither taken effect nor failed.
     pub(super) fn has_messages(&self) -> bool {
         self.0.range(..PARTITIONS).any(|(_, Partition { rows, .. })| {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
 use super::{Column, ColumnType, Result, Row, RowPage, State, StateQuery, StateSource};
-use crate::entity::{Store, StoredMessage, StoredReminder, StoredRun};
+use crate::entity::{key_text::unquoted, Store, StoredMessage, StoredReminder, StoredRun};
 
 /// The number of stored rows from which a page is selected.
 const READ_MAX: usize = 10_000;
@@ -103,19 +103,20 @@ rows! {
     }
 }
 
-fn key_text(key: Value) -> String {
-    key.as_str().map_or_else(|| key.to_string(), str::to_owned)
-}
-
-fn message_row(StoredMessage { id, class, key, call, failures, is_set_aside, error }: StoredMessage) -> MessageRow {
+fn message_row(
+    StoredMessage { id, class, key, key_text, call, failures, is_set_aside, error }: StoredMessage,
+) -> MessageRow {
     let state = if is_set_aside { "SET_ASIDE" } else { "WAITING" }.to_owned();
-    MessageRow { id, state, class, key: key_text(key), method: call.map(|call| call.method), failures, error }
+    let key = key_text.unwrap_or_else(|| unquoted(key));
+    MessageRow { id, state, class, key, method: call.map(|call| call.method), failures, error }
 }
 
-fn reminder_row(StoredReminder { class, key, name, due_ms, period_ms, call, .. }: StoredReminder) -> ReminderRow {
+fn reminder_row(
+    StoredReminder { class, key, key_text, name, due_ms, period_ms, call, .. }: StoredReminder,
+) -> ReminderRow {
     ReminderRow {
         class,
-        key: key_text(key),
+        key: key_text.unwrap_or_else(|| unquoted(key)),
         name,
         due_at_us: due_ms.saturating_mul(1_000),
         period_us: period_ms.map(|period| period.saturating_mul(1_000)),

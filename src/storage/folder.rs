@@ -14,11 +14,12 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use rusqlite::{params, Connection, OpenFlags, Row, TransactionBehavior};
+use rusqlite::{params, Connection, ErrorCode, OpenFlags, Row, TransactionBehavior};
 
 use self::checkpoints::Checkpoints;
 use super::{
-    tables::{self, Dialect, TableShape, Tables},
+    inbox::{Inbox, INBOX},
+    tables::{self, Dialect, Refusal, RefusalCause, TableShape, Tables},
     Batch, Location, Page, Role, Storage, StorageError,
 };
 use crate::util::FileLock;
@@ -203,8 +204,9 @@ impl Folder {
         Ok(result)
     }
 
-    fn write_batches(&self, batches: &[Batch]) -> rusqlite::Result<Vec<bool>> {
-        self.write(|database| {
+    fn write_batches(&self, batches: &[Batch]) -> rusqlite::Result<Result<Vec<bool>, Refusal>> {
+        let mut has_changed_tables = false;
+        let written = self.write(|database| {
             let mut check = database.prepare_cached("SELECT 1 FROM partitions WHERE id = ? AND epoch = ?")?;
             let mut delete =
                 database.prepare_cached("DELETE FROM rows WHERE partition = ? AND key >= ? AND key < ?")?;
@@ -227,10 +229,39 @@ impl Folder {
                 batches.iter().zip(&written).filter_map(|(batch, is_written)| is_written.then_some(batch)).collect();
             for (table, action, rows) in self.tables.changes(&current) {
                 let statement = table.statement(Dialect::Sqlite, action, "json_each(?2) WHERE true");
-                database.prepare_cached(&statement)?.execute([&self.namespace, &rows])?;
+                has_changed_tables = true;
+                if let Err(error) =
+                    database.prepare_cached(&statement).and_then(|mut cached| cached.execute([&self.namespace, &rows]))
+                {
+                    // A dropped table or column is no fault of a row.
+                    has_changed_tables = database.prepare(&statement).is_ok();
+                    return Err(error);
+                }
             }
             Ok(written)
-        })
+        });
+        match written {
+            Err(error) if has_changed_tables && is_of_row(&error) => {
+                Ok(Err(Refusal { cause: RefusalCause::Row, message: error.to_string() }))
+            }
+            written => written.map(Ok),
+        }
+    }
+}
+
+/// A function in an index or a trigger fails with the general code, as for malformed JSON.
+fn is_of_row(error: &rusqlite::Error) -> bool {
+    use ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
+    matches!(error.sqlite_error_code(), Some(ConstraintViolation | TooBig | TypeMismatch | Unknown))
+}
+
+impl Inbox for Folder {
+    fn set(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), StorageError> {
+        let written = self.write(|database| match value {
+            Some(value) => database.execute("INSERT OR REPLACE INTO rows VALUES (?, ?, ?)", params![INBOX, key, value]),
+            None => database.execute("DELETE FROM rows WHERE partition = ? AND key = ?", params![INBOX, key]),
+        });
+        written.map(drop).map_err(|error| failed(&self.database, error))
     }
 }
 
@@ -246,12 +277,15 @@ impl Storage for Folder {
     }
 
     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
-        tables::commit_unless_refused(batches, &|batches| match self.write_batches(batches) {
-            Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::ConstraintViolation) => {
-                Ok(Err(error.to_string()))
-            }
-            written => written.map(Ok).map_err(|error| failed(&self.database, error)),
-        })
+        self.commit_with_tables(batches)?.map_err(|refusal| failed(&self.database, refusal.message))
+    }
+
+    fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, Refusal>, StorageError> {
+        self.write_batches(batches).map_err(|error| failed(&self.database, error))
+    }
+
+    fn inbox(&self) -> Option<&dyn Inbox> {
+        Some(self)
     }
 
     fn prepare_table(&self, table: &TableShape) -> Result<bool, StorageError> {

@@ -5,10 +5,12 @@
 //! Invariant: each transaction is sent whole, without a wait for an answer. So a frozen process holds no lock, and a request takes one
 //! round trip.
 
+mod columns;
 mod commit;
 mod connect;
 mod database;
 mod lease;
+mod refusals;
 mod scans;
 mod session;
 mod settings;
@@ -21,12 +23,13 @@ use tokio_postgres::types::Type;
 use self::{
     database::{Database, Executor, Failure, TIMEOUT},
     lease::Lease,
+    refusals::LockPatience,
     scans::Scans,
-    session::BEGIN,
     settings::Settings,
 };
 use super::{
-    tables::{self, Dialect, TableShape, Tables},
+    inbox::{Inbox, INBOX},
+    tables::{Refusal, TableShape, Tables},
     Batch, Location, Page, Role, Scan, Storage, StorageError,
 };
 
@@ -49,17 +52,13 @@ const CLAIM: &str = "changed AS (
     INSERT INTO actinic_partitions SELECT $1, id, used + 1 FROM lease, unnest($5, $6) AS claim(id, used) ORDER BY id
     ON CONFLICT (namespace, partition) DO UPDATE SET epoch = greatest(actinic_partitions.epoch + 1, excluded.epoch)
     RETURNING partition, epoch)";
-const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, NULL), NOT (attnotnull OR atthasdef)
-    FROM pg_attribute WHERE attrelid = to_regclass(quote_ident($1)) AND attnum > 0 AND NOT attisdropped";
-/// A new table or column is empty, so each partition must fill it.
-const FORGET_TABLES: &str = r"DELETE FROM actinic_rows
-    WHERE (namespace, partition, key) IN (SELECT namespace, partition, '\x09'::bytea FROM actinic_partitions)";
 
 pub(super) struct Postgres {
     database: Database,
     lease: Arc<Lease>,
     scans: Arc<Scans>,
     tables: Tables,
+    lock_patience: LockPatience,
     executor: Executor,
 }
 
@@ -74,6 +73,7 @@ impl Postgres {
             lease: Arc::new(Lease::new(database.clone(), cluster)),
             scans: Scans::new(database.clone()),
             tables: Tables::default(),
+            lock_patience: LockPatience::default(),
             database,
             executor,
         };
@@ -107,30 +107,34 @@ async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn prepare_table(database: Database, table: TableShape) -> Result<Vec<tables::StoredColumn>, Failure> {
-    let client = database.connection().await?;
-    let existing = client.query_typed(COLUMNS, &[(&table.name, Type::TEXT)]).await?;
-    let existing = existing.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?)));
-    let existing: Vec<_> = existing.collect::<Result<_, Failure>>()?;
-    let definition = table.definition(Dialect::Postgres, &existing)?;
-    if !definition.is_empty() {
-        let alone = "SELECT pg_advisory_xact_lock(hashtext('actinic schema'))";
-        client.batch_execute(&format!("{BEGIN}; {alone}; {definition} {FORGET_TABLES}; COMMIT")).await?;
-    }
-    client.reuse();
-    Ok(existing)
-}
-
 async fn claim(lease: Arc<Lease>, partitions: Vec<u16>) -> Result<Vec<u64>, Failure> {
     let mut turn = lease.turn().await;
     let used = lease.latest_epochs(&partitions);
     let ids: Vec<i32> = partitions.iter().copied().map(i32::from).collect();
     loop {
-        if let Some(epochs) = turn.write(CLAIM, &[(&ids, Type::INT4_ARRAY), (&used, Type::INT8_ARRAY)]).await? {
+        if let Some(epochs) = turn.write(CLAIM, &[(&ids, Type::INT4_ARRAY), (&used, Type::INT8_ARRAY)], None).await? {
             lease.on_claimed(&epochs);
             return Ok(partitions.iter().map(|partition| epochs.get(partition).copied().unwrap_or_default()).collect());
         }
         turn.take().await?.then_some(()).ok_or(super::IN_USE)?;
+    }
+}
+
+async fn set_in_inbox(database: Database, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Failure> {
+    const SET: &str =
+        "WITH deleted AS (DELETE FROM actinic_rows WHERE namespace = $1 AND partition = $2 AND key = $3 AND $4 IS NULL)
+        INSERT INTO actinic_rows SELECT $1, $2, $3, $4 WHERE $4 IS NOT NULL
+        ON CONFLICT (namespace, partition, key) DO UPDATE SET value = excluded.value";
+    let namespace = &*database.namespace;
+    let partition = i32::from(INBOX);
+    let row: [session::Parameter<'_>; 4] =
+        [(&namespace, Type::TEXT), (&partition, Type::INT4), (&key, Type::BYTEA), (&value, Type::BYTEA)];
+    database.transact(SET, &row, None).await.map(drop)
+}
+
+impl Inbox for Postgres {
+    fn set(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), StorageError> {
+        self.executor.run(TIMEOUT, set_in_inbox(self.database.clone(), key.to_vec(), value.map(<[u8]>::to_vec)))
     }
 }
 
@@ -140,12 +144,16 @@ impl Storage for Postgres {
     }
 
     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+        self.commit_with_tables(batches)?.map_err(|refusal| self.executor.error(&refusal.message.into()))
+    }
+
+    fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, Refusal>, StorageError> {
         let bytes: usize = batches.iter().flat_map(|batch| &batch.puts).map(|(_, value)| value.len()).sum();
         let limit = TIMEOUT + Duration::from_secs(bytes as u64 >> 20);
-        tables::commit_unless_refused(batches, &|batches| {
-            let rows = self.tables.changes(&Vec::from_iter(batches));
-            self.executor.run(limit, commit::commit(self.lease.clone(), commit::Writes::of(batches), rows))
-        })
+        let rows = self.tables.changes(&Vec::from_iter(batches));
+        let lock_timeout = (!rows.is_empty()).then(|| self.lock_patience.timeout());
+        let request = commit::commit(self.lease.clone(), commit::Writes::of(batches), rows, lock_timeout);
+        Ok(self.executor.run(limit, request)?.inspect_err(|refusal| self.lock_patience.on_refusal(refusal)))
     }
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
@@ -160,9 +168,12 @@ impl Storage for Postgres {
     }
 
     fn prepare_table(&self, table: &TableShape) -> Result<bool, StorageError> {
-        let existing = self.executor.run(TIMEOUT, prepare_table(self.database.clone(), table.clone()))?;
-        self.tables.add(table, existing);
+        self.tables.add(table, columns::prepare(&self.executor, &self.database, table)?);
         Ok(true)
+    }
+
+    fn inbox(&self) -> Option<&dyn Inbox> {
+        Some(self)
     }
 
     fn revocation(&self, partition: u16, epoch: u64) -> Option<StorageError> {

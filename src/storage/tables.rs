@@ -51,8 +51,26 @@ pub(crate) enum RowAction {
     /// Also empties the columns of other builds, since this build would leave them outdated.
     Fill,
     Delete,
+    /// Gives a row the key in its first cell.
+    Rename,
     /// Deletes the rows of the partition that an earlier epoch has written.
     Sweep,
+}
+
+/// The database has not written a commit, because of what its user has put on a table.
+#[derive(Clone, Debug)]
+pub struct Refusal {
+    pub(crate) cause: RefusalCause,
+    /// That of the database.
+    pub(crate) message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RefusalCause {
+    /// A constraint, an index or a trigger, which would refuse the same row again.
+    Row,
+    LockedRow,
+    LockedTable,
 }
 
 /// A partition and its epoch as one number.
@@ -62,6 +80,12 @@ pub(crate) fn claim(partition: u16, epoch: u64) -> u64 {
 
 pub(super) fn is_change((key, _): &Row) -> bool {
     key.first() == Some(&CHANGE)
+}
+
+/// The table and the key of the row, if this is the change of a table.
+pub(crate) fn row_of(change: &Change) -> Option<(&str, &str)> {
+    let Change::Put(key, _) = change else { return None };
+    std::str::from_utf8(key.strip_prefix(&[CHANGE])?).ok()?.split_once('\0')
 }
 
 impl SqlType {
@@ -145,6 +169,11 @@ impl TableShape {
                 each(&|_, name, _| format!(r#", "{name}" = excluded."{name}""#)),
             ),
             RowAction::Delete => format!("{delete} AND key IN (SELECT value->>1 FROM {rows})"),
+            RowAction::Rename => format!(
+                r#"UPDATE "{table}" SET key = renamed.actinic_to
+                FROM (SELECT value->>1 AS actinic_from, value->>2 AS actinic_to FROM {rows}) AS renamed
+                WHERE namespace = {namespace} AND key = renamed.actinic_from"#
+            ),
             // With `IS TRUE`, PostgreSQL hashes the list instead of planning a join.
             RowAction::Sweep => format!(
                 "{delete} AND {CLAIM} NOT IN (SELECT {claim} FROM {rows})
@@ -172,7 +201,7 @@ impl Tables {
         let mut changes = Vec::new();
         for table in &*self.0.read() {
             let prefix = [&[CHANGE], table.name.as_bytes(), &[0]].concat();
-            for action in [RowAction::Put, RowAction::Fill, RowAction::Delete, RowAction::Sweep] {
+            for action in [RowAction::Put, RowAction::Fill, RowAction::Delete, RowAction::Rename, RowAction::Sweep] {
                 let puts = batches.iter().flat_map(|batch| &batch.puts).filter(|(key, _)| key.starts_with(&prefix));
                 let rows: Vec<_> = puts
                     .filter_map(|(_, value)| value.strip_prefix(&[action as u8]))
@@ -182,26 +211,5 @@ impl Tables {
             }
         }
         changes
-    }
-}
-
-/// Commits the batches, apart from those with a row that a constraint or an index of the user refuses. `commit` returns such a refusal
-/// as its inner error. No repetition would succeed, so that batch counts as not written.
-pub(super) fn commit_unless_refused<E>(
-    batches: &[Batch],
-    commit: &impl Fn(&[Batch]) -> Result<Result<Vec<bool>, String>, E>,
-) -> Result<Vec<bool>, E> {
-    match commit(batches)? {
-        Ok(written) => Ok(written),
-        Err(refusal) if batches.len() <= 1 => {
-            actinic_actors::report::warn(&format!(
-                "the table of a durable class has refused a row; drop that constraint or index: {refusal}"
-            ));
-            Ok(vec![false; batches.len()])
-        }
-        Err(_) => {
-            let (first, second) = batches.split_at(batches.len() / 2);
-            Ok([commit_unless_refused(first, commit)?, commit_unless_refused(second, commit)?].concat())
-        }
     }
 }

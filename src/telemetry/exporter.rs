@@ -5,7 +5,10 @@
 
 use std::{fmt::Display, fs, io, sync::Arc, time::Duration};
 
-use actinic_actors::{environment::variable, report::warn_once};
+use actinic_actors::{
+    environment::variable,
+    report::{warn, warn_once},
+};
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::{
     Protocol, SpanExporter, WithExportConfig, WithHttpConfig, OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT,
@@ -115,9 +118,9 @@ impl HttpClient for CollectorClient {
     /// The batch processor calls this on a thread of its own, so it may block.
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let sent = self.0.run(request.map(Vec::<u8>::from));
-        let response = sent.inspect_err(|error| tracing::warn!(%error, "cannot send spans to the OTLP collector"))?;
+        let response = sent.inspect_err(|error| warn(&format!("cannot send spans to the OTLP collector: {error}")))?;
         if !response.status().is_success() {
-            tracing::warn!(status = %response.status(), "the OTLP collector has refused spans");
+            warn(&format!("the OTLP collector has refused spans with the status {}", response.status()));
         }
         // The status decides: a retry after a broken body would duplicate the spans.
         Ok(response.map(|mut body| body.read_to_vec().unwrap_or_default().into()))

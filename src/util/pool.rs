@@ -221,7 +221,7 @@ where
 
 /// Whether a call to the actor could wait for ever. A cancelled task does not wait for the resources.
 fn lacks_resources(actor: &impl Handle) -> bool {
-    (actor.raw().waits_for_resources() || actor.raw().is_restarting()) && !crate::is_cancelled()
+    (actor.raw().waits_for_resources() || actor.raw().is_restarting()) && !crate::is_interrupted()
 }
 
 fn no_actor() -> TaskError {

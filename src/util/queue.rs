@@ -280,7 +280,7 @@ fn wait_unless_cancelled<T: Data>(
         return answer_of(&operation(timeout.or(Some(Duration::ZERO))));
     }
     let call = operation(timeout);
-    if actinic::is_cancelled() || (call.get().is_err() && !call.has_come()) {
+    if crate::is_interrupted() || (call.get().is_err() && !call.has_come()) {
         Cancel::cancel(&call);
     }
     // It may have taken an item that must be restored.

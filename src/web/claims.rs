@@ -42,10 +42,13 @@ impl Claims {
         visit
     }
 
-    /// With `None`, it only reads.
-    fn first_response(&self, response: Option<StoredResponse>) -> Option<StoredResponse> {
-        if let Some((activation, call)) = Activation::current().filter(|_| response.is_none()) {
-            activation.with_effects(call, |effects| effects.id = None);
+    /// With `None`, it only reads. The response is erased with each of the `called` entities.
+    fn first_response(&self, response: Option<StoredResponse>, called: Vec<u64>) -> Option<StoredResponse> {
+        if let Some((activation, call)) = Activation::current() {
+            activation.with_effects(call, |effects| {
+                effects.id = effects.id.filter(|_| response.is_some());
+                effects.concerns = called;
+            });
         }
         response
     }
@@ -59,8 +62,9 @@ fn claims_of(key: u128) -> ClaimsHandle {
 pub(super) async fn first_response(
     key: u128,
     own: Option<StoredResponse>,
+    called: Vec<u64>,
 ) -> Result<Option<StoredResponse>, TaskError> {
-    claims_of(key).first_response(own).await
+    claims_of(key).first_response(own, called).await
 }
 
 /// One arrival of a request.
@@ -112,7 +116,7 @@ pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stor
             let first = claims_of(key).first_visit(visit).await?;
             check_content(first.content, own)?;
             if first != visit {
-                if let Some(response) = first_response(key, None).await? {
+                if let Some(response) = first_response(key, None, Vec::new()).await? {
                     return Ok(Claimed::Answered(response));
                 }
             }

@@ -116,7 +116,7 @@ pub(super) async fn store(response: ServiceResponse, key: Arc<RequestKey>) -> Se
     let mut headers: Vec<_> = headers.collect();
     headers.sort_by(|(one, _), (other, _)| one.cmp(other));
     let own = StoredResponse { status: head.status().as_u16(), headers, body: body.clone(), opaque_error };
-    let response = match claims::first_response(key.key, Some(own.clone())).await {
+    let response = match claims::first_response(key.key, Some(own.clone()), key.called_entities()).await {
         Ok(Some(first)) if first != own => first.replay(),
         Ok(_) => head.set_body(body).map_into_boxed_body(),
         Err(error) => HttpResponse::from_error(error),

@@ -91,7 +91,8 @@ fn numbered_events<T: Serialize, E: Into<Error>>(
 ) -> HttpResponse {
     const CUT_OFF: &str = "event: failure\ndata: {\"error\":\"the server has ended before the stream\"}\n\n";
     let events = values.map(|(id, item)| match text(item) {
-        Ok(value) => format!("{}data: {value}\n\n", id_line(id)),
+        // In JSON, such as that of a `RawValue`, a line break is only white space.
+        Ok(value) => format!("{}data: {}\n\n", id_line(id), value.replace(['\n', '\r'], " ")),
         Err(error) => format!("{}event: failure\ndata: {error}\n\n", id_line(id)),
     });
     // A drain ends subscriptions, and their clients must connect again.

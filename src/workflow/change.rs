@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use actinic_actors::entities::core::run::{
-    kind_and_name, Entry, Origin, Phase, RunKey, RunState, StepOutcome, StepState, Watcher,
+    kind_and_name, Entry, Expiry, Origin, Phase, RunKey, RunState, StepOutcome, StepState, Watcher,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -285,6 +285,17 @@ impl Change<'_> {
             myself().tell().advance();
         }
         Ok(())
+    }
+
+    pub(super) fn expire(&mut self, retention_ms: u64) {
+        match self.run.expiry(retention_ms, now_ms()) {
+            Some(Expiry::Stamp) => {
+                self.run.kept_since_ms = Some(now_ms());
+                self.write = Some(StateWrite::Snapshot);
+            }
+            Some(Expiry::Delete) => self.delete(),
+            None => {}
+        }
     }
 
     pub(super) fn delete(&mut self) {

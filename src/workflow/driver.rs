@@ -158,7 +158,7 @@ fn finish(pass: &mut Pass, result: Result<Bytes, ErrorText>) {
         Err(_) if pass.run.is_cancelled && pass.run.failed.is_empty() => Phase::Cancelled,
         Err(error) => Phase::Failed(brief(error)),
     };
-    pass.record(Entry::Finished { phase, has_opaque_error: is_opaque });
+    pass.record(Entry::Finished { phase, has_opaque_error: is_opaque, at_ms: Some(now_ms()) });
 }
 
 /// Runs a pass, and stores all its writes. `flush` stores the next ones, and gives the number of all that are stored.

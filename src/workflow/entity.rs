@@ -159,6 +159,11 @@ impl RunEntity {
     }
 
     #[remote(concurrency_group = "actinic.changes")]
+    fn expire(&self, retention_ms: u64) {
+        Change::make(&self.0, |change| change.expire(retention_ms));
+    }
+
+    #[remote(concurrency_group = "actinic.changes")]
     fn delete(&self) {
         Change::make(&self.0, |change| change.delete())
     }

@@ -76,7 +76,6 @@ pub(crate) fn cents_when_quiet(rt: &Runtime, key: u32) -> i64 {
 }
 
 /// Runs a test in a child process. `None` within that child.
-#[cfg(any(feature = "web", feature = "workflows"))]
 pub(crate) fn stderr_of(test: &str) -> Option<String> {
     const IS_CHILD: &str = "ATTEMPTS_CHILD";
     std::env::var_os(IS_CHILD).is_none().then(|| {

@@ -11,12 +11,14 @@ mod actix_model;
 mod actors;
 mod attempts;
 mod backlog;
+mod call_timers;
 #[cfg(target_os = "linux")]
 mod changed_builds;
 #[cfg(all(feature = "opentelemetry", feature = "web"))]
 #[allow(dead_code)]
 #[path = "../support/collector.rs"]
 mod collector;
+mod databases;
 #[cfg(all(feature = "postgres", target_os = "linux"))]
 #[path = "../../examples/shop-service/drill/delay.rs"]
 mod delay;
@@ -27,6 +29,7 @@ mod drains;
 mod durable;
 mod ends;
 mod entities;
+mod erasures;
 mod exports;
 mod faults;
 #[cfg(feature = "web")]
@@ -36,6 +39,7 @@ mod hook_order;
 #[cfg(all(feature = "postgres", target_os = "linux"))]
 mod hosted_postgres;
 mod inline;
+mod keys;
 mod life_races;
 #[path = "../rules/lives/durable.rs"]
 mod lives;
@@ -56,6 +60,7 @@ mod plain_drains;
 mod postgres;
 #[path = "../support/processes.rs"]
 mod processes;
+mod refusals;
 mod reminders;
 #[cfg(feature = "web")]
 mod repeated_requests;

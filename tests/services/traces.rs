@@ -161,6 +161,24 @@ fn a_shop() {
     std::io::stdin().lines().for_each(drop);
 }
 
+#[test]
+fn a_refusal_of_the_collector_gives_a_warning() {
+    use std::io::{BufRead, BufReader, Write};
+
+    let collector = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut shop = Command::new(std::env::current_exe().unwrap());
+    shop.env("OTEL_EXPORTER_OTLP_ENDPOINT", format!("http://{}", collector.local_addr().unwrap()));
+    shop.args(["--exact", "traces::a_shop", "--nocapture"]).env(MODE, "embedded").env("OTEL_BSP_SCHEDULE_DELAY", "50");
+    let mut shop = shop.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut connection, _) = collector.accept().unwrap();
+    BufReader::new(&connection).read_line(&mut String::new()).unwrap();
+    connection.write_all(b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n").unwrap();
+    let mut lines = BufReader::new(shop.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("refused spans with the status 401")));
+    shop.kill().unwrap();
+    shop.wait().unwrap();
+}
+
 /// The spans from the one with this name up to the request. `None` while one of them is missing.
 fn ancestry<'a>(spans: &'a BTreeMap<String, Value>, name: &str) -> Option<Vec<&'a Value>> {
     let first = spans.values().find(|span| span["name"] == name);

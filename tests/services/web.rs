@@ -354,3 +354,11 @@ fn a_service_ends_with_an_error_when_its_node_is_killed() {
     });
     assert_eq!(served.unwrap().unwrap_err().kind(), std::io::ErrorKind::NotConnected);
 }
+
+#[actix_web::test]
+async fn an_event_with_raw_json_stays_one_line() {
+    let raw = serde_json::value::RawValue::from_string("{\r\n\"a\": 1\n}".to_owned());
+    let response = actinic::web::events(futures::stream::iter([Ok::<_, TaskError>(raw.unwrap())]));
+    let body = actix_web::body::to_bytes(response.into_body()).await.unwrap();
+    assert!(String::from_utf8_lossy(&body).contains("data: {  \"a\": 1 }\n\n"), "{body:?}");
+}

@@ -16,3 +16,4 @@ mod runs;
 mod simulator;
 mod stalls;
 mod tokio_tasks;
+mod years;

@@ -118,8 +118,9 @@ fn test_names() -> BTreeSet<String> {
             let function = line.trim_start_matches("pub ").trim_start_matches("async ").strip_prefix("fn ");
             let attributes =
                 lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("//"));
-            // The macro `both!` makes tests of the functions with this parameter.
-            let is_in_both = uses_both && line.ends_with("rt: Runtime) {");
+            // The macros `both!` and `on_each_database!` make tests of the functions with these parameters.
+            let is_in_both =
+                (uses_both && line.ends_with("rt: Runtime) {")) || line.ends_with("(database: &Database) {");
             if is_in_both || attributes.into_iter().any(|line| line.starts_with("#[") && says(line, "test")) {
                 names.extend(function.and_then(|rest| rest.split(['(', '<']).next()).map(str::to_owned));
             }

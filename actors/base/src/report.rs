@@ -41,9 +41,36 @@ pub fn is_built_in(class: &str) -> bool {
     class.starts_with("actinic::") || class.starts_with("actinic_")
 }
 
+/// The text with escapes for the characters that begin another line, or steer a terminal.
+#[must_use]
+pub fn as_one_line(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for letter in text.chars() {
+        let changes_direction =
+            matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if letter.is_control() || changes_direction {
+            line.extend(letter.escape_default());
+        } else {
+            line.push(letter);
+        }
+    }
+    line
+}
+
 fn write(text: &str) {
+    let text = as_one_line(text);
     crate::log!(warn, "{text}");
     if !tracing::dispatcher::has_been_set() {
         let _ = writeln!(std::io::stderr(), "actinic: {text}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_of_a_user_steers_no_terminal() {
+        assert_eq!(as_one_line("a\n\u{1b}[2J茶\u{202e}"), r"a\n\u{1b}[2J茶\u{202e}");
     }
 }

@@ -10,11 +10,7 @@ use serde_json::{json, Value};
 
 /// Escapes control characters, and characters that change the text direction.
 pub(crate) fn plain(text: impl ToString) -> String {
-    let steers = |c: char| {
-        c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    let escaped = |c: char| if steers(c) { c.escape_default().to_string() } else { c.to_string() };
-    text.to_string().chars().map(escaped).collect()
+    actinic_actors::report::as_one_line(&text.to_string())
 }
 
 /// Prints the status as text.

@@ -34,7 +34,7 @@ enum What {
     /// Prints one entity. Exits with 1 if it has no stored state.
     Get {
         class: String,
-        /// A text, or JSON such as 7 or ["north",7].
+        /// A text, a UUID, or JSON such as 7 or ["north",7].
         #[arg(allow_negative_numbers = true)]
         key: String,
     },
@@ -53,7 +53,7 @@ enum What {
     /// Prints a class, an entity, or the whole namespace of a stopped service, in the exact form that `import` reads.
     Export {
         class: Option<String>,
-        /// A text, or JSON such as 7 or ["north",7].
+        /// A text, a UUID, or JSON such as 7 or ["north",7].
         #[arg(allow_negative_numbers = true)]
         key: Option<String>,
     },
@@ -65,16 +65,23 @@ enum What {
     /// Deletes the state and the reminders of an entity of a stopped service.
     Delete {
         class: String,
-        /// A text, or JSON such as 7 or ["north",7].
+        /// A text, a UUID, or JSON such as 7 or ["north",7].
         #[arg(allow_negative_numbers = true)]
         key: String,
     },
-    /// Gives a message that a stopped service has set aside all its attempts again.
+    /// Removes all that is stored about an entity, also while the service runs: state, reminders, messages to it, and answers.
+    Erase {
+        class: String,
+        /// A text, a UUID, or JSON such as 7 or ["north",7].
+        #[arg(allow_negative_numbers = true)]
+        key: String,
+    },
+    /// Gives a message that is set aside all its attempts again.
     Retry {
         /// Its id in `actinic store messages`.
         id: String,
     },
-    /// Deletes a message that a stopped service has set aside.
+    /// Deletes a message that is set aside.
     Drop {
         /// Its id in `actinic store messages`.
         id: String,
@@ -126,10 +133,23 @@ fn import(command: &StoreCommand, file: &std::path::Path) -> Outcome {
     Ok(())
 }
 
+fn erase(store: &Store, class: &str, key: &str) -> Outcome {
+    if let Some(entity) = store.find(class, key)? {
+        store.erase(&entity)?;
+        say!("erased the entity");
+        return Ok(());
+    }
+    for entity in StoredAddress::readings(class, key) {
+        store.erase(&entity)?;
+    }
+    Err("no such entity has a state or a reminder, so only its messages and answers were erased, if it had any".into())
+}
+
 pub(crate) fn run(command: &StoreCommand) -> Outcome {
     let StoreCommand { storage, namespace, what } = command;
     let open = || Store::open(storage, namespace);
     let stopped = || Store::open_stopped(storage, namespace);
+    let stopped_or_running = || stopped().or_else(|_| open());
     match what {
         What::Entities { class } => print_lines(open()?.entities(class.as_deref())),
         What::Get { class, key } => {
@@ -158,10 +178,13 @@ pub(crate) fn run(command: &StoreCommand) -> Outcome {
             let store = stopped()?;
             report(store.delete(&find(&store, class, key)?)?, "deleted the entity", NO_ENTITY)
         }
-        What::Retry { id } => {
-            report(stopped()?.retry_message(id)?, "the next start sends the message again", NO_MESSAGE)
-        }
-        What::Drop { id } => report(stopped()?.drop_message(id)?, "dropped the message", NO_MESSAGE),
+        What::Erase { class, key } => erase(&stopped_or_running()?, class, key),
+        What::Retry { id } => report(
+            stopped_or_running()?.retry_message(id)?,
+            "the service sends the message again, now or at its next start",
+            NO_MESSAGE,
+        ),
+        What::Drop { id } => report(stopped_or_running()?.drop_message(id)?, "dropped the message", NO_MESSAGE),
         What::Copy { to } => {
             say!("copied {} rows", Store::copy(storage, to, namespace)?);
             Ok(())

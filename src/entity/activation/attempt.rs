@@ -5,7 +5,10 @@ use std::{any::Any, cell::LazyCell, convert::Infallible, sync::Arc};
 use actinic_actors::{
     error::TaskError,
     report::warn_once_for,
-    runtime::{actor::AnyActor, engine::Engine},
+    runtime::{
+        actor::{timer::CallTimers, AnyActor},
+        engine::Engine,
+    },
 };
 use actinic_gcs::TaskId;
 use bytes::Bytes;
@@ -17,6 +20,7 @@ use crate::{
         hosted_call::ANSWER_BYTES_MAX,
         identity::CallId,
         ledger::{Failure, Receipt, Seen},
+        refusal::{NotStored, Written},
         rows::{self, Change, STATE},
         tenure::{now_ms, Tenure, Transaction, EARLY},
         trial::{is_verdict, Trial},
@@ -29,7 +33,7 @@ use crate::{
 /// Why a call does not run.
 pub(in crate::entity) enum Skipped {
     /// It has taken effect before, with this stored answer. The ticket may not be decided yet.
-    Repeated(Bytes, Arc<Tenure>, u64),
+    Repeated(Bytes, Option<Written>),
     Failed(TaskError),
 }
 
@@ -87,7 +91,11 @@ impl Attempt {
                         activation.address.unavailable(method, "an earlier attempt still runs"),
                     ))
                 }
-                Seen::Done(answer) => return Err(Skipped::Repeated(answer, tenure.clone(), tenure.last_ticket())),
+                Seen::Done(answer) => {
+                    let chain = activation.saved.lock().chain.clone();
+                    let written = Written { chain, ..Written::of_ledger(tenure.clone(), tenure.last_ticket()) };
+                    return Err(Skipped::Repeated(answer, Some(written)));
+                }
             }
         }
         let changes_state = is_durable && entry.is_change();
@@ -137,9 +145,8 @@ impl Attempt {
     ) -> Result<Self, Skipped> {
         let Some((mut id, tenure)) = id.zip(self.tenure.as_ref()) else { return Ok(self) };
         id.is_idempotent = self.activation.class.is_durable() && id.keeps_answer_of(self.method);
-        let Activation { host, saved, .. } = &*self.activation;
+        let host = &self.activation.host;
         if id.is_idempotent {
-            let ticket = saved.lock().ticket;
             let read = self.stored_answer(tenure, id)?;
             // A read can run again.
             if let Some(row) =
@@ -148,15 +155,11 @@ impl Attempt {
                 let reused = || {
                     TaskError::failed(method, &host.name(), "this idempotency key was used with other arguments".into())
                 };
-                let (answer, tenure) = (id.answer_in(&row, has_set).ok_or_else(reused), tenure.clone());
+                let answer = id.answer_in(&row, has_set).ok_or_else(reused);
                 // Later messages wait for the receipt of this one.
                 let written =
                     self.commit(None, None, || answer.clone().unwrap_or_default()).map_err(Skipped::Failed)?;
-                return Err(Skipped::Repeated(
-                    answer.map_err(Skipped::Failed)?,
-                    tenure,
-                    written.map_or(ticket, |(_, ticket)| ticket),
-                ));
+                return Err(Skipped::Repeated(answer.map_err(Skipped::Failed)?, written));
             }
         }
         self.activation.with_effects(self.call, |effects| effects.id = Some(id));
@@ -168,7 +171,7 @@ impl Attempt {
         let Activation { host, address, saved, .. } = &*self.activation;
         let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
         host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
-        let read = host.patiently(|| id.read_answer(tenure, now_ms()));
+        let read = host.patiently(|| id.read_answer(tenure));
         read.map_err(|error| Skipped::Failed(address.not_run(self.method.info.name, error)))
     }
 
@@ -181,12 +184,13 @@ impl Attempt {
         let has_failed = Opaque::of(&stored.as_deref().is_none_or(CallId::is_failure));
         let answer = stored_record(&has_failed.map(|has_failed| vec![has_failed])).map_err(Skipped::Failed)?;
         if stored.is_none() {
-            activation.with_effects(self.call, |effects| effects.changes = id.write_answer(failure, now_ms()));
+            let changes = id.write_answer(failure, &[activation.address.owner()], now_ms());
+            activation.with_effects(self.call, |effects| effects.changes = changes);
         }
         let written = self.commit(None, None, || answer.clone()).map_err(Skipped::Failed)?;
-        let ticket = written.map_or(0, |(_, ticket)| ticket);
+        let ticket = written.as_ref().map_or(0, |written| written.ticket);
         activation.saved.lock().unwritten.push((id.hash, ticket));
-        Err(Skipped::Repeated(answer, tenure, ticket))
+        Err(Skipped::Repeated(answer, written))
     }
 
     /// Runs user code.
@@ -211,11 +215,14 @@ impl Attempt {
         mut self,
         state: Option<&dyn Any>,
         answer: impl FnOnce() -> Bytes,
-    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+    ) -> Result<Option<Written>, TaskError> {
         drop(self.take_effects());
         let is_unchanged = self.before.is_some() && state.and_then(|state| self.hash_of(state)) == self.before;
         let written = self.queue(None, None, answer)?;
         if self.changes_state && !is_unchanged {
+            if self.before.is_some() && !self.activation.class.settings().is_atomic {
+                warn_of_discarded_change(self.method.info.name);
+            }
             self.is_committed = false;
             self.activation.saved.lock().is_spoiled = true;
             self.activation.cell.on_served();
@@ -240,7 +247,7 @@ impl Attempt {
         state: Option<&dyn Any>,
         event: Option<Vec<u8>>,
         answer: impl FnOnce() -> Bytes,
-    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+    ) -> Result<Option<Written>, TaskError> {
         self.queue(state, event, answer)
     }
 
@@ -249,17 +256,24 @@ impl Attempt {
         state: Option<&dyn Any>,
         event: Option<Vec<u8>>,
         answer: impl FnOnce() -> Bytes,
-    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+    ) -> Result<Option<Written>, TaskError> {
         self.has_returned = true;
         let Some(tenure) = self.tenure.clone() else {
             self.is_committed = true;
             return Ok(None);
         };
-        let Effects { messages, mut changes, acks, deletes_state, failure, id, write, .. } = self.take_effects();
+        let Effects { messages, mut changes, acks, deletes_state, failure, id, write, mut concerns, timers, .. } =
+            self.take_effects();
         let id = id.filter(|id| id.is_idempotent);
         failure.map_or(Ok(()), Err)?;
         let answer = LazyCell::new(answer);
-        changes.extend(id.into_iter().flat_map(|id| id.write_answer(self.kept_of(&answer, &tenure), now_ms())));
+        if let Some(id) = id {
+            // The answers of built-in classes have no values of their own.
+            if !self.activation.class.is_built_in() {
+                concerns.push(self.activation.address.owner());
+            }
+            changes.extend(id.write_answer(self.kept_of(&answer, &tenure), &concerns, now_ms()));
+        }
         if let Some(state) = state.filter(|_| self.changes_state) {
             let write = if deletes_state { Some(StateWrite::Delete) } else { write };
             if let Some(write) = write.or_else(|| self.method.info.exclusive.then(|| self.declared_write(event))) {
@@ -275,9 +289,16 @@ impl Attempt {
             (receipt, answer)
         });
         let mut ticket = 0;
-        if receipt.is_some() || !changes.is_empty() || !messages.is_empty() {
+        let is_own = receipt.is_some() || !changes.is_empty() || !messages.is_empty();
+        let link = self.activation.saved.lock().link(true);
+        let chain = link.as_ref().map(|link| link.chain.clone());
+        if is_own {
             let has_receipt = receipt.is_some();
-            ticket = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt })?;
+            let entity = Some(self.activation.address.clone());
+            let queued = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt, entity, link });
+            // After a refusal, the call is no cause of its own failure.
+            self.has_returned = !chain.as_ref().is_some_and(|chain| chain.is_refused());
+            ticket = queued?;
             self.receipt.take_if(|_| has_receipt);
         }
         self.is_committed = true;
@@ -293,13 +314,27 @@ impl Attempt {
                 saved.acks.clear();
             }
         }
+        let written = Written { tenure, ticket, chain, is_own };
+        self.start_timers(timers, &written);
         if deletes_state {
             // The call has succeeded, so the restart needs no pause.
             self.activation.cell.on_served();
             // The constructor and the hook `started` run as at any other start.
             self.activation.reload("its state was deleted");
         }
-        Ok(Some((tenure, ticket)))
+        Ok(Some(written))
+    }
+
+    /// The timers of the call tick once it is stored, or may be.
+    fn start_timers(&self, mut timers: CallTimers, written: &Written) {
+        let node = self.activation.cell.node();
+        if timers.on_returned(&node.actors.timers) {
+            self.activation.host.when_stored(node, Some(written.clone()), |_, stored| {
+                if matches!(stored, Ok(()) | Err(NotStored::Uncertain(_))) {
+                    timers.release();
+                }
+            });
+        }
     }
 
     /// The answer of an idempotent call, or nothing if it is too large. A read can run again, so it keeps less than a change.
@@ -361,6 +396,15 @@ impl Attempt {
     }
 }
 
+fn warn_of_discarded_change(method: &str) {
+    warn_once_for(&format!("discarded {method}"), || {
+        format!(
+            "`{method}` has changed its state and returned `Err`, and its idempotency key undoes that change. To keep it, \
+             return the refusal as a value; if the undo is intended, mark the class `atomic`"
+        )
+    });
+}
+
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
@@ -385,7 +429,7 @@ impl Drop for Attempt {
             match self.is_committed {
                 true => self.activation.when_stored(&node, then),
                 false => node.call_back("the answer of an entity", |node| {
-                    then(node, Err("the call that has sent its answer was rolled back".to_owned()))
+                    then(node, Err(NotStored::Undone("the call that has sent its answer was rolled back".to_owned())))
                 }),
             }
         }

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::entity::{
     address::Address,
+    key_text,
     ledger::{reminders, FailureRecord},
     rows,
     wire::{from_stored, Action, Input, Message},
@@ -21,6 +22,9 @@ pub struct StoredEntity {
     pub class: String,
     /// Its key.
     pub key: Value,
+    /// The readable form of that key, if it differs, as for a `Uuid`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_text: Option<String>,
     /// The version of the class that has stored `state`.
     pub version: u32,
     /// Its state before `events`.
@@ -49,6 +53,9 @@ pub struct StoredMessage {
     pub class: String,
     /// The key of its receiver.
     pub key: Value,
+    /// The readable form of that key, if it differs, as for a `Uuid`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_text: Option<String>,
     /// `None` if it sets or cancels a reminder.
     #[serde(flatten)]
     pub call: Option<StoredCall>,
@@ -68,6 +75,9 @@ pub struct StoredReminder {
     pub class: String,
     /// The key of its entity.
     pub key: Value,
+    /// The readable form of that key, if it differs, as for a `Uuid`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_text: Option<String>,
     /// Its name.
     pub name: String,
     /// When it fires next, in milliseconds since 1970.
@@ -87,7 +97,15 @@ impl StoredEntity {
         let ((address, _), (version, state)) = (Address::split(key)?, snapshot.split_first_chunk()?);
         let events = events.iter().map(|event| StoredCall::of_event(&address, event)).collect::<Option<_>>()?;
         let (class, key) = (address.class_name().to_owned(), json(address.key())?);
-        Some(Self { class, key, version: u32::from_be_bytes(*version), state: json_of(&address, state)?, events })
+        let key_text = other_text(&address, &key);
+        Some(Self {
+            class,
+            key,
+            key_text,
+            version: u32::from_be_bytes(*version),
+            state: json_of(&address, state)?,
+            events,
+        })
     }
 }
 
@@ -108,7 +126,17 @@ impl StoredMessage {
         let Message { to, action } = from_stored(value.get(size_of::<u16>()..)?).ok()?;
         let FailureRecord { count, is_set_aside, error, .. } = failures;
         let (class, key, call) = (to.class_name().to_owned(), json(to.key())?, StoredCall::of_action(&to, action));
-        Some(Self { id, class, key, call, failures: count, is_set_aside, error: (count > 0).then_some(error) })
+        let key_text = other_text(&to, &key);
+        Some(Self {
+            id,
+            class,
+            key,
+            key_text,
+            call,
+            failures: count,
+            is_set_aside,
+            error: (count > 0).then_some(error),
+        })
     }
 }
 
@@ -117,9 +145,11 @@ impl StoredReminder {
         let ((address, name), ((due_ms, period_ms), message)) = (Address::split(key)?, reminders::split_row(value)?);
         let action = from_stored::<Message>(message).ok()?.action;
         let Action::Call { schedule, .. } = &action else { return None };
+        let key = json(address.key())?;
         Some(Self {
             class: address.class_name().to_owned(),
-            key: json(address.key())?,
+            key_text: other_text(&address, &key),
+            key,
             name: String::from_utf8_lossy(name).into_owned(),
             due_ms,
             period_ms: Some(period_ms).filter(|period| *period > 0 && schedule.is_none()),
@@ -130,7 +160,7 @@ impl StoredReminder {
 }
 
 pub(in crate::entity) fn json(stored: &[u8]) -> Option<Value> {
-    from_stored(stored).map(|Json::<false>(value)| value).ok()
+    from_stored(stored).map(|Json::<AS_NUMBERS>(value)| value).ok()
 }
 
 /// Whether all bytes within the values of this entity are stored values themselves. A run of a workflow keeps its input and results so.
@@ -140,21 +170,36 @@ pub(super) fn nests_values(entity: &Address) -> bool {
 
 pub(in crate::entity) fn json_of(entity: &Address, stored: &[u8]) -> Option<Value> {
     match nests_values(entity) {
-        true => from_stored(stored).map(|Json::<true>(value)| value).ok(),
+        true => from_stored(stored).map(|Json::<AS_VALUES>(value)| value).ok(),
         false => json(stored),
     }
 }
 
-/// Unlike `Value`, it reads bytes, and maps with other keys than texts.
-struct Json<const NESTS: bool>(Value);
+/// As [`json`], for a key.
+pub(in crate::entity) fn readable_json(stored: &[u8]) -> Option<Value> {
+    from_stored(stored).map(|Json::<AS_UUIDS>(value)| value).ok()
+}
 
-impl<'de, const NESTS: bool> Deserialize<'de> for Json<NESTS> {
+/// The readable form of a key, unless `key` has it.
+fn other_text(address: &Address, key: &Value) -> Option<String> {
+    Some(address.key_text()).filter(|text| *text != key_text::unquoted(key.clone()))
+}
+
+// The ways to show bytes.
+const AS_NUMBERS: u8 = 0;
+const AS_VALUES: u8 = 1;
+const AS_UUIDS: u8 = 2;
+
+/// Unlike `Value`, it reads bytes, and maps with other keys than texts.
+struct Json<const BYTES: u8>(Value);
+
+impl<'de, const BYTES: u8> Deserialize<'de> for Json<BYTES> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(JsonVisitor::<NESTS>).map(Self)
+        deserializer.deserialize_any(JsonVisitor::<BYTES>).map(Self)
     }
 }
 
-struct JsonVisitor<const NESTS: bool>;
+struct JsonVisitor<const BYTES: u8>;
 
 macro_rules! visit_plain {
     ($($method:ident: $of:ty),+) => {
@@ -164,7 +209,7 @@ macro_rules! visit_plain {
     };
 }
 
-impl<'de, const NESTS: bool> Visitor<'de> for JsonVisitor<NESTS> {
+impl<'de, const BYTES: u8> Visitor<'de> for JsonVisitor<BYTES> {
     type Value = Value;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -174,7 +219,12 @@ impl<'de, const NESTS: bool> Visitor<'de> for JsonVisitor<NESTS> {
     visit_plain!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str);
 
     fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Value, E> {
-        Ok(NESTS.then(|| json(bytes)).flatten().unwrap_or_else(|| bytes.into()))
+        let shown = match BYTES {
+            AS_VALUES => json(bytes),
+            AS_UUIDS => bytes.try_into().ok().map(|uuid| key_text::uuid(uuid).into()),
+            _ => None,
+        };
+        Ok(shown.unwrap_or_else(|| bytes.into()))
     }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
@@ -191,12 +241,12 @@ impl<'de, const NESTS: bool> Visitor<'de> for JsonVisitor<NESTS> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         std::iter::from_fn(|| items.next_element().transpose())
-            .map(|item| item.map(|Json::<NESTS>(item)| item))
+            .map(|item| item.map(|Json::<BYTES>(item)| item))
             .collect()
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let named = |(Json::<NESTS>(key), Json::<NESTS>(value))| {
+        let named = |(Json::<BYTES>(key), Json::<BYTES>(value))| {
             (key.as_str().map_or_else(|| key.to_string(), str::to_owned), value)
         };
         std::iter::from_fn(|| entries.next_entry().transpose()).map(|entry| entry.map(named)).collect()

@@ -1,8 +1,17 @@
-//! Deletes entities, and retries or drops messages, in the namespace of a stopped service.
+//! Deletes and erases entities, and retries or drops messages. A running service gets an [order](crate::entity::orders) instead.
+
+use actinic_actors::entities::core::answers;
 
 use super::{copy::Target, invalid_id, parse_id, Store, StoredAddress, TABLES_OF_ENTITIES};
 use crate::{
-    entity::rows::{self, Change, FAILURES, OUTBOX},
+    entity::{
+        address::Address,
+        identity::CallId,
+        ledger::Floor,
+        orders::{self, Order},
+        rows::{self, Change, ANSWER, FAILURES, OUTBOX, PARTITIONS, RECEIPT},
+        wire::{from_stored, Message},
+    },
     error::Result,
 };
 
@@ -12,7 +21,7 @@ fn delete_failures(number: u64) -> Change {
 
 impl Store {
     /// Deletes the state, the reminders and the publications of an entity. Returns `false` if it has none. Messages stay, so one
-    /// that waits for the entity activates it anew.
+    /// that waits for the entity activates it anew; [`Store::erase`] removes those, too.
     ///
     /// # Errors
     /// If this store is not from [`Store::open_stopped`], or the storage fails.
@@ -31,10 +40,47 @@ impl Store {
         Target::claim(self, &[])?.write(changes.into_iter().map(|change| (entity.0.partition(), change))).map(|()| true)
     }
 
-    /// As [`retry_message`](crate::entity::retry_message), for the next start of the service.
+    /// As [`Entity::erase`](crate::Entity::erase). In a [stopped](Store::open_stopped) service, the row of its table stays until the
+    /// next start. Otherwise this waits until the running service has erased the entity.
     ///
     /// # Errors
-    /// If this store is not from [`Store::open_stopped`], the id is invalid, or the storage fails.
+    /// If the storage fails, or the service gives an error or no answer. Only a service on SQLite or PostgreSQL takes such a request.
+    pub fn erase(&self, entity: &StoredAddress) -> Result<()> {
+        if self.stopped.is_none() {
+            return orders::give(&*self.storage, Order::Erase(entity.0.clone())).map(drop);
+        }
+        let home = entity.0.partition();
+        let mut changes = Vec::from(TABLES_OF_ENTITIES.map(|table| (home, Change::Delete(entity.keys_in(table)))));
+        for row in self.rows(0..PARTITIONS, rows::starting_with(OUTBOX)) {
+            let (partition, (key, value)) = row?;
+            let message = value.get(size_of::<u16>()..).and_then(|message| from_stored::<Message>(message).ok());
+            if message.is_some_and(|message| message.to == entity.0) {
+                changes.extend(rows::number_of(&key).map(|number| (partition, delete_failures(number))));
+                changes.push((partition, Change::delete(key)));
+            }
+        }
+        for row in self.rows(0..PARTITIONS, rows::starting_with(ANSWER)) {
+            let (partition, mark) = row?;
+            if answers::split_key(&mark.0)
+                .is_some_and(|(day, _)| answers::marks(day, entity.0.owner()).contains(&mark.0))
+            {
+                changes.extend(CallId::erase_answer(mark).into_iter().flatten().map(|change| (partition, change)));
+            }
+        }
+        // A receipt does not name its entity, and no caller of a stopped service needs its answer.
+        for row in self.rows(entity.partitions(), rows::starting_with(RECEIPT)) {
+            let (_, (key, value)) = row?;
+            if let Some((floor, _)) = Floor::from_bytes(&value).filter(|(_, answer)| !answer.is_empty()) {
+                changes.push((home, Change::Put(key, floor.to_bytes())));
+            }
+        }
+        Target::claim(self, &[])?.write(changes)
+    }
+
+    /// As [`retry_message`](crate::entity::retry_message). A stopped service sends the message at its next start.
+    ///
+    /// # Errors
+    /// As [`Store::erase`], and if the id is invalid.
     pub fn retry_message(&self, id: &str) -> Result<bool> {
         self.resolve(id, true)
     }
@@ -48,8 +94,11 @@ impl Store {
     }
 
     fn resolve(&self, id: &str, retries: bool) -> Result<bool> {
-        self.stopped_url()?;
         let (partition, number) = parse_id(id).ok_or_else(invalid_id)?;
+        if self.stopped.is_none() {
+            let to = Address::within(partition).ok_or_else(invalid_id)?;
+            return orders::give(&*self.storage, Order::Resolve { to, number, retries });
+        }
         let mut outbox = self.rows(partition..partition + 1, rows::starting_with(OUTBOX));
         let found = outbox.find(|row| row.as_ref().map_or(true, |(_, (key, _))| rows::number_of(key) == Some(number)));
         let is_set_aside = self.failures(partition)?.get(&number).is_some_and(|failures| failures.is_set_aside);

@@ -89,7 +89,7 @@ fn step_of((key, step): (&String, &StepState)) -> StoredStep {
     }
 }
 
-fn state_of(rows: &EntityRows) -> Option<(RunKey, RunState)> {
+pub(in crate::entity) fn state_of_run(rows: &EntityRows) -> Option<(RunKey, RunState)> {
     let (version, snapshot) = rows.snapshot.split_first_chunk()?;
     let mut run: RunState = match u32::from_be_bytes(*version) {
         1 => from_stored::<RunOfVersion1>(snapshot).ok()?.into(),
@@ -138,7 +138,7 @@ impl Store {
     ) -> impl Iterator<Item = Result<T>> + use<'_, T> {
         self.entity_rows(CLASS, (0..PARTITIONS).collect()).map(move |rows| {
             let rows = rows?;
-            let examined = rows.run(|| Ok(state_of(&rows).map(|(key, run)| examine(key, run))));
+            let examined = rows.run(|| Ok(state_of_run(&rows).map(|(key, run)| examine(key, run))));
             examined.ok().flatten().ok_or_else(|| damaged(rows.address.partition(), rows.address.as_bytes()))
         })
     }

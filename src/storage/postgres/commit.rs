@@ -1,14 +1,14 @@
 //! A commit to PostgreSQL as one statement. It takes no lock before the server has all its data.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use actinic_actors::entities::core::PARTITIONS;
 use tokio_postgres::types::Type;
 
-use super::{database::Failure, lease::Lease, session::Parameter};
+use super::{database::Failure, lease::Lease, refusals, session::Parameter};
 use crate::storage::{
     successor,
-    tables::{self, Dialect, RowAction, TableShape},
+    tables::{self, Dialect, Refusal, RowAction, TableShape},
     Batch,
 };
 
@@ -25,9 +25,6 @@ const DELETE: &str = ", deleted AS (DELETE FROM actinic_rows WHERE ctid = ANY(AR
             SELECT ctid FROM actinic_rows WHERE namespace = $1 AND partition = id AND key >= low AND key < high OFFSET 0) AS found
         WHERE id = ANY(ARRAY(SELECT partition FROM changed)))))";
 const FIRST_PARAMETER: usize = 5;
-
-/// The classes of SQLSTATE for data, constraints, the size of an index entry, and triggers.
-const REFUSALS: [&str; 4] = ["22", "23", "54", "P0"];
 
 /// Byte strings in one allocation, since another thread frees them.
 #[derive(Default)]
@@ -90,12 +87,12 @@ impl Writes {
     }
 }
 
-/// The inner error is the refusal of a table.
 pub(super) async fn commit(
     lease: Arc<Lease>,
     writes: Writes,
     rows: Vec<(TableShape, RowAction, String)>,
-) -> Result<Result<Vec<bool>, String>, Failure> {
+    lock_timeout: Option<Duration>,
+) -> Result<Result<Vec<bool>, Refusal>, Failure> {
     let mut turn = lease.turn().await;
     let valid = writes.epochs.iter().filter(|(partition, epoch)| !lease.is_revoked(*partition, *epoch));
     let (ids, epochs): (Vec<_>, Vec<_>) = valid.map(|&(partition, epoch)| (i32::from(partition), epoch as i64)).unzip();
@@ -113,14 +110,10 @@ pub(super) async fn commit(
         statement += &format!(", table_{number} AS ({})", table.statement(Dialect::Postgres, *action, &current));
         parameters.push((rows, Type::TEXT));
     }
-    match turn.write(&statement, &parameters).await.map(Option::unwrap_or_default) {
+    match turn.write(&statement, &parameters, lock_timeout).await.map(Option::unwrap_or_default) {
         Ok(written) => Ok(Ok(writes.epochs.iter().map(|(partition, _)| written.contains_key(partition)).collect())),
-        Err(error) => match error.downcast_ref().and_then(tokio_postgres::Error::as_db_error) {
-            Some(refusal)
-                if !rows.is_empty() && REFUSALS.iter().any(|class| refusal.code().code().starts_with(class)) =>
-            {
-                Ok(Err(refusal.message().to_owned()))
-            }
+        Err(error) => match error.downcast_ref().and_then(refusals::of) {
+            Some(refusal) if !rows.is_empty() => Ok(Err(refusal)),
             _ => Err(error),
         },
     }

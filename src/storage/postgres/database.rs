@@ -13,7 +13,7 @@ use deadpool::managed::{Object, Pool, PoolError};
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::{Client, Row};
 
-use super::{session::Parameter, settings::Settings};
+use super::{refusals, session::Parameter, settings::Settings};
 use crate::storage::StorageError;
 
 /// The limit for a request, including its wait for a connection.
@@ -40,11 +40,18 @@ impl Database {
     }
 
     /// Runs one statement as a transaction.
-    pub(super) async fn transact(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Failure> {
+    pub(super) async fn transact(
+        &self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+        lock_timeout: Option<Duration>,
+    ) -> Result<Vec<Row>, Failure> {
         let mut connection = self.connection().await?;
-        let rows = connection.0.as_mut().expect(HELD).transact(statement, parameters).await?;
-        connection.reuse();
-        Ok(rows)
+        let rows = connection.0.as_mut().expect(HELD).transact(statement, parameters, lock_timeout).await;
+        if rows.as_ref().err().is_none_or(|error| refusals::of(error).is_some()) {
+            connection.reuse();
+        }
+        Ok(rows?)
     }
 
     pub(super) async fn connection(&self) -> Result<Connection, Failure> {

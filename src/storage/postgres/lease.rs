@@ -130,7 +130,7 @@ impl Lease {
     async fn renew(&self) -> Result<(), Failure> {
         let mut turn = self.turn().await;
         if turn.serials.confirmed.is_some_and(|(_, at)| at.elapsed() >= RENEW_EVERY) {
-            turn.write(NO_CHANGE, &[]).await?;
+            turn.write(NO_CHANGE, &[], None).await?;
         }
         Ok(())
     }
@@ -185,6 +185,7 @@ impl Turn<'_> {
         &mut self,
         changes: &str,
         parameters: &[Parameter<'_>],
+        lock_timeout: Option<Duration>,
     ) -> Result<Option<BTreeMap<u16, u64>>, Failure> {
         let Some((confirmed, _)) = self.serials.confirmed else { return Ok(None) };
         let serial = self.next_serial();
@@ -196,7 +197,7 @@ impl Turn<'_> {
         let own: [Parameter<'_>; 4] =
             [(&&*database.namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
         let parameters = [&own, parameters].concat();
-        let rows = database.transact(&statement, &parameters).await?;
+        let rows = database.transact(&statement, &parameters, lock_timeout).await?;
         self.serials.confirmed = rows.first().map(|_| (serial, Instant::now()));
         if rows.is_empty() {
             self.lease.revoke_claims();

@@ -70,7 +70,7 @@ impl Scans {
             (&highs, Type::BYTEA_ARRAY),
             (&limits, Type::INT8_ARRAY),
         ];
-        let rows = self.database.transact(SCAN, &parameters).await?;
+        let rows = self.database.transact(SCAN, &parameters, None).await?;
         for row in rows {
             let page =
                 pages.get_mut(usize::try_from(row.try_get::<_, i64>(0)? - 1)?).ok_or("a row belongs to no scan")?;

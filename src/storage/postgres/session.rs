@@ -5,9 +5,9 @@
 
 mod backend_key;
 
-use std::collections::HashMap;
+use std::{collections::HashMap, future::Future, time::Duration};
 
-use futures::future::{join, try_join, try_join3};
+use futures::future::{join, join3};
 use tokio::task::JoinHandle;
 use tokio_postgres::{
     types::{ToSql, Type},
@@ -18,6 +18,8 @@ use tokio_postgres::{
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '10s';
     SET LOCAL idle_in_transaction_session_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL jit = off";
+/// For a session that has the other settings.
+const BEGIN_ADOPTED: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '2s'";
 /// Makes the same the defaults of the session, if its process has announced itself to this client. A pooler announces its own number.
 const ADOPT: &str =
     "SELECT set_config(name, value, false) FROM (VALUES ('default_transaction_isolation', 'read committed'),
@@ -48,33 +50,59 @@ impl Session {
     }
 
     /// Runs a statement as a transaction, in one round trip.
-    pub(super) async fn transact(&mut self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
+    pub(super) async fn transact(
+        &mut self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+        lock_timeout: Option<Duration>,
+    ) -> Result<Vec<Row>, Error> {
         let client = &self.client;
-        let unprepared = || client.query_typed(statement, parameters);
-        let with_settings = || try_join3(client.batch_execute(BEGIN), unprepared(), client.batch_execute("COMMIT"));
+        let unprepared = client.query_typed(statement, parameters);
         match &mut self.peer {
             Peer::Unknown => {
                 let process = backend_key::process_id(client).await;
-                let (adopted, done) = join(client.query_typed(ADOPT, &[(&process, Type::INT4)]), with_settings()).await;
+                let transaction = within_transaction(client, BEGIN, lock_timeout, unprepared);
+                let (adopted, rows) = join(client.query_typed(ADOPT, &[(&process, Type::INT4)]), transaction).await;
                 let is_server = adopted.is_ok_and(|settings| !settings.is_empty());
                 self.peer = if is_server { Peer::Server(HashMap::new()) } else { Peer::Pooler };
-                Ok(done?.1)
+                rows
             }
-            Peer::Pooler => Ok(with_settings().await?.1),
+            Peer::Pooler => within_transaction(client, BEGIN, lock_timeout, unprepared).await,
             Peer::Server(prepared) => {
-                let (values, types): (Vec<_>, Vec<_>) = parameters.iter().cloned().unzip();
-                if let Some(known) = prepared.get(statement) {
-                    return client.query(known, &values).await;
+                let rows = async {
+                    let (values, types): (Vec<_>, Vec<_>) = parameters.iter().cloned().unzip();
+                    if let Some(known) = prepared.get(statement) {
+                        return client.query(known, &values).await;
+                    }
+                    if prepared.len() == PREPARED_MAX {
+                        prepared.clear();
+                    }
+                    let (new, rows) = join(client.prepare_typed(statement, &types), unprepared).await;
+                    prepared.insert(statement.to_owned(), new?);
+                    rows
+                };
+                match lock_timeout {
+                    Some(_) => within_transaction(client, BEGIN_ADOPTED, lock_timeout, rows).await,
+                    None => rows.await,
                 }
-                if prepared.len() == PREPARED_MAX {
-                    prepared.clear();
-                }
-                let (new, rows) = try_join(client.prepare_typed(statement, &types), unprepared()).await?;
-                prepared.insert(statement.to_owned(), new);
-                Ok(rows)
             }
         }
     }
+}
+
+/// `request` must be sent whole at its first poll. After its error, the `COMMIT` rolls back.
+async fn within_transaction(
+    client: &Client,
+    begin: &str,
+    lock_timeout: Option<Duration>,
+    request: impl Future<Output = Result<Vec<Row>, Error>>,
+) -> Result<Vec<Row>, Error> {
+    let begin = match lock_timeout {
+        Some(timeout) => format!("{begin}; SET LOCAL lock_timeout = {}", timeout.as_millis()),
+        None => begin.to_owned(),
+    };
+    let (begun, rows, committed) = join3(client.batch_execute(&begin), request, client.batch_execute("COMMIT")).await;
+    begun.and(rows).and_then(|rows| committed.map(|()| rows))
 }
 
 impl Drop for Session {

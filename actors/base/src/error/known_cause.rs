@@ -23,6 +23,8 @@ pub enum KnownCause {
     PanicInStart,
     /// A drain has refused a task or call of the program.
     Drain,
+    /// The database has refused the row of a durable entity in the table of its class.
+    RefusedRow,
 }
 
 /// What surrounds the name of a task or method in a [`KnownCause::TimeLimit`].
@@ -39,6 +41,7 @@ impl KnownCause {
             Self::FailedConstructor => "its constructor",
             Self::PanicInStart => " in its start",
             Self::Drain => "; it has refused ",
+            Self::RefusedRow => "a table has refused a row",
         }
     }
 
@@ -46,7 +49,7 @@ impl KnownCause {
     #[must_use]
     pub fn is_in(self, reason: &str) -> bool {
         match self {
-            Self::TimeLimit => reason.starts_with(self.mark()),
+            Self::TimeLimit | Self::RefusedRow => reason.starts_with(self.mark()),
             Self::RepeatedCrashes | Self::EarlyMessage => reason == self.mark(),
             Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart | Self::Drain => {
                 reason.contains(self.mark())
@@ -60,7 +63,8 @@ impl KnownCause {
         match (self, kind) {
             (Self::TimeLimit | Self::RepeatedCrashes, TaskErrorKind::LimitExceeded { what, .. }) => self.is_in(what),
             (Self::Drain, TaskErrorKind::NoRuntime { hint }) => self.is_in(hint),
-            (Self::TimeLimit | Self::RepeatedCrashes | Self::Drain, _) => false,
+            (Self::RefusedRow, TaskErrorKind::Failed { message, .. }) => self.is_in(message),
+            (Self::TimeLimit | Self::RepeatedCrashes | Self::Drain | Self::RefusedRow, _) => false,
             (_, TaskErrorKind::ActorDied { reason, .. }) => self.is_in(reason),
             _ => false,
         }

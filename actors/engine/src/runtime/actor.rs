@@ -24,6 +24,6 @@ pub use cell::{
     StateCodec, StateLock, OWN_STATE,
 };
 pub use directory::Directory;
-pub(super) use names::wait_max;
 pub use names::{dropping_here, is_dropping_here};
+pub(super) use names::{ending_activation, wait_max};
 pub use timer::TimerHandle;

@@ -111,6 +111,12 @@ pub fn is_interrupted(task: &dyn Task) -> bool {
     task.head().is_cancelled() || task.is_abandoned() || has_life_ended(task)
 }
 
+/// Whether the caller has left a method that runs on for the sake of its state. A durable method is not told, since its result counts.
+#[must_use]
+pub fn has_lost_caller(task: &dyn Task) -> bool {
+    task.head().is_withdrawn() && task.outlasts_caller(true) && !task.outlasts_caller(false)
+}
+
 /// Ends the waits of those of these tasks that are interrupted. They are listed under the lock of the graph.
 pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl FnOnce() -> T) {
     let graph = engine.waits.lock();
@@ -156,10 +162,14 @@ impl OpenWait {
             // The tasks below a future continue when its poll returns.
             frames.drain(..frames.len().saturating_sub(1));
         }
+        let mut calls = context::calls();
+        if let Some(ending) = actor::ending_activation().filter(|_| kind == WaitKind::Await) {
+            frames = vec![(wait_chain::id_of_stopping(ending), "the hook `stopping`")];
+            calls = vec![(wait_chain::id_of_stopping(ending), ending)];
+        }
         // An interrupted future is dropped, and the drop of a state belongs to no task.
         let is_exposed = kind != WaitKind::Await && SHIELDED.get() != frames.len() && actor::dropping_here().is_none();
         let task = context::current_task().filter(|_| is_exposed).as_ref().map(Arc::downgrade);
-        let calls = context::calls();
         let holders = if is_endless && engine.config.cluster.is_none() { held_resources::here() } else { Vec::new() };
         let blocks_worker = kind != WaitKind::Await && threads::worker::is_worker_thread();
         let (age, error) = Default::default();
@@ -177,10 +187,12 @@ impl OpenWait {
         Ok(Self { engine: Arc::downgrade(engine), frames, wait })
     }
 
-    /// A future waits for `object`. `None` outside of tasks.
+    /// A future waits for `object`. `None` outside of tasks and of the hook `stopping` of an entity.
     #[must_use]
     pub fn of_future(object: &Arc<dyn Object>, waker: &Waker) -> Option<Self> {
-        context::current_task()?;
+        if context::current_task().is_none() && actor::ending_activation().is_none() {
+            return None;
+        }
         let sleeper = Sleeper::Future(waker.clone());
         context::with_thread(|thread| Self::enter(&thread.node, WaitKind::Await, vec![object.clone()], sleeper, false))
             .ok()?

@@ -54,6 +54,11 @@ fn replicas(engine: &Engine) -> Option<&dyn Replicas> {
     engine.actors.port.services.get()?.replicas()
 }
 
+/// The id under which the hook `stopping` of an entity waits, which is no task.
+pub(super) fn id_of_stopping(actor: ActorId) -> TaskId {
+    TaskId(!actor.0)
+}
+
 /// Collects the vertices of this process.
 struct Walk<'a> {
     engine: &'a Engine,
@@ -116,6 +121,10 @@ impl Walk<'_> {
             let next = holders.into_iter().map(|holder| self.task(holder, None)).collect();
             let name = format!("{}, which needs {resource}", head.name());
             return WaitVertex { name, hindrance: Hindrance::Resources, needs_all: false, next };
+        }
+        if let Some(former) = task.local_actor().and_then(|actor| actor.companion()?.predecessor()) {
+            let next = vec![self.task(id_of_stopping(former), None)];
+            return WaitVertex { name: head.name().to_owned(), hindrance: Hindrance::Mailbox, needs_all: true, next };
         }
         let (needs_all, calls) = match task.calls_before() {
             CallsBefore::Each(calls) => (true, calls),
@@ -268,7 +277,8 @@ fn search(engine: &Engine, calls: &[Watched]) {
         drop(open);
         let is_due = age > 0 && (age.is_power_of_two() || age % AGE_STEP_MAX == 0);
         let has_queue = || actor.and_then(|actor| engine.actors.get(actor)).is_some_and(|actor| actor.load().0 > 0);
-        if is_due && (is_holder || has_queue()) {
+        let is_hook = actor.map(id_of_stopping) == Some(*call);
+        if is_due && (is_holder || is_hook || has_queue()) {
             // It stays due.
             if examined == CALLS_MAX {
                 continue;

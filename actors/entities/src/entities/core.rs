@@ -1,5 +1,6 @@
 //! The decisions of entities, without clock, thread, socket or storage. Monotonic times count from any fixed moment.
 
+pub mod answers;
 pub mod beats;
 pub mod directory;
 pub mod lease;

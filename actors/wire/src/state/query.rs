@@ -193,8 +193,8 @@ impl Condition {
             },
             _ => Ok(operand.into()),
         };
-        let operands = match operator {
-            Operator::Contains => vec![operand.into()],
+        let mut operands = match operator {
+            Operator::Contains => vec![operand.as_str().into()],
             Operator::Compare(..) => vec![typed(&operand)?],
             _ => operand.split('|').map(typed).collect::<Result<_, _>>()?,
         };
@@ -211,6 +211,10 @@ impl Condition {
             && !operands.iter().filter_map(Value::as_str).all(is_known)
         {
             return Err(QueryError::NoSuchValue { filter: text.to_owned(), known });
+        }
+        // A name can contain the sign itself.
+        if operands.len() > 1 && matches!(of, ColumnType::Text) {
+            operands.push(operand.into());
         }
         Ok(Self { column, of, operator, operands })
     }
@@ -426,6 +430,12 @@ mod tests {
         assert_eq!(jobs("failed<3"), [1]);
         assert_eq!(jobs("mean_us=null"), [1, 2, 3]);
         assert_eq!(jobs("mean_us<5"), [0; 0]);
+    }
+
+    #[test]
+    fn a_name_with_a_bar_is_found() {
+        let rows = [function(1, "auth0|17", 0), function(2, "other", 0)];
+        assert_eq!(RowPage::select(&StateQuery::new().filter("name=auth0|17"), &rows).unwrap().rows.len(), 1);
     }
 
     #[test]

@@ -55,6 +55,11 @@ pub(in crate::runtime) fn wait_max() -> Option<Duration> {
     HAS_SUCCESSOR.get().then_some(DROP_MAX)
 }
 
+/// The activation of an entity of which this thread runs the hook `stopping`.
+pub(in crate::runtime) fn ending_activation() -> Option<ActorId> {
+    DROPPING.get().filter(|_| HAS_SUCCESSOR.get())
+}
+
 /// Whether this thread drops the state of an actor. A wait for the end of that actor would be in vain.
 #[must_use]
 pub fn is_dropping_here(actor: ActorId) -> bool {

@@ -11,6 +11,7 @@
 
 mod calls;
 mod names;
+mod of_call;
 mod table;
 
 use std::{
@@ -32,6 +33,7 @@ use self::calls::OpenCalls;
 pub use self::{
     calls::on_call,
     names::LatestCall,
+    of_call::CallTimers,
     table::{TimerOwner, TimerTable},
 };
 use crate::{
@@ -81,6 +83,8 @@ struct Calls {
     open: OpenCalls,
     /// The round of the move, and the end of the pause.
     pause: Option<(u32, Instant)>,
+    /// Set while its [call](CallTimers) may still be undone: whether a tick has become due.
+    hold: Option<bool>,
 }
 
 impl Calls {
@@ -139,6 +143,14 @@ impl TimerHandle {
         self.0.upgrade().inspect(|timer| _ = timer.calls.lock().pause.take_if(|(of, _)| *of == round));
     }
 
+    fn release(&self) {
+        let Some(timer) = self.0.upgrade() else { return };
+        let is_due = timer.calls.lock().hold.take() == Some(true);
+        if let Some(node) = timer.engine.upgrade().filter(|_| is_due) {
+            timer.queue_tick(&node);
+        }
+    }
+
     /// Whether its callback runs now.
     pub fn is_ticking(&self) -> bool {
         self.0.upgrade().is_some_and(|timer| timer.calls.lock().frame.is_none())
@@ -176,6 +188,7 @@ pub fn start(node: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duratio
             frame: Some(Frame::of_callback(id, "timer")),
             open: OpenCalls::default(),
             pause: None,
+            hold: None,
         }),
         target,
         set_by: creation.and_then(|task| task.local_actor()).map(|creator| creator.running_start()),
@@ -183,6 +196,9 @@ pub fn start(node: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duratio
         keeps_time: OnceLock::new(),
     });
     let handle = TimerHandle(Arc::downgrade(&timer));
+    if CallTimers::of_current_call(|timers| timers.held.push(handle.clone())).is_some() {
+        timer.calls.lock().hold = Some(false);
+    }
     node.actors.timers.insert(&timer);
     let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
     let _ = timer.keeps_time.set(crate::runtime::own_tasks::spawn(&node.io, keep_time).abort_handle());
@@ -222,8 +238,19 @@ impl Timer {
         self.engine.upgrade().inspect(|engine| engine.actors.timers.remove(self));
     }
 
+    fn queue_tick(self: Arc<Self>, node: &Engine) {
+        if !self.flags.busy.swap(true, Ordering::AcqRel) {
+            node.run_queue.push_turn(self);
+            node.rouse();
+        }
+    }
+
     fn tick(&self) {
         let mut calls = self.calls.lock();
+        if let Some(is_due) = &mut calls.hold {
+            *is_due = true;
+            return;
+        }
         if calls.is_paused() {
             return;
         }

@@ -18,10 +18,12 @@
 //!   The receiver refuses those that are already under way: see the module `order`.
 //! - A tick of a reminder is a message to the ledger's own partition. It is withdrawn by storing its receipt.
 
+mod erasure;
 mod failures;
 mod floor;
 mod order;
 pub mod reminders;
+mod undo;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -37,6 +39,7 @@ use self::{
     reminders::{Reminder, Reminders},
 };
 use super::{
+    answers::AnswerDays,
     rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, RECEIPT},
     PARTITIONS,
 };
@@ -130,13 +133,21 @@ pub struct Outgoing {
     pub message: Bytes,
 }
 
+struct Recorded {
+    answer: Bytes,
+    /// The entity that has answered. A row does not name it.
+    entity: Option<u128>,
+}
+
 #[derive(Default)]
 struct Sender {
     floor: Floor,
     /// `None` while the message runs.
-    receipts: SortedMap<u64, Option<Bytes>>,
+    receipts: SortedMap<u64, Option<Recorded>>,
     /// The messages of an outbox that have caused their own failure. Later ones overtake them.
     failed: SortedSet<u64>,
+    /// The messages that its outbox has dropped, since their entity was erased.
+    dropped: SortedSet<u64>,
     seen_at: UnixMs,
 }
 
@@ -196,6 +207,10 @@ struct Outbox {
     /// The messages that are not set aside, the oldest first.
     waiting: SortedSet<(UnixMs, u64)>,
     retries: SortedSet<(UnixMs, u64)>,
+    /// When messages that were set aside reach their retention.
+    expiries: SortedSet<(UnixMs, u64)>,
+    /// The rows of failures that have got their time at the load.
+    stamped: Vec<Change>,
     /// The number of delayed messages.
     delayed: usize,
     /// For each unavailable entity: the message that is sent again, and those that wait for it.
@@ -210,6 +225,9 @@ pub struct LedgerCore {
     next_expiry: UnixMs,
     outbox: Outbox,
     pub reminders: Reminders,
+    pub answers: AnswerDays,
+    /// The milliseconds for which an encoded message is kept once it is set aside, if there is a limit.
+    pub retention_of: fn(&[u8]) -> Option<u64>,
     late_reminders: u64,
     /// The messages of the reminders that have left out ticks, until the shell takes them.
     pub missed_ticks: Vec<Bytes>,
@@ -224,6 +242,8 @@ impl LedgerCore {
             next_expiry: now + SESSION_MS,
             outbox: Outbox { next: epoch << NUMBER_BITS, ..Outbox::default() },
             reminders: Reminders::default(),
+            answers: AnswerDays::default(),
+            retention_of: |_| None,
             late_reminders: 0,
             missed_ticks: Vec::new(),
         }
@@ -237,7 +257,7 @@ impl LedgerCore {
             let sender = self.senders.entry(sender).or_default();
             sender.floor.merge(&floor);
             sender.seen_at = now;
-            sender.receipts.insert(number, Some(Bytes::copy_from_slice(answer)));
+            sender.receipts.insert(number, Some(Recorded { answer: Bytes::copy_from_slice(answer), entity: None }));
         } else if let Some(key) = key.strip_prefix(OUTBOX) {
             let (reminder, number) = key.split_last_chunk()?;
             let (partition, message) = value.split_first_chunk()?;
@@ -247,7 +267,7 @@ impl LedgerCore {
                 self.message(u16::from_be_bytes(*partition), reminder, message, now),
             );
         } else if key.starts_with(FAILURES) {
-            self.load_failures(rows::number_of(key)?, value)?;
+            self.load_failures(rows::number_of(key)?, value, now)?;
         } else if key != FORMAT_MARK {
             self.reminders.load(key, value, now)?;
         }
@@ -261,7 +281,7 @@ impl LedgerCore {
         let sender = self.senders.entry(receipt.sender).or_default();
         sender.seen_at = now;
         match sender.receipts.get(&receipt.number) {
-            Some(Some(answer)) => Seen::Done(answer.clone()),
+            Some(Some(recorded)) => Seen::Done(recorded.answer.clone()),
             Some(None) => Seen::Running,
             None if sender.floor.is_closed(receipt.number) => Seen::Done(Bytes::new()),
             None if !receipt.previous.iter().all(|previous| sender.has_begun(*previous)) => Seen::Early,
@@ -279,8 +299,8 @@ impl LedgerCore {
         sender.failed.extend((failure == Failure::OfMessage && receipt.is_of_outbox()).then_some(receipt.number));
     }
 
-    /// A message has taken effect.
-    pub fn record(&mut self, receipt: &Receipt, answer: Bytes, changes: &mut Vec<Change>) {
+    /// A message has taken effect. `entity` has given the answer.
+    pub fn record(&mut self, receipt: &Receipt, answer: Bytes, entity: Option<u128>, changes: &mut Vec<Change>) {
         let (sender, id) = (self.senders.entry(receipt.sender).or_default(), receipt.sender.to_be_bytes());
         sender.floor.merge(&receipt.floor);
         sender.failed.remove(&receipt.number);
@@ -293,6 +313,7 @@ impl LedgerCore {
         for number in below {
             if sender.floor.is_closed(number) {
                 sender.receipts.remove(&number);
+                sender.dropped.remove(&number);
                 closed = Some(closed.map_or(number, |numbers| numbers.start)..number + 1);
             } else {
                 delete(closed.take());
@@ -301,7 +322,7 @@ impl LedgerCore {
         delete(closed);
         let value = [&sender.floor.to_bytes()[..], &answer].concat();
         changes.push(Change::Put(rows::numbered(RECEIPT, &id, receipt.number), value));
-        sender.receipts.insert(receipt.number, Some(answer));
+        sender.receipts.insert(receipt.number, Some(Recorded { answer, entity }));
     }
 
     // --- outbox ----------------------------------------------------------------------------------------------------
@@ -504,7 +525,7 @@ impl LedgerCore {
                 previous: Vec::new(),
             };
             match self.begin(&receipt, now) {
-                Seen::Never => self.record(&receipt, Bytes::new(), changes),
+                Seen::Never => self.record(&receipt, Bytes::new(), None, changes),
                 // It is sent again if it fails.
                 Seen::Early | Seen::Running => continue,
                 Seen::Done(_) => {}
@@ -522,14 +543,22 @@ impl LedgerCore {
         let retry = self.outbox.retries.first().map(|(due, _)| *due);
         let has_callers = self.senders.last_key_value().is_some_and(|(id, _)| *id >= PARTITIONS.into());
         let expiry = if has_callers { self.next_expiry } else { UnixMs::MAX };
-        reminder.into_iter().chain(retry).chain(self.reminders.next_sweep()).fold(expiry, u64::min)
+        let others = [retry, self.reminders.next_sweep(), self.answers.next_expiry(), self.next_expiry_of_message()];
+        reminder.into_iter().chain(others.into_iter().flatten()).fold(expiry, u64::min)
+    }
+
+    /// The clock has stepped back to `now`. What waits for a period or a pause keeps its pace.
+    pub fn on_clock_back(&mut self, step_ms: u64, now: UnixMs) {
+        self.reminders.on_clock_back(now);
+        let retries = self.outbox.retries.iter().map(|(due, number)| (due.saturating_sub(step_ms), *number));
+        self.outbox.retries = retries.collect();
     }
 
     fn has_backlog(&self) -> bool {
         self.outbox.messages.len() - self.outbox.delayed >= BACKLOG_MAX
     }
 
-    /// Moves due reminders into the outbox, and deletes the receipts of silent callers. Returns the messages to send again.
+    /// Moves due reminders into the outbox, and deletes what has expired. Returns the messages to send again.
     pub fn on_time(&mut self, now: UnixMs, changes: &mut Vec<Change>) -> Vec<Outgoing> {
         for _ in 0..FIRED_MAX {
             let Some((name, reminder)) = self.reminders.first_if_due(now).filter(|_| !self.has_backlog()) else {
@@ -557,6 +586,8 @@ impl LedgerCore {
                 None => self.reminders.delete(name, changes),
             }
         }
+        changes.extend(self.answers.expire(now));
+        self.expire_messages(now, changes);
         if now >= self.next_expiry {
             self.next_expiry = now + SESSION_MS;
             self.senders.retain(|id, sender| {

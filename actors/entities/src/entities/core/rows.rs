@@ -13,6 +13,7 @@
 //! | `4` number | the failures of an entry of the outbox |
 //! | `5` day id | hash of the arguments, answer: an idempotent call |
 //! | `5` day id hash | nothing: the hash of the HTTP request of that call, or of its arguments in any order |
+//! | `5` day mark | the id of an answer that concerns an entity |
 //! | `6`, in partition 0 | the classes of the builds that have used the store |
 //! | `7` sender number | the unfinished trials of a message |
 //! | `8` epoch number | a part of the states that a move carries to the next epoch |

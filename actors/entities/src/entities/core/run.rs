@@ -94,6 +94,8 @@ impl From<Position> for StoredPosition {
 pub struct LastingAnswer {
     pub partition: u16,
     pub call: u128,
+    /// See [`answers`](super::answers).
+    pub owner: u64,
     pub is_change: bool,
 }
 
@@ -161,7 +163,7 @@ pub enum Entry {
         ticket: Option<String>,
         #[serde(default, skip_serializing_if = "is_default")]
         version: u32,
-        #[serde(default)]
+        #[serde(default, skip_serializing_if = "is_default")]
         origin: Option<Origin>,
     },
     Admitted,
@@ -189,7 +191,7 @@ pub enum Entry {
         /// For an added step: whether the function has reached it because of a failed one.
         #[serde(default, skip_serializing_if = "is_default")]
         follows_failure: bool,
-        #[serde(default)]
+        #[serde(default, skip_serializing_if = "is_default")]
         position: Option<Position>,
     },
     /// An attempt has made calls with keys, and has not succeeded.
@@ -232,6 +234,8 @@ pub enum Entry {
         phase: Phase,
         #[serde(default, skip_serializing_if = "is_default")]
         has_opaque_error: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        at_ms: Option<UnixMs>,
     },
 }
 
@@ -285,6 +289,17 @@ pub struct RunState {
     /// Whether the text of its failure is from an error of `anyhow` or `eyre`.
     #[serde(skip_serializing_if = "is_default")]
     pub has_opaque_error: bool,
+    /// The time from which its retention counts. If its end has not stored that, the first search for expired runs does.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kept_since_ms: Option<UnixMs>,
+}
+
+/// What the retention of its workflow requires of a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Expiry {
+    /// Set [`RunState::kept_since_ms`].
+    Stamp,
+    Delete,
 }
 
 impl StepState {
@@ -318,7 +333,10 @@ impl RunState {
                 self.apply(Entry::StartedOver { seed, input, at_ms, version });
             }
             Entry::Admitted => self.phase = Phase::Running,
-            Entry::Signal { name, value } => self.signals.push((name, value)),
+            Entry::Signal { name, value } => {
+                self.signals.push((name, value));
+                self.kept_since_ms = None;
+            }
             Entry::Notice { step, outcome } => _ = self.notices.insert(step, outcome),
             Entry::Watched(watcher) => self.watchers.push(watcher),
             Entry::Cancel => {
@@ -383,9 +401,10 @@ impl RunState {
                     ..Self::default()
                 };
             }
-            Entry::Finished { phase, has_opaque_error } => {
+            Entry::Finished { phase, has_opaque_error, at_ms } => {
                 self.has_opaque_error = has_opaque_error;
                 self.finish(phase);
+                self.kept_since_ms = at_ms;
             }
         }
     }
@@ -453,6 +472,21 @@ impl RunState {
     #[must_use]
     pub fn is_final(&self) -> bool {
         matches!(self.phase, Phase::Done(_) | Phase::Cancelled)
+    }
+
+    /// A retention applies to a run that has ended, and to the signals and the cancel for an id without a run.
+    #[must_use]
+    pub fn expiry(&self, retention_ms: u64, now: UnixMs) -> Option<Expiry> {
+        let is_kept = match self.phase {
+            Phase::NotStarted => self.watchers.is_empty() && (self.is_cancelled || !self.signals.is_empty()),
+            Phase::Queued | Phase::Running => false,
+            Phase::Done(_) | Phase::Failed(_) | Phase::Cancelled => true,
+        };
+        match self.kept_since_ms {
+            _ if !is_kept => None,
+            None => Some(Expiry::Stamp),
+            Some(since) => (now.saturating_sub(since) >= retention_ms).then_some(Expiry::Delete),
+        }
     }
 
     /// The name and the error of the step that says most: an open one that fails, or else the latest.

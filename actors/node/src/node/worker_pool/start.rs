@@ -166,6 +166,10 @@ fn machine_of(exe: &Path) -> Option<String> {
 fn dispensable(child: io::Result<Child>, exe: &Path) -> io::Result<Child> {
     let child = child.map_err(|error| match error.raw_os_error() {
         Some(libc::ENOEXEC) => io::Error::other(not_for_here(exe)),
+        Some(libc::EACCES) => io::Error::other(format!(
+            "{} cannot be run: {error}; if its folder is mounted with `noexec`, set another one in `ACTINIC_RUN_DIR`",
+            exe.display()
+        )),
         // `ENOENT` although the file exists: its loader is missing.
         _ if error.kind() == io::ErrorKind::NotFound && exe.exists() => io::Error::other(
             "the driver's executable exists, but its loader or a shared library is missing; install them, or \

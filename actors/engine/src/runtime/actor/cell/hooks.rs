@@ -5,10 +5,13 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use actinic_gcs::ActorId;
+use actinic_gcs::{ActorId, TaskId};
 
 use super::AnyActor;
-use crate::{runtime::actor::arbiter::OwnArbiter, supervision::Exit};
+use crate::{
+    runtime::actor::{arbiter::OwnArbiter, timer::CallTimers},
+    supervision::Exit,
+};
 
 /// Reports the death of a child to its parent.
 pub type OnChildDeath = Box<dyn FnOnce(ActorId, Exit) + Send>;
@@ -48,6 +51,12 @@ pub trait Companion: Any + Send + Sync {
     fn before_stopping(&self, _state: &dyn Any) {}
     /// As [`Companion::before_stopping`], after that hook has returned.
     fn after_stopping(&self, _state: &dyn Any) {}
+    /// The actor that must end before this one starts.
+    fn predecessor(&self) -> Option<ActorId> {
+        None
+    }
+    /// Calls `change` if this running call can be undone.
+    fn with_timers_of(&self, _call: TaskId, _change: &mut dyn FnMut(&mut CallTimers)) {}
 }
 
 /// What an actor has beside its constructor and methods. Few actors have any of it.

@@ -129,6 +129,13 @@ impl ActorCell {
         self.node.actors.timers.has(constructor) || self.node.actors.timers.has_others_than(local, life)
     }
 
+    /// Whether a single timer waits that the hook `started` would not set again.
+    #[must_use]
+    pub fn has_single_timer(&self) -> bool {
+        let [local, _, life] = self.timer_owners();
+        self.node.actors.timers.has_single_timer(local, life)
+    }
+
     fn end_timers(&self) {
         self.timer_owners().into_iter().for_each(|owner| self.node.actors.timers.end(owner));
     }

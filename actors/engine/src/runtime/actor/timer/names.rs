@@ -8,7 +8,10 @@ use std::{
 use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 
-use super::{TimerHandle, TimerTable};
+use super::{
+    of_call::{CallTimers, NameChange},
+    TimerHandle, TimerTable,
+};
 use crate::runtime::task::{Task, TaskState};
 
 /// The latest call of a named timer.
@@ -43,7 +46,7 @@ fn withdraw(call: &Arc<dyn Task>) {
     }
 }
 
-struct NamedTimer {
+pub(super) struct NamedTimer {
     timer: TimerHandle,
     latest: Arc<Mutex<LatestCall>>,
 }
@@ -52,6 +55,10 @@ impl NamedTimer {
     fn waiting_call(&self) -> Option<Arc<dyn Task>> {
         let call = self.latest.lock().call.as_ref()?.upgrade()?;
         (call.head().state() != TaskState::Done).then_some(call)
+    }
+
+    fn is_pending(&self) -> bool {
+        !self.timer.has_ended() || self.waiting_call().is_some_and(|call| !call.head().has_begun())
     }
 
     /// Returns whether the timer would still have had an effect.
@@ -75,8 +82,33 @@ pub(super) struct TimerNames {
 impl TimerTable {
     /// Names a timer, and cancels the former one with its name.
     pub fn name(&self, actor: ActorId, name: &str, timer: TimerHandle, latest: Arc<Mutex<LatestCall>>) {
-        const PRUNE_MIN: usize = 64;
         timer.mark_named();
+        self.request(NameChange { name: (actor, name.into()), timer: Some(NamedTimer { timer, latest }) });
+    }
+
+    /// Returns whether there was a timer to cancel.
+    pub fn cancel(&self, actor: ActorId, name: &str) -> bool {
+        self.request(NameChange { name: (actor, name.into()), timer: None })
+    }
+
+    /// Changes a name now, or at the end of a call that can be undone. Returns whether it had a timer.
+    fn request(&self, change: NameChange) -> bool {
+        let mut change = Some(change);
+        let postpone = |timers: &mut CallTimers| {
+            let change = change.take()?;
+            let had_timer = match timers.names.iter().rfind(|earlier| earlier.name == change.name) {
+                Some(earlier) => earlier.timer.is_some(),
+                None => self.names.lock().timers.get(&change.name).is_some_and(NamedTimer::is_pending),
+            };
+            timers.names.push(change);
+            Some(had_timer)
+        };
+        let postponed = CallTimers::of_current_call(postpone).flatten();
+        change.map_or(postponed == Some(true), |change| self.change_name(change))
+    }
+
+    pub(super) fn change_name(&self, NameChange { name, timer }: NameChange) -> bool {
+        const PRUNE_MIN: usize = 64;
         let mut table = self.names.lock();
         if table.timers.len() >= table.prune_at {
             let has_call =
@@ -84,14 +116,11 @@ impl TimerTable {
             table.timers.retain(|_, named| !named.timer.has_ended() || has_call(named));
             table.prune_at = PRUNE_MIN.max(2 * table.timers.len());
         }
-        let former = table.timers.insert((actor, name.into()), NamedTimer { timer, latest });
+        let former = match timer {
+            Some(timer) => table.timers.insert(name, timer),
+            None => table.timers.remove(&name),
+        };
         drop(table);
-        former.map(NamedTimer::cancel);
-    }
-
-    /// Returns whether there was a timer to cancel.
-    pub fn cancel(&self, actor: ActorId, name: &str) -> bool {
-        let timer = self.names.lock().timers.remove(&(actor, name.into()));
-        timer.is_some_and(NamedTimer::cancel)
+        former.is_some_and(NamedTimer::cancel)
     }
 }

@@ -71,6 +71,12 @@ impl TimerTable {
         self.with_each(owner, |timer| timer.set_by != Some(start)).contains(&true)
     }
 
+    /// Whether `owner` has a single timer that has not ticked, and that `start` has not set.
+    pub(crate) fn has_single_timer(&self, owner: TimerOwner, start: TimerOwner) -> bool {
+        let waits = |timer: &Arc<Timer>| !timer.repeat && !timer.flags.busy.load(Ordering::Acquire);
+        self.with_each(owner, |timer| waits(timer) && timer.set_by != Some(start)).contains(&true)
+    }
+
     pub fn of(&self, owner: TimerOwner) -> Vec<TimerHandle> {
         self.with_each(owner, |timer| TimerHandle(Arc::downgrade(timer)))
     }

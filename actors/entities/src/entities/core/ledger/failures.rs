@@ -23,6 +23,15 @@ pub struct FailureRecord {
     /// Whether later messages wait for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     keeps_place: bool,
+    /// When it was first set aside. Releases up to 44262130 do not store that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    set_aside_ms: Option<UnixMs>,
+}
+
+impl FailureRecord {
+    fn to_change(&self, number: u64) -> Option<Change> {
+        Some(Change::Put(key_of(number), rmp_serde::to_vec_named(self).ok()?))
+    }
 }
 
 #[derive(Default)]
@@ -30,6 +39,7 @@ pub(super) struct Failures {
     pub(super) count: u32,
     pub(super) is_set_aside: bool,
     pub(super) policy: CallPolicy,
+    set_aside_ms: Option<UnixMs>,
 }
 
 impl Failures {
@@ -44,11 +54,16 @@ pub(super) fn key_of(number: u64) -> Vec<u8> {
 }
 
 impl LedgerCore {
-    pub(super) fn load_failures(&mut self, number: u64, value: &[u8]) -> Option<()> {
-        let record: FailureRecord = rmp_serde::from_slice(value).ok()?;
+    pub(super) fn load_failures(&mut self, number: u64, value: &[u8], now: UnixMs) -> Option<()> {
+        let mut record: FailureRecord = rmp_serde::from_slice(value).ok()?;
         // An earlier release may have delivered the message.
         let Some(message) = self.outbox.messages.get_mut(&number) else { return Some(()) };
+        if record.is_set_aside && record.set_aside_ms.is_none() && (self.retention_of)(&message.message).is_some() {
+            record.set_aside_ms = Some(now);
+            self.outbox.stamped.extend(record.to_change(number));
+        }
         let failures = message.failures.get_or_insert_default();
+        failures.set_aside_ms = record.set_aside_ms;
         if record.is_lasting {
             (failures.count, failures.is_set_aside) = (record.count, record.is_set_aside);
             if !record.keeps_place {
@@ -56,8 +71,38 @@ impl LedgerCore {
             }
             self.outbox.set_delayed(number, record.is_set_aside);
             self.outbox.update_waiting(number);
+            self.plan_expiry(number);
         }
         Some(())
+    }
+
+    /// `None` unless the message is set aside, and has a retention.
+    fn expiry_of(&self, number: u64) -> Option<UnixMs> {
+        let message = self.outbox.messages.get(&number).filter(|message| message.is_set_aside())?;
+        Some(message.failures.as_ref()?.set_aside_ms?.saturating_add((self.retention_of)(&message.message)?))
+    }
+
+    fn plan_expiry(&mut self, number: u64) {
+        if let Some(at) = self.expiry_of(number) {
+            self.outbox.expiries.insert((at, number));
+        }
+    }
+
+    pub(super) fn next_expiry_of_message(&self) -> Option<UnixMs> {
+        if !self.outbox.stamped.is_empty() {
+            return Some(0);
+        }
+        self.outbox.expiries.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn expire_messages(&mut self, now: UnixMs, changes: &mut Vec<Change>) {
+        changes.append(&mut self.outbox.stamped);
+        while let Some((at, number)) = self.outbox.expiries.first().copied().filter(|(at, _)| *at <= now) {
+            self.outbox.expiries.pop_first();
+            if self.expiry_of(number) == Some(at) {
+                self.on_delivered(number, changes);
+            }
+        }
     }
 
     /// As [`LedgerCore::on_failed`] with [`Failure::OfMessage`]. It also stores the failure.
@@ -73,7 +118,12 @@ impl LedgerCore {
         let failures = message.failures.get_or_insert_default();
         failures.policy = policy;
         let count = failures.count.saturating_add(1);
+        if policy.pause_after(count).is_none() {
+            failures.set_aside_ms.get_or_insert(now);
+        }
+        let set_aside_ms = failures.set_aside_ms;
         let (is_repeated, released) = self.on_failed(number, Failure::OfMessage, now);
+        self.plan_expiry(number);
         let error = error.chars().take(ERROR_CHARS_MAX).collect();
         let record = FailureRecord {
             count,
@@ -81,8 +131,9 @@ impl LedgerCore {
             is_lasting: policy.max_attempts.is_some(),
             error,
             keeps_place: is_repeated && policy.is_ordered,
+            set_aside_ms,
         };
-        changes.extend(rmp_serde::to_vec_named(&record).map(|value| Change::Put(key_of(number), value)));
+        changes.extend(record.to_change(number));
         (is_repeated, released)
     }
 

@@ -52,6 +52,15 @@ pub fn join_row((due, period_ms): Schedule, message: &[u8]) -> Vec<u8> {
     [&due.to_be_bytes()[..], &period_ms.to_be_bytes(), message].concat()
 }
 
+/// The due time of a reminder that was set before the clock has stepped back. The next tick is one period away at most.
+fn within_period((due, period_ms): Schedule, now: UnixMs) -> UnixMs {
+    if (1..BY_CALENDAR).contains(&period_ms) {
+        due.min(now.saturating_add(period_ms + 1))
+    } else {
+        due
+    }
+}
+
 /// An open read of the storage, with the ticket that was written at its begin.
 #[must_use]
 pub struct Read(u64);
@@ -87,6 +96,7 @@ impl Reminders {
         let (name, ((due, period_ms), message)) = (key.strip_prefix(REMINDER)?, split_row(value)?);
         // A build without calendars has added the period to the due time.
         let due = (due >= BY_CALENDAR).then(|| self.next_date(period_ms, message, now)).flatten().unwrap_or(due);
+        let due = within_period((due, period_ms), now);
         if !self.is_in_memory(name) && !self.note_if_far(due, now) {
             self.hold(
                 Bytes::copy_from_slice(name),
@@ -153,6 +163,23 @@ impl Reminders {
         }
     }
 
+    /// The reminder that was just set does not fire before its row is written.
+    pub fn defer(&mut self, name: &Bytes) {
+        if let Some(reminder) = self.held.get(name) {
+            self.due.remove(&(reminder.due, name.clone()));
+        }
+    }
+
+    pub(super) fn on_clock_back(&mut self, now: UnixMs) {
+        for (name, reminder) in &mut self.held {
+            let due = within_period((reminder.due, reminder.period_ms), now);
+            if due != reminder.due && self.due.remove(&(reminder.due, name.clone())) {
+                self.due.insert((due, name.clone()));
+            }
+            reminder.due = due;
+        }
+    }
+
     fn unsettle(&mut self, name: Bytes) {
         if let Some(former) = self.unsettled.insert(name.clone(), self.queued) {
             self.by_ticket.remove(&(former, name.clone()));
@@ -172,8 +199,11 @@ impl Reminders {
         while self.by_ticket.first().is_some_and(|(before, _)| *before < settled) {
             let Some((_, name)) = self.by_ticket.pop_first() else { break };
             self.unsettled.remove(&name);
-            if self.held.get(&name).map(|reminder| reminder.due).is_some_and(|due| self.note_if_far(due, now)) {
+            let Some(due) = self.held.get(&name).map(|reminder| reminder.due) else { continue };
+            if self.note_if_far(due, now) {
                 self.release(&name);
+            } else {
+                self.due.insert((due, name));
             }
         }
     }
@@ -190,7 +220,7 @@ impl Reminders {
     }
 
     /// The earliest due time in memory.
-    pub(super) fn first_due(&self) -> Option<UnixMs> {
+    pub fn first_due(&self) -> Option<UnixMs> {
         self.due.first().map(|(due, _)| *due)
     }
 

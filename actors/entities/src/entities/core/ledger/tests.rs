@@ -47,9 +47,13 @@ fn assert_order(effects: &[Bytes], seed: u64) {
 }
 
 fn loaded(partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
+    loaded_at(0, partition, epoch, disk)
+}
+
+fn loaded_at(now: UnixMs, partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
     let mut core =
-        LedgerCore::new(partition, epoch, 0, |message| Addressee { entity: message[0].into(), lane: lane(message) });
-    disk.iter().for_each(|(key, value)| core.load(key, value, 0).unwrap());
+        LedgerCore::new(partition, epoch, now, |message| Addressee { entity: message[0].into(), lane: lane(message) });
+    disk.iter().for_each(|(key, value)| core.load(key, value, now).unwrap());
     core
 }
 
@@ -101,7 +105,7 @@ impl World {
         }
         let is_new = seen == Seen::Never;
         if is_new {
-            self.nodes[at].core.record(&receipt, Bytes::new(), &mut changes);
+            self.nodes[at].core.record(&receipt, Bytes::new(), None, &mut changes);
         }
         self.append(at, changes, is_new.then_some(message), Some(receipt));
     }
@@ -197,7 +201,7 @@ fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
         );
         assert_eq!(core.begin(&receipt, 0), Seen::Never);
         assert_eq!(core.begin(&receipt, 0), Seen::Running);
-        core.record(&receipt, vec![number as u8].into(), &mut changes);
+        core.record(&receipt, vec![number as u8].into(), None, &mut changes);
         apply(&mut disk, changes);
     }
     // Those of the last two calls, and of call 3, which is still open.
@@ -229,7 +233,7 @@ fn a_repeating_reminder_skips_missed_ticks_and_keeps_its_phase() {
     assert_eq!((core.outbox_len(), core.next_due(220)), (1, 250));
     let mut disk = Rows::new();
     apply(&mut disk, changes);
-    assert_eq!(loaded(0, 2, &disk).next_due(220), 250);
+    assert_eq!(loaded_at(220, 0, 2, &disk).next_due(220), 250);
 }
 
 #[test]
@@ -373,4 +377,18 @@ fn a_tick_is_withdrawn_also_after_a_crash() {
     ticks.iter().for_each(|tick| drop(core.on_delivered(tick.receipt.number, &mut changes)));
     apply(&mut disk, changes);
     assert!(core.outbox.ticks.is_empty() && disk.keys().all(|key| key.starts_with(RECEIPT)));
+}
+
+#[test]
+fn a_period_keeps_its_pace_when_the_clock_steps_back() {
+    const HOUR_MS: u64 = 3_600_000;
+    let mut core = loaded(0, 1, &Rows::new());
+    let mut changes = Vec::new();
+    core.remind("tick".into(), 2 * HOUR_MS + 300, 300, vec![0].into(), &mut changes);
+    core.remind("once".into(), 2 * HOUR_MS, 0, vec![0].into(), &mut changes);
+    core.on_clock_back(HOUR_MS, HOUR_MS);
+    assert_eq!(core.next_due(HOUR_MS), HOUR_MS + 301);
+    let mut disk = Rows::new();
+    apply(&mut disk, changes);
+    assert_eq!(loaded(0, 2, &disk).next_due(0), 301);
 }

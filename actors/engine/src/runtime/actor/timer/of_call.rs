@@ -1,0 +1,56 @@
+//! `CallTimers`: what a call that can be undone has done to timers.
+//!
+//! Its timers count their time from their start, but are *held* until the call has taken effect. Their names change when it returns.
+
+use actinic_gcs::ActorId;
+
+use super::{names::NamedTimer, TimerHandle, TimerTable};
+use crate::runtime::{context, task::TaskKind};
+
+pub(super) struct NameChange {
+    pub(super) name: (ActorId, Box<str>),
+    /// `None` for a cancel.
+    pub(super) timer: Option<NamedTimer>,
+}
+
+/// Its drop cancels the timers that are still held.
+#[derive(Default)]
+pub struct CallTimers {
+    pub(super) held: Vec<TimerHandle>,
+    pub(super) names: Vec<NameChange>,
+}
+
+impl CallTimers {
+    /// Changes those of the call that runs on this thread. `None` unless that call can be undone.
+    pub(super) fn of_current_call<R>(change: impl FnOnce(&mut Self) -> R) -> Option<R> {
+        let call = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Method(_)))?;
+        let companion = call.local_actor()?.companion()?;
+        let mut change = Some(change);
+        let mut result = None;
+        companion.with_timers_of(call.head().id, &mut |timers| result = change.take().map(|change| change(timers)));
+        result
+    }
+
+    /// The call has returned, so its timers replace those with the same names. Returns whether it holds any.
+    pub fn on_returned(&mut self, table: &TimerTable) -> bool {
+        for change in self.names.drain(..) {
+            table.change_name(change);
+        }
+        !self.held.is_empty()
+    }
+
+    /// The call has taken effect.
+    pub fn release(mut self) {
+        for timer in self.held.drain(..) {
+            timer.release();
+        }
+    }
+}
+
+impl Drop for CallTimers {
+    fn drop(&mut self) {
+        for timer in &self.held {
+            timer.cancel();
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Computes the rows of the tables from the stored states.
+//!
+//! A host marks each partition that it claims with its epoch and a hash of its tables. If the mark of the epoch before is missing or
+//! differs, something else has written the states, such as an older build or an import. The host then *fills* the tables anew.
+//!
+//! Invariant: neither a refused row nor a lock keeps a partition from its entities.
+
+use std::sync::Arc;
+
+use actinic_actors::sorted::SortedMap;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{all, without_nul, ClassTable};
+use crate::{
+    entity::{
+        class::EntityType,
+        key_text,
+        rows::{self, Change, TABLES_MARK},
+        tenure::warn,
+        Store,
+    },
+    storage::{
+        tables::{claim, row_of, Refusal, RefusalCause, RowAction},
+        Page, Storage, StorageError, StorageUrl,
+    },
+};
+
+/// The size after which a commit takes no further row.
+const COMMIT_BYTES: usize = 256 << 10;
+
+fn mark(epoch: u64) -> Vec<u8> {
+    let hashes = all().map(|(class, table)| {
+        let definition = (class.name, class.version(), &table.shape, table.revision);
+        let keys = if class.has_plain_keys() { "" } else { "readable keys" };
+        xxh3_64(format!("{definition:?}{keys}").as_bytes())
+    });
+    [epoch, hashes.fold(0, u64::wrapping_add)].map(u64::to_be_bytes).concat()
+}
+
+enum Stop {
+    Locked(Refusal),
+    Failed(StorageError),
+}
+
+impl From<StorageError> for Stop {
+    fn from(error: StorageError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+struct Fill<'a> {
+    storage: &'a Arc<dyn Storage>,
+    url: &'a StorageUrl,
+    /// By partition.
+    epochs: SortedMap<u16, u64>,
+}
+
+impl Fill<'_> {
+    /// Writes changes of any partitions, apart from the rows that a table refuses.
+    fn write(&self, changes: &[(u16, Change)]) -> Result<(), Stop> {
+        let Some((_, first)) = changes.first() else { return Ok(()) };
+        let mut parts = SortedMap::<u16, Vec<Change>>::new();
+        for (partition, change) in changes {
+            parts.entry(*partition).or_default().push(change.clone());
+        }
+        let batch = |(partition, changes)| rows::batch_of(partition, self.epochs[&partition], changes);
+        let batches: Vec<_> = parts.into_iter().map(batch).collect();
+        match self.storage.commit_with_tables(&batches)? {
+            Ok(written) if written.contains(&false) => {
+                Err(StorageError::new(self.url, "another process has claimed a partition").into())
+            }
+            Ok(_) => Ok(()),
+            Err(refusal) if refusal.cause != RefusalCause::Row => Err(Stop::Locked(refusal)),
+            Err(Refusal { message, .. }) if changes.len() == 1 => {
+                warn(false, || match row_of(first).unwrap_or_default() {
+                    (table, "") => format!("`{table}` keeps outdated rows, since it refuses their deletion: {message}"),
+                    (table, key) => format!("`{table}` has refused the row {key:?}, which is left out: {message}"),
+                });
+                Ok(())
+            }
+            Err(_) => {
+                let (front, back) = changes.split_at(changes.len() / 2);
+                self.write(front)?;
+                self.write(back)
+            }
+        }
+    }
+
+    /// Runs user code.
+    fn table(&self, class: &EntityType, table: &ClassTable, stale: &[u16]) -> Result<(), Stop> {
+        let claim_of = |partition: u16| claim(partition, self.epochs[&partition]);
+        let store = Store::reading(self.storage.clone());
+        let mut entities = store.entity_rows(class.name, stale.to_vec()).peekable();
+        // The build that has hosted these partitions may have added a column since this one has started.
+        if entities.peek().is_some() {
+            self.storage.prepare_table(&table.shape)?;
+        }
+        let mut renames = Vec::new();
+        let mut puts = Vec::new();
+        let mut bytes = 0;
+        while let Some(entity) = entities.next() {
+            let entity = entity.map_err(|error| StorageError::new(self.url, error))?;
+            let address = &entity.address;
+            let partition = address.partition();
+            let claim = claim_of(partition);
+            let [former, key] = [key_text::of_releases(address.key()), address.key_text()].map(|key| without_nul(&key));
+            if former != key {
+                renames.push((partition, table.shape.change(RowAction::Rename, claim, &former, vec![key.into()])));
+            }
+            match entity.run(|| table.change(RowAction::Fill, claim, address, Some(&*entity.state(class)?))) {
+                Ok(change) => {
+                    bytes += change.size_bytes();
+                    puts.push((partition, change));
+                }
+                Err(why) => warn(false, || format!("{address} gets no row in `{}`: {why}", table.shape.name)),
+            }
+            if bytes > COMMIT_BYTES || entities.peek().is_none() {
+                self.write(&std::mem::take(&mut renames))?;
+                self.write(&std::mem::take(&mut puts))?;
+                bytes = 0;
+            }
+        }
+        let sweep =
+            |partition: &u16| (*partition, table.shape.change(RowAction::Sweep, claim_of(*partition), "", Vec::new()));
+        self.write(&stale.iter().map(sweep).collect::<Vec<_>>())
+    }
+}
+
+/// Makes the tables current for partitions that were just claimed, before any of their entities runs. Runs user code.
+pub(in crate::entity) fn fill(
+    storage: &Arc<dyn Storage>,
+    url: &StorageUrl,
+    claims: &[(u16, u64)],
+    marks: Vec<Page>,
+) -> Result<(), StorageError> {
+    let fill = Fill { storage, url, epochs: claims.iter().copied().collect() };
+    let mut stale = Vec::new();
+    for ((partition, epoch), page) in claims.iter().zip(marks) {
+        if !page.rows.iter().any(|(_, found)| *found == mark(epoch - 1)) {
+            stale.push(*partition);
+        }
+    }
+    let mut current = claims.to_vec();
+    for (class, table) in all() {
+        match fill.table(class, table, &stale) {
+            Ok(()) => {}
+            Err(Stop::Failed(error)) => return Err(error),
+            Err(Stop::Locked(Refusal { message, .. })) => {
+                let name = table.shape.name;
+                warn(false, || {
+                    format!("`{name}` is locked, so it can have outdated rows until the next start: {message}")
+                });
+                current.retain(|(partition, _)| !stale.contains(partition));
+            }
+        }
+    }
+    let put_mark = |(partition, epoch)| (partition, Change::Put(TABLES_MARK.to_vec(), mark(epoch)));
+    fill.write(&current.into_iter().map(put_mark).collect::<Vec<_>>()).map_err(|stop| match stop {
+        Stop::Failed(error) => error,
+        Stop::Locked(refusal) => StorageError::new(url, refusal.message),
+    })
+}

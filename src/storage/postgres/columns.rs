@@ -1,0 +1,90 @@
+//! Creates the table of a class, and adds its new columns.
+//!
+//! `ALTER TABLE` needs the table alone, and later writes queue behind it while it waits. So it gives up at once, and is tried again.
+
+use std::time::{Duration, Instant};
+
+use actinic_actors::report::warn;
+use tokio_postgres::{error::SqlState, types::Type};
+
+use super::{
+    database::{Database, Executor, Failure, TIMEOUT},
+    session::BEGIN,
+};
+use crate::storage::{
+    tables::{Dialect, StoredColumn, TableShape},
+    StorageError,
+};
+
+/// It is enough for the commits that are under way.
+const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '50ms'";
+const PAUSE: Duration = Duration::from_millis(500);
+const WARN_AFTER: Duration = Duration::from_secs(2);
+const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
+
+const ALONE: &str = "SELECT pg_advisory_xact_lock(hashtext('actinic schema'))";
+const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, NULL), NOT (attnotnull OR atthasdef)
+    FROM pg_attribute WHERE attrelid = to_regclass(quote_ident($1)) AND attnum > 0 AND NOT attisdropped";
+/// A new table or column is empty, so each partition must fill it.
+const FORGET_TABLES: &str = r"DELETE FROM actinic_rows
+    WHERE (namespace, partition, key) IN (SELECT namespace, partition, '\x09'::bytea FROM actinic_partitions)";
+/// It leaves out the text of the query, which can contain values.
+const OLDEST_HOLDER: &str = "SELECT format('the process %s of the user %s holds %s', pid, usename, mode)
+    FROM pg_locks JOIN pg_stat_activity USING (pid)
+    WHERE relation = to_regclass(quote_ident($1)) AND granted AND datname = current_database()
+    ORDER BY xact_start NULLS FIRST LIMIT 1";
+
+enum Attempted {
+    /// With the columns that the table had before.
+    Prepared(Vec<StoredColumn>),
+    /// With the holder of the lock.
+    Locked(String),
+}
+
+async fn attempt(database: Database, table: TableShape) -> Result<Attempted, Failure> {
+    let client = database.connection().await?;
+    let mut existing = Vec::new();
+    for column in client.query_typed(COLUMNS, &[(&table.name, Type::TEXT)]).await? {
+        existing.push((column.try_get(0)?, column.try_get(1)?, column.try_get(2)?));
+    }
+    let definition = table.definition(Dialect::Postgres, &existing)?;
+    if !definition.is_empty() {
+        let change = format!("{BEGIN}; {ALONE}; {LOCK_TIMEOUT}; {definition} {FORGET_TABLES}; COMMIT");
+        if let Err(error) = client.batch_execute(&change).await {
+            if error.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) {
+                return Err(error.into());
+            }
+            client.batch_execute("ROLLBACK").await?;
+            let holder = client.query_typed(OLDEST_HOLDER, &[(&table.name, Type::TEXT)]).await?.pop();
+            client.reuse();
+            let holder = holder.and_then(|row| row.try_get(0).ok());
+            return Ok(Attempted::Locked(holder.unwrap_or_else(|| "other transactions hold a lock".to_owned())));
+        }
+    }
+    client.reuse();
+    Ok(Attempted::Prepared(existing))
+}
+
+/// Returns the columns that the table had before. It blocks while another session uses the table.
+pub(super) fn prepare(
+    executor: &Executor,
+    database: &Database,
+    table: &TableShape,
+) -> Result<Vec<StoredColumn>, StorageError> {
+    let began = Instant::now();
+    let mut has_warned = false;
+    loop {
+        let holder = match executor.run(TIMEOUT, attempt(database.clone(), table.clone()))? {
+            Attempted::Prepared(existing) => return Ok(existing),
+            Attempted::Locked(holder) => holder,
+        };
+        let obstacle = format!("the new columns of `{}` cannot be added while {holder} on that table", table.name);
+        if began.elapsed() > GIVE_UP_AFTER {
+            return Err(executor.error(&format!("{obstacle}; end that transaction, and start again").into()));
+        }
+        if began.elapsed() > WARN_AFTER && !std::mem::replace(&mut has_warned, true) {
+            warn(&format!("{obstacle}; this start waits for up to {} s", GIVE_UP_AFTER.as_secs()));
+        }
+        std::thread::sleep(PAUSE);
+    }
+}

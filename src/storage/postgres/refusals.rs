@@ -1,0 +1,55 @@
+//! Tells the errors that a user's constraints, triggers and locks cause from those of the server, and limits the wait for such a lock.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio_postgres::{error::SqlState, Error};
+
+use crate::storage::tables::{Refusal, RefusalCause};
+
+/// The classes of SQLSTATE for data, constraints, the size of an index entry, and `RAISE`.
+const OF_ROWS: [&str; 4] = ["22", "23", "54", "P0"];
+/// Those for the connection, a standby, resources, a shutdown or timeout, and the system.
+const OF_SERVER: [&str; 6] = ["08", "25", "53", "57", "58", "XX"];
+
+/// The refusal, if a statement that changes the table of a class has got this error.
+pub(super) fn of(error: &Error) -> Option<Refusal> {
+    let error = error.as_db_error()?;
+    let class = error.code().code().get(..2)?;
+    // The server locks the tables of a statement before it runs that, so only this error has no context.
+    let has_context = error.where_().is_some();
+    let cause = match error.code() {
+        &SqlState::LOCK_NOT_AVAILABLE if !has_context => RefusalCause::LockedTable,
+        &SqlState::LOCK_NOT_AVAILABLE | &SqlState::T_R_DEADLOCK_DETECTED => RefusalCause::LockedRow,
+        // A trigger can raise any code.
+        _ if OF_ROWS.contains(&class) || (has_context && !OF_SERVER.contains(&class)) => RefusalCause::Row,
+        _ => return None,
+    };
+    Some(Refusal { cause, message: error.message().to_owned() })
+}
+
+/// All writes of a host wait while a commit does. So after one vain wait, further commits hardly wait for a while.
+#[derive(Default)]
+pub(super) struct LockPatience {
+    refused_at: Mutex<Option<Instant>>,
+}
+
+impl LockPatience {
+    const FIRST_WAIT: Duration = Duration::from_secs(1);
+    const FURTHER_WAIT: Duration = Duration::from_millis(2);
+    const MEMORY: Duration = Duration::from_secs(10);
+
+    pub(super) fn timeout(&self) -> Duration {
+        if self.refused_at.lock().is_some_and(|at| at.elapsed() < Self::MEMORY) {
+            Self::FURTHER_WAIT
+        } else {
+            Self::FIRST_WAIT
+        }
+    }
+
+    pub(super) fn on_refusal(&self, refusal: &Refusal) {
+        if refusal.cause != RefusalCause::Row {
+            *self.refused_at.lock() = Some(Instant::now());
+        }
+    }
+}
