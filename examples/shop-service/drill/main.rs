@@ -1,5 +1,5 @@
 //! `make shop`: three replicas of the shop on PostgreSQL take orders through a kill, a freeze, a slow and a crashed database,
-//! a release and its rollback.
+//! a long report, a refused row, a release and its rollback.
 //!
 //! The payment provider refuses some requests, and loses some answers. At the end, each cent and each item must be accounted for.
 
@@ -86,7 +86,7 @@ impl Drill<'_> {
         }
         // Without a selection, the first replica of the next release would take all entities.
         self.select(FIRST, 100).await?;
-        self.start(NEXT, 1).await?;
+        self.start_beside_report().await?;
         let partitions = self.select(NEXT, 10).await?;
         self.report(&format!("a canary with {partitions} of {PARTITIONS} partitions")).await?;
 
@@ -110,6 +110,25 @@ impl Drill<'_> {
             return Err("no order was open during the rollback".into());
         }
         self.load.is_ending.set(true);
+        Ok(())
+    }
+
+    /// The next release adds a column, so its first replica waits for the end of a report. The others must not.
+    async fn start_beside_report(&mut self) -> Outcome {
+        self.postgres.lock().query("ALTER TABLE subscriptions ADD CHECK (key <> 'barred')")?;
+        let mut report = self.postgres.lock().begin_report("SELECT count(*) FROM subscriptions")?;
+        let meanwhile = async {
+            self.load.advance(8).await?;
+            match subscribe(self.load, "barred", "4242").await {
+                Err(error) if error.to_string().contains("refused a row") => {}
+                other => return Err(format!("a subscription with a refused row has given {other:?}").into()),
+            }
+            self.report("a long report, a new column, and a refused row").await?;
+            Outcome::Ok(report.wait()?)
+        };
+        let (replica, _) = futures::try_join!(self.launcher.start(NEXT), meanwhile)?;
+        self.replicas.push(replica);
+        self.route();
         Ok(())
     }
 

@@ -4,7 +4,7 @@
 
 use std::{
     fs::{self, File},
-    io,
+    io::{self, Read},
     os::unix::{fs::PermissionsExt, process::CommandExt},
     path::PathBuf,
     process::{Child, Command, Stdio},
@@ -64,6 +64,17 @@ impl Postgres {
     pub(crate) fn query(&self, sql: &str) -> io::Result<String> {
         let mut psql = self.shell(r#""$0/psql" -X -U actinic -d postgres -h "$PWD" -Atc "$1""#)?;
         Ok(String::from_utf8_lossy(&psql.arg(sql).stdout(Stdio::piped()).output()?.stdout).trim().to_owned())
+    }
+
+    /// Runs a query in a transaction, which stays open until the input of the result is closed.
+    #[allow(dead_code, reason = "the benchmarks share this file")]
+    pub(crate) fn begin_report(&self, sql: &str) -> io::Result<Child> {
+        let mut psql = self.shell(r#""$0/psql" -X -U actinic -d postgres -h "$PWD" -Atq -c BEGIN -c "$1" -f -"#)?;
+        let mut report = psql.arg(sql).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        if let Some(output) = &mut report.stdout {
+            output.read_exact(&mut [0])?;
+        }
+        Ok(report)
     }
 
     fn crash(&mut self) {

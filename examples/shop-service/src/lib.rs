@@ -11,3 +11,4 @@ pub mod payments;
 pub mod server;
 pub mod stock;
 pub mod subscription;
+mod table;

@@ -1,15 +1,18 @@
-//! A monthly subscription for each customer: a calendar, invoices as workflows, and a table for queries.
+//! A monthly subscription for each customer: a calendar, and invoices as workflows.
 
 use std::{collections::HashMap, time::SystemTime};
 
 use actinic::{
-    entity::{Schedule, Table},
+    entity::Schedule,
     prelude::*,
     workflow::{StepError, Steps},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::payments::{pay, Payment};
+use crate::{
+    payments::{pay, Payment},
+    table::subscriptions,
+};
 
 pub const FEE_CENTS: i64 = 1_200;
 
@@ -19,7 +22,7 @@ pub struct Invoice {
     pub is_paid: bool,
 }
 
-#[remote(durable, atomic, table = table())]
+#[remote(durable, atomic, table = subscriptions())]
 #[derive(Serialize, Deserialize)]
 pub struct Subscription {
     name: String,
@@ -28,14 +31,8 @@ pub struct Subscription {
     invoices: HashMap<String, Invoice>,
 }
 
-fn unpaid(subscription: &Subscription) -> impl Iterator<Item = &Invoice> {
+pub(crate) fn unpaid(subscription: &Subscription) -> impl Iterator<Item = &Invoice> {
     subscription.invoices.values().filter(|invoice| !invoice.is_paid)
-}
-
-fn table() -> Table<Subscription> {
-    Table::new("subscriptions")
-        .column("owed_cents", |own| FEE_CENTS * unpaid(own).count() as i64)
-        .column("unpaid_since", |own| unpaid(own).map(|invoice| invoice.issued).min())
 }
 
 #[remote]

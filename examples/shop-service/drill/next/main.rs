@@ -1,4 +1,4 @@
-//! The next release of the shop. It has its own `books.rs` and `fulfilment.rs`, and shares the other files.
+//! The next release of the shop. It has its own `books.rs`, `fulfilment.rs` and `table.rs`, and shares the other files.
 
 pub mod books;
 #[path = "../../src/customer.rs"]
@@ -16,6 +16,7 @@ pub mod server;
 pub mod stock;
 #[path = "../../src/subscription.rs"]
 pub mod subscription;
+mod table;
 
 fn main() -> actinic::Result<std::process::ExitCode> {
     server::run()
