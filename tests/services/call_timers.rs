@@ -60,7 +60,7 @@ impl Accomplice {
 
     #[hook]
     async fn stopping(&mut self) {
-        if lines(&self.log).len() < 2 {
+        if self.log.exists() && lines(&self.log).len() < 2 {
             append(&self.log, "stopping");
             wait_until("both stop", || lines(&self.log).len() >= 2);
             let answer = Accomplice::of((self.log.clone(), !self.side)).ping().await;
