@@ -3,15 +3,25 @@
 //! An inserted step delays its branch. So the older outcomes of other branches wait until that branch has reached its stored steps.
 //! Branches with the same inserted step and no keys are *twins*. They continue in the order in which they have begun.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-/// The inserted steps that have led to one, including itself: the stem of each, and the number of its slot.
-type Path = Vec<(Arc<str>, usize)>;
+use actinic_actors::entities::core::run::RunState;
+
+#[derive(Clone)]
+struct Inserted {
+    stem: Arc<str>,
+    slot: usize,
+    /// Until then its branch had ended at its failure.
+    steps_at_retry: u64,
+}
+
+/// The inserted steps that have led to one, including itself.
+type Path = Vec<Inserted>;
 
 /// Whether two paths part at steps with one stem, and the first has reached its step earlier.
 fn is_earlier_twin(one: &Path, other: &Path) -> bool {
-    let parting = one.iter().zip(other).find(|(one, other)| one.1 != other.1);
-    parting.is_some_and(|(one, other)| one.0 == other.0 && one.1 < other.1)
+    let parting = one.iter().zip(other).find(|(one, other)| one.slot != other.slot);
+    parting.is_some_and(|(one, other)| one.stem == other.stem && one.slot < other.slot)
 }
 
 #[derive(Default)]
@@ -37,27 +47,34 @@ impl Hold {
         !self.open.is_empty()
     }
 
-    /// The function has reached a step. `until` is set for an inserted one, which has `order` among the begins of the run.
-    /// Returns the place up to which that one holds.
-    pub(super) fn on_reach(&mut self, number: usize, stem: &str, until: Option<u64>, order: u64) -> Option<u64> {
+    /// The function has reached a step. `until` is set for an inserted one. Returns the place up to which that one holds.
+    pub(super) fn on_reach(
+        &mut self,
+        number: usize,
+        stem: &str,
+        until: Option<u64>,
+        step: &str,
+        run: &RunState,
+    ) -> Option<u64> {
+        let stored = run.steps.get(step);
         self.has_branch_ended = false;
         if self.until.is_none() {
-            self.older_steps = order;
+            self.older_steps = stored.map_or(run.steps.len() as u64, |stored| stored.number);
         }
         let until = *self.until.get_or_insert(until?);
         let mut path = self.current.clone();
-        path.push((stem.into(), number));
+        let steps_at_retry = stored.map_or(0, |stored| stored.steps_at_retry);
+        path.push(Inserted { stem: stem.into(), slot: number, steps_at_retry });
         self.open.insert(number, path);
         Some(until)
     }
 
-    /// So many of the first steps of the run belong to other branches than the one that continues now.
-    pub(super) fn steps_of_others(&self) -> u64 {
+    /// The numbers of the stored steps that belong to other branches than the one that continues now.
+    pub(super) fn steps_of_others(&self) -> Range<u64> {
         if self.is_after_newer_outcome {
-            self.older_steps
-        } else {
-            0
+            return 0..self.older_steps;
         }
+        self.older_steps..self.current.iter().map(|inserted| inserted.steps_at_retry).max().unwrap_or(0)
     }
 
     pub(super) fn remove(&mut self, number: usize) {

@@ -3,7 +3,10 @@
 //! Steps with one name are matched in their order. That is right as long as the function sees the outcomes in the order of the first
 //! time. A [hold](super::hold) keeps that order in a function with further steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use actinic_actors::entities::core::run::{
     has_effects, kind_and_name, Position, RunState, Site, StepOutcome, StepState,
@@ -53,13 +56,14 @@ pub(super) struct Uses {
 impl Uses {
     /// `select!` polls its branches in a random order. So among steps that were reached together, the one from the same site is taken.
     ///
-    /// It takes none of the first `steps_of_others` steps of the run.
-    fn take_number(&mut self, stem: &str, site: Site, steps_of_others: u64, run: &RunState) -> usize {
+    /// It takes no step with a number in `steps_of_others`.
+    fn take_number(&mut self, stem: &str, site: Site, steps_of_others: Range<u64>, run: &RunState) -> usize {
         let position = |number: usize| run.steps.get(&format!("{stem}{number}"))?.position;
-        let is_of_other =
-            |number: usize| run.steps.get(&format!("{stem}{number}")).is_some_and(|step| step.number < steps_of_others);
+        let is_of_other = |number: usize| {
+            run.steps.get(&format!("{stem}{number}")).is_some_and(|step| steps_of_others.contains(&step.number))
+        };
         let mut number = self.matched + 1;
-        while self.matched_ahead.contains(&number) || (steps_of_others > 0 && is_of_other(number)) {
+        while self.matched_ahead.contains(&number) || (!steps_of_others.is_empty() && is_of_other(number)) {
             number += 1;
         }
         if let Some(first) = position(number).filter(|first| first.site.differs_within_build(site)) {
@@ -124,7 +128,7 @@ impl Replay {
         let uses = self.uses.entry(stem.to_owned()).or_insert(Uses { first_site: site, ..Uses::default() });
         uses.count += 1;
         uses.open += 1;
-        let steps_of_others = if self.has_twins { self.hold.steps_of_others() } else { 0 };
+        let steps_of_others = if self.has_twins { self.hold.steps_of_others() } else { 0..0 };
         let step = format!("{stem}{}", uses.take_number(stem, site, steps_of_others, run));
         self.has_twins |= uses.open > 1;
         self.unreached.remove(&step);
@@ -134,8 +138,7 @@ impl Replay {
             Some(stored) => self.reach_stored(stem, &step, stored, here, run),
             None => self.reach_new(stem, &step, site, run),
         };
-        let order = run.steps.get(&step).map_or(run.steps.len() as u64, |stored| stored.number);
-        let holds_until = self.hold.on_reach(self.count, stem, holds_until, order);
+        let holds_until = self.hold.on_reach(self.count, stem, holds_until, &step, run);
         (step, Position { holds_until, ..here })
     }
 

@@ -132,6 +132,9 @@ pub struct StepState {
     /// Whether a retry has opened it, and it has not begun again.
     #[serde(skip_serializing_if = "is_default")]
     pub is_retried: bool,
+    /// The number of steps that the run had begun at the latest retry of this failed one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub steps_at_retry: u64,
     /// `None` if release 44262130 or an earlier one has begun it.
     #[serde(skip_serializing_if = "is_default")]
     pub position: Option<Position>,
@@ -316,6 +319,7 @@ impl StepState {
             is_added: self.is_added,
             is_left: true,
             is_retried: true,
+            steps_at_retry: self.steps_at_retry,
             position: self.position,
             answers: std::mem::take(&mut self.answers),
             ..Self::default()
@@ -433,8 +437,12 @@ impl RunState {
     fn retry(&mut self) {
         if matches!(self.phase, Phase::Failed(_)) {
             self.phase = self.first_phase();
+            let begun = self.steps.len() as u64;
             for step in std::mem::take(&mut self.failed) {
-                self.steps.entry(step).and_modify(StepState::reopen);
+                if let Some(step) = self.steps.get_mut(&step) {
+                    step.steps_at_retry = begun;
+                    step.reopen();
+                }
             }
         }
         self.steps
