@@ -95,6 +95,8 @@ pub(super) struct Replay {
     pub(super) hold: Hold,
     /// Whether it has awaited two steps with one stem at once.
     has_twins: bool,
+    /// Whether an inserted step has failed, so that its branch may have ended before its stored steps.
+    has_failed_insertion: bool,
     /// How many more random values it had drawn at its last stored step than the first time.
     further_draws: u32,
     /// The stored steps that no [rehearsal](super::rehearsal) has reached. `None` before the rehearsals.
@@ -115,6 +117,7 @@ impl Replay {
             follows_failure: false,
             hold: Hold::default(),
             has_twins: false,
+            has_failed_insertion: false,
             further_draws: 0,
             gone: None,
             expected_siblings: Vec::new(),
@@ -160,7 +163,8 @@ impl Replay {
         if first.after != here.after || first.site != here.site {
             uses.uncertain_site = Some(here.site);
         }
-        if self.has_twins && first.after != here.after && kind_and_name(step).0 == "run" {
+        let may_be_of_other = self.has_twins || self.has_failed_insertion;
+        if may_be_of_other && first.after != here.after && kind_and_name(step).0 == "run" {
             self.add_conflict(step, OF_OTHER_BRANCH, false);
         }
         let further_draws = here.draws.wrapping_sub(first.draws);
@@ -227,6 +231,7 @@ impl Replay {
             self.frontier = place;
         }
         self.follows_failure = matches!(outcome, StepOutcome::Failed(_));
+        self.has_failed_insertion |= self.follows_failure && self.hold.is_active();
         self.hold.on_release(number);
     }
 
