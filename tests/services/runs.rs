@@ -166,7 +166,7 @@ async fn debiting(mut steps: Steps, gate: PathBuf) -> Result<(), StepError> {
 fn the_answers_of_a_step_are_deleted_with_its_end() {
     let (folder, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let gate = outside.path().join("gate");
-    // Returns the number of lasting rows after `work`.
+    // Returns the number of lasting rows after `work`. An answer has two, and a mark.
     let lasting_after = |work: &dyn Fn()| {
         let rt = crate::in_folder(folder.path());
         work();
@@ -177,7 +177,7 @@ fn the_answers_of_a_step_are_deleted_with_its_end() {
         String::from_utf8(export).unwrap().matches(r#""key":"05ffffffffffffffff"#).count()
     };
     let run = |id| debiting(id).start(gate.clone()).get().and_then(|()| block_on(debiting(id).result()));
-    assert_eq!(lasting_after(&|| assert!(run("deleted").is_err() && run("retried").is_err())), 4);
+    assert_eq!(lasting_after(&|| assert!(run("deleted").is_err() && run("retried").is_err())), 6);
     std::fs::write(&gate, "").unwrap();
     let end_all = || {
         run("at once").unwrap();
