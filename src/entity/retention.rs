@@ -40,6 +40,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(86_400);
 const OPEN_MAX: usize = 64;
 
 /// The name of a workflow, and its option `retention`.
+#[cfg_attr(not(feature = "workflows"), allow(unreachable_pub, reason = "only workflows export it"))]
 pub struct Retention(pub &'static str, pub fn() -> Duration);
 
 inventory::collect!(Retention);

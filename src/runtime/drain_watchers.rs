@@ -98,6 +98,7 @@ impl DrainWatcher {
     }
 
     /// Drops it after the present poll of its task, if the executor has one thread.
+    #[cfg(feature = "topics")]
     pub(crate) fn drop_after_poll(self) {
         if let Ok(executor) = tokio::runtime::Handle::try_current() {
             actinic_actors::runtime::own_tasks::spawn(&executor, async move { drop(self) });
