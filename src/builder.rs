@@ -539,7 +539,9 @@ impl RuntimeBuilder {
         let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
         core.link.log_to_driver(self.cluster.log_to_driver);
         core.lineage.set_limit(self.cluster.max_lineage_bytes);
-        self.join(core)
+        let runtime = self.join(core.clone())?;
+        core.begin_job();
+        Ok(runtime)
     }
 
     /// The settings that have no effect on a cluster, each with its value and the option of `actinic start` that replaces it.

@@ -159,6 +159,15 @@ macro_rules! __task_options {
                 self
             }
 
+            /// For a streaming task: a retry must yield the same items in the same order, as far as the reader has them. Otherwise the
+            /// stream ends with an error. Items are compared by a hash of their encoding, without the references in them.
+            pub fn repeatable(mut self, repeats_: bool) -> Self {
+                $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
+                    settings_.repeats_items = repeats_;
+                });
+                self
+            }
+
             /// For a streaming task: how many objects it may be ahead of its consumer.
             pub fn backpressure(mut self, objects_: usize) -> Self {
                 self.options.backpressure = Some(objects_);

@@ -12,6 +12,7 @@
 
 mod method;
 mod remote;
+mod repeated;
 
 use std::{
     collections::VecDeque,
@@ -22,10 +23,9 @@ use std::{
 
 use actinic_actors::{
     error::TaskError,
-    options::TaskOptions,
+    options::{RunSettings, TaskOptions},
     panics,
     protocol::CancelMode,
-    report,
     runtime::{
         blocking, cancel,
         context::{self, PendingAwait},
@@ -45,7 +45,10 @@ use parking_lot::Mutex;
 
 #[doc(hidden)]
 pub use self::method::Yielder;
-use self::remote::{ConsumerEnd, DueCredit, ProducerEnd};
+use self::{
+    remote::{ConsumerEnd, DueCredit, ProducerEnd},
+    repeated::{Repeated, NO_ITEMS},
+};
 use crate::{
     data::Data,
     object_ref::{seal, ObjectCell, ObjectRef},
@@ -69,6 +72,8 @@ struct Inner<T> {
     items: VecDeque<ObjectRef<T>>,
     /// The number of items that the consumer has received, over all attempts of the task.
     delivered: u32,
+    /// For a repeatable stream: the hash of those items.
+    digest: Option<u64>,
     closed: bool,
     abandoned: bool,
     reader: Option<Waker>,
@@ -86,35 +91,6 @@ struct Inner<T> {
     consumer_end: Option<ConsumerEnd>,
     /// Set in that other process.
     producer_end: Option<ProducerEnd>,
-}
-
-/// Items that a new attempt yields again and that must be skipped, since the consumer has them from earlier attempts.
-struct Repeated {
-    delivered: u32,
-    seen: u32,
-}
-
-impl Repeated {
-    /// The order cannot be checked, since the items of a correct attempt may differ, such as times.
-    fn warn(&self) {
-        let Some(task) = context::current_task().filter(|_| self.delivered > 0) else { return };
-        let (function, delivered) = (*task.head().function(), self.delivered);
-        if !report::is_built_in(function) {
-            report::warn_once_for(&format!("the items of {function}"), || {
-                format!(
-                    "the stream `{function}` runs again, and skips its first {delivered} items. If their order differs between \
-                     runs, as in a `HashMap`, its reader gets some twice and misses others; sort them"
-                )
-            });
-        }
-    }
-
-    /// Whether the current item must be skipped.
-    fn is_next(&mut self) -> bool {
-        let repeats = self.seen < self.delivered;
-        self.seen += u32::from(repeats);
-        repeats
-    }
 }
 
 /// The queue of a streaming task.
@@ -180,7 +156,7 @@ impl<T: Data> Streaming<T> {
     }
 
     /// Passes `item` to the consumer when there is room. Drops it if the consumer has ended.
-    async fn push(&self, item: ObjectRef<T>) {
+    async fn push(&self, item: ObjectRef<T>, digest: Option<u64>) {
         let mut item = Some(item);
         poll_fn(|_| {
             let mut inner = self.inner.lock();
@@ -193,6 +169,7 @@ impl<T: Data> Streaming<T> {
             }
             inner.items.extend(item.take());
             inner.delivered += 1;
+            inner.digest = digest;
             let reader = inner.take_reader();
             drop(inner);
             reader.wake();
@@ -205,7 +182,6 @@ impl<T: Data> Streaming<T> {
     async fn pass_on(&self, node: &Arc<Engine>, mut values: BoxStream<'static, T>) -> Result<(), TaskError> {
         self.connected().await;
         let (mut repeated, is_remote) = (self.repeated(), self.inner.lock().producer_end.is_some());
-        repeated.warn();
         let check_cancel = || match context::current_task().filter(|_| context::is_cancelled()) {
             Some(task) => Err(task.head().cancelled_error()),
             None => Ok(()),
@@ -218,13 +194,17 @@ impl<T: Data> Streaming<T> {
                 check_cancel()?;
                 break;
             };
-            match repeated.is_next() {
+            match repeated.skips(node, &value)? {
                 true => {}
-                false if is_remote => self.unblocking(self.send(self.seal_next(node, value)?)).await??,
-                false => self.unblocking(self.push(self.seal_next(node, value)?)).await?,
+                false if is_remote => {
+                    self.unblocking(self.send(self.seal_next(node, value)?, repeated.digest)).await??
+                }
+                false => self.unblocking(self.push(self.seal_next(node, value)?, repeated.digest)).await?,
             }
         }
-        self.check(node, &repeated)?;
+        if !self.is_over() {
+            repeated.check_count(node)?;
+        }
         // Its destructor may write data that the consumer reads at the end of the stream.
         drop(values);
         if self.is_over() {
@@ -236,17 +216,10 @@ impl<T: Data> Streaming<T> {
 
     /// The items that this attempt yields again.
     fn repeated(&self) -> Repeated {
-        Repeated { delivered: self.inner.lock().delivered, seen: 0 }
-    }
-
-    /// Fails if an attempt ended before it yielded the items of earlier ones, so its items are different.
-    fn check(&self, node: &Engine, repeated: &Repeated) -> Result<(), TaskError> {
-        let Repeated { delivered, seen } = *repeated;
-        if seen >= delivered || self.is_over() {
-            return Ok(());
-        }
-        let message = format!("it ran again and yielded {seen} items, after {delivered} in an earlier attempt");
-        Err(failed_here(node, message))
+        let inner = self.inner.lock();
+        let (delivered, digest) = (inner.delivered, inner.digest);
+        drop(inner);
+        Repeated::new(delivered, digest)
     }
 
     fn close(&self) {
@@ -289,6 +262,7 @@ impl<T: Data> Output for Streaming<T> {
         let inner = Inner {
             items: VecDeque::new(),
             delivered: 0,
+            digest: options.is_some_and(|options| RunSettings::of(&options.labels).repeats_items).then_some(NO_ITEMS),
             closed: false,
             abandoned: false,
             reader: None,

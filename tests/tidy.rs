@@ -14,7 +14,8 @@ mod layers;
 mod words;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 10] = [
+const UNSAFE_ALLOWED: [&str; 11] = [
+    "actors/base/src/at_exit.rs",
     "actors/base/src/linked_on_use.rs",
     "actors/wire/src/net/foreign_socket.rs",
     "actors/base/src/thread_safe.rs",

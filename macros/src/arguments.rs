@@ -21,6 +21,7 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
     "label_selector",
     "fallback",
     "backpressure",
+    "repeatable",
     "env_var",
     "capture_child_tasks",
     "max_calls",

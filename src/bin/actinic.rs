@@ -1,24 +1,13 @@
 //! The `actinic` command: starts, inspects and stops clusters, and runs programs on them.
 
-use std::{
-    io::Write as _,
-    path::PathBuf,
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::{io::Write as _, path::PathBuf, process::ExitCode, time::Duration};
 
 use actinic::cluster::{new_token, Caller, ClusterStatus, Found};
 use actinic::{
     dashboard::{submit_token_of, token_of, DashboardAccess, Permission},
-    state::{NodeRow, State, StateQuery, LIMIT_MAX},
+    state::State,
 };
-use actinic_actors::{
-    core_worker::ask,
-    error::sentence,
-    node::STOP_MAX,
-    protocol::run_dir::find,
-    protocol::run_dir::{by_cluster, clusters_at, starting},
-};
+use actinic_actors::{core_worker::ask, error::sentence};
 use clap::{CommandFactory, Parser, Subcommand};
 
 /// Prints a line. Ignores a closed output, as in `actinic status | head -1`, and exits with 1 after any other error.
@@ -48,6 +37,8 @@ mod service;
 mod start;
 #[path = "actinic/status.rs"]
 mod status;
+#[path = "actinic/stop.rs"]
+mod stop;
 #[path = "actinic/store.rs"]
 mod store;
 #[path = "actinic/which.rs"]
@@ -97,16 +88,19 @@ struct Command {
 enum What {
     /// Starts a node on this machine.
     Start(Box<start::Start>),
-    /// Stops the nodes of a cluster on this machine. With --cluster, also those on other machines.
+    /// Stops the nodes of a cluster on this machine. With --cluster, also those on other machines. It says what that loses.
     Stop {
         #[command(flatten)]
         which: Which,
         /// Stops the nodes of all clusters of this user.
         #[arg(long)]
         all: bool,
-        /// Stops only the node with an id that begins like this, on any machine. `actinic drain` loses nothing.
+        /// Stops only the node with an id that begins like this, on any machine.
         #[arg(long, value_name = "ID", conflicts_with = "all")]
         node: Option<String>,
+        /// Drains each node first, as `actinic drain` does. Exits with 1 if one has not ended after this time, 60 by default.
+        #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "60", conflicts_with = "all")]
+        drain: Option<u64>,
     },
     /// Moves the actors and objects of a node to other nodes, lets its tasks end, and stops it. Nothing is lost.
     Drain {
@@ -297,8 +291,11 @@ fn dispatch(what: What) -> Outcome {
         What::Autoscale(autoscale) => autoscale::run(autoscale),
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
-        What::Stop { which, node: Some(node), .. } => kill("node", &node, false, &which),
-        What::Stop { which, all, .. } => stop(&which, all),
+        What::Stop { which, all, node, drain } => match (node, drain.map(Duration::from_secs)) {
+            (Some(node), Some(timeout)) => drain::drain(&node, &which, timeout, false),
+            (Some(node), None) => stop::stop_node(&node, &which),
+            (None, drain) => stop::stop(&which, all, drain),
+        },
         What::Drain { node, which, timeout, cancel } => {
             drain::drain(&node, &which, Duration::from_secs(timeout), cancel)
         }
@@ -365,78 +362,6 @@ fn token(which: &Which, http: Option<&str>) -> Outcome {
     Ok(())
 }
 
-fn stop(which: &Which, all: bool) -> Outcome {
-    let clusters = match all {
-        true => by_cluster(find()?),
-        false if which.cluster.is_some() => which.clusters()?,
-        // Without an address, temporary clusters are left to the programs that started them.
-        false => clusters_at(find()?, which.address().unwrap_or("auto")),
-    };
-    if clusters.len() > 1 && !all {
-        let addresses = addresses(&clusters);
-        let why = format!("several clusters run here; choose one by --address, or end them --all: {addresses}");
-        return Err(why.into());
-    }
-    let nodes: Vec<Found> = clusters.into_iter().flatten().collect();
-    if nodes.is_empty() {
-        match which.address() {
-            _ if which.cluster.is_some() => return Err(which.none().into()),
-            None if !starting().is_empty() => return Err(which.none().into()),
-            None if !find()?.is_empty() => {
-                say!("only temporary clusters run here, which end with their programs; --all ends them")
-            }
-            _ => say!("{}", which.none()),
-        }
-        return Ok(());
-    }
-    if which.cluster.is_some() && !all {
-        stop_elsewhere(&nodes)?;
-    }
-    // A node that answers may need time to hand over its replica of the control store.
-    let mut patience = STOP_MAX;
-    // Heads last, so that the others can leave normally.
-    for found in nodes.iter().rev() {
-        match ask(found, Caller::Stop) {
-            Ok(_) => say!("node {} is ending", &found.card.node[..8]),
-            Err(error) => {
-                say!("node {}: {error}", &found.card.node[..8]);
-                patience = Duration::from_secs(5);
-            }
-        }
-    }
-    let left = || -> std::io::Result<Vec<String>> {
-        let still = find()?.into_iter().filter(|found| nodes.iter().any(|node| node.card.node == found.card.node));
-        Ok(still.map(|found| found.card.pid.to_string()).collect())
-    };
-    let began = Instant::now();
-    while began.elapsed() < patience {
-        if left()?.is_empty() {
-            say!("all nodes have ended");
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Err(format!(
-        "these node processes have not ended in {} s: {}; `kill -9` ends them",
-        patience.as_secs(),
-        left()?.join(" ")
-    )
-    .into())
-}
-
-/// Stops the nodes of other machines. `here` are those of this one.
-fn stop_elsewhere(here: &[Found]) -> Outcome {
-    let state = State::of_node(&here[0]);
-    let nodes = state.list::<NodeRow>(&StateQuery::new().filter("state!=dead").sort("is_head").limit(LIMIT_MAX))?.rows;
-    for node in nodes.iter().filter(|node| here.iter().all(|own| own.card.node != node.id.to_string())) {
-        match state.stop_node(&node.id.to_string()) {
-            Ok(()) => say!("node {} is ending", node.id.short()),
-            Err(error) => say!("node {}: {error}", node.id.short()),
-        }
-    }
-    Ok(())
-}
-
 fn status(which: &Which, format: Format, check: bool, ready: bool) -> Outcome {
     let report = |state: State, status: ClusterStatus, others: &[Vec<Found>]| {
         let cluster = state.cluster_id().unwrap_or_default();
@@ -458,7 +383,9 @@ fn status(which: &Which, format: Format, check: bool, ready: bool) -> Outcome {
     }
     let clusters = which.clusters()?;
     let mut silent = None;
-    for found in clusters.iter().flatten() {
+    let is_named = |found: &&Found| which.address() == Some(found.card.address.as_str());
+    let (named, others): (Vec<&Found>, Vec<&Found>) = clusters.iter().flatten().partition(is_named);
+    for found in named.into_iter().chain(others) {
         // Another node may answer if one is ending.
         let Ok(status) = ask(found, Caller::Status).map_err(|error| _ = silent.get_or_insert(error)) else { continue };
         let others: Vec<_> =

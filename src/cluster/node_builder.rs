@@ -94,6 +94,12 @@ impl NodeBuilder {
         self.with(|launch| launch.options.grace = grace)
     }
 
+    /// The folder below which the node spills objects. The default is the system's folder for temporary files.
+    pub fn spill_dir(self, folder: impl Into<PathBuf>) -> Self {
+        let folder = folder.into();
+        self.with(|launch| launch.options.spill_dir = Some(std::path::absolute(&folder).unwrap_or(folder)))
+    }
+
     /// The token that the [new one](Self::token) replaces. The node accepts both.
     pub fn previous_token(self, token: impl Into<String>) -> Self {
         self.with(|launch| launch.options.previous_token = Some(token.into()))

@@ -110,6 +110,9 @@ impl PlacementGroup {
     /// # Errors
     /// If [`PlacementGroup::ready`] fails: the group was removed, or the runtime has ended.
     pub fn wait(&self, timeout: Duration) -> Result<bool, TaskError> {
+        if self.ready.get().is_some_and(ObjectRef::is_ready) {
+            directory::check_not_removed(self.id)?;
+        }
         match self.ready().get_timeout(timeout) {
             Ok(()) => Ok(true),
             Err(error) if error.is_timeout() => Ok(false),
@@ -211,6 +214,14 @@ impl Runtime {
     /// ended after 100 ms.
     pub fn remove_placement_group(&self, group: &PlacementGroup) {
         remove(&self.node, group.id);
+    }
+}
+
+/// Whether this process has created the group, and knows of no removal.
+fn is_own(node: &Arc<Engine>, group: PlacementGroupId) -> bool {
+    match CoreWorker::of(node) {
+        Some(cluster) => cluster.groups.owns_group(group),
+        None => Services::of(node).groups.all.lock().contains_key(&(context::current_id(node), group)),
     }
 }
 

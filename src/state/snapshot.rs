@@ -293,6 +293,9 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
         row.lag = committed.max().zip(row.applied).map(|(committed, applied)| committed.saturating_sub(applied));
     }
     for (shard, voters) in (0..).zip(&report.gcs.replicas.shards) {
+        // A replica that answers and is not healthy has only the row of a lost one.
+        let is_unhealthy = |address: &String| voters.contains(&(address.clone(), false));
+        rows.retain(|row| row.shard != shard || row.role == "LEARNER" || !is_unhealthy(&row.address));
         let is_lost = |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
         let has_failed =
             |node: &&NodeInfo| matches!(node.state, NodeState::Dead { cause, .. } if cause != NodeDeath::Left);
@@ -371,7 +374,11 @@ fn events_of(report: &Report) -> Vec<EventRow> {
                 JobOutcome::Failed { .. } => "ERROR",
                 _ => "WARNING",
             };
-            add(*at, severity, "JOB_ENDED", job.to_string(), format!("job {job} {}", state_of_job(outcome).1));
+            let mut message = format!("job {job} {}", state_of_job(outcome).1);
+            if let JobOutcome::Failed { message: why } = outcome {
+                message = format!("{message}: {why:.200}");
+            }
+            add(*at, severity, "JOB_ENDED", job.to_string(), message);
         }
     }
     for ActorInfo { spec, incarnation, death, since, .. } in &report.gcs.actors {

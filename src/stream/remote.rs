@@ -61,7 +61,7 @@ impl<T> Inner<T> {
             return DueCredit(None);
         }
         end.limit = limit;
-        DueCredit(Some((end.send.clone(), StreamCredit { delivered, limit, is_over })))
+        DueCredit(Some((end.send.clone(), StreamCredit { delivered, limit, is_over, digest: self.digest })))
     }
 }
 
@@ -80,7 +80,7 @@ impl<T: Data> Streaming<T> {
     }
 
     /// Sends an item to the owner when there is room. Drops it if the consumer has ended.
-    pub(super) async fn send(&self, item: ObjectRef<T>) -> Result<(), TaskError> {
+    pub(super) async fn send(&self, item: ObjectRef<T>, digest: Option<u64>) -> Result<(), TaskError> {
         let turn = poll_fn(|_| {
             let inner = &mut *self.inner.lock();
             let Some(end) = inner.producer_end.as_ref().filter(|_| !inner.is_over()) else { return Poll::Ready(None) };
@@ -89,9 +89,10 @@ impl<T: Data> Streaming<T> {
                 return Poll::Pending;
             }
             inner.delivered += 1;
+            inner.digest = digest;
             Poll::Ready(end.send.clone().map(|send| (send, inner.delivered - 1)))
         });
-        turn.await.map_or(Ok(()), |(send, index)| send(index, item.as_object()))
+        turn.await.map_or(Ok(()), |(send, index)| send(index, item.as_object(), digest))
     }
 
     /// In a worker, reports the end of the task to its owner.
@@ -123,7 +124,7 @@ impl<T: Data> RemoteStream for Streaming<T> {
         let limit = delivered.saturating_sub(inner.items.len() as u32).saturating_add(room);
         inner.consumer_end = Some(ConsumerEnd { send: send.clone(), room, limit });
         // Under the lock, since the first credit says where this attempt continues.
-        send(StreamCredit { delivered, limit, is_over: inner.is_over() });
+        send(StreamCredit { delivered, limit, is_over: inner.is_over(), digest: inner.digest });
     }
 
     fn mark_local(&self) {
@@ -136,6 +137,10 @@ impl<T: Data> RemoteStream for Streaming<T> {
     }
 
     fn on_item(&self, index: u32, value: WireForm) {
+        self.on_item_with_digest(index, value, None);
+    }
+
+    fn on_item_with_digest(&self, index: u32, value: WireForm, digest: Option<u64>) {
         let item = ObjectRef::of(ObjectCell::filled(ObjectId::of_return(self.producer, index), Ok(came(value))));
         let mut inner = self.inner.lock();
         if inner.is_over() || index != inner.delivered {
@@ -143,6 +148,7 @@ impl<T: Data> RemoteStream for Streaming<T> {
         }
         inner.items.push_back(item);
         inner.delivered += 1;
+        inner.digest = digest;
         inner.is_paused = inner.items.len() >= self.room;
         let (reader, credit) = (inner.take_reader(), inner.due_credit());
         drop(inner);
@@ -156,6 +162,7 @@ impl<T: Data> RemoteStream for Streaming<T> {
         let Some(end) = &mut inner.producer_end else { return };
         if end.send.replace(send).is_none() {
             inner.delivered = credit.delivered;
+            inner.digest = credit.digest;
         }
         end.limit = end.limit.max(credit.limit);
         inner.abandoned |= credit.is_over;

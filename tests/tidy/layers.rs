@@ -19,6 +19,7 @@ const ENGINE: [&[&str]; 13] = [
     &["data", "report"],
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent", "type_names"],
     &[
+        "at_exit",
         "before_main",
         "file_lock",
         "format",
@@ -70,7 +71,7 @@ const CORE_WORKER: [&[&str]; 16] = [
     &["serialize"],
     &["objects", "reference_table"],
     &["fingerprints", "neighbours"],
-    &["peer_connections+ports+remote_connections", "placement_groups", "user_code"],
+    &["peer_connections+ports+remote_connections", "job_outcome", "placement_groups", "user_code"],
     &["connect+log_output+node_link"],
     &["poller"],
     &["blocked_detector", "next_work", "reference_counter", "task_class", "worker_process"],

@@ -3,6 +3,7 @@
 //! The crate `actinic-actors` exports these modules, and explains their layers.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod at_exit;
 pub mod before_main;
 pub mod collective;
 pub mod data;

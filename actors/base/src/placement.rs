@@ -28,7 +28,7 @@ pub use self::{
     explain::{GroupError, GroupInfeasible, GroupStatus, Infeasible, Refusal},
     groups::{GroupRequest, PlacementEffect, PlacementStrategy},
     node::{check_demand, Allocation, Device, DeviceShare, NodeResources},
-    plan::plan_bundles,
+    plan::{blocks_gpus, plan_beside_gpus, plan_bundles},
 };
 pub use self::{
     groups::{misfit, Misfit},

@@ -427,7 +427,8 @@ async fn serve(
     let mut asked = signal(SignalKind::terminate()).map_err(NodeError::Folder)?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::Folder)?;
     let (scheduling, processes, bulk) = (Arbiter::new(), Arbiter::new(), Arbiter::new());
-    let config = store_config(Some(shared.spec.object_store_bytes as f64));
+    let mut config = store_config(Some(shared.spec.object_store_bytes as f64));
+    config.spill_dir.clone_from(&shared.lifecycle.options.spill_dir);
     let objects = ObjectManager::new(shared.clone(), config)?;
     let store = objects.store();
     shared.addresses.set_objects(ObjectManager::start_in_arbiter(&bulk.handle(), |_| objects));

@@ -45,7 +45,7 @@ pub use self::{
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},
     node::{
         Adoption, ClusterStatus, DrainMessage, GcsStatus, InheritedPriority, NodeLoad, NodeStatus, NodeToNode,
-        SpilledDemand, SpreadMessage,
+        ReplicaReport, SpilledDemand, SpreadMessage,
     },
     output::WorkerOutput,
     query::{CancelMode, DrainStep, LeftWork, Query, QueryResult, TaskCount, WorkReport},
@@ -602,6 +602,9 @@ pub struct StreamCredit {
     pub limit: u32,
     /// Whether the consumer has dropped the stream.
     pub is_over: bool,
+    /// For a repeatable stream: the hash of the delivered items.
+    #[serde(default)]
+    pub digest: Option<u64>,
 }
 
 /// Between two drivers or workers.
@@ -621,7 +624,14 @@ pub enum WorkerToWorker {
     /// To the worker of a streaming task.
     Credit(TaskId, StreamCredit),
     /// An item of a streaming task.
-    Item { task: TaskId, index: u32, outcome: WireOutcome },
+    Item {
+        task: TaskId,
+        index: u32,
+        outcome: WireOutcome,
+        /// For a repeatable stream: the hash of all items up to this one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        digest: Option<u64>,
+    },
     /// Drop the task if it has not started; otherwise request its cancellation.
     Cancel(TaskId),
     /// A task of the receiver is about to end, and tasks that it has submitted are not done. [`WorkerToWorker::Cancel`] reaches them

@@ -49,6 +49,7 @@ mod events;
 mod fingerprints;
 pub mod held_answers;
 mod idle_monitor;
+mod job_outcome;
 pub mod last_calls;
 pub mod lineage;
 mod links;
@@ -506,7 +507,13 @@ impl CoreWorker {
             shutdown::wait_until(Some(until), || self.link.is_gone() || !self.actors.owns_any());
             self.link.flush_history(self.link.hello.code.job);
             self.link.log_output.finish(&self.link);
+            job_outcome::end(&self.link, actinic_gcs::spec::JobOutcome::Succeeded);
         }
+    }
+
+    /// This driver's job counts as lost from now on, unless it ends in order.
+    pub fn begin_job(&self) {
+        job_outcome::begin(&self.link);
     }
 
     /// Nothing arrives from other processes any more: each request to them fails.

@@ -113,6 +113,18 @@ pub(super) fn has_ended(job: JobId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     Ok(last.saturating_sub(job.0) >= limits::JOBS_KEPT)
 }
 
+/// Writes the ends of the jobs of dead nodes, so that they outlast the rows of those nodes.
+pub(super) fn record_lost(txn: &mut Txn<'_>) -> Result<(), ApplyError> {
+    for (key, row) in txn.scan(Column::Jobs, b"", b"", usize::MAX)? {
+        let stored: JobInfo = record::decode(&row)?;
+        let info = current(stored.clone(), txn)?;
+        if info.state != stored.state {
+            txn.put_row(Table::Jobs, key, &info)?;
+        }
+    }
+    Ok(())
+}
+
 /// The current state of a job: finished if the node of its driver is dead, even if the row has another state.
 fn current(mut info: JobInfo, txn: &Txn<'_>) -> Result<JobInfo, ApplyError> {
     if info.state == JobState::Running {

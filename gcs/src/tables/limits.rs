@@ -23,6 +23,8 @@ pub const CALL_LOG_LEN_MAX: u64 = 1 << 20;
 pub const TRIM_LEN_MAX: u64 = 4_096;
 /// The row of a job stays until so many others have started after its end.
 pub const JOBS_KEPT: u32 = 1_000;
+/// The row of a dead node stays for at least so long: a week.
+pub const DEAD_NODE_KEPT_MS: u64 = 7 * 86_400_000;
 /// Events of one shard. The oldest are dropped first.
 pub const EVENTS_MAX: u64 = 16_384;
 /// One encoded event.

@@ -2,6 +2,8 @@
 //!
 //! The shard reports an expired lease ([`crate::shard::Effect::LeaseExpired`]). The shell then writes [`NodeWrite::MarkDead`].
 //!
+//! Each new node deletes some rows that have [expired](limits::DEAD_NODE_KEPT_MS).
+//!
 //! Invariants:
 //! - A node is alive exactly while it has a lease row.
 //! - A dead node stays dead. A node that receives [`TableError::NodeDead`] about itself must stop.
@@ -93,8 +95,30 @@ fn register(now: Millis, spec: &NodeSpec, lease_ms: u64, txn: &mut Txn<'_>) -> A
         return Err(refusal(spec.id).into());
     }
     let info = NodeInfo { spec: spec.clone(), registered_at: now, state: NodeState::Alive };
+    expire(now, &key, txn)?;
     txn.put_row(Table::Nodes, key, &info)?;
     put_lease(now, spec.id, lease_ms, txn)
+}
+
+/// Deletes the expired rows among the next few after `key`. Ids are random, so each row has its turn.
+fn expire(now: Millis, key: &[u8], txn: &mut Txn<'_>) -> Result<(), super::ApplyError> {
+    const EXAMINED: usize = 16;
+    let mut rows = txn.scan(Column::Nodes, b"", key, EXAMINED)?;
+    if rows.len() < EXAMINED {
+        let first = txn.scan(Column::Nodes, b"", b"", EXAMINED - rows.len())?;
+        rows.extend(first.into_iter().filter(|(other, _)| other[..] < *key));
+    }
+    rows.retain(|(_, row)| {
+        let state = record::decode::<NodeInfo>(row).map(|info| info.state);
+        matches!(state, Ok(NodeState::Dead { at, .. }) if now.since(at) >= limits::DEAD_NODE_KEPT_MS)
+    });
+    if !rows.is_empty() {
+        super::jobs::record_lost(txn)?;
+    }
+    for (key, _) in rows {
+        txn.delete(Column::Nodes, key);
+    }
+    Ok(())
 }
 
 fn mark_dead(now: Millis, node: NodeId, cause: NodeDeath, lease_until: Option<Millis>, txn: &mut Txn<'_>) -> Applied {
@@ -144,6 +168,20 @@ mod tests {
         let bench = joined();
         let Ok(Reply::Nodes(page)) = bench.read(NodeRead::List(PageRequest::default())) else { panic!("no nodes") };
         assert_eq!(page.items, [NodeInfo { spec: node(1), registered_at: Millis(1_000), state: NodeState::Alive }]);
+    }
+
+    #[test]
+    fn a_new_node_deletes_the_rows_of_long_dead_ones() {
+        let mut bench = joined();
+        let register = |bench: &mut Bench, number| {
+            bench.apply(NodeWrite::Register { node: Box::new(node(number)), lease_ms: 500 }).unwrap();
+            let Ok(Reply::Nodes(page)) = bench.read(NodeRead::List(PageRequest::default())) else { panic!("no nodes") };
+            page.items.iter().map(|info| info.spec.id.0).collect::<Vec<_>>()
+        };
+        bench.apply(NodeWrite::MarkDead { node: NodeId(1), cause: NodeDeath::Left, lease_until: None }).unwrap();
+        assert_eq!(register(&mut bench, 2), [1, 2]);
+        bench.now = bench.now.after(limits::DEAD_NODE_KEPT_MS);
+        assert_eq!(register(&mut bench, 3), [2, 3]);
     }
 
     #[test]

@@ -128,12 +128,16 @@ struct Timing {
     /// How many uploaded submissions the node runs at a time. The default is 16.
     #[arg(long, value_name = "COUNT")]
     submissions: Option<usize>,
+    /// The folder below which the node spills objects. The default is TMPDIR, or /tmp.
+    #[arg(long, value_name = "FOLDER")]
+    spill_dir: Option<PathBuf>,
 }
 
 impl Timing {
     fn apply(&self, node: NodeBuilder) -> NodeBuilder {
         let node = node.join_wait(Duration::from_secs(self.join_wait)).grace(Duration::from_secs(self.grace));
         let node = self.submissions.into_iter().fold(node, NodeBuilder::submissions);
+        let node = self.spill_dir.iter().fold(node, NodeBuilder::spill_dir);
         let node = self.lease.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::lease);
         let node = self.gcs_wait.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::gcs_wait);
         let node = self.actor_processes.into_iter().fold(node, NodeBuilder::actor_processes);

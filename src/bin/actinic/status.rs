@@ -83,7 +83,7 @@ fn with_folders(status: &ClusterStatus) -> Vec<&String> {
 }
 
 /// Whether most replicas are on live nodes with a folder.
-fn is_durable(status: &ClusterStatus) -> bool {
+pub(crate) fn is_durable(status: &ClusterStatus) -> bool {
     let folders = with_folders(status);
     let is_in_folder = |(address, lives): &&(String, bool)| *lives && folders.contains(&address);
     status.gcs.shards.iter().all(|replicas| replicas.iter().filter(is_in_folder).count() > replicas.len() / 2)
@@ -106,10 +106,15 @@ fn show_gcs(status: &ClusterStatus) {
     let gcs = &status.gcs;
     say!();
     for (shard, replicas) in gcs.shards.iter().enumerate() {
-        let all: Vec<String> = replicas
-            .iter()
-            .map(|(address, lives)| format!("{}{}", plain(address), if *lives { "" } else { " (lost)" }))
-            .collect();
+        let described = |(address, is_healthy): &(String, bool)| {
+            let state = match is_healthy {
+                true => "",
+                false if status.nodes.iter().any(|node| node.spec.address == *address) => " (lost, but its node runs)",
+                false => " (lost)",
+            };
+            format!("{}{state}", plain(address))
+        };
+        let all: Vec<String> = replicas.iter().map(described).collect();
         let living = replicas.iter().filter(|(_, lives)| *lives).count();
         let shard = if gcs.shards.len() > 1 { format!(", shard {shard}") } else { String::new() };
         say!("control store{shard}: {living} of {} replicas: {}", gcs.wanted, all.join(", "));

@@ -1,7 +1,7 @@
 //! Finds placement groups in the control store, by name or by id.
 //!
-//! A name is a key-value with a *claim*: the ids of a group and of the node that places it. The claim is void once either has ended,
-//! so no end of a group has to free its name. Each new claim deletes some void ones.
+//! A name is a key-value with a *claim*: the ids of a group and of the node that places it. The claim is void once the group has ended,
+//! which all but detached ones do with that node. So no end of a group has to free its name. Each new claim deletes some void ones.
 //!
 //! The key is `LENGTH/NAMESPACE/NAME`, with the length of the namespace in bytes. The value has the ids of the group and of the node
 //! that places it, each as 16 big-endian bytes.
@@ -14,18 +14,19 @@ use std::{
 use actinic_actors::{
     gcs::client::{GcsError, GcsPort},
     placement::GroupError,
-    runtime::{blocking::briefly_blocked, context},
+    protocol::placement_groups::GroupHome,
+    runtime::{blocking::briefly_blocked, context, resource_scheduler::group_refused},
 };
 use actinic_gcs::{
     shard::Filter,
     spec::{Lifetime, PlacementGroupSpec, PlacementGroupState},
-    tables::limits::NAME_BYTES_MAX,
+    tables::{keys::CLUSTER_NAMESPACE, limits::NAME_BYTES_MAX},
     NodeId, PlacementGroupId, ResourceSet,
 };
 
 use super::{PlacementGroup, PlacementStrategy};
 use crate::{
-    error::{Error, Result},
+    error::{Error, Result, TaskError},
     runtime::Runtime,
 };
 
@@ -51,7 +52,7 @@ impl Runtime {
     }
 
     /// As [`Runtime::named_placement_group`], for a group that outlives its creator and its job, as a detached actor does. It lasts until
-    /// it is removed, or until the node of its creator ends.
+    /// it is removed. On a cluster, it also survives the end of its creator's node, and a restart of all nodes from their folders.
     ///
     /// # Errors
     /// As [`Runtime::named_placement_group`].
@@ -114,7 +115,21 @@ fn holder(gcs: &GcsPort, claim: Option<&[u8]>) -> Result<Option<PlacementGroupSp
     let info = gcs.group(PlacementGroupId(u128::from_be_bytes(*group)))?;
     let Some(info) = info.filter(|info| info.state != PlacementGroupState::Removed) else { return Ok(None) };
     let home = gcs.node_info(NodeId(u128::from_be_bytes(*home)))?;
-    Ok(home.is_some_and(|home| home.is_alive()).then_some(info.spec))
+    let lives = home.is_some_and(|home| home.is_alive())
+        || gcs.kv_get(CLUSTER_NAMESPACE, GroupHome::key(info.spec.id))?.is_some();
+    Ok(lives.then_some(info.spec))
+}
+
+/// The error for a group that the control store lists as removed.
+pub(super) fn check_not_removed(group: PlacementGroupId) -> Result<(), TaskError> {
+    let Ok(node) = context::with_thread(|thread| thread.node.clone()) else { return Ok(()) };
+    if super::is_own(&node, group) {
+        return Ok(());
+    }
+    match briefly_blocked(&node, || node.gcs.group(group)) {
+        Ok(Some(info)) if info.state == PlacementGroupState::Removed => Err(group_refused(group, "it was removed")),
+        _ => Ok(()),
+    }
 }
 
 /// Gives a name to a group. Returns `false` if another group has it.

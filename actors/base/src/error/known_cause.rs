@@ -25,6 +25,8 @@ pub enum KnownCause {
     Drain,
     /// The database has refused the row of a durable entity in the table of its class.
     RefusedRow,
+    /// A node has ended a worker because its grace time was over.
+    PlannedEnd,
 }
 
 /// What surrounds the name of a task or method in a [`KnownCause::TimeLimit`].
@@ -42,6 +44,7 @@ impl KnownCause {
             Self::PanicInStart => " in its start",
             Self::Drain => "; it has refused ",
             Self::RefusedRow => "a table has refused a row",
+            Self::PlannedEnd => "the grace time of its node is over",
         }
     }
 
@@ -51,7 +54,7 @@ impl KnownCause {
         match self {
             Self::TimeLimit | Self::RefusedRow => reason.starts_with(self.mark()),
             Self::RepeatedCrashes | Self::EarlyMessage => reason == self.mark(),
-            Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart | Self::Drain => {
+            Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart | Self::Drain | Self::PlannedEnd => {
                 reason.contains(self.mark())
             }
         }
@@ -64,6 +67,7 @@ impl KnownCause {
             (Self::TimeLimit | Self::RepeatedCrashes, TaskErrorKind::LimitExceeded { what, .. }) => self.is_in(what),
             (Self::Drain, TaskErrorKind::NoRuntime { hint }) => self.is_in(hint),
             (Self::RefusedRow, TaskErrorKind::Failed { message, .. }) => self.is_in(message),
+            (Self::PlannedEnd, TaskErrorKind::WorkerLost { reason, .. }) => self.is_in(reason),
             (Self::TimeLimit | Self::RepeatedCrashes | Self::Drain | Self::RefusedRow, _) => false,
             (_, TaskErrorKind::ActorDied { reason, .. }) => self.is_in(reason),
             _ => false,

@@ -37,6 +37,9 @@ pub struct RunSettings {
     /// Set if the work runs in the placement group of its parent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ancestors: Option<Ancestors>,
+    /// Whether a retry of a stream must yield the items that its reader already has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeats_items: bool,
 }
 
 impl RunSettings {

@@ -112,6 +112,33 @@ pub fn plan_bundles(
     Some(reserved.into_iter().map(|reserved| (reserved.bundle, reserved.node)).collect())
 }
 
+/// As [`plan_bundles`] for bundles without GPUs, on the nodes without a free one. `None` also if no node has one.
+#[must_use]
+pub fn plan_beside_gpus(
+    nodes: &mut SortedMap<NodeId, NodeResources>,
+    strategy: PlacementStrategy,
+    bundles: &[(usize, &ResourceSet)],
+    placed: &[NodeId],
+) -> Option<Vec<(usize, NodeId)>> {
+    let has_gpu = |node: &NodeResources| !node.free().of(GPU).is_zero();
+    if !nodes.values().any(has_gpu) || bundles.iter().any(|(_, demand)| !demand.of(GPU).is_zero()) {
+        return None;
+    }
+    let mut others = nodes.clone();
+    others.retain(|_, node| !has_gpu(node));
+    // Spreading comes first.
+    let strategy = if strategy == PlacementStrategy::Spread { PlacementStrategy::StrictSpread } else { strategy };
+    let plan = plan_bundles(&mut others, strategy, bundles, placed)?;
+    nodes.extend(others);
+    Some(plan)
+}
+
+/// Whether a demand on a node with these `resources` takes what work for its GPUs may need, without using a GPU.
+#[must_use]
+pub fn blocks_gpus(resources: &ResourceSet, demand: &ResourceSet) -> bool {
+    !resources.of(GPU).is_zero() && demand.of(GPU).is_zero() && !demand.is_empty()
+}
+
 /// The sort key for trying larger bundles first: devices, then CPUs, then other resources.
 pub(super) fn size(demand: &ResourceSet) -> (Quantity, Quantity, u64) {
     let rest = demand.iter().fold(0_u64, |sum, (_, quantity)| sum.saturating_add(quantity.0));

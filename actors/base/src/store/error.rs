@@ -59,6 +59,12 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Whether the file of a spilled object is missing or damaged, so that no later read can succeed.
+    #[must_use]
+    pub fn is_lost_file(&self) -> bool {
+        matches!(self, Self::Spill(SpillError::Corrupt { .. }))
+    }
+
     /// Whether the object could be stored elsewhere.
     pub(super) fn is_lack_of_room(&self) -> bool {
         matches!(self, Self::TooLarge { .. } | Self::Full { .. } | Self::Memory { .. })
@@ -95,11 +101,11 @@ impl SpillError {
         match self {
             Self::Closed => "",
             Self::DiskFull { .. } => {
-                "; the spill folder's disk is full: free space there, or set `spill_dir` (of a cluster's node: TMPDIR)"
+                "; the spill folder's disk is full: free space there, or set `spill_dir` (of a cluster's node: --spill-dir)"
             }
             Self::Limit { .. } => "; the limit on spilled bytes is reached: raise `spill_bytes_max`",
             Self::Corrupt { .. } | Self::Io { .. } => {
-                "; spilling failed: see the cause, or set `spill_dir` (of a cluster's node: TMPDIR)"
+                "; spilling failed: see the cause, or set `spill_dir` (of a cluster's node: --spill-dir)"
             }
         }
     }

@@ -8,6 +8,7 @@ use std::{
     io,
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use super::{
@@ -20,6 +21,7 @@ pub struct OwnFolder {
     path: PathBuf,
     // Dropped after the folder is removed.
     lease: OwnerLock,
+    is_removed: AtomicBool,
 }
 
 impl OwnFolder {
@@ -29,15 +31,27 @@ impl OwnFolder {
         let lease = OwnerLock::acquire(base)?;
         let path = base.join(lease.name());
         DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(Self { path, lease })
+        Ok(Self { path, lease, is_removed: AtomicBool::new(false) })
     }
 
     pub fn path(&self) -> &Path {
         &self.path
     }
 
+    /// Creates the folder again if another program has deleted it, as the cleaners of `/tmp` do.
+    ///
+    /// # Errors
+    /// Also if another user has taken its name meanwhile.
+    pub fn restore(&self) -> io::Result<()> {
+        if !self.is_removed.load(Ordering::Acquire) {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+        }
+        check_own(&self.path)
+    }
+
     /// Removes the folder with its content. Further calls have no effect.
     pub fn remove(&self) {
+        self.is_removed.store(true, Ordering::Release);
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 crate::log!(warn, path = %self.path.display(), %error, "a folder could not be removed");
@@ -57,10 +71,15 @@ impl Drop for OwnFolder {
 pub fn reclaim_folders(base: &Path) -> usize {
     owner_lock::reclaim(base, |name| {
         let path = base.join(name);
-        let metadata = fs::symlink_metadata(&path)?;
-        if !metadata.is_dir() || metadata.uid() != shm::user_id() {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it is not a folder of this user"));
-        }
+        check_own(&path)?;
         fs::remove_dir_all(path)
     })
+}
+
+fn check_own(path: &Path) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(path)?;
+    if !metadata.is_dir() || metadata.uid() != shm::user_id() {
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it is not a folder of this user"));
+    }
+    Ok(())
 }

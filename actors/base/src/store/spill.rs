@@ -75,7 +75,7 @@ impl SpillFolder {
     pub(super) fn write(&self, file: FileId, bytes: &[u8]) -> Result<(), SpillError> {
         let path = self.path_of(file);
         let unfinished = path.with_extension("unfinished");
-        let written = self.check_space(bytes.len()).and_then(|()| write_file(&unfinished, bytes));
+        let written = self.prepare(bytes.len()).and_then(|()| write_file(&unfinished, bytes));
         let result = written.and_then(|()| fs::rename(&unfinished, &path));
         result.map_err(|source| {
             // A partial file would only keep the disk full.
@@ -104,7 +104,7 @@ impl SpillFolder {
     pub(super) fn create_room(&self, file: FileId, len: usize) -> Result<PathBuf, SpillError> {
         let path = self.path_of(file);
         let allocate = |file: File| NewFile::allocate(&file, (HEADER_BYTES + len) as u64);
-        match self.check_space(len).and_then(|()| new_file(&path)).and_then(allocate) {
+        match self.prepare(len).and_then(|()| new_file(&path)).and_then(allocate) {
             Ok(()) => Ok(path),
             Err(source) => {
                 let _ = fs::remove_file(&path);
@@ -121,8 +121,9 @@ impl SpillFolder {
         }
     }
 
-    /// Fails if `len` more bytes would use the reserve of the disk.
-    fn check_space(&self, len: usize) -> io::Result<()> {
+    /// Prepares the folder for a file of `len` bytes. Fails if that would use the reserve of the disk.
+    fn prepare(&self, len: usize) -> io::Result<()> {
+        self.folder.restore()?;
         match shm::disk_bytes(self.folder.path()) {
             Some((free, total)) if !has_space(free, total, len as u64) => {
                 let what =

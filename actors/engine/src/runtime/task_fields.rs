@@ -39,6 +39,8 @@ pub(crate) struct RarestTaskFields {
     /// A copy for the results, which outlive the task.
     pub(crate) final_children: OnceBox<Arc<Children>>,
     pub(crate) stand_in: Mutex<Option<Weak<dyn Task>>>,
+    /// The attempts that the planned end of a node has ended.
+    pub(crate) evictions: AtomicU32,
 }
 
 /// The resources that were granted to a task.

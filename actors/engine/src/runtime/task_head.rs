@@ -427,6 +427,12 @@ impl TaskHead {
         self.mark_requeued();
     }
 
+    /// The task was lost by the planned end of a node, and may run again. This does not count for `max_retries`.
+    pub fn mark_evicted(&self) {
+        self.rarest_or_default().evictions.fetch_add(1, Ordering::Relaxed);
+        self.mark_requeued();
+    }
+
     /// Whether [`TaskHead::mark_suspect`] was called.
     #[must_use]
     pub fn is_suspect(&self) -> bool {
@@ -754,7 +760,9 @@ impl TaskHead {
     /// The number of earlier attempts that count for `max_retries`.
     #[must_use]
     pub fn retries(&self) -> u32 {
-        self.attempts().saturating_sub(u32::from(self.is_suspect()))
+        let rarest = self.rare.get().and_then(|rare| rare.rarest.get());
+        let evictions = rarest.map_or(0, |rarest| rarest.evictions.load(Ordering::Relaxed));
+        self.attempts().saturating_sub(evictions + u32::from(self.is_suspect()))
     }
 
     /// The key in the registry of living tasks.

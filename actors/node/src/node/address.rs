@@ -147,6 +147,20 @@ pub(super) fn own_addresses(address: &str) -> impl Iterator<Item = SocketAddr> {
     found(address).into_iter().filter(|at| UdpSocket::bind((at.ip(), 0)).is_ok())
 }
 
+/// The address on which a restarted node listens: the `former` one while this machine has it, or else that of the `advertised` name.
+pub(super) fn listen_again(former: SocketAddr, advertised: Option<&str>) -> SocketAddr {
+    let is_own = UdpSocket::bind((former.ip(), 0)).is_ok();
+    let Some(name) = advertised.filter(|_| !is_own) else { return former };
+    let ip = own_addresses(name).next().map(|at| match at.ip() {
+        ip if name.starts_with("localhost:") => ip,
+        // Debian resolves the machine's own name to loopback, unlike the other machines.
+        ip if is_loopback(ip) && ip.is_ipv4() => Ipv4Addr::UNSPECIFIED.into(),
+        ip if is_loopback(ip) => Ipv6Addr::UNSPECIFIED.into(),
+        ip => ip,
+    });
+    SocketAddr::new(ip.unwrap_or(former.ip()), former.port())
+}
+
 /// The host at which other machines reach the workers of a node with this `address`. A forwarded port leads only to the node.
 pub(super) fn host_of_workers(settings: &NodeSettings, address: &str) -> Option<String> {
     if settings.advertise.is_none() {

@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 
 use super::{
     gcs_membership::{
-        core::{replica_of, voters_for},
+        core::{healthy_replicas, replica_of, voters_for},
         GcsMembers,
     },
     takeover::TakeoverEvent,
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     gcs::FOLDER_LABEL,
-    protocol::{run_dir::NodeCard, GcsStatus},
+    protocol::{run_dir::NodeCard, GcsStatus, ReplicaReport},
     sorted::{SortedMap, SortedSet},
 };
 
@@ -42,17 +42,18 @@ impl ClusterView {
         Self { nodes, row, topology }
     }
 
-    /// The state of the control store's replicas. The rows cannot change without a majority, so only `reachable` nodes count.
-    fn gcs_status(&self, reachable: &SortedSet<NodeId>) -> GcsStatus {
-        let voting: Vec<_> =
-            self.nodes.iter().filter(|info| votes(&self.row, info) && reachable.contains(&info.spec.id)).collect();
+    /// The state of the control store's replicas. `healthy` has those of each shard.
+    fn gcs_status(&self, healthy: &[SortedSet<ReplicaId>]) -> GcsStatus {
+        let voting: Vec<_> = self.nodes.iter().filter(|info| votes(&self.row, info)).collect();
         let node_of = |replica: &ReplicaId| voting.iter().copied().find(|info| replica_of(info.spec.id) == *replica);
-        let described = |(replica, address): (&ReplicaId, &String)| (address.clone(), node_of(replica).is_some());
-        let shards = self.row.voters.iter().map(|voters| voters.iter().map(described).collect()).collect();
+        let mut shards = Vec::new();
+        for (voters, healthy) in self.row.voters.iter().zip(healthy) {
+            shards.push(voters.iter().map(|(replica, address)| (address.clone(), healthy.contains(replica))).collect());
+        }
         let survives = |lost: &dyn Fn(&NodeInfo) -> bool| {
-            self.row.voters.iter().all(|voters| {
-                let left = voters.keys().filter_map(node_of).filter(|info| !lost(info)).count();
-                left > voters.len() / 2
+            self.row.voters.iter().zip(healthy).all(|(voters, healthy)| {
+                let nodes = voters.keys().filter(|voter| healthy.contains(*voter)).filter_map(node_of);
+                nodes.filter(|info| !lost(info)).count() > voters.len() / 2
             })
         };
         let known = !self.row.voters.is_empty();
@@ -80,12 +81,25 @@ pub(super) struct ClusterState {
     given: Vec<Vec<String>>,
     /// The replica ids of all nodes with a folder, also of dead ones. A node is added here before it is in the view.
     in_folders: RwLock<SortedSet<ReplicaId>>,
+    /// The latest reports of this node and of the connected ones, if they have replicas.
+    reports: RwLock<SortedMap<NodeId, Vec<ReplicaReport>>>,
 }
 
 impl ClusterState {
     /// `given` are addresses of the control store's shards.
     pub(super) fn new(given: Vec<Vec<String>>) -> Self {
-        Self { view: RwLock::default(), connected: RwLock::default(), given, in_folders: RwLock::default() }
+        Self {
+            view: RwLock::default(),
+            connected: RwLock::default(),
+            given,
+            in_folders: RwLock::default(),
+            reports: RwLock::default(),
+        }
+    }
+
+    /// Another node has reported on its replicas.
+    pub(super) fn on_replica_reports(&self, node: NodeId, reports: Vec<ReplicaReport>) {
+        self.reports.write().insert(node, reports);
     }
 
     /// The row of a node was read.
@@ -148,6 +162,7 @@ impl ClusterState {
 
     pub(super) fn on_closed(&self, node: NodeId) {
         self.connected.write().remove(&node);
+        self.reports.write().remove(&node);
     }
 
     /// The address of a connected node.
@@ -180,9 +195,38 @@ impl NodeShared {
         view.nodes.iter().filter(|info| votes(&view.row, info)).map(|info| info.spec.id).collect()
     }
 
-    /// The state of the control store's replicas. Every node stays connected to their nodes.
+    /// Tells the other nodes how the replicas of this one fare, if that has changed.
+    pub(super) fn set_replica_reports(&self, own: Vec<ReplicaReport>) {
+        // Sent under the lock, so that no node gets an earlier report last.
+        let mut reports = self.cluster.reports.write();
+        if reports.get(&self.spec.id).map_or(&[][..], Vec::as_slice) != own {
+            self.router.to_all_nodes(&ReplicaReport::message(&own));
+            reports.insert(self.spec.id, own);
+        }
+    }
+
+    /// Tells a node that has connected how the replicas of this one fare.
+    pub(super) fn send_replica_reports(&self, node: NodeId) {
+        if let Some(own) = self.cluster.reports.read().get(&self.spec.id) {
+            self.router.to_node(node, &ReplicaReport::message(own));
+        }
+    }
+
+    /// The healthy replicas of each shard. Every node stays connected to the nodes of the voters.
+    pub(super) fn healthy_replicas(&self, view: &ClusterView) -> Vec<SortedSet<ReplicaId>> {
+        let reachable: SortedSet<NodeId> = self.sessions.connected().into_iter().chain([self.spec.id]).collect();
+        let reports = self.cluster.reports.read();
+        let mut connected = Vec::new();
+        for node in view.nodes.iter().map(|info| info.spec.id).filter(|node| reachable.contains(node)) {
+            connected.push((replica_of(node), reports.get(&node).map_or(&[][..], Vec::as_slice)));
+        }
+        (0..view.row.voters.len()).map(|shard| healthy_replicas(shard, &connected)).collect()
+    }
+
+    /// The state of the control store's replicas.
     pub(super) fn gcs_status(&self) -> GcsStatus {
-        self.cluster_view().gcs_status(&self.sessions.connected().into_iter().chain([self.spec.id]).collect())
+        let view = self.cluster_view();
+        view.gcs_status(&self.healthy_replicas(&view))
     }
 
     /// Addresses of each shard of the control store, including those from the start of the node.

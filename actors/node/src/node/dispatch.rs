@@ -2,10 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use actinic_gcs::{
-    spec::{JobOutcome, NodeSpec},
-    NodeId,
-};
+use actinic_gcs::{spec::NodeSpec, NodeId};
 use actix::prelude::*;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -30,7 +27,8 @@ use crate::{
     },
     protocol::{
         placement_groups::{GroupJob, Requester},
-        ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, WorkerToNode,
+        ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, ReplicaReport, StateMessage,
+        WorkerToNode,
     },
     spawn,
     supervision::Exit,
@@ -148,7 +146,7 @@ impl FrameHandler for WorkerHandler {
             self.shared.router.remove_process(self.process.worker);
             return self.shared.pool(WorkerPoolEvent::Lost(self.process.worker));
         }
-        self.shared.gcs.job_finished(self.code.job, JobOutcome::Succeeded);
+        self.shared.gcs.job_finished(self.code.job, self.shared.processes.take_outcome(self.code.job));
         self.shared.process_died(self.process, reason);
     }
 }
@@ -166,6 +164,7 @@ impl RemoteNodeHandler {
         let Self { shared, spec, sender } = &self;
         shared.router.on_session_started(spec.id);
         shared.processes.first_messages().iter().for_each(|message| shared.router.to_node(spec.id, message));
+        shared.send_replica_reports(spec.id);
         Connection::start_on(session, sender.clone(), self);
     }
 
@@ -222,6 +221,9 @@ impl RemoteNodeHandler {
                 shared.pool(WorkerPoolEvent::Part(exe, offset, bytes))
             }
             NodeToNode::Drain(message) => shared.addresses.drainer(DrainerEvent(self.spec.id, message)),
+            NodeToNode::State(StateMessage::Report { number: ReplicaReport::REQUEST, report }) => {
+                shared.cluster.on_replica_reports(self.spec.id, decode(&report).unwrap_or_default());
+            }
             NodeToNode::State(message) => {
                 shared.addresses.state(StateEvent::Received(Reporter::Node(self.spec.id), message))
             }

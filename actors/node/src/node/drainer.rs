@@ -6,6 +6,7 @@
 //!    follows when the global scheduler of its group has moved the bundle.
 //! 2. The worker pool ends the workers that no other process needs. Workers hand their objects over first.
 //! 3. Other nodes are requested to keep copies of objects ([`core`] chooses them).
+//! 4. Once nothing else is left, the node requests the [permit](super::gcs_membership::core::Permits) to leave.
 //!
 //! The load report of the node names everything that it still waits for. All nodes know which others are drained, and avoid them.
 
@@ -23,15 +24,26 @@ use actix::prelude::*;
 use futures::future::{FusedFuture, FutureExt};
 use tokio::time::{timeout_at, Instant};
 
-use self::core::{DrainEffect, DrainerCore};
+use self::core::{DrainEffect, DrainerCore, Leave};
 pub(super) use self::{core::Survey, observers::DrainObservers};
 use super::{
-    actor_manager::ActorManagerEvent, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
-    submissions::STOP_GRACE, worker_pool::WorkerPoolEvent, NodeShared,
+    actor_manager::ActorManagerEvent,
+    gcs_membership::{core::Quorums, permit_row},
+    global_scheduler::GlobalSchedulerEvent,
+    local_scheduler::LocalSchedulerEvent,
+    submissions::STOP_GRACE,
+    worker_pool::WorkerPoolEvent,
+    NodeShared,
 };
-use crate::protocol::{objects::ObjectMessage, DrainMessage, NodeToNode};
+use crate::{
+    error::KnownCause,
+    protocol::{objects::ObjectMessage, DrainMessage, NodeToNode},
+    spawn,
+};
 
 const TICK: Duration = Duration::from_millis(100);
+/// The longest wait for the end of killed workers.
+const KILL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A longer grace time could overflow the clock.
 const GRACE_MAX: Duration = Duration::from_secs(1 << 30);
 
@@ -44,6 +56,8 @@ pub(super) struct Drainer {
     shared: Arc<NodeShared>,
     core: DrainerCore,
     is_ticking: bool,
+    /// Whether the control store may have a permit for this node to leave.
+    may_have_permit: bool,
 }
 
 impl NodeShared {
@@ -73,7 +87,57 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
         let own = shared.addresses.status().await.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
         let left = own.and_then(|node| node.load.draining).unwrap_or_default().join("; ");
         crate::log!(warn, left, "the grace time is over before the drain is complete");
+        end_running_tasks(shared).await;
     }
+}
+
+/// Ends the workers of tasks with a cause by which their owners count no retry.
+async fn end_running_tasks(shared: &NodeShared) {
+    let leases = shared.addresses.workers().await.unwrap_or_default().0;
+    let workers: Vec<_> = leases.iter().filter(|lease| !lease.owner.is_manager()).map(|lease| lease.worker).collect();
+    for worker in &workers {
+        shared.pool(WorkerPoolEvent::Kill(worker.worker, KnownCause::PlannedEnd.mark().to_owned()));
+    }
+    // The end of a worker is reported as it leaves the table of processes.
+    let until = Instant::now() + KILL_WAIT_MAX;
+    while workers.iter().any(|worker| shared.processes.code_of(worker.worker).is_some()) && Instant::now() < until {
+        tokio::time::sleep(TICK / 10).await;
+    }
+}
+
+/// Whether the control store lets this node leave. Only a node that is `ready` for that has a permit.
+async fn ask_to_leave(shared: &Arc<NodeShared>, is_ready: bool) -> Leave {
+    let view = shared.cluster_view();
+    let healthy = shared.healthy_replicas(&view);
+    if let Err(hindrance) = (Quorums { voters: &view.row.voters, healthy: &healthy }).can_spare(shared.spec.id, &[]) {
+        return Leave::Hindered(hindrance);
+    }
+    if !is_ready {
+        return Leave::NotRequested;
+    }
+    let shared = shared.clone();
+    match spawn::blocking(move || permit_row::request_leave(&shared)).await {
+        Ok(Ok(())) => Leave::Permitted,
+        Ok(Err(hindrance)) => Leave::Hindered(hindrance),
+        Err(_) => Leave::NotRequested,
+    }
+}
+
+/// Collects what this node still has. `None` once it ends.
+async fn survey(shared: &Arc<NodeShared>, is_ready: bool) -> Option<Survey> {
+    // First, since the node gets further work while the control store answers.
+    let leave = ask_to_leave(shared, is_ready).await;
+    let survey = shared.addresses.survey().await?;
+    let (leases, _) = shared.addresses.workers().await?;
+    Some(Survey {
+        leave,
+        jobs: shared.processes.jobs(),
+        nodes: shared.router.nodes(),
+        submissions: shared.submissions.running(),
+        is_terminating: shared.lifecycle.is_terminating.load(Ordering::Acquire),
+        runs_tasks: leases.iter().any(|lease| !lease.owner.is_manager()),
+        ..survey
+    })
 }
 
 /// If this node is drained, gives its task events and output to a node that stays; to one with a replica if possible.
@@ -88,33 +152,33 @@ pub(super) async fn hand_history_over(shared: &NodeShared) {
 
 impl Drainer {
     pub(super) fn new(shared: Arc<NodeShared>) -> Self {
-        Self { core: DrainerCore::new(shared.spec.id), shared, is_ticking: false }
+        Self { core: DrainerCore::new(shared.spec.id), shared, is_ticking: false, may_have_permit: false }
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        self.is_ticking = self.core.is_draining();
+        let is_draining = self.core.is_draining();
+        self.is_ticking = is_draining || self.may_have_permit;
         if !self.is_ticking {
             return;
         }
         let shared = self.shared.clone();
-        let survey = async move {
-            let mut survey = shared.addresses.survey().await?;
-            let survives = |voters: &Vec<(String, bool)>| {
-                let others = voters.iter().filter(|(address, lives)| *lives && *address != shared.spec.address);
-                others.count() > voters.len() / 2
-            };
-            // A node that has just started knows no replicas yet.
-            let shards = shared.gcs_status().shards;
-            survey.is_gcs_safe = !shards.is_empty() && shards.iter().all(survives);
-            (survey.jobs, survey.nodes) = (shared.processes.jobs(), shared.router.nodes());
-            survey.submissions = shared.submissions.running();
-            survey.is_terminating = shared.lifecycle.is_terminating.load(Ordering::Acquire);
-            survey.runs_tasks = shared.addresses.workers().await?.0.iter().any(|lease| !lease.owner.is_manager());
-            Some(survey)
+        let is_ready = self.core.is_ready();
+        let may_have_permit = self.may_have_permit;
+        let round = async move {
+            let survey = if is_draining { survey(&shared, is_ready).await } else { None };
+            let is_permitted = survey.as_ref().is_some_and(|survey| survey.leave == Leave::Permitted);
+            // A request without an answer may have been granted. The next round returns that permit, or confirms it.
+            let must_return = may_have_permit && !is_permitted;
+            let is_returned =
+                must_return && spawn::blocking(move || permit_row::return_leave(&shared)).await.unwrap_or(false);
+            (survey, !is_returned && (may_have_permit || is_ready))
         };
-        ctx.spawn(survey.into_actor(self).map(|survey, this, ctx| {
+        ctx.spawn(round.into_actor(self).map(|(survey, may_have_permit), this, ctx| {
+            this.may_have_permit = may_have_permit;
             let mut effects = Vec::new();
-            survey.iter().for_each(|survey| this.core.on_survey(survey, &mut effects));
+            if let Some(survey) = survey {
+                this.core.on_survey(&survey, &mut effects);
+            }
             this.carry_out(effects);
             ctx.run_later(TICK, Self::tick);
         }));

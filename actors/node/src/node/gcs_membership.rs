@@ -9,6 +9,7 @@
 //! - Only leaders write the row of voters, each the part of its shard. The row is in the first shard, and has the number of shards.
 
 pub mod core;
+pub(super) mod permit_row;
 
 use std::{
     path::{Path, PathBuf},
@@ -30,7 +31,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::core::{replica_of, GcsMembershipCore, MembershipStep, Roster, Spread};
+use self::core::{replica_of, GcsMembershipCore, MembershipStep, ProgressWatch, Roster, Spread};
 use super::{lifecycle::Fenced, restart::NodeFolder, state_server::StateEvent, NodeShared};
 use crate::{
     error::sentence,
@@ -290,6 +291,9 @@ struct LedGroup {
     learning_since: Option<Instant>,
     /// The latest term in which this replica has had a leader.
     led_term: Option<u64>,
+    progress: ProgressWatch,
+    /// Set while the row of voters may lack a change that needs a permit: the end of the log after that change.
+    changing_until: Option<u64>,
 }
 
 /// The membership thread. It ends when this is dropped.
@@ -301,14 +305,31 @@ pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
     let (end, ended) = mpsc::channel();
     thread::Builder::new().name("actinic-groups".to_owned()).spawn(move || {
         let mut cores: SortedMap<usize, LedGroup> = SortedMap::new();
+        let mut may_have_permit = false;
         while matches!(ended.recv_timeout(LOOK), Err(mpsc::RecvTimeoutError::Timeout)) {
             let Some(server) = shared.replicas.server() else { return };
+            report_progress(&shared, &server, &mut cores);
             for shard in 0..shared.cluster_view().row.voters.len().max(1) {
                 tend(&shared, &server, shard, cores.entry(shard).or_default());
             }
+            let is_changing = cores.values().any(|group| group.changing_until.is_some());
+            may_have_permit = is_changing || (may_have_permit && !permit_row::return_change(&shared));
         }
     })?;
     Ok(GcsMembership { _end: end })
+}
+
+/// Looks how the replicas of this node fare.
+fn report_progress(shared: &NodeShared, server: &GcsServer, groups: &mut SortedMap<usize, LedGroup>) {
+    let mut reports = Vec::new();
+    if (0..SHARDS_MAX as usize).any(|shard| server.shard(shard).is_some()) {
+        let status = server.status();
+        for (shard, replica) in &status.replicas {
+            let progress = &mut groups.entry(*shard).or_default().progress;
+            reports.push(progress.report(*shard, replica.as_ref(), status.failures.contains_key(shard)));
+        }
+    }
+    shared.set_replica_reports(reports);
 }
 
 /// Checks the group of one shard.
@@ -319,7 +340,10 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     }
     let status = server.replica(shard);
     status.iter().for_each(|status| record_election(shared, server, shard, status, &mut group.led_term));
-    let Some(status) = status.filter(|status| status.leads) else { return group.core.on_lost() };
+    let Some(status) = status.filter(|status| status.leads) else {
+        group.changing_until = None;
+        return group.core.on_lost();
+    };
     group.learning_since = status.learners.first().map(|_| group.learning_since.unwrap_or_else(Instant::now));
     if group.learning_since.take_if(|since| since.elapsed() > SLOW_LEARNER).is_some() {
         crate::log!(
@@ -340,7 +364,14 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
         is_ending: shared.replicas.is_ending.load(Ordering::Acquire),
         spread: Spread { shard, voters: &cluster_view.row.voters },
     };
+    let mut needs_permit = false;
     for step in group.core.next(&status, &roster) {
+        if matches!(&step, MembershipStep::Change(change) if roster.needs_permit(change, &status.voters)) {
+            needs_permit = true;
+            if !permit_row::request_change(shared) {
+                continue;
+            }
+        }
         match step {
             MembershipStep::Transfer(to) => {
                 server.shard(shard).into_iter().for_each(|own| own.do_send(TransferLeadership(Some(to))));
@@ -354,7 +385,13 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
             }
         }
     }
-    write_down(shared, server, shard);
+    let is_written = write_down(shared, server, shard);
+    if needs_permit {
+        // A change without an answer in time may still be committed.
+        group.changing_until = Some(server.replica(shard).map_or(status.last, |after| after.last));
+    } else if is_written {
+        group.changing_until.take_if(|last| status.applied >= *last);
+    }
 }
 
 /// Each replica records an election, so the event outlives the leader. A new follower has not seen the election of its first leader.
@@ -378,16 +415,17 @@ fn record_election(
     }
 }
 
-/// Writes the voters to the control store if they have changed.
-fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) {
-    let Some(status) = server.replica(shard).filter(|status| status.leads) else { return };
+/// Writes the voters to the control store if they have changed. Returns whether this node has read them there.
+fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) -> bool {
+    let Some(status) = server.replica(shard).filter(|status| status.leads) else { return false };
     let voters = voters_of(&status, server.members(shard));
     if shared.cluster_view().row.voters.get(shard) == Some(&voters) {
-        return;
+        return true;
     }
     if let Err(error) = GcsMembers::replace_voters(&shared.gcs, shard, voters) {
         crate::log!(warn, %error, "cannot write the voters to the control store");
     }
+    false
 }
 
 fn voters_of(status: &ReplicaStatus, mut members: Addresses) -> Addresses {

@@ -7,7 +7,11 @@ pub mod core;
 
 use std::{sync::Arc, time::Duration};
 
-use actinic_gcs::{spec::NodeSpec, tables::GroupWrite, JobId, NodeId, PlacementGroupId};
+use actinic_gcs::{
+    spec::{NodeSpec, PlacementGroupInfo},
+    tables::{keys::CLUSTER_NAMESPACE, GroupWrite, KeyValueWrite},
+    JobId, NodeId, PlacementGroupId,
+};
 use actix::prelude::*;
 
 use self::core::{GlobalSchedulerCore, GlobalSchedulerEffect};
@@ -18,7 +22,7 @@ use super::{
     NodeShared,
 };
 use crate::protocol::{
-    placement_groups::{PlacementGroupRequest, Requester},
+    placement_groups::{GroupHome, GroupJob, PlacementGroupRequest, Requester},
     NodeLoad, NodeStatus, NodeToNode, NodeToWorker, ProcessId, SpilledDemand,
 };
 use crate::ticks::{Ticking, Ticks};
@@ -61,6 +65,8 @@ pub enum GlobalSchedulerEvent {
     JobEnded(JobId),
     /// A placement group was removed on another node.
     GroupGone(PlacementGroupId),
+    /// The detached groups that the control store assigns to this node, and the dead nodes.
+    GroupsTakenOver(Vec<(PlacementGroupInfo, GroupJob)>, crate::sorted::SortedSet<NodeId>),
     /// The drain of a node begins or is cancelled.
     Draining(NodeId, bool),
 }
@@ -123,11 +129,17 @@ impl GlobalScheduler {
         match event {
             GlobalSchedulerEvent::GroupRequest(asker, ask) => match *ask {
                 PlacementGroupRequest::Create(request) => self.groups.on_create(asker, request, effects),
-                PlacementGroupRequest::Detach(group) => self.groups.on_detach(group),
+                PlacementGroupRequest::Detach(group) => self.groups.on_detach(group, effects),
                 PlacementGroupRequest::Remove(group) => self.groups.on_remove_request(asker.process, group, effects),
             },
             GlobalSchedulerEvent::GroupPrepared { from, group, round, taken } => {
                 self.groups.on_prepared(now, from, (group, round), taken, effects);
+            }
+            GlobalSchedulerEvent::GroupsTakenOver(groups, dead) => {
+                for (info, job) in groups {
+                    self.groups.on_taken_over(info, job, effects);
+                }
+                self.groups.on_declared_dead(now, &dead, effects);
             }
             GlobalSchedulerEvent::JobEnded(job) => self.groups.on_job_ended(job, effects),
             GlobalSchedulerEvent::Draining(node, is_draining) => self.groups.on_draining(node, is_draining, effects),
@@ -154,6 +166,15 @@ impl GlobalScheduler {
                     self.shared.gcs.group_lost_node(group, from);
                     self.shared.gcs.group_placed(group, nodes);
                 }
+                PlacementGroupEffect::RecordHome(group, home) => {
+                    let (namespace, key) = (CLUSTER_NAMESPACE.into(), GroupHome::key(group).into());
+                    self.shared.gcs.record(match home {
+                        Some(home) => KeyValueWrite::Put { namespace, key, value: home.encode(), overwrite: true },
+                        None => KeyValueWrite::Delete { namespace, key },
+                    });
+                }
+                PlacementGroupEffect::RecordPlaced(group, nodes) => self.shared.gcs.group_placed(group, nodes),
+                PlacementGroupEffect::RecordLost(group, node) => self.shared.gcs.group_lost_node(group, node),
                 PlacementGroupEffect::Tell(process, group, news) => {
                     self.shared.router.to_process(process, NodeToWorker::Group(group, news));
                 }

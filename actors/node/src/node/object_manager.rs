@@ -39,7 +39,7 @@ use actix::prelude::*;
 pub use self::events::{BulkCaller, Figures, LastCopies, ObjectEvent};
 use self::{
     effects::{Effect, EffectQueue},
-    events::{For, NoRoom, RoomFound, ViewFound, WaitingReservations},
+    events::{FileLost, For, NoRoom, RoomFound, ViewFound, WaitingReservations},
     gathers::core::{GatherCore, PinRequest},
     loans::SharedMappings,
     local_objects::core::{LocalObjectsCore, LocalObjectsEffect, MappingSource, Reader},
@@ -390,8 +390,13 @@ impl ObjectManager {
         }
         let me = ctx.address();
         spawn::blocking(move || {
-            let view = sealed.view().map_err(|error| sentence(&error));
-            me.do_send(ViewFound { stored, reader, request, view });
+            let view = sealed.view();
+            let is_lost = view.as_ref().is_err_and(StoreError::is_lost_file);
+            let found = ViewFound { stored, reader, request, view: view.map_err(|error| sentence(&error)) };
+            match is_lost {
+                true => me.do_send(FileLost(stored, Some(found))),
+                false => me.do_send(found),
+            }
         });
     }
 
@@ -510,6 +515,8 @@ impl Actor for ObjectManager {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
         self.connections.start();
+        let me = ctx.address();
+        self.served.on_file_lost.get_or_init(|| Box::new(move |stored| me.do_send(FileLost(stored, None))));
         self.start_ticks(ctx);
         ctx.run_interval(STALL_LOOK, Self::check_stalls);
     }

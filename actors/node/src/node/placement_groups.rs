@@ -20,6 +20,7 @@
 //! - The bundles of a failed attempt are released on all nodes.
 //! - A node places at most [`GROUPS_MAX`] groups.
 
+mod detached;
 mod moves;
 mod notices;
 
@@ -30,10 +31,11 @@ use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, Quantity, ResourceSet
 use self::notices::JobNotices;
 use crate::{
     placement::{
-        check_fit, explain::list_first, plan_bundles, GroupInfeasible, GroupRequest, NodeResources, PlacementStrategy,
+        check_fit, explain::list_first, plan_beside_gpus, plan_bundles, GroupInfeasible, GroupRequest, NodeResources,
+        PlacementStrategy,
     },
     protocol::{
-        placement_groups::{GroupJob, PlacementGroupMessage, PlacementGroupUpdate, Requester, Site},
+        placement_groups::{GroupHome, GroupJob, PlacementGroupMessage, PlacementGroupUpdate, Requester, Site},
         JobShare, NodeLoad, ProcessId,
     },
     sorted::{OrderBy, SortedMap, SortedSet},
@@ -65,6 +67,12 @@ pub enum PlacementGroupEffect {
     Record(PlacementGroupId),
     /// Write to the control store that bundles have left a drained node, and the node of each bundle.
     RecordMove { group: PlacementGroupId, from: NodeId, nodes: Vec<NodeId> },
+    /// Write the node that places a detached group to the control store, or delete that row.
+    RecordHome(PlacementGroupId, Option<GroupHome>),
+    /// Write the node of each bundle of a detached group to the control store.
+    RecordPlaced(PlacementGroupId, Vec<NodeId>),
+    /// Write to the control store that a detached group has lost a node.
+    RecordLost(PlacementGroupId, NodeId),
     /// Notify the process that created the group.
     Tell(ProcessId, PlacementGroupId, PlacementGroupUpdate),
 }
@@ -175,6 +183,24 @@ enum Check {
 }
 
 impl Group {
+    fn new(asker: Requester, strategy: PlacementStrategy, bundles: Vec<ResourceSet>, age: u64) -> Self {
+        Self {
+            asker,
+            strategy,
+            is_detached: false,
+            at: vec![None; bundles.len()],
+            bundles,
+            leaving: SortedSet::new(),
+            attempt: None,
+            next: Millis(0),
+            refusals: 0,
+            refused_by: None,
+            age,
+            next_check: Check::NotWaiting,
+            warns_at: None,
+        }
+    }
+
     fn is_placed(&self) -> bool {
         self.at.iter().all(Option::is_some)
     }
@@ -182,7 +208,9 @@ impl Group {
     /// Chooses a node for each missing bundle, and allocates the bundles in `nodes`.
     fn plan(&self, nodes: &mut SortedMap<NodeId, NodeResources>) -> Option<Vec<(usize, NodeId)>> {
         let missing: Vec<_> = self.missing().into_iter().map(|index| (index, &self.bundles[index])).collect();
-        plan_bundles(nodes, self.strategy, &missing, &self.staying())
+        let staying = self.staying();
+        plan_beside_gpus(nodes, self.strategy, &missing, &staying)
+            .or_else(|| plan_bundles(nodes, self.strategy, &missing, &staying))
     }
 
     /// Whether later groups must leave the resources that this group could use.
@@ -247,23 +275,7 @@ impl PlacementGroupCore {
         }
         self.round += 1;
         let GroupRequest { id, bundles, strategy, .. } = request;
-        let at = vec![None; bundles.len()];
-        let group = Group {
-            asker,
-            strategy,
-            is_detached: false,
-            bundles,
-            at,
-            leaving: SortedSet::new(),
-            attempt: None,
-            next: Millis(0),
-            refusals: 0,
-            refused_by: None,
-            age: self.round,
-            next_check: Check::NotWaiting,
-            warns_at: None,
-        };
-        self.groups.insert(id, group);
+        self.groups.insert(id, Group::new(asker, strategy, bundles, self.round));
     }
 
     /// A process of this node removes a group, which any process may have created.
@@ -283,15 +295,12 @@ impl PlacementGroupCore {
         self.on_remove(id, effects);
     }
 
-    pub fn on_detach(&mut self, id: PlacementGroupId) {
-        if let Some(group) = self.groups.get_mut(&id) {
-            group.is_detached = true;
-        }
-    }
-
     /// A group is removed.
     pub fn on_remove(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementGroupEffect>) {
         let Some(mut group) = self.groups.remove(&id) else { return };
+        if group.is_detached {
+            effects.push(PlacementGroupEffect::RecordHome(id, None));
+        }
         abort(id, &mut group, effects);
         let placed = group.at.iter().enumerate().filter_map(|(index, node)| Some((index, (*node)?)));
         release(id, placed, effects);
@@ -352,7 +361,10 @@ impl PlacementGroupCore {
             if lost > 0 {
                 group.find_leaving(&self.draining);
                 group.warns_at = Some(now.after(INCOMPLETE_MS));
-                effects.push(PlacementGroupEffect::Tell(group.asker.process, *id, PlacementGroupUpdate::Lost(node)));
+                effects.push(match group.is_detached {
+                    true => PlacementGroupEffect::RecordLost(*id, node),
+                    false => PlacementGroupEffect::Tell(group.asker.process, *id, PlacementGroupUpdate::Lost(node)),
+                });
                 changed.push(*id);
             }
         }
@@ -388,8 +400,11 @@ impl PlacementGroupCore {
         group.find_leaving(&self.draining);
         group.next_check = Check::NotWaiting;
         (group.refusals, group.refused_by, group.warns_at) = (0, None, None);
-        let nodes = group.at.iter().copied().flatten().collect();
+        let nodes: Vec<_> = group.at.iter().copied().flatten().collect();
         if former.is_empty() {
+            if group.is_detached {
+                effects.push(PlacementGroupEffect::RecordPlaced(id, nodes.clone()));
+            }
             effects.push(PlacementGroupEffect::Tell(group.asker.process, id, PlacementGroupUpdate::Placed(nodes)));
             return self.send_locations(id, effects);
         }
@@ -512,6 +527,7 @@ impl PlacementGroupCore {
             group: id,
             home: self.node,
             bundles: group.bundles.iter().cloned().zip(group.at.iter().copied()).collect(),
+            is_detached: group.is_detached,
         }
     }
 

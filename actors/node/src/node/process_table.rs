@@ -5,7 +5,7 @@ use std::sync::{
     Arc,
 };
 
-use actinic_gcs::{JobId, NodeId, WorkerId};
+use actinic_gcs::{spec::JobOutcome, JobId, NodeId, WorkerId};
 use parking_lot::{Mutex, RwLock};
 
 use super::cgroups::Cgroups;
@@ -30,6 +30,8 @@ pub(super) struct ProcessTable {
     workers: AtomicU32,
     /// The latest jobs that have ended with their driver on this node.
     ended: Mutex<Recent<JobId, (), 1_024>>,
+    /// What drivers have announced for the end of their connection. `None` after that end.
+    outcomes: Mutex<Recent<JobId, Option<JobOutcome>, 4_096>>,
 }
 
 impl ProcessTable {
@@ -44,6 +46,7 @@ impl ProcessTable {
             next_driver: AtomicU32::new(ProcessId::FIRST_DRIVER),
             workers: AtomicU32::new(0),
             ended: Mutex::default(),
+            outcomes: Mutex::default(),
         }
     }
 
@@ -62,6 +65,24 @@ impl ProcessTable {
         let code = self.codes.write().remove(&worker)?;
         self.addresses.write().remove(&worker);
         Some(code)
+    }
+
+    /// A driver announces the outcome of its job. Returns that outcome if the job has ended already.
+    pub(super) fn announce_outcome(&self, job: JobId, outcome: JobOutcome) -> Option<JobOutcome> {
+        let mut outcomes = self.outcomes.lock();
+        if outcomes.get(&job).is_some_and(Option::is_none) {
+            return Some(outcome);
+        }
+        outcomes.insert(job, Some(outcome));
+        None
+    }
+
+    /// The connection of a driver has ended. One of release 44262130 or earlier announces nothing.
+    pub(super) fn take_outcome(&self, job: JobId) -> JobOutcome {
+        let mut outcomes = self.outcomes.lock();
+        let announced = outcomes.get(&job).cloned().flatten();
+        outcomes.insert(job, None);
+        announced.unwrap_or(JobOutcome::Succeeded)
     }
 
     /// The job that a process belongs to.

@@ -14,7 +14,7 @@
 //! the cluster continues once a majority of the replicas runs again. The node then declares its predecessor dead, and the usual
 //! [takeover](super::takeover) restarts the detached actors.
 //!
-//! A successor has a new id, so that no process must distinguish two lives of one node. It cannot change its address.
+//! A successor has a new id, so that no process must distinguish two lives of one node. It cannot change its advertised address; if that is a name, the IP address may change.
 //!
 //! Invariants:
 //!
@@ -95,12 +95,16 @@ pub fn has_saved_node(folder: &Path) -> bool {
 impl SavedNode {
     /// Changes the settings to those of the predecessor's successor.
     pub(super) fn apply(&self, settings: &mut NodeSettings, previous_token: Option<&str>) -> Result<(), String> {
-        let has_moved = (settings.listen.port() != 0 && settings.listen != self.listen)
-            || (settings.advertise.is_some() && settings.advertise != self.advertise);
-        if has_moved {
+        let listen = match settings.listen.port() {
+            0 => super::address::listen_again(self.listen, self.advertise.as_deref()),
+            _ => settings.listen,
+        };
+        // Other nodes know only the advertised address, which may be a name.
+        let keeps_address = listen == self.listen || (self.advertise.is_some() && listen.port() == self.listen.port());
+        if !keeps_address || (settings.advertise.is_some() && settings.advertise != self.advertise) {
             return Err(self.moved());
         }
-        (settings.listen, settings.advertise) = (self.listen, self.advertise.clone());
+        (settings.listen, settings.advertise) = (listen, self.advertise.clone());
         if self.token.is_empty() && settings.tls.files.is_none() {
             return Err(
                 "its cluster uses certificates of your own; pass `--tls-ca`, `--tls-cert` and `--tls-key` again"

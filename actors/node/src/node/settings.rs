@@ -68,6 +68,7 @@ pub struct NodeOptions {
     pub submissions: usize,
     /// The number of shards of a new cluster's control store.
     pub gcs_shards: u32,
+    pub spill_dir: Option<PathBuf>,
 }
 
 impl Default for NodeOptions {
@@ -85,6 +86,7 @@ impl Default for NodeOptions {
             previous_token: None,
             submissions: 16,
             gcs_shards: 1,
+            spill_dir: None,
         }
     }
 }

@@ -243,6 +243,12 @@ impl Handler<ToolRequest> for StateServer {
         let state = self.0.clone();
         Box::pin(async move {
             match Want::decode(&request.0) {
+                Some(Want::JobOutcome(job, outcome)) => {
+                    if let Some(late) = state.shared.processes.announce_outcome(job, outcome) {
+                        state.shared.gcs.job_finished(job, late);
+                    }
+                    Report::default().encode()
+                }
                 Some(want) => state.cluster_report(&want).await.encode(),
                 None => Report::warning("the request is invalid; does the node run another version?".into()).encode(),
             }
@@ -452,7 +458,8 @@ impl ServerState {
                 let labels = [("node", &*node.short()), ("resource", resource)];
                 report.metrics.push(Series::of_runtime("resources_demanded", help, &labels, waiting.units()));
             }
-            report.metrics.extend(super::machine::metrics(node, &std::env::temp_dir()));
+            let spill_folder = shared.lifecycle.options.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
+            report.metrics.extend(super::machine::metrics(node, &spill_folder));
             self.add_usage(&mut report, missing).await;
         }
         report

@@ -15,10 +15,11 @@
 //!
 //! - Another node takes over the detached actors that the dead one has managed. Those on living nodes need no restart. Until then, new
 //!   handles and answers that follow a checkpoint wait.
-//! - Its bundles are placed again, and the placement groups that were created there end.
+//! - Its bundles are placed again, and the placement groups that were created there end, unless they are detached.
 //! - After the loss of the head, the node of its creator manages each new detached actor.
 
 pub mod core;
+mod groups;
 
 use std::{sync::Arc, time::Duration};
 
@@ -177,6 +178,9 @@ fn request_all(shared: &NodeShared, pass: &Pass, answers: &mut PassAnswers) -> R
         }
     }
     if pass.lists {
+        if alive(shared).first() == Some(&shared.spec.id) {
+            groups::take_over_all(shared)?;
+        }
         answers.listed = Some(list(shared)?);
     }
     for actor in &pass.rows {

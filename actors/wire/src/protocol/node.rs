@@ -44,6 +44,28 @@ pub struct NodeLoad {
     pub contention: Box<Contention>,
 }
 
+/// What a replica of the control store knows of its own progress, and as the leader of that of the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaReport {
+    pub shard: usize,
+    /// Whether its disk works, and it has a leader.
+    pub is_working: bool,
+    /// At the leader: its term, and the replicas that do not keep up.
+    pub leading: Option<(u64, Vec<actinic_gcs::replica::ReplicaId>)>,
+}
+
+impl ReplicaReport {
+    /// The reports of a node travel as the answer to this request of the state API, which no node makes. So releases up to 44262130
+    /// ignore them.
+    pub const REQUEST: u64 = u64::MAX;
+
+    #[must_use]
+    pub fn message(all: &[Self]) -> NodeToNode {
+        let report = actinic_gcs::msgpack::to_vec(&all).expect("invariant: numbers can be encoded").into();
+        NodeToNode::State(StateMessage::Report { number: Self::REQUEST, report })
+    }
+}
+
 /// What a node reports about the work for which other jobs may wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contention {
@@ -251,7 +273,7 @@ pub struct ClusterStatus {
 pub struct GcsStatus {
     /// Intended number of replicas of each shard.
     pub wanted: u32,
-    /// By shard: the addresses of voting replicas, and whether their nodes are alive.
+    /// By shard: the addresses of voting replicas, and whether they are healthy: their nodes are connected, and they keep up with the leader.
     pub shards: Vec<Vec<(String, bool)>>,
     /// Whether the control store would survive the loss of any one node.
     pub survives_a_node: bool,
@@ -260,7 +282,7 @@ pub struct GcsStatus {
 }
 
 impl GcsStatus {
-    /// Whether most voters of each shard are on nodes that the reporting node reaches.
+    /// Whether most voters of each shard are healthy.
     #[must_use]
     pub fn has_majority(&self) -> bool {
         self.shards.iter().all(|voters| voters.iter().filter(|(_, lives)| *lives).count() > voters.len() / 2)

@@ -18,7 +18,8 @@
 //! Invariants:
 //! - A group is placed only when all its nodes have reserved their bundles in the same round.
 //! - Bundles that were prepared and not committed within a time limit are released.
-//! - If the node that decides is lost, its groups are removed on all nodes.
+//! - If the node that decides is lost, its groups are removed on all nodes. A detached group keeps its bundles, and another
+//!   node takes it over by its [`GroupHome`].
 
 use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,32 @@ pub struct Site {
     pub home: NodeId,
     /// Resources and node of each bundle; no node if it is not placed.
     pub bundles: Vec<(ResourceSet, Option<NodeId>)>,
+    /// Whether the group outlives `home`.
+    #[serde(default)]
+    pub is_detached: bool,
+}
+
+/// The row of a detached group in the cluster's own key-values. It lasts until the group is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupHome {
+    /// The node that places the group.
+    pub node: NodeId,
+    pub job: GroupJob,
+}
+
+impl GroupHome {
+    /// The id of the group follows as 16 big-endian bytes.
+    pub const KEY_PREFIX: &[u8] = b"group/";
+
+    #[must_use]
+    pub fn key(group: PlacementGroupId) -> Vec<u8> {
+        [Self::KEY_PREFIX, &group.0.to_be_bytes()].concat()
+    }
+
+    #[must_use]
+    pub fn encode(&self) -> bytes::Bytes {
+        actinic_gcs::msgpack::to_vec(self).expect("invariant: numbers can be encoded").into()
+    }
 }
 
 /// The chances of a waiting group, from the reports of all nodes that it needs.

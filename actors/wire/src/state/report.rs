@@ -44,6 +44,8 @@ pub enum Want {
     /// What waits for resources. Only nodes answer.
     Demand,
     ForceCancelTask(TaskId),
+    /// From a driver to its own node: the outcome of its job, unless a later one follows. Releases up to 44262130 refuse it.
+    JobOutcome(JobId, actinic_gcs::spec::JobOutcome),
 }
 
 impl Want {

@@ -396,6 +396,7 @@ impl ActorClient {
 
     /// The status of an actor has changed.
     pub(super) fn update_actor(self: &Arc<Self>, actor: ActorId, place: ActorStatus) {
+        self.end_move(actor, &place);
         let exit = match place {
             ActorStatus::Dead { ref exit, .. } => Some(exit.clone()),
             ActorStatus::Moving { managing_node, round } => return self.pause_calls(actor, managing_node, round),

@@ -5,8 +5,8 @@
 //! over from a drained node.
 //!
 //! - Objects that the host owns are lost with it. The checkpoint contains their values if these are ready and small.
-//! - A detached actor has no keeper. Its objects must stay alive by other references while it restarts. It does not move
-//!   with the object of a worker.
+//! - A detached actor has no keeper. Its objects must stay alive by other references while it restarts. During a move, its former host
+//!   keeps them. It does not move with the object of a worker, or with a child that ends with its process.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
 
 use super::{
-    actor_client::{shared::KeptRefs, ActorClient},
+    actor_client::{shared::KeptRefs, ActorClient, RemoteActor},
     actors::host::ActorHost,
     user_code::RunsUserCode,
 };
@@ -171,12 +171,28 @@ impl ActorHost {
 
     fn export_for_move(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
         let is_detached = self.hosted.owner_of(actor).is_some_and(ProcessId::is_manager);
-        if is_detached && state.refs.iter().any(needs_worker) {
+        if !is_detached || state.refs.is_empty() {
+            return self.export_checkpoint(actor, state);
+        }
+        let mut handles = state.refs.iter().filter_map(RemoteActor::of_ref);
+        if let Some(child) = handles.find(|child| self.actors.ends_with_process(child.id())) {
+            return Err(format!(
+                "it is detached, and holds its child {}, which would end with its process; create the child as a detached \
+                 actor without a supervisor",
+                child.wire().label
+            ));
+        }
+        if state.refs.iter().any(needs_worker) {
             return Err(
                 "it is detached, and its state refers to an object of a worker, which no process would keep".to_owned()
             );
         }
-        self.export_checkpoint(actor, state)
+        let checkpoint = self.export_checkpoint(actor, state)?;
+        // With a handle, this process learns when the actor runs elsewhere.
+        if let Some(Ok(handle)) = self.share_hosted(actor) {
+            drop(self.actors.keep_for_move(handle, state.refs.clone()));
+        }
+        Ok(checkpoint)
     }
 
     /// The manager has refused the saved state, so the actor continues here.
@@ -185,6 +201,7 @@ impl ActorHost {
         self.on_worker_thread(move |host| {
             let cell = host.link.engine().and_then(|node| node.actors.get(actor));
             cell.iter().flat_map(|cell| cell.timers_of_life()).for_each(|timer| timer.resume(round));
+            drop(host.actors.take_kept_for_move(actor));
         });
     }
 }

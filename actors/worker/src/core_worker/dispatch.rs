@@ -77,7 +77,9 @@ impl CoreWorker {
                 self.submitter.done(from, lease, task, ran_us, outcomes)
             }
             WorkerToWorker::Credit(task, credit) => self.runner.on_credit(from, task, credit),
-            WorkerToWorker::Item { task, index, outcome } => self.submitter.on_item(from, task, index, outcome),
+            WorkerToWorker::Item { task, index, outcome, digest } => {
+                self.submitter.on_item(from, task, index, outcome, digest)
+            }
             // The owner has settled the result, if that is due.
             WorkerToWorker::Cancel(task) => self.runner.cancel_here(from, task, CancelMode::Interrupt),
             WorkerToWorker::CallerLeft(task) => self.runner.on_caller_left(from, task),

@@ -144,7 +144,7 @@ impl IdleMonitor {
 
     /// Whether other processes need something that this one owns or has lent.
     pub(super) fn is_owner(&self) -> bool {
-        self.values.references.is_needed() || !self.groups.is_empty()
+        self.values.references.is_needed() || !self.groups.is_empty() || self.actors.keeps_any_for_move()
     }
 
     /// Whether this process must not exit although it is idle: it owns or has lent objects that other processes can reach, it owns

@@ -5,9 +5,9 @@
 use std::{sync::Arc, time::Instant};
 
 use actinic_actors_base::report;
-use actinic_gcs::{ActorId, TaskId};
+use actinic_gcs::{spec::JobOutcome, ActorId, TaskId};
 
-use super::{queries::LAST_CALLS_WAIT, CoreWorker};
+use super::{job_outcome, queries::LAST_CALLS_WAIT, CoreWorker};
 use crate::{
     options::Lifetime,
     protocol::{LeftWork, Query, QueryResult, TaskCount},
@@ -32,7 +32,7 @@ pub fn on_return(engine: &Arc<Engine>) {
         left.lasting.add(worker.lasting);
         left.unstarted.add(worker.unstarted);
     }
-    warn_of_lasting(&left.lasting);
+    report_lost(engine, &left.lasting);
     let TaskCount { count, example } = left.unstarted;
     if count > 0 && !std::thread::panicking() {
         report::warn(&format!(
@@ -45,7 +45,7 @@ pub fn on_return(engine: &Arc<Engine>) {
 /// The program has called `shutdown`, which waits for no call.
 pub fn on_shutdown(engine: &Arc<Engine>) {
     if is_of_program(engine) {
-        warn_of_lasting(&count(&lasting_calls(engine)));
+        report_lost(engine, &count(&lasting_calls(engine)));
     }
 }
 
@@ -125,11 +125,15 @@ fn count(tasks: &[Arc<dyn Task>]) -> TaskCount {
     TaskCount { count: tasks.len() as u64, example }
 }
 
-fn warn_of_lasting(TaskCount { count, example }: &TaskCount) {
-    if *count > 0 {
-        report::warn(&format!(
-            "the program ends before {count} of its calls, such as `{example}`, which may have had no effect; \
-             wait for their results, or call `drain`"
-        ));
+/// Warns of calls without an answer, and fails the job.
+fn report_lost(engine: &Engine, TaskCount { count, example }: &TaskCount) {
+    if *count == 0 {
+        return;
+    }
+    let message =
+        format!("the program ends before {count} of its calls, such as `{example}`, which may have had no effect");
+    report::warn(&format!("{message}; wait for their results, or call `drain`"));
+    if let Some(core) = CoreWorker::of(engine) {
+        job_outcome::end(&core.link, JobOutcome::Failed { message });
     }
 }

@@ -50,7 +50,7 @@ pub struct NodeLink {
     pub(super) log_output: LogOutput,
 
     /// The path of the node's socket.
-    socket: PathBuf,
+    pub(super) socket: PathBuf,
     sender: FrameSender,
     /// The accepted connection, until [`NodeLink::open`] takes it.
     stream: Mutex<Option<BlockingStream>>,

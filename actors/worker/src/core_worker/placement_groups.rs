@@ -23,7 +23,13 @@ pub use crate::runtime::resource_scheduler::OnPlaced;
 /// The placement groups of this process, with the callbacks of those that are not placed yet.
 pub struct PlacementGroups {
     link: Arc<NodeLink>,
-    waiting: Mutex<SortedMap<PlacementGroupId, Option<OnPlaced>>>,
+    waiting: Mutex<SortedMap<PlacementGroupId, OwnGroup>>,
+}
+
+struct OwnGroup {
+    on_placed: Option<OnPlaced>,
+    /// Such a group does not need this process, which forgets it once it is placed.
+    is_detached: bool,
 }
 
 impl PlacementGroups {
@@ -32,31 +38,37 @@ impl PlacementGroups {
     }
 
     fn insert(&self, group: PlacementGroupId, on_placed: OnPlaced) {
-        self.waiting.lock().insert(group, Some(on_placed));
+        self.waiting.lock().insert(group, OwnGroup { on_placed: Some(on_placed), is_detached: false });
     }
 
     fn contains(&self, group: PlacementGroupId) -> bool {
         self.waiting.lock().contains_key(&group)
     }
 
+    /// Whether no group would end with this process.
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.lock().is_empty()
+        self.waiting.lock().values().all(|own| own.is_detached)
     }
 
     /// A group was placed for the first time, or again. Returns its callback the first time.
     fn on_placed(&self, group: PlacementGroupId) -> Option<OnPlaced> {
-        self.waiting.lock().get_mut(&group).and_then(Option::take)
+        let mut waiting = self.waiting.lock();
+        let own = waiting.get_mut(&group)?;
+        if own.is_detached {
+            return waiting.remove(&group)?.on_placed;
+        }
+        own.on_placed.take()
     }
 
     /// Returns the callback of a group that was never placed.
     pub(super) fn remove(&self, group: PlacementGroupId) -> Option<OnPlaced> {
-        self.waiting.lock().remove(&group).flatten()
+        self.waiting.lock().remove(&group)?.on_placed
     }
 
     /// The node has ended, and with it all groups.
     pub(super) fn fail_all(&self) {
         let all = std::mem::take(&mut *self.waiting.lock());
-        all.into_values().flatten().for_each(|on_placed| on_placed(Err(disconnected())));
+        all.into_values().filter_map(|own| own.on_placed).for_each(|on_placed| on_placed(Err(disconnected())));
     }
 }
 
@@ -76,6 +88,10 @@ impl PlacementGroups {
 
     /// Lets a group outlive this process.
     pub fn detach(&self, group: PlacementGroupId) {
+        self.waiting.lock().retain(|id, own| {
+            own.is_detached |= *id == group;
+            !own.is_detached || own.on_placed.is_some()
+        });
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Detach(group)));
     }
 

@@ -88,7 +88,14 @@ impl TaskSubmitter {
         true
     }
 
-    pub(super) fn on_item(&self, worker: ProcessId, task: TaskId, index: u32, outcome: WireOutcome) {
+    pub(super) fn on_item(
+        &self,
+        worker: ProcessId,
+        task: TaskId,
+        index: u32,
+        outcome: WireOutcome,
+        digest: Option<u64>,
+    ) {
         let Ok(mut value) = outcome else { return };
         let sent = self.streams.unfinished(task).filter(|(latest, _)| *latest == worker);
         if let (Some(locator), Some((_, sent))) = (&mut value.remote, &sent) {
@@ -99,7 +106,7 @@ impl TaskSubmitter {
         let Some((_, sent)) = sent else { return };
         let needs_recipe = self.lineage.enter_item(&*sent, &value);
         if let Some(stream) = sent.stream() {
-            stream.on_item(index, value);
+            stream.on_item_with_digest(index, value, digest);
         }
         if needs_recipe {
             self.lineage.encode_recipe(&sent, worker);

@@ -209,10 +209,10 @@ impl TaskRunner {
         for execution in self.receiver.executions(task) {
             let runner = Arc::downgrade(self);
             let function = (execution.head().kind() == TaskKind::Function).then_some(task);
-            let send = move |index, item: Arc<dyn Object>| {
+            let send = move |index, item: Arc<dyn Object>, digest| {
                 let runner = runner.upgrade().ok_or_else(disconnected)?;
-                let item =
-                    WorkerToWorker::Item { task, index, outcome: Ok(runner.lineage.outcome(&item, owner, function)?) };
+                let outcome = Ok(runner.lineage.outcome(&item, owner, function)?);
+                let item = WorkerToWorker::Item { task, index, outcome, digest };
                 runner.peers.send_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
             };
             if let Some(stream) = execution.stream() {

@@ -106,7 +106,7 @@ impl World {
         self.meter.timed(Core::Global, || match event {
             GlobalSchedulerEvent::GroupRequest(requester, ask) => match *ask {
                 PlacementGroupRequest::Create(request) => core.on_create(requester, request, &mut effects),
-                PlacementGroupRequest::Detach(group) => core.on_detach(group),
+                PlacementGroupRequest::Detach(group) => core.on_detach(group, &mut effects),
                 PlacementGroupRequest::Remove(group) => core.on_remove(group, &mut effects),
             },
             GlobalSchedulerEvent::GroupPrepared { from, group, round, taken } => {
@@ -148,6 +148,9 @@ impl World {
                     self.record(GroupWrite::LoseNode { group, node: from });
                     self.record(GroupWrite::Place { group, nodes });
                 }
+                PlacementGroupEffect::RecordHome(..) => {}
+                PlacementGroupEffect::RecordPlaced(group, nodes) => self.record(GroupWrite::Place { group, nodes }),
+                PlacementGroupEffect::RecordLost(group, node) => self.record(GroupWrite::LoseNode { group, node }),
                 PlacementGroupEffect::Tell(process, group, news) => {
                     self.to_process(at, process, NodeToWorker::Group(group, news));
                 }

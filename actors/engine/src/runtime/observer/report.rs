@@ -58,7 +58,7 @@ impl Engine {
                 self.observer.flush();
                 self.observer.on_job_end.get().into_iter().for_each(|flush| flush());
             }
-            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand => {}
+            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand | Want::JobOutcome(..) => {}
         }
         self.observer.flush();
         if self.config.cluster.is_none() {

@@ -1,10 +1,12 @@
 //! The core of the [`Drainer`](super::Drainer): chooses the nodes that adopt objects, and decides when the node may end.
 //!
-//! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not drained.
+//! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not drained, and the control
+//! store has permitted that.
 
 use actinic_gcs::{JobId, NodeId};
 
 use crate::{
+    node::gcs_membership::core::Hindrance,
     protocol::{Adoption, DrainMessage, LeaseId, ProcessId, StoredId},
     sorted::{OrderBy, SortedMap, SortedSet},
 };
@@ -23,6 +25,16 @@ const CLEAR_SURVEYS_MAX: u32 = 30;
 /// An object with its owner and its size in bytes.
 type NeededObject = (StoredId, ProcessId, u64);
 
+/// Whether the control store lets the node leave.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::node) enum Leave {
+    /// Nothing speaks against it so far.
+    #[default]
+    NotRequested,
+    Hindered(Hindrance),
+    Permitted,
+}
+
 /// What the components of a node still have.
 #[derive(Default)]
 pub(in crate::node) struct Survey {
@@ -37,8 +49,7 @@ pub(in crate::node) struct Survey {
     pub(in crate::node) jobs: Vec<JobId>,
     /// Other connected nodes.
     pub(in crate::node) nodes: Vec<NodeId>,
-    /// Whether the control store keeps its majority without this node.
-    pub(in crate::node) is_gcs_safe: bool,
+    pub(in crate::node) leave: Leave,
     /// The submissions that run here.
     pub(in crate::node) submissions: Vec<u64>,
     /// Whether a lease is for tasks.
@@ -76,16 +87,33 @@ pub(super) struct DrainerCore {
     turn: usize,
     ticks: u64,
     clear_surveys: u32,
+    /// Whether the last survey has found nothing left, and a reason to request the permit.
+    is_ready: bool,
 }
 
 impl DrainerCore {
     pub(super) fn new(me: NodeId) -> Self {
         let (draining, adopters, staying) = (SortedSet::new(), SortedMap::new(), SortedMap::new());
-        Self { me, draining, requesters: SortedSet::new(), adopters, staying, turn: 0, ticks: 0, clear_surveys: 0 }
+        Self {
+            me,
+            draining,
+            requesters: SortedSet::new(),
+            adopters,
+            staying,
+            turn: 0,
+            ticks: 0,
+            clear_surveys: 0,
+            is_ready: false,
+        }
     }
 
     pub(super) fn is_draining(&self) -> bool {
         self.draining.contains(&self.me)
+    }
+
+    /// Whether the node lacks only the permit to leave.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_draining() && self.is_ready
     }
 
     pub(super) fn on_message(&mut self, from: NodeId, message: DrainMessage, effects: &mut Vec<DrainEffect>) {
@@ -130,8 +158,19 @@ impl DrainerCore {
         self.ticks += 1;
         effects.extend(self.ticks.is_multiple_of(ANNOUNCE_TICKS).then_some(DrainEffect::Announce(true)));
         let objects = self.request_adoptions(survey, effects);
-        let obstacles = self.obstacles(survey, objects);
-        self.clear_surveys = if obstacles.is_empty() { self.clear_surveys + 1 } else { 0 };
+        let mut obstacles = self.obstacles(survey, objects);
+        let is_empty = obstacles.is_empty();
+        self.is_ready = is_empty && !self.is_last(survey);
+        let may_leave = match survey.leave {
+            _ if self.is_last(survey) => true,
+            Leave::Hindered(hindrance) if survey.is_terminating && !hindrance.is_worth_waiting() => true,
+            Leave::Hindered(hindrance) => {
+                obstacles.insert(0, explain(hindrance));
+                false
+            }
+            leave => leave == Leave::Permitted,
+        };
+        self.clear_surveys = if is_empty && may_leave { self.clear_surveys + 1 } else { 0 };
         effects.push(DrainEffect::Report(obstacles));
         if self.clear_surveys >= CLEAR_SURVEYS_MIN {
             self.requesters.retain(|node| survey.nodes.contains(node) && self.clear_surveys < CLEAR_SURVEYS_MAX);
@@ -160,16 +199,15 @@ impl DrainerCore {
         missing
     }
 
+    /// Whether the node must end, and no other node stays.
+    fn is_last(&self, survey: &Survey) -> bool {
+        survey.is_terminating && survey.nodes.iter().all(|node| self.draining.contains(node))
+    }
+
     fn obstacles(&mut self, survey: &Survey, objects: usize) -> Vec<String> {
         let mut all = Vec::new();
-        if survey.is_terminating && survey.nodes.iter().all(|node| self.draining.contains(node)) {
+        if self.is_last(survey) {
             return Vec::from_iter(survey.runs_tasks.then(|| "tasks are running".to_owned()));
-        }
-        if !survey.is_gcs_safe && !survey.is_terminating {
-            all.push(
-                "the control store would lose its majority; start a stopped node again, or add nodes first, with `--gcs-folder` if this one has it"
-                    .to_owned(),
-            );
         }
         all.extend(survey.submissions.iter().map(|id| format!("submission s{id} runs on this node")));
         all.extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
@@ -192,6 +230,17 @@ impl DrainerCore {
     }
 }
 
+fn explain(hindrance: Hindrance) -> String {
+    const LOSS: &str = "the control store would lose its majority";
+    match hindrance {
+        Hindrance::OtherLeaves(node) => format!("{LOSS}, since node {} leaves first", node.short()),
+        Hindrance::VotersChange => "the voters of the control store are changing".to_owned(),
+        Hindrance::NoMajority | Hindrance::TooFewVoters | Hindrance::UnhealthyVoters => {
+            format!("{LOSS}; start a stopped node again, or add nodes first, with `--gcs-folder` if this one has it")
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -204,7 +253,7 @@ mod tests {
         let survey = Survey {
             objects,
             nodes: nodes.iter().copied().map(NodeId).collect(),
-            is_gcs_safe: true,
+            leave: Leave::Permitted,
             ..Survey::default()
         };
         let mut effects = Vec::new();
@@ -217,7 +266,7 @@ mod tests {
     fn a_node_stays_until_the_requester_has_its_completion() {
         for is_acknowledged in [true, false] {
             let (mut core, mut effects) = (DrainerCore::new(NodeId(1)), Vec::new());
-            let survey = Survey { nodes: vec![NodeId(2)], is_gcs_safe: true, ..Survey::default() };
+            let survey = Survey { nodes: vec![NodeId(2)], leave: Leave::Permitted, ..Survey::default() };
             core.on_message(NodeId(2), DrainMessage::Request(true), &mut effects);
             (1..CLEAR_SURVEYS_MAX).for_each(|_| core.on_survey(&survey, &mut effects));
             assert!(effects.contains(&DrainEffect::Send(NodeId(2), DrainMessage::Completed)));

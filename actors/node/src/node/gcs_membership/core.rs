@@ -22,6 +22,8 @@
 //! - A voter is removed only if most of the others have all committed entries.
 //! - Without a list of nodes, nothing changes.
 
+mod health;
+mod permits;
 mod spread;
 
 use actinic_gcs::{
@@ -29,7 +31,11 @@ use actinic_gcs::{
     NodeId,
 };
 
-pub use self::spread::Spread;
+pub use self::{
+    health::{healthy_replicas, ProgressWatch},
+    permits::{Hindrance, Permits, Quorums},
+    spread::Spread,
+};
 use crate::sorted::{OrderBy, SortedSet};
 
 /// Entries that a learner may lack when it becomes a voter.

@@ -145,6 +145,26 @@ pub(super) struct ViewFound {
     pub(super) view: Result<SharedView, String>,
 }
 
+/// A read has found the file of a spilled object missing or damaged. If a process has asked, the read fails afterwards.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct FileLost(pub(super) StoredId, pub(super) Option<ViewFound>);
+
+impl Handler<FileLost> for ObjectManager {
+    type Result = ();
+
+    fn handle(&mut self, FileLost(stored, read): FileLost, ctx: &mut Context<Self>) {
+        let mut effects = Vec::new();
+        self.table.on_file_lost(stored, &mut effects);
+        self.carry_out(std::mem::take(&mut effects), ctx);
+        if let Some(read) = read {
+            self.viewed(read, ctx);
+        }
+        self.table.forget_lost(stored, &mut effects);
+        self.carry_out(effects, ctx);
+    }
+}
+
 /// The result of fetching a chunk.
 #[derive(Message)]
 #[rtype(result = "()")]

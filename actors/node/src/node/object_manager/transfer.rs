@@ -19,7 +19,7 @@ use std::{
     ops::Range,
     sync::{
         atomic::{AtomicU64, Ordering},
-        Arc,
+        Arc, OnceLock,
     },
     time::Duration,
 };
@@ -43,7 +43,7 @@ use crate::{
     protocol::StoredId,
     sorted::{Entry, SortedMap},
     spawn,
-    store::{Part, SealedObject, SharedView},
+    store::{Part, SealedObject, SharedView, StoreError},
 };
 
 /// Connections to one source.
@@ -73,6 +73,8 @@ pub struct Served {
     pub sealed: RwLock<SortedMap<StoredId, Arc<SealedObject>>>,
     pub sent_bytes: AtomicU64,
     pub fetched_bytes: AtomicU64,
+    /// Called for a requested object with a missing or damaged file.
+    pub on_file_lost: OnceLock<Box<dyn Fn(StoredId) + Send + Sync>>,
 }
 
 /// A request to fetch a chunk.
@@ -330,7 +332,7 @@ async fn answer(
     }
     let sealed = served.sealed.read().get(&ask.stored).cloned();
     let view = match sealed {
-        Some(sealed) => view_of(sealed, ask.range().unwrap_or_default()).await,
+        Some(sealed) => view_of(sealed, ask, served).await,
         None => None,
     };
     let part = view.as_ref().zip(ask.range()).and_then(|(view, range)| view.as_ref().get(range));
@@ -348,11 +350,15 @@ async fn answer(
 
 /// Pins the object while a chunk is sent. A spilled object is sent from its file: to restore it for each chunk would spill
 /// others.
-async fn view_of(sealed: Arc<SealedObject>, range: Range<usize>) -> Option<SharedView> {
+async fn view_of(sealed: Arc<SealedObject>, ask: ChunkRequest, served: &Served) -> Option<SharedView> {
     if let Some(view) = sealed.view_now() {
         return Some(view);
     }
+    let range = ask.range().unwrap_or_default();
     let viewed = spawn::blocking(move || sealed.view_in_place().inspect(|view| view.load(range))).await.ok()?;
+    if let Some(report) = served.on_file_lost.get().filter(|_| viewed.as_ref().is_err_and(StoreError::is_lost_file)) {
+        report(ask.stored);
+    }
     viewed.inspect_err(|error| crate::log!(warn, %error, "cannot read an object that another node requested")).ok()
 }
 

@@ -56,11 +56,10 @@ impl PlacementGroupCore {
     /// The groups that would end with this node, as texts for users.
     #[must_use]
     pub fn managed(&self) -> Vec<String> {
-        let text = |(id, group): (&PlacementGroupId, &Group)| match group.is_detached {
-            true => format!("the detached placement group {id} was created on this node, and would end with it"),
-            false => format!("placement group {id} would end with its creator, process {}", group.asker.process),
+        let text = |(id, group): (&PlacementGroupId, &Group)| {
+            format!("placement group {id} would end with its creator, process {}", group.asker.process)
         };
-        self.groups.iter().map(text).collect()
+        self.groups.iter().filter(|(_, group)| !group.is_detached).map(text).collect()
     }
 }
 

@@ -244,6 +244,9 @@ impl GcsClient {
                     ..
                 })),
             ) => {}
+            // Both the creator of a detached group and its node record its first placement.
+            (Waiter::None, Err(GcsError::Refused(TableError::IllegalGroupTransition { from, to, .. })))
+                if from == to => {}
             // The node is alive after all.
             (Waiter::None, Err(GcsError::Refused(TableError::LeaseRenewed { .. }))) => {}
             (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Err(error)) => {

@@ -15,6 +15,7 @@ use crate::{
         actor_client::shared::KeptRefs, node_link::NodeLink, peer_connections::PeerConnections, queries::Queries,
         serialize::Values, task_submitter::TaskSubmitter, user_code::RunsUserCode,
     },
+    data::codec::AnyRef,
     panics,
     protocol::{ActorStatus, ProcessId},
     recent::{push_pruned, Recent},
@@ -45,6 +46,8 @@ struct RemoteActors {
     starting: FxHashMap<ActorId, Arc<RemoteActor>>,
     last_creation: Option<Instant>,
     dependants: FxHashMap<ActorId, Dependants>,
+    /// The detached actors that move away from this process.
+    moving: FxHashMap<ActorId, KeptForMove>,
     /// Dead actors with calls in flight, by the host that must answer those.
     answering: FxHashMap<ProcessId, Vec<Weak<RemoteActor>>>,
     /// The latest processes that have ended. The death of an actor can be reported after that of its host.
@@ -61,6 +64,9 @@ pub(in crate::core_worker) struct Dependants {
     /// The references in the actor's last checkpoint.
     refs: Option<KeptRefs>,
 }
+
+/// A detached actor that moves, and the references in its state.
+pub(in crate::core_worker) type KeptForMove = (Arc<RemoteActor>, Arc<[AnyRef]>);
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
@@ -232,6 +238,50 @@ impl ActorClient {
         let dependants = self.state.lock().dependants.remove(&actor)?;
         dependants.handle.iter().for_each(|actor| actor.remove_handle());
         Some(dependants)
+    }
+
+    /// Keeps the references of a detached actor until its next host has them. Returns those of an earlier attempt to move.
+    #[must_use]
+    pub(in crate::core_worker) fn keep_for_move(
+        &self,
+        actor: Arc<RemoteActor>,
+        refs: Arc<[AnyRef]>,
+    ) -> Option<KeptForMove> {
+        self.state.lock().moving.insert(actor.id(), (actor, refs))
+    }
+
+    #[must_use]
+    pub(in crate::core_worker) fn take_kept_for_move(&self, actor: ActorId) -> Option<KeptForMove> {
+        self.state.lock().moving.remove(&actor)
+    }
+
+    pub(in crate::core_worker) fn keeps_any_for_move(&self) -> bool {
+        !self.state.lock().moving.is_empty()
+    }
+
+    /// The status of an actor has changed. If it has left this process, its references go once the new host has had time to register.
+    pub(in crate::core_worker) fn end_move(self: &Arc<Self>, actor: ActorId, place: &ActorStatus) {
+        let has_left = match place {
+            ActorStatus::Alive { process, .. } => *process != self.link.me(),
+            ActorStatus::Dead { .. } => true,
+            ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Unavailable { .. } => false,
+        };
+        if !has_left || !self.state.lock().moving.contains_key(&actor) {
+            return;
+        }
+        let (client, delivery) = (Arc::downgrade(self), self.link.delivery());
+        self.peers.spawn(async move {
+            delivery.await;
+            if let Some(client) = client.upgrade() {
+                client.on_worker_thread(move |client| drop(client.take_kept_for_move(actor)));
+            }
+        });
+    }
+
+    /// Whether this process owns the actor, or has its supervisor.
+    pub(in crate::core_worker) fn ends_with_process(&self, actor: ActorId) -> bool {
+        let state = self.state.lock();
+        state.owned.contains(&actor) || state.dependants.get(&actor).is_some_and(|dependants| dependants.is_supervised)
     }
 
     /// The constructor of an actor has ended, or cannot run for now.

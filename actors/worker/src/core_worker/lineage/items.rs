@@ -27,7 +27,7 @@ impl Collection {
         let delivered = self.missing.first().copied().unwrap_or(0);
         let limit = self.missing.last().map_or(0, |last| last + 1);
         if let Some(send) = &self.send {
-            send(StreamCredit { delivered, limit, is_over: self.missing.is_empty() });
+            send(StreamCredit { delivered, limit, is_over: self.missing.is_empty(), digest: None });
         }
     }
 }

@@ -384,7 +384,12 @@ impl ObjectClient {
             }
             ObjectUpdate::Unmap => self.unmap(),
             ObjectUpdate::Copied { stored, at } => self.directory.lock().on_copied(stored, at, &mut effects),
-            ObjectUpdate::Dropped { stored, at } => self.directory.lock().on_dropped(stored, at, &mut effects),
+            ObjectUpdate::Dropped { stored, at } => {
+                self.directory.lock().on_dropped(stored, at, &mut effects);
+                if self.is_lost(stored) {
+                    self.port.upgrade().inspect(|port| port.on_copies_lost());
+                }
+            }
         }
         self.carry_out(effects);
     }

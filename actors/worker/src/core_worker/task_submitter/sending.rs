@@ -207,18 +207,21 @@ impl TaskSubmitter {
     pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
         let head = task.head();
         let retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
-        let next = after_loss(was_alone, head.is_suspect(), head.retries(), retries);
+        let next = match retries > 0 && crate::error::KnownCause::PlannedEnd.is_in(reason) {
+            true => AfterLoss::RunElsewhere,
+            false => after_loss(was_alone, head.is_suspect(), head.retries(), retries),
+        };
         match (next, self.link.engine()) {
             _ if head.is_cancelled() => task.fail(head.cancelled_error()),
-            (AfterLoss::RunAlone | AfterLoss::RunAgain, Some(node)) => {
+            (AfterLoss::RunAlone | AfterLoss::RunElsewhere | AfterLoss::RunAgain, Some(node)) => {
                 crate::log!(info, task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
                 let (name, reason) = (head.name().to_owned(), reason.to_owned());
                 let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();
                 node.observer.on_end_elsewhere(head, Ending::Retried(&error));
-                if next == AfterLoss::RunAlone {
-                    head.mark_suspect();
-                } else {
-                    head.mark_requeued();
+                match next {
+                    AfterLoss::RunAlone => head.mark_suspect(),
+                    AfterLoss::RunElsewhere => head.mark_evicted(),
+                    _ => head.mark_requeued(),
                 }
                 // If only the connection was lost, a later cancel must reach this attempt.
                 self.children.remember_worker(head.id, worker);

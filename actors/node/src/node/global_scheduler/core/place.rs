@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     options::SchedulingStrategy,
+    placement::blocks_gpus,
     protocol::{ClassSpec, JobShare, SpilledDemand},
     sorted::{SortedMap, SortedSet},
 };
@@ -25,7 +26,7 @@ const MARGIN_US: u64 = 10_000;
 const CLAIM_AFTER_MS: u64 = 100;
 
 /// The order of nodes for the next lease; the smallest is the best.
-type Rank = (bool, u64, u64, u64, NodeId);
+type Rank = (bool, u64, u64, bool, u64, NodeId);
 
 /// With a `sample`, only free and preferred nodes get leases, since a better one may be among the others.
 pub(super) fn grow(
@@ -298,17 +299,18 @@ fn rank(asked: &PendingDemand, inputs: &Inputs, known: &NodeEstimate) -> Rank {
     let free = known.free_slots(&spec.demand);
     let unloved = !(free > 0 && spec.prefers(&known.spec.labels));
     let queue = known.queue(&spec.demand);
+    let blocks_gpus = blocks_gpus(&known.spec.resources, &spec.demand);
     if spec.strategy == SchedulingStrategy::Spread {
         let placed = asked.placed.get(&known.id()).copied().unwrap_or(0);
         // Of nodes with equally many leases, those without room come last.
         let queue = if free > 0 { queue } else { queue.saturating_add(u64::from(u32::MAX)) };
-        return (unloved && spec.has_preference(), u64::from(placed), queue, u64::MAX - free, known.id());
+        return (unloved && spec.has_preference(), u64::from(placed), queue, blocks_gpus, u64::MAX - free, known.id());
     }
     // Without known durations, the queue length decides. At a microsecond per task it is negligible against other costs.
     let wait = known.wait_us(&spec.demand).unwrap_or(queue);
     let cost = wait.saturating_add(known.transfer_us(inputs));
     let queue = if free > 0 { 0 } else { queue };
-    (unloved && spec.has_preference(), cost, queue, u64::MAX - free, known.id())
+    (unloved && spec.has_preference(), cost, queue, blocks_gpus, u64::MAX - free, known.id())
 }
 
 /// Estimated time until the tasks would start on the owner's node; `None` if it can never serve them.

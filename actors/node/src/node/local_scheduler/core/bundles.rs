@@ -86,6 +86,15 @@ impl Groups {
         })
     }
 
+    fn is_detached(&self, group: PlacementGroupId) -> bool {
+        self.sites.get(&group).is_some_and(|site| site.is_detached)
+    }
+
+    fn committed(&self, group: PlacementGroupId) -> Vec<(PlacementGroupId, u32)> {
+        let of_group = self.bundles.range((group, 0)..=(group, u32::MAX));
+        of_group.filter(|(_, bundle)| bundle.committed).map(|(key, _)| *key).collect()
+    }
+
     fn end_wait(&mut self, group: PlacementGroupId) {
         self.room.take_if(|request| request.claimant == Claimant::Group(group));
         self.waiting.retain(|_, waiting| waiting.id != group);
@@ -159,10 +168,32 @@ impl LocalSchedulerCore {
                 // Its node sends no location after the removal of a group. So only the connection to that node was lost.
                 self.groups.gone.remove(&site.group);
                 self.groups.end_wait(site.group);
+                if site.is_detached {
+                    self.follow_site(now, &site);
+                }
                 self.groups.sites.insert(site.group, site);
             }
-            PlacementGroupMessage::Gone(group) => self.group_removed(group, effects),
+            PlacementGroupMessage::Gone(group) => {
+                // A detached group may have no home that would release its bundles.
+                if self.groups.is_detached(group) {
+                    for key in self.groups.committed(group) {
+                        self.release_bundle(now, key);
+                    }
+                }
+                self.group_removed(group, effects);
+            }
             PlacementGroupMessage::Prepared { .. } => {}
+        }
+    }
+
+    /// The bundles of a detached group outlast the connection to its home, which may have changed, or have placed them elsewhere.
+    fn follow_site(&mut self, now: Millis, site: &Site) {
+        for key in self.groups.committed(site.group) {
+            let is_here = site.bundles.get(key.1 as usize).is_some_and(|(_, node)| *node == Some(self.node));
+            match self.groups.bundles.get_mut(&key) {
+                Some(bundle) if is_here => bundle.home = site.home,
+                _ => self.release_bundle(now, key),
+            }
         }
     }
 
@@ -248,12 +279,13 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// A node disconnected. The groups that its global scheduler placed are removed.
+    /// A node disconnected. The groups that its global scheduler placed are removed, unless they are detached.
     pub(super) fn groups_lose_node(&mut self, now: Millis, node: NodeId, effects: &mut Vec<LocalSchedulerEffect>) {
         let ours = self.groups.bundles.iter().filter(|(_, bundle)| bundle.home == node);
-        let lost: Vec<_> = ours.map(|(key, _)| *key).collect();
+        let ending = ours.filter(|((group, _), bundle)| !bundle.committed || !self.groups.is_detached(*group));
+        let lost: Vec<_> = ending.map(|(key, _)| *key).collect();
         lost.into_iter().for_each(|key| self.release_bundle(now, key));
-        let of_node = self.groups.sites.values().filter(|site| site.home == node);
+        let of_node = self.groups.sites.values().filter(|site| site.home == node && !site.is_detached);
         let gone: Vec<_> = of_node.map(|site| site.group).collect();
         gone.into_iter().for_each(|group| self.group_removed(group, effects));
     }

@@ -3,7 +3,10 @@
 use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
 
 use super::LOST_MS_MAX;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::{
+    placement::blocks_gpus,
+    sorted::{SortedMap, SortedSet},
+};
 
 /// Time for which another node is avoided after it reported failed starts for a job.
 const UNFIT_PEER_MS: u64 = 30_000;
@@ -108,6 +111,12 @@ impl Peers {
     /// Whether the total resources of a connected node that is not drained cover a demand.
     pub(super) fn has_room_for(&self, demand: &ResourceSet) -> bool {
         self.connected.iter().any(|(node, has)| has.covers(demand) && !self.is_draining(*node))
+    }
+
+    /// As [`Peers::has_room_for`], among the nodes without GPUs.
+    pub(super) fn has_room_beside_gpus(&self, demand: &ResourceSet) -> bool {
+        let suits = |has: &ResourceSet| has.covers(demand) && !blocks_gpus(has, demand);
+        self.connected.iter().any(|(node, has)| suits(has) && !self.is_draining(*node))
     }
 
     /// Forgets nodes that were lost long ago, and old start failures.

@@ -1,7 +1,8 @@
 //! Decides which demands this node serves, and which spill to a global scheduler.
 //!
 //! If another node stores most of a demand's inputs, and their transfer would take about a millisecond or longer at the measured
-//! bandwidth, the demand waits up to [`LOCALITY_MS`] for that node. The same holds for preferred labels. After that, this node
+//! bandwidth, the demand waits up to [`LOCALITY_MS`] for that node. The same holds for preferred labels, and for work
+//! without a GPU on a node with one. After that, this node
 //! serves it.
 //!
 //! Invariant: every demand that this node can serve is served here in the end, if no other node serves it.
@@ -17,7 +18,7 @@ use super::{
 use crate::{
     node::global_scheduler::core::cost::fetch_us,
     options::SchedulingStrategy,
-    placement::starvation,
+    placement::{blocks_gpus, starvation},
     protocol::{ClassSpec, InheritedPriority, SpilledDemand},
     sorted::SortedMap,
 };
@@ -115,7 +116,8 @@ impl LocalSchedulerCore {
         may && (waited || !self.would_rather_be_elsewhere(wanted))
     }
 
-    /// Whether the demand has most of its inputs on another connected node, or prefers labels that this node does not have.
+    /// Whether the demand has most of its inputs on another connected node, prefers labels that this node does not have, or would
+    /// block its GPUs.
     fn would_rather_be_elsewhere(&self, wanted: &ClassDemand) -> bool {
         if self.peers.is_empty() {
             return false;
@@ -125,7 +127,18 @@ impl LocalSchedulerCore {
         let home = inputs.home().filter(|home| self.peers.is_connected(*home) && !in_place(*home));
         let saved = home.map_or(0, |home| inputs.at(home).saturating_sub(inputs.at_any(in_place)));
         let nearer = fetch_us(saved, self.peers.bandwidth()) >= FETCH_US_MIN;
-        nearer || (wanted.spec.has_preference() && !wanted.spec.prefers(&self.labels))
+        nearer || (wanted.spec.has_preference() && !wanted.spec.prefers(&self.labels)) || self.spares_gpus(wanted)
+    }
+
+    /// Whether a node without GPUs could serve the demand in place of this one. Inputs on this node and affinity come first.
+    fn spares_gpus(&self, wanted: &ClassDemand) -> bool {
+        let ClassSpec { demand, strategy, .. } = &wanted.spec;
+        let blocks = self.placement.node(self.node).is_some_and(|node| blocks_gpus(node.total(), demand));
+        let has_inputs_here = || fetch_us(wanted.work.inputs.at(self.node), self.peers.bandwidth()) >= FETCH_US_MIN;
+        blocks
+            && *strategy == SchedulingStrategy::Default
+            && !has_inputs_here()
+            && self.peers.has_room_beside_gpus(demand)
     }
 
     /// Whether the demand spills without a delay.

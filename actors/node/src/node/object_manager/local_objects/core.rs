@@ -263,6 +263,25 @@ impl LocalObjectsCore {
         self.free_if_done(stored, effects);
     }
 
+    /// The file of a spilled object is missing or damaged. Its holders learn that this node has no copy.
+    pub fn on_file_lost(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
+        let Some(entry) = self.entries.get(&stored).filter(|entry| entry.phase == LocalObjectPhase::Sealed) else {
+            return;
+        };
+        let receivers = entry.passed.iter().map(|passed| passed.to);
+        let owners: SortedSet<ProcessId> = entry.holds.keys().copied().chain(receivers).chain([entry.owner]).collect();
+        effects.extend(owners.into_iter().map(|owner| LocalObjectsEffect::Dropped { stored, owner }));
+    }
+
+    /// A read of an object with a lost file has ended. The last one frees the object, so that no drain waits for it.
+    pub fn forget_lost(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
+        let is_unread = |entry: &Entry| entry.phase == LocalObjectPhase::Sealed && entry.pins.is_empty();
+        if self.entries.get(&stored).is_some_and(is_unread) {
+            self.remove(stored);
+            effects.push(LocalObjectsEffect::Free(stored));
+        }
+    }
+
     // --- readers ---------------------------------------------------------------------------------------------------
 
     /// A process requests a pin.

@@ -5,6 +5,8 @@
 pub enum AfterLoss {
     /// It runs again without others at its worker. This does not count for `max_retries`.
     RunAlone,
+    /// It runs again, since its node has ended as planned. This does not count either.
+    RunElsewhere,
     /// It runs again, which counts.
     RunAgain,
     Fail,

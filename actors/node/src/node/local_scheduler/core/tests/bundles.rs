@@ -39,7 +39,7 @@ impl Kit {
     /// Announces the location of the group: bundle 0 on this node, bundle 1 on node 2.
     fn locate(&mut self) {
         let bundles = vec![(cpus(1.0), Some(NodeId(1))), (cpus(1.0), Some(NodeId(2)))];
-        self.group(0, PlacementGroupMessage::Where(Site { group: GROUP, home: HOME, bundles }));
+        self.group(0, PlacementGroupMessage::Where(Site { group: GROUP, home: HOME, bundles, is_detached: false }));
     }
 
     fn ask_in(&mut self, now: u64, bundle: Option<u32>, want: u32) -> Vec<LocalSchedulerEffect> {
@@ -246,7 +246,7 @@ fn a_bundle_is_kept_for_a_starving_demand() {
     assert!(kit.prepare(0, &[(0, 2.0)]));
     kit.group(0, PlacementGroupMessage::Commit(GROUP));
     let bundles = vec![(cpus(2.0), Some(NodeId(1)))];
-    kit.group(0, PlacementGroupMessage::Where(Site { group: GROUP, home: HOME, bundles }));
+    kit.group(0, PlacementGroupMessage::Where(Site { group: GROUP, home: HOME, bundles, is_detached: false }));
     let leases: Vec<_> = needed(&kit.ask_in(0, None, 8)).into_iter().map(lease).collect();
     leases.iter().zip(100..).for_each(|(new, worker)| kit.core.on_worker(*new, process(1, worker), &mut kit.effects));
     kit.ask(0, 2, spec(2.0, SchedulingStrategy::PlacementGroup { group: GROUP, bundle: None }), 1);

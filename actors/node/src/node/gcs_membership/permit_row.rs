@@ -1,0 +1,68 @@
+//! Reads and changes the row of [`Permits`]. Each function blocks until the control store has answered.
+
+use actinic_gcs::{msgpack, tables::keys::CLUSTER_NAMESPACE as NAMESPACE};
+use bytes::Bytes;
+
+use super::{
+    core::{Hindrance, Permits, Quorums},
+    GcsMembers, VotersError,
+};
+use crate::node::{ClusterView, NodeShared};
+
+const KEY: &[u8] = b"permits";
+
+/// Applies `change` to the permits of living nodes, until no other node has changed the row meanwhile.
+fn update<T>(
+    shared: &NodeShared,
+    change: impl Fn(&mut Permits, &ClusterView) -> Result<T, VotersError>,
+) -> Result<T, VotersError> {
+    loop {
+        let stored = shared.gcs.kv_get(NAMESPACE, KEY)?;
+        let before: Permits = stored.as_deref().and_then(|row| msgpack::from_message(row).ok()).unwrap_or_default();
+        // A node that this view lists keeps its permit, since the same view counts its replicas.
+        let view = shared.cluster_view();
+        let mut permits = before.clone();
+        permits.retain(|holder| {
+            let is_dead = || shared.gcs.node_info(holder).is_ok_and(|info| info.is_none_or(|info| !info.is_alive()));
+            view.nodes.iter().any(|info| info.spec.id == holder) || !is_dead()
+        });
+        let outcome = change(&mut permits, &view)?;
+        let row = Bytes::from(msgpack::to_vec(&permits).expect("invariant: ids can be encoded"));
+        if permits == before || shared.gcs.kv_compare_and_swap(NAMESPACE, KEY, stored, Some(row))? {
+            return Ok(outcome);
+        }
+    }
+}
+
+/// Requests or confirms the permit of this node to leave.
+pub(in crate::node) fn request_leave(shared: &NodeShared) -> Result<(), Hindrance> {
+    let verdict = update(shared, |permits, view| {
+        let voters = GcsMembers::read(&shared.gcs)?.voters;
+        let healthy = shared.healthy_replicas(view);
+        Ok(permits.request_leave(shared.spec.id, &Quorums { voters: &voters, healthy: &healthy }))
+    });
+    verdict.unwrap_or(Err(Hindrance::NoMajority))
+}
+
+/// Returns whether this node has no permit to leave any more.
+pub(in crate::node) fn return_leave(shared: &NodeShared) -> bool {
+    let returned = update(shared, |permits, _| {
+        permits.return_leave(shared.spec.id);
+        Ok(())
+    });
+    returned.is_ok()
+}
+
+/// Returns whether this node may change voters.
+pub(super) fn request_change(shared: &NodeShared) -> bool {
+    update(shared, |permits, _| Ok(permits.request_change(shared.spec.id))).unwrap_or(false)
+}
+
+/// Returns whether this node has no permit to change voters any more.
+pub(super) fn return_change(shared: &NodeShared) -> bool {
+    let returned = update(shared, |permits, _| {
+        permits.return_change(shared.spec.id);
+        Ok(())
+    });
+    returned.is_ok()
+}

@@ -1,0 +1,53 @@
+//! Takes over the detached placement groups of dead nodes. The oldest living node does that.
+
+use actinic_gcs::{spec::PlacementGroupState, tables::keys::CLUSTER_NAMESPACE as NAMESPACE, PlacementGroupId};
+
+use crate::{
+    gcs::client::GcsError,
+    net::frame::decode,
+    node::{global_scheduler::GlobalSchedulerEvent, NodeShared},
+    protocol::placement_groups::{GroupHome, PlacementGroupMessage},
+};
+
+/// Gives the global scheduler all detached groups of this node, since an earlier pass may have ended half-way.
+pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
+    let keys = shared.gcs.kv_keys(NAMESPACE, GroupHome::KEY_PREFIX)?;
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let mut own = Vec::new();
+    for id in keys.iter().filter_map(|key| key.last_chunk()) {
+        let group = PlacementGroupId(u128::from_be_bytes(*id));
+        let Some(home) = claim(shared, group)? else { continue };
+        match shared.gcs.group(group)?.filter(|info| info.state != PlacementGroupState::Removed) {
+            Some(info) => own.push((info, home.job)),
+            // It was removed while it had no home.
+            None => {
+                shared.global(GlobalSchedulerEvent::GroupGone(group));
+                shared.group_frame(shared.spec.id, PlacementGroupMessage::Gone(group));
+                shared.gcs.kv_delete(NAMESPACE, GroupHome::key(group))?;
+            }
+        }
+    }
+    let dead = shared.gcs.nodes()?.iter().filter(|info| !info.is_alive()).map(|info| info.spec.id).collect();
+    shared.global(GlobalSchedulerEvent::GroupsTakenOver(own, dead));
+    Ok(())
+}
+
+/// Makes this node the home of a group, if the former one is dead. `None` if another node is its home.
+fn claim(shared: &NodeShared, group: PlacementGroupId) -> Result<Option<GroupHome>, GcsError> {
+    let Some(row) = shared.gcs.kv_get(NAMESPACE, GroupHome::key(group))? else { return Ok(None) };
+    let Ok(former) = decode::<GroupHome>(&row) else { return Ok(None) };
+    if former.node == shared.spec.id {
+        return Ok(Some(former));
+    }
+    if shared.gcs.node_info(former.node)?.is_some_and(|info| info.is_alive()) {
+        return Ok(None);
+    }
+    let home = GroupHome { node: shared.spec.id, ..former };
+    if !shared.gcs.kv_compare_and_swap(NAMESPACE, GroupHome::key(group), Some(row), Some(home.encode()))? {
+        return Ok(None);
+    }
+    crate::log!(info, %group, from = %former.node, "took over a detached placement group");
+    Ok(Some(home))
+}

@@ -1,0 +1,74 @@
+//! Tells the node of a driver how its job ends. The node sees only that a connection closes, and it is not the driver's parent.
+//!
+//! A job counts as lost until its driver says otherwise: at the end of its runtime, or when its process exits. An exit code other than 0
+//! fails the jobs that still run, or else the last one.
+
+use std::{path::PathBuf, time::Duration};
+
+use actinic_actors_base::at_exit;
+use actinic_gcs::{spec::JobOutcome, JobId};
+use parking_lot::Mutex;
+
+use super::{connect::exchange, node_link::NodeLink};
+use crate::{protocol::Caller, state::Want};
+
+/// A node that hangs delays a program by no more than this.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+
+struct Job {
+    socket: PathBuf,
+    id: JobId,
+    /// `None` while it runs without a failure.
+    outcome: Option<JobOutcome>,
+}
+
+/// The jobs of this process that run, or else the last one.
+static JOBS: Mutex<Vec<Job>> = Mutex::new(Vec::new());
+
+impl Job {
+    fn announce(&self, outcome: JobOutcome) {
+        // The node may have ended.
+        let _ = exchange(&self.socket, Caller::State(Want::JobOutcome(self.id, outcome).encode()), ANSWER_MAX);
+    }
+}
+
+/// The node of a submission reads the exit status of its program itself.
+fn is_submission() -> bool {
+    std::env::var_os("ACTINIC_SUBMISSION").is_some()
+}
+
+/// A driver has connected.
+pub(super) fn begin(link: &NodeLink) {
+    let job = Job { socket: link.socket.clone(), id: link.hello.code.job, outcome: None };
+    if !is_submission() {
+        at_exit::register(on_exit);
+        job.announce(JobOutcome::DriverLost);
+    }
+    let mut jobs = JOBS.lock();
+    jobs.retain(|earlier| earlier.outcome.is_none());
+    jobs.push(job);
+}
+
+/// The runtime of a driver ends. The first outcome counts.
+pub(super) fn end(link: &NodeLink, outcome: JobOutcome) {
+    let mut jobs = JOBS.lock();
+    let is_own = |job: &&mut Job| job.id == link.hello.code.job && job.socket == link.socket;
+    if let Some(job) = jobs.iter_mut().find(is_own).filter(|job| job.outcome.is_none()) {
+        job.announce(outcome.clone());
+        job.outcome = Some(outcome);
+    }
+}
+
+fn on_exit(code: i32) {
+    let Some(jobs) = JOBS.try_lock_for(ANSWER_MAX) else { return };
+    for job in jobs.iter() {
+        match (&job.outcome, code) {
+            (None, 0) => job.announce(JobOutcome::Succeeded),
+            (Some(JobOutcome::Succeeded), 0) => {}
+            (None | Some(JobOutcome::Succeeded), _) => {
+                job.announce(JobOutcome::Failed { message: format!("its driver has exited with code {code}") });
+            }
+            (Some(_), _) => {}
+        }
+    }
+}

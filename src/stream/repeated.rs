@@ -1,0 +1,82 @@
+//! The items that a new attempt of a streaming task yields again. They are skipped, since the consumer has them.
+
+use std::hash::{Hash, Hasher};
+
+use actinic_actors::{
+    core_worker::FingerprintHasher,
+    data::codec,
+    error::{sentence, TaskError, TaskErrorKind},
+    report,
+    runtime::{context, engine::Engine},
+};
+
+use crate::{data::Data, task::output::failed_here};
+
+/// The digest of a repeatable stream before its first item.
+pub(super) const NO_ITEMS: u64 = 0;
+
+/// Follows the items of one attempt.
+pub(super) struct Repeated {
+    /// The number of items from earlier attempts, and their digest if the stream is repeatable.
+    delivered: u32,
+    expected: Option<u64>,
+    seen: u32,
+    /// The digest of the items of this attempt so far.
+    pub(super) digest: Option<u64>,
+}
+
+impl Repeated {
+    pub(super) fn new(delivered: u32, expected: Option<u64>) -> Self {
+        if delivered > 0 && expected.is_none() {
+            warn(delivered);
+        }
+        Self { delivered, expected, seen: 0, digest: expected.map(|_| NO_ITEMS) }
+    }
+
+    /// Whether the next item must be skipped. Fails if a repeatable stream has yielded other items before.
+    pub(super) fn skips<T: Data>(&mut self, node: &Engine, item: &T) -> Result<bool, TaskError> {
+        self.digest = self.digest.map(|digest| digest_after(digest, item)).transpose()?;
+        if self.seen == self.delivered {
+            return Ok(false);
+        }
+        self.seen += 1;
+        if self.seen == self.delivered && self.digest != self.expected {
+            let message =
+                format!("it is repeatable, but its first {} items differ from those of an earlier attempt", self.seen);
+            return Err(failed_here(node, message));
+        }
+        Ok(true)
+    }
+
+    /// Fails if the attempt has ended before it yielded the items of earlier ones.
+    pub(super) fn check_count(&self, node: &Engine) -> Result<(), TaskError> {
+        let Self { delivered, seen, .. } = *self;
+        if seen < delivered {
+            let message = format!("it ran again and yielded {seen} items, after {delivered} in an earlier attempt");
+            return Err(failed_here(node, message));
+        }
+        Ok(())
+    }
+}
+
+fn digest_after<T: Data>(before: u64, item: &T) -> Result<u64, TaskError> {
+    let encoded = codec::in_key_order(true, || codec::encode(item))
+        .map_err(|error| TaskErrorKind::codec(std::any::type_name::<T>(), sentence(&error)))?;
+    let mut hasher = FingerprintHasher::default();
+    (before, &encoded.meta, &encoded.buffers).hash(&mut hasher);
+    Ok(hasher.finish())
+}
+
+/// By default the items are not compared, since those of a correct attempt may differ, such as times.
+fn warn(delivered: u32) {
+    let Some(task) = context::current_task() else { return };
+    let function = *task.head().function();
+    if !report::is_built_in(function) {
+        report::warn_once_for(&format!("the items of {function}"), || {
+            format!(
+                "the stream `{function}` runs again, and skips its first {delivered} items. If their order differs between \
+                 runs, as in a `HashMap`, its reader gets some twice and misses others; sort them, and set `repeatable`"
+            )
+        });
+    }
+}
