@@ -1,12 +1,14 @@
-//! Simulates the maintenance of a cluster: drains, stops, crashes, restarts, new disks and losses of power, in any order.
+//! Simulates the maintenance of a cluster: drains by several operators at once, stops, crashes, failed disks, restarts, new disks and
+//! losses of power, in any order.
 //!
-//! Raft, the tables and the placement of replicas are the production cores, on disks that lose what was not synced. The starts and
+//! Raft, the tables, the placement of replicas, their health and the permits to leave are the production cores, on disks that lose what was not synced. The starts and
 //! ends of nodes are models of their shells. A client writes to each shard all the time. The [`operator`] destroys a copy of the control store
-//! only if the cluster reports that it survives this.
+//! only if the cluster reports that it survives this. A [drain](drains) that succeeds must leave each shard a working majority.
 //!
 //! At the end, all machines lose power, and only those with a folder return. A cluster without folders keeps running. It must have
 //! every acknowledged write, and all its voters. A restore from a majority of the folders must have those writes, too.
 
+mod drains;
 mod machine;
 mod operator;
 #[allow(dead_code, reason = "shared with the simulation of the control store")]
@@ -17,7 +19,7 @@ mod rng;
 mod store;
 
 use actinic_actors::{
-    node::replica_placement::{replica_of, voters_for, MembershipStep, Roster, Spread},
+    node::replica_placement::{replica_of, voters_for, MembershipStep, Permits, Roster, Spread},
     sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::{
@@ -54,6 +56,10 @@ pub(crate) enum WrongRule {
     FoldersIgnored,
     /// The only voter ends without waiting for another one.
     NoHandOver,
+    /// Each drained node judges alone whether it may leave.
+    NoPermits,
+    /// A replica counts as healthy while its node is connected.
+    ConnectionsOnly,
 }
 
 /// A write. The lists of nodes and of voters change only with a majority of the first shard, too.
@@ -62,6 +68,8 @@ enum Fact {
     Registered(NodeId),
     Dead(NodeId),
     Voters(usize, Addresses),
+    /// A compare-and-swap from the first row to the second.
+    Permits(Permits, Permits),
 }
 
 /// The acknowledged writes.
@@ -72,6 +80,7 @@ struct Acknowledged {
     nodes: Vec<(NodeId, String)>,
     dead: SortedSet<NodeId>,
     voters: Vec<Addresses>,
+    permits: Permits,
 }
 
 struct Site {
@@ -89,6 +98,8 @@ struct Site {
     in_folders: SortedSet<ReplicaId>,
     /// The operator's steps, for the report of a failure.
     history: Vec<String>,
+    /// The time of the latest end or failure without a drain.
+    harmed_at: u64,
 }
 
 /// The number of shards for a seed. Half of the clusters have one.
@@ -112,6 +123,7 @@ pub(crate) fn run(seed: u64, shards: usize, wrong: Option<WrongRule>) -> Result<
         known: Acknowledged::default(),
         in_folders: SortedSet::new(),
         history: Vec::new(),
+        harmed_at: 0,
     };
     match site.live() {
         Ok(()) => Ok((site.history.len(), site.known.values.concat().len())),
@@ -143,6 +155,7 @@ impl Site {
             (0..self.rng.below(pause_max)).try_for_each(|_| self.tick())?;
             self.maintain(folders_per_mille)?;
         }
+        self.end_maintenance()?;
         if self.machines.iter().any(|machine| machine.has_folder) {
             if !self.is_promised() {
                 self.restart_folders()?;
@@ -296,6 +309,7 @@ impl Site {
             }
             Some(Fact::Dead(node)) => drop(known.dead.insert(node)),
             Some(Fact::Voters(shard, voters)) => known.voters[shard] = voters,
+            Some(Fact::Permits(before, after)) if known.permits == before => known.permits = after,
             _ => {}
         }
         known.nodes.retain(|(node, _)| !known.dead.contains(node));
@@ -304,6 +318,12 @@ impl Site {
     /// The work of the client and of the nodes.
     fn round(&mut self) -> Checked {
         let leaders: Vec<_> = (0..self.shards).map(|shard| self.leader(shard)).collect();
+        for at in 0..self.machines.len() {
+            self.machines[at].report_progress();
+            if self.machines[at].ends_at.is_some_and(|limit| self.now > limit) {
+                self.machines[at].end(&mut self.rng);
+            }
+        }
         if leaders.iter().all(Option::is_none) {
             return Ok(());
         }
@@ -331,6 +351,8 @@ impl Site {
                 self.machines[at].listed = self.known.voters.clone();
             }
             (0..self.shards).try_for_each(|shard| self.tend(at, shard))?;
+            self.return_unused_permits(at);
+            self.advance_drain(at, &leaders)?;
             self.advance_end(at, &leaders);
         }
         Ok(())
@@ -342,6 +364,7 @@ impl Site {
         let part = &mut machine.shards[shard];
         let Some(status) = part.status().filter(|status| status.leads && machine.phase != Phase::Leaving) else {
             part.membership.on_lost();
+            part.changing_until = None;
             return Ok(());
         };
         let in_folders =
@@ -349,13 +372,27 @@ impl Site {
         let is_ending = machine.phase == Phase::HandingOver;
         let spread = Spread { shard, voters: &machine.listed };
         let roster = Roster { wanted: self.wanted, nodes: &machine.view, in_folders, is_ending, spread };
-        for step in part.membership.next(&status, &roster) {
+        let steps = part.membership.next(&status, &roster);
+        let needs_permit = steps
+            .iter()
+            .any(|step| matches!(step, MembershipStep::Change(change) if roster.needs_permit(change, &status.voters)));
+        if needs_permit {
+            part.changing_until = Some(status.last + 1);
+            if !self.has_permit_to_change(at) {
+                return Ok(());
+            }
+        } else if machine.listed.get(shard).is_some_and(|listed| {
+            status.voters.iter().all(|voter| listed.contains_key(voter)) && listed.len() == status.voters.len()
+        }) {
+            part.changing_until.take_if(|last| status.applied >= *last);
+        }
+        for step in steps {
             match step {
                 MembershipStep::Change(change) => self.machines[at].shards[shard].change_members(&change),
                 MembershipStep::Transfer(to) => self.machines[at].shards[shard].transfer_leadership(Some(to)),
                 MembershipStep::Hold(node) => {
                     let host = self.machines.iter_mut().find(|host| host.node == node && host.phase == Phase::Running);
-                    let host = host.filter(|host| host.shards[shard].replica.is_none());
+                    let host = host.filter(|host| host.shards[shard].replica.is_none() && !host.has_failed_disk);
                     host.map_or(Ok(()), |host| host.open(shard, &Bootstrap::Join))?;
                 }
             }

@@ -30,17 +30,19 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
         return Err(failures[..failures.len().min(5)].join("\n\n").into());
     }
     let mut rows = Vec::new();
-    for rule in [WrongRule::FoldersIgnored, WrongRule::NoHandOver] {
-        let loses = |seed: &u64| {
-            run(*seed, shards_of(*seed), Some(rule))
-                .is_err_and(|error| error.starts_with("the cluster does not come back"))
-        };
+    for (rule, harm) in [
+        (WrongRule::FoldersIgnored, "the cluster does not come back"),
+        (WrongRule::NoHandOver, "the cluster does not come back"),
+        (WrongRule::NoPermits, "a drain has succeeded"),
+        (WrongRule::ConnectionsOnly, "a drain has succeeded"),
+    ] {
+        let loses = |seed: &u64| run(*seed, shards_of(*seed), Some(rule)).is_err_and(|error| error.starts_with(harm));
         let seed = (1..=RULE_SEEDS_MAX)
             .find(loses)
             .ok_or_else(|| format!("{rule:?} is not found in {RULE_SEEDS_MAX} seeds"))?;
         rows.push(vec![format!("{rule:?}"), seed.to_string()]);
     }
-    show::table("Wrong rules", &["rule", "loses a cluster at seed"], &rows);
+    show::table("Wrong rules", &["rule", "loses a cluster or its majority at seed"], &rows);
     Ok(())
 }
 

@@ -2,7 +2,10 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use actinic_actors::node::replica_placement::{replica_of, GcsMembershipCore};
+use actinic_actors::{
+    node::replica_placement::{replica_of, GcsMembershipCore, ProgressWatch},
+    protocol::ReplicaReport,
+};
 use actinic_gcs::{
     replica::{
         Addresses, Bootstrap, DiskCore, MembershipChange, ReplicaConfig, ReplicaCore, ReplicaEffect, ReplicaId,
@@ -37,6 +40,9 @@ pub(super) struct OpenReplica {
 /// What a machine has of one shard.
 pub(super) struct ShardPart {
     pub(super) membership: GcsMembershipCore,
+    /// Set while the list of voters may lack a change of this leader: the index of that change.
+    pub(super) changing_until: Option<u64>,
+    progress: ProgressWatch,
     pub(super) replica: Option<OpenReplica>,
     pub(super) device: Rc<RefCell<Device>>,
     /// Whether the device has a replica.
@@ -52,6 +58,13 @@ pub(super) struct Machine {
     pub(super) view: Vec<(NodeId, String)>,
     pub(super) listed: Vec<Addresses>,
     pub(super) shards: Vec<ShardPart>,
+    pub(super) reports: Vec<ReplicaReport>,
+    /// Whether its replicas are closed, while its node runs.
+    pub(super) has_failed_disk: bool,
+    /// During a drain: the rounds in a row in which it has had the permit to leave.
+    pub(super) drain: Option<u32>,
+    /// The time limit of its orderly end.
+    pub(super) ends_at: Option<u64>,
 }
 
 impl Machine {
@@ -59,12 +72,25 @@ impl Machine {
     pub(super) fn new(has_folder: bool, shards: usize) -> Self {
         let empty = |_| ShardPart {
             membership: GcsMembershipCore::default(),
+            changing_until: None,
+            progress: ProgressWatch::default(),
             replica: None,
             device: Device::new(),
             is_written: false,
         };
         let shards = (0..shards).map(empty).collect();
-        Self { has_folder, phase: Phase::Off, node: NodeId(0), view: Vec::new(), listed: Vec::new(), shards }
+        Self {
+            has_folder,
+            phase: Phase::Off,
+            node: NodeId(0),
+            view: Vec::new(),
+            listed: Vec::new(),
+            shards,
+            reports: Vec::new(),
+            has_failed_disk: false,
+            drain: None,
+            ends_at: None,
+        }
     }
 
     pub(super) fn id(&self) -> ReplicaId {
@@ -82,11 +108,37 @@ impl Machine {
 
     /// Starts a node. It inherits the id of the replicas in its folder.
     pub(super) fn start(&mut self, rng: &mut Rng) -> Checked {
-        let written: Vec<usize> = (0..self.shards.len()).filter(|shard| self.shards[*shard].is_written).collect();
-        let replica = if written.is_empty() { rng.next() >> 32 } else { self.id().0 };
+        let replica = if self.shards.iter().any(|part| part.is_written) { self.id().0 } else { rng.next() >> 32 };
         self.node = NodeId(u128::from(rng.next()) << 64 | u128::from(replica));
         self.phase = Phase::Running;
-        written.into_iter().try_for_each(|shard| self.open(shard, &Bootstrap::Join))
+        self.open_written()
+    }
+
+    /// Opens the replicas on its disk, which works.
+    pub(super) fn open_written(&mut self) -> Checked {
+        self.has_failed_disk = false;
+        for shard in 0..self.shards.len() {
+            if self.shards[shard].is_written && self.shards[shard].replica.is_none() {
+                self.open(shard, &Bootstrap::Join)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn fail_disk(&mut self, rng: &mut Rng) {
+        self.has_failed_disk = true;
+        for part in &mut self.shards {
+            part.replica = None;
+            part.device.borrow_mut().crash(rng);
+        }
+    }
+
+    pub(super) fn report_progress(&mut self) {
+        self.reports.clear();
+        for (shard, part) in self.shards.iter_mut().enumerate().filter(|(_, part)| part.is_written) {
+            let status = part.status();
+            self.reports.push(part.progress.report(shard, status.as_ref(), self.has_failed_disk));
+        }
     }
 
     pub(super) fn open(&mut self, shard: usize, bootstrap: &Bootstrap) -> Checked {
