@@ -73,6 +73,15 @@ fn a_driver() {
             let lost = rt.get(&holds.options().max_retries(0).remote(PathBuf::from(folder)));
             println!("it received: {}", lost.unwrap_err());
         }
+        ("writes", _) => loop {
+            let _ = rt.kv_put("ballast", vec![1; 500_000], true);
+            std::thread::sleep(Duration::from_millis(20));
+        },
+        ("exits", code) => std::process::exit(code.parse().unwrap()),
+        ("returns", code) => {
+            drop(rt);
+            std::process::exit(code.parse().unwrap());
+        }
         (other, _) => panic!("no such program: {other}"),
     }
 }

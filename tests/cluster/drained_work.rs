@@ -294,7 +294,7 @@ fn a_group_moves_twice_with_its_actors_and_tasks() {
 }
 
 #[test]
-fn a_node_stays_for_the_groups_that_were_created_on_it() {
+fn a_detached_group_outlasts_the_drain_of_its_creator() {
     #[remote]
     fn reserve() -> Result<PlacementGroup, actinic::Error> {
         let bundles = vec![ResourceSet::new().with("head", 1.0)];
@@ -303,8 +303,7 @@ fn a_node_stays_for_the_groups_that_were_created_on_it() {
 
     let (mut cluster, rt) = apart();
     let group = result(reserve.remote()).unwrap();
-    wait_for_obstacle(&mut cluster, 1, "the detached placement group");
-    assert!(rt.get_placement_group("kept").unwrap().is_some());
-    rt.remove_placement_group(&group);
+    assert!(group.wait(PATIENCE).unwrap());
     cluster.nodes()[1].drain(PATIENCE / 2).unwrap();
+    assert!(rt.get_placement_group("kept").unwrap().unwrap().wait(PATIENCE).unwrap());
 }

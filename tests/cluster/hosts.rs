@@ -5,7 +5,7 @@
 
 mod chaos;
 mod delay;
-mod disk;
+pub(crate) mod disk;
 pub(crate) mod network;
 mod sessions;
 

@@ -25,10 +25,13 @@ mod modes;
 #[path = "../support/nodes.rs"]
 mod nodes;
 mod output;
+#[cfg(all(feature = "cli", feature = "rocksdb"))]
+mod planned;
 #[path = "../support/processes.rs"]
 mod processes;
 #[cfg(feature = "rocksdb")]
 mod restart;
+mod scarce;
 #[cfg(all(feature = "cli", feature = "rocksdb"))]
 mod shards;
 #[path = "../support/skips.rs"]

@@ -9,14 +9,14 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-pub(super) struct SmallDisk {
+pub(crate) struct SmallDisk {
     holder: Child,
     mount_point: tempfile::TempDir,
 }
 
 impl SmallDisk {
     /// `None` if this machine does not permit the mount.
-    pub(super) fn mount(mebibytes: u32) -> Option<Self> {
+    pub(crate) fn mount(mebibytes: u32) -> Option<Self> {
         let mount_point = tempfile::tempdir().unwrap();
         let script = format!("mount -t tmpfs -o size={mebibytes}m,mode=700 tmpfs \"$0\" && echo && exec cat");
         let mut command = Command::new("unshare");
@@ -28,12 +28,12 @@ impl SmallDisk {
     }
 
     /// The path of a file on the disk, for any process.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         format!("/proc/{}/root{}/{name}", self.holder.id(), self.mount_point.path().display()).into()
     }
 
     /// Keeps the disk full while `meanwhile` runs.
-    pub(super) fn fill(&self, meanwhile: impl FnOnce()) {
+    pub(crate) fn fill(&self, meanwhile: impl FnOnce()) {
         let (mut ballast, block) = (File::create(self.path("ballast")).unwrap(), vec![1; 1 << 20]);
         while ballast.write_all(&block).is_ok() {}
         meanwhile();
