@@ -206,13 +206,17 @@ fn only_one_of_three_voters_may_leave() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = start(folder.path(), 3, false);
     let nodes = addresses(&mut cluster);
-    let drains = thread::scope(|scope| {
-        let operators = [&nodes[1], &nodes[2]].map(|node| scope.spawn(|| drain(node, Duration::from_secs(8))));
-        operators.map(|operator| operator.join().unwrap())
+    // The drains go on after their timeout.
+    thread::scope(|scope| {
+        for node in &nodes[1..] {
+            scope.spawn(|| drain(node, Duration::ZERO).ok());
+        }
     });
-    let refused: Vec<_> = (1..).zip(&drains).filter_map(|(at, drain)| Some((at, drain.as_ref().err()?))).collect();
-    let [(waiting, refusal)] = refused[..] else { panic!("{drains:?}") };
-    assert!(refusal.to_string().contains("would lose its majority"), "{refusal}");
+    let pids = cluster.pids();
+    wait_until("one has left", || pids.iter().copied().any(has_ended));
+    let waiting = if has_ended(pids[1]) { 2 } else { 1 };
+    let names_majority = |error: DrainError| error.to_string().contains("would lose its majority");
+    wait_until("the other waits", || drain(&nodes[waiting], Duration::from_secs(2)).is_err_and(names_majority));
     assert!(connect(&nodes[0]).kv_put("written", "now", true).unwrap());
     cluster.restart_node(3 - waiting).unwrap();
     wait_until("the other drain goes on", || has_ended(cluster.pids()[waiting]));
