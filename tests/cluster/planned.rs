@@ -235,7 +235,7 @@ fn a_replica_with_a_full_disk_counts_as_lost_everywhere() {
     let third = machine.start(&format!("--join {} {}", head.address, folder(&disk.path("c"))));
     wait_until("all vote", || machine.run("status --check").succeeded);
     let shown = || machine.run(&format!("status --address {}", head.address)).text;
-    disk.fill(|| {
+    disk.keep_filling(|| {
         let mut writer = machine.driver("writes", &head.address);
         let _writer = Running(writer.stdout(Stdio::null()).spawn().unwrap());
         wait_until("the status shows it", || shown().contains("2 of 3 replicas"));

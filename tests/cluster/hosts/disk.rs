@@ -32,6 +32,26 @@ impl SmallDisk {
         format!("/proc/{}/root{}/{name}", self.holder.id(), self.mount_point.path().display()).into()
     }
 
+    /// As [`SmallDisk::fill`], and also takes the room that a failed replica frees before it opens again.
+    #[cfg(all(feature = "cli", feature = "rocksdb"))]
+    pub(crate) fn keep_filling(&self, meanwhile: impl FnOnce()) {
+        use std::{sync::mpsc, thread, time::Duration};
+
+        self.fill(|| {
+            let mut ballast = File::options().append(true).open(self.path("ballast")).unwrap();
+            thread::scope(|scope| {
+                let (_running, ended) = mpsc::channel::<()>();
+                scope.spawn(move || {
+                    let block = vec![1; 1 << 20];
+                    while ended.recv_timeout(Duration::from_millis(10)) == Err(mpsc::RecvTimeoutError::Timeout) {
+                        while ballast.write_all(&block).is_ok() {}
+                    }
+                });
+                meanwhile();
+            });
+        });
+    }
+
     /// Keeps the disk full while `meanwhile` runs.
     pub(crate) fn fill(&self, meanwhile: impl FnOnce()) {
         let (mut ballast, block) = (File::create(self.path("ballast")).unwrap(), vec![1; 1 << 20]);
