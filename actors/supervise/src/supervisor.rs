@@ -6,7 +6,7 @@ mod tree;
 use std::{
     fmt,
     future::Future,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use actinic_actors_supervision::{ActorSpec, Backoff, MemberId, RestartLimit, Strategy, SupervisorId, SupervisorSpec};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use self::{
     member::{MemberKeeper, Permit},
-    tree::{Event, Tree},
+    tree::{Alive, Event, Tree},
 };
 
 /// Restarts a group of actors by a strategy, as a supervisor of Erlang does.
@@ -51,8 +51,9 @@ pub struct Supervisor {
     tree: Addr<Tree>,
     /// Set by the tree, before it handles any message that was sent through this value.
     id: Arc<OnceLock<SupervisorId>>,
-    /// Its sender is dropped when the supervisor has ended.
-    alive: watch::Receiver<()>,
+    alive: Weak<Alive>,
+    /// Its sender is dropped with `alive`.
+    end: watch::Receiver<()>,
 }
 
 impl Supervisor {
@@ -74,15 +75,15 @@ impl Supervisor {
 
     /// Waits until the supervisor has ended with all its actors: after [`stop`](Self::stop), or after too many panics.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut alive = self.alive.clone();
+        let mut end = self.end.clone();
         async move {
-            let _ = alive.changed().await;
+            let _ = end.changed().await;
         }
     }
 
     pub(crate) fn add(&self, id: MemberId, spec: ActorSpec) -> MemberKeeper {
         let permit = Permit::new();
-        let keeper = MemberKeeper::new(id, &permit, self.tree.clone());
+        let keeper = MemberKeeper::new(id, &permit, self.tree.clone(), self.alive.upgrade());
         self.tree.do_send(Event::AddActor { id, supervisor: self.id.clone(), spec, permit });
         keeper
     }
@@ -133,13 +134,15 @@ impl SupervisorBuilder {
     /// For a top supervisor: outside of an Actix system or a `LocalSet`.
     #[must_use]
     pub fn start(self) -> Supervisor {
+        let (sender, end) = watch::channel(());
+        let above = self.parent.as_ref().and_then(|parent| parent.alive.upgrade());
+        let alive = Arc::new(Alive { _end: sender, _parent: above });
         let (tree, parent) = match self.parent {
             Some(parent) => (parent.tree, parent.id),
             None => (Tree::new().start(), Arc::new(OnceLock::from(SupervisorId::ROOT))),
         };
-        let (sender, alive) = watch::channel(());
-        let id = Arc::new(OnceLock::new());
-        tree.do_send(Event::AddSupervisor { id: id.clone(), parent, spec: self.spec, alive: sender });
-        Supervisor { tree, id, alive }
+        let supervisor = Supervisor { tree, id: Arc::default(), alive: Arc::downgrade(&alive), end };
+        supervisor.tree.do_send(Event::AddSupervisor { id: supervisor.id.clone(), parent, spec: self.spec, alive });
+        supervisor
     }
 }

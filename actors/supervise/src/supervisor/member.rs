@@ -4,7 +4,7 @@ use std::{
     cell::Cell,
     sync::{
         atomic::{AtomicU64, Ordering},
-        Arc, OnceLock,
+        Arc,
     },
     task::Context,
 };
@@ -24,8 +24,6 @@ const MUST_END: u64 = 1 << 33;
 struct Orders {
     word: AtomicU64,
     host: AtomicWaker,
-    /// It lasts as long as the host, also if the tree ends first.
-    alive: OnceLock<Alive>,
 }
 
 impl Orders {
@@ -59,11 +57,6 @@ impl Permit {
         Self(Arc::default())
     }
 
-    /// The supervisors above the actor end only after its host.
-    pub(super) fn delay_ends(&self, alive: Alive) {
-        let _ = self.0.alive.set(alive);
-    }
-
     pub(super) fn latest_life(&self) -> u32 {
         self.0.latest_life()
     }
@@ -90,11 +83,20 @@ pub(crate) struct MemberKeeper {
     has_life: Cell<bool>,
     /// The last life with an end that the tree has been sent.
     reported: Cell<Option<u32>>,
+    /// The supervisors above the actor end only after its host, also if the tree ends first or has never heard of the actor.
+    _supervisor: Option<Arc<Alive>>,
 }
 
 impl MemberKeeper {
-    pub(super) fn new(id: MemberId, permit: &Permit, tree: Addr<Tree>) -> Self {
-        Self { id, orders: permit.0.clone(), tree, has_life: Cell::new(false), reported: Cell::new(None) }
+    pub(super) fn new(id: MemberId, permit: &Permit, tree: Addr<Tree>, supervisor: Option<Arc<Alive>>) -> Self {
+        Self {
+            id,
+            orders: permit.0.clone(),
+            tree,
+            has_life: Cell::new(false),
+            reported: Cell::new(None),
+            _supervisor: supervisor,
+        }
     }
 
     fn report(&self, life: u32, exit: Exit, has_served: bool) {

@@ -20,7 +20,7 @@ pub(super) enum Event {
         id: IdSlot,
         parent: IdSlot,
         spec: SupervisorSpec,
-        alive: watch::Sender<()>,
+        alive: Arc<Alive>,
     },
     AddActor {
         id: MemberId,
@@ -43,15 +43,17 @@ impl Message for Event {
     type Result = ();
 }
 
-/// Each supervisor and each host below it holds a clone. `Supervisor::ended` waits for the drop of the last one.
-pub(super) type Alive = Vec<watch::Sender<()>>;
+/// `Supervisor::ended` waits for the drop of this value. The tree holds it, and so do the actors and supervisors below the supervisor.
+pub(super) struct Alive {
+    pub(super) _end: watch::Sender<()>,
+    pub(super) _parent: Option<Arc<Alive>>,
+}
 
 pub(super) struct Tree {
     core: SupervisionCore,
     began: Instant,
     permits: BTreeMap<MemberId, Permit>,
-    /// For each supervisor: the senders of the supervisors from there upwards.
-    supervisors: BTreeMap<SupervisorId, Alive>,
+    supervisors: BTreeMap<SupervisorId, Arc<Alive>>,
     timer: SpawnHandle,
     effects: Vec<Effect>,
 }
@@ -68,20 +70,9 @@ impl Tree {
         }
     }
 
-    fn upwards(&self, supervisor: SupervisorId) -> Alive {
-        self.supervisors.get(&supervisor).cloned().unwrap_or_default()
-    }
-
-    fn add_supervisor(
-        &mut self,
-        parent: &IdSlot,
-        spec: SupervisorSpec,
-        own: watch::Sender<()>,
-    ) -> Option<SupervisorId> {
+    fn add_supervisor(&mut self, parent: &IdSlot, spec: SupervisorSpec, alive: Arc<Alive>) -> Option<SupervisorId> {
         let parent = *parent.get()?;
         let id = self.core.add_supervisor(parent, spec).ok()?;
-        let mut alive = self.upwards(parent);
-        alive.push(own);
         self.supervisors.insert(id, alive);
         Some(id)
     }
@@ -89,7 +80,6 @@ impl Tree {
     fn add_actor(&mut self, id: MemberId, supervisor: &IdSlot, spec: ActorSpec, permit: Permit) -> Option<()> {
         let supervisor = *supervisor.get()?;
         self.core.add_child(id, Some(supervisor), Arc::new(spec)).ok()?;
-        permit.delay_ends(self.upwards(supervisor));
         self.permits.insert(id, permit);
         Some(())
     }

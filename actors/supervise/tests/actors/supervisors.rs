@@ -222,3 +222,26 @@ fn members_end_with_the_arbiter_of_the_tree() {
         assert_eq!(ping(&probe).await, CLOSED);
     });
 }
+
+#[test]
+fn ended_waits_for_a_member_that_the_tree_has_never_heard_of() {
+    threaded(async {
+        let script = Script::default();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let (release, released) = std::sync::mpsc::channel();
+        // The tree is started, but never runs.
+        let thread = std::thread::spawn(move || {
+            actix::System::new().block_on(async {
+                sender.send(one_for_all()).unwrap();
+                released.recv().unwrap();
+            });
+        });
+        let top = receiver.await.unwrap();
+        let probe = under(&top.child().start()).supervise(script.factory());
+        assert_eq!(ping(&probe).await, Ok(1));
+        release.send(()).unwrap();
+        thread.join().unwrap();
+        top.ended().await;
+        assert_eq!(script.take(), "created started stopping stopped dropped");
+    });
+}
