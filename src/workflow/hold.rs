@@ -47,6 +47,11 @@ impl Hold {
         !self.open.is_empty()
     }
 
+    /// Whether the branch of this slot waits for inserted steps.
+    pub(super) fn delays(&self, number: usize) -> bool {
+        self.is_active() && !self.open.contains_key(&number)
+    }
+
     /// The function has reached a step. `until` is set for an inserted one. Returns the place up to which that one holds.
     pub(super) fn on_reach(
         &mut self,

@@ -21,7 +21,7 @@ use std::{
 
 use actinic_actors::entities::core::{
     ledger::UnixMs,
-    run::{kind_and_name, Entry, LastingAnswer, Position, RunKey, RunState, StepOutcome, Watcher},
+    run::{kind_and_name, Entry, LastingAnswer, Position, RunKey, RunState, StepOutcome, StepState, Watcher},
 };
 use actinic_actors::report::warn_once_for;
 use bytes::Bytes;
@@ -248,6 +248,7 @@ impl Pass {
             .slots
             .iter()
             .filter(|(_, slot)| slot.stage != Stage::Runs && !self.has_outcome(slot))
+            .filter(|(number, slot)| !self.stays_dropped(**number, slot))
             .map(|(number, _)| *number)
             .collect();
         if self.is_orphan {
@@ -265,6 +266,11 @@ impl Pass {
 
     fn has_outcome(&self, slot: &Slot) -> bool {
         self.run.steps.get(&slot.step).is_some_and(|step| step.end.is_some())
+    }
+
+    /// The loser of a race does not begin again while an inserted step delays the winner, or the race could end in another way.
+    fn stays_dropped(&self, number: usize, slot: &Slot) -> bool {
+        self.replay.hold.delays(number) && self.run.steps.get(&slot.step).is_some_and(StepState::was_dropped)
     }
 
     pub(super) fn is_cancelled(&self, slot: &Slot) -> bool {

@@ -93,10 +93,14 @@ fn choose(pass: &mut Pass, number: usize) -> Option<Option<&mut Choices>> {
     let Rehearsal { choices, missing } = pass.rehearsal.as_mut()?;
     let step = &pass.slots[&number].step;
     missing.remove(step);
-    // The real outcome of an added step may lead past the stored ones.
-    let is_stored =
-        pass.run.steps.get(step).is_some_and(|step| step.end.is_some() && (!step.is_added || choices.next(2) == 0));
-    if is_stored || missing.is_empty() || number > pass.run.steps.len() + STEPS_MAX {
+    let is_as_stored = match pass.run.steps.get(step) {
+        // The real outcome of an added step may lead past the stored ones.
+        Some(stored) if stored.end.is_some() => !stored.is_added || choices.next(2) == 0,
+        // A made-up outcome comes at once, so it would win a race that the step has lost.
+        Some(stored) if stored.was_dropped() => choices.next(2) == 0,
+        _ => false,
+    };
+    if is_as_stored || missing.is_empty() || number > pass.run.steps.len() + STEPS_MAX {
         return None;
     }
     Some((!has_effects(step) || choices.next(2) == 0).then_some(choices))

@@ -137,6 +137,32 @@ async fn the_loser_of_a_race_does_not_get_the_value_of_its_namesake(sim: Simulat
 }
 
 #[remote(workflow)]
+async fn reminded(steps: Steps, (): ()) -> Result<String, StepError> {
+    let pay = Box::pin(async {
+        steps.sleep("order", Duration::from_secs(1)).await?;
+        if is_new_build() {
+            steps.sleep("pause", Duration::from_secs(30)).await?;
+        }
+        steps.run("pay", |_| act("pay", 0)).await
+    });
+    let remind = Box::pin(async {
+        steps.sleep("deadline", DAY).await?;
+        steps.run("remind", |_| act("remind", 0)).await
+    });
+    let winner = select(pay, remind).await.factor_first().0;
+    wait_for_go(&steps).await?;
+    winner
+}
+
+#[actinic::test(seeds = 1)]
+async fn an_added_step_does_not_turn_a_race_that_has_ended(sim: Simulation) {
+    start_and_deploy(&sim, || reminded("a"), ()).await;
+    assert_eq!(stopped(&sim).await, []);
+    assert_eq!(go(&sim, || reminded("a")).await, Status::Done("pay".to_owned()));
+    assert_eq!(effects(), ["pay"]);
+}
+
+#[remote(workflow)]
 async fn mails(steps: Steps, (): ()) -> Result<(), StepError> {
     if is_new_build() {
         steps.run("mail", |_| act("welcome", 0)).await?;

@@ -311,6 +311,12 @@ impl StepState {
         self.end.is_none() && !self.is_left
     }
 
+    /// Whether the function has stopped waiting for it, as for the loser of a race.
+    #[must_use]
+    pub fn was_dropped(&self) -> bool {
+        self.is_left && !self.is_retried
+    }
+
     /// It gets all its attempts again.
     fn reopen(&mut self) {
         *self = Self {
