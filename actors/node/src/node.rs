@@ -43,7 +43,7 @@ pub mod credentials;
 mod detect;
 mod disk_room;
 mod dispatch;
-mod drainer;
+pub mod drainer;
 mod entry;
 pub mod error;
 mod executable_cache;

@@ -16,6 +16,8 @@
 //! - each call and task ends, and fails only for a documented reason;
 //! - no lease, CPU, worker, object or lineage is left at the end.
 //!
+//! [`planned`] runs the same world under drains that end their nodes.
+//!
 //! With `ACTINIC_SIM_TRACE=1`, a run prints its events.
 
 mod caller;
@@ -24,9 +26,10 @@ mod graph;
 mod host;
 mod network;
 mod node;
+pub(crate) mod planned;
 
 use actinic_actors::{protocol::ProcessId, sorted::SortedMap};
-use actinic_gcs::{Millis, NodeId, WorkerId};
+use actinic_gcs::{ActorId, Millis, NodeId, WorkerId};
 
 use self::{
     caller::Caller,
@@ -34,6 +37,7 @@ use self::{
     host::Host,
     network::{Message, Network},
     node::Node,
+    planned::{Operation, Planned},
 };
 use crate::rng::Rng;
 
@@ -78,6 +82,12 @@ pub(crate) enum Bug {
     OrphanKept,
     /// A caller does not watch an actor again after the loss of a node.
     WatchNotRenewed,
+    /// A former host drops the references of a detached actor before the next one has them.
+    ReferencesDroppedEarly,
+    /// No node takes over a detached group.
+    GroupWithoutHome,
+    /// A node that is about to end begins to move an actor that it manages.
+    MovesWhileLeaving,
 }
 
 impl Bug {
@@ -91,6 +101,9 @@ impl Bug {
         Self::OrphanKept,
         Self::WatchNotRenewed,
     ];
+    /// Those that only [`planned`] can find.
+    pub(crate) const OF_DRAINS: [Self; 3] =
+        [Self::ReferencesDroppedEarly, Self::GroupWithoutHome, Self::MovesWhileLeaving];
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -121,6 +134,7 @@ enum Event {
     Resume(ProcessId),
     Connect(NodeId, NodeId),
     EndDrain(NodeId),
+    Operation(Operation),
 }
 
 impl Event {
@@ -145,6 +159,8 @@ pub(crate) struct Counts {
     pub(crate) recomputed: u64,
     pub(crate) takeovers: u64,
     pub(crate) moves: u64,
+    /// Those that have ended their node.
+    pub(crate) drains: u64,
 }
 
 struct World {
@@ -158,7 +174,11 @@ struct World {
     callers: SortedMap<ProcessId, Caller>,
     /// The callers that were lost, for their answers.
     lost_callers: Vec<Caller>,
+    actors: Vec<ActorId>,
+    /// The callers make calls until this time.
+    calls_until: u64,
     graph: Graph,
+    planned: Option<Planned>,
     counts: Counts,
     is_traced: bool,
     /// The first violated condition.
@@ -173,11 +193,11 @@ struct World {
 /// # Panics
 /// If a core violates its own invariant.
 pub(crate) fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
-    let mut world = World::new(seed, bug);
+    let mut world = World::new(seed, bug, false);
+    world.plan_faults();
     world.run("the faults end", |world| world.now > BUSY_MS + 2 * FAULT_MS_MAX + 1_000)?;
     world.make_last_calls();
-    world
-        .run("all calls and tasks end", |world| world.callers.values().all(Caller::is_done) && world.graph.is_done())?;
+    world.run("all calls and tasks end", |world| world.have_calls_ended() && world.graph.is_done())?;
     world.check_histories()?;
     world.end_actors();
     world.graph.drop_results();
@@ -186,7 +206,7 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
 }
 
 impl World {
-    fn new(seed: u64, bug: Option<Bug>) -> Self {
+    fn new(seed: u64, bug: Option<Bug>, is_planned: bool) -> Self {
         let mut rng = Rng::new(seed);
         let ids: Vec<NodeId> = (1..=3 + rng.below(3)).map(node_id).collect();
         let mut world = Self {
@@ -197,7 +217,10 @@ impl World {
             hosts: SortedMap::new(),
             callers: SortedMap::new(),
             lost_callers: Vec::new(),
+            actors: caller::actors(is_planned),
+            calls_until: if is_planned { 0 } else { BUSY_MS },
             graph: Graph::new(&mut rng),
+            planned: is_planned.then(|| Planned::new(&ids)),
             counts: Counts::default(),
             is_traced: std::env::var_os("ACTINIC_SIM_TRACE").is_some(),
             wrong: None,
@@ -205,7 +228,11 @@ impl World {
         };
         world.create_actors(&ids);
         world.network.at(0, Event::Tick);
-        for _ in 0..world.rng.below(9) {
+        world
+    }
+
+    fn plan_faults(&mut self) {
+        for _ in 0..self.rng.below(9) {
             use Fault::*;
             let all = [
                 KillProcess,
@@ -220,10 +247,14 @@ impl World {
                 FillDisk,
                 Drain,
             ];
-            let (fault, at) = (all[world.rng.below(all.len() as u64) as usize], world.rng.below(BUSY_MS));
-            world.network.at(at, Event::Fault(fault));
+            let fault = all[self.rng.below(all.len() as u64) as usize];
+            let at = self.rng.below(BUSY_MS);
+            self.network.at(at, Event::Fault(fault));
         }
-        world
+    }
+
+    fn have_calls_ended(&self) -> bool {
+        self.callers.values().all(Caller::is_done)
     }
 
     fn millis(&self) -> Millis {
@@ -268,6 +299,8 @@ impl World {
             Event::Tick => {
                 self.network.at(self.now + TICK_MS, Event::Tick);
                 let nodes = self.nodes.keys().map(|node| ProcessId::manager(*node));
+                let ended = self.planned.iter().flat_map(|planned| planned.replicas.keys());
+                let nodes = nodes.chain(ended.map(|node| ProcessId::manager(*node)));
                 let all: Vec<ProcessId> = nodes.chain(self.callers.keys().copied()).collect();
                 let running: Vec<ProcessId> =
                     all.into_iter().filter(|process| !self.network.is_paused(*process)).collect();
@@ -282,6 +315,7 @@ impl World {
             }
             Event::Connect(one, other) => self.connect(one, other),
             Event::EndDrain(node) => self.nodes.values_mut().for_each(|other| other.on_draining(node, false)),
+            Event::Operation(operation) => self.operate(operation),
         }
     }
 
@@ -289,7 +323,13 @@ impl World {
         if to.is_manager() {
             self.at_node(to.node, from, message);
         } else if self.hosts.contains_key(&to) {
-            self.at_host(to, from, message);
+            if self.at_holder(to, &message) {
+                self.at_host(to, from, message);
+            }
+        } else if let Message::Planned(message) = &message {
+            if to == DRIVER {
+                self.at_reference_owner(from, message);
+            }
         } else if self.callers.contains_key(&to) {
             self.at_caller(to, message);
         }

@@ -51,6 +51,8 @@ pub enum ActorManagerEvent {
     NodeDied(NodeId, String),
     /// The drain of a node begins or is cancelled.
     Draining(NodeId, bool),
+    /// Whether this node may end at any moment.
+    Leaving(bool),
     /// The record of a detached actor is saved.
     Saved(ActorId),
     /// The control store has refused the record of a detached actor, for this reason.
@@ -271,6 +273,7 @@ impl Handler<ActorManagerEvent> for ActorManager {
             ActorManagerEvent::Node(node) => self.core.on_node(node),
             ActorManagerEvent::NodeDied(node, reason) => self.core.on_node_died(now, node, &reason, &mut self.effects),
             ActorManagerEvent::Draining(node, is_draining) => self.core.on_draining(node, is_draining),
+            ActorManagerEvent::Leaving(is_leaving) => self.core.on_leaving(is_leaving),
             ActorManagerEvent::Saved(actor) => self.core.on_saved(actor, &mut self.effects),
             ActorManagerEvent::NotSaved(actor, why) => {
                 self.core.on_end(actor, &format!("its record cannot be saved: {why}"), false, &mut self.effects);

@@ -10,7 +10,7 @@
 //!
 //! The load report of the node names everything that it still waits for. All nodes know which others are drained, and avoid them.
 
-mod core;
+pub mod core;
 mod observers;
 
 use std::{
@@ -208,6 +208,7 @@ impl Drainer {
                 DrainEffect::Adopt(node, (stored, owner, bytes)) => {
                     shared.router.to_node(node, &NodeToNode::Object(ObjectMessage::Adopt { stored, owner, bytes }));
                 }
+                DrainEffect::Leaving(is_leaving) => shared.actors(ActorManagerEvent::Leaving(is_leaving)),
                 DrainEffect::Report(obstacles) => shared.local(LocalSchedulerEvent::DrainObstacles(obstacles)),
                 DrainEffect::Send(node, message) => shared.to_drainer(node, message),
                 DrainEffect::Confirm(node) => shared.lifecycle.drains.lock().on_completed(node),

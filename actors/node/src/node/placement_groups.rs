@@ -490,6 +490,12 @@ impl PlacementGroupCore {
         waiting.into_iter().map(|(_, id, _)| id).collect()
     }
 
+    /// Whether this node is the home of a group.
+    #[must_use]
+    pub fn places(&self, group: PlacementGroupId) -> bool {
+        self.groups.contains_key(&group)
+    }
+
     /// Whether some group is not placed completely, or must leave a node.
     #[must_use]
     pub fn is_busy(&self) -> bool {

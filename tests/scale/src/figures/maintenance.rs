@@ -1,19 +1,65 @@
-//! Many seeds of the [simulation of maintenance](crate::maintenance), and the seed at which it finds each wrong rule.
+//! Many seeds of maintenance, for the [control store](crate::maintenance) and for [detached actors](crate::recovery::planned), and the seed
+//! at which each wrong rule is found.
 
-use std::error::Error;
+use std::{error::Error, panic};
 
 use super::Options;
 use crate::{
     maintenance::{run, shards_of, WrongRule},
+    recovery::{planned, Bug, Counts},
     show,
 };
 
 /// A wrong rule must lose a cluster within this number of seeds.
 const RULE_SEEDS_MAX: u64 = 200;
+const BUG_SEEDS_MAX: u64 = 3_000;
 
 /// # Errors
 /// The first seeds that fail, or a wrong rule that is not found.
 pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
+    control_store(options)?;
+    detached_actors(options)
+}
+
+fn drain(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
+    let ran = panic::catch_unwind(|| planned::run(seed, bug));
+    ran.unwrap_or_else(|_| Err("a core has violated its invariant".to_owned()))
+}
+
+fn detached_actors(options: &Options) -> Result<(), Box<dyn Error>> {
+    let mut counts = Vec::new();
+    let mut failures = Vec::new();
+    for seed in options.seed..options.seed + options.seeds {
+        match drain(seed, None) {
+            Ok(count) => counts.push(count),
+            Err(error) => failures.push(format!("seed {seed}: {error}")),
+        }
+    }
+    let sum = |of: fn(&Counts) -> u64| counts.iter().map(of).sum();
+    let row = [
+        options.seeds,
+        sum(|count| count.drains),
+        sum(|count| count.moves),
+        sum(|count| count.takeovers),
+        sum(|count| count.calls),
+        failures.len() as u64,
+    ];
+    let head = ["seeds", "drains", "moves", "takeovers", "calls", "seeds that broke a rule"];
+    show::table("Drains under detached actors", &head, &[row.map(|count| count.to_string()).into()]);
+    if !failures.is_empty() {
+        return Err(failures[..failures.len().min(20)].join("\n").into());
+    }
+    let mut rows = Vec::new();
+    for bug in Bug::OF_DRAINS {
+        let found = (1..=BUG_SEEDS_MAX).find_map(|seed| Some((seed, drain(seed, Some(bug)).err()?)));
+        let (seed, error) = found.ok_or_else(|| format!("{bug:?} is not found in {BUG_SEEDS_MAX} seeds"))?;
+        rows.push(vec![format!("{bug:?}"), seed.to_string(), error.chars().take(80).collect()]);
+    }
+    show::table("Known bugs", &["bug", "found after seeds", "as"], &rows);
+    Ok(())
+}
+
+fn control_store(options: &Options) -> Result<(), Box<dyn Error>> {
     let mut counts = Vec::new();
     let mut failures = Vec::new();
     for seed in options.seed..options.seed + options.seeds {

@@ -27,7 +27,7 @@ pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     let (mut sums, mut wrong) = ([0; 7], Vec::new());
     for seed in options.seed..options.seed + options.seeds {
         match one(seed, None) {
-            Ok(Counts { events, faults, calls, repeated, recomputed, takeovers, moves }) => {
+            Ok(Counts { events, faults, calls, repeated, recomputed, takeovers, moves, .. }) => {
                 let counts = [events, faults, calls, repeated, recomputed, takeovers, moves];
                 sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
             }

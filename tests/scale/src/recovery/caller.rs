@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc};
 
 use actinic_actors::{
     core_worker::actor_client::core::{ActorCallCore, ActorCallEffect, CallLimits, QueuedCall},
-    options::{ActorOptions, OverflowPolicy, RestartOptions},
+    options::{ActorOptions, OverflowPolicy, RestartOptions, SchedulingStrategy},
     protocol::{ActorRequest, ActorStatus, ExecutableHash, JobCode, NewActor, NodeToWorker, ProcessId},
     sorted::{SortedMap, SortedSet},
     supervision::Exit,
@@ -15,13 +15,23 @@ use actinic_gcs::{
     ActorId, FunctionId, JobId, NodeId, ResourceSet, TaskId, WorkerId,
 };
 
-use super::{network::Message, Bug, World, BUSY_MS, DRIVER, HEAD};
+use super::{
+    network::Message,
+    planned::{CHILD, GROUP, PARENT},
+    Bug, World, DRIVER, HEAD,
+};
 
-/// The first actor ends with the driver, and the second one is detached.
-const ACTORS: [ActorId; 2] = [ActorId(1), ActorId(2)];
+/// It ends with the driver. The other actors are detached.
+const OWNED: ActorId = ActorId(1);
+
+pub(super) fn actors(is_planned: bool) -> Vec<ActorId> {
+    let mut actors = vec![OWNED, PARENT];
+    actors.extend(is_planned.then_some(CHILD));
+    actors
+}
 
 fn owner_of(actor: ActorId) -> ProcessId {
-    if actor == ACTORS[0] {
+    if actor == OWNED {
         DRIVER
     } else {
         ProcessId::manager(HEAD)
@@ -44,7 +54,8 @@ pub(super) fn code_of(owner: ProcessId) -> JobCode {
     }
 }
 
-fn new_actor(id: ActorId, checkpoint_every: u32, strategy: actinic_actors::options::SchedulingStrategy) -> NewActor {
+/// An actor without checkpoints does not restart.
+fn new_actor(id: ActorId, checkpoint_every: Option<u32>, strategy: SchedulingStrategy) -> NewActor {
     let owner = owner_of(id);
     let spec = ActorSpec {
         id,
@@ -59,11 +70,11 @@ fn new_actor(id: ActorId, checkpoint_every: u32, strategy: actinic_actors::optio
         max_concurrency: 1,
         max_pending_calls: Limit::Unlimited,
         overflow: OverflowPolicy::Fail,
-        checkpoint_every: Some(checkpoint_every),
+        checkpoint_every,
         resources: ResourceSet::new().with(CPU, 1.0),
         owner: Some(ActorLocation { node: owner.node, worker: owner.worker }),
     };
-    let restarts = RestartOptions { max: None, ..RestartOptions::default() };
+    let restarts = RestartOptions { max: checkpoint_every.is_none().then_some(0), ..RestartOptions::default() };
     let options = ActorOptions { restarts, strategy, ..ActorOptions::default() };
     NewActor { spec, owner, parent: TaskId(0), options, is_movable: true }
 }
@@ -138,12 +149,20 @@ impl Caller {
 
 impl World {
     pub(super) fn create_actors(&mut self, nodes: &[NodeId]) {
-        for actor in ACTORS {
-            let (every, node) = ([1, 3, 20][self.rng.below(3) as usize], self.pick(nodes).unwrap_or(HEAD));
-            let strategy = actinic_actors::options::SchedulingStrategy::NodeAffinity { node, soft: true };
+        let is_planned = self.planned.is_some();
+        for actor in self.actors.clone() {
+            let every = Some([1, 3, 20][self.rng.below(3) as usize]).filter(|_| !is_planned);
+            let node = self.pick(nodes).unwrap_or(HEAD);
+            let strategy = if is_planned && actor == PARENT {
+                SchedulingStrategy::PlacementGroup { group: GROUP, bundle: Some(0) }
+            } else {
+                SchedulingStrategy::NodeAffinity { node, soft: true }
+            };
             self.request(DRIVER, actor, ActorRequest::Declare(Box::new(new_actor(actor, every, strategy))));
             self.request(DRIVER, actor, ActorRequest::Construct { actor, args: Vec::new() });
         }
+        // A driver keeps its node from being drained.
+        let nodes = if is_planned { &[DRIVER.node] } else { nodes };
         let others = (1..=2).map(|number| ProcessId {
             node: self.pick(nodes).unwrap_or(HEAD),
             worker: WorkerId(DRIVER.worker.0 + number),
@@ -152,12 +171,15 @@ impl World {
             let limits = CallLimits { waiting: usize::MAX, running: 1, overflow: OverflowPolicy::Fail };
             let handle =
                 || Handle { core: ActorCallCore::new(limits), answers: Vec::new(), may_fail: false, failed: 0 };
-            self.callers.insert(me, Caller { me, handles: ACTORS.map(|actor| (actor, handle())).into(), made: 0 });
-            ACTORS.into_iter().for_each(|actor| self.request(me, actor, ActorRequest::Watch(actor)));
+            let handles = self.actors.iter().map(|actor| (*actor, handle())).collect();
+            self.callers.insert(me, Caller { me, handles, made: 0 });
+            for actor in self.actors.clone() {
+                self.request(me, actor, ActorRequest::Watch(actor));
+            }
         }
     }
 
-    fn request(&mut self, from: ProcessId, actor: ActorId, request: ActorRequest) {
+    pub(super) fn request(&mut self, from: ProcessId, actor: ActorId, request: ActorRequest) {
         self.send(from, ProcessId::manager(from.node), Message::Route { owner: owner_of(actor), actor, request });
     }
 
@@ -170,24 +192,27 @@ impl World {
 
     /// The answers of these calls show the last hosts.
     pub(super) fn make_last_calls(&mut self) {
-        ACTORS.into_iter().for_each(|actor| self.call(DRIVER, actor));
+        for actor in self.actors.clone() {
+            self.call(DRIVER, actor);
+        }
     }
 
     pub(super) fn end_actors(&mut self) {
-        for actor in ACTORS {
+        for actor in self.actors.clone() {
             self.request(DRIVER, actor, ActorRequest::End { actor, reason: "it was killed".to_owned(), drain: false });
         }
     }
 
     pub(super) fn at_caller(&mut self, me: ProcessId, message: Message) {
-        if me == DRIVER {
+        if me == DRIVER && self.planned.is_none() {
             self.at_owner(&message);
         }
         match message {
             Message::Tick => {
-                for actor in ACTORS {
+                for actor in self.actors.clone() {
                     self.decide(me, actor, ActorCallCore::on_room);
-                    let count = if self.now < BUSY_MS && self.rng.one_in(6) { 1 + self.rng.below(3) } else { 0 };
+                    let count =
+                        if self.now < self.calls_until && self.rng.one_in(6) { 1 + self.rng.below(3) } else { 0 };
                     (0..count).for_each(|_| self.call(me, actor));
                 }
             }
@@ -206,7 +231,9 @@ impl World {
                 self.decide(me, actor, |core, effects| core.on_place(place, effects));
             }
             Message::FromNode(NodeToWorker::NodeDied { node, reason }) => {
-                ACTORS.into_iter().for_each(|actor| self.on_node_died(me, actor, node, &reason));
+                for actor in self.actors.clone() {
+                    self.on_node_died(me, actor, node, &reason);
+                }
                 self.nodes.get_mut(&me.node).into_iter().for_each(|own| own.losses.on_confirmed(me.worker, node));
             }
             _ => {}
@@ -266,7 +293,7 @@ impl World {
     }
 
     pub(super) fn check_histories(&mut self) -> Result<(), String> {
-        for actor in ACTORS {
+        for actor in self.actors.clone() {
             let all = || self.callers.values().chain(&self.lost_callers).map(|caller| &caller.handles[&actor]);
             let calls: u64 = all().map(|handle| handle.answers.len() as u64).sum();
             let state = match self.callers[&DRIVER].handles[&actor].core.place() {

@@ -24,7 +24,7 @@ struct Hosted {
     incarnation: u32,
     managing_node: NodeId,
     is_detached: bool,
-    checkpoint_every: u32,
+    checkpoint_every: Option<u32>,
     state: Vec<TaskId>,
     /// The number of calls in the log, and of calls in this host.
     logged: u32,
@@ -57,7 +57,7 @@ impl Hosted {
             incarnation,
             managing_node,
             is_detached: new.owner.is_manager(),
-            checkpoint_every: new.spec.checkpoint_every.unwrap_or(1),
+            checkpoint_every: new.spec.checkpoint_every,
             state: checkpoint.iter().chain(&log).flat_map(|bytes| decode(bytes)).collect(),
             logged: log.len() as u32,
             calls: 0,
@@ -68,12 +68,12 @@ impl Hosted {
     }
 
     /// Runs a call. Returns the request that saves it.
-    fn run(&mut self, caller: ProcessId, call: TaskId) -> ActorRequest {
+    fn run(&mut self, caller: ProcessId, call: TaskId, checkpoint_every: u32) -> ActorRequest {
         self.held.on_answer(call, (caller, call, self.state.len() as u64));
         self.state.push(call);
         self.calls += 1;
         self.held.on_call_ended(call, Some(self.calls));
-        let update = if self.logged + 1 < self.checkpoint_every {
+        let update = if self.logged + 1 < checkpoint_every {
             self.logged += 1;
             StateUpdate::Call { position: self.logged - 1, call: encode(&[call]) }
         } else {
@@ -126,7 +126,13 @@ impl World {
                         answers.push((from, call, u64::from_le_bytes(*position)));
                         self.counts.repeated += 1;
                     }
-                    None => requests.push(hosted.run(from, call)),
+                    None => match hosted.checkpoint_every {
+                        Some(every) => requests.push(hosted.run(from, call, every)),
+                        None => {
+                            answers.push((from, call, hosted.state.len() as u64));
+                            hosted.state.push(call);
+                        }
+                    },
                 }
                 if bug == Some(Bug::EarlyAnswer) {
                     answers.extend(hosted.held.on_saved(hosted.calls));

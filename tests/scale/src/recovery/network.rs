@@ -11,7 +11,7 @@ use actinic_gcs::{
 };
 use bytes::Bytes;
 
-use super::{Event, World};
+use super::{planned::PlannedMessage, Event, World};
 use crate::agenda::Agenda;
 
 #[derive(Debug)]
@@ -57,6 +57,7 @@ pub(super) enum Message {
         result: Option<StoredId>,
     },
     Free(StoredId),
+    Planned(PlannedMessage),
     Raft(Bytes),
     GcsRequest(RequestId, Request),
     GcsReply(RequestId, Result<Reply, RequestError>),
@@ -165,7 +166,11 @@ impl World {
 
     /// A node has a message for itself after some time.
     pub(super) fn remind(&mut self, node: NodeId, after_ms: u64, message: Message) {
-        let (to, message) = (ProcessId::manager(node), Box::new(message));
+        self.remind_process(ProcessId::manager(node), after_ms, message);
+    }
+
+    pub(super) fn remind_process(&mut self, to: ProcessId, after_ms: u64, message: Message) {
+        let message = Box::new(message);
         self.network.at(self.now + after_ms, Event::Deliver { from: to, to, session: NO_SESSION, message });
     }
 }

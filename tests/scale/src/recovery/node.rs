@@ -32,6 +32,7 @@ use super::{
     control_store::{replica_of, Client, Replica},
     host::Host,
     network::Message,
+    planned::GroupStep,
     Bug, Event, World, FAULT_MS_MAX, HEAD,
 };
 
@@ -54,34 +55,37 @@ pub(super) enum Purpose {
     List,
     Row(ActorId),
     EndPass,
+    Registered,
+    Permit,
+    Group(GroupStep),
 }
 
 /// Effects that are not carried out yet.
 #[derive(Default)]
-struct Effects {
-    local: Vec<LocalSchedulerEffect>,
+pub(super) struct Effects {
+    pub(super) local: Vec<LocalSchedulerEffect>,
     manager: Vec<ActorManagerEffect>,
     takeover: Vec<TakeoverEffect>,
 }
 
 pub(super) struct Node {
     id: NodeId,
-    local: LocalSchedulerCore,
-    global: GlobalSchedulerCore,
-    manager: ActorManagerCore,
+    pub(super) local: LocalSchedulerCore,
+    pub(super) global: GlobalSchedulerCore,
+    pub(super) manager: ActorManagerCore,
     takeover: TakeoverCore,
-    replica: Option<Replica>,
+    pub(super) replica: Option<Replica>,
     pub(super) client: Client,
     /// The nodes with a session, including this one.
     pub(super) connected: SortedSet<NodeId>,
     pub(super) losses: UnconfirmedLosses,
     /// The living nodes, as last read.
-    alive: Vec<NodeId>,
+    pub(super) alive: Vec<NodeId>,
     workers: SortedMap<LeaseId, ProcessId>,
     pub(super) objects: SortedMap<StoredId, u64>,
     /// Numbers workers, objects and load reports.
     pub(super) next: u32,
-    effects: Effects,
+    pub(super) effects: Effects,
 }
 
 fn spec_of(id: NodeId) -> NodeSpec {
@@ -97,7 +101,7 @@ fn spec_of(id: NodeId) -> NodeSpec {
     }
 }
 
-fn read(read: impl Into<Read>) -> Request {
+pub(super) fn read(read: impl Into<Read>) -> Request {
     Request::Read(read.into())
 }
 
@@ -149,13 +153,13 @@ impl Node {
         self.manager.on_node(other);
     }
 
-    fn ask(&mut self, request: impl Into<Request>, purpose: Purpose) {
+    pub(super) fn ask(&mut self, request: impl Into<Request>, purpose: Purpose) {
         self.client.queue.push_back((request.into(), purpose));
     }
 
     /// The next read of a takeover comes before the other requests of its pass.
-    fn ask_next(&mut self, request: ActorRead, purpose: Purpose) {
-        self.client.queue.push_front((read(request), purpose));
+    pub(super) fn ask_next(&mut self, request: impl Into<Request>, purpose: Purpose) {
+        self.client.queue.push_front((request.into(), purpose));
     }
 
     pub(super) fn leftovers(&self) -> Vec<String> {
@@ -236,7 +240,15 @@ impl World {
 
     pub(super) fn at_node(&mut self, id: NodeId, from: ProcessId, message: Message) {
         let (now, me) = (self.millis(), ProcessId::manager(id));
-        let Some(node) = self.nodes.get_mut(&id) else { return };
+        if self.planned.is_some() {
+            self.at_planned_node(id, from, &message);
+        }
+        let Some(node) = self.nodes.get_mut(&id) else {
+            if matches!(message, Message::Tick | Message::Raft(_) | Message::GcsRequest(..)) {
+                self.at_replica(id, from, message);
+            }
+            return;
+        };
         let Effects { local, manager, .. } = &mut node.effects;
         match message {
             Message::Raft(_) | Message::GcsRequest(..) => return self.at_replica(id, from, message),
@@ -290,7 +302,8 @@ impl World {
 
     fn at_replica(&mut self, id: NodeId, from: ProcessId, message: Message) {
         let now = self.millis();
-        let Some(replica) = self.nodes.get_mut(&id).and_then(|node| node.replica.as_mut()) else { return };
+        let of_node = self.nodes.get_mut(&id).and_then(|node| node.replica.as_mut());
+        let Some(replica) = of_node.or_else(|| self.planned.as_mut()?.replicas.get_mut(&id)) else { return };
         match replica.handle(now, from, message) {
             Ok(sent) => sent.into_iter().for_each(|(to, message)| self.send(ProcessId::manager(id), to, message)),
             Err(error) => self.fail(error),
@@ -354,6 +367,9 @@ impl World {
         }
         pass.rows.into_iter().for_each(|actor| node.ask(read(ActorRead::Get(actor)), Purpose::Row(actor)));
         node.ask(read(NodeRead::Get(id)), Purpose::EndPass);
+        if pass.lists {
+            self.begin_group_takeover(id);
+        }
     }
 
     fn on_reply(&mut self, id: NodeId, purpose: Purpose, reply: Result<Reply, TableError>) {
@@ -374,13 +390,16 @@ impl World {
                     node.takeover.on_nodes_changed();
                 }
             }
-            (Purpose::TakeOver(actor), Ok(_)) => node.ask_next(ActorRead::Root(actor), Purpose::Root(actor)),
+            (Purpose::TakeOver(actor), Ok(_)) => node.ask_next(read(ActorRead::Root(actor)), Purpose::Root(actor)),
             (Purpose::TakeOver(actor), Err(_)) => node.takeover.on_settled(actor),
             (Purpose::Root(actor), Ok(Reply::Value(root))) => {
-                node.ask_next(ActorRead::Parts(actor, PageRequest::default()), Purpose::Parts(actor, root));
+                node.ask_next(read(ActorRead::Parts(actor, PageRequest::default())), Purpose::Parts(actor, root));
             }
             (Purpose::Parts(actor, root), Ok(Reply::Parts(page))) => {
-                node.ask_next(ActorRead::Get(actor), Purpose::TakenOver(actor, root, page.items.into_iter().collect()));
+                node.ask_next(
+                    read(ActorRead::Get(actor)),
+                    Purpose::TakenOver(actor, root, page.items.into_iter().collect()),
+                );
             }
             (Purpose::TakenOver(actor, root, parts), Ok(Reply::Actor(info))) => {
                 node.takeover.on_settled(actor);
@@ -403,6 +422,9 @@ impl World {
             }
             (Purpose::EndPass, _) => node.takeover.end_pass(now),
             (Purpose::Nothing, _) => {}
+            (purpose @ (Purpose::Registered | Purpose::Permit | Purpose::Group(_)), Ok(reply)) => {
+                self.on_planned_reply(id, purpose, reply)
+            }
             (_, reply) => self.fail(format!("the control store has replied {reply:?}")),
         }
     }
@@ -461,6 +483,7 @@ impl World {
             }
             LocalSchedulerEffect::Spill(demand) => node.global.on_spilled(now, *demand),
             LocalSchedulerEffect::Place(to, demand) => self.send(me, ProcessId::manager(to), Message::Place(demand)),
+            LocalSchedulerEffect::Group(to, message) => self.send_group_message(id, to, message),
             LocalSchedulerEffect::Orphaned(lease, worker) => node.takeover.on_orphaned(lease, worker),
             _ => {}
         }

@@ -220,6 +220,8 @@ pub struct ActorManagerCore {
     early_links: Recent<ActorId, Vec<(LinkedActor, bool)>, DEAD_MAX>,
     lost_nodes: Recent<NodeId, (), DEAD_MAX>,
     moves: SortedMap<ActorId, Move>,
+    /// Whether this node may end at any moment.
+    is_leaving: bool,
     targets: Targets,
     /// Numbers scheduling classes and the rounds of moves.
     next_class: u32,
@@ -246,6 +248,7 @@ impl ActorManagerCore {
             early_links: Recent::default(),
             lost_nodes: Recent::default(),
             moves: SortedMap::new(),
+            is_leaving: false,
             targets: Targets::default(),
             next_class: 0,
             revision: 0,
@@ -293,7 +296,8 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) -> Record {
         let (actor, is_detached) = (new.spec.id, new.spec.lifetime == Lifetime::Detached);
-        let watchers = self.unknown.remove(&actor).map(|(_, waiting)| waiting).unwrap_or_default();
+        let mut watchers = self.unknown.remove(&actor).map(|(_, waiting)| waiting).unwrap_or_default();
+        watchers.retain(|watcher| !self.gone.contains(watcher) && !self.lost_nodes.contains(&watcher.node));
         self.of_process.extend(watchers.iter().chain([&new.owner]).map(|process| (*process, actor)));
         effects.extend(is_detached.then(|| ActorManagerEffect::Keep(Box::new(code.clone()))));
         Record {
@@ -330,6 +334,10 @@ impl ActorManagerCore {
 
     /// A process requests the status of an actor, now and after each change.
     pub fn on_watch(&mut self, now: Millis, actor: ActorId, from: ProcessId, effects: &mut Vec<ActorManagerEffect>) {
+        // A request can wait for a takeover beyond the end of its process. Each move would wait for that watcher.
+        if self.gone.contains(&from) {
+            return;
+        }
         if let Some((reason, exit)) = self.dead.get(&actor) {
             return effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
         }

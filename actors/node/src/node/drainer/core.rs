@@ -1,4 +1,4 @@
-//! The core of the [`Drainer`](super::Drainer): chooses the nodes that adopt objects, and decides when the node may end.
+//! The core of the drainer: chooses the nodes that adopt objects, and decides when the node may end.
 //!
 //! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not drained, and the control
 //! store has permitted that.
@@ -23,11 +23,11 @@ const CLEAR_SURVEYS_MIN: u32 = 3;
 const CLEAR_SURVEYS_MAX: u32 = 30;
 
 /// An object with its owner and its size in bytes.
-type NeededObject = (StoredId, ProcessId, u64);
+pub type NeededObject = (StoredId, ProcessId, u64);
 
 /// Whether the control store lets the node leave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::node) enum Leave {
+pub enum Leave {
     /// Nothing speaks against it so far.
     #[default]
     NotRequested,
@@ -37,35 +37,37 @@ pub(in crate::node) enum Leave {
 
 /// What the components of a node still have.
 #[derive(Default)]
-pub(in crate::node) struct Survey {
+pub struct Survey {
     /// Leases and bundles of placement groups, with a text for users.
-    pub(in crate::node) leases: Vec<(Option<LeaseId>, String)>,
-    pub(in crate::node) workers: usize,
+    pub leases: Vec<(Option<LeaseId>, String)>,
+    pub workers: usize,
     /// Objects of which this node may have the last copy.
-    pub(in crate::node) objects: Vec<NeededObject>,
+    pub objects: Vec<NeededObject>,
     /// Managed actors that no other node could take over now.
-    pub(in crate::node) actors: usize,
+    pub actors: usize,
     /// Jobs with a driver on this node.
-    pub(in crate::node) jobs: Vec<JobId>,
+    pub jobs: Vec<JobId>,
     /// Other connected nodes.
-    pub(in crate::node) nodes: Vec<NodeId>,
-    pub(in crate::node) leave: Leave,
+    pub nodes: Vec<NodeId>,
+    pub leave: Leave,
     /// The submissions that run here.
-    pub(in crate::node) submissions: Vec<u64>,
+    pub submissions: Vec<u64>,
     /// Whether a lease is for tasks.
-    pub(in crate::node) runs_tasks: bool,
+    pub runs_tasks: bool,
     /// Whether the node must end in any case. It then does not wait for further nodes to join.
-    pub(in crate::node) is_terminating: bool,
+    pub is_terminating: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum DrainEffect {
+pub enum DrainEffect {
     /// Tell the components of this node whether a node is drained.
     Avoid(NodeId, bool),
     /// Tell all other nodes whether this one is drained.
     Announce(bool),
     /// Request a node to keep a copy.
     Adopt(NodeId, NeededObject),
+    /// Tell the actor manager whether the node may end at any moment.
+    Leaving(bool),
     /// Put what the node waits for into its load report.
     Report(Vec<String>),
     Send(NodeId, DrainMessage),
@@ -74,7 +76,7 @@ pub(super) enum DrainEffect {
     End,
 }
 
-pub(super) struct DrainerCore {
+pub struct DrainerCore {
     me: NodeId,
     draining: SortedSet<NodeId>,
     /// Other nodes that have requested the drain, until they acknowledge its completion.
@@ -89,10 +91,13 @@ pub(super) struct DrainerCore {
     clear_surveys: u32,
     /// Whether the last survey has found nothing left, and a reason to request the permit.
     is_ready: bool,
+    /// Whether the node has begun to end.
+    has_ended: bool,
 }
 
 impl DrainerCore {
-    pub(super) fn new(me: NodeId) -> Self {
+    #[must_use]
+    pub fn new(me: NodeId) -> Self {
         let (draining, adopters, staying) = (SortedSet::new(), SortedMap::new(), SortedMap::new());
         Self {
             me,
@@ -104,23 +109,29 @@ impl DrainerCore {
             ticks: 0,
             clear_surveys: 0,
             is_ready: false,
+            has_ended: false,
         }
     }
 
-    pub(super) fn is_draining(&self) -> bool {
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
         self.draining.contains(&self.me)
     }
 
     /// Whether the node lacks only the permit to leave.
-    pub(super) fn is_ready(&self) -> bool {
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
         self.is_draining() && self.is_ready
     }
 
-    pub(super) fn on_message(&mut self, from: NodeId, message: DrainMessage, effects: &mut Vec<DrainEffect>) {
+    pub fn on_message(&mut self, from: NodeId, message: DrainMessage, effects: &mut Vec<DrainEffect>) {
         match message {
+            // Other nodes would move their work to this one.
+            DrainMessage::Request(false) if self.has_ended => {}
             DrainMessage::Request(is_on) => {
                 self.set_draining(self.me, is_on, effects);
                 self.clear_surveys = 0;
+                effects.push(DrainEffect::Leaving(self.has_ended));
                 self.requesters.extend((from != self.me).then_some(from));
                 effects.push(DrainEffect::Announce(is_on));
             }
@@ -129,7 +140,9 @@ impl DrainerCore {
             }
             DrainMessage::CompletionSeen => {
                 let is_last = self.requesters.remove(&from) && self.requesters.is_empty();
-                effects.extend((is_last && self.clear_surveys >= CLEAR_SURVEYS_MIN).then_some(DrainEffect::End));
+                if is_last && self.clear_surveys >= CLEAR_SURVEYS_MIN {
+                    self.end(effects);
+                }
             }
             DrainMessage::IsDraining(is_on) => self.set_draining(from, is_on, effects),
             DrainMessage::ActorStays(lease, why) => drop(self.staying.insert(lease, why)),
@@ -151,7 +164,7 @@ impl DrainerCore {
         }
     }
 
-    pub(super) fn on_survey(&mut self, survey: &Survey, effects: &mut Vec<DrainEffect>) {
+    pub fn on_survey(&mut self, survey: &Survey, effects: &mut Vec<DrainEffect>) {
         if !self.is_draining() {
             return;
         }
@@ -171,12 +184,20 @@ impl DrainerCore {
             leave => leave == Leave::Permitted,
         };
         self.clear_surveys = if is_empty && may_leave { self.clear_surveys + 1 } else { 0 };
+        effects.push(DrainEffect::Leaving(self.clear_surveys > 0 || self.has_ended));
         effects.push(DrainEffect::Report(obstacles));
         if self.clear_surveys >= CLEAR_SURVEYS_MIN {
             self.requesters.retain(|node| survey.nodes.contains(node) && self.clear_surveys < CLEAR_SURVEYS_MAX);
             effects.extend(self.requesters.iter().map(|node| DrainEffect::Send(*node, DrainMessage::Completed)));
-            effects.extend(self.requesters.is_empty().then_some(DrainEffect::End));
+            if self.requesters.is_empty() {
+                self.end(effects);
+            }
         }
+    }
+
+    fn end(&mut self, effects: &mut Vec<DrainEffect>) {
+        self.has_ended = true;
+        effects.push(DrainEffect::End);
     }
 
     /// Returns the number of objects without a copy elsewhere.

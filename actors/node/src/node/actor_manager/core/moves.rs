@@ -99,8 +99,16 @@ impl Record {
 }
 
 impl ActorManagerCore {
+    /// A node that is about to end begins no move, since the state would end with it. The next managing node moves the actor.
+    pub fn on_leaving(&mut self, is_leaving: bool) {
+        self.is_leaving = is_leaving;
+    }
+
     /// The node of a lease is drained. It repeats this request.
     pub fn on_vacate(&mut self, now: Millis, lease: LeaseId, effects: &mut Vec<ActorManagerEffect>) {
+        if self.is_leaving {
+            return;
+        }
         let Some(actor) = self.phases.holder(lease) else {
             return self.lose_targets(&|host| host.node == lease.node, effects);
         };

@@ -12,8 +12,8 @@ use crate::{
 
 /// The rounds for which a replica may lack a leader or committed entries: 2 s. An election or a slow write takes less.
 const PATIENCE_ROUNDS: u32 = 10;
-/// The rounds for which a replica must stay open after a failure. One with a full disk opens and fails in turn.
-const RECOVERY_ROUNDS: u32 = 5;
+/// The rounds for which a replica must stay open after a failure: 5 s. One with a full disk opens, and fails again a second later.
+const RECOVERY_ROUNDS: u32 = 25;
 
 /// The entry that a follower must reach next, and the rounds for which it has not.
 #[derive(Default)]

@@ -142,7 +142,9 @@ impl LocalSchedulerCore {
     ) {
         match frame {
             PlacementGroupMessage::Prepare { group, round, bundles, job } => {
-                let is_admitted = self.keeps_room_for_group(group) || self.admit(now, group, job, &bundles);
+                // The request may be older than the drain, which may be about to end the node.
+                let is_admitted =
+                    !self.is_draining() && (self.keeps_room_for_group(group) || self.admit(now, group, job, &bundles));
                 let taken = is_admitted && self.prepare(now, from, group, job, &bundles);
                 effects
                     .push(LocalSchedulerEffect::Group(from, PlacementGroupMessage::Prepared { group, round, taken }));

@@ -142,6 +142,12 @@ impl LocalSchedulerCore {
         !self.leases.is_empty() || self.groups.bundle_count() > 0
     }
 
+    /// The number of reserved bundles.
+    #[must_use]
+    pub fn bundle_count(&self) -> usize {
+        self.groups.bundle_count()
+    }
+
     /// The oldest leases, for users.
     #[must_use]
     pub fn held(&self) -> Vec<String> {
