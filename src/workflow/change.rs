@@ -95,7 +95,7 @@ impl Change<'_> {
     fn add(&mut self, entry: Entry) {
         match &entry {
             Entry::Finished { phase, .. } => self.on_end(phase),
-            Entry::StartedOver { .. } => self.forget_answers(),
+            Entry::StartedOver { .. } => self.forget_answers(|_| true),
             _ => {}
         }
         self.run.apply(entry.clone());
@@ -131,15 +131,19 @@ impl Change<'_> {
         }
         self.run.watchers.iter().for_each(|watcher| tell_end(watcher.clone(), phase));
         self.leave_queue();
-        if !matches!(phase, Phase::Failed(_)) {
-            self.forget_answers();
+        match phase {
+            Phase::Failed(_) => {}
+            Phase::NotStarted => self.forget_answers(|_| true),
+            // The call of a dropped attempt may still be on its way. So its answer lasts until the run is deleted.
+            _ => self.forget_answers(|step| !step.was_dropped()),
         }
         myself().cancel_reminder(WAKE);
     }
 
-    /// No step can run again.
-    fn forget_answers(&self) {
-        Effects::of_call(|effects| effects.forget(self.run.steps.values().flat_map(|step| &step.answers)));
+    /// These steps cannot run again.
+    fn forget_answers(&self, is_over: fn(&StepState) -> bool) {
+        let steps = self.run.steps.values().filter(|step| is_over(step));
+        Effects::of_call(|effects| effects.forget(steps.flat_map(|step| &step.answers)));
     }
 
     fn leave_queue(&self) {

@@ -47,6 +47,7 @@ fn check(key: RunKey, run: &RunState) -> Option<StoppedRun> {
     }
     let (pass, returned) = Player::replay(key.clone(), run.clone());
     let pass = pass.lock();
+    let changed_steps = pass.changed_steps(matches!(returned, Poll::Ready(Ok(_))));
     let reason = match returned {
         Poll::Ready(Err(reason)) => Some(reason),
         Poll::Ready(Ok(result)) => pass.obstacle_to_end(result.is_err()),
@@ -54,5 +55,5 @@ fn check(key: RunKey, run: &RunState) -> Option<StoppedRun> {
     };
     let reason = pass.misfit.clone().or_else(|| pass.conflict()).or(reason)?;
     let (workflow, id) = key;
-    Some(StoppedRun { workflow, id, version: run.version.max(1), reason, changed_steps: pass.changed_steps() })
+    Some(StoppedRun { workflow, id, version: run.version.max(1), reason, changed_steps })
 }

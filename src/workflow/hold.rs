@@ -5,11 +5,12 @@
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use actinic_actors::entities::core::run::RunState;
+use actinic_actors::entities::core::run::{RunState, Site};
 
 #[derive(Clone)]
 struct Inserted {
     stem: Arc<str>,
+    site: Site,
     slot: usize,
     /// Until then its branch had ended at its failure.
     steps_at_retry: u64,
@@ -18,10 +19,10 @@ struct Inserted {
 /// The inserted steps that have led to one, including itself.
 type Path = Vec<Inserted>;
 
-/// Whether two paths part at steps with one stem, and the first has reached its step earlier.
+/// Whether two paths part at steps with one stem and site, and the first has reached its step earlier.
 fn is_earlier_twin(one: &Path, other: &Path) -> bool {
     let parting = one.iter().zip(other).find(|(one, other)| one.slot != other.slot);
-    parting.is_some_and(|(one, other)| one.stem == other.stem && one.slot < other.slot)
+    parting.is_some_and(|(one, other)| one.stem == other.stem && one.site == other.site && one.slot < other.slot)
 }
 
 #[derive(Default)]
@@ -47,6 +48,11 @@ impl Hold {
         !self.open.is_empty()
     }
 
+    /// Whether the branch that continues now can have stored steps ahead.
+    pub(super) fn may_insert(&self) -> bool {
+        !self.is_after_newer_outcome
+    }
+
     /// Whether the branch of this slot waits for inserted steps.
     pub(super) fn delays(&self, number: usize) -> bool {
         self.is_active() && !self.open.contains_key(&number)
@@ -57,6 +63,7 @@ impl Hold {
         &mut self,
         number: usize,
         stem: &str,
+        site: Site,
         until: Option<u64>,
         step: &str,
         run: &RunState,
@@ -69,7 +76,7 @@ impl Hold {
         let until = *self.until.get_or_insert(until?);
         let mut path = self.current.clone();
         let steps_at_retry = stored.map_or(0, |stored| stored.steps_at_retry);
-        path.push(Inserted { stem: stem.into(), slot: number, steps_at_retry });
+        path.push(Inserted { stem: stem.into(), site, slot: number, steps_at_retry });
         self.open.insert(number, path);
         Some(until)
     }

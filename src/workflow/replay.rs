@@ -141,7 +141,7 @@ impl Replay {
             Some(stored) => self.reach_stored(stem, &step, stored, here, run),
             None => self.reach_new(stem, &step, site, run),
         };
-        let holds_until = self.hold.on_reach(self.count, stem, holds_until, &step, run);
+        let holds_until = self.hold.on_reach(self.count, stem, site, holds_until, &step, run);
         (step, Position { holds_until, ..here })
     }
 
@@ -183,7 +183,7 @@ impl Replay {
     /// Returns [`Position::holds_until`].
     fn reach_new(&mut self, stem: &str, step: &str, site: Site, run: &RunState) -> Option<u64> {
         self.has_new_signal |= kind_and_name(step).0 == "signal";
-        let is_inserted = self.has_overdue_step(run);
+        let is_inserted = self.hold.may_insert() && self.has_overdue_step(run);
         let uses = self.uses.get_mut(stem)?;
         let moved_to = uses.moved.get(&self.frontier).copied();
         let follows_namesake = uses.last_place.take() == Some(self.frontier);

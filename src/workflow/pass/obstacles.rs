@@ -66,9 +66,14 @@ impl Pass {
         self.replay.conflicts.clear();
     }
 
-    /// The names of the stored steps that stop the run.
-    pub(in crate::workflow) fn changed_steps(&self) -> Vec<String> {
-        let lost = self.replay.lost_steps(&self.run).map(|step| kind_and_name(step).1);
+    /// The names of the stored steps that stop the run. A function that `has_returned` reaches no further one.
+    pub(in crate::workflow) fn changed_steps(&self, has_returned: bool) -> Vec<String> {
+        let lost: Vec<&String> = if has_returned {
+            self.replay.missing(&self.run).collect()
+        } else {
+            self.replay.lost_steps(&self.run).collect()
+        };
+        let lost = lost.into_iter().map(|step| kind_and_name(step).1);
         let in_conflict = self.conflicts().filter(|conflict| self.stops_at(conflict)).map(|conflict| &*conflict.name);
         let names: BTreeSet<&str> = lost.chain(in_conflict).collect();
         names.into_iter().map(str::to_owned).collect()

@@ -464,14 +464,16 @@ impl RunState {
         if self.is_final() {
             let Self { phase, started_ms, mut steps, version, origin, .. } = std::mem::take(self);
             let first = (steps.len() as u64).saturating_sub(KEPT_STEPS_MAX);
-            steps.retain(|_, step| step.number >= first);
             for step in steps.values_mut() {
                 step.position = None;
-                step.answers.clear();
+                if !step.was_dropped() {
+                    step.answers.clear();
+                }
                 if let Some((.., outcome @ StepOutcome::Value(_))) = &mut step.end {
                     *outcome = StepOutcome::Empty;
                 }
             }
+            steps.retain(|_, step| step.number >= first || !step.answers.is_empty());
             *self = Self { phase, started_ms, steps, version, origin, ..Self::default() };
         }
     }
