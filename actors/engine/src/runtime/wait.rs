@@ -8,7 +8,10 @@
 
 use std::{
     cell::Cell,
-    sync::{atomic::AtomicU32, Arc, OnceLock, Weak},
+    sync::{
+        atomic::{AtomicU32, AtomicU64, Ordering},
+        Arc, OnceLock, Weak,
+    },
     task::Waker,
     time::Instant,
 };
@@ -41,6 +44,8 @@ pub enum WaitKind {
     Await,
 }
 
+static NEXT_PLACE: AtomicU64 = AtomicU64::new(1);
+
 enum Sleeper {
     Thread(Arc<Latch>),
     Future(Waker),
@@ -48,6 +53,9 @@ enum Sleeper {
 
 pub(super) struct Wait {
     pub(super) kind: WaitKind,
+    /// Its place among the waits of its task, which has one wait that blocks and any number of futures. An address would order them
+    /// differently in each run of a simulation.
+    pub(super) place: u64,
     pub(super) objects: Vec<Arc<dyn Object>>,
     /// The methods and constructors that wait, with their actors.
     pub(super) calls: Vec<(TaskId, ActorId)>,
@@ -70,6 +78,7 @@ impl Wait {
         let sleeper = Sleeper::Thread(Latch::after(1));
         Arc::new(Self {
             kind: WaitKind::Get,
+            place: 0,
             objects: vec![object],
             calls: Vec::new(),
             holders: Vec::new(),
@@ -173,7 +182,8 @@ impl OpenWait {
         let holders = if is_endless && engine.config.cluster.is_none() { held_resources::here() } else { Vec::new() };
         let blocks_worker = kind != WaitKind::Await && threads::worker::is_worker_thread();
         let (age, error) = Default::default();
-        let wait = Arc::new(Wait { kind, objects, calls, holders, blocks_worker, age, task, sleeper, error });
+        let place = if kind == WaitKind::Await { NEXT_PLACE.fetch_add(1, Ordering::Relaxed) } else { 0 };
+        let wait = Arc::new(Wait { kind, place, objects, calls, holders, blocks_worker, age, task, sleeper, error });
         let mut search = Search::default();
         let mut graph = engine.waits.lock();
         graph.enter(&frames, &wait, &mut search).map_err(|cycle| TaskErrorKind::Deadlock { cycle })?;

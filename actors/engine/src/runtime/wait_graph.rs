@@ -33,19 +33,10 @@ const VISITS_MAX: usize = 10_000;
 /// The maximum number of concurrent actors in a cycle.
 const CONCURRENT_MAX: usize = 4;
 
-/// The place of a wait among those of its task. A task has one wait that blocks, and any number of futures.
-fn place_of(wait: &Arc<Wait>) -> usize {
-    if wait.kind == WaitKind::Await {
-        Arc::as_ptr(wait).addr()
-    } else {
-        0
-    }
-}
-
 #[derive(Default)]
 pub struct WaitGraph {
     /// By task and place, each with the name of its task.
-    waits: SortedMap<(TaskId, usize), (&'static str, Arc<Wait>)>,
+    waits: SortedMap<(TaskId, u64), (&'static str, Arc<Wait>)>,
     /// The number of threads that are blocked in a task.
     pub(super) blocked: usize,
     /// Whether a search for deadlocks among long waits is due.
@@ -132,20 +123,20 @@ impl WaitGraph {
             }
         }
         // In effect, the outer tasks wait for the same objects.
-        self.waits.extend(frames.iter().map(|(id, name)| ((*id, place_of(wait)), (*name, wait.clone()))));
+        self.waits.extend(frames.iter().map(|(id, name)| ((*id, wait.place), (*name, wait.clone()))));
         self.blocked += usize::from(wait.kind != WaitKind::Await);
         Ok(())
     }
 
     /// These tasks no longer wait.
     pub(super) fn leave(&mut self, frames: &[(TaskId, &'static str)], wait: &Arc<Wait>) {
-        frames.iter().for_each(|(id, _)| _ = self.waits.remove(&(*id, place_of(wait))));
+        frames.iter().for_each(|(id, _)| _ = self.waits.remove(&(*id, wait.place)));
         self.blocked -= usize::from(wait.kind != WaitKind::Await);
     }
 
     /// The waits of a task, each with its name. One that blocks is first.
     pub(super) fn of(&self, task: TaskId) -> impl Iterator<Item = &(&'static str, Arc<Wait>)> {
-        self.waits.range((task, 0)..=(task, usize::MAX)).map(|(_, wait)| wait)
+        self.waits.range((task, 0)..=(task, u64::MAX)).map(|(_, wait)| wait)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (TaskId, &Arc<Wait>)> {
