@@ -1,15 +1,20 @@
 //! `Hold`: keeps the order of a replay while steps are open that a changed function has *inserted* before stored ones.
 //!
 //! An inserted step delays its branch. So the older outcomes of other branches wait until that branch has reached its stored steps.
-//! Branches with the same inserted step and no keys are *twins*. They continue in the order in which they have begun.
+//! Branches with the same steps and no keys are *twins*. After their inserted steps, they continue in the order in which they have begun.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
-use actinic_actors::entities::core::run::{RunState, Site};
+use actinic_actors::entities::core::run::{has_effects, kind_and_name, Position, RunState, Site};
 
 #[derive(Clone)]
 struct Inserted {
-    stem: Arc<str>,
+    /// The part of its key that the same step of a twin has, too.
+    likeness: Arc<str>,
     site: Site,
     slot: usize,
     /// Until then its branch had ended at its failure.
@@ -19,10 +24,26 @@ struct Inserted {
 /// The inserted steps that have led to one, including itself.
 type Path = Vec<Inserted>;
 
-/// Whether two paths part at steps with one stem and site, and the first has reached its step earlier.
+/// Whether two paths part at steps that are alike, and the first has reached its step earlier.
 fn is_earlier_twin(one: &Path, other: &Path) -> bool {
     let parting = one.iter().zip(other).find(|(one, other)| one.slot != other.slot);
-    parting.is_some_and(|(one, other)| one.stem == other.stem && one.site == other.site && one.slot < other.slot)
+    parting
+        .is_some_and(|(one, other)| one.likeness == other.likeness && one.site == other.site && one.slot < other.slot)
+}
+
+/// Whether twins have reached a step right after the outcome at `place`. Only the first `count` steps of the run are examined.
+fn has_twins_after(place: u64, count: u64, run: &RunState) -> bool {
+    let mut seen = BTreeSet::new();
+    for (key, step) in run.steps.iter().filter(|(_, step)| step.number < count) {
+        let Some(Position { site: Site(build, code), .. }) = step.position.filter(|first| first.after == place) else {
+            continue;
+        };
+        let stem = key.trim_end_matches(|char: char| char.is_ascii_digit());
+        if !seen.insert((stem, build, code)) {
+            return true;
+        }
+    }
+    false
 }
 
 #[derive(Default)]
@@ -33,6 +54,8 @@ pub(super) struct Hold {
     until: Option<u64>,
     /// The number of steps that the run had begun before the hold.
     older_steps: u64,
+    /// Whether the stored steps behind the inserted ones are those of twins. Their inserted steps may still differ in name or key.
+    has_twins_ahead: bool,
     /// That of the inserted step that has ended last.
     current: Path,
     /// Whether the last outcome was of a step that is not inserted, and newer than the hold. No older step can follow it.
@@ -63,7 +86,7 @@ impl Hold {
         &mut self,
         number: usize,
         stem: &str,
-        site: Site,
+        here: Position,
         until: Option<u64>,
         step: &str,
         run: &RunState,
@@ -73,10 +96,19 @@ impl Hold {
         if self.until.is_none() {
             self.older_steps = stored.map_or(run.steps.len() as u64, |stored| stored.number);
         }
+        if self.until.is_none() && until.is_some() {
+            self.has_twins_ahead = has_twins_after(here.after, self.older_steps, run);
+        }
         let until = *self.until.get_or_insert(until?);
+        let (kind, name) = kind_and_name(step);
+        let likeness = match self.has_twins_ahead {
+            true if has_effects(step) => kind.into(),
+            true => format!("{kind} {name}").into(),
+            false => stem.into(),
+        };
         let mut path = self.current.clone();
         let steps_at_retry = stored.map_or(0, |stored| stored.steps_at_retry);
-        path.push(Inserted { stem: stem.into(), site, slot: number, steps_at_retry });
+        path.push(Inserted { likeness, site: here.site, slot: number, steps_at_retry });
         self.open.insert(number, path);
         Some(until)
     }

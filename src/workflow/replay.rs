@@ -141,7 +141,7 @@ impl Replay {
             Some(stored) => self.reach_stored(stem, &step, stored, here, run),
             None => self.reach_new(stem, &step, site, run),
         };
-        let holds_until = self.hold.on_reach(self.count, stem, site, holds_until, &step, run);
+        let holds_until = self.hold.on_reach(self.count, stem, here, holds_until, &step, run);
         (step, Position { holds_until, ..here })
     }
 

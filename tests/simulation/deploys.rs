@@ -118,6 +118,27 @@ async fn added_branches_stop_no_run(sim: Simulation) {
 }
 
 #[remote(workflow)]
+async fn vetted(steps: Steps, (): ()) -> Result<Vec<String>, StepError> {
+    let branch = async |number: u64| {
+        if is_new_build() {
+            steps.keyed(number).run("check", |_| act("check", 3 - number)).await?;
+        }
+        steps.run("book", |_| act(format!("book {number}"), 0)).await
+    };
+    let booked = join_all((0..3).map(branch)).await;
+    wait_for_go(&steps).await?;
+    booked.into_iter().collect()
+}
+
+#[actinic::test(seeds = 1)]
+async fn added_steps_with_keys_mix_up_no_branches_without_keys(sim: Simulation) {
+    start_and_deploy(&sim, || vetted("a"), ()).await;
+    let booked = ["book 0", "book 1", "book 2"].map(str::to_owned).to_vec();
+    assert_eq!(go(&sim, || vetted("a")).await, Status::Done(booked));
+    assert_eq!(effects().len(), 6);
+}
+
+#[remote(workflow)]
 async fn cheapest(steps: Steps, (): ()) -> Result<(bool, String), StepError> {
     let fast = Box::pin(async { (true, steps.run("quote", |_| act("fast", 1)).await) });
     let slow = Box::pin(async { (false, steps.run("quote", |_| act("slow", 9)).await) });
