@@ -57,8 +57,8 @@ fn last(block: Vec<u8>) -> u8 {
     block[block.len() - 1]
 }
 
-#[test]
-fn a_deleted_spill_file_is_a_lost_copy_for_other_nodes() {
+/// The tasks that read the objects need this amount of a resource.
+fn read_deleted_spill_files(resource: &str, amount: f64) {
     let (spills, notes) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let head = NodeBuilder::head().resource("CPU", 1.0).resource("head", 1.0).gcs_replicas(1).spawn().unwrap();
     let joining = NodeBuilder::join(&head.card.address).token(&head.card.token).spill_dir(spills.path());
@@ -79,10 +79,20 @@ fn a_deleted_spill_file_is_a_lost_copy_for_other_nodes() {
         wait_until("the cleaner is done", || fs::remove_dir_all(&folder).is_ok());
     }
     for (value, block) in (0..).zip(&blocks) {
-        let reader = last.options().resource("head", 0.5);
+        let reader = last.options().resource(resource, amount);
         assert_eq!(rt.get_timeout(reader.remote(block), PATIENCE), Ok(value));
     }
     assert!((0..8).any(|value| runs(notes.path(), &value.to_string()) == 2));
+}
+
+#[test]
+fn a_deleted_spill_file_is_a_lost_copy_for_other_nodes() {
+    read_deleted_spill_files("head", 0.5);
+}
+
+#[test]
+fn a_reader_of_a_deleted_spill_file_leaves_its_resources_to_the_new_run() {
+    read_deleted_spill_files("small", 2.0);
 }
 
 /// Its first attempt panics after three items. With `shuffles`, the second one has another order.

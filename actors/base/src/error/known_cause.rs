@@ -27,6 +27,8 @@ pub enum KnownCause {
     RefusedRow,
     /// A node has ended a worker because its grace time was over.
     PlannedEnd,
+    /// The spill file of an object is missing or damaged, so its node needs another copy.
+    LostFile,
 }
 
 /// What surrounds the name of a task or method in a [`KnownCause::TimeLimit`].
@@ -45,6 +47,7 @@ impl KnownCause {
             Self::Drain => "; it has refused ",
             Self::RefusedRow => "a table has refused a row",
             Self::PlannedEnd => "the grace time of its node is over",
+            Self::LostFile => "its spill file is lost",
         }
     }
 
@@ -52,7 +55,7 @@ impl KnownCause {
     #[must_use]
     pub fn is_in(self, reason: &str) -> bool {
         match self {
-            Self::TimeLimit | Self::RefusedRow => reason.starts_with(self.mark()),
+            Self::TimeLimit | Self::RefusedRow | Self::LostFile => reason.starts_with(self.mark()),
             Self::RepeatedCrashes | Self::EarlyMessage => reason == self.mark(),
             Self::UnloadableState | Self::FailedConstructor | Self::PanicInStart | Self::Drain | Self::PlannedEnd => {
                 reason.contains(self.mark())

@@ -50,7 +50,7 @@ use self::{
     transfer::{Served, TransferConnections},
 };
 use crate::{
-    error::sentence,
+    error::{sentence, KnownCause},
     node::NodeShared,
     protocol::{
         objects::{GrantedReservation, ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
@@ -391,11 +391,12 @@ impl ObjectManager {
         let me = ctx.address();
         spawn::blocking(move || {
             let view = sealed.view();
-            let is_lost = view.as_ref().is_err_and(StoreError::is_lost_file);
-            let found = ViewFound { stored, reader, request, view: view.map_err(|error| sentence(&error)) };
-            match is_lost {
-                true => me.do_send(FileLost(stored, Some(found))),
-                false => me.do_send(found),
+            match view {
+                Err(error) if error.is_lost_file() => {
+                    let view = Err(format!("{}: {}", KnownCause::LostFile.mark(), sentence(&error)));
+                    me.do_send(FileLost(stored, Some(ViewFound { stored, reader, request, view })));
+                }
+                view => me.do_send(ViewFound { stored, reader, request, view: view.map_err(|error| sentence(&error)) }),
             }
         });
     }

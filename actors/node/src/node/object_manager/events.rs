@@ -145,7 +145,8 @@ pub(super) struct ViewFound {
     pub(super) view: Result<SharedView, String>,
 }
 
-/// A read has found the file of a spilled object missing or damaged. If a process has asked, the read fails afterwards.
+/// A read has found the file of a spilled object missing or damaged. If a process has asked, the read fails afterwards,
+/// and that process asks again.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct FileLost(pub(super) StoredId, pub(super) Option<ViewFound>);

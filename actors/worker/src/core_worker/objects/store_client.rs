@@ -28,7 +28,7 @@ use crate::{
         ports::ValueEvents,
     },
     data::codec::{AnyRef, Encoded},
-    error::{sentence, TaskError, TaskErrorKind},
+    error::{sentence, KnownCause, TaskError, TaskErrorKind},
     net::connection::FrameSender,
     protocol::{
         objects::{GrantedReservation, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
@@ -337,8 +337,7 @@ impl ObjectClient {
         self.ask(ObjectRequest::Pin { request, stored, owner, bytes, is_argument });
     }
 
-    /// The node that lent the object has lost the connection to this process's node. That node will notice soon, and then pins the
-    /// object elsewhere.
+    /// The object's file is lost, or the node that lent it has lost the connection. This process's node soon looks for another copy.
     fn pin_again(self: &Arc<Self>, asked: PinAsked) {
         let client = self.clone();
         spawn::local(async move {
@@ -362,9 +361,10 @@ impl ObjectClient {
             ObjectUpdate::Pinned { request, place } => {
                 let Some(asked) = self.state.lock().pinning.remove(&request) else { return };
                 let is_borrowed = place.as_ref().is_ok_and(|place| place.mapping_lock.is_some());
+                let has_lost_file = place.as_ref().is_err_and(|why| KnownCause::LostFile.is_in(why));
                 let pin = || Pin { client: self.clone(), stored: asked.stored };
                 let view = place.and_then(|place| self.view(&place, asked.bytes as usize, pin()));
-                if view.is_err() && is_borrowed && asked.failures < PIN_AGAIN_MAX {
+                if view.is_err() && (is_borrowed || has_lost_file) && asked.failures < PIN_AGAIN_MAX {
                     return self.pin_again(asked);
                 }
                 let PinAsked { object, then, .. } = asked;

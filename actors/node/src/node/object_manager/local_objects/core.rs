@@ -166,6 +166,8 @@ pub struct LocalObjectsCore {
     indices: Indices,
     /// Pins of objects in the memory of lost nodes.
     orphans: SortedMap<(StoredId, ProcessId), u32>,
+    /// Objects that were sealed here, and have lost their files. For this node they count as objects of another one.
+    lost: SortedSet<StoredId>,
     gone: DeadProcesses,
     /// Those of them that still map memory.
     mapping: SortedSet<ProcessId>,
@@ -176,7 +178,11 @@ impl LocalObjectsCore {
     pub fn new(me: NodeId) -> Self {
         let (entries, indices, orphans) = (SortedMap::new(), Indices::default(), SortedMap::new());
         let (gone, mapping) = (DeadProcesses::default(), SortedSet::new());
-        Self { me, next: 1, uses: 0, entries, indices, orphans, gone, mapping }
+        Self { me, next: 1, uses: 0, entries, indices, orphans, lost: SortedSet::new(), gone, mapping }
+    }
+
+    fn is_primary(&self, stored: StoredId) -> bool {
+        stored.node == self.me && !self.lost.contains(&stored)
     }
 
     // --- writers ---------------------------------------------------------------------------------------------------
@@ -255,7 +261,8 @@ impl LocalObjectsCore {
 
     /// The owner frees a copy.
     pub fn on_free(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
-        let Some(entry) = self.entries.get_mut(&stored).filter(|_| stored.node != self.me) else { return };
+        let is_copy = !self.is_primary(stored);
+        let Some(entry) = self.entries.get_mut(&stored).filter(|_| is_copy) else { return };
         if entry.phase == LocalObjectPhase::Pulling {
             return self.on_pull_failed(stored, "its owner has freed it", effects);
         }
@@ -276,9 +283,16 @@ impl LocalObjectsCore {
     /// A read of an object with a lost file has ended. The last one frees the object, so that no drain waits for it.
     pub fn forget_lost(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
         let is_unread = |entry: &Entry| entry.phase == LocalObjectPhase::Sealed && entry.pins.is_empty();
-        if self.entries.get(&stored).is_some_and(is_unread) {
-            self.remove(stored);
-            effects.push(LocalObjectsEffect::Free(stored));
+        match self.entries.get(&stored) {
+            Some(entry) if !is_unread(entry) => return,
+            Some(_) => {
+                self.remove(stored);
+                effects.push(LocalObjectsEffect::Free(stored));
+            }
+            None => {}
+        }
+        if stored.node == self.me {
+            self.lost.insert(stored);
         }
     }
 
@@ -297,7 +311,7 @@ impl LocalObjectsCore {
             return;
         }
         self.uses += 1;
-        let (here, reader) = (stored.node == self.me, Reader::Process(process));
+        let (here, reader) = (self.is_primary(stored), Reader::Process(process));
         let Some(entry) = self.entries.get_mut(&stored) else {
             if here {
                 let why = FREED.to_owned();
@@ -505,7 +519,7 @@ impl LocalObjectsCore {
     fn free_if_done(&mut self, stored: StoredId, effects: &mut Vec<LocalObjectsEffect>) {
         let is_unread = |entry: &&Entry| entry.phase == LocalObjectPhase::Sealed && entry.pins.is_empty();
         let Some(entry) = self.entries.get(&stored).filter(is_unread) else { return };
-        match stored.node == self.me {
+        match self.is_primary(stored) {
             true if !entry.holds.is_empty() || !entry.passed.is_empty() => return,
             false if !entry.unneeded => return self.indices.on_idle(stored, entry),
             _ => {}

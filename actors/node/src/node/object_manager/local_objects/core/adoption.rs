@@ -26,8 +26,9 @@ impl LocalObjectsCore {
         (owner, bytes): (ProcessId, u64),
         effects: &mut Vec<LocalObjectsEffect>,
     ) -> Adoption {
+        let is_primary = self.is_primary(stored);
         match self.entries.get_mut(&stored) {
-            _ if stored.node == self.me || self.gone.contains(&owner) => Adoption::Done,
+            _ if is_primary || self.gone.contains(&owner) => Adoption::Done,
             Some(Entry { borrowed: Some(_), .. }) => Adoption::Mapped,
             Some(Entry { phase: LocalObjectPhase::Sealed, .. }) => {
                 self.keep(stored, effects);

@@ -26,9 +26,9 @@ impl LocalObjectsCore {
     /// # Panics
     /// If an invariant does not hold.
     pub fn sanity_check(&self) {
-        self.indices.sanity_check(&self.entries, |stored| stored.node == self.me);
+        self.indices.sanity_check(&self.entries, |stored| self.is_primary(stored));
         for (stored, entry) in &self.entries {
-            let primary = stored.node == self.me;
+            let primary = self.is_primary(*stored);
             assert!(entry.pins.values().chain(entry.holds.values()).all(|count| *count > 0), "no count is zero");
             assert!(
                 entry.waiting.is_empty() || entry.phase != LocalObjectPhase::Sealed,
