@@ -22,6 +22,11 @@ fn grumble(line: String) {
 }
 
 #[remote]
+fn mumble() {
+    eprint!("no end of line");
+}
+
+#[remote]
 fn say_nothing() -> u32 {
     std::process::id()
 }
@@ -94,6 +99,7 @@ fn a_driver() {
         "held" => held(&rt),
         "actors" => actors(&rt),
         "print_at_exit" => return print_at_exit(&rt),
+        "mumble" => return rt.get(mumble.remote()).unwrap(),
         "abort" => drop(rt.get(&say_and_abort.options().max_retries(0).remote("last words".to_owned()))),
         other => panic!("no such program: {other}"),
     }
@@ -182,6 +188,11 @@ fn worker_output_is_complete_when_the_driver_exits_at_once() {
         workers.dedup();
         assert_eq!((lines(&printed).len(), workers.len()), (2_000, 2), "{printed}");
     }
+}
+
+#[test]
+fn the_last_output_of_a_task_needs_no_newline() {
+    assert_eq!(lines(&printed("mumble")), [("err", "mumble", "no end of line")]);
 }
 
 #[test]

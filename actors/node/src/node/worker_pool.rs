@@ -98,7 +98,7 @@ struct Running {
 
 /// Copies of a worker's output pipes, to check whether they are empty.
 struct Pipes {
-    driver: ProcessId,
+    writer: Arc<output::Writer>,
     pipes: Vec<OwnedFd>,
 }
 
@@ -214,17 +214,17 @@ impl WorkerPool {
         match start::start(&self.shared, worker, code, &self.core.variables_of(worker)) {
             Ok((child, log_label)) => {
                 let (stop, stopped) = oneshot::channel();
-                let (pid, pipes, driver) = (child.id().unwrap_or(0), output::pipes_of(&child), code.driver);
+                let pid = child.id().unwrap_or(0);
                 self.running.insert(worker, Running { stop, pid });
                 if let Some(Err(error)) =
                     self.shared.processes.cgroups.as_ref().map(|cgroups| cgroups.adopt(worker, pid))
                 {
                     crate::log!(warn, %error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
                 }
-                self.pipes.insert(worker, Pipes { driver, pipes });
-                let (node, job) = (self.shared.clone(), code.job);
+                let writer = Arc::new(output::Writer::new(self.shared.clone(), worker, code, log_label));
+                self.pipes.insert(worker, Pipes { writer: writer.clone(), pipes: output::pipes_of(&child) });
                 spawn::local(async move {
-                    let how = start::attend(child, log_label, stopped, &node, worker, (driver, job)).await;
+                    let how = start::attend(child, writer, stopped).await;
                     me.do_send(Exited { worker, how });
                 });
             }
@@ -238,11 +238,15 @@ impl WorkerPool {
     /// Confirms once the output pipes are empty. This runs on the thread that reads the pipes, so everything read from them has
     /// been forwarded.
     fn flush(&self, driver: ProcessId, others: Option<Vec<NodeId>>) {
-        let of_driver = self.pipes.values().filter(|of| of.driver == driver);
+        let of_driver = self.pipes.values().filter(|of| of.writer.driver == driver);
+        let writers: Vec<_> = of_driver.clone().map(|of| of.writer.clone()).collect();
         let pipes = of_driver.flat_map(|of| &of.pipes).filter_map(|pipe| pipe.try_clone().ok()).collect();
         let shared = self.shared.clone();
         spawn::local(async move {
             output::until_empty(pipes).await;
+            for writer in writers {
+                writer.end_lines();
+            }
             shared.router.to_process(driver, NodeToWorker::LogsFlushed { by: shared.spec.id, others });
         });
     }

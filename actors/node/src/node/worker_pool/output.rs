@@ -11,13 +11,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::JobId;
+use actinic_gcs::{JobId, WorkerId};
+use parking_lot::Mutex;
 use tokio::{net::unix::pipe::Receiver, process::Child};
 
 use crate::{
     label_page::LogLabel,
     node::{state_server::StateEvent, NodeShared},
-    protocol::{NodeToWorker, ProcessId, WorkerOutput},
+    protocol::{JobCode, NodeToWorker, ProcessId, WorkerOutput},
 };
 
 /// Bytes per message.
@@ -46,21 +47,35 @@ pub(super) async fn until_empty(mut pipes: Vec<OwnedFd>) {
 }
 
 pub(super) struct Writer {
-    pub(super) shared: Arc<NodeShared>,
-    pub(super) worker: ProcessId,
+    shared: Arc<NodeShared>,
+    worker: ProcessId,
     pub(super) driver: ProcessId,
-    pub(super) job: JobId,
-    pub(super) log_label: Option<LogLabel>,
+    job: JobId,
+    log_label: Option<LogLabel>,
+    /// Of its standard output, and of its standard error.
+    lines: [Mutex<LineBuffer>; 2],
 }
 
 impl Writer {
+    pub(super) fn new(shared: Arc<NodeShared>, worker: WorkerId, code: &JobCode, log_label: Option<LogLabel>) -> Self {
+        let worker = ProcessId { node: shared.spec.id, worker };
+        Self { shared, worker, driver: code.driver, job: code.job, log_label, lines: Default::default() }
+    }
+
+    /// Forwards the incomplete lines, too.
+    pub(super) fn end_lines(&self) {
+        for stderr in [false, true] {
+            self.lines[usize::from(stderr)].lock().end(|whole| self.forward(stderr, whole));
+        }
+    }
+
     /// Forwards everything from a pipe until its last writer has closed it.
     pub(super) async fn pass_on(self: Arc<Self>, pipe: OwnedFd, stderr: bool) {
         let pipe = match Receiver::from_owned_fd(pipe) {
             Ok(pipe) => pipe,
             Err(error) => return crate::log!(warn, %error, worker = %self.worker, "cannot read the output of a worker"),
         };
-        let mut lines = LineBuffer::default();
+        let lines = &self.lines[usize::from(stderr)];
         let mut part = vec![0; OUTPUT_BYTES_MAX];
         while pipe.readable().await.is_ok() {
             // Read only the bytes that were in the pipe before the label was read. Later ones may have another label.
@@ -69,17 +84,17 @@ impl Writer {
             let most = usize::try_from(there).unwrap_or(usize::MAX).clamp(1, OUTPUT_BYTES_MAX);
             match pipe.try_read(&mut part[..most]) {
                 Ok(0) => break,
-                Ok(read) if there > 0 => lines.add(name, &part[..read], |whole| self.forward(stderr, whole)),
+                Ok(read) if there > 0 => lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole)),
                 // The bytes arrived between the two calls, so their task has not ended yet.
                 Ok(read) => {
                     let name = self.log_label.as_ref().and_then(LogLabel::look);
-                    lines.add(name, &part[..read], |whole| self.forward(stderr, whole));
+                    lines.lock().add(name, &part[..read], |whole| self.forward(stderr, whole));
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(_) => break,
             }
         }
-        lines.end(|whole| self.forward(stderr, whole));
+        lines.lock().end(|whole| self.forward(stderr, whole));
     }
 
     fn forward(&self, stderr: bool, Written { name, bytes }: Written<'_>) {
@@ -132,7 +147,7 @@ impl LineBuffer {
         }
     }
 
-    /// The pipe was closed: passes on the incomplete last line.
+    /// Passes on the incomplete last line.
     fn end(&mut self, mut forward: impl FnMut(Written<'_>)) {
         if !self.begun.is_empty() {
             forward(Written { name: self.name.take(), bytes: &self.begun });

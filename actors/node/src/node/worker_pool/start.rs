@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::{JobId, WorkerId};
+use actinic_gcs::WorkerId;
 use rustix::process::{kill_process_group, Pid, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -26,7 +26,7 @@ use crate::{
     label_page::LogLabel,
     node::{submissions::package::LIBRARIES, NodeShared},
     options::Variables,
-    protocol::{JobCode, ProcessId},
+    protocol::JobCode,
     spawn,
 };
 
@@ -201,14 +201,9 @@ impl Drop for Group {
 /// Forwards the output of a worker until it ends, and returns its exit status. Ends the worker when `stopped` resolves.
 pub(super) async fn attend(
     mut child: Child,
-    log_label: Option<LogLabel>,
+    writer: Arc<Writer>,
     stopped: oneshot::Receiver<()>,
-    shared: &Arc<NodeShared>,
-    worker: WorkerId,
-    (driver, job): (ProcessId, JobId),
 ) -> Result<ExitStatus, String> {
-    let worker = ProcessId { node: shared.spec.id, worker };
-    let writer = Arc::new(Writer { shared: shared.clone(), worker, driver, job, log_label });
     let stdout = child.stdout.take().and_then(|out| out.into_owned_fd().ok());
     let stderr = child.stderr.take().and_then(|out| out.into_owned_fd().ok());
     let outputs: Vec<_> = [stdout.map(|out| (out, false)), stderr.map(|out| (out, true))]
