@@ -83,7 +83,44 @@ fn check_unsaved(exits: bool) {
     assert_eq!(result(learner.step(1_usize)), Ok((Some(14), 3)));
 }
 
+#[derive(Serialize, Deserialize)]
+struct Link {
+    inner: Vec<Link>,
+}
+
+#[remote(max_restarts = -1, checkpoint_every = 1)]
+#[derive(Serialize, Deserialize)]
+struct Chain(Vec<Link>);
+
+#[remote]
+impl Chain {
+    fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    /// Returns its length.
+    fn grow(&mut self, links: usize) -> usize {
+        for _ in 0..links {
+            self.0 = vec![Link { inner: std::mem::take(&mut self.0) }];
+        }
+        std::iter::successors(self.0.first(), |link| link.inner.first()).count()
+    }
+
+    fn crash(&mut self) {
+        panic!("a crash");
+    }
+}
+
 both! {
+    fn a_call_fails_if_its_state_is_too_deep_to_load(_rt: Runtime) {
+        let chain = Chain::remote();
+        assert_eq!(result(chain.grow(100_usize)), Ok(100));
+        let error = result(chain.grow(450_usize)).unwrap_err().to_string();
+        assert!(error.contains("nested 1024 levels deep"), "{error}");
+        result(chain.crash()).unwrap_err();
+        assert_eq!(result(chain.grow(1_usize)), Ok(101));
+    }
+
     fn a_call_fails_if_its_state_cannot_be_saved(_rt: Runtime) {
         check_unsaved(false);
     }

@@ -238,6 +238,24 @@ pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecEr
     Ok(slot.expect("invariant: decoding without an error fills the slot"))
 }
 
+/// Checks that a value can be decoded as far as its nesting goes.
+///
+/// # Errors
+/// Why it cannot, for users.
+pub fn check_nesting(parts: &Parts) -> Result<(), String> {
+    // Few values have so many bytes that can begin an array or a map.
+    let mut openings = parts.meta.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf));
+    if parts.meta.starts_with(&[raw::RAW_MARKER]) || openings.nth(usize::from(reader::DEPTH_MAX) - 1).is_none() {
+        return Ok(());
+    }
+    match Reader::new(&parts.meta, true).read::<serde::de::IgnoredAny>() {
+        Err(rmp_serde::decode::Error::DepthLimitExceeded) => {
+            Err(format!("it is nested {} levels deep; keep deep trees in a `Vec`", reader::DEPTH_MAX))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn decode_structured(
     parts: &Parts,
     of: TypeId,

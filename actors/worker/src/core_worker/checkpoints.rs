@@ -19,7 +19,7 @@ use super::{
     user_code::RunsUserCode,
 };
 use crate::{
-    data::codec::{AnyRef, Parts},
+    data::codec::{check_nesting, AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
     net::frame::STATE_BYTES_MAX,
     protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
@@ -170,6 +170,7 @@ impl ActorHost {
     }
 
     fn export_for_move(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
+        check_nesting(state)?;
         let is_detached = self.hosted.owner_of(actor).is_some_and(ProcessId::is_manager);
         if !is_detached || state.refs.is_empty() {
             return self.export_checkpoint(actor, state);

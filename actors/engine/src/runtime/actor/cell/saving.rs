@@ -104,6 +104,7 @@ impl ActorCell {
 
     fn encode(&self, checkpoints: &Checkpoints, state: &dyn Any) -> Result<(Parts, Bytes), String> {
         let state = checkpoints.save(state)?;
+        crate::data::codec::check_nesting(&state)?;
         let bytes = match self.node.managing_worker(self.id()) {
             Some(cluster) => cluster.clone().export_checkpoint(self.id(), &state)?,
             None => CheckpointHeader::default().encode(&state.meta, &state.buffers),
