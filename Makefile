@@ -194,7 +194,7 @@ sim-scale: #stress# The schedulers in virtual time, as up to 1,000 nodes; NODES=
 sim-recovery: #stress# Actors, lineage and the control store under 10,000 seeds of losses, then eight known bugs; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- recovery --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
 
-sim-maintenance: #stress# The control store under 10,000 seeds of overlapping drains, restarts, failed disks and losses of power; SEEDS=n, SEED=x.
+sim-maintenance: #stress# The control store and detached actors under 10,000 seeds of overlapping drains, restarts, failed disks and losses of power; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- maintenance --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
 
 sim-autoscaling: #stress# The autoscaler under 2,000 seeds of failing launches, lost nodes, stuck drains and restarts; SEEDS=n, SEED=x.

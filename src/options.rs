@@ -132,8 +132,8 @@ macro_rules! __task_options {
                 self
             }
 
-            /// Runs the direct and indirect children of the task in its placement group. Children with a scheduling
-            /// strategy stay outside, and so do named and detached actors.
+            /// Runs the direct and indirect children of the task in its placement group. Children with another scheduling
+            /// strategy than `Default` stay outside, and so do named and detached actors.
             pub fn capture_child_tasks(mut self, captures_: bool) -> Self {
                 $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
                     settings_.captures = captures_;
@@ -348,8 +348,8 @@ macro_rules! __actor_options {
                 self
             }
 
-            /// Runs the direct and indirect children of the actor in its placement group. Children with a scheduling
-            /// strategy stay outside, and so do named and detached actors.
+            /// Runs the direct and indirect children of the actor in its placement group. Children with another scheduling
+            /// strategy than `Default` stay outside, and so do named and detached actors.
             pub fn capture_child_tasks(mut self, captures_: bool) -> Self {
                 $crate::__private::RunSettings::change(&mut self.creation.options.labels, |settings_| {
                     settings_.captures = captures_;

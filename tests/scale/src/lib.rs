@@ -6,7 +6,7 @@
 //! the cores are constants in [`model`], with the place where they were measured.
 //!
 //! [`recovery`] is a second simulation, with the control store, calls of actors and lineage. [`maintenance`] is a third, with
-//! the placement of replicas while nodes stop and start. [`autoscaling`] has the autoscaler.
+//! the placement of replicas while nodes stop and start; [`recovery::planned`] adds detached actors. [`autoscaling`] has the autoscaler.
 //!
 //! The same seed gives the same events. Only the processor time of the cores depends on this machine.
 
