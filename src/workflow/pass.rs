@@ -21,7 +21,9 @@ use std::{
 
 use actinic_actors::entities::core::{
     ledger::UnixMs,
-    run::{kind_and_name, Entry, LastingAnswer, Position, RunKey, RunState, StepOutcome, StepState, Watcher},
+    run::{
+        has_effects, kind_and_name, Entry, LastingAnswer, Position, RunKey, RunState, StepOutcome, StepState, Watcher,
+    },
 };
 use actinic_actors::report::warn_once_for;
 use bytes::Bytes;
@@ -225,6 +227,9 @@ impl Pass {
         let (_, at_ms, outcome) = stored.end.clone()?;
         let is_in_hold = self.replay.hold.is_active();
         self.replay.on_release(number, place, &outcome);
+        if stored.is_added {
+            self.replay.forget_rehearsals();
+        }
         // The code behind an added step has run before, and must see the same time again.
         let is_added = is_in_hold || (stored.is_added && stored.position.is_some());
         self.slot(number).advance(Stage::Released(outcome));
@@ -277,6 +282,12 @@ impl Pass {
         // The run was past an inserted step before the cancel. The function must get there again to undo its work.
         let makes_up = slot.position.holds_until.is_some() && matches!(slot.want, Want::Attempt);
         self.run.is_cancelled && !slot.is_shielded && !makes_up
+    }
+
+    /// Whether the function has reached a new step with effects because of a failed one.
+    pub(super) fn acts_on_failure(&self) -> bool {
+        let is_new = |slot: &&Slot| has_effects(&slot.step) && !self.run.steps.contains_key(&slot.step);
+        self.slots.values().filter(is_new).any(|slot| slot.follows_failure)
     }
 
     /// The rehearsals have not found these stored steps.

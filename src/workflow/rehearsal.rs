@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::entities::core::run::{has_effects, made_up::Choices};
+use actinic_actors::entities::core::run::{has_effects, made_up::Choices, StepOutcome, StepState};
 use futures::FutureExt;
 use parking_lot::Mutex;
 
@@ -33,6 +33,8 @@ pub(super) struct Rehearsal {
     pub(super) choices: Choices,
     /// The stored steps that no rehearsal has reached.
     pub(super) missing: BTreeSet<String>,
+    /// Whether a new step follows from a failure, as a compensation does.
+    pub(super) acts_on_failure: bool,
 }
 
 /// Searches for the stored steps that a pass has not reached, and tells it which its function does not have.
@@ -42,11 +44,12 @@ pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
     let to_rehearse = |real: &Pass| real.replay.to_rehearse(&real.run);
     let Some(mut skipped) = to_rehearse(&real.lock()) else { return };
     let deadline = patience.map(|patience| tokio::time::Instant::now() + patience);
+    let acts_on_failure = real.lock().acts_on_failure();
     // Breadth first, so the lists with the fewest other choices than zero come first.
     let mut open = VecDeque::from([Vec::new()]);
     for _ in 0..REHEARSALS_MAX {
         let Some(given) = open.pop_front().filter(|_| !skipped.is_empty()) else { break };
-        let rehearsal = Rehearsal { choices: Choices { given, met: Vec::new() }, missing: skipped };
+        let rehearsal = Rehearsal { choices: Choices { given, met: Vec::new() }, missing: skipped, acts_on_failure };
         let copy = |real: &Pass| Pass::new(real.key.clone(), real.run.clone());
         let pass = Arc::new(Mutex::new(copy(&real.lock())));
         pass.lock().rehearsal = Some(rehearsal);
@@ -56,7 +59,8 @@ pub(super) async fn rehearse(real: &Mutex<Pass>, patience: Option<Duration>) {
                 None => drop(until_end(player).now_or_never()),
             }
         }
-        let Rehearsal { choices: Choices { given, met }, missing } = pass.lock().rehearsal.take().unwrap_or_default();
+        let Rehearsal { choices: Choices { given, met }, missing, .. } =
+            pass.lock().rehearsal.take().unwrap_or_default();
         let others =
             met.iter().enumerate().skip(given.len()).flat_map(|(at, count)| (1..*count).map(move |other| (at, other)));
         let lists = others.map(|(at, other)| [&given[..], &vec![0; at - given.len()], &[other]].concat());
@@ -88,14 +92,19 @@ pub(super) fn outcome<T: Data>(Awaited(pass, number): &Awaited, name: &str) -> O
     }
 }
 
+fn has_failed(step: &StepState) -> bool {
+    matches!(step.end, Some((.., StepOutcome::Failed(_))))
+}
+
 /// The source of a made-up value, or `Some(None)` for an error.
 fn choose(pass: &mut Pass, number: usize) -> Option<Option<&mut Choices>> {
-    let Rehearsal { choices, missing } = pass.rehearsal.as_mut()?;
+    let Rehearsal { choices, missing, acts_on_failure } = pass.rehearsal.as_mut()?;
     let step = &pass.slots[&number].step;
     missing.remove(step);
     let is_as_stored = match pass.run.steps.get(step) {
-        // The real outcome of an added step may lead past the stored ones.
-        Some(stored) if stored.end.is_some() => !stored.is_added || choices.next(2) == 0,
+        // A retry can still lead an added step to the stored ones, unless the function acts on its failure.
+        Some(stored) if stored.is_added && has_failed(stored) => *acts_on_failure || choices.next(2) == 0,
+        Some(stored) if stored.end.is_some() => true,
         // A made-up outcome comes at once, so it would win a race that the step has lost.
         Some(stored) if stored.was_dropped() => choices.next(2) == 0,
         _ => false,

@@ -268,6 +268,11 @@ impl Replay {
         are_inserted
     }
 
+    /// An added step has its real outcome, which may lead past the stored steps that the rehearsals have found.
+    pub(super) fn forget_rehearsals(&mut self) {
+        self.gone = None;
+    }
+
     /// The missing steps that no rehearsal has found.
     pub(super) fn lost_steps<'a>(&'a self, run: &'a RunState) -> impl Iterator<Item = &'a String> {
         self.missing(run).filter(|step| self.gone.as_ref().is_none_or(|gone| gone.contains(*step)))

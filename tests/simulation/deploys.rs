@@ -258,6 +258,38 @@ async fn a_function_that_returns_early_stops_its_run(sim: Simulation) {
 }
 
 #[remote(workflow)]
+async fn refused(mut steps: Steps, is_error: bool) -> Result<bool, StepError> {
+    steps.retries(1, Duration::ZERO);
+    steps.run("reserve", |_| act("reserve", 0)).await?;
+    let check = async |_| if is_error { Err("it is refused") } else { Ok(false) };
+    if is_new_build() && steps.run("check", check).await != Ok(true) {
+        steps.run("release", |_| act("release", 0)).await?;
+        return Ok(false);
+    }
+    steps.run("charge", |_| act("charge", 0)).await?;
+    wait_for_go(&steps).await?;
+    Ok(true)
+}
+
+async fn check_refusal(sim: Simulation, is_error: bool) {
+    start_and_deploy(&sim, || refused("a"), is_error).await;
+    let reason = reason_of(go(&sim, || refused("a")).await);
+    assert!(reason.contains("`release`") && reason.contains("run charge 1"), "{reason}");
+    assert_eq!(stopped(&sim).await[0].changed_steps, ["charge"]);
+    assert_eq!(effects(), ["reserve", "charge"]);
+}
+
+#[actinic::test(seeds = 1)]
+async fn the_refusal_of_an_added_step_undoes_no_part_of_a_run(sim: Simulation) {
+    check_refusal(sim, false).await;
+}
+
+#[actinic::test(seeds = 1)]
+async fn the_failure_of_an_added_step_undoes_no_part_of_a_run(sim: Simulation) {
+    check_refusal(sim, true).await;
+}
+
+#[remote(workflow)]
 async fn audited(steps: Steps, (): ()) -> Result<(), StepError> {
     if is_new_build() {
         steps.run("audit", |_| act("audit", 0)).await?;
