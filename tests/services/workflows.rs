@@ -198,7 +198,7 @@ fn open_runs_make_up_for_added_steps() {
     for (id, expected) in [("good", "screen 2, mail 1, ship 1"), ("fraud", "screen 2, refuse 1")] {
         growing(id).signal("go", ());
         if id == "fraud" {
-            let is_stopped = |status| matches!(status, Ok(Status::Running { error: Some(error), .. }) if error.contains("ends before"));
+            let is_stopped = |status| matches!(status, Ok(Status::Running { error: Some(error), .. }) if error.contains("reaches `refuse`"));
             wait_until("it stops, since it has charged", || is_stopped(block_on(growing(id).status())));
             for step in ["charge", "pack"] {
                 growing(id).allow_change(step).get().unwrap();
