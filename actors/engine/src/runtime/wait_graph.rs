@@ -130,7 +130,9 @@ impl WaitGraph {
 
     /// These tasks no longer wait.
     pub(super) fn leave(&mut self, frames: &[(TaskId, &'static str)], wait: &Arc<Wait>) {
-        frames.iter().for_each(|(id, _)| _ = self.waits.remove(&(*id, wait.place)));
+        for (id, _) in frames {
+            self.waits.remove(&(*id, wait.place));
+        }
         self.blocked -= usize::from(wait.kind != WaitKind::Await);
     }
 

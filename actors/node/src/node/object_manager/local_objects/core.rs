@@ -311,9 +311,10 @@ impl LocalObjectsCore {
             return;
         }
         self.uses += 1;
-        let (here, reader) = (self.is_primary(stored), Reader::Process(process));
+        let is_primary = self.is_primary(stored);
+        let reader = Reader::Process(process);
         let Some(entry) = self.entries.get_mut(&stored) else {
-            if here {
+            if is_primary {
                 let why = FREED.to_owned();
                 return effects.push(LocalObjectsEffect::Refuse { stored, reader, request, why });
             }
