@@ -1,5 +1,7 @@
 //! For the authors of libraries on Actinic, such as `actinic-serve` and `actinic-python`. Programs rarely need it.
 
+use std::path::Path;
+
 pub use actinic_actors::{
     data::codec::stored,
     environment::variable,
@@ -8,7 +10,7 @@ pub use actinic_actors::{
     format::FormatVersion,
     node::machine_memory,
     panics::lose_worker,
-    process_tree::cpu_time,
+    process_tree::{cpu_time, runnable_times},
     report::{warn, warn_once},
     runtime::library::{must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call},
 };
@@ -19,6 +21,26 @@ use crate::{Data, ObjectRef, Result, Runtime};
 /// The encoding of arguments and results: MessagePack, with large data in separate buffers.
 pub mod codec {
     pub use actinic_actors::data::codec::{decode, encode, from_slice, to_vec, CodecError, Encoded, Parts};
+}
+
+/// Checks a folder for results that must be local. It also [warns if the folder is temporary](warn_if_temporary).
+///
+/// # Errors
+/// The reason, if the path is a URL. If an earlier release has created a local folder with that name, it only warns.
+pub fn check_local_folder(folder: &Path) -> Result<(), String> {
+    warn_if_temporary(folder);
+    let text = folder.to_string_lossy();
+    let Some((scheme, _)) = text.split_once("://") else { return Ok(()) };
+    if !scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-".contains(letter)) {
+        return Ok(());
+    }
+    if !folder.is_dir() {
+        return Err("it is a URL; give the path of a local or mounted folder".to_owned());
+    }
+    warn(&format!(
+        "the results go below the local folder `{scheme}:`, and not to a URL; move them, and give their path"
+    ));
+    Ok(())
 }
 
 /// The task or call that computes an object. `None` if it belongs to another process, or if there is none any more.

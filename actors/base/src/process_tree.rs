@@ -64,3 +64,23 @@ pub fn cpu_time() -> Option<Duration> {
     let ticks = own.ticks + ProcessTree::read().take_descendants(own.id).iter().map(|child| child.ticks).sum::<u64>();
     Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
+
+/// For each thread of this process and of all that it has started: its id, and the time in which it has run or has waited for a
+/// processor. It is empty unless the system is Linux.
+#[must_use]
+pub fn runnable_times() -> Vec<(u32, Duration)> {
+    let mut times = Vec::new();
+    for process in ProcessTree::read().take_family(std::process::id()) {
+        let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+        times.extend(threads.filter_map(|thread| runnable_time(&thread)));
+    }
+    times
+}
+
+/// The file `schedstat` begins with the nanoseconds on a processor, and those in the run queue.
+fn runnable_time(thread: &fs::DirEntry) -> Option<(u32, Duration)> {
+    let id = thread.file_name().to_str()?.parse().ok()?;
+    let figures = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+    let nanoseconds = figures.split_whitespace().take(2).filter_map(|figure| figure.parse::<u64>().ok()).sum();
+    Some((id, Duration::from_nanos(nanoseconds)))
+}
