@@ -1,7 +1,7 @@
 """The encoded values of Actinic: MessagePack, with large data in separate buffers.
 
 A tensor is the list of a type code, a shape, and bytes or the index of a buffer. NumPy is imported for the first tensor.
-A data frame is a map with the one key `FRAME`; `value.rs` describes it.
+A data frame is a map with the one key `FRAME`, and an array of truth values one with the key `BOOLEANS`; `value.rs` describes them.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ ITEM_BYTES = (4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 2, 2)
 INLINE_BYTES_MAX = 256
 DEPTH_MAX = 128
 FRAME = "\0frame"
+BOOLEANS = "\0booleans"
 
 # The number that follows a marker: a value, or a length.
 NUMBERS = {marker: struct.Struct(">" + kind) for marker, kind in zip(range(0xCA, 0xD4), "fdBHIQbhiq")}
@@ -50,10 +51,9 @@ def dtype_of(code: int) -> Any:
 
 @functools.cache
 def code_of(dtype: Any) -> int:
-    name = "uint8" if dtype.name == "bool" else dtype.name
-    if name not in DTYPES:
+    if dtype.name not in DTYPES:
         raise TypeError(f"an array of {dtype} cannot be sent to Rust; convert it to numbers or to a list")
-    return DTYPES.index(name)
+    return DTYPES.index(dtype.name)
 
 
 class Reader:
@@ -115,6 +115,8 @@ class Reader:
         for _ in range(length):
             key = hashable(self.read())
             entries[key] = self.read()
+        if BOOLEANS in entries and hasattr(entries[BOOLEANS], "view"):
+            return entries[BOOLEANS].view("bool")
         return read_frame(*entries[FRAME]) if FRAME in entries else entries
 
     def read_list(self, length: int) -> Any:
@@ -214,6 +216,9 @@ class Writer:
             # `tolist` would turn nanoseconds into integers.
             self.write(array[()] if array.ndim == 0 else list(array) if array.dtype.kind in "Mm" else array.tolist(), depth + 1)
             return
+        if array.dtype.kind == "b":
+            self.write({BOOLEANS: array.view("uint8")}, depth)
+            return
         code = code_of(array.dtype)
         self.meta += bytes((0x93, code))
         self.write_length(0x90, 0xDD, array.ndim)
@@ -282,6 +287,9 @@ def frame_forms(frame: Any) -> Any:
         if not has_labels:
             return frame.tolist() if array is None else array
         frame = frame.to_frame("value" if frame.name is None else frame.name)
+    elif is_pandas and frame.index.names == [None] and frame.index.dtype.kind == "i":
+        # The numbers of the rows that a filter has left.
+        has_labels = False
     try:
         arrow = importlib.import_module("pyarrow")
     except ModuleNotFoundError:
@@ -314,4 +322,24 @@ def read_frame(stream: bytes | None, array: Any) -> Any:
     if array is not None:
         return array
     table = importlib.import_module("pyarrow").ipc.open_stream(stream).read_all()
-    return table.to_pandas() if importlib.import_module("importlib.util").find_spec("pandas") else table
+    if not importlib.import_module("importlib.util").find_spec("pandas"):
+        return table
+    frame = table.to_pandas()
+    for name, column in zip(table.column_names, table.columns):
+        if name in frame.columns and would_round(column.combine_chunks()):
+            frame[name] = importlib.import_module("pandas").arrays.ArrowExtensionArray(column)
+    return frame
+
+
+def would_round(column: Any, has_nulls: bool = False) -> bool:
+    """Whether `to_pandas` would change an integer. It converts those beside a null into floats."""
+    types = importlib.import_module("pyarrow").types
+    has_nulls = has_nulls or column.null_count > 0
+    if types.is_struct(column.type):
+        return any(would_round(field, has_nulls) for field in column.flatten())
+    if types.is_nested(column.type):
+        return hasattr(column, "values") and would_round(column.values)
+    if not has_nulls or not types.is_integer(column.type):
+        return False
+    extremes = importlib.import_module("pyarrow.compute").min_max(column).as_py().values()
+    return any(extreme is not None and abs(extreme) > 2**53 for extreme in extremes)

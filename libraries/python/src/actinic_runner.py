@@ -139,6 +139,22 @@ def load_callable(code: dict[str, Any]) -> Any:
     return functools.reduce(getattr, code["class"].split("."), importlib.import_module(code["module"]))
 
 
+def switch_off(names: list[str]) -> None:
+    """Passes `--no-NAME` to each parser of `argparse` that has this option. Another parser would refuse it."""
+    parser_class = importlib.import_module("argparse").ArgumentParser
+    parse = parser_class.parse_known_args
+
+    def parse_with_negations(parser: Any, args: Any = None, namespace: Any = None) -> Any:
+        options = parser._option_string_actions
+        negations = [f"--no-{name}" for name in names if f"--no-{name}" in options]
+        for name in names:
+            if f"--no-{name}" not in negations and parser.get_default(name.replace("-", "_")) is True:
+                print(f"actinic: `{name}` is false, but stays true, since the script has no option --no-{name}", file=sys.stderr)
+        return parse(parser, [*negations, *(sys.argv[1:] if args is None else args)], namespace)
+
+    parser_class.parse_known_args = parse_with_negations
+
+
 def run_as_main(module: str, /, *arguments: Any, **options: Any) -> None:
     """As `python -m`. The options become a command line for `argparse`."""
     sys.argv[1:] = map(str, arguments)
@@ -148,6 +164,8 @@ def run_as_main(module: str, /, *arguments: Any, **options: Any) -> None:
         elif value is not False and value is not None:
             # With a space, `-1e-05` would be another option.
             sys.argv.append(f"--{name}={value}")
+    if names := [name for name, value in options.items() if value is False]:
+        switch_off(names)
     try:
         importlib.import_module("runpy").run_module(module, run_name="__main__", alter_sys=True)
     except SystemExit as end:
@@ -226,7 +244,11 @@ class Runner:
                 self._loop.run_until_complete(asyncio.wait([task]))
 
     def create(self, code: dict[str, Any], args: Any) -> None:
-        self.target = apply(load_callable(code), args)
+        target = load_callable(code)
+        if code["adapter"] is None:
+            self.target = apply(target, args)
+        else:
+            self.target = importlib.import_module(code["adapter"]).adapt(target, args, apply)
         if type(self.target).__name__ == "coroutine":
             self.target = self._complete(self.target)
 

@@ -35,13 +35,13 @@
 //!
 //! | Python | Rust |
 //! |---|---|
-//! | an array of numbers | also nested `Vec`s, or a JSON value |
+//! | an array of numbers or truth values | also nested `Vec`s, or a JSON value |
 //! | a `dict` with integer keys | also a JSON value, with their texts |
 //! | an array of texts, times or objects | nested `Vec`s |
 //! | `datetime`, `date`, `time`, `numpy.datetime64` | their text in ISO 8601, as the types of `jiff` and `chrono` read it; `NaT` is `None` |
 //! | `timedelta`, `numpy.timedelta64` | `Duration`; a negative one is an error |
 //! | `Decimal`, `UUID`, `Path` | their text |
-//! | a data frame of pandas, Polars or PyArrow; a `Series` with labels | `RecordBatch`, with the labels as columns. It needs the package `pyarrow` |
+//! | a data frame of pandas, Polars or PyArrow; a `Series` with labels | `RecordBatch`, with the labels as columns, apart from the row numbers of a frame. It needs the package `pyarrow` |
 //! | such a frame with only numbers | also a `Tensor` without its labels, if one type holds all its numbers exactly |
 //!
 //! A tensor is copied into shared memory and out of it, so both sides may keep and change theirs. Its element type must match
@@ -52,8 +52,7 @@
 //!
 //! The interpreter is Python 3.10 or later. It needs NumPy only for tensors.
 //!
-//! `serde_json::Value` sorts its keys unless that crate has the feature `preserve_order`, so select columns by name:
-//! `DataFrame(rows)[columns]`. To return a frame as JSON, call its `to_dict("records")`.
+//! `serde_json::Value` sorts its keys, so pass the features of a model as a struct or a [`Value`]. To return a frame as JSON, call its `to_dict("records")`.
 #![deny(missing_docs)]
 
 mod actor;

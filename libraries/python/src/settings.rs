@@ -32,6 +32,9 @@ pub(crate) struct Code {
     /// Further sources, by the names of their modules.
     #[serde(default)]
     modules: BTreeMap<String, String>,
+    /// The module that makes the object of the class or function.
+    #[serde(default)]
+    adapter: Option<String>,
 }
 
 impl Code {
@@ -59,6 +62,7 @@ impl Python {
                 class: class.into(),
                 folders: Vec::new(),
                 modules: BTreeMap::new(),
+                adapter: None,
             },
             args: Ok(Value::default()),
             interpreter: None,
@@ -80,6 +84,7 @@ impl Python {
 
     /// A script that runs as `__main__`, for a [`PythonProgram`](crate::PythonProgram). A list of [`Python::args`] is its command line.
     /// A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for `true`, and nothing for `false` or `None`.
+    /// If `argparse` knows the option `--no-fast`, `false` gives that.
     /// For an installed module, write `Python::module("package.train", "__main__")`.
     pub fn script(source: impl Into<String>) -> Self {
         Self::module("actinic_script", MAIN).with_module("actinic_script", source)
@@ -91,6 +96,14 @@ impl Python {
     pub fn with_module(mut self, name: impl Into<String>, source: impl Into<String>) -> Self {
         self.code.modules.insert(name.into(), source.into());
         self
+    }
+
+    /// For a library that wraps the code of its users. The object is then the result of the function `adapt(target, args, apply)` in
+    /// this module. `target` is the class or function, and `apply(target, args)` would call it.
+    #[doc(hidden)]
+    pub fn with_adapter(mut self, name: &str, source: &str) -> Self {
+        self.code.adapter = Some(name.to_owned());
+        self.with_module(name, source)
     }
 
     /// The threads of OpenMP and of the BLAS libraries, unless their variables are set, such as `OMP_NUM_THREADS`.

@@ -4,7 +4,8 @@
 //! of its tensors.
 //!
 //! Python does not know the Rust type of a result. So a data frame is a map with the key [`FRAME`] and two forms, each of which can be
-//! missing: an Arrow stream, and an array. If a value does not decode as it is, [`convert`] tries its other forms.
+//! missing: an Arrow stream, and an array. An array of truth values is a map with the key [`BOOLEANS`] and an array of bytes. If a value
+//! does not decode as it is, [`convert`] tries its other forms.
 
 use std::{any::type_name, fmt};
 
@@ -20,6 +21,7 @@ use serde::{de, de::DeserializeOwned, forward_to_deserialize_any, Deserialize, D
 use crate::{Error, Result};
 
 const FRAME: &str = "\0frame";
+const BOOLEANS: &str = "\0booleans";
 
 /// The forms that a value can take for its Rust type, in the order in which they are tried.
 #[derive(Clone, Copy, PartialEq)]
@@ -29,11 +31,13 @@ enum Form {
     ArraysAsLists,
     /// Arrays as lists, and integer keys as texts.
     Json,
+    /// Arrays as lists, with 0 and 1 for truth values.
+    Numbers,
 }
 
 impl Form {
     fn has_lists(self) -> bool {
-        matches!(self, Self::ArraysAsLists | Self::Json)
+        matches!(self, Self::ArraysAsLists | Self::Json | Self::Numbers)
     }
 
     /// `None` if two keys could become one: the map has integers and texts.
@@ -48,6 +52,9 @@ impl Form {
 }
 
 /// Any [value](crate#values) that passes between Rust and Python. It can be a part of the arguments of another call.
+///
+/// Its maps keep the order of their keys, unlike those of `serde_json::Value`. So use it for a request in JSON that has the features of
+/// a model. With the feature `schemars`, it can be the request of a route of `actinic-serve`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct Value(Tree);
@@ -96,6 +103,9 @@ impl Value {
 
     /// A data frame for Python: a `pandas.DataFrame`, or a `pyarrow.Table` without pandas. It needs the feature `arrow`.
     ///
+    /// A column of integers with a null has floats, unless those would round it. For the batches of a dataset, use `Dataset::map_python`
+    /// of `actinic-data`, which gives all batches the same types.
+    ///
     /// A `RecordBatch` without this conversion arrives as the bytes of an Arrow stream.
     ///
     /// # Errors
@@ -111,6 +121,13 @@ impl Value {
         let [(Self(Tree::Text(key)), Self(Tree::List(forms)))] = &entries[..] else { return None };
         let [stream, array] = &forms[..] else { return None };
         (key == FRAME).then_some((stream, array))
+    }
+
+    /// The bytes of an array of truth values, as an array.
+    fn as_booleans(&self) -> Option<&Self> {
+        let Tree::Map(entries) = &self.0 else { return None };
+        let [(Self(Tree::Text(key)), array)] = &entries[..] else { return None };
+        (key == BOOLEANS).then_some(array)
     }
 
     /// The type code, the shape and the bytes of an array.
@@ -129,7 +146,15 @@ impl Value {
         if let Some((stream, array)) = self.as_frame() {
             // Lists would lose the names of its columns.
             let chosen = if form == Form::FramesAsArrays { array } else { stream };
-            return (chosen.0 != Tree::None && !form.has_lists()).then(|| chosen.clone());
+            return if chosen.0 == Tree::None || form.has_lists() { None } else { chosen.in_form(form) };
+        }
+        if let Some(array) = self.as_booleans() {
+            let numbers = array.in_form(form)?;
+            return Some(if matches!(form, Form::ArraysAsLists | Form::Json) {
+                numbers.into_booleans()
+            } else {
+                numbers
+            });
         }
         if let Some((code, shape, bytes)) = self.as_array().filter(|_| form.has_lists()) {
             return lists(code, &shape, bytes);
@@ -145,6 +170,13 @@ impl Value {
         }))
     }
 
+    fn into_booleans(self) -> Self {
+        Self(match self.0 {
+            Tree::List(items) => Tree::List(items.into_iter().map(Self::into_booleans).collect()),
+            number => Tree::Bool(number != Tree::Unsigned(0)),
+        })
+    }
+
     /// Its kind in the words of Python, and what Rust needs for it.
     fn describe(&self) -> String {
         const ELEMENTS: [&str; 12] =
@@ -154,7 +186,7 @@ impl Value {
                 if stream.0 == Tree::None { "the package pyarrow and a `RecordBatch`" } else { "a `RecordBatch`" };
             return format!("a data frame, which needs {needs}, or `.to_dict()`");
         }
-        if let Some((code, shape, _)) = self.as_array() {
+        if let Some((code, shape, _)) = self.as_booleans().unwrap_or(self).as_array() {
             return format!(
                 "an array of the shape {shape:?}, which needs a `Tensor<{}>` or `.tolist()`",
                 ELEMENTS[code]
@@ -212,8 +244,9 @@ pub(crate) fn convert<T: DeserializeOwned + 'static>(
         let other = value.in_form(form).filter(|other| *other != value)?;
         codec::decode::<(T,)>(&codec::encode(&(other,)).ok()?.into()).ok()
     };
-    let decoded =
-        [Form::FramesAsArrays, Form::FramesAsArrow, Form::ArraysAsLists, Form::Json].into_iter().find_map(decode);
+    let decoded = [Form::FramesAsArrays, Form::FramesAsArrow, Form::ArraysAsLists, Form::Json, Form::Numbers]
+        .into_iter()
+        .find_map(decode);
     decoded.map(|(value,)| value).ok_or_else(|| {
         let reason =
             format!("Rust expects {}, and Python gave {} ({})", type_name::<T>(), value.describe(), sentence(error));
@@ -233,6 +266,22 @@ pub(crate) fn encode<T: Serialize + 'static>(value: &T, what: impl Fn() -> Strin
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(TreeVisitor).map(Self)
+    }
+}
+
+/// Any value of JSON.
+#[cfg(feature = "schemars")]
+impl schemars::JsonSchema for Value {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "AnyValue".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        true.into()
     }
 }
 

@@ -28,12 +28,31 @@ fn arrays_of_texts_times_and_numbers_become_json() {
         ),
         ("{np.int64(0): 0.25, -1: 0.75}", json!({"0": 0.25, "-1": 0.75})),
         ("{'long': np.arange(1000)}", json!({"long": Vec::from_iter(0..1000)})),
-        ("np.array([True, False]).tolist()", json!([true, false])),
+        ("{'late': np.array([[True, False]]), 'n': np.array([1])}", json!({"late": [[true, false]], "n": [1]})),
         ("pd.Timestamp('2024-01-02 03:04:05', tz='UTC')", json!("2024-01-02T03:04:05+00:00")),
     ];
     for (code, expected) in all {
         assert_eq!(evaluate::<serde_json::Value>(&mut process, code).unwrap(), expected, "{code}");
     }
+}
+
+#[test]
+fn truth_values_fit_lists_and_tensors_and_keys_keep_their_order() {
+    let Some(mut process) =
+        start_with_numpy("ordinary_values::truth_values_fit_lists_and_tensors_and_keys_keep_their_order")
+    else {
+        return;
+    };
+    let code = "np.array([True, False, True])[::2]";
+    assert_eq!(evaluate::<Vec<bool>>(&mut process, code).unwrap(), [true, true]);
+    assert_eq!(evaluate::<Vec<u8>>(&mut process, code).unwrap(), [1, 1]);
+    assert_eq!(evaluate::<Tensor<u8>>(&mut process, code).unwrap().as_slice(), [1, 1]);
+    let value: Value = evaluate(&mut process, code).unwrap();
+    assert_eq!(process.call::<String>("evaluate", ("str(value.dtype)", value)).unwrap(), "bool");
+
+    let house: Value = serde_json::from_str(r#"{"rooms": 3, "age": 40}"#).unwrap();
+    let price = "sum(map(int.__mul__, value.values(), [100, 1]))";
+    assert_eq!(process.call::<u32>("evaluate", (price, house)).unwrap(), 340);
 }
 
 #[cfg(feature = "arrow")]
