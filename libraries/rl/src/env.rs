@@ -112,7 +112,7 @@ pub trait Env: Default + Send + Sync + 'static {
     fn reset(&mut self, rng: &mut Rng);
     /// Applies an action. Returns the reward, and whether the state is terminal.
     fn step(&mut self, action: &[f32], rng: &mut Rng) -> (f32, bool);
-    /// Writes the observation.
+    /// Writes the observation. Its numbers are zero before that.
     fn observe(&self, observation: &mut [f32]);
 }
 
@@ -144,6 +144,7 @@ struct Instances<E> {
 impl<E: Env> Batch for Instances<E> {
     fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]) {
         self.all[index].reset(rng);
+        self.observation.fill(0.0);
         self.all[index].observe(&mut self.observation);
         write_observation(observations, self.all.len(), index, &self.observation);
     }
@@ -152,6 +153,7 @@ impl<E: Env> Batch for Instances<E> {
         let count = self.all.len();
         for (index, (env, action)) in self.all.iter_mut().zip(actions.chunks_exact(actions.len() / count)).enumerate() {
             (results.rewards[index], results.terminated[index]) = env.step(action, rng);
+            self.observation.fill(0.0);
             env.observe(&mut self.observation);
             write_observation(results.observations, count, index, &self.observation);
         }

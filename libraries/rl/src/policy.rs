@@ -250,7 +250,7 @@ impl Policy {
     /// The action for one observation. Bytes are numbers from 0 to 255.
     ///
     /// # Errors
-    /// If it has another length, or the network fails.
+    /// If it has another length or a NaN, or the network fails.
     pub fn act_once(&self, observation: &[f32]) -> Result<Vec<f32>> {
         self.act_on(observation, None)
     }
@@ -270,6 +270,9 @@ impl Policy {
         let (width, found) = (self.ranges.len(), observation.len());
         if found != width {
             return Err(Error::Invalid(format!("an observation of {} has {width} numbers, not {found}", self.env)));
+        }
+        if let Some(at) = observation.iter().position(|number| number.is_nan()) {
+            return Err(Error::Invalid(format!("number {at} of an observation of {} is NaN", self.env)));
         }
         Ok(self.choose(self.outputs(self.scale(observation.to_vec()).view(), mask)?))
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use actinic::{
-    library::{stored, warn_if_temporary, warn_once, FormatVersion},
+    library::{check_local_folder, stored, warn_once, FormatVersion},
     prelude::*,
 };
 use actinic_plot::{Line, Plot};
@@ -373,7 +373,7 @@ impl Training {
 
 /// Creates the folder, and keeps other trainings out of it.
 fn lock(folder: &Path) -> Result<actinic::library::FileLock> {
-    warn_if_temporary(folder);
+    check_local_folder(folder).map_err(|reason| file_error(folder, reason))?;
     let opened = fs::create_dir_all(folder).and_then(|()| fs::File::open(folder));
     let opened = opened.map_err(|error| file_error(folder, error))?;
     match opened.try_lock() {

@@ -13,7 +13,8 @@
 //!
 //! The settings are the keyword arguments of `gymnasium.make`. Set `max_episode_steps` if episodes may not end. Two more settings exist:
 //! - `"wrappers": [["FrameStackObservation", {"stack_size": 4}]]` applies classes of `gymnasium.wrappers`, or `MODULE:CLASS`, in order.
-//! - `"action_masks": true` reads the allowed discrete actions from `info["action_mask"]`.
+//! - `"action_masks": true` reads the allowed discrete actions from `info["action_mask"]`, or from that key of the observation. For an
+//!   action with several parts, it can have the mask of each part, one after the other.
 //!
 //! | space | observations | actions |
 //! |---|---|---|

@@ -126,6 +126,21 @@ fn images_stay_bytes_and_wrappers_and_masks_apply() {
 }
 
 #[test]
+fn a_mask_can_be_in_the_observation_and_have_parts() {
+    if !is_installed("a_mask_can_be_in_the_observation_and_have_parts") {
+        return;
+    }
+    let masked = |info: Value| {
+        Envs::new(&format!("gymnasium:{PROBES}:Masked-v0{}", json!({"action_masks": true, "info": info})), 1, 0)
+    };
+    for info in [json!(null), json!([[0, 1], [1, 0, 1]]), json!([0, 0, 0, 1, 0, 1])] {
+        assert_eq!(masked(info).unwrap().action_masks().unwrap(), [false, false, false, true, false, true]);
+    }
+    let error = masked(json!([1, 1])).err().unwrap().to_string();
+    assert!(error.contains("the action mask has 2 values"), "{error}");
+}
+
+#[test]
 fn failures_arrive_with_their_reason() {
     if !is_installed("failures_arrive_with_their_reason") {
         return;

@@ -39,6 +39,22 @@ class Mirror(gymnasium.Env):
 gymnasium.register("Mirror-v0", Mirror, disable_env_checker=True)
 
 
+class Masked(gymnasium.Env):
+    """Allows only 1 for the first part of its action, and 0 or 2 for the second."""
+
+    action_space = MultiDiscrete([2, 3])
+    observation_space = Dict(action_mask=MultiBinary(5))
+
+    def __init__(self, info=None):
+        self.info = {"action_mask": info} if info else {}
+
+    def reset(self, *, seed=None, options=None):
+        return {"action_mask": np.int8([0, 1, 1, 0, 1])}, self.info
+
+
+gymnasium.register("Masked-v0", Masked, disable_env_checker=True)
+
+
 class Reference:
     def __init__(self, env_id, count, settings):
         mode = {"autoreset_mode": gymnasium.vector.AutoresetMode.SAME_STEP}

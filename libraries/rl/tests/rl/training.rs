@@ -30,7 +30,6 @@ impl Env for Bandit {
     }
 
     fn observe(&self, observation: &mut [f32]) {
-        observation.fill(0.0);
         observation[self.0] = 1.0;
     }
 }

@@ -114,7 +114,7 @@ class Gymnasium:
         self.choices = math.prod(self.extents) if is_index else None
         if has_masks and self.choices is None:
             raise ValueError(f"`action_masks` needs discrete actions, not {self.action.space}")
-        self.masks = np.ones((count, self.choices), bool) if has_masks else None
+        self.masks = np.ones((count, self.choices), np.uint8) if has_masks else None
 
     def describe(self) -> dict[str, Any]:
         return {
@@ -127,13 +127,29 @@ class Gymnasium:
     def observe(self, index: int, observation: Any) -> None:
         self.observations[index] = observation if self.nested is None else spaces.flatten(self.nested, observation)
 
+    def mask(self, observation: Any, info: dict[str, Any]) -> Any:
+        """Whether each combination of the parts of an action is allowed."""
+        source = info if "action_mask" in info or not isinstance(observation, dict) else observation
+        if "action_mask" not in source:
+            raise ValueError('`action_masks` needs the key "action_mask" in `info` or in the observation')
+        mask = source["action_mask"]
+        has_parts = isinstance(mask, (tuple, list)) and len(mask) == len(self.extents) and np.ndim(mask[0]) == 1
+        allowed = np.concatenate(mask).astype(bool) if has_parts else np.asarray(mask, bool).ravel()
+        is_of_parts = has_parts or (len(allowed) != self.choices and np.ndim(mask) == 1)
+        if is_of_parts and len(allowed) == sum(self.extents):
+            parts = np.split(allowed, np.cumsum(self.extents[:-1], dtype=int))
+            return np.all(np.meshgrid(*parts, indexing="ij"), axis=0).ravel()
+        if len(allowed) != self.choices:
+            raise ValueError(f"the action mask has {len(allowed)} values, and {self.action.space} needs {self.choices}")
+        return allowed
+
     def reset(self, seed: int) -> tuple[Any, Any]:
         for index, env in enumerate(self.envs):
             # Some simulators take a seed as a signed number of 32 bits.
             observation, info = env.reset(seed=(seed + index) % 2**31)
             self.observe(index, observation)
             if self.masks is not None:
-                self.masks[index] = info["action_mask"]
+                self.masks[index] = self.mask(observation, info)
         return self.observations, self.masks
 
     def step(self, numbers: Any) -> tuple[Any, ...]:
@@ -152,5 +168,5 @@ class Gymnasium:
                 observation, info = env.reset()
                 self.observe(index, observation)
             if self.masks is not None:
-                self.masks[index] = info["action_mask"]
+                self.masks[index] = self.mask(observation, info)
         return self.observations, self.rewards, terminated, truncated, np.stack(finals) if finals else None, self.masks
