@@ -130,11 +130,15 @@ async fn attend<Q: Data, R: Data>(
     };
     router.state.lock().replicas.insert(id, replica.clone());
     let mut is_left_to_runtime = false;
+    let mut has_failed_itself = false;
     let failure = tokio::select! {
         biased;
         _ = stopped => router.state.lock().core.is_hung(id).then(|| "a call without a caller does not return".to_owned()),
         exit = replica.watch() => Some(match exit {
-            Ok(Exit::Failed(reason)) => reason,
+            Ok(Exit::Failed(reason)) => {
+                has_failed_itself = true;
+                reason
+            }
             Ok(_) => "a replica was stopped, killed or lost".to_owned(),
             Err(error) => {
                 is_left_to_runtime = router.rt.is_draining();
@@ -144,7 +148,12 @@ async fn attend<Q: Data, R: Data>(
         reason = serve(&router, id, &replica) => Some(reason),
     };
     if let Some(reason) = &failure {
-        actinic::library::warn(&format!("a replica has failed in the deployment `{}`: {reason}", router.settings.name));
+        // A runtime that has drained, or that ends, ends its replicas in order.
+        let is_orderly = is_left_to_runtime || router.is_drained() || router.rt.has_ended();
+        if has_failed_itself || !is_orderly {
+            let name = &router.settings.name;
+            actinic::library::warn(&format!("a replica has failed in the deployment `{name}`: {reason}"));
+        }
         router.decide(|state, now, effects| state.core.on_broken(now, id, reason, effects));
     }
     // A runtime that ends waits for the drops of its actors, but not of killed ones.
