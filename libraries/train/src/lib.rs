@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`Trainer`] | runs your [`TrainLoop`] on several workers, and continues after a lost node |
 //! | `PythonLoop` | a loop in Python, such as a script of PyTorch; it needs the feature `python` |
+//! | `Samples` | the rows of a dataset of `actinic-data`, in shuffled batches for each rank |
 //! | [`Weights`] | named tensors in safetensors files, which PyTorch loads |
 //! | [`EventFile`] | curves that TensorBoard opens |
 //! | [`nn`] | a multi-layer perceptron and optimisers, on flat vectors of parameters |
@@ -27,12 +28,16 @@ mod files;
 pub mod nn;
 #[cfg(feature = "python")]
 mod python;
+#[cfg(feature = "arrow")]
+mod samples;
 pub mod sgd;
 mod trainer;
 mod weights;
 
 #[cfg(feature = "python")]
 pub use self::python::PythonLoop;
+#[cfg(feature = "arrow")]
+pub use self::samples::{Epoch, SampleBatch, SampleWriter, Samples};
 #[doc(hidden)]
 pub use self::trainer::rank as __private;
 pub use self::{

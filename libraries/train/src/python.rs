@@ -1,5 +1,7 @@
 //! `PythonLoop`: runs a Python program as each rank, and answers the object `worker` of `python/actinic.py`.
 
+#[cfg_attr(not(feature = "arrow"), path = "python/no_datasets.rs")]
+mod datasets;
 mod rendezvous;
 
 use std::collections::BTreeMap;
@@ -8,12 +10,13 @@ use actinic::{collective::ReduceOp, data::Element, library::lose_worker, prelude
 use actinic_python::{Error, Python, PythonProgram, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::{Failure, TrainLoop, Worker};
+use self::datasets::{Datasets, EpochKey, Reader};
+use crate::{Checkpoint, Failure, TrainLoop, Worker};
 
 /// A training loop in Python: a [script](Python::script), or a function. It needs the feature `python`.
 ///
-/// Each rank gets the variables that `torchrun` sets: `RANK`, `WORLD_SIZE`, `LOCAL_RANK`, `LOCAL_WORLD_SIZE`, `GROUP_RANK`,
-/// `MASTER_ADDR` and `MASTER_PORT`. If each rank of a node has a GPU of its own, that is `cuda:LOCAL_RANK`. Otherwise a rank sees only
+/// Each rank gets the variables that `torchrun` sets: `RANK`, `WORLD_SIZE`, `MASTER_ADDR`, `MASTER_PORT`, and those that begin with
+/// `LOCAL_`, `GROUP_`, `ROLE_` and `TORCHELASTIC_`. If each rank of a node has a GPU of its own, that is `cuda:LOCAL_RANK`. Otherwise a rank sees only
 /// its own GPUs. `from actinic import worker` gives the [`Worker`]:
 ///
 /// | Python | effect |
@@ -23,9 +26,26 @@ use crate::{Failure, TrainLoop, Worker};
 /// | `worker.save(step, metrics, state)` | the same, with a checkpoint of rank 0's state |
 /// | `worker.restore(default=None)` | the state of the checkpoint from which this group starts, with its tensors on the CPU |
 /// | `worker.allreduce(value, op="sum")` | combines a number, an array or a tensor; also `"mean"`, `"min"`, `"max"`, `"product"` |
+/// | `worker.epoch(name, batch, seed=0, skip=0)` | the batches of a dataset, as by `Worker::epoch`, without the first `skip`; it has a `len` |
+/// | `batch.rows`, `batch.weight` | a `pyarrow.Table`, and its part of the step's rows |
+/// | `batch.numpy(columns, dtype="float32")` | these columns as a matrix, in this order, or one column as a vector; null is NaN |
 ///
 /// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. They are from `torch.save` if the program
 /// has imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust.
+/// A finished run also leaves these bytes in its folder, as `last-state.pt` or `last-state.pkl`. In Python, `actinic.load(path)` gives the
+/// state in any checkpoint, also in that of a search's winner.
+///
+/// # Without the trainer
+///
+/// After `pip install ./libraries/train/src/python`, the same script also runs alone and under `torchrun`. `report` then prints the
+/// metrics, and `allreduce` uses `torch.distributed`.
+///
+/// | variable | meaning |
+/// |---|---|
+/// | `ACTINIC_CHECKPOINT` | the file that `save` writes and `restore` reads. Without it, nothing is saved |
+/// | `ACTINIC_DATASETS` | a folder with a folder of Parquet files for each dataset, such as `train`. Each rank reads all rows into memory |
+///
+/// # The end of a run
 ///
 /// The output is the result of rank 0's function. An exception ends the run. If a process ends otherwise, a new group continues.
 ///
@@ -41,13 +61,16 @@ use crate::{Failure, TrainLoop, Worker};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PythonLoop(Python);
+pub struct PythonLoop {
+    python: Python,
+    datasets: Datasets,
+}
 
 impl PythonLoop {
     /// The loop that this script or function describes.
     #[must_use]
     pub fn new(python: Python) -> Self {
-        Self(python)
+        Self { python, datasets: Datasets::default() }
     }
 }
 
@@ -56,6 +79,8 @@ enum Question {
     Restore,
     Report { step: u64, metrics: BTreeMap<String, f64>, state: Option<Bytes> },
     Allreduce(ReduceOp, Numbers),
+    Rows(String),
+    Batch(EpochKey, usize),
 }
 
 #[derive(Deserialize)]
@@ -71,8 +96,10 @@ fn allreduce<T: Element>(worker: &mut Worker, mut tensor: Tensor<T>, op: ReduceO
     Ok(tensor)
 }
 
-fn answer(worker: &mut Worker, question: Value) -> Result<Value, Failure> {
+fn answer(worker: &mut Worker, reader: &mut Reader<'_>, question: Value) -> Result<Value, Failure> {
     Ok(match question.decode()? {
+        Question::Rows(name) => return reader.rows(&name),
+        Question::Batch(epoch, step) => return reader.batch(worker, epoch, step),
         Question::Restore => Value::of(worker.restore::<Bytes>()?),
         Question::Report { step, metrics, state } => {
             let metrics: Vec<_> = metrics.iter().map(|(name, value)| (name.as_str(), *value)).collect();
@@ -103,13 +130,21 @@ impl TrainLoop for PythonLoop {
 
     const HAS_OWN_CONNECTIONS: bool = true;
 
+    fn exported_state(checkpoint: &Checkpoint) -> Option<(&'static str, Bytes)> {
+        let state: Bytes = checkpoint.state().ok()?;
+        // `torch.save` writes a ZIP archive.
+        Some((if state.starts_with(b"PK") { "last-state.pt" } else { "last-state.pkl" }, state))
+    }
+
     fn run(&self, worker: &mut Worker) -> Result<Value, Failure> {
-        let python =
-            rendezvous::meet(worker, self.0.clone())?.with_module("actinic", include_str!("python/actinic.py"));
+        let python = rendezvous::meet(worker, self.python.clone())?
+            .with_module("actinic", include_str!("python/actinic.py"))
+            .env_var("ACTINIC_TRAINER", "1");
         let mut program = PythonProgram::start(&python)?;
+        let mut reader = Reader::new(&self.datasets);
         let mut refusal = None;
-        let result =
-            program.run(|question| answer(worker, question).map_err(|error| refusal.insert(error).to_string()));
+        let result = program
+            .run(|question| answer(worker, &mut reader, question).map_err(|error| refusal.insert(error).to_string()));
         match (result, refusal) {
             (Ok(output), _) => Ok(output),
             (Err(error @ Error::Ended { .. }), _) => lose_worker(&error.to_string()),

@@ -12,6 +12,7 @@ mod checkpoint;
 mod core;
 mod folder;
 mod inbox;
+mod pulses;
 pub mod rank;
 mod run;
 mod watch;
@@ -42,6 +43,13 @@ pub trait TrainLoop: Data {
     /// Set it if the ranks also communicate without their [`Worker`], as through NCCL. The error of one rank can then follow from the
     /// loss of another. So the trainer first interrupts all ranks, and forms a new group if one of them was lost.
     const HAS_OWN_CONNECTIONS: bool = false;
+
+    /// The name and the content of a further file that a finished run leaves in its folder.
+    #[doc(hidden)]
+    #[must_use]
+    fn exported_state(_checkpoint: &Checkpoint) -> Option<(&'static str, Bytes)> {
+        None
+    }
 
     /// Trains from [`Worker::restore`] to the end. It runs again in each new group, possibly with another rank and size.
     ///
@@ -205,6 +213,9 @@ pub enum TrainError {
         /// The timeout of the trainer.
         timeout: Duration,
     },
+    /// The samples of an epoch cannot be read.
+    #[error("cannot read the samples: {0}")]
+    Samples(String),
 }
 
 impl fmt::Debug for TrainError {
@@ -222,7 +233,8 @@ fn check_cancel() -> Result<(), TaskError> {
 }
 
 impl Trainer {
-    /// A trainer with 1 to 4,096 workers. By default they reserve nothing, and are spread over the nodes.
+    /// A trainer with 1 to 4,096 workers. By default they reserve nothing, and are spread over the nodes. The ranks of a node are
+    /// consecutive.
     pub fn new(workers: usize) -> Self {
         Self {
             workers,
@@ -264,13 +276,14 @@ impl Trainer {
     /// How long a rank waits for the others, and a cluster that is too small for a further node. The default is five minutes. The
     /// wait for resources that are in use has no limit.
     ///
-    /// On Linux, it also bounds the time in which all ranks hang: they do not call their [`Worker`], and each of their processes uses
-    /// less than a tenth of a CPU. With the default, that gives only a warning.
+    /// On Linux, it also bounds the time in which all ranks hang: they do not call their [`Worker`], do not compute or wait for a
+    /// processor, and no task of theirs runs. With the default, that gives only a warning.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, has_own_timeout: true, ..self }
     }
 
     /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from it.
+    /// A URL is refused.
     pub fn folder(self, path: impl Into<PathBuf>) -> Self {
         Self { folder: Some(path.into()), ..self }
     }

@@ -1,6 +1,6 @@
 //! The environment variables with which `torch.distributed` finds the other ranks, and its GPU.
 
-use std::net::TcpListener;
+use std::{collections::BTreeSet, net::TcpListener};
 
 use actinic::{
     library::{codec, visible_gpus},
@@ -51,12 +51,18 @@ pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Fa
     let neighbours: Vec<&Member> = members.iter().filter(is_neighbour).collect();
     let earlier_nodes = members.iter().map(|member| member.node).take_while(|node| *node != own.node);
     let (host, port) = members[0].master.clone().unwrap_or_default();
+    let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
     let numbers = [
         ("RANK", rank),
         ("WORLD_SIZE", members.len()),
         ("LOCAL_RANK", members[..rank].iter().filter(is_neighbour).count()),
         ("LOCAL_WORLD_SIZE", neighbours.len()),
-        ("GROUP_RANK", earlier_nodes.collect::<std::collections::BTreeSet<_>>().len()),
+        ("GROUP_RANK", earlier_nodes.collect::<BTreeSet<_>>().len()),
+        ("GROUP_WORLD_SIZE", nodes.len()),
+        ("ROLE_RANK", rank),
+        ("ROLE_WORLD_SIZE", members.len()),
+        ("TORCHELASTIC_RESTART_COUNT", worker.attempt.restarts as usize),
+        ("TORCHELASTIC_MAX_RESTARTS", worker.attempt.failures_max as usize),
         ("MASTER_PORT", port.into()),
     ];
     for (name, number) in numbers {
@@ -68,5 +74,6 @@ pub(super) fn meet(worker: &mut Worker, mut python: Python) -> Result<Python, Fa
     if neighbours.len() > 1 {
         python = python.default_threads(1);
     }
-    Ok(python.env_var("MASTER_ADDR", host))
+    let run = format!("{:016x}", worker.attempt.run);
+    Ok(python.env_var("MASTER_ADDR", host).env_var("ROLE_NAME", "default").env_var("TORCHELASTIC_RUN_ID", run))
 }

@@ -37,7 +37,7 @@ fn read(file: &Path) -> Result<Option<Checkpoint>, TrainError> {
 impl Folder {
     /// Opens or creates the folder. Also returns its checkpoints, if it has any.
     pub(super) fn open(path: &Path) -> Result<(Self, Option<Kept>), TrainError> {
-        actinic::library::warn_if_temporary(path);
+        actinic::library::check_local_folder(path).map_err(|reason| error(path, reason))?;
         let open = || File::options().append(true).create(true).open(path.join("lock"));
         let lock = FileLock::from(fs::create_dir_all(path).and_then(|()| open()).map_err(|cause| error(path, cause))?);
         if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
@@ -69,18 +69,21 @@ impl Folder {
         let metrics = report.metrics.iter().map(|(name, value)| (name, *value));
         self.events.scalars(report.step, metrics).map_err(|cause| error(&self.path, cause))?;
         let Some(checkpoint) = &report.checkpoint else { return Ok(()) };
-        kept.finite.iter().filter(|_| has_diverged).try_for_each(|finite| self.write(FINITE_CHECKPOINT, finite))?;
-        self.write(CHECKPOINT, checkpoint)?;
+        kept.finite
+            .iter()
+            .filter(|_| has_diverged)
+            .try_for_each(|finite| self.write(FINITE_CHECKPOINT, &finite.to_bytes()))?;
+        self.write(CHECKPOINT, &checkpoint.to_bytes())?;
         if kept.finite.is_none() {
             let _ = fs::remove_file(self.path.join(FINITE_CHECKPOINT));
         }
         Ok(())
     }
 
-    fn write(&self, name: &str, checkpoint: &Checkpoint) -> Result<(), TrainError> {
+    pub(super) fn write(&self, name: &str, content: &[u8]) -> Result<(), TrainError> {
         let (file, temporary) = (self.path.join(name), self.path.join("checkpoint.tmp"));
         // A killed run may have left it.
         let _ = fs::remove_file(&temporary);
-        files::replace(&file, &temporary, &checkpoint.to_bytes()).map_err(|cause| error(&file, cause))
+        files::replace(&file, &temporary, content).map_err(|cause| error(&file, cause))
     }
 }

@@ -1,6 +1,7 @@
 //! The actor of one rank. A class cannot be generic across crates, so [`register!`](crate::register) defines one for each loop.
 
 use std::{
+    collections::BTreeMap,
     error::Error,
     panic::{self, AssertUnwindSafe},
     sync::{
@@ -88,6 +89,17 @@ pub struct Seat {
     pub(super) rank: usize,
     pub(super) inbox: InboxHandle,
     pub(super) checkpoint: Option<ObjectRef<Checkpoint>>,
+    pub(super) attempt: Attempt,
+}
+
+/// Which group of which run a rank belongs to.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    /// A random number.
+    pub(crate) run: u64,
+    /// The earlier groups of the run.
+    pub(crate) restarts: u32,
+    pub(crate) failures_max: u32,
 }
 
 /// How a loop has ended, unless by a fault of its own.
@@ -110,16 +122,22 @@ pub struct Activity(Arc<AtomicU64>);
 pub struct Pulse {
     pub(super) events: u64,
     pub(super) cpu_time: Option<Duration>,
+    /// For each thread, the time in which it has run or has waited for a processor.
+    pub(super) runnable_times: BTreeMap<u32, Duration>,
 }
 
 impl Activity {
     /// Its state at this moment.
     #[must_use]
     pub fn pulse(&self) -> Pulse {
-        Pulse { events: self.0.load(Ordering::Relaxed), cpu_time: actinic::library::cpu_time() }
+        Pulse {
+            events: self.0.load(Ordering::Relaxed),
+            cpu_time: actinic::library::cpu_time(),
+            runnable_times: actinic::library::runnable_times().into_iter().collect(),
+        }
     }
 
-    pub(super) fn operation<R>(&self, operation: impl FnOnce() -> R) -> R {
+    pub(crate) fn operation<R>(&self, operation: impl FnOnce() -> R) -> R {
         self.0.fetch_add(1, Ordering::Relaxed);
         let result = operation();
         self.0.fetch_add(1, Ordering::Relaxed);

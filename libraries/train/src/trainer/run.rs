@@ -2,20 +2,29 @@
 
 use std::{ops::ControlFlow, time::Instant};
 
-use actinic::{collective::Group, library::warn, prelude::*, NodeId, PlacementGroup};
+use actinic::{
+    collective::Group,
+    library::warn,
+    prelude::*,
+    state::{ActorRow, StateQuery},
+    NodeId, PlacementGroup,
+};
 
 use super::{
     check_cancel,
     core::{self, Losses, Room, Verdict},
     folder::Folder,
     inbox::{Inbox, InboxHandle},
-    rank::{Ended, KillOnDrop, Place, Pulse, Rank, Seat},
-    watch::{Kept, Stall},
+    pulses::Pulses,
+    rank::{Attempt, Ended, KillOnDrop, Place, Rank, Seat},
+    watch::Kept,
     Checkpoint, Finished, Registered, Report, TrainError, Trainer,
 };
 
 /// While a group has not started, its size is compared with the nodes at this interval.
 const START_CHECK: Duration = Duration::from_secs(2);
+/// After this wait for resources, a warning names the idle actors that hold them.
+const HOLDERS_WARNING: Duration = Duration::from_secs(10);
 
 pub(super) struct Run<'a> {
     settings: &'a Trainer,
@@ -48,32 +57,6 @@ struct Team<O: Data> {
     reservation: Reservation,
 }
 
-/// Asks the ranks of a quiet group whether they are at work. It never waits for their answers.
-struct Pulses {
-    timeout: Duration,
-    began: Instant,
-    asked: Vec<ObjectRef<Pulse>>,
-    stall: Stall,
-}
-
-impl Pulses {
-    fn new(timeout: Duration) -> Self {
-        Self { timeout, began: Instant::now(), asked: Vec::new(), stall: Stall::default() }
-    }
-
-    fn interval(&self) -> Duration {
-        (self.timeout / 8).clamp(Duration::from_millis(20), Duration::from_secs(30))
-    }
-
-    fn show_a_stall<O: Data>(&mut self, ranks: &[Rank<O>]) -> bool {
-        let Some(pulses) = self.asked.iter().map(|pulse| pulse.try_get()?.ok()).collect::<Option<Vec<_>>>() else {
-            return false;
-        };
-        self.asked = ranks.iter().map(|rank| (rank.pulse)()).collect();
-        !pulses.is_empty() && self.stall.on_pulses(self.began.elapsed(), pulses, self.timeout)
-    }
-}
-
 /// Why a group has ended.
 enum End<O> {
     /// With the output, unless the callback has stopped the run.
@@ -99,9 +82,9 @@ impl<'a> Run<'a> {
         started: &mut dyn FnMut(),
     ) -> Result<Finished<L::Output>, TrainError> {
         let program = self.runtime.put(program.clone())?;
-        let mut restarts = 0;
+        let mut attempt = Attempt { run: fastrand::u64(..), restarts: 0, failures_max: self.settings.failures_max };
         loop {
-            let team = self.start(&program)?;
+            let team = self.start(&program, attempt)?;
             started();
             let end = match self.follow(&team) {
                 Err(error @ TrainError::Failed { .. }) if L::HAS_OWN_CONNECTIONS => self.find_cause(&team, error),
@@ -109,12 +92,17 @@ impl<'a> Run<'a> {
             };
             match end? {
                 End::Finished(output) => {
+                    if let Some(folder) = &self.folder {
+                        if let Some((name, content)) = self.kept.last.as_ref().and_then(L::exported_state) {
+                            folder.write(name, &content)?;
+                        }
+                    }
                     return Ok(Finished {
                         output,
                         checkpoint: self.kept.last,
-                        restarts,
+                        restarts: attempt.restarts,
                         finite_checkpoint: self.kept.finite,
-                    })
+                    });
                 }
                 End::Moved => tracing::info!("a training forms a new group, since the nodes have changed"),
                 End::Lost(reason) => {
@@ -127,11 +115,15 @@ impl<'a> Run<'a> {
                     warn(&format!("a training has lost its group, and continues from {from}: {reason}"));
                 }
             }
-            restarts += 1;
+            attempt.restarts += 1;
         }
     }
 
-    fn start<L: Registered>(&mut self, program: &ObjectRef<L>) -> Result<Team<L::Output>, TrainError> {
+    fn start<L: Registered>(
+        &mut self,
+        program: &ObjectRef<L>,
+        attempt: Attempt,
+    ) -> Result<Team<L::Output>, TrainError> {
         let reservation = self.reserve()?;
         if let Some(folder) = &mut self.folder {
             folder.on_start(self.kept.last.as_ref())?;
@@ -140,18 +132,49 @@ impl<'a> Run<'a> {
         let group = Group::new(reservation.size).timeout(self.settings.timeout);
         let here = SchedulingStrategy::NodeAffinity { node: self.runtime.node_id(), soft: true };
         let inbox = Inbox::options().scheduling_strategy(here).remote();
-        let start = |rank: usize| {
-            let bundle = reservation.bundles.as_ref().map(|bundles| bundles.strategy(Some(rank as u32)));
-            let place =
-                Place { strategy: bundle.unwrap_or(SchedulingStrategy::Spread), demand: self.settings.demand.clone() };
-            L::start(
-                program,
-                place,
-                Seat { group: group.clone(), rank, inbox: inbox.clone(), checkpoint: checkpoint.clone() },
-            )
-        };
-        let ranks = (0..reservation.size).map(start).collect();
+        let mut ranks = Vec::new();
+        for (rank, strategy) in self.places(&reservation).into_iter().enumerate() {
+            let seat =
+                Seat { group: group.clone(), rank, inbox: inbox.clone(), checkpoint: checkpoint.clone(), attempt };
+            ranks.push(L::start(program, Place { strategy, demand: self.settings.demand.clone() }, seat));
+        }
         Ok(Team { ranks, _inbox_guard: KillOnDrop::new(inbox.clone()), inbox, reservation })
+    }
+
+    /// The place of each rank. PyTorch assumes that the ranks of a node are consecutive.
+    fn places(&self, reservation: &Reservation) -> Vec<SchedulingStrategy> {
+        let size = reservation.size;
+        if let Some(bundles) = &reservation.bundles {
+            let nodes = self.nodes_of_bundles(reservation).unwrap_or_default();
+            let mut order: Vec<usize> = (0..size).collect();
+            order.sort_by_key(|bundle| nodes.iter().position(|node| Some(node) == nodes.get(*bundle)));
+            return order.into_iter().map(|bundle| bundles.strategy(Some(bundle as u32))).collect();
+        }
+        let mut nodes: Vec<NodeId> = self.runtime.available_resources_per_node().into_keys().collect();
+        if nodes.is_empty() {
+            return vec![SchedulingStrategy::Spread; size];
+        }
+        // Otherwise the small groups of a search would all choose the same nodes.
+        fastrand::shuffle(&mut nodes);
+        (0..size)
+            .map(|rank| SchedulingStrategy::NodeAffinity { node: nodes[rank * nodes.len() / size], soft: true })
+            .collect()
+    }
+
+    /// The ranks of other trainings end by themselves, and an idle actor may not. Returns whether there is such an actor.
+    fn warn_of_idle_holders(&self) -> bool {
+        let demand = &self.settings.demand;
+        let idle = StateQuery::new().filter("state=alive").filter("running=0").filter("waiting=0");
+        let mut holders = self.runtime.state().list::<ActorRow>(&idle).map(|page| page.rows).unwrap_or_default();
+        holders.retain(|actor| demand.iter().any(|(name, _)| !actor.resources.of(name).is_zero()));
+        let Some(ActorRow { class, id, resources, .. }) = holders.first() else { return false };
+        warn(&format!(
+            "a training waits for {demand} for each worker, while {} idle actors hold such resources, among them `{class}` ({:.8}) with \
+             {resources}; drop their handles, and each dataset that has them in a pool",
+            holders.len(),
+            id.to_string()
+        ));
+        true
     }
 
     /// First requests as many workers as the nodes can take. While that waits, it requests as many as are free.
@@ -163,8 +186,12 @@ impl<'a> Run<'a> {
         let capacity = self.nodes(&[]).map_or(workers, |nodes| core::capacity(&nodes));
         let mut reservation = self.request(capacity.clamp(workers_min, workers))?;
         let mut feasible_at = Instant::now();
+        let mut warns_at = Some(Instant::now() + HOLDERS_WARNING);
         while !reservation.bundles.as_ref().map_or(Ok(true), |bundles| bundles.wait(START_CHECK))? {
             check_cancel()?;
+            if warns_at.is_some_and(|due| Instant::now() >= due) {
+                warns_at = (!self.warn_of_idle_holders()).then(|| Instant::now() + HOLDERS_WARNING);
+            }
             let Some(nodes) = self.nodes(&[]) else { continue };
             let possible = core::capacity(&nodes);
             if possible >= workers_min {
@@ -220,7 +247,7 @@ impl<'a> Run<'a> {
             if is_quiet && is_starting && self.nodes(&[]).is_some_and(|nodes| core::capacity(&nodes) < size) {
                 return Ok(End::Lost("a node was lost while the group started".to_owned()));
             }
-            if is_quiet && !is_starting && pulses.show_a_stall(&team.ranks) {
+            if is_quiet && !is_starting && pulses.show_a_stall(&self.runtime, &team.ranks) {
                 let stalled = TrainError::Stalled { timeout: pulses.timeout };
                 if self.settings.has_own_timeout {
                     return Err(stalled);
@@ -238,7 +265,7 @@ impl<'a> Run<'a> {
                     return Ok(End::Finished(None));
                 }
                 next = team.inbox.next_report();
-                pulses.stall = Stall::default();
+                pulses.on_report();
                 if report.checkpoint.is_some() && self.should_move(team) {
                     return Ok(End::Moved);
                 }

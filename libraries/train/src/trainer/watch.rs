@@ -14,7 +14,11 @@ impl Stall {
         let is_idle = |(before, after): (&Pulse, &Pulse)| {
             let has_computed =
                 before.cpu_time.zip(after.cpu_time).is_none_or(|(before, after)| after > before + timeout / 10);
-            before.events == after.events && !after.is_in_operation() && !has_computed
+            // On a crowded machine, a thread that computes mostly waits for a processor.
+            let has_tried = after.runnable_times.iter().any(|(thread, after)| {
+                *after > before.runnable_times.get(thread).copied().unwrap_or_default() + timeout / 2
+            });
+            before.events == after.events && !after.is_in_operation() && !has_computed && !has_tried
         };
         match &self.0 {
             Some((since, before)) if before.iter().zip(&pulses).all(is_idle) => now >= *since + timeout,

@@ -13,7 +13,7 @@ use serde::{de::DeserializeOwned, Serialize};
 use super::{
     check_cancel,
     inbox::InboxHandle,
-    rank::{Activity, Seat},
+    rank::{Activity, Attempt, Seat},
     Checkpoint, Report, TrainError,
 };
 
@@ -27,6 +27,8 @@ pub struct Worker {
     checkpoint: Option<Checkpoint>,
     failure: Option<CollectiveError>,
     activity: Activity,
+    #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "only a loop in Python reads it"))]
+    pub(crate) attempt: Attempt,
 }
 
 /// The share of one rank in one step.
@@ -41,12 +43,24 @@ pub struct Batch {
 
 impl Worker {
     pub(super) fn new(seat: Seat, checkpoint: Option<Checkpoint>, activity: Activity) -> Self {
-        Self { communicator: seat.group.join(seat.rank), inbox: seat.inbox, checkpoint, failure: None, activity }
+        Self {
+            communicator: seat.group.join(seat.rank),
+            inbox: seat.inbox,
+            checkpoint,
+            failure: None,
+            activity,
+            attempt: seat.attempt,
+        }
     }
 
     /// Leaves the group. Returns its failure if an operation has met one.
     pub(super) fn leave(self) -> Option<CollectiveError> {
         self.failure
+    }
+
+    #[cfg(feature = "arrow")]
+    pub(crate) fn activity(&self) -> Activity {
+        self.activity.clone()
     }
 
     /// This rank, from 0.

@@ -1,16 +1,35 @@
 //! Runs that go on without being healthy.
 
+use std::process::Command;
+
 use actinic::prelude::*;
 use actinic_train::{register, Checkpoint, Failure, TrainError, TrainLoop, Trainer, Worker};
 use serde::{Deserialize, Serialize};
 
 use super::trainer::{embedded_and_on_a_cluster, until};
 
+const SPIN: &str = "while :; do :; done";
+
+#[remote]
+fn compute(time: Duration) {
+    let began = std::time::Instant::now();
+    while began.elapsed() < time {}
+}
+
+fn first_cpu() -> String {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let allowed = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap();
+    allowed.trim().chars().take_while(char::is_ascii_digit).collect()
+}
+
 /// All ranks are silent after their first step.
 #[derive(Clone, Serialize, Deserialize)]
 enum Silent {
     Hang,
     Compute(Duration),
+    /// Computes with a small share of a processor, as on a crowded machine.
+    Starve(Duration),
+    AwaitTask(Duration),
 }
 
 impl TrainLoop for Silent {
@@ -22,6 +41,14 @@ impl TrainLoop for Silent {
         match self {
             Self::Hang => until(actinic::is_cancelled),
             Self::Compute(time) => while began.elapsed() < *time {},
+            Self::Starve(time) => {
+                let mut child = Command::new("nice");
+                child.args(["-n", "14", "taskset", "-c", &first_cpu(), "sh", "-c", SPIN]);
+                let mut child = child.spawn()?;
+                until(|| began.elapsed() >= *time || actinic::is_cancelled());
+                child.kill().and_then(|()| child.wait())?;
+            }
+            Self::AwaitTask(time) => compute.remote(*time).get()?,
         }
         Ok(())
     }
@@ -37,6 +64,22 @@ fn ranks_that_all_hang_end_the_run_and_a_long_step_does_not() {
         assert!(matches!(error, TrainError::Stalled { .. }), "{error}");
         Trainer::new(1).timeout(timeout).run(&Silent::Compute(2 * timeout)).unwrap();
     });
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_rank_that_waits_for_a_processor_or_a_task_does_not_hang() {
+    let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let timeout = Duration::from_secs(2);
+    let trainer = Trainer::new(1).timeout(timeout);
+    trainer.run(&Silent::AwaitTask(2 * timeout)).unwrap();
+
+    // It is no descendant of the rank, so its time does not count.
+    let mut crowd = Command::new("taskset").args(["-c", &first_cpu(), "sh", "-c", SPIN]).spawn().unwrap();
+    let finished = trainer.run(&Silent::Starve(2 * timeout));
+    crowd.kill().and_then(|()| crowd.wait()).unwrap();
+    finished.unwrap();
 }
 
 /// Saves after each of these losses. Its state is the step.

@@ -89,6 +89,7 @@ struct Options {
     steps: [u8; 2],
     offset: f64,
     fast: bool,
+    cache: bool,
     unknown: bool,
 }
 
@@ -102,8 +103,9 @@ if __name__ == '__main__':
     parser.add_argument('--steps', type=int, nargs='+')
     parser.add_argument('--offset', type=float)
     parser.add_argument('--fast', action='store_true')
+    parser.add_argument('--cache', action=argparse.BooleanOptionalAction, default=True)
     options = parser.parse_args()
-    assert (options.offset, options.fast) == (-1e-5, True)
+    assert (options.offset, options.fast, options.cache) == (-1e-5, True, False)
     worker.report(sum(options.steps), {name: worker.allreduce(int(os.environ[name])) for name in names})";
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)][..]; 2]).unwrap();
     let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
@@ -113,6 +115,7 @@ if __name__ == '__main__':
             steps: [3, 4],
             offset: -1e-5,
             fast: true,
+            cache: false,
             unknown: false,
         })),
         |report| {
@@ -125,4 +128,21 @@ if __name__ == '__main__':
         reports,
         [r#"7 {"GROUP_RANK": 2.0, "LOCAL_RANK": 2.0, "LOCAL_WORLD_SIZE": 8.0, "RANK": 6.0, "WORLD_SIZE": 16.0}"#]
     );
+}
+
+#[test]
+fn the_ranks_of_a_node_are_consecutive() {
+    let source = "import os
+from actinic import worker
+def main():
+    names = 'RANK LOCAL_RANK GROUP_RANK GROUP_WORLD_SIZE ROLE_RANK ROLE_WORLD_SIZE TORCHELASTIC_RESTART_COUNT'
+    rank, local, *others = [int(os.environ[name]) for name in names.split()]
+    assert (local, others) == (rank % 2, [rank // 2, 2, rank, 4, 0]), (rank, local, others)
+    return worker.allreduce(int(os.environ['TORCHELASTIC_RUN_ID'][:8], 16), 'max') == int(os.environ['TORCHELASTIC_RUN_ID'][:8], 16)";
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)][..]; 2]).unwrap();
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    for trainer in [Trainer::new(4), Trainer::new(4).num_cpus(1)] {
+        let finished = trainer.run(&PythonLoop::new(Python::source(source, "main"))).unwrap();
+        assert!(finished.output.unwrap().decode::<bool>().unwrap());
+    }
 }

@@ -1,0 +1,68 @@
+//! The datasets of a loop in Python, by their names. Python asks for each batch by its step, so it can have several epochs open.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use actinic_python::Value;
+use serde::{Deserialize, Serialize};
+
+use crate::{Epoch, Failure, PythonLoop, Samples, Worker};
+
+/// The epochs that keep their windows between two batches.
+const OPEN_EPOCHS_MAX: usize = 4;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Datasets(BTreeMap<String, Samples>);
+
+#[derive(Clone, PartialEq, Deserialize)]
+pub(super) struct EpochKey {
+    dataset: String,
+    batch: std::num::NonZeroUsize,
+    seed: u64,
+}
+
+pub(super) struct Reader<'a> {
+    datasets: &'a Datasets,
+    /// The last used one first.
+    open: VecDeque<(EpochKey, Epoch)>,
+}
+
+impl PythonLoop {
+    /// Gives the loop a dataset, which it reads with `worker.epoch(name, batch, seed)`. It needs the feature `arrow`, and the package
+    /// PyArrow.
+    #[must_use]
+    pub fn dataset(mut self, name: impl Into<String>, samples: Samples) -> Self {
+        self.datasets.0.insert(name.into(), samples);
+        self
+    }
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(datasets: &'a Datasets) -> Self {
+        Self { datasets, open: VecDeque::new() }
+    }
+
+    fn samples(&self, name: &str) -> Result<&'a Samples, Failure> {
+        let known = self.datasets.0.keys();
+        let missing = || format!("the loop has no dataset `{name}`, only {known:?}; add it with `PythonLoop::dataset`");
+        Ok(self.datasets.0.get(name).ok_or_else(missing)?)
+    }
+
+    pub(super) fn rows(&self, name: &str) -> Result<Value, Failure> {
+        Ok(Value::of(self.samples(name)?.rows())?)
+    }
+
+    /// The rows as a stream of Arrow, and their weight.
+    pub(super) fn batch(&mut self, worker: &Worker, key: EpochKey, step: usize) -> Result<Value, Failure> {
+        let found = self.open.iter().position(|(other, _)| *other == key).and_then(|at| self.open.remove(at));
+        let mut epoch = match found {
+            Some((_, epoch)) => epoch,
+            None => worker.epoch(self.samples(&key.dataset)?, key.batch.get(), key.seed),
+        };
+        let batch = epoch.batch(step)?;
+        if step + 1 < epoch.len() {
+            self.open.push_front((key, epoch));
+            self.open.truncate(OPEN_EPOCHS_MAX);
+        }
+        Ok(Value::of((batch.rows, batch.weight))?)
+    }
+}

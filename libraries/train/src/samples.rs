@@ -1,0 +1,85 @@
+//! `Samples`: the rows of a table, stored once for all epochs, ranks and trials.
+//!
+//! An actor, the [spool], keeps them in small *chunks* on the disk of the node that has created them. A training does not survive the loss
+//! of its program's node anyway, so the loss of any other node costs no row. Each rank computes the same [order] of an epoch, and fetches
+//! the chunks of its own rows.
+
+mod epoch;
+mod order;
+mod spool;
+
+use actinic::{data::RecordBatch, prelude::*};
+use arrow::datatypes::SchemaRef;
+use serde::{Deserialize, Serialize};
+
+pub use self::epoch::{Epoch, SampleBatch};
+use self::spool::{Spool, SpoolHandle};
+
+/// The rows that a training reads in each epoch. `Dataset::samples` of `actinic-data` creates them, and
+/// [`Worker::epoch`](crate::Worker::epoch) reads them. It needs the feature `arrow`.
+///
+/// It is a small handle, so it can be a field of a loop, or an argument of each trial of a search. The rows are in a file without a name
+/// in the temporary folder (`TMPDIR`) of the creating program's node, until the last clone is dropped. A rank keeps up to 128 MiB of
+/// them in memory, or 128 rows if those are larger.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Samples {
+    spool: SpoolHandle,
+    /// A table without rows that has the columns.
+    columns: RecordBatch,
+    rows: u64,
+    bytes: u64,
+}
+
+impl Samples {
+    /// The number of rows, which is at least one.
+    #[must_use]
+    pub fn rows(&self) -> u64 {
+        self.rows
+    }
+
+    /// The names and types of the columns.
+    #[must_use]
+    pub fn schema(&self) -> SchemaRef {
+        self.columns.schema()
+    }
+}
+
+/// Creates [`Samples`] from batches of any source.
+#[derive(Debug)]
+pub struct SampleWriter {
+    spool: SpoolHandle,
+    /// `None` before the first row.
+    samples: Option<Samples>,
+}
+
+impl SampleWriter {
+    /// A writer without rows.
+    ///
+    /// # Errors
+    /// If this thread has no runtime.
+    pub fn new() -> Result<Self, TaskError> {
+        let here = SchedulingStrategy::NodeAffinity { node: Runtime::current()?.node_id(), soft: true };
+        Ok(Self { spool: Spool::options().scheduling_strategy(here).remote(), samples: None })
+    }
+
+    /// Adds rows. All batches need the same columns. If a type differs, earlier rows are cast to that of the last batch.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn push(&mut self, batch: RecordBatch) -> Result<(), TaskError> {
+        if batch.num_rows() == 0 {
+            return Ok(());
+        }
+        let columns = arrow::array::RecordBatch::new_empty(batch.schema()).into();
+        let rows = self.samples.as_ref().map_or(0, Samples::rows) + batch.num_rows() as u64;
+        let bytes = self.spool.append(batch).get()?;
+        self.samples = Some(Samples { spool: self.spool.clone(), columns, rows, bytes });
+        Ok(())
+    }
+
+    /// The samples. `None` if there is no row.
+    #[must_use]
+    pub fn finish(self) -> Option<Samples> {
+        self.samples
+    }
+}

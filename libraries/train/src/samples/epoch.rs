@@ -1,0 +1,199 @@
+//! `Epoch`: the batches of one rank. It keeps the present window of each of its lanes, and has requested the next one.
+
+use std::{fmt, ops::Range};
+
+use actinic::{data::RecordBatch, library::codec, prelude::*};
+use arrow::{
+    array::{new_null_array, Array, ArrayRef, RecordBatch as Table},
+    compute::{cast, concat_batches, interleave_record_batch},
+    datatypes::{FieldRef, SchemaRef},
+    error::ArrowError,
+};
+
+use super::{
+    order::{share, Order, LANES},
+    Samples,
+};
+use crate::{trainer::rank::Activity, TrainError, Worker};
+
+const WINDOW_BYTES: u64 = 1 << 20;
+
+/// The rows of one rank in one step.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SampleBatch {
+    /// Its rows. If the step has none for this rank, it has one of another rank, with the weight 0.
+    pub rows: RecordBatch,
+    /// Its part of the step's rows. Multiply the mean gradient of the batch by it; the sum over the ranks is the mean of the step.
+    pub weight: f32,
+}
+
+struct Window {
+    number: usize,
+    rows: Table,
+    /// The row at each place.
+    places: Vec<usize>,
+}
+
+#[derive(Default)]
+struct Lane {
+    loaded: Option<Window>,
+    /// The number of a window, and its encoded chunks.
+    requested: Option<(usize, ObjectRef<Vec<Bytes>>)>,
+}
+
+/// The iterator of [`Worker::epoch`]. Its `skip` reads no rows.
+pub struct Epoch {
+    samples: Samples,
+    batch_rows: usize,
+    window_rows: usize,
+    seed: u64,
+    rank: usize,
+    size: usize,
+    /// The steps that remain.
+    steps: Range<usize>,
+    /// `None` before the first batch.
+    order: Option<Order>,
+    lanes: Vec<Lane>,
+    activity: Activity,
+}
+
+impl Worker {
+    /// One epoch: shuffles the samples by `seed`, and cuts them into steps of `batch` rows *for all ranks together*. The last step has
+    /// the rest. It needs the feature `arrow`.
+    ///
+    /// All ranks get the same number of steps, and together each row once. The rows of a step do not depend on the size of the group,
+    /// so a new group can `skip` the steps before its checkpoint.
+    ///
+    /// # Panics
+    /// If `batch` is zero.
+    #[must_use]
+    pub fn epoch(&self, samples: &Samples, batch: usize, seed: u64) -> Epoch {
+        assert!(batch > 0, "a batch needs at least one sample");
+        Epoch {
+            samples: samples.clone(),
+            batch_rows: batch,
+            window_rows: (WINDOW_BYTES / samples.bytes.div_ceil(samples.rows)).max(1) as usize,
+            seed,
+            rank: self.rank(),
+            size: self.size(),
+            steps: 0..(samples.rows as usize).div_ceil(batch),
+            order: None,
+            lanes: (0..LANES).map(|_| Lane::default()).collect(),
+            activity: self.activity(),
+        }
+    }
+}
+
+fn unreadable(error: impl fmt::Display) -> TrainError {
+    TrainError::Samples(error.to_string())
+}
+
+/// An early chunk can have narrower types than the last one.
+fn with_schema(chunk: &Table, schema: &SchemaRef) -> Result<Table, ArrowError> {
+    let convert = |field: &FieldRef| -> Result<ArrayRef, ArrowError> {
+        let values = chunk.column(chunk.schema_ref().index_of(field.name())?);
+        if values.logical_null_count() == values.len() {
+            return Ok(new_null_array(field.data_type(), values.len()));
+        }
+        cast(values, field.data_type())
+    };
+    Table::try_new(schema.clone(), schema.fields().iter().map(convert).collect::<Result<_, _>>()?)
+}
+
+impl Lane {
+    fn has(&self, window: usize) -> bool {
+        self.loaded.as_ref().is_some_and(|loaded| loaded.number == window)
+    }
+
+    fn request(&mut self, samples: &Samples, order: &Order, lane: usize, window: usize) {
+        if self.requested.as_ref().is_some_and(|(number, _)| *number == window) {
+            return;
+        }
+        let chunks: Vec<usize> = order.pieces(lane, window).iter().map(|piece| piece.chunk).collect();
+        self.requested = (!chunks.is_empty()).then(|| (window, samples.spool.read(chunks)));
+    }
+
+    fn load(&mut self, samples: &Samples, order: &Order, lane: usize, window: usize) -> Result<&Window, TrainError> {
+        if !self.has(window) {
+            self.request(samples, order, lane, window);
+            let (_, chunks) = self.requested.take().expect("invariant: the window of a position has rows");
+            let schema = samples.schema();
+            let mut tables = Vec::new();
+            for (piece, encoded) in order.pieces(lane, window).into_iter().zip(chunks.get()?) {
+                let chunk: RecordBatch = codec::from_slice(&encoded).map_err(unreadable)?;
+                tables
+                    .push(with_schema(&chunk.slice(piece.rows.start, piece.rows.len()), &schema).map_err(unreadable)?);
+            }
+            let rows = concat_batches(&schema, &tables).map_err(unreadable)?;
+            self.loaded = Some(Window { number: window, rows, places: order.places(lane, window) });
+            self.request(samples, order, lane, window + 1);
+        }
+        Ok(self.loaded.as_ref().expect("invariant: the window has been loaded"))
+    }
+}
+
+impl Epoch {
+    /// The batch of any step of the epoch.
+    pub(crate) fn batch(&mut self, step: usize) -> Result<SampleBatch, TrainError> {
+        let activity = self.activity.clone();
+        activity.operation(|| self.read(step))
+    }
+
+    fn read(&mut self, step: usize) -> Result<SampleBatch, TrainError> {
+        let samples = &self.samples;
+        let order = match &mut self.order {
+            Some(order) => order,
+            None => {
+                self.order.insert(Order::new(samples.spool.chunk_rows().get()?.as_slice(), self.window_rows, self.seed))
+            }
+        };
+        let start = step.saturating_mul(self.batch_rows);
+        let rows = start..start.saturating_add(self.batch_rows).min(samples.rows as usize);
+        if rows.is_empty() {
+            return Err(TrainError::Samples(format!("the epoch has no step {step}")));
+        }
+        let (positions, weight) = share(rows, self.window_rows, self.size, self.rank);
+        // All lanes wait for their windows at the same time.
+        for first in positions.chunk_by(|one, next| one.lane == next.lane).map(|of_lane| of_lane[0]) {
+            if !self.lanes[first.lane].has(first.window) {
+                self.lanes[first.lane].request(samples, order, first.lane, first.window);
+            }
+        }
+        let mut tables = Vec::new();
+        let mut indices = Vec::new();
+        for of_window in positions.chunk_by(|one, next| (one.lane, one.window) == (next.lane, next.window)) {
+            let first = of_window[0];
+            let window = self.lanes[first.lane].load(samples, order, first.lane, first.window)?;
+            indices.extend(of_window.iter().map(|position| (tables.len(), window.places[position.place])));
+            tables.push(window.rows.clone());
+        }
+        let rows = interleave_record_batch(&tables.iter().collect::<Vec<_>>(), &indices).map_err(unreadable)?;
+        Ok(SampleBatch { rows: rows.into(), weight })
+    }
+}
+
+impl Iterator for Epoch {
+    type Item = Result<SampleBatch, TrainError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.nth(0)
+    }
+
+    fn nth(&mut self, skipped: usize) -> Option<Self::Item> {
+        let step = self.steps.nth(skipped)?;
+        Some(self.batch(step))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.steps.size_hint()
+    }
+}
+
+impl ExactSizeIterator for Epoch {}
+
+impl fmt::Debug for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Epoch").field("seed", &self.seed).field("steps", &self.steps).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,107 @@
+//! The order of the rows in one epoch. A core. It depends on the seed and on the chunks, but not on the number of ranks.
+//!
+//! 1. The chunks are shuffled. Their rows then form one *stream*.
+//! 2. The stream is cut into [`LANES`] *lanes* of equal length, which get their numbers at random.
+//! 3. A lane is cut into *windows*, and the rows within each window are shuffled.
+//! 4. The epoch takes one row from each lane in turn, and is cut into steps.
+//!
+//! So a step mixes rows from all over the table, while a reader needs only one window of each lane. The ranks divide a step in the
+//! order of its lanes. Each rank therefore keeps to a few lanes, and fetches little more than its share of the table.
+
+use std::ops::Range;
+
+use actinic::collective::segment;
+use fastrand::Rng;
+
+pub(super) const LANES: usize = 64;
+
+/// A row of an epoch, within its window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub(super) lane: usize,
+    pub(super) window: usize,
+    /// Its place after the shuffle of the window.
+    pub(super) place: usize,
+}
+
+/// Some rows of a chunk.
+pub(super) struct Piece {
+    pub(super) chunk: usize,
+    pub(super) rows: Range<usize>,
+}
+
+pub(super) struct Order {
+    seed: u64,
+    window_rows: usize,
+    /// The shuffled chunks, each with its rows in the stream.
+    chunks: Vec<(usize, Range<usize>)>,
+    /// The rows of each lane in the stream.
+    lanes: Vec<Range<usize>>,
+}
+
+/// Lays items with these lengths end to end, in a random order.
+fn shuffled(lengths: impl Iterator<Item = usize>, random: &mut Rng) -> Vec<(usize, Range<usize>)> {
+    let mut items: Vec<_> = lengths.enumerate().map(|(number, length)| (number, 0..length)).collect();
+    random.shuffle(&mut items);
+    let mut start = 0;
+    for (_, range) in &mut items {
+        *range = start..start + range.len();
+        start = range.end;
+    }
+    items
+}
+
+/// The rows of one rank in a step, and its part of the step's rows. A rank without rows gets the first one of the step.
+pub(super) fn share(step: Range<usize>, window_rows: usize, size: usize, rank: usize) -> (Vec<Position>, f32) {
+    let position = |row: usize| {
+        let in_lane = row / LANES;
+        Position { lane: row % LANES, window: in_lane / window_rows, place: in_lane % window_rows }
+    };
+    let mut all: Vec<Position> = step.map(position).collect();
+    all.sort_unstable();
+    let own = segment(all.len(), size, rank);
+    let weight = own.len() as f32 / all.len() as f32;
+    (all[if own.is_empty() { 0..1 } else { own }].to_vec(), weight)
+}
+
+impl Order {
+    pub(super) fn new(chunk_rows: &[u32], window_rows: usize, seed: u64) -> Self {
+        let mut random = Rng::with_seed(seed);
+        let chunks = shuffled(chunk_rows.iter().map(|rows| *rows as usize), &mut random);
+        let rows = chunks.last().map_or(0, |(_, rows)| rows.end);
+        let mut lanes = shuffled((0..LANES).map(|lane| segment(rows, LANES, lane).len()), &mut random);
+        lanes.sort_by_key(|(lane, _)| *lane);
+        let lanes = lanes.into_iter().map(|(_, rows)| rows).collect();
+        Self { seed: random.u64(..), window_rows, chunks, lanes }
+    }
+
+    /// The rows of a window in the stream. They are empty beyond the end of its lane.
+    fn rows_of(&self, lane: usize, window: usize) -> Range<usize> {
+        let lane = &self.lanes[lane];
+        let bound = |window: usize| (lane.start + window * self.window_rows).min(lane.end);
+        bound(window)..bound(window + 1)
+    }
+
+    /// The rows of a window before its shuffle.
+    pub(super) fn pieces(&self, lane: usize, window: usize) -> Vec<Piece> {
+        let wanted = self.rows_of(lane, window);
+        let first = self.chunks.partition_point(|(_, rows)| rows.end <= wanted.start);
+        let mut pieces = Vec::new();
+        for (chunk, rows) in &self.chunks[first..] {
+            let shared = rows.start.max(wanted.start)..rows.end.min(wanted.end);
+            if shared.is_empty() {
+                break;
+            }
+            pieces.push(Piece { chunk: *chunk, rows: shared.start - rows.start..shared.end - rows.start });
+        }
+        pieces
+    }
+
+    /// For each place in a window, the number of its row among the [pieces](Self::pieces).
+    pub(super) fn places(&self, lane: usize, window: usize) -> Vec<usize> {
+        let rows = self.rows_of(lane, window);
+        let mut places: Vec<usize> = (0..rows.len()).collect();
+        Rng::with_seed(self.seed ^ rows.start as u64).shuffle(&mut places);
+        places
+    }
+}

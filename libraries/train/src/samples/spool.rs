@@ -1,0 +1,67 @@
+//! `Spool`: the actor that keeps the chunks of samples in a temporary file. Each chunk is an encoded record batch.
+
+use std::{fs::File, io, os::unix::fs::FileExt};
+
+use actinic::{data::RecordBatch, library::codec, prelude::*};
+
+use crate::Failure;
+
+/// An epoch mixes its rows from many chunks, so they are small.
+const CHUNK_BYTES: usize = 64 << 10;
+/// Each chunk repeats the names of the columns, so that of a wide table is larger.
+const COLUMN_BYTES_MIN: usize = 1 << 10;
+
+#[remote]
+pub(super) struct Spool {
+    /// It has no name, so it also ends with a killed process.
+    file: File,
+    /// The start of each chunk in the file, and then the end of the last.
+    offsets: Vec<u64>,
+    /// The rows of each chunk.
+    rows: Vec<u32>,
+}
+
+fn in_temporary_folder(error: io::Error) -> io::Error {
+    let folder = std::env::temp_dir();
+    let text = format!("cannot keep samples in {}: {error}; TMPDIR chooses another folder", folder.display());
+    io::Error::new(error.kind(), text)
+}
+
+#[remote]
+impl Spool {
+    pub(super) fn new() -> Result<Self, io::Error> {
+        Ok(Self { file: tempfile::tempfile().map_err(in_temporary_folder)?, offsets: vec![0], rows: Vec::new() })
+    }
+
+    /// Returns the size of all chunks so far.
+    pub(super) fn append(&mut self, batch: RecordBatch) -> Result<u64, Failure> {
+        let chunk_bytes = CHUNK_BYTES.max(COLUMN_BYTES_MIN * batch.num_columns());
+        let chunks = codec::to_vec(&batch)?.len().div_ceil(chunk_bytes);
+        let chunk_rows = batch.num_rows().div_ceil(chunks);
+        let mut end = self.offsets[self.rows.len()];
+        for start in (0..batch.num_rows()).step_by(chunk_rows) {
+            let rows = chunk_rows.min(batch.num_rows() - start);
+            let encoded = codec::to_vec(&RecordBatch::from(batch.slice(start, rows)))?;
+            self.file.write_all_at(&encoded, end).map_err(in_temporary_folder)?;
+            end += encoded.len() as u64;
+            self.offsets.push(end);
+            self.rows.push(u32::try_from(rows)?);
+        }
+        Ok(end)
+    }
+
+    pub(super) fn chunk_rows(&self) -> Tensor<u32> {
+        self.rows.clone().into()
+    }
+
+    pub(super) fn read(&self, chunks: Vec<usize>) -> Result<Vec<Bytes>, io::Error> {
+        let mut all = Vec::new();
+        for chunk in chunks {
+            let start = self.offsets[chunk];
+            let mut encoded = vec![0; (self.offsets[chunk + 1] - start) as usize];
+            self.file.read_exact_at(&mut encoded, start)?;
+            all.push(encoded.into());
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,65 @@
+//! `Pulses`: asks the ranks of a quiet group whether they are at work. It never waits for their answers.
+
+use std::time::Instant;
+
+use actinic::{
+    ids::TaskId,
+    prelude::*,
+    state::{StateQuery, TaskRow},
+};
+
+use super::{
+    rank::{Pulse, Rank},
+    watch::Stall,
+};
+
+pub(super) struct Pulses {
+    pub(super) timeout: Duration,
+    began: Instant,
+    asked: Vec<ObjectRef<Pulse>>,
+    stall: Stall,
+    /// The tasks of the ranks that had started last when the ranks last seemed to hang.
+    latest_tasks: Vec<TaskId>,
+}
+
+impl Pulses {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { timeout, began: Instant::now(), asked: Vec::new(), stall: Stall::default(), latest_tasks: Vec::new() }
+    }
+
+    pub(super) fn interval(&self) -> Duration {
+        (self.timeout / 8).clamp(Duration::from_millis(20), Duration::from_secs(30))
+    }
+
+    pub(super) fn on_report(&mut self) {
+        self.stall = Stall::default();
+    }
+
+    pub(super) fn show_a_stall<O: Data>(&mut self, runtime: &Runtime, ranks: &[Rank<O>]) -> bool {
+        let Some(pulses) = self.asked.iter().map(|pulse| pulse.try_get()?.ok()).collect::<Option<Vec<_>>>() else {
+            return false;
+        };
+        self.asked = ranks.iter().map(|rank| (rank.pulse)()).collect();
+        if pulses.is_empty() || !self.stall.on_pulses(self.began.elapsed(), pulses, self.timeout) {
+            return false;
+        }
+        let loops: Vec<String> = ranks.iter().map(|rank| rank.ended.id().task.to_string()).collect();
+        if self.have_working_tasks(runtime, &loops) {
+            self.stall = Stall::default();
+            return false;
+        }
+        true
+    }
+
+    /// Whether a task of one of these calls runs, or has started since the last look. On a cluster, such a task has its own process.
+    fn have_working_tasks(&mut self, runtime: &Runtime, loops: &[String]) -> bool {
+        let children = |states: &str| {
+            let query =
+                StateQuery::new().filter(format!("parent={}", loops.join("|"))).filter(format!("state={states}"));
+            let page = runtime.state().list::<TaskRow>(&query.sort("-started_at_us").limit(1));
+            page.map(|page| page.rows.into_iter().map(|task| task.id).collect::<Vec<_>>()).unwrap_or_default()
+        };
+        let before = std::mem::replace(&mut self.latest_tasks, children("finished"));
+        !children("running").is_empty() || before != self.latest_tasks
+    }
+}
