@@ -54,8 +54,22 @@ pub(crate) struct Checkpoint {
     pub(crate) state: Bytes,
     /// Whether the trial waits for the rest of its population.
     pub(crate) is_waiting: bool,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub(crate) metrics: Vec<Metrics>,
+    /// If the score of an earlier step counts: the steps up to that one, and the state after it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) best: Option<(usize, Bytes)>,
+}
+
+impl Checkpoint {
+    /// The state after so many steps, if it has that.
+    pub(crate) fn state_after(&self, steps: usize) -> Option<Bytes> {
+        match &self.best {
+            _ if steps == self.trial.scores.len() => Some(self.state.clone()),
+            Some((best_steps, state)) if steps == *best_steps => Some(state.clone()),
+            _ => None,
+        }
+    }
 }
 
 /// A [`Record`] in JSON, which writes `null` for a number that is not finite.
@@ -99,7 +113,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
 impl Folder {
     /// Opens or creates the folder. Also returns the ended trials.
     pub(crate) fn open(path: &Path, study: &Study) -> Result<(Self, BTreeMap<usize, Record>)> {
-        actinic::library::warn_if_temporary(path);
+        actinic::library::check_local_folder(path).map_err(|reason| error(path, reason))?;
         FORMAT.check_folder(path).map_err(|failure| error(path, failure))?;
         let open = || File::options().read(true).append(true).create(true).open(path.join(JOURNAL));
         let journal = fs::create_dir_all(path).and_then(|()| open()).map_err(|failure| error(path, failure))?;

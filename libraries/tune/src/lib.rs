@@ -89,6 +89,8 @@ struct Study {
     seed: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     first: Vec<Config>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    counts_best_step: bool,
 }
 
 impl Study {
@@ -102,6 +104,7 @@ impl Study {
             (self.steps != saved.steps).then(|| "`steps`".to_owned()),
             (self.seed != saved.seed).then(|| format!("the seed was {}", saved.seed)),
             (self.first != saved.first).then(|| "`try_first`".to_owned()),
+            (self.counts_best_step != saved.counts_best_step).then(|| "`best_step`".to_owned()),
         ];
         changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
@@ -144,6 +147,7 @@ impl Tuner {
             steps: 1,
             seed: 0,
             first: Vec::new(),
+            counts_best_step: false,
         };
         Self {
             study,
@@ -175,6 +179,15 @@ impl Tuner {
     /// How trials are stopped or changed between their steps.
     pub fn scheduler(mut self, scheduler: Scheduler) -> Self {
         self.study.scheduler = scheduler;
+        self
+    }
+
+    /// Judges each trial by its best step instead of its last one, such as the epoch before a model overfits. A trial that the
+    /// scheduler has stopped can then win, too. [`Results::best_state`] is the state after that step.
+    ///
+    /// It does not suit [`Scheduler::Pbt`], which changes the configuration between the steps.
+    pub fn best_step(mut self) -> Self {
+        self.study.counts_best_step = true;
         self
     }
 
@@ -234,7 +247,7 @@ impl Tuner {
 
     /// Records the search in this folder, and writes `results.csv`, `results.json` and the state of the best trial there. If
     /// the folder has a search with the same settings, that one resumes, also after `kill -9`: no ended trial runs again.
-    /// Failed ones do if all have failed, or with [`Tuner::retry_failed`].
+    /// Failed ones do if all have failed, or with [`Tuner::retry_failed`]. A URL is refused.
     ///
     /// | file | content |
     /// |---|---|

@@ -72,15 +72,29 @@ impl Trial {
         self.scores.last().copied()
     }
 
+    /// The number of its steps up to the one that counts: the last one, or the first of the best ones.
+    pub(crate) fn counted_steps(&self, study: &Study) -> usize {
+        if !study.counts_best_step {
+            return self.scores.len();
+        }
+        let best = (1..).zip(&self.scores).min_by_key(|(_, score)| Key::of(study.loss(**score)));
+        best.map_or(0, |(steps, _)| steps)
+    }
+
+    pub(crate) fn counted_score(&self, study: &Study) -> Option<f64> {
+        self.scores[..self.counted_steps(study)].last().copied()
+    }
+
     /// Infinite if it has failed.
     pub(crate) fn loss(&self, study: &Study) -> f64 {
-        let score = self.score().filter(|_| !matches!(self.status, Status::Failed(_)));
+        let score = self.counted_score(study).filter(|_| !matches!(self.status, Status::Failed(_)));
         score.map_or(f64::INFINITY, |score| study.loss(score))
     }
 
     /// Its rank if it ended now with this status. `is_cut`: by its time limit.
     pub(crate) fn rank_as(&self, status: &Status, is_cut: bool, study: &Study) -> Rank {
-        let is_dismissed = !is_cut && !matches!(status, Status::Finished | Status::Running);
+        let competes = is_cut || (study.counts_best_step && *status == Status::Stopped);
+        let is_dismissed = !competes && !matches!(status, Status::Finished | Status::Running);
         Rank { is_dismissed, loss: Key::of(self.loss(study)), trial: self.id }
     }
 }
@@ -152,7 +166,7 @@ pub struct Results {
     pub trials: Vec<Trial>,
     /// Only the finite ones.
     metrics: BTreeMap<usize, Vec<Metrics>>,
-    /// The last value of each metric that has once been finite. That value can be NaN or infinite.
+    /// The last value of each metric that has once been finite, up to the step that counts. That value can be NaN or infinite.
     last_metrics: BTreeMap<usize, Metrics>,
     /// The trials that their time limit has stopped.
     cut: BTreeSet<usize>,
@@ -170,11 +184,12 @@ impl Results {
         let (metrics, last_metrics, cut) = Default::default();
         let mut results = Self { study, trials: Vec::new(), metrics, last_metrics, cut, state, state_file };
         for (id, Record { trial, mut metrics, is_cut }) in records {
+            let counted_steps = trial.counted_steps(&results.study);
             results.trials.push(trial);
             results.cut.extend(is_cut.then_some(id));
             if !metrics.is_empty() {
                 let mut last = Metrics::new();
-                for (name, value) in metrics.iter().flatten() {
+                for (name, value) in metrics.iter().take(counted_steps).flatten() {
                     if value.is_finite() || last.contains_key(name) {
                         last.insert(name.clone(), *value);
                     }
@@ -196,13 +211,22 @@ impl Results {
     }
 
     /// The trial with the best last score. One that the scheduler has stopped wins only if there is no other. `None` if all have failed.
+    ///
+    /// With [`Tuner::best_step`](crate::Tuner::best_step), it is the trial with the best score in any step.
     #[must_use]
     pub fn best(&self) -> Option<&Trial> {
         let best = self.trials.iter().min_by_key(|trial| self.rank(trial));
         best.filter(|trial| trial.loss(&self.study).is_finite())
     }
 
-    /// The state of the search's best trial after its last step, such as the weights of its model.
+    /// The step by which the search has judged a trial, counted from 1, and its score. That is the last step, or the
+    /// [best one](crate::Tuner::best_step). `None` if the trial has no score.
+    #[must_use]
+    pub fn counted_step(&self, trial: &Trial) -> Option<(usize, f64)> {
+        Some((trial.counted_steps(&self.study), trial.counted_score(&self.study)?))
+    }
+
+    /// The state of the search's best trial after its [counted step](Results::counted_step), such as the weights of its model.
     ///
     /// # Errors
     /// [`Error::NoState`] if all trials have failed, the best one has no state, or its `save` has failed.
@@ -222,13 +246,14 @@ impl Results {
         self.metrics.get(&trial.id).map_or(&[], Vec::as_slice)
     }
 
-    /// The last finite value that a trial has reported with this name.
+    /// The last finite value that a trial has reported with this name, up to its [counted step](Results::counted_step).
     #[must_use]
     pub fn metric(&self, trial: &Trial, name: &str) -> Option<f64> {
-        last_value(self.metrics(trial), name)
+        let steps = self.metrics(trial);
+        last_value(&steps[..trial.counted_steps(&self.study).min(steps.len())], name)
     }
 
-    /// One row for each trial: `trial`, `status`, `steps`, the last `score`, the hyperparameters, the last value of each metric, and
+    /// One row for each trial: `trial`, `status`, `steps`, the counted `score`, the hyperparameters, [each metric](Results::metric), and
     /// `error`. A hyperparameter or metric with the name of another column gets the prefix `config.` or `metric.`.
     ///
     /// A text that a spreadsheet would take for a formula gets the prefix `'`. [`Results::json`] has the exact texts.

@@ -115,6 +115,11 @@ fn checked_trials(tuner: &Tuner, study: &Study) -> Result<usize> {
     if study.scheduler != Scheduler::Fifo && study.steps == 1 {
         return Err(Error::Invalid(format!("{:?} decides between steps; set `steps` to more than 1", study.scheduler)));
     }
+    if study.counts_best_step && matches!(study.scheduler, Scheduler::Pbt { .. }) {
+        return Err(Error::Invalid(
+            "`best_step` does not suit PBT, which changes a trial between its steps".to_owned(),
+        ));
+    }
     let default = if study.search == Search::Grid { study.space.grid_len()? } else { TRIALS_DEFAULT };
     Ok(tuner.trials.unwrap_or(default.max(study.first.len())))
 }
@@ -241,7 +246,7 @@ impl<T: Trainable> Run<'_, T> {
                 0 => Status::Failed(format!("it has no score within its time limit of {limit:?}")),
                 _ => Status::Stopped,
             };
-            let state = open.final_state();
+            let state = open.final_state(self.study);
             self.end(open, status, state)?;
         }
         Ok(())
@@ -301,7 +306,9 @@ impl<T: Trainable> Run<'_, T> {
             && (self.study.scheduler.is_barrier(record.steps())
                 || self.tuner.checkpoint_every.is_some_and(|every| record.steps().is_multiple_of(every)));
         let may_end = status != Status::Running || self.tuner.trial_time_limit.or(self.tuner.time_limit).is_some();
-        let is_needed = is_due || (may_end && self.ledger.would_win(record, &status));
+        let step_counts = record.trial.counted_steps(self.study) == record.steps();
+        let may_be_final = step_counts && (may_end || self.study.counts_best_step);
+        let is_needed = is_due || (may_be_final && self.ledger.would_win(record, &status));
         match is_needed.then(|| self.save(&active.instance)).flatten() {
             Some(state) => {
                 self.keep_running(ActiveTrial { awaited: Awaited::State { state, status, sure_steps }, ..active });
@@ -322,7 +329,12 @@ impl<T: Trainable> Run<'_, T> {
     /// Takes the next step of a trial, or pauses or ends it.
     fn on_state(&mut self, mut active: ActiveTrial<T::Instance>, status: Status, state: Option<Bytes>) -> Result<()> {
         if status != Status::Running {
-            return self.end(active.pause(), status, Ok(state.unwrap_or_default()));
+            let open = active.pause();
+            let state = match state {
+                Some(state) => Ok(state),
+                None => open.final_state(self.study),
+            };
+            return self.end(open, status, state);
         }
         let is_waiting = self.study.scheduler.is_barrier(active.open.record.steps());
         if let Some(state) = state {
@@ -340,7 +352,10 @@ impl<T: Trainable> Run<'_, T> {
 
     fn checkpoint(&self, open: &mut OpenTrial, state: Bytes, is_waiting: bool) -> Result<()> {
         let Record { trial, metrics, .. } = &open.record;
-        let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics: metrics.clone() };
+        let counted_steps = trial.counted_steps(self.study);
+        let earlier = open.counted_state(self.study).filter(|_| counted_steps < trial.scores.len());
+        let best = earlier.map(|state| (counted_steps, state));
+        let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics: metrics.clone(), best };
         self.ledger.save(&checkpoint)?;
         open.checkpoint = Some(checkpoint);
         Ok(())
@@ -407,7 +422,7 @@ impl<T: Trainable> Run<'_, T> {
         let Queues { ready, suspects, waiting, .. } = self.queues;
         let interrupted = self.active.into_values().map(|active| active.interrupt(&mut self.trainable, &self.runtime));
         let unfinished = interrupted.chain(ready).chain(suspects).chain(waiting).map(|open| {
-            let state = open.final_state();
+            let state = open.final_state(self.study);
             (open.record, state)
         });
         self.ledger.finish(unfinished.collect())

@@ -17,6 +17,7 @@ const ERROR_COLUMN: &str = "error";
 type Row<'a> = (&'a Trial, &'a [Metrics]);
 
 struct Columns<'a> {
+    study: &'a Study,
     parameters: Vec<&'a str>,
     metrics: BTreeSet<&'a str>,
 }
@@ -24,7 +25,11 @@ struct Columns<'a> {
 impl<'a> Columns<'a> {
     fn new(study: &'a Study, rows: &[Row<'a>]) -> Self {
         let steps = rows.iter().flat_map(|(_, steps)| *steps);
-        Self { parameters: study.space.names(), metrics: steps.flat_map(Metrics::keys).map(String::as_str).collect() }
+        Self {
+            study,
+            parameters: study.space.names(),
+            metrics: steps.flat_map(Metrics::keys).map(String::as_str).collect(),
+        }
     }
 
     fn header(&self) -> Vec<String> {
@@ -41,7 +46,7 @@ impl<'a> Columns<'a> {
     }
 
     fn cells(&self, (trial, steps): Row<'_>, number: fn(f64) -> String, text: fn(&str) -> String) -> Vec<String> {
-        let score = trial.score().map(number).unwrap_or_default();
+        let score = trial.counted_score(self.study).map(number).unwrap_or_default();
         let parameters = self.parameters.iter().map(|name| match trial.config.0.get(*name) {
             Some(Value::Float(value)) => number(*value),
             Some(Value::Text(value)) => text(value),

@@ -8,7 +8,7 @@ use crate::{
     folder::Checkpoint,
     results::{FinalState, Record},
     scheduler::History,
-    Status, Trainable,
+    Status, Study, Trainable,
 };
 
 /// A trial that has not ended. It holds no resources.
@@ -32,9 +32,13 @@ impl OpenTrial {
         self.checkpoint.as_ref().map(|saved| saved.state.clone()).unwrap_or_default()
     }
 
-    /// Its state, if it was saved after its last step.
-    pub(super) fn final_state(&self) -> FinalState {
-        Ok(if self.saved_steps() == self.record.steps() { self.saved_state() } else { Bytes::new() })
+    /// Its state after the step that counts, if that was saved.
+    pub(super) fn counted_state(&self, study: &Study) -> Option<Bytes> {
+        self.checkpoint.as_ref()?.state_after(self.record.trial.counted_steps(study))
+    }
+
+    pub(super) fn final_state(&self, study: &Study) -> FinalState {
+        Ok(self.counted_state(study).unwrap_or_default())
     }
 }
 

@@ -52,7 +52,8 @@ impl SearchGauges {
         let trial = &record.trial;
         self.open = self.open.saturating_sub(1);
         self.trials.with("state", trial.status.name()).add(1.0);
-        let (rank, score) = (record.rank(study), trial.score().filter(|_| !matches!(trial.status, Status::Failed(_))));
+        let (rank, score) =
+            (record.rank(study), trial.counted_score(study).filter(|_| !matches!(trial.status, Status::Failed(_))));
         if let Some(score) = score.filter(|_| self.best.is_none_or(|best| rank < best)) {
             self.best = Some(rank);
             self.best_score.set(score);

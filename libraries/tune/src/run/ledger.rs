@@ -55,6 +55,7 @@ impl<'a> Ledger<'a> {
                     state: Bytes::new(),
                     is_waiting: false,
                     metrics: Vec::new(),
+                    best: None,
                 })?;
                 folder.append(&Record::new(trial, Vec::new()))?;
             }
@@ -101,8 +102,9 @@ impl<'a> Ledger<'a> {
         if !self.would_win(record, &trial.status) {
             return Ok(None);
         }
+        let step = if self.study.counts_best_step { "best" } else { "last" };
         let state = match state {
-            Ok(state) if state.is_empty() => Err(format!("trial {} has saved none after its last step", trial.id)),
+            Ok(state) if state.is_empty() => Err(format!("trial {} has saved none after its {step} step", trial.id)),
             // A view of the object store would depend on the runtime.
             state => state.map(|state| Bytes::copy_from_slice(&state)),
         };

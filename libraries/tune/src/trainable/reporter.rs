@@ -89,6 +89,9 @@ impl Relay {
 pub struct Reporter {
     relay: RelayHandle,
     steps: usize,
+    /// The name of the metric that is the score.
+    #[serde(default)]
+    score: String,
 }
 
 impl Reporter {
@@ -131,8 +134,11 @@ impl Reporter {
     /// Runs a distributed training as this trial. Each [`Worker::save`](actinic_train::Worker::save) is a step, and the state of the
     /// trial is that [`Checkpoint`](actinic_train::Checkpoint). The workers end with the trial. It needs the feature `train`.
     ///
+    /// A `save` without the score takes the metrics that the loop has reported since the `save` before it. If a loop never saves, its
+    /// reports with the score are the steps. They count only at its end, so no scheduler stops such a loop early.
+    ///
     /// # Errors
-    /// Those of the training, and of [`Reporter::report`]. Also if the trainer has a folder, or the loop never saves.
+    /// Those of the training, and of [`Reporter::report`]. Also if the trainer has a folder, or the loop neither saves nor reports the score.
     ///
     /// # Examples
     /// ```
@@ -192,6 +198,8 @@ impl Reporter {
             trainer = trainer.resume_from(actinic_train::Checkpoint::from_bytes(state)?);
         }
         let mut reported = Ok(());
+        // The reports since the last `save`, by their steps. A new group repeats some.
+        let mut unsaved = std::collections::BTreeMap::<u64, Metrics>::new();
         let relay = self.relay.clone();
         let tell = |has_workers: bool| drop(relay.on_reservation(has_workers).get());
         tell(false);
@@ -199,18 +207,31 @@ impl Reporter {
             program,
             || tell(true),
             |report| {
-                if let Some(checkpoint) = &report.checkpoint {
-                    reported = self.report(report.metrics.clone(), checkpoint.to_bytes());
+                let Some(checkpoint) = &report.checkpoint else {
+                    unsaved.entry(report.step).or_default().extend(report.metrics.clone());
+                    return ControlFlow::Continue(());
+                };
+                let earlier = std::mem::take(&mut unsaved);
+                let mut metrics = Metrics::new();
+                if !report.metrics.contains_key(&self.score) {
+                    metrics.extend(earlier.into_values().flatten());
                 }
+                metrics.extend(report.metrics.clone());
+                reported = self.report(metrics, checkpoint.to_bytes());
                 reported.as_ref().map_or(ControlFlow::Break(()), |()| ControlFlow::Continue(()))
             },
         )?;
-        if finished.checkpoint.is_none() {
-            return Err(Settings(
-                "the steps of a trial are the calls of `Worker::save`, and the loop has made none".to_owned(),
-            ));
+        if finished.checkpoint.is_some() {
+            return Ok(reported?);
         }
-        Ok(reported?)
+        unsaved.retain(|_, metrics| metrics.contains_key(&self.score));
+        if unsaved.is_empty() {
+            return Err(Settings(format!("the loop has neither called `Worker::save`, nor reported `{}`", self.score)));
+        }
+        for metrics in unsaved.into_values() {
+            self.report(metrics, Bytes::new())?;
+        }
+        Ok(())
     }
 }
 
@@ -264,7 +285,7 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
         let options = Relay::options().share_process(true).scheduling_strategy(here.unwrap_or_default());
         let relay = options.remote(steps, checkpoint);
         let reservation = [false, true].map(|has_workers| relay.watch_reservation(has_workers));
-        let task = (self.submit)(config, Reporter { relay: relay.clone(), steps: 0 });
+        let task = (self.submit)(config, Reporter { relay: relay.clone(), steps: 0, score: self.score.clone() });
         Loop { relay, task, reservation, step: None }
     }
 

@@ -159,3 +159,70 @@ fn the_wait_of_a_training_for_its_workers_does_not_count() {
     let results = tuner.run(reporting("loss", |_, reporter| pause_on_the_gpu.remote(reporter))).unwrap();
     assert!(results.trials.iter().all(|trial| trial.status == Status::Finished), "{results}");
 }
+
+/// Its loss is lowest in the epoch `best`, and its state is the epoch. `style` is how it reports them.
+#[derive(Clone, Serialize, Deserialize)]
+struct Overfit {
+    best: i64,
+    style: String,
+}
+
+impl TrainLoop for Overfit {
+    type Output = ();
+
+    fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+        for epoch in worker.restore()?.unwrap_or(0) + 1..=5_u64 {
+            let loss = ((epoch as i64 - self.best).pow(2) * 10 + self.best) as f64;
+            worker.report(epoch, &[("loss", loss), ("epoch", epoch as f64)])?;
+            if self.style == "saves" {
+                worker.save(epoch, &[], &epoch)?;
+            }
+        }
+        Ok(())
+    }
+}
+actinic_train::register!(Overfit);
+
+#[remote]
+fn overfit(config: Config, mut reporter: Reporter, style: String) -> Result<(), TrainError> {
+    reporter.train(Trainer::new(1), &Overfit { best: config.int("best"), style })
+}
+
+#[test]
+fn the_best_epoch_can_win_and_a_reported_score_counts() {
+    let _rt = Runtime::builder().num_cpus(2).init().unwrap();
+    let tuner = Tuner::minimize(Space::new().choice("best", [5, 2, 3])).search(Search::Grid);
+    let run = |tuner: &Tuner, style| {
+        tuner.run(reporting("loss", |config, reporter| overfit.remote(config, reporter, style))).unwrap()
+    };
+    let saved_epoch = |results: &Results| Checkpoint::from_bytes(results.best_state().unwrap()).unwrap().step();
+
+    let by_last = run(&tuner, "saves");
+    assert_eq!((by_last.counted_step(by_last.best().unwrap()), saved_epoch(&by_last)), (Some((5, 5.0)), 5));
+
+    let folder = tempfile::tempdir().unwrap();
+    let by_best = tuner.best_step();
+    let stopping =
+        by_best.clone().scheduler(Scheduler::Asha { grace: 3, reduction: 2 }).checkpoint_every(1).folder(folder.path());
+    // The last search only resumes.
+    for tuner in [&by_best, &stopping, &stopping] {
+        let results = run(tuner, "saves");
+        let winner = results.best().unwrap();
+        assert_eq!((results.counted_step(winner), saved_epoch(&results)), (Some((2, 2.0)), 2), "{results}");
+        assert_eq!(results.metric(winner, "epoch"), Some(2.0));
+    }
+
+    let reported = run(&by_best, "only reports");
+    assert_eq!(reported.best().unwrap().scores, [12.0, 2.0, 12.0, 42.0, 92.0], "{reported}");
+}
+
+#[test]
+fn a_folder_at_a_url_is_refused() {
+    let _rt = Runtime::init().unwrap();
+    let of_search = Tuner::minimize(bowl_space()).folder("s3://models/run").run(function(|config| bowl.remote(config)));
+    let of_training = Trainer::new(1).folder("s3://models/run").run(&Fit { rate: 0.1 });
+    for error in [of_search.unwrap_err().to_string(), of_training.unwrap_err().to_string()] {
+        assert!(error.contains("s3://models/run") && error.contains("it is a URL"), "{error}");
+    }
+    assert!(!Path::new("s3:").exists());
+}
