@@ -66,9 +66,10 @@ pub(crate) fn session(memory_bytes: Option<usize>) -> SessionState {
     }
     let mut functions = SessionStateDefaults::default_scalar_functions();
     functions.retain(|function| function.signature().volatility != Volatility::Volatile);
-    functions.extend(checked::FUNCTIONS.iter().cloned());
+    functions.extend(checked::FUNCTIONS.iter().chain(&*times::FUNCTIONS).cloned());
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.insert(0, Arc::new(untyped::UntypedColumns));
+    planners.insert(0, Arc::new(times::ScaledIntervals));
     let mut rules = Analyzer::new().rules;
     let coercion = rules.iter().position(|rule| rule.name() == "type_coercion");
     rules.insert(coercion.expect("invariant: DataFusion has this rule"), Arc::new(numbers::NumberRules));

@@ -23,7 +23,12 @@ use datafusion::{
     },
 };
 
-use super::{checked::reading_positive_nans, numbers::with_rules, SESSION};
+use super::{
+    checked::reading_positive_nans,
+    numbers::with_rules,
+    times::{is_far, with_seconds},
+    SESSION,
+};
 use crate::{
     computed,
     expr::{Node, Operator},
@@ -51,6 +56,10 @@ impl Operand {
         self.expr.downcast_ref::<Literal>().map(Literal::value)
     }
 
+    fn text(&self) -> Option<&str> {
+        self.constant()?.try_as_str()?
+    }
+
     fn is_text_constant(&self) -> bool {
         self.of == DataType::Utf8 && self.constant().is_some()
     }
@@ -58,6 +67,9 @@ impl Operand {
     fn cast(self, to: &DataType) -> Result<Self> {
         match self.constant() {
             _ if self.of == *to => Ok(self),
+            Some(ScalarValue::Utf8(Some(text))) if matches!(to, DataType::Timestamp(..)) => {
+                computed(ScalarValue::from(with_seconds(text)).cast_to(to)).map(literal)
+            }
             Some(value) => computed(value.cast_to(to)).map(literal),
             None => Ok(Self {
                 expr: Arc::new(CastExpr::new(self.expr, to.clone(), None)),
@@ -169,7 +181,9 @@ fn common_type(operator: Operator, left: &Operand, right: &Operand) -> Result<Op
         (DataType::Date32, _) | (_, DataType::Date32) if is_day(left) || is_day(right) => DataType::Date32,
         // In a unit that cuts neither side.
         _ if (is_instant(a) || left.is_text_constant()) && (is_instant(b) || right.is_text_constant()) => {
-            let has_ns = [a, b].iter().any(|of| matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)));
+            let has_far_constant = [left, right].iter().any(|of| of.text().is_some_and(is_far));
+            let has_ns =
+                !has_far_constant && [a, b].iter().any(|of| matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)));
             let zone =
                 [a, b]
                     .into_iter()
@@ -199,6 +213,18 @@ fn as_written(operand: Operand, other: &DataType) -> Operand {
     }
 }
 
+/// The methods take a text without an offset for UTC, and SQL takes it for a local time.
+fn warn_of_plain_time(column: &Operand, constant: &Operand) {
+    let (DataType::Timestamp(_, Some(zone)), Some(text)) = (&column.of, constant.text()) else { return };
+    let is_named = !zone.starts_with(['+', '-']) && !["UTC", "Etc/UTC"].contains(&&**zone);
+    let has_offset = text.get(10..).is_some_and(|time| time.contains(['+', '-', 'Z']));
+    if is_named && !has_offset {
+        actinic::library::warn_once(&format!(
+            "beside a column in the zone {zone}, a constant time without an offset is in UTC; give it an offset, or use `Expr::sql` for a local time"
+        ));
+    }
+}
+
 fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<Operand> {
     let sign = match operator {
         Operator::Add => Sign::Plus,
@@ -222,6 +248,8 @@ fn binary(operator: Operator, mut left: Operand, mut right: Operand) -> Result<O
         left = as_written(left, &right.of);
         right = as_written(right, &left.of);
     }
+    warn_of_plain_time(&left, &right);
+    warn_of_plain_time(&right, &left);
     (left, right) = (left.in_utc()?, right.in_utc()?);
     let (a, b) = match common_type(operator, &left, &right)? {
         Some(both) => (both.clone(), both),

@@ -32,6 +32,16 @@ use super::{checked::checked, moving::moving, times, untyped::marked};
 
 /// It holds each sum of 64-bit integers.
 const WIDE_INTEGERS: DataType = DataType::Decimal128(20, 0);
+const COMPARISONS: [Operator; 8] = [
+    Operator::Eq,
+    Operator::NotEq,
+    Operator::Lt,
+    Operator::LtEq,
+    Operator::Gt,
+    Operator::GtEq,
+    Operator::IsDistinctFrom,
+    Operator::IsNotDistinctFrom,
+];
 
 fn convert(expr: &mut Expr, to: &DataType) {
     *expr = cast(std::mem::take(expr), to.clone());
@@ -42,10 +52,22 @@ fn float_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<Data
     types.into_iter().filter(|of| of.is_floating()).max_by_key(|of| of.primitive_width()).cloned()
 }
 
+fn types_of(operands: &[&mut Expr], schema: &DFSchema) -> Result<Vec<DataType>> {
+    operands.iter().map(|operand| operand.get_type(schema)).collect()
+}
+
+/// For operands that are compared with each other.
+fn align_compared(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
+    let types = types_of(&operands, schema)?;
+    times::align_compared(&mut operands, &types);
+    align(operands, schema)
+}
+
 /// Converts the decimals among operands that get one type. A constant float of a method means its digits, and converts none.
 fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
-    let types = operands.iter().map(|operand| operand.get_type(schema)).collect::<Result<Vec<_>>>()?;
+    let types = types_of(&operands, schema)?;
     times::align_durations(&mut operands, &types);
+    times::align_zones(&mut operands, &types);
     let computed = operands.iter().zip(&types).filter(|(operand, _)| !matches!(operand, Expr::Literal(..)));
     if let Some(float) = float_among(computed.map(|(_, of)| of)) {
         operands.into_iter().zip(&types).filter(|(_, of)| of.is_decimal()).for_each(|of| convert(of.0, &float));
@@ -66,19 +88,25 @@ fn projected(plan: Arc<LogicalPlan>, change: impl Fn(usize, Expr) -> Option<Expr
     }
 }
 
-/// The plan with these floats in place of its decimals.
-fn with_floats(plan: Arc<LogicalPlan>, floats: &[Option<DataType>]) -> Result<Arc<LogicalPlan>> {
-    let schema = plan.schema().clone();
-    projected(plan, |at, column| {
-        Some(cast(column, floats.get(at)?.clone().filter(|_| schema.field(at).data_type().is_decimal())?))
-    })
+/// A value in the kind of type that it shares with values of these types: a float for a decimal, or a time with a zone for a plain one.
+/// `None` if it stays.
+fn aligned_with(value: &Expr, of: &DataType, all: &[&DataType]) -> Option<Expr> {
+    if of.is_decimal() {
+        return Some(cast(value.clone(), float_among(all.iter().copied())?));
+    }
+    times::as_local(value, of, &times::zone_among(all.iter().copied())?)
 }
 
 fn align_with_query(value: &mut Expr, query: &mut Subquery, schema: &DFSchema) -> Result<()> {
     let own = value.get_type(schema)?;
-    let float = float_among([&own].into_iter().chain(query.subquery.schema().fields().iter().map(|of| of.data_type())));
-    float.iter().filter(|_| own.is_decimal()).for_each(|float| convert(value, float));
-    query.subquery = with_floats(query.subquery.clone(), &[float])?;
+    let Some(other) = query.subquery.schema().fields().first().map(|field| field.data_type().clone()) else {
+        return Ok(());
+    };
+    if let Some(aligned) = aligned_with(value, &own, &[&other]) {
+        *value = aligned;
+    }
+    let align_first = |at: usize, column: Expr| aligned_with(&column, &other, &[&own]).filter(|_| at == 0);
+    query.subquery = projected(query.subquery.clone(), align_first)?;
     Ok(())
 }
 
@@ -88,6 +116,9 @@ fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSche
         [&mut **left, &mut **right].into_iter().for_each(|operand| convert(operand, &DataType::Float64));
     }
     times::align_dates([left, right], &types);
+    if COMPARISONS.contains(op) {
+        return align_compared(vec![left, right], schema);
+    }
     align(vec![left, right], schema)
 }
 
@@ -95,15 +126,20 @@ fn align_binary(BinaryExpr { left, op, right }: &mut BinaryExpr, schema: &DFSche
 fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     match expr {
         Expr::BinaryExpr(binary) => align_binary(binary, schema),
-        Expr::Between(between) => align(vec![&mut between.expr, &mut between.low, &mut between.high], schema),
-        Expr::InList(list) => align([&mut *list.expr].into_iter().chain(&mut list.list).collect(), schema),
+        Expr::Cast(_) => times::align_constant(expr, schema),
+        Expr::Between(between) => align_compared(vec![&mut between.expr, &mut between.low, &mut between.high], schema),
+        Expr::InList(list) => align_compared([&mut *list.expr].into_iter().chain(&mut list.list).collect(), schema),
         Expr::ScalarFunction(call) => {
             times::check_format(call, schema)?;
+            times::align_part(call, schema)?;
             align(call.args.iter_mut().collect(), schema)
         }
         Expr::InSubquery(InSubquery { expr, subquery, .. })
         | Expr::SetComparison(SetComparison { expr, subquery, .. }) => align_with_query(expr, subquery, schema),
-        Expr::WindowFunction(call) => with_equal_zeros(&mut call.params.order_by, schema),
+        Expr::WindowFunction(call) => {
+            times::align_frame(&mut call.params, schema)?;
+            align_keys(&mut call.params.order_by, schema)
+        }
         Expr::Case(Case { expr, when_then_expr, else_expr }) => {
             let (whens, thens): (Vec<_>, Vec<_>) = when_then_expr.iter_mut().map(|of| (&mut *of.0, &mut *of.1)).unzip();
             align(whens.into_iter().chain(expr.as_deref_mut()).collect(), schema)?;
@@ -113,12 +149,14 @@ fn align_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     }
 }
 
-/// Arrow would sort `-0.0` before `0.0`.
-fn with_equal_zeros(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
+/// Arrow would sort `-0.0` before `0.0`, and an interval of 25 hours before one of a day.
+fn align_keys(keys: &mut [SortExpr], schema: &DFSchema) -> Result<()> {
     for SortExpr { expr, .. } in keys {
         let of = expr.get_type(schema)?;
         if of.is_floating() {
             *expr = checked(Operator::Plus, expr, &lit(ScalarValue::new_zero(&of)?)).unwrap_or_default();
+        } else if matches!(of, DataType::Interval(_)) {
+            *expr = times::as_duration(std::mem::take(expr));
         }
     }
     Ok(())
@@ -210,9 +248,15 @@ fn with_checked_sums(mut plan: LogicalPlan, schema: &DFSchema) -> Result<Logical
 }
 
 fn aligned_union(Union { inputs, .. }: Union) -> Result<Union> {
-    let float_at = |at: usize| float_among(inputs.iter().map(|input| input.schema().field(at).data_type()));
-    let floats: Vec<_> = (0..inputs[0].schema().fields().len()).map(float_at).collect();
-    Union::try_new_with_loose_types(inputs.iter().map(|of| with_floats(of.clone(), &floats)).collect::<Result<_>>()?)
+    let mut aligned = Vec::new();
+    for input in &inputs {
+        let align_column = |at: usize, column: Expr| {
+            let all: Vec<&DataType> = inputs.iter().map(|other| other.schema().field(at).data_type()).collect();
+            aligned_with(&column, input.schema().field(at).data_type(), &all)
+        };
+        aligned.push(projected(input.clone(), align_column)?);
+    }
+    Union::try_new_with_loose_types(aligned)
 }
 
 fn apply_to(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -230,7 +274,7 @@ fn apply_to(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = match plan?.data {
         LogicalPlan::Union(union) => LogicalPlan::Union(aligned_union(union)?),
         LogicalPlan::Sort(mut sort) => {
-            with_equal_zeros(&mut sort.expr, &schema)?;
+            align_keys(&mut sort.expr, &schema)?;
             LogicalPlan::Sort(sort)
         }
         LogicalPlan::Join(mut join) => {

@@ -2,7 +2,13 @@
 //!
 //! - `TIMESTAMPTZ` is in UTC. DataFusion would drop the zone.
 //! - A date with an interval of hours becomes a time.
-//! - An interval beside a difference of times becomes a duration. DataFusion would compare the days first, and a difference has none.
+//! - An interval beside a difference of times, or compared with another one, counts by its length. DataFusion would compare the days first.
+//! - A date or a plain time beside a time with a zone is a local time of that zone. DataFusion would often take it for UTC.
+//! - A comparison with a constant is in microseconds where nanoseconds cannot hold it.
+//! - The minutes and seconds of a difference are those beyond its hours and minutes.
+//! - The range of a window on dates counts days. DataFusion would count months.
+
+mod functions;
 
 use std::sync::Arc;
 
@@ -10,10 +16,21 @@ use arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::{
     common::{plan_err, DFSchema, ScalarValue},
     error::Result,
-    logical_expr::{cast, expr::ScalarFunction, lit, planner::TypePlanner, Expr, ExprSchemable},
+    logical_expr::{
+        cast,
+        expr::{ScalarFunction, WindowFunctionParams},
+        lit,
+        planner::{ExprPlanner, PlannerResult, RawBinaryExpr, TypePlanner},
+        BinaryExpr, Cast, Expr, ExprSchemable, Operator, WindowFrameBound, WindowFrameUnits,
+    },
     sql::sqlparser::ast::{self, TimezoneInfo},
 };
 
+pub(super) use self::functions::FUNCTIONS;
+use super::checked::checked;
+
+/// The years that nanoseconds hold in full.
+const NEAR_YEARS: std::ops::RangeInclusive<u32> = 1678..=2261;
 const DAY_MICROSECONDS: i64 = 86_400_000_000;
 
 #[derive(Debug)]
@@ -34,8 +51,8 @@ impl TypePlanner for ZonedTimes {
     }
 }
 
-/// A month has 30 days. The cast of a computed interval fails if it has days or months.
-fn as_duration(interval: Expr) -> Expr {
+/// A month has 30 days.
+pub(super) fn as_duration(interval: Expr) -> Expr {
     let constant = match &interval {
         Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds % 1_000 == 0 => {
             let days = (30 * i64::from(span.months) + i64::from(span.days)).checked_mul(DAY_MICROSECONDS);
@@ -45,23 +62,195 @@ fn as_duration(interval: Expr) -> Expr {
     };
     match constant {
         Some(microseconds) => lit(ScalarValue::DurationMicrosecond(Some(microseconds))),
-        None => cast(interval, DataType::Duration(TimeUnit::Nanosecond)),
+        None => functions::length(interval),
+    }
+}
+
+fn intervals_as_durations(operands: &mut [&mut Expr], types: &[DataType]) {
+    for (interval, _) in operands.iter_mut().zip(types).filter(|(_, of)| matches!(of, DataType::Interval(_))) {
+        **interval = as_duration(std::mem::take(interval));
     }
 }
 
 /// For the operands of one operation, with their types.
 pub(super) fn align_durations(operands: &mut [&mut Expr], types: &[DataType]) {
     if types.iter().any(|of| matches!(of, DataType::Duration(_))) {
-        for (interval, _) in operands.iter_mut().zip(types).filter(|(_, of)| matches!(of, DataType::Interval(_))) {
-            **interval = as_duration(std::mem::take(interval));
+        intervals_as_durations(operands, types);
+    }
+}
+
+/// The zone of the first of these types that has one.
+pub(super) fn zone_among<'a>(types: impl IntoIterator<Item = &'a DataType>) -> Option<Arc<str>> {
+    types.into_iter().find_map(|of| if let DataType::Timestamp(_, zone) = of { zone.clone() } else { None })
+}
+
+/// A date or a plain time as a local time of this zone. `None` for another type.
+pub(super) fn as_local(time: &Expr, of: &DataType, zone: &Arc<str>) -> Option<Expr> {
+    let plain = match of {
+        DataType::Timestamp(_, None) => time.clone(),
+        DataType::Date32 | DataType::Date64 => cast(time.clone(), DataType::Timestamp(TimeUnit::Microsecond, None)),
+        _ => return None,
+    };
+    Some(functions::in_zone(plain, zone))
+}
+
+/// For the operands of one operation, with their types.
+pub(super) fn align_zones(operands: &mut [&mut Expr], types: &[DataType]) {
+    let Some(zone) = zone_among(types) else { return };
+    for (operand, of) in operands.iter_mut().zip(types) {
+        if let Some(local) = as_local(operand, of, &zone) {
+            **operand = local;
         }
+    }
+}
+
+/// A time such as `2024-03-10 07:00` with its seconds, which Arrow's parser needs. Another text stays as it is.
+pub(super) fn with_seconds(text: &str) -> String {
+    match text.as_bytes() {
+        [_, _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T', _, _, b':', _, minute, rest @ ..]
+            if minute.is_ascii_digit() && rest.first() != Some(&b':') =>
+        {
+            format!("{}:00{}", &text[..16], &text[16..])
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// Whether nanoseconds cannot hold the time in this text.
+pub(super) fn is_far(text: &str) -> bool {
+    let year = text.split_once('-').and_then(|(year, _)| year.parse().ok());
+    year.is_some_and(|year| !NEAR_YEARS.contains(&year))
+}
+
+/// The text of a constant such as `'2024-03-10'` or `DATE '2024-03-10'`.
+fn constant_text(operand: &Expr) -> Option<&str> {
+    match operand {
+        Expr::Literal(ScalarValue::Utf8(text), _) => text.as_deref(),
+        Expr::Cast(Cast { expr, .. }) => constant_text(expr),
+        _ => None,
+    }
+}
+
+/// Lets `TIMESTAMP '…'` take a time without seconds, and one in a far year.
+pub(super) fn align_constant(constant: &mut Expr, schema: &DFSchema) -> Result<()> {
+    let DataType::Timestamp(unit, zone) = constant.get_type(schema)? else { return Ok(()) };
+    let Expr::Cast(Cast { expr, .. }) = constant else { return Ok(()) };
+    let unit = if constant_text(expr).is_some_and(is_far) { unit.min(TimeUnit::Microsecond) } else { unit };
+    let inner = match &**expr {
+        Expr::Literal(ScalarValue::Utf8(Some(text)), _) => lit(with_seconds(text)),
+        other => other.clone(),
+    };
+    *constant = cast(inner, DataType::Timestamp(unit, zone));
+    Ok(())
+}
+
+/// For operands that are compared with each other, with their types. It gives all times one unit.
+pub(super) fn align_compared(operands: &mut [&mut Expr], types: &[DataType]) {
+    if types.iter().all(|of| matches!(of, DataType::Interval(_) | DataType::Null)) {
+        intervals_as_durations(operands, types);
+    }
+    if !types.iter().any(|of| matches!(of, DataType::Timestamp(..))) {
+        return;
+    }
+    let has_nanoseconds = |(operand, of): (&&mut Expr, &DataType)| match constant_text(operand) {
+        Some(text) => {
+            text.split_once('.').is_some_and(|(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count() > 6)
+        }
+        None => matches!(of, DataType::Timestamp(TimeUnit::Nanosecond, _)),
+    };
+    let has_far_constant = operands.iter().any(|operand| constant_text(operand).is_some_and(is_far));
+    let needs_nanoseconds = !has_far_constant && operands.iter().zip(types).any(has_nanoseconds);
+    let unit = if needs_nanoseconds { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
+    for (operand, of) in operands.iter_mut().zip(types) {
+        **operand = match (std::mem::take(*operand), of) {
+            (Expr::Literal(ScalarValue::Utf8(Some(text)), _), _) => {
+                cast(lit(with_seconds(&text)), DataType::Timestamp(unit, zone_among(types)))
+            }
+            (time, DataType::Timestamp(own, zone)) if *own != unit => {
+                cast(time, DataType::Timestamp(unit, zone.clone()))
+            }
+            (date, DataType::Date32) => cast(date, DataType::Timestamp(unit, None)),
+            (other, _) => other,
+        };
+    }
+}
+
+/// Plans the product of an interval and a number. DataFusion would make an interval of the number.
+#[derive(Debug)]
+pub(super) struct ScaledIntervals;
+
+impl ExprPlanner for ScaledIntervals {
+    fn plan_binary_op(&self, binary: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        if binary.op != ast::BinaryOperator::Multiply {
+            return Ok(PlannerResult::Original(binary));
+        }
+        let (interval, factor, of_factor) = match (binary.left.get_type(schema), binary.right.get_type(schema)) {
+            (Ok(DataType::Interval(_)), Ok(of)) if of.is_numeric() => (&binary.left, &binary.right, of),
+            (Ok(of), Ok(DataType::Interval(_))) if of.is_numeric() => (&binary.right, &binary.left, of),
+            _ => return Ok(PlannerResult::Original(binary)),
+        };
+        let wide = if of_factor.is_integer() { DataType::Int64 } else { DataType::Float64 };
+        let product = checked(Operator::Multiply, interval, &cast(factor.clone(), wide));
+        Ok(product.map_or(PlannerResult::Original(binary), PlannerResult::Planned))
+    }
+}
+
+/// Leaves `extract` only the last hour or minute of a difference of times. Arrow would count all its minutes or seconds.
+pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
+    let ("date_part", [part, difference]) = (call.func.name(), &mut call.args[..]) else { return Ok(()) };
+    let DataType::Duration(unit) = difference.get_type(schema)? else { return Ok(()) };
+    let part = constant_text(part).unwrap_or_default().to_ascii_lowercase();
+    let seconds = match part.trim_end_matches('s') {
+        "minute" => 3_600,
+        "second" | "millisecond" | "microsecond" => 60,
+        _ => return Ok(()),
+    };
+    let rest = cast(std::mem::take(difference), DataType::Int64) % lit(seconds * functions::per_second(unit));
+    *difference = cast(rest, DataType::Duration(unit));
+    Ok(())
+}
+
+/// Gives the plain numbers in the range of a window their unit.
+pub(super) fn align_frame(window: &mut WindowFunctionParams, schema: &DFSchema) -> Result<()> {
+    let (WindowFrameUnits::Range, Some(key)) = (window.window_frame.units, window.order_by.first()) else {
+        return Ok(());
+    };
+    let of = key.expr.get_type(schema)?;
+    for bound in [&mut window.window_frame.start_bound, &mut window.window_frame.end_bound] {
+        let (WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset)) = bound else { continue };
+        let ScalarValue::Utf8(Some(number)) = offset else { continue };
+        if !of.is_temporal() || number.parse::<f64>().is_err() {
+            continue;
+        }
+        if !matches!(of, DataType::Date32 | DataType::Date64) {
+            return plan_err!("a range of times needs a unit; write it as `INTERVAL '{number} hours'`");
+        }
+        number.push_str(" days");
+    }
+    Ok(())
+}
+
+/// Whether an interval can have more than whole days.
+fn may_have_hours(interval: &Expr) -> bool {
+    match interval {
+        Expr::Literal(ScalarValue::IntervalMonthDayNano(span), _) => span.is_some_and(|span| span.nanoseconds != 0),
+        Expr::Negative(inner) => may_have_hours(inner),
+        Expr::BinaryExpr(BinaryExpr { left, right, .. }) => may_have_hours(left) || may_have_hours(right),
+        Expr::ScalarFunction(call) => match &call.args[..] {
+            [interval, Expr::Cast(factor)] if call.name() == "checked_mul" => {
+                may_have_hours(interval) || factor.field.data_type().is_floating()
+            }
+            _ => true,
+        },
+        _ => true,
     }
 }
 
 /// For the operands of one operator, with their types.
 pub(super) fn align_dates(operands: [&mut Expr; 2], types: &[DataType]) {
-    let has_hours = |of: &Expr| matches!(of, Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _) if span.nanoseconds != 0);
-    if operands.iter().any(|of| has_hours(of)) {
+    let has_hours =
+        |(operand, of): (&&mut Expr, &DataType)| matches!(of, DataType::Interval(_)) && may_have_hours(operand);
+    if operands.iter().zip(types).any(has_hours) {
         for (date, _) in operands.into_iter().zip(types).filter(|(_, of)| **of == DataType::Date32) {
             *date = cast(std::mem::take(date), DataType::Timestamp(TimeUnit::Microsecond, None));
         }

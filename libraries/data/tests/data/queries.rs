@@ -1,9 +1,12 @@
 //! Generated queries on small tables, in SQL and with the methods. Each gives DuckDB's answer, or an error.
 //!
-//! `ACTINIC_QUERY_SEEDS=0..400` runs 20,000 of them.
+//! `ACTINIC_QUERY_SEEDS=0..400` runs 20,000 of them. With `ACTINIC_QUERY_TIMES=1`, all are on times.
 
 use arrow::{
-    array::{BooleanArray, Date32Array, Decimal128Array, Float32Array, Float64Array, Int32Array, StringArray},
+    array::{
+        BooleanArray, Date32Array, Decimal128Array, Float32Array, Float64Array, Int32Array, StringArray,
+        TimestampMicrosecondArray,
+    },
     util::display::{ArrayFormatter, FormatOptions},
 };
 use serde_json::json;
@@ -14,6 +17,8 @@ use super::*;
 mod expressions;
 #[path = "queries/shapes.rs"]
 mod shapes;
+#[path = "queries/times.rs"]
+mod times;
 
 /// The first letter of each begins the names of its columns. They are not in the order of the alphabet.
 const TABLES: [&str; 3] = ["orders", "customers", "items"];
@@ -30,7 +35,12 @@ fn table(random: &mut fastrand::Rng, name: &str) -> RecordBatch {
     let rows = random.choice([0, 1, 3, 8, 8, 20, 30]).unwrap();
     let prices = CENTS.map(|cents| cents as f64 / 100.0);
     let decimals = Decimal128Array::from(values(random, rows, &CENTS.map(i128::from), &[999_999_999_999]));
-    let columns: [(&str, ArrayRef); 9] = [
+    let mut times = || TimestampMicrosecondArray::from(values(random, rows, &times::USUAL, &times::RARE));
+    let plain_times = times();
+    let zoned_times = times().with_timezone("America/New_York");
+    let columns: [(&str, ArrayRef); 11] = [
+        ("p", Arc::new(plain_times)),
+        ("z", Arc::new(zoned_times)),
         ("id", Arc::new(Int64Array::from_iter_values(0..rows as i64))),
         ("i", Arc::new(Int64Array::from(values(random, rows, &[0, 1, 2, 9, -3, 1_000_000], &[i64::MAX, -i64::MAX])))),
         ("n", Arc::new(Int32Array::from(values(random, rows, &[0, 1, 2, 7, -1], &[50_000, i32::MAX])))),
@@ -43,6 +53,7 @@ fn table(random: &mut fastrand::Rng, name: &str) -> RecordBatch {
     ];
     let key = ("k".to_owned(), Arc::new(Int64Array::from(values(random, rows, &[0, 1, 2, 3, 4, 5], &[]))) as _, true);
     let mut columns = columns.map(|(column, values)| (format!("{}_{column}", &name[..1]), values, true)).to_vec();
+    columns.rotate_left(2);
     columns.insert(1, key);
     arrow::array::RecordBatch::try_from_iter_with_nullable(columns).unwrap().into()
 }

@@ -19,6 +19,8 @@ REFUSED_MAX = 0.06
 def connect(folder, is_wide):
     """With wide integers, DuckDB shows the true value of a result that overflows in its own types."""
     database = duckdb.connect(config={"threads": 1, "integer_division": True, "autoinstall_known_extensions": False})
+    # DuckDB has one zone for a session, and Actinic one for each column.
+    database.execute("SET TimeZone = 'America/New_York'")
     for name in TABLES:
         p = name[0]
         wide = f"REPLACE ({p}_i::HUGEINT AS {p}_i, {p}_n::HUGEINT AS {p}_n)" if is_wide else ""

@@ -158,6 +158,9 @@ fn of_methods(terms: &mut Terms<'_>, [orders, customers, _]: [Dataset; 3]) -> (S
 pub(super) fn case(random: &mut fastrand::Rng, tables: &[Dataset; 3]) -> Case {
     let is_for_methods = random.u8(..4) == 0;
     let mut terms = Terms { random, tables: "o", is_for_methods };
+    if (!is_for_methods && terms.random.u8(..4) == 0) || std::env::var_os("ACTINIC_QUERY_TIMES").is_some() {
+        return Case { text: super::times::query(&mut terms), is_ordered: false, methods: None };
+    }
     if is_for_methods {
         let (text, is_ordered, methods) = of_methods(&mut terms, tables.clone());
         return Case { text, is_ordered, methods: Some(methods) };

@@ -1,0 +1,122 @@
+//! The functions that the rules for times put into a query. Tasks find them by their names.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::{
+    array::{timezone::Tz, ArrayRef, AsArray},
+    datatypes::{DataType, DurationNanosecondType, Int64Type, IntervalMonthDayNanoType, IntervalUnit, TimeUnit},
+    error::ArrowError,
+};
+use chrono::{DateTime, Offset, TimeDelta, TimeZone};
+use datafusion::{
+    common::ScalarValue,
+    error::Result,
+    logical_expr::{lit, ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility},
+};
+
+const DAY_NANOSECONDS: i64 = 86_400_000_000_000;
+
+pub(in crate::compute) static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 2]> = LazyLock::new(|| {
+    let of = |kind, arguments| {
+        Arc::new(TimeFunction { kind, signature: Signature::any(arguments, Volatility::Immutable) }.into())
+    };
+    [of(Kind::InZone, 2), of(Kind::Length, 1)]
+});
+
+/// The instant at which the clocks of a zone show a time without a zone.
+pub(super) fn in_zone(time: Expr, zone: &Arc<str>) -> Expr {
+    // The second argument carries the zone in its type.
+    FUNCTIONS[0].call(vec![time, lit(ScalarValue::TimestampSecond(Some(0), Some(zone.clone())))])
+}
+
+/// An interval as a duration. A month has 30 days.
+pub(super) fn length(interval: Expr) -> Expr {
+    FUNCTIONS[1].call(vec![interval])
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    InZone,
+    Length,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct TimeFunction {
+    kind: Kind,
+    signature: Signature,
+}
+
+pub(super) fn per_second(unit: TimeUnit) -> i64 {
+    match unit {
+        TimeUnit::Second => 1,
+        TimeUnit::Millisecond => 1_000,
+        TimeUnit::Microsecond => 1_000_000,
+        TimeUnit::Nanosecond => 1_000_000_000,
+    }
+}
+
+fn out_of_range(what: &str) -> ArrowError {
+    ArrowError::ComputeError(format!("{what} is out of range"))
+}
+
+/// As in DuckDB, a repeated time is its later instant, and a skipped one has the offset of the day before. Arrow's cast refuses both.
+fn offset_seconds(local_seconds: i64, zone: Tz) -> Option<i64> {
+    let local = DateTime::from_timestamp(local_seconds, 0)?.naive_utc();
+    let offset = match zone.offset_from_local_datetime(&local).latest() {
+        Some(offset) => offset,
+        None => zone.offset_from_utc_datetime(&local.checked_sub_signed(TimeDelta::days(1))?),
+    };
+    Some(offset.fix().local_minus_utc().into())
+}
+
+fn instants(times: &ArrayRef, unit: TimeUnit, zone: &Arc<str>) -> Result<ArrayRef, ArrowError> {
+    let clocks: Tz = zone.parse()?;
+    let ticks = per_second(unit);
+    let instant = |local: i64| local.checked_sub(offset_seconds(local.div_euclid(ticks), clocks)? * ticks);
+    let numbers = arrow::compute::cast(times, &DataType::Int64)?;
+    let numbers = numbers.as_primitive::<Int64Type>();
+    let shifted = numbers.try_unary::<_, Int64Type, _>(|local| instant(local).ok_or_else(|| out_of_range("a time")))?;
+    arrow::compute::cast(&shifted, &DataType::Timestamp(unit, Some(zone.clone())))
+}
+
+fn lengths(intervals: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    let intervals = arrow::compute::cast(intervals, &DataType::Interval(IntervalUnit::MonthDayNano))?;
+    let lengths =
+        intervals.as_primitive::<IntervalMonthDayNanoType>().try_unary::<_, DurationNanosecondType, _>(|span| {
+            let days = 30 * i64::from(span.months) + i64::from(span.days);
+            let length = days.checked_mul(DAY_NANOSECONDS).and_then(|days| days.checked_add(span.nanoseconds));
+            length.ok_or_else(|| out_of_range("an interval of over 292 years"))
+        })?;
+    Ok(Arc::new(lengths))
+}
+
+impl ScalarUDFImpl for TimeFunction {
+    fn name(&self) -> &'static str {
+        match self.kind {
+            Kind::InZone => "instant_in_zone",
+            Kind::Length => "interval_length",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
+        match (&self.kind, arguments) {
+            (Kind::InZone, [DataType::Timestamp(unit, None), DataType::Timestamp(_, zone @ Some(_))]) => {
+                Ok(DataType::Timestamp(*unit, zone.clone()))
+            }
+            (Kind::Length, [DataType::Interval(_)]) => Ok(DataType::Duration(TimeUnit::Nanosecond)),
+            _ => datafusion::common::plan_err!("`{}` cannot take the types {arguments:?}", self.name()),
+        }
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let values = call.args[0].to_array(call.number_rows)?;
+        Ok(ColumnarValue::Array(match call.return_type() {
+            DataType::Timestamp(unit, Some(zone)) => instants(&values, *unit, zone)?,
+            _ => lengths(&values)?,
+        }))
+    }
+}
