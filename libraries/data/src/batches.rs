@@ -5,38 +5,62 @@ use std::collections::VecDeque;
 use actinic::Tensor;
 use arrow::{
     array::{Array, ArrayRef, AsArray},
-    datatypes::{DataType, Float32Type},
+    datatypes::{DataType, Float32Type, SchemaRef},
 };
 
 use crate::{
     execute::Blocks,
     table::{column, concat},
     types::{cast, value_type},
+    unite::{first_difference, Widening},
     Error, RecordBatch, Result, Table,
 };
 
 /// The iterator of [`Dataset::batches`](crate::Dataset::batches). It ends after an error. Dropping it cancels the blocks that have started.
 pub struct Batches {
-    pub(crate) blocks: Blocks,
-    pub(crate) rows: usize,
+    blocks: Blocks,
+    rows: usize,
     /// Parts of blocks, with fewer rows together than a batch before the last one.
-    pub(crate) pending: VecDeque<Table>,
+    pending: VecDeque<Table>,
+    widening: Widening,
+    /// Whether a batch can have wider types than those before it.
+    may_widen: bool,
+    first_schema: Option<SchemaRef>,
 }
 
 impl Batches {
+    pub(crate) fn new(blocks: Blocks, rows: usize, may_widen: bool) -> Self {
+        Self { blocks, rows, pending: VecDeque::new(), widening: Widening::default(), may_widen, first_schema: None }
+    }
+
+    fn check_schema(&mut self, batch: &Table) -> Result<()> {
+        let first = self.first_schema.get_or_insert_with(|| batch.schema());
+        match first_difference(batch.schema_ref(), first) {
+            Some(field) if !self.may_widen => Err(Error::Invalid(format!(
+                "the column `{}` turns into {} after the first batches; give it one type in the function, or `materialize` the dataset first",
+                field.name(),
+                field.data_type()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         self.blocks.keep_busy()?;
         let mut rows: usize = self.pending.iter().map(Table::num_rows).sum();
         while rows < self.rows {
             let Some(table) = self.blocks.next_table().transpose()? else { break };
             rows += table.num_rows();
-            self.pending.extend((table.num_rows() > 0).then_some(table));
+            if table.num_rows() > 0 {
+                self.pending.push_back(self.widening.fit(table)?);
+            }
         }
         let Some(last) = self.pending.pop_back() else { return Ok(None) };
         let over = rows.saturating_sub(self.rows);
         self.pending.push_back(last.slice(0, last.num_rows() - over));
         let batch = concat(&std::mem::take(&mut self.pending))?;
         self.pending.extend((over > 0).then(|| last.slice(last.num_rows() - over, over)));
+        self.check_schema(&batch)?;
         Ok(Some(batch.into()))
     }
 }
@@ -75,8 +99,13 @@ fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
     Ok((floats.as_primitive::<Float32Type>().iter().map(|number| number.unwrap_or(f32::NAN)).collect(), 1))
 }
 
-/// The columns as a matrix with one row for each row of the table. A null becomes NaN.
-pub(crate) fn to_tensor(table: &Table, names: &[String]) -> Result<Tensor<f32>> {
+/// These columns of a batch as a matrix, by the rules of [`Dataset::tensors`](crate::Dataset::tensors).
+///
+/// # Errors
+/// If a column is missing, or has no numbers.
+pub fn to_tensor(batch: &RecordBatch, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Tensor<f32>> {
+    let table: &Table = batch;
+    let names = crate::owned(columns);
     let columns = names.iter().map(|name| numbers(&column(table, name)?, name)).collect::<Result<Vec<_>>>()?;
     let shape = [table.num_rows(), columns.iter().map(|(_, width)| width).sum()];
     let mut values = Vec::with_capacity(shape[0] * shape[1]);

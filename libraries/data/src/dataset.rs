@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_arrow::schema::{SchemaLike, TracingOptions};
 
 use crate::{
-    execute::{BlockRef, Limits, Map},
+    execute::{Batching, BlockRef, Keepers, Limits, Map},
     op::Op,
     owned,
     read::{Condition, Opened},
@@ -29,6 +29,7 @@ pub(crate) enum Source {
         blocks: Vec<BlockRef>,
         empty: Option<Table>,
         may_divide: bool,
+        keepers: Keepers,
     },
     /// The index and the number of shards.
     Shard(Dataset, u64, u64),
@@ -45,10 +46,18 @@ pub(crate) enum Source {
     Invalid(String),
 }
 
+/// A function of the program.
+#[derive(Clone)]
+pub(crate) struct Function {
+    /// Prepares it for one run. What it starts ends with the last clone of the result.
+    pub(crate) start: Arc<dyn Fn(&Keepers) -> Result<Map> + Send + Sync>,
+    pub(crate) batching: Batching,
+}
+
 #[derive(Clone)]
 pub(crate) enum Stage {
     Op(Op),
-    Map(Map),
+    Map(Function),
     /// A later step has this filter.
     Hint(Condition),
     /// A later step asks for all columns, so a further field in a file is an error.
@@ -75,6 +84,12 @@ impl Dataset {
 
     pub(crate) fn then(mut self, op: Op) -> Self {
         self.stages.push(Stage::Op(op));
+        self
+    }
+
+    fn mapped(mut self, map: Map) -> Self {
+        self.stages
+            .push(Stage::Map(Function { start: Arc::new(move |_| Ok(map.clone())), batching: Batching::default() }));
         self
     }
 
@@ -140,7 +155,12 @@ impl Dataset {
     /// Each object is one block. They come from `put`, or from tasks of the program. All need the same columns, so give an empty dataset
     /// one block without rows.
     pub fn from_blocks(blocks: impl IntoIterator<Item = ObjectRef<RecordBatch>>) -> Self {
-        Self::of(Source::Blocks { blocks: blocks.into_iter().collect(), empty: None, may_divide: false })
+        Self::of(Source::Blocks {
+            blocks: blocks.into_iter().collect(),
+            empty: None,
+            may_divide: false,
+            keepers: Keepers::default(),
+        })
     }
 
     /// One row for each struct, and a column for each of its fields.
@@ -156,7 +176,12 @@ impl Dataset {
         let fields = Vec::<FieldRef>::from_samples(rows, options).map_err(invalid)?;
         let table = unpack(&serde_arrow::to_record_batch(&fields, &rows).map_err(invalid)?)?;
         let empty = Some(Table::new_empty(table.schema()));
-        Ok(Self::of(Source::Blocks { blocks: vec![actinic::put(table.into())?], empty, may_divide: true }))
+        Ok(Self::of(Source::Blocks {
+            blocks: vec![actinic::put(table.into())?],
+            empty,
+            may_divide: true,
+            keepers: Keepers::default(),
+        }))
     }
 
     /// The intended size of a block of the whole pipeline, 1 KiB at least. The default is 16 MiB.
@@ -230,17 +255,15 @@ impl Dataset {
     /// Replaces each batch of rows by the result of a remote function: `map_batches(|batch| clean.remote(batch))`.
     ///
     /// A batch is a block, or a part of one if there are too few blocks for the CPUs; see [`batch_rows`](Self::batch_rows). It can have no
-    /// rows. The results can have any number of rows, and must all have the same columns.
+    /// rows, unless you [`skip_empty_batches`](Self::skip_empty_batches).
+    ///
+    /// The results can have any number of rows, and need the same names of columns. If the types of a column differ, it gets one that
+    /// holds all values, such as floats for integers and floats. Without such a type, the error names the column.
     pub fn map_batches(
-        mut self,
+        self,
         map: impl Fn(ObjectRef<RecordBatch>) -> ObjectRef<RecordBatch> + Send + Sync + 'static,
     ) -> Self {
-        self.stages.push(Stage::Map(Map {
-            call: Arc::new(move |_, block| map(block)),
-            actors: None,
-            batch_rows: None,
-        }));
-        self
+        self.mapped(Map { call: Arc::new(move |_, block| map(block)), actors: None, signature: String::new() })
     }
 
     /// As [`Dataset::map_batches`], with a method of these actors. This suits a model that takes long to load.
@@ -260,18 +283,17 @@ impl Dataset {
         assert!(!actors.is_empty(), "map_batches_on needs an actor");
         self.limits.actors += actors.len();
         let handles = actors.clone();
-        self.stages.push(Stage::Map(Map {
+        self.mapped(Map {
             actors: Some((actors.len(), Arc::new(move |at| !handles[at].raw().waits_for_resources()))),
             call: Arc::new(move |at, block| map(&actors[at], block)),
-            batch_rows: None,
-        }));
-        self
+            signature: String::new(),
+        })
     }
 
     /// The most rows in one call of the function directly before this. Only the last batch of a block is smaller.
     pub fn batch_rows(mut self, rows: usize) -> Self {
         match self.stages.last_mut() {
-            Some(Stage::Map(map)) if rows > 0 => map.batch_rows = Some(rows as u64),
+            Some(Stage::Map(function)) if rows > 0 => function.batching.rows = Some(rows as u64),
             _ => {
                 return Self::of(Source::Invalid(
                     "`batch_rows` needs 1 or more, directly after `map_batches`".to_owned(),
@@ -281,16 +303,28 @@ impl Dataset {
         self
     }
 
+    /// Keeps batches without rows from the function directly before this, as most models need it. If no batch has rows, the result
+    /// has the columns of the input, without their types.
+    pub fn skip_empty_batches(mut self) -> Self {
+        let Some(Stage::Map(function)) = self.stages.last_mut() else {
+            return Self::of(Source::Invalid("`skip_empty_batches` must directly follow `map_batches`".to_owned()));
+        };
+        function.batching.skips_empty = true;
+        self
+    }
+
     /// One of `count` parts, which have each row once together. They take the blocks in turn, and divide the last ones. After
     /// [`repartition(count)`](Self::repartition), their numbers of rows differ by one at most.
     ///
-    /// Trainers that share gradients need the same number of steps, so first `limit` the rows to a multiple of `count`, and
-    /// `repartition`.
+    /// For the ranks of a training, use `samples` instead. It gives each rank the same number of steps.
     pub fn shard(self, index: u64, count: u64) -> Self {
         self.within(|all| Source::Shard(all, index, count))
     }
 
     /// The first rows. The source is read no further than necessary.
+    ///
+    /// `limit`, [`skip`](Self::skip) and [`split`](Self::split) of one dataset agree on the order of its rows, whichever columns are read.
+    /// For that, they compute a large join in full, and sort it.
     pub fn limit(mut self, rows: u64) -> Self {
         // Other rows of a block cannot be among the first ones.
         if let (Source::Sort(all, keys), []) = (&*self.source, &self.stages[..]) {

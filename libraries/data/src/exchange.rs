@@ -15,7 +15,7 @@ use crate::{
     execute::{Block, BlockRef, Input, Inputs, Limits, Step},
     op::Op,
     progress::Progress,
-    tasks::{measure, partition_rows, sort_keys, Rule, Stats},
+    tasks::{measure_piece, partition_rows, sort_keys, Rule, Stats},
     window::Window,
     JoinKind, Result, SortKey,
 };
@@ -145,7 +145,7 @@ impl Exchange {
             while let Some((rule, run)) = window.may_start(started.len()).then(|| runs.next()).flatten() {
                 let pieces =
                     partition_rows.options().num_cpus(cpus).num_returns(count).remote(references(run), rule, count);
-                let stats = pieces.iter().map(|piece| measure.options().num_cpus(cpus).remote(piece, false)).collect();
+                let stats = pieces.iter().map(|piece| measure_piece.options().num_cpus(cpus).remote(piece)).collect();
                 started.push_back((pieces, stats));
             }
             let Some((pieces, stats)) = started.pop_front() else { return Ok(parts) };

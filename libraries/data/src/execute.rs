@@ -14,7 +14,10 @@ use self::{
     chain::{Chain, Shared},
     pool::Pools,
 };
-pub(crate) use self::{limits::Limits, pool::Map};
+pub(crate) use self::{
+    limits::Limits,
+    pool::{Batching, Keepers, Map},
+};
 use crate::{
     op::Op,
     progress::Progress,
@@ -38,7 +41,7 @@ pub(crate) enum Step {
     /// A join with these right blocks.
     Join(Op, Vec<BlockRef>),
     /// A function, and the number of batches into which it divides a block by default.
-    Map(Map, u64),
+    Map(Map, Batching, u64),
 }
 
 /// The source of one block, and all that happens to it.
@@ -99,6 +102,7 @@ pub(crate) struct Blocks {
     next_index: u64,
     /// The earliest one.
     failure: Option<Error>,
+    keepers: Keepers,
 }
 
 impl Blocks {
@@ -108,12 +112,31 @@ impl Blocks {
         let window = Window::new(limits.memory_bytes(&rt), limits.blocks_max(&rt), estimate);
         let progress = Progress::new(limits.shows_progress, plan.blocks);
         let shared = Shared { rt, limits, needs_digest, pools: Pools::default(), progress };
-        Ok(Self { shared, inputs: plan.inputs, order, window, chains: BTreeMap::new(), next_index: 0, failure: None })
+        Ok(Self {
+            shared,
+            inputs: plan.inputs,
+            order,
+            window,
+            chains: BTreeMap::new(),
+            next_index: 0,
+            failure: None,
+            keepers: Keepers::default(),
+        })
+    }
+
+    /// For blocks that outlive the demand of their plan.
+    pub(crate) fn keeping(mut self, keepers: Keepers) -> Self {
+        self.keepers = keepers;
+        self
     }
 
     fn fill(&mut self) {
         while self.failure.is_none() && self.window.may_start(self.chains.len()) {
-            let Some(input) = self.inputs.next() else { return };
+            let Some(input) = self.inputs.next() else {
+                // Their steps keep the pools of Python alive.
+                self.inputs = Box::new(std::iter::empty());
+                return;
+            };
             match input {
                 Ok(input) => drop(self.chains.insert(self.next_index, Chain::start(Arc::new(input), 0, &self.shared))),
                 Err(error) => self.failure = Some(error),

@@ -22,6 +22,7 @@
 
 mod aggregate;
 mod batches;
+mod blank;
 mod compute;
 mod dataset;
 mod exchange;
@@ -33,6 +34,8 @@ mod metrics;
 mod op;
 mod plan;
 mod progress;
+#[cfg(feature = "python")]
+mod python;
 mod read;
 mod sort;
 mod sql;
@@ -40,6 +43,7 @@ mod store;
 mod table;
 mod tasks;
 mod types;
+mod unite;
 mod window;
 mod write;
 
@@ -50,9 +54,11 @@ pub use actinic::data::RecordBatch;
 pub use arrow;
 use datafusion::error::DataFusionError;
 
+#[cfg(feature = "python")]
+pub use self::python::{BatchFormat, PythonStep};
 pub use self::{
     aggregate::Aggregate,
-    batches::Batches,
+    batches::{to_tensor, Batches},
     dataset::Dataset,
     expr::{call, col, lit, when, Expr},
     join::JoinKind,

@@ -165,6 +165,17 @@ impl Manifest {
         self.commits.iter().any(|commit| commit.token == token)
     }
 
+    /// Makes garbage of the committed files that share a folder with one of these.
+    pub(crate) fn drop_partitions_of(&mut self, files: &[String]) {
+        let partitions: BTreeSet<&str> = files.iter().filter_map(|file| parents(file).last()).collect();
+        let is_replaced = |file: &mut String| parents(file).last().is_some_and(|folder| partitions.contains(folder));
+        let dropped: Vec<String> =
+            self.commits.iter_mut().flat_map(|commit| commit.files.extract_if(.., is_replaced)).collect();
+        for name in dropped.iter().filter_map(|file| Name::parse(file)) {
+            self.discard(name.prefix);
+        }
+    }
+
     /// Ends the open write of the commit's run. `replaces`: the earlier commits go.
     pub(crate) fn commit(&mut self, commit: Commit, replaces: bool) {
         self.open.retain(|write| write.token != commit.token);

@@ -1,13 +1,14 @@
 //! `Op`: a built-in step on one block. Applied to a table without rows, it checks names and types.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
-use arrow::compute::filter_record_batch;
+use arrow::{array::UInt64Array, compute::filter_record_batch};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     aggregate::Reduction,
+    blank::blank,
     compute::{self, JoinRows},
     table::{columns_of, conform, index_of, named, slice, table_of, take_rows, with_schema, Needed},
     types::{unpack, with_positive_nans},
@@ -44,6 +45,10 @@ pub(crate) enum Op {
     JoinPart(Vec<String>, JoinKind, JoinRows, (u64, u64)),
     /// Arrow orders a NaN by its sign.
     PositiveNans,
+    /// Gives a [blank](crate::blank) block.
+    Blank,
+    /// Adds a column with this name that counts the rows from this number on.
+    Number(String, u64),
 }
 
 impl Op {
@@ -73,6 +78,7 @@ impl Op {
             }
             Self::Sort(keys, _) => later.and(keys.iter().map(|key| key.column.clone())),
             Self::Permute(_) | Self::Slice(_) | Self::Share(..) | Self::PositiveNans => later,
+            Self::Blank | Self::Number(..) => later,
             Self::Merge(..) | Self::Distinct | Self::Plan(_) => Needed::All,
         }
     }
@@ -144,6 +150,12 @@ impl Op {
             Self::Slice(range) => slice(table, range),
             Self::Share(index, count) => {
                 slice(table, &(rows as u64 * index / count..rows as u64 * (index + 1) / count))
+            }
+            Self::Blank => blank(table),
+            Self::Number(name, first) => {
+                let mut columns = columns_of(table);
+                columns.push(named(name, Arc::new(UInt64Array::from_iter_values(*first..first + rows as u64))));
+                table_of(columns, rows)?
             }
             Self::Plan(plan) => compute::run_encoded(plan, table)?,
         })

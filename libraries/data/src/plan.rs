@@ -13,11 +13,12 @@ use arrow::datatypes::Schema;
 use crate::{
     dataset::{Source, Stage},
     exchange::{total, Exchange, Purpose},
-    execute::{Block, Blocks, Input, Inputs, Limits, Order, Plan, Step},
+    execute::{Block, BlockRef, Blocks, Input, Inputs, Keepers, Limits, Order, Plan, Step},
     op::Op,
     read::{Condition, Opened},
     table::Needed,
     types::{unpack, wider},
+    unite::BlockColumns,
     Dataset, Error, Result, Table,
 };
 
@@ -31,11 +32,20 @@ pub(crate) struct Demand {
     pub(crate) needed: Needed,
     /// Whether the plan gets a valid signature.
     pub(crate) is_signed: bool,
+    /// Whether rows are chosen by their position. Their order then must not depend on `needed`.
+    pub(crate) keeps_order: bool,
+    /// The consumer holds them as long as it needs the blocks.
+    pub(crate) keepers: Keepers,
 }
 
 impl Demand {
     fn of(&self, needed: Needed) -> Self {
         Self { needed, ..self.clone() }
+    }
+
+    /// For an input that is always read in the same way, and so always has the same order.
+    fn of_all(&self) -> Self {
+        Self { needed: Needed::All, keeps_order: false, ..self.clone() }
     }
 }
 
@@ -55,12 +65,38 @@ impl Prepared {
         self.empty.as_ref().map(|empty| op.apply(empty, empty).map(|table| table.slice(0, 0))).transpose()
     }
 
-    /// All blocks, and their signature.
+    /// All blocks with one schema, and their signature.
     pub(crate) fn run(self, demand: &Demand) -> Result<(Vec<Block>, String)> {
         let blocks = Blocks::new((self.start)()?, demand.limits, Order::AsCompleted, demand.is_signed)?.all(Ok)?;
         let signature = signature_of(&blocks);
-        Ok((blocks, signature))
+        Ok((with_one_schema(blocks, demand.limits)?, signature))
     }
+}
+
+/// Applies one step to each of these blocks.
+fn transformed(steps: Vec<(BlockRef, Op)>, limits: Limits) -> Result<Vec<Block>> {
+    let inputs = steps.into_iter().map(|(block, op)| Ok(Input::of(vec![block]).then(Step::Op(op))));
+    Blocks::new(Plan::new(Box::new(inputs), limits, "", None), limits, Order::AsCompleted, false)?.all(Ok)
+}
+
+pub(crate) fn columns_of_all(blocks: &[Block]) -> Result<Option<BlockColumns>> {
+    BlockColumns::of_all(blocks.iter().filter_map(|block| block.stats.columns.clone()))
+}
+
+/// Converts the blocks that lack the [united](crate::unite) columns.
+pub(crate) fn with_one_schema(mut blocks: Vec<Block>, limits: Limits) -> Result<Vec<Block>> {
+    let Some(all) = columns_of_all(&blocks)? else { return Ok(blocks) };
+    let differs = |block: &&mut Block| block.stats.columns.as_ref().is_some_and(|own| own.differs_from(&all));
+    let others: Vec<&mut Block> = blocks.iter_mut().filter(differs).collect();
+    if others.is_empty() {
+        return Ok(blocks);
+    }
+    let conform = Op::Conform(all.empty().clone().into());
+    let converted = transformed(others.iter().map(|block| (block.batch.clone(), conform.clone())).collect(), limits)?;
+    for (block, converted) in others.into_iter().zip(converted) {
+        *block = converted;
+    }
+    Ok(blocks)
 }
 
 pub(crate) fn signature_of(blocks: &[Block]) -> String {
@@ -77,7 +113,7 @@ impl Plan {
         for step in &steps {
             match step {
                 Step::Op(op) | Step::Join(op, _) => self.signature += &format!(" {op:?}"),
-                Step::Map(..) => self.signature += " map",
+                Step::Map(map, ..) => self.signature += &format!(" map{}", map.signature),
             }
             self.has_functions |= matches!(step, Step::Map(..));
             self.may_grow |= !matches!(step, Step::Op(_));
@@ -96,6 +132,12 @@ fn conditions(stages: &[Stage]) -> Vec<Condition> {
         _ => None,
     };
     stages.iter().map_while(condition).flatten().collect()
+}
+
+/// Whether a function gets the columns in the order of the source.
+fn passes_order_of_columns(stages: &[Stage]) -> bool {
+    let mut before_choice = stages.iter().take_while(|stage| !matches!(stage, Stage::Op(Op::Select(_))));
+    before_choice.any(|stage| matches!(stage, Stage::Map(_)))
 }
 
 fn of_files(opened: Arc<Opened>, conditions: Vec<Condition>, Demand { limits, needed, .. }: Demand) -> Prepared {
@@ -176,7 +218,7 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
 
 impl Dataset {
     pub(crate) fn demand(&self, needed: Needed) -> Demand {
-        Demand { limits: self.limits, needed, is_signed: false }
+        Demand { limits: self.limits, needed, is_signed: false, keeps_order: false, keepers: Keepers::default() }
     }
 
     pub(crate) fn prepare(&self, demand: &Demand) -> Result<Prepared> {
@@ -185,7 +227,9 @@ impl Dataset {
             Stage::Map(_) | Stage::NeedsAll => Needed::All,
             Stage::Hint(_) => later,
         });
-        let mut prepared = self.prepare_source(demand.of(needed))?;
+        let is_read_whole = self.stages.iter().any(|stage| matches!(stage, Stage::Map(_) | Stage::NeedsAll));
+        let keeps_order = demand.keeps_order && !is_read_whole;
+        let mut prepared = self.prepare_source(Demand { keeps_order, ..demand.of(needed) })?;
         for stage in &self.stages {
             match stage {
                 Stage::Op(op) => prepared.empty = prepared.checked(op)?,
@@ -194,30 +238,42 @@ impl Dataset {
             }
         }
         let (stages, limits) = (self.stages.clone(), demand.limits);
+        let keepers = demand.keepers.clone();
         Ok(Prepared::new(prepared.empty, move || {
             let plan = (prepared.start)()?;
             let tasks = limits.blocks_max(&actinic::Runtime::current()?) as u64;
-            let step = |stage| match stage {
-                Stage::Op(op) => Some(Step::Op(op)),
-                Stage::Hint(_) | Stage::NeedsAll => None,
-                Stage::Map(map) => {
-                    let calls = map.actors.as_ref().map_or(tasks, |(actors, _)| match *actors as u64 {
-                        1 => 1,
-                        actors => BATCHES_PER_ACTOR * actors,
-                    });
-                    Some(Step::Map(map, plan.blocks.map_or(1, |blocks| calls.div_ceil(blocks.max(1)))))
+            let mut steps = Vec::new();
+            for stage in stages {
+                match stage {
+                    Stage::Op(op) => steps.push(Step::Op(op)),
+                    Stage::Hint(_) | Stage::NeedsAll => {}
+                    Stage::Map(function) => {
+                        let map = (function.start)(&keepers)?;
+                        let calls = map.actors.as_ref().map_or(tasks, |(actors, _)| match *actors as u64 {
+                            1 => 1,
+                            actors => BATCHES_PER_ACTOR * actors,
+                        });
+                        let batches = plan.blocks.map_or(1, |blocks| calls.div_ceil(blocks.max(1)));
+                        steps.push(Step::Map(map, function.batching, batches));
+                    }
                 }
-            };
-            let steps = stages.into_iter().filter_map(step).collect();
+            }
             Ok(plan.then(steps))
         }))
     }
 
     fn prepare_source(&self, demand: Demand) -> Result<Prepared> {
         Ok(match &*self.source {
-            Source::Files(files) => of_files(Arc::new(files.open(&demand.needed)?), conditions(&self.stages), demand),
+            Source::Files(files) => {
+                let opened = files.open(&demand.needed)?;
+                if passes_order_of_columns(&self.stages) {
+                    opened.warn_if_reordered();
+                }
+                of_files(Arc::new(opened), conditions(&self.stages), demand)
+            }
             Source::Opened(opened) => of_files(opened.clone(), conditions(&self.stages), demand),
-            Source::Blocks { blocks, empty, may_divide } => {
+            Source::Blocks { blocks, empty, may_divide, keepers } => {
+                demand.keepers.keep(keepers.clone());
                 let count = may_divide.then_some(blocks.len() as u64);
                 let blocks = blocks.clone();
                 let inputs = move || Box::new(blocks.clone().into_iter().map(|block| Ok(Input::of(vec![block]))));
@@ -232,13 +288,16 @@ impl Dataset {
             Source::Shard(all, index, count) => {
                 // With all columns and its own block size, since the blocks must not depend on what each reader needs.
                 let limits = Limits { block_bytes: all.limits.block_bytes, ..demand.limits };
-                rows::shard(all.prepare(&Demand { limits, ..demand.of(Needed::All) })?, *index, *count)?
+                rows::shard(all.prepare(&Demand { limits, ..demand.of_all() })?, *index, *count)?
             }
-            Source::Slice(all, range) => rows::slice(all.prepare(&demand)?, range.clone(), demand.limits),
+            Source::Slice(all, range) => {
+                let limits = demand.limits;
+                rows::slice(all.prepare(&Demand { keeps_order: true, ..demand })?, range.clone(), limits)
+            }
             Source::Repartition(all, count) => rows::repartition(all.prepare(&demand)?, *count, demand)?,
             Source::Shuffle(all, seed) => {
                 // With all columns, so that the order does not depend on later steps.
-                let all = all.prepare(&demand.of(Needed::All))?;
+                let all = all.prepare(&demand.of_all())?;
                 exchange(all, demand, (Purpose::Shuffle, *seed), Op::Permute, format!("shuffle {seed}"))?
             }
             Source::Sort(all, keys) => {
@@ -248,13 +307,13 @@ impl Dataset {
                 exchange(all, demand, (Purpose::Sort(keys.clone()), 0), move |_| sort.clone(), name)?
             }
             Source::Group(partials, keys, merge) => {
-                let partials = partials.prepare(&demand.of(Needed::All))?;
+                let partials = partials.prepare(&demand.of_all())?;
                 let (name, merge) = (format!("{merge:?}"), merge.clone());
                 exchange(partials, demand, (Purpose::Group(keys.clone()), 0), move |_| merge.clone(), name)?
             }
             Source::Join(sides, keys, kind) => join::join(sides, keys, *kind, &demand)?,
             Source::Union(sides) => union(sides, &demand)?,
-            Source::Sql(query) => query.prepare(demand)?,
+            Source::Sql(query) => query.prepare(demand.of_all())?,
             Source::Invalid(reason) => return Err(Error::Invalid(reason.clone())),
         })
     }

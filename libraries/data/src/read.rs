@@ -11,6 +11,7 @@ mod json_array;
 mod json_types;
 mod layout;
 mod list;
+mod locales;
 mod parquet;
 mod prune;
 mod sample;
@@ -29,7 +30,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
-    parquet::columns as parquet_columns, prune::Condition, sample::partition_columns, source::Opened, split::Split,
+    parquet::{columns as parquet_columns, schema as parquet_schema},
+    prune::Condition,
+    sample::partition_columns,
+    source::Opened,
+    split::Split,
 };
 use crate::store::{Location, StoreOptions};
 
@@ -132,7 +137,7 @@ struct Hints {
 ///
 /// # Limits
 ///
-/// - The columns of JSON are sorted by name. JSON can have 10,000 rare fields at its top level, and stays text below 50 levels.
+/// - The columns of JSON are sorted by name, unless you [`keep_field_order`](Self::keep_field_order). JSON can have 10,000 rare fields at its top level, and stays text below 50 levels.
 /// - The column of a folder has the type that `partition_by` has written, with `i64` for integers. Those of other tools are integers,
 ///   dates or texts.
 /// - The driver reads each text file that is larger than a block, to divide it. Parquet and smaller files are read only by the tasks.
@@ -148,6 +153,7 @@ pub struct Files {
     /// The text after the sampled rows that can still widen a type.
     look_ahead_bytes: usize,
     bad_rows: Option<BadRows>,
+    keeps_field_order: bool,
 }
 
 impl Files {
@@ -179,6 +185,7 @@ impl Files {
             hints,
             look_ahead_bytes: 32 << 20,
             bad_rows: None,
+            keeps_field_order: false,
         }
     }
 
@@ -242,6 +249,13 @@ impl Files {
     /// The type of one column. For money in text files, give a decimal.
     pub fn column_type(mut self, name: &str, of: DataType) -> Self {
         self.hints.types.push((name.to_owned(), of));
+        self
+    }
+
+    /// Orders the fields of JSON as they first occur, and not by name. A model that takes its features by position needs this, or a
+    /// [`select`](crate::Dataset::select).
+    pub fn keep_field_order(mut self) -> Self {
+        self.keeps_field_order = true;
         self
     }
 

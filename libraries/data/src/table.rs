@@ -10,6 +10,7 @@ use arrow::{
 
 use crate::{
     types::{convert, unpack, used_bytes},
+    unite::BlockColumns,
     Error, Result, Table,
 };
 
@@ -103,32 +104,22 @@ pub(crate) fn conform(table: &Table, schema: SchemaRef) -> Result<Table> {
     with_schema(schema, columns, table.num_rows())
 }
 
-/// The names and types of the columns, for comparisons and errors.
-fn describe(schema: &Schema) -> String {
-    let columns: Vec<_> =
-        schema.fields().iter().map(|field| format!("{}: {}", field.name(), field.data_type())).collect();
-    columns.join(", ")
-}
-
-/// Joins tables with the same columns. Whether a column may contain nulls can differ.
+/// Joins tables. If their columns differ, it [unites](crate::unite) them.
 pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<Table> {
     let tables: Vec<&Table> = tables.into_iter().collect();
-    let (first, others) = match &tables[..] {
+    let schema = match &tables[..] {
         [] => return table_of(Vec::new(), 0),
         [only] => return Ok((*only).clone()),
-        [first, others @ ..] => (first, others),
+        [first, ..] => first.schema(),
     };
-    let mut schema = first.schema();
-    for other in others.iter().filter(|other| other.schema_ref() != first.schema_ref()) {
-        let (expected, found) = (describe(&schema), describe(other.schema_ref()));
-        if expected != found {
-            return Err(Error::Invalid(format!("one block has the columns ({expected}), and another one ({found})")));
-        }
-        schema = Arc::new(Schema::new(
-            schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect::<Vec<_>>(),
-        ));
+    if tables.iter().all(|table| *table.schema_ref() == schema) {
+        return Ok(concat_batches(&schema, tables)?);
     }
-    Ok(concat_batches(&schema, tables)?)
+    let columns = BlockColumns::of_all(tables.iter().map(|table| BlockColumns::of(table)))?;
+    let schema = columns.map_or(schema, |columns| columns.schema());
+    let with_rows = tables.iter().filter(|table| table.num_rows() > 0);
+    let conformed = with_rows.map(|table| conform(table, schema.clone())).collect::<Result<Vec<_>>>()?;
+    Ok(concat_batches(&schema, &conformed)?)
 }
 
 /// For steps that regroup rows. Each piece of a dictionary or of views would keep the values of all rows.

@@ -9,10 +9,13 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, Xxh3};
 
 use crate::{
+    blank,
     compute::{encoded, encoded_keys, join_cuts, most_matches, sort_columns, JoinCut, Matches},
     op::Op,
     read::{Skipped, Split},
+    store::Stamp,
     table::{bytes_of, concat, concat_unpacked, slice, take_rows},
+    unite::BlockColumns,
     write::Part,
     RecordBatch, Result, SortKey, Table,
 };
@@ -29,6 +32,8 @@ pub(crate) struct Stats {
     /// The files that it was written to.
     pub(crate) files: Vec<String>,
     pub(crate) skipped: Skipped,
+    /// After a write, those of its files. `None` for a piece of a block.
+    pub(crate) columns: Option<BlockColumns>,
 }
 
 impl Stats {
@@ -40,7 +45,15 @@ impl Stats {
         }
         // A step has its input and its output. A result also exists in encoded form, and in the object store.
         let footprint = 2 * working + 3 * bytes;
-        Ok(Self { rows: table.num_rows() as u64, bytes, footprint, digest: hasher.digest(), ..Self::default() })
+        let columns = Some(BlockColumns::of(table));
+        Ok(Self {
+            rows: table.num_rows() as u64,
+            bytes,
+            footprint,
+            digest: hasher.digest(),
+            columns,
+            ..Self::default()
+        })
     }
 }
 
@@ -78,6 +91,11 @@ fn tables(blocks: &[RecordBatch]) -> impl Iterator<Item = &Table> {
     blocks.iter().map(|block| &**block)
 }
 
+/// Blocks without rows can be [blank], and then lack the keys.
+fn has_rows(blocks: &[RecordBatch]) -> bool {
+    tables(blocks).any(|table| table.num_rows() > 0)
+}
+
 #[remote]
 pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBatch>) -> Result<(RecordBatch, Stats)> {
     let mut skipped = Skipped::default();
@@ -90,11 +108,13 @@ pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBat
     let mut working = 0;
     for op in &job.ops {
         working = working.max(bytes_of(&table));
-        table = op.apply(&table, &right)?;
+        table = blank::apply(op, &table, &right)?;
     }
     let mut stats = Stats { skipped, ..Stats::of(&table, working + bytes_of(&right), job.needs_digest)? };
     if let Some(part) = &job.part {
+        table = part.fitted(&table)?;
         stats.files = part.write(&table)?;
+        stats.columns = Some(BlockColumns::of(&table));
         table = Table::new_empty(table.schema());
     }
     Ok((table.into(), stats))
@@ -103,6 +123,17 @@ pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBat
 #[remote]
 pub(crate) fn measure(block: RecordBatch, needs_digest: bool) -> Result<Stats> {
     Stats::of(&block, 0, needs_digest)
+}
+
+#[remote]
+pub(crate) fn measure_piece(piece: RecordBatch) -> Stats {
+    Stats { rows: piece.num_rows() as u64, bytes: bytes_of(&piece), ..Stats::default() }
+}
+
+/// Writes a file of a write again, with these columns.
+#[remote]
+pub(crate) fn retype_file(part: Part, file: Stamp, columns: RecordBatch) -> Result<()> {
+    part.retype(&file, columns.schema())
 }
 
 #[remote]
@@ -117,11 +148,17 @@ pub(crate) fn cut_join(
     keys: Vec<String>,
     block_bytes: u64,
 ) -> Result<Vec<JoinCut>> {
+    if !has_rows(&left) || !has_rows(&right) {
+        return Ok(Vec::new());
+    }
     join_cuts(&concat_unpacked(tables(&left))?, &concat_unpacked(tables(&right))?, &keys, block_bytes)
 }
 
 #[remote]
 pub(crate) fn measure_keys(right: Vec<RecordBatch>, keys: Vec<String>) -> Result<Matches> {
+    if !has_rows(&right) {
+        return Ok(Matches::default());
+    }
     most_matches(&concat_unpacked(tables(&right))?, &keys)
 }
 
@@ -153,6 +190,9 @@ pub(crate) fn sort_keys(blocks: Vec<RecordBatch>, keys: Vec<SortKey>, first: u64
 #[remote]
 pub(crate) fn partition_rows(blocks: Vec<RecordBatch>, rule: Rule, count: usize) -> Result<Vec<RecordBatch>> {
     let table = concat_unpacked(tables(&blocks))?;
+    if !has_rows(&blocks) {
+        return Ok(vec![table.into(); count]);
+    }
     let part_of = |key: &[u8], seed: u64| (xxh3_64_with_seed(key, seed) % count as u64) as usize;
     let parts: Vec<usize> = match rule {
         Rule::Random(seed) => {

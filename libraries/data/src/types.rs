@@ -75,7 +75,7 @@ pub(crate) fn check_printable(values: &ArrayData) -> Result<()> {
 
 /// A type that holds the values of two plain ones.
 pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
-    use DataType::{Date32, Float64, LargeList, List, Map, Null, Struct, Timestamp, Utf8};
+    use DataType::{Date32, Duration, Float64, LargeList, List, Map, Null, Struct, Timestamp, Utf8};
     let of_fields =
         |a: &Field, b: &Field| Some(a.clone().with_data_type(wider(a.data_type(), b.data_type())?).with_nullable(true));
     Some(match (a, b) {
@@ -88,6 +88,7 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
         (Timestamp(a, zone), Timestamp(b, other)) if zone.is_some() == other.is_some() => {
             Timestamp(*a.max(b), zone.clone())
         }
+        (Duration(a), Duration(b)) => Duration(*a.max(b)),
         (Date32, time @ Timestamp(_, None)) | (time @ Timestamp(_, None), Date32) => time.clone(),
         (List(a) | LargeList(a), List(b) | LargeList(b)) => List(of_fields(a, b)?.into()),
         (Struct(a), Struct(b)) => {
@@ -112,6 +113,7 @@ pub(crate) fn wider(a: &DataType, b: &DataType) -> Option<DataType> {
 pub(crate) fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     match (values.data_type(), to) {
         (from, _) if from == to => Ok(values.clone()),
+        _ if values.logical_null_count() == values.len() => Ok(new_null_array(to, values.len())),
         (DataType::Struct(_), DataType::Struct(fields)) => {
             let field = |field: &FieldRef| match values.as_struct().column_by_name(field.name()) {
                 Some(values) => convert(values, field.data_type()),

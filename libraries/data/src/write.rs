@@ -8,6 +8,7 @@ mod fit;
 mod folder;
 mod part;
 mod presence;
+mod retype;
 mod survey;
 
 use std::{
@@ -20,16 +21,21 @@ use std::{
 use arrow::datatypes::Schema;
 use serde::{Deserialize, Serialize};
 
-use self::folder::Folder;
 pub(crate) use self::part::Part;
+use self::{
+    folder::Folder,
+    retype::{retype, OwnFiles},
+};
 use crate::{
+    blank::is_blank,
     execute::{Block, Blocks, Input, Inputs, Order, Plan},
     manifest::TableColumns,
     plan::Demand,
     store::StoreOptions,
     table::Needed,
     tasks::Hasher,
-    Dataset, Result,
+    unite::BlockColumns,
+    Dataset, Error, Result,
 };
 
 /// A hash of this executable. It is empty if the file cannot be read.
@@ -103,6 +109,13 @@ enum Mode {
     Overwrite,
 }
 
+/// What an append may do to the earlier files.
+#[derive(Clone, Copy, Default)]
+struct Appending {
+    keeps_columns: bool,
+    replaces_partitions: bool,
+}
+
 /// A folder with the options of its files, for [`Dataset::write`]. The path can be a URL, as for [`Files`](crate::Files).
 ///
 /// - In an object store, writes can overlap, and each commits in its turn. After a kill, the next write waits ten seconds for a sign of
@@ -133,6 +146,7 @@ pub struct Output {
     shape: Shape,
     mode: Mode,
     is_sole_writer: bool,
+    appending: Appending,
 }
 
 impl Output {
@@ -144,6 +158,7 @@ impl Output {
             shape: Shape::default(),
             mode: Mode::Create,
             is_sole_writer: false,
+            appending: Appending::default(),
         }
     }
 
@@ -197,11 +212,25 @@ impl Output {
     /// Adds the files to those that the folder has. Each call that returns `Ok` adds its rows once, also beside other writes.
     ///
     /// It needs the same partitions. In Parquet, its values take the types of the table where they fit. With a warning, it can add columns
-    /// and widen their types, but not change them otherwise.
+    /// and widen their types, but not change them otherwise. If other tools read the table, [keep its columns](Self::keep_columns).
     ///
     /// Integers become floats, floats decimals, and ISO texts dates. After a new column, DuckDB needs `union_by_name`.
     pub fn append(mut self) -> Self {
         self.mode = Mode::Append;
+        self
+    }
+
+    /// As [`Output::append`], and removes the earlier files of each [partition](Self::partition_by) that gets new rows, in the same
+    /// commit. So the write of one day can be repeated. Files of other tools stay.
+    pub fn overwrite_partitions(mut self) -> Self {
+        self.appending.replaces_partitions = true;
+        self.append()
+    }
+
+    /// Makes an append to Parquet fail if it would add a column or widen a type. DuckDB would round the wider values to the type of
+    /// the first file, and pandas would refuse them.
+    pub fn keep_columns(mut self) -> Self {
+        self.appending.keeps_columns = true;
         self
     }
 
@@ -230,8 +259,12 @@ impl Output {
 }
 
 pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
+    if output.appending.replaces_partitions && output.shape.partitions.is_empty() {
+        return Err(Error::Invalid("`overwrite_partitions` needs `partition_by`".to_owned()));
+    }
     let mut folder = Folder::open(output, &dataset.locations()?)?;
-    let prepared = dataset.prepare(&Demand { is_signed: true, ..dataset.demand(Needed::All) })?;
+    let demand = Demand { is_signed: true, ..dataset.demand(Needed::All) };
+    let prepared = dataset.prepare(&demand)?;
     let first = Part::new(folder.location.clone(), output.format, output.shape.clone(), folder.kept_columns())?;
     prepared.empty.iter().try_for_each(|empty| first.check(empty))?;
     let mut plan = (prepared.start)()?;
@@ -242,33 +275,45 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
     let first = first.with_prefix(&prefix);
     let mut files: Vec<String> = done.values().flatten().cloned().collect();
     let mut written = Written { resumed_files: files.len() as u64, ..Written::default() };
-    let of_blocks = first.clone();
-    let mut inputs =
-        std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty())).zip(0..).map(move |(input, index)| {
-            (index, input.map(|input| Input { part: Some(of_blocks.of_block(index)), ..input }))
-        });
+    let template = first.clone();
+    let mut inputs = std::mem::replace(&mut plan.inputs, Box::new(std::iter::empty()))
+        .zip(0..)
+        .map(move |(input, index)| (index, input.map(|input| Input { part: Some(template.of_block(index)), ..input })));
     let run = |inputs: Inputs| {
         let plan = Plan { inputs, signature: String::new(), ..plan };
-        let with_columns = |block: Block| Ok((block.batch.get()?.into_inner(), block.stats));
-        Blocks::new(plan, dataset.limits, Order::AsCompleted, false)?.all(with_columns)
+        Blocks::new(plan, dataset.limits, Order::AsCompleted, false)?.all(|block: Block| Ok(block.stats))
     };
 
     // The first written block is computed again, before any other file is written.
     let mut before = Vec::new();
-    let mut empty = prepared.empty;
+    let mut of_blocks = Vec::new();
     if let Some(compared) = done.keys().next().filter(|_| is_checked) {
         before.extend(inputs.by_ref().take(*compared as usize));
         let again =
             inputs.next().map(|(_, input)| input.map(|input| Input { part: input.part.map(Part::compared), ..input }));
-        empty = run(Box::new(again.into_iter()))?.pop().map(|(columns, _)| columns);
+        of_blocks.extend(run(Box::new(again.into_iter()))?.into_iter().filter_map(|stats| stats.columns));
     }
     let missing =
         before.into_iter().chain(inputs).filter(move |(index, input)| input.is_err() || !done.contains_key(index));
-    for (columns, stats) in run(Box::new(missing.map(|(_, input)| input)))? {
+    for stats in run(Box::new(missing.map(|(_, input)| input)))? {
         written.rows += stats.rows;
         written.files += stats.files.len() as u64;
         files.extend(stats.files);
-        empty = Some(columns);
+        of_blocks.extend(stats.columns);
+    }
+    let of_all = BlockColumns::of_all(of_blocks.iter().cloned())?;
+    let has_other_types =
+        of_all.as_ref().is_some_and(|all| of_blocks.iter().any(|own| own.has_rows() && own.differs_from(all)));
+    let mut empty = match of_all {
+        Some(all) => Some(all.empty().clone()),
+        None => prepared.empty.map(|empty| first.fitted(&empty)).transpose()?,
+    };
+    // The columns of a blank block are a guess, so they do not join those of a table.
+    empty.take_if(|empty| is_blank(empty) && (folder.keeps_files() || !files.is_empty()));
+    let resumed = written.resumed_files as usize;
+    if output.format == Format::Parquet && (has_other_types || (plan.has_functions && resumed > 0)) {
+        let own = OwnFiles { folder: &folder.location, all: &files, resumed };
+        empty = empty.map(|empty| retype(own, &first, &empty, dataset.limits)).transpose()?;
     }
     // Readers need a file for the columns.
     let is_empty = files.is_empty();
@@ -276,7 +321,6 @@ pub(crate) fn write(dataset: &Dataset, output: &Output) -> Result<Written> {
         files.push(first.write_columns(empty)?);
         written.files = 1;
     }
-    let empty = empty.map(|empty| first.fitted(&empty)).transpose()?;
     let schema = empty.map_or_else(|| Schema::empty().into(), |empty| empty.schema());
     folder.commit(files, is_empty, &TableColumns::of_write(&schema, &output.shape.partitions))?;
     Ok(written)

@@ -34,8 +34,13 @@ mod files;
 mod minio;
 #[path = "data/pools.rs"]
 mod pools;
+#[cfg(feature = "python")]
+#[path = "data/python_steps.rs"]
+mod python_steps;
 #[path = "data/queries.rs"]
 mod queries;
+#[path = "data/schemas.rs"]
+mod schemas;
 #[path = "data/skew.rs"]
 mod skew;
 #[path = "../../../tests/support/skips.rs"]
@@ -46,6 +51,9 @@ mod steps;
 mod stores;
 #[path = "data/texts.rs"]
 mod texts;
+#[cfg(all(feature = "python", feature = "train"))]
+#[path = "data/trainings.rs"]
+mod trainings;
 
 /// The columns with their types, and then the rows.
 fn shown(dataset: &Dataset) -> String {

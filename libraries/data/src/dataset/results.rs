@@ -6,12 +6,14 @@ use actinic::Tensor;
 use arrow::datatypes::SchemaRef;
 use serde::de::DeserializeOwned;
 
-use super::{Dataset, Source};
+use super::{Dataset, Source, Stage};
 use crate::{
     batches::to_tensor,
+    blank::is_blank,
     exchange::references,
     execute::{table_of, Blocks, Order},
     owned,
+    plan::{columns_of_all, with_one_schema, Demand},
     table::{concat, Needed},
     write::write,
     Batches, Error, Output, RecordBatch, Result, Written,
@@ -22,7 +24,9 @@ const CONVERTED_ROWS: usize = 4_096;
 
 impl Dataset {
     pub(crate) fn blocks(&self, order: Order) -> Result<Blocks> {
-        Blocks::new((self.prepare(&self.demand(Needed::All))?.start)()?, self.limits, order, false)
+        let demand = self.demand(Needed::All);
+        let plan = (self.prepare(&demand)?.start)()?;
+        Ok(Blocks::new(plan, self.limits, order, false)?.keeping(demand.keepers))
     }
 
     /// Runs the pipeline, and keeps its blocks in the object store. Several epochs or branches then read them without running it again.
@@ -30,11 +34,28 @@ impl Dataset {
     /// # Errors
     /// The first error of a file, a step or a function.
     pub fn materialize(&self) -> Result<Self> {
-        let prepared = self.prepare(&self.demand(Needed::All))?;
+        self.materialized(&self.demand(Needed::All))
+    }
+
+    fn materialized(&self, demand: &Demand) -> Result<Self> {
+        let prepared = self.prepare(demand)?;
         let plan = (prepared.start)()?;
         let may_divide = plan.blocks.is_some();
-        let blocks = references(Blocks::new(plan, self.limits, Order::AsCompleted, false)?.all(Ok)?);
-        Ok(Self { limits: self.limits, ..Self::of(Source::Blocks { blocks, empty: prepared.empty, may_divide }) })
+        let blocks = with_one_schema(Blocks::new(plan, self.limits, Order::AsCompleted, false)?.all(Ok)?, self.limits)?;
+        let found = columns_of_all(&blocks)?.map(|columns| columns.empty().clone());
+        let empty = prepared.empty.or(found.filter(|empty| !is_blank(empty)));
+        let source = Source::Blocks { blocks: references(blocks), empty, may_divide, keepers: demand.keepers.clone() };
+        Ok(Self { limits: self.limits, ..Self::of(source) })
+    }
+
+    /// Some first rows. Unlike `limit`, it does not complete a large join.
+    fn head(&self, rows: u64) -> Result<RecordBatch> {
+        let mut whole = self.clone();
+        // `limit` chooses the best rows of a sort itself.
+        if !matches!(*self.source, Source::Sort(..)) {
+            whole.stages.push(Stage::NeedsAll);
+        }
+        whole.limit(rows).collect()
     }
 
     /// [Materializes](Self::materialize) it, and divides it into the first rows and the others. [Shuffle](Self::shuffle) it first to get
@@ -46,19 +67,19 @@ impl Dataset {
         if !(0.0..=1.0).contains(&share) {
             return Err(Error::Invalid(format!("the share {share} of a split is not from 0 to 1")));
         }
-        let all = self.materialize()?;
+        let all = self.materialized(&Demand { keeps_order: true, ..self.demand(Needed::All) })?;
         let rows = (all.count()? as f64 * share).round() as u64;
         Ok((all.clone().limit(rows), all.skip(rows)))
     }
 
-    /// The names and types of the columns. After a function of the program, this runs the first block.
+    /// The names and types of the columns. After a function of the program, they are those of the first block with rows.
     ///
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn schema(&self) -> Result<SchemaRef> {
         match self.prepare(&self.demand(Needed::All))?.empty {
             Some(empty) => Ok(empty.schema()),
-            None => Ok(self.clone().limit(0).collect()?.schema()),
+            None => Ok(self.head(1)?.schema()),
         }
     }
 
@@ -67,7 +88,7 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn show(&self, rows: u64) -> Result<()> {
-        let table = self.clone().limit(rows).collect()?.into_inner();
+        let table = self.head(rows)?.into_inner();
         let text = arrow::util::pretty::pretty_format_batches_with_schema(table.schema(), &[table])?.to_string();
         // A value must not command the terminal.
         println!("{}", text.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}"));
@@ -77,12 +98,17 @@ impl Dataset {
     /// The rows in batches of `rows`; the last one can be smaller. Blocks start only as fast as the program reads.
     ///
     /// # Errors
-    /// As [`Dataset::materialize`]. The iterator gives the errors that occur later.
+    /// As [`Dataset::materialize`]. The iterator gives the errors that occur later. All batches have one schema, so it also fails if a
+    /// function gives a column a wider type in a later block.
     pub fn batches(&self, rows: usize) -> Result<Batches> {
+        self.stream(rows, false)
+    }
+
+    fn stream(&self, rows: usize, may_widen: bool) -> Result<Batches> {
         if rows == 0 {
             return Err(Error::Invalid("a batch needs one row or more".to_owned()));
         }
-        Ok(Batches { blocks: self.clone().progress(false).blocks(Order::OfInputs)?, rows, pending: [].into() })
+        Ok(Batches::new(self.clone().progress(false).blocks(Order::OfInputs)?, rows, may_widen))
     }
 
     /// As [`Dataset::batches`], each row as a struct with fields of the columns' names. A date or a time needs a `cast` to text or a number.
@@ -97,13 +123,13 @@ impl Dataset {
                 Err(error) => vec![Err(error)],
             }
         };
-        Ok(self.batches(CONVERTED_ROWS)?.flat_map(convert))
+        Ok(self.stream(CONVERTED_ROWS, true)?.flat_map(convert))
     }
 
     /// As [`Dataset::batches`], for a trainer: these columns as matrices of the shape `[rows, columns]`. A null becomes NaN, and integers
     /// above 2²⁴ are rounded. A column of lists with one length, such as embeddings, gives that many columns.
     ///
-    /// Take features and labels from one call: after a `join`, the order of the rows depends on the columns that are read.
+    /// Take features and labels from one call, since a `join` gives its rows in any order.
     ///
     /// # Errors
     /// As [`Dataset::batches`], and if a column has no numbers.
@@ -134,7 +160,23 @@ impl Dataset {
         rows: usize,
     ) -> Result<impl Iterator<Item = Result<Tensor<f32>>> + Send + use<C>> {
         let names = owned(columns);
-        Ok(self.clone().select(&names).batches(rows)?.map(move |batch| to_tensor(&*batch?, &names)))
+        Ok(self.clone().select(&names).stream(rows, true)?.map(move |batch| to_tensor(&batch?, &names)))
+    }
+
+    /// Runs the pipeline once, and keeps its rows for the epochs of a training: see [`Samples`](actinic_train::Samples). It needs the
+    /// feature `train`.
+    ///
+    /// # Errors
+    /// As [`Dataset::materialize`], and if there is no row.
+    #[cfg(feature = "train")]
+    pub fn samples(&self) -> Result<actinic_train::Samples> {
+        let mut blocks = self.blocks(Order::OfInputs)?;
+        let mut widening = crate::unite::Widening::default();
+        let mut writer = actinic_train::SampleWriter::new()?;
+        while let Some(table) = blocks.next_table() {
+            writer.push(widening.fit(crate::types::unpack(&table?)?)?.into())?;
+        }
+        writer.finish().ok_or_else(|| Error::Invalid("a training needs rows, and the dataset has none".to_owned()))
     }
 
     /// All rows as one batch in this process.
@@ -162,8 +204,10 @@ impl Dataset {
     /// With functions of the program, it resumes only in the same executable, and if the first block gives the same file again. It cannot
     /// detect a changed argument that affects only other blocks.
     ///
-    /// Steps before a step on all rows run again in full. `Written::rows` counts only the rows of this run. A write does not check that
-    /// the blocks of a function have the same columns.
+    /// Steps before a step on all rows run again in full. `Written::rows` counts only the rows of this run.
+    ///
+    /// All files of a write have the same types. If a function widens a column in a later block, the earlier files of Parquet are
+    /// written again.
     ///
     /// # Errors
     /// As [`Dataset::materialize`]. If the folder has other files, or a complete output that it shall not extend or replace. If another run

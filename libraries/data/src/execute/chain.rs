@@ -11,10 +11,11 @@ use std::{
 use actinic::{ids::ObjectId, options::SchedulingStrategy, ObjectRef, Runtime, TaskError};
 
 use super::{
-    pool::{Map, Pools},
+    pool::{Batching, Map, Pools},
     Block, BlockRef, Input, Limits, Step,
 };
 use crate::{
+    op::Op,
     progress::Progress,
     read::Skipped,
     tasks::{cut_rows, measure, transform, Job, Stats},
@@ -43,7 +44,7 @@ impl Shared {
 enum State {
     New,
     /// The function waits for the size of its block.
-    Measuring(Map, u64, BlockRef),
+    Measuring(Map, Batching, u64, BlockRef),
     /// With the batches that wait for an actor, and the results of the others.
     Mapping(Map, VecDeque<BlockRef>, Vec<BlockRef>),
     Finishing(BlockRef),
@@ -135,10 +136,10 @@ impl Chain {
                     next.right.clone_from(right);
                     next.job.ops.push(op.clone());
                 }
-                Step::Map(map, batches) => {
+                Step::Map(map, batching, batches) => {
                     let block = self.submit(next, shared);
-                    if map.actors.is_some() || map.batch_rows.is_some() || *batches > 1 {
-                        self.state = State::Measuring(map.clone(), *batches, block);
+                    if map.actors.is_some() || batching.rows.is_some() || batching.skips_empty || *batches > 1 {
+                        self.state = State::Measuring(map.clone(), *batching, *batches, block);
                         return;
                     }
                     let result = (map.call)(0, block.clone());
@@ -152,10 +153,17 @@ impl Chain {
         self.state = State::Finishing(self.submit(next, shared));
     }
 
-    fn batches(&self, map: &Map, count: u64, block: &BlockRef, shared: &Shared) -> VecDeque<BlockRef> {
+    fn batches(
+        &self,
+        map: &Map,
+        batching: Batching,
+        count: u64,
+        block: &BlockRef,
+        shared: &Shared,
+    ) -> VecDeque<BlockRef> {
         let rows = self.stats.rows;
         let rows_min = if map.actors.is_some() { 1 } else { TASK_ROWS_MIN };
-        let size = map.batch_rows.unwrap_or_else(|| rows.div_ceil(count.min(rows / rows_min).max(1)));
+        let size = batching.rows.unwrap_or_else(|| rows.div_ceil(count.min(rows / rows_min).max(1)));
         if rows <= size {
             return [block.clone()].into();
         }
@@ -184,8 +192,13 @@ impl Chain {
                 shared.progress.on_rows(&label, self.stats.rows);
             }
         }
-        if let (State::Measuring(map, count, block), true) = (&self.state, self.open.is_empty()) {
-            self.state = State::Mapping(map.clone(), self.batches(map, *count, block, shared), Vec::new());
+        if let (State::Measuring(map, batching, count, block), true) = (&self.state, self.open.is_empty()) {
+            if batching.skips_empty && self.stats.rows == 0 {
+                let job = Job { ops: vec![Op::Blank], ..Job::default() };
+                self.proceed(Next { job, blocks: vec![block.clone()], ..Next::default() }, shared);
+                return Ok(());
+            }
+            self.state = State::Mapping(map.clone(), self.batches(map, *batching, *count, block, shared), Vec::new());
         }
         let State::Mapping(map, waiting, results) = &mut self.state else { return Ok(()) };
         let cpus = shared.limits.task_cpus();

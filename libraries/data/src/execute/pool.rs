@@ -1,11 +1,13 @@
 //! A function of the program, and the actors that run it. The next batch goes to the actor with the fewest open calls.
 
 use std::{
+    any::Any,
     collections::{HashMap, HashSet},
     sync::Arc,
 };
 
 use actinic::{ids::ObjectId, ObjectRef};
+use parking_lot::Mutex;
 
 use super::BlockRef;
 use crate::tasks::Stats;
@@ -22,12 +24,31 @@ pub(crate) struct Map {
     pub(crate) call: Arc<Call>,
     /// The number of actors, and whether one has its resources. `None` for tasks.
     pub(crate) actors: Option<(usize, Arc<IsPlaced>)>,
-    pub(crate) batch_rows: Option<u64>,
+    /// What a write that resumes can compare of the function.
+    pub(crate) signature: String,
+}
+
+/// How a block is divided for a function.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Batching {
+    /// The most rows in a batch.
+    pub(crate) rows: Option<u64>,
+    pub(crate) skips_empty: bool,
 }
 
 impl Map {
     fn id(&self) -> usize {
         Arc::as_ptr(&self.call).addr()
+    }
+}
+
+/// The handles of the actors that a lost block would need again. The runtime does not keep those for it.
+#[derive(Clone, Default)]
+pub(crate) struct Keepers(Arc<Mutex<Vec<Box<dyn Any + Send>>>>);
+
+impl Keepers {
+    pub(crate) fn keep(&self, handle: impl Any + Send) {
+        self.0.lock().push(Box::new(handle));
     }
 }
 

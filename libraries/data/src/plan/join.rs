@@ -2,10 +2,11 @@
 
 use actinic::Runtime;
 
-use super::{Demand, Prepared};
+use super::{exchange, transformed, Demand, Prepared};
 use crate::{
+    asc,
     exchange::{references, total, Exchange, Join, Purpose},
-    execute::{BlockRef, Blocks, Limits, Order, Plan, Step},
+    execute::{Block, BlockRef, Blocks, Limits, Order, Plan, Step},
     op::Op,
     table::Needed,
     tasks::measure_keys,
@@ -18,6 +19,8 @@ const GROWTH_MAX: u64 = 5;
 /// The assumed size of a text, and of a row after a function.
 const TEXT_BYTES: u64 = 16;
 const UNKNOWN_ROW_BYTES: u64 = 256;
+/// The names of the columns that number the rows of the two sides, while a join restores their order.
+const ROW_NUMBERS: [&str; 2] = ["\0left row", "\0right row"];
 
 fn row_bytes(left: &Prepared, needed: &Needed) -> u64 {
     let Some(empty) = &left.empty else { return UNKNOWN_ROW_BYTES };
@@ -42,6 +45,39 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
     Ok(Plan { inputs, signature, has_functions, may_grow: true, blocks })
 }
 
+/// Both sides are divided by their keys. The order of the result depends on their sizes, and so on the columns that are read.
+fn exchanged(sides: (Vec<Block>, Vec<Block>), join: Join, signature: &str) -> Result<Plan> {
+    let limits = join.limits;
+    let count = sides.0.len() as u64;
+    let exchange = Exchange::new(Purpose::Join(join.keys.clone(), join.kind), sides, 0, limits);
+    Ok(Plan::new(join.of_partitions(exchange)?, limits, signature, Some(count)))
+}
+
+fn numbered(blocks: Vec<Block>, column: &str, limits: Limits) -> Result<Vec<Block>> {
+    let mut steps = Vec::new();
+    let mut first = 0;
+    for block in blocks {
+        steps.push((block.batch, Op::Number(column.to_owned(), first)));
+        first += block.stats.rows;
+    }
+    transformed(steps, limits)
+}
+
+/// As [`exchanged`], in the order of a [streamed] join: by the left row, and then by the right one.
+fn exchanged_in_order(sides: (Vec<Block>, Vec<Block>), join: Join, demand: Demand) -> Result<Plan> {
+    let left = numbered(sides.0, ROW_NUMBERS[0], join.limits)?;
+    let (right, numbers) = if join.kind.is_filter() {
+        (sides.1, &ROW_NUMBERS[..1])
+    } else {
+        (numbered(sides.1, ROW_NUMBERS[1], join.limits)?, &ROW_NUMBERS[..])
+    };
+    let joined = Prepared::new(None, move || exchanged((left, right), join, ""));
+    let keys: Vec<_> = numbers.iter().map(|name| asc(name)).collect();
+    let sort = Op::Sort(keys.clone(), None);
+    let sorted = exchange(joined, demand, (Purpose::Sort(keys), 0), move |_| sort.clone(), "in order".to_owned())?;
+    Ok((sorted.start)()?.then(vec![Step::Op(Op::Drop(crate::owned(numbers)))]))
+}
+
 pub(super) fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind, demand: &Demand) -> Result<Prepared> {
     if keys.is_empty() {
         return Err(Error::Invalid("a join needs a key".to_owned()));
@@ -61,9 +97,9 @@ pub(super) fn join([left, right]: &[Dataset; 2], keys: &[String], kind: JoinKind
             return Ok(plan);
         }
         let (left, of_left) = left.run(&demand)?;
-        let count = left.len() as u64;
-        let exchange = Exchange::new(Purpose::Join(join.keys.clone(), kind), (left, right), 0, demand.limits);
-        let signature = format!("{of_left} {op:?} {of_right} divided");
-        Ok(Plan::new(join.of_partitions(exchange)?, demand.limits, &signature, Some(count)))
+        if demand.keeps_order {
+            return exchanged_in_order((left, right), join, demand);
+        }
+        exchanged((left, right), join, &format!("{of_left} {op:?} {of_right} divided"))
     }))
 }

@@ -43,23 +43,32 @@ pub(super) fn shard(all: Prepared, index: u64, count: u64) -> Result<Prepared> {
     }))
 }
 
-/// Reads no further than the end of the range.
+/// Reads no further than the end of the range. It gives a block without rows only if there is no other.
 pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepared {
     Prepared::new(all.empty, move || {
         let plan = (all.start)()?;
-        let signature = format!("{} rows {range:?}", plan.signature);
+        let signature = format!("{} blocks with the rows {range:?}", plan.signature);
         let (has_functions, count) = (plan.has_functions, if range.end == u64::MAX { plan.blocks } else { Some(1) });
         let mut blocks = Some(Blocks::new(plan, limits, Order::OfInputs, false)?);
         let mut passed = 0;
-        let inputs = std::iter::from_fn(move || {
-            let block = match blocks.as_mut()?.next()? {
-                Ok(block) => block,
-                Err(error) => return Some(Err(error)),
+        let mut has_given_rows = false;
+        let mut without_rows = None;
+        let inputs = std::iter::from_fn(move || loop {
+            let block = match blocks.as_mut().and_then(Iterator::next) {
+                Some(Ok(block)) => block,
+                Some(Err(error)) => return Some(Err(error)),
+                None => return without_rows.take().filter(|_| !has_given_rows).map(Ok),
             };
             let own = range.start.saturating_sub(passed)..range.end.saturating_sub(passed);
+            let has_rows = own.start < own.end.min(block.stats.rows);
             passed += block.stats.rows;
             blocks.take_if(|_| passed >= range.end);
-            Some(Ok(Input::of(vec![block.batch]).then(Step::Op(Op::Slice(own)))))
+            let input = Input::of(vec![block.batch]).then(Step::Op(Op::Slice(own)));
+            if has_rows {
+                has_given_rows = true;
+                return Some(Ok(input));
+            }
+            without_rows = Some(input);
         });
         Ok(Plan { inputs: Box::new(inputs), signature, has_functions, may_grow: false, blocks: count })
     })

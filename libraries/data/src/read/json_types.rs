@@ -12,9 +12,52 @@ const LEVELS_MAX: usize = 50;
 /// Objects with more keys become a map, if each has under a tenth of them.
 const RARE_KEYS_MAX: usize = 256;
 
+/// The shapes of the fields of objects, by their names.
+#[derive(Default)]
+pub(super) struct Shapes {
+    /// Each with the number of fields that have occurred before it.
+    by_name: BTreeMap<String, (usize, Shape)>,
+}
+
+impl Shapes {
+    pub(super) fn entry(&mut self, name: String) -> &mut Shape {
+        let position = self.by_name.len();
+        &mut self.by_name.entry(name).or_insert((position, Shape::Unknown)).1
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// In the order of their names.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Shape)> {
+        self.by_name.iter().map(|(name, (_, shape))| (name, shape))
+    }
+
+    /// Whether the fields have first occurred in the order of their names.
+    pub(super) fn were_sorted(&self) -> bool {
+        self.by_name.values().map(|(position, _)| position).is_sorted()
+    }
+
+    /// In the order in which they have first occurred.
+    fn into_ordered(self) -> impl Iterator<Item = (String, Shape)> {
+        let mut all: Vec<_> = self.by_name.into_iter().collect();
+        all.sort_by_key(|(_, (position, _))| *position);
+        all.into_iter().map(|(name, (_, shape))| (name, shape))
+    }
+
+    pub(super) fn fields(&self, keeps_order: bool) -> Vec<Field> {
+        let mut all: Vec<_> = self.by_name.iter().collect();
+        if keeps_order {
+            all.sort_by_key(|(_, (position, _))| *position);
+        }
+        all.into_iter().map(|(name, (_, shape))| Field::new(name, shape.data_type(keeps_order), true)).collect()
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Keys {
-    shapes: BTreeMap<String, Shape>,
+    shapes: Shapes,
     objects: u64,
     values: u64,
 }
@@ -36,7 +79,7 @@ pub(super) enum Shape {
 
 impl Keys {
     fn into_values(self) -> Shape {
-        self.shapes.into_values().fold(Shape::Unknown, Shape::merged)
+        self.shapes.into_ordered().map(|(_, shape)| shape).fold(Shape::Unknown, Shape::merged)
     }
 }
 
@@ -68,7 +111,7 @@ impl Shape {
                 keys.objects += 1;
                 for (name, value) in json::object(value).into_iter().flat_map(|object| object.0) {
                     keys.values += 1;
-                    let field = keys.shapes.entry(name.into_owned()).or_default();
+                    let field = keys.shapes.entry(name.into_owned());
                     value.into_iter().for_each(|value| field.add(value, level + 1, only_widens));
                 }
                 if keys.shapes.len() > RARE_KEYS_MAX && 10 * keys.values < keys.objects * keys.shapes.len() as u64 {
@@ -96,9 +139,9 @@ impl Shape {
                 Self::Map(Box::new(item.merged(keys.into_values())))
             }
             (Self::Object(mut a), Self::Object(b)) => {
-                for (name, shape) in b.shapes {
-                    let both = a.shapes.remove(&name).unwrap_or_default().merged(shape);
-                    a.shapes.insert(name, both);
+                for (name, shape) in b.shapes.into_ordered() {
+                    let own = a.shapes.entry(name);
+                    *own = std::mem::take(own).merged(shape);
                 }
                 Self::Object(Keys { objects: a.objects + b.objects, values: a.values + b.values, shapes: a.shapes })
             }
@@ -110,7 +153,7 @@ impl Shape {
     pub(super) fn cells(&self) -> u64 {
         match self {
             Self::List(item) | Self::Map(item) => item.cells(),
-            Self::Object(keys) => keys.shapes.values().map(|shape| keys.objects + shape.cells()).sum(),
+            Self::Object(keys) => keys.shapes.iter().map(|(_, shape)| keys.objects + shape.cells()).sum(),
             _ => 0,
         }
     }
@@ -120,23 +163,24 @@ impl Shape {
         match self {
             Self::Unknown => false,
             Self::List(item) | Self::Map(item) => item.is_known(),
-            Self::Object(Keys { shapes, .. }) => !shapes.is_empty() && shapes.values().all(Self::is_known),
+            Self::Object(Keys { shapes, .. }) => shapes.len() > 0 && shapes.iter().all(|(_, shape)| shape.is_known()),
             _ => true,
         }
     }
 
-    pub(super) fn data_type(&self) -> DataType {
+    /// With `keeps_order`, the fields of objects are not sorted by name.
+    pub(super) fn data_type(&self, keeps_order: bool) -> DataType {
         match self {
             Self::Unknown => DataType::Null,
             Self::Boolean => DataType::Boolean,
             Self::Number([true, ..]) => DataType::Int64,
             Self::Number([_, true, _]) => DataType::UInt64,
             Self::Number([.., true]) => DataType::Float64,
-            Self::List(item) => DataType::new_list(item.data_type(), true),
-            Self::Map(item) => map_of(DataType::Utf8, item.data_type()),
+            Self::List(item) => DataType::new_list(item.data_type(keeps_order), true),
+            Self::Map(item) => map_of(DataType::Utf8, item.data_type(keeps_order)),
             // Parquet cannot store a struct without fields.
-            Self::Object(Keys { shapes: fields, .. }) if !fields.is_empty() => {
-                DataType::Struct(fields.iter().map(|(name, of)| Field::new(name, of.data_type(), true)).collect())
+            Self::Object(Keys { shapes, .. }) if shapes.len() > 0 => {
+                DataType::Struct(shapes.fields(keeps_order).into())
             }
             _ => DataType::Utf8,
         }

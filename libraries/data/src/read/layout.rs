@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     csv::{is_blank, line_end, Dialect, Record, Span},
     guess,
+    locales::SeenMarks,
     text::{line_ends, Chunk, Fault, Text, BYTE_ORDER_MARK, NOT_UTF8, RECORD_BYTES_MAX},
     Hints, Settings,
 };
@@ -25,6 +26,9 @@ pub(super) struct Layout {
     pub(super) names: Vec<String>,
     /// Whether `""` is an empty text. A program that quotes each field writes null in that way, and so does each one for a single column.
     has_empty_texts: bool,
+    pub(super) seen_marks: SeenMarks,
+    /// Whether its numbers have decimal points, although those of other files have commas.
+    pub(super) has_decimal_points: bool,
 }
 
 struct Row {
@@ -86,7 +90,10 @@ impl<'a> Reading<'a> {
         let is_title = |row: &&'a Row| is_comment(row) || (is_sparse(row) && !lacks_only_first(row));
         let count = self.rows.iter().take_while(is_title).count();
         let (titles, [header, rows @ ..]) = self.rows.split_at(count) else { return 0 };
-        let is_padded = width > 2 && titles.iter().all(|title| title.fields.len() == width);
+        // A word such as `name` or `user_id` is rather the header of the first column than a title.
+        let is_name = |value: Cow<'_, str>| value.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+        let has_names = matches!(titles, [only] if self.values(only).next().is_some_and(is_name));
+        let is_padded = width > 2 && titles.iter().all(|title| title.fields.len() == width) && !has_names;
         let is_clear = header.follows_blank
             || is_padded
             || titles.iter().all(is_comment)
@@ -184,7 +191,14 @@ impl Layout {
     fn of(stamp: &Stamp, reading: &Reading<'_>, titles: usize, hints: &Hints) -> Result<Self> {
         let Reading { text, dialect, rows } = reading;
         let Some([first, rest @ ..]) = rows.get(titles..) else {
-            return Ok(Self { dialect: *dialect, start: text.len() as u64, names: Vec::new(), has_empty_texts: false });
+            return Ok(Self {
+                dialect: *dialect,
+                start: text.len() as u64,
+                names: Vec::new(),
+                has_empty_texts: false,
+                seen_marks: SeenMarks::default(),
+                has_decimal_points: false,
+            });
         };
         let fault = |reason: &str| stamp.error(format!("line {}: {reason}", 1 + line_ends(&text[..first.start])));
         if let Record::Broken(_, reason) = dialect.record(text, first.start, true, &mut Vec::new()) {
@@ -206,7 +220,13 @@ impl Layout {
         while names.len() > 1 && names.last().is_some_and(String::is_empty) && is_unused(names.len() - 1) {
             names.pop();
         }
+        let mut seen_marks = SeenMarks::default();
+        for value in rows[titles..].iter().flat_map(|row| reading.values(row)) {
+            seen_marks.add(&value);
+        }
         Ok(Self {
+            seen_marks,
+            has_decimal_points: false,
             dialect: *dialect,
             start: if hints.has_header { first.end } else { first.start } as u64,
             has_empty_texts: names.len() > 1 && !first.fields.iter().all(|field| field.is_quoted),

@@ -10,7 +10,7 @@ use std::{
 
 use arrow::{
     array::ArrayRef,
-    datatypes::{DataType, Field, Fields, Schema, TimeUnit},
+    datatypes::{DataType, Field, Fields, Schema, SchemaRef, TimeUnit},
 };
 use parking_lot::Mutex;
 use parquet::{
@@ -109,6 +109,11 @@ pub(crate) fn columns(files: &[&Stamp], is_needed: &dyn Fn(&str) -> bool) -> Res
         }
     }
     Ok((fields, summaries.iter().map(|(_, rows)| rows).sum()))
+}
+
+/// The columns of one file.
+pub(crate) fn schema(file: &Stamp) -> Result<SchemaRef> {
+    Ok(footer(file)?.schema().clone())
 }
 
 pub(super) fn has_column(file: &Stamp, name: &str) -> Result<bool> {

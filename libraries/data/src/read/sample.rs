@@ -2,7 +2,7 @@
 //!
 //! A column without a value in those rows gets the type of its first values. It is never guessed, since numbers would be compared as texts.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use actinic::library::warn;
 use arrow::datatypes::{DataType, Field};
@@ -11,7 +11,7 @@ use super::{
     cells::{is_null_text, Spelling},
     guess::{Ambiguous, Doubts, Guess, Reading},
     json,
-    json_types::Shape,
+    json_types::Shapes,
     layout::Layout,
     source::File,
     Files,
@@ -160,7 +160,7 @@ pub(super) fn of_csv(
 /// The fields of the objects that have been read.
 #[derive(Default)]
 struct Fields {
-    shapes: BTreeMap<String, Shape>,
+    shapes: Shapes,
     rows: u64,
     values: u64,
     bytes: u64,
@@ -173,14 +173,17 @@ impl Fields {
     }
 }
 
-/// The columns in the order of their names. Those that are not needed have no type.
-///
-/// The number tells how many times larger than their text the columns are, since a missing field takes memory, too.
-pub(super) fn of_json(
-    options: &Files,
-    files: &[File],
-    is_needed: &dyn Fn(&str) -> bool,
-) -> Result<(Vec<(String, Reading)>, u64)> {
+#[derive(Default)]
+pub(super) struct JsonColumns {
+    /// Those that are not needed have no type.
+    pub(super) fields: Vec<Field>,
+    /// How many times larger than their text the columns are, since a missing field takes memory, too.
+    pub(super) growth: u64,
+    /// Whether they have another order than in the files.
+    pub(super) is_reordered: bool,
+}
+
+pub(super) fn of_json(options: &Files, files: &[File], is_needed: &dyn Fn(&str) -> bool) -> Result<JsonColumns> {
     let mut fields = Fields::default();
     let mut progress = Progress::new(options);
     'files: for file in files {
@@ -204,7 +207,7 @@ pub(super) fn of_json(
                     fields.values += 1;
                     fields.bytes += (name.len() + value.map_or(0, str::len) + 4) as u64;
                     let value = value.filter(|_| is_needed(&name));
-                    let shape = fields.shapes.entry(name.into_owned()).or_default();
+                    let shape = fields.shapes.entry(name.into_owned());
                     value.into_iter().for_each(|value| shape.add(value, 0, only_widens));
                 }
                 if progress.rows_left == 1 {
@@ -227,8 +230,11 @@ pub(super) fn of_json(
     }
     let Fields { shapes, rows, bytes, .. } = fields;
     let cells: u64 = shapes.iter().filter(|(name, _)| is_needed(name)).map(|(_, shape)| rows + shape.cells()).sum();
-    let columns = shapes.into_iter().map(|(name, shape)| (name, (shape.data_type(), Spelling::default())));
-    Ok((columns.collect(), 8 * cells / bytes.max(1)))
+    Ok(JsonColumns {
+        fields: shapes.fields(options.keeps_field_order),
+        growth: 8 * cells / bytes.max(1),
+        is_reordered: !options.keeps_field_order && !shapes.were_sorted(),
+    })
 }
 
 /// The columns in the names of folders, from each value with the type that its write has recorded.

@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use actinic::library::warn_once;
 use arrow::datatypes::{DataType, Field, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ use super::{
     guess::Reading,
     layout::Layout,
     list::{self, Listed},
-    parquet,
+    locales, parquet,
     prune::{Condition, Pruner},
     sample,
     split::{Columns, Piece, Portion, Split},
@@ -66,6 +67,8 @@ pub(crate) struct Opened {
     pub(crate) rows: u64,
     /// Divides the text of a block, if its columns are much larger.
     divisor: u64,
+    /// Whether the fields of JSON have been sorted into another order.
+    is_reordered: bool,
 }
 
 type Pieces = Box<dyn Iterator<Item = Result<(Piece, u64)>> + Send>;
@@ -130,13 +133,15 @@ impl Files {
         let is_needed = |name: &str| is_read(name) && self.given_type(name).is_none();
         let mut rows = files.iter().map(File::unpacked_bytes).sum::<u64>() / 100;
         let mut growth = 1;
+        let mut is_reordered = false;
         let mut columns: Vec<(Field, Spelling)> = match format {
             Format::Csv => sample::of_csv(self, &files, &is_read)?.into_iter().map(named).collect(),
             Format::JsonLines if self.hints.schema.is_some() => Vec::new(),
             Format::JsonLines => {
-                let found;
-                (found, growth) = sample::of_json(self, &files, &is_needed)?;
-                found.into_iter().map(named).collect()
+                let found = sample::of_json(self, &files, &is_needed)?;
+                growth = found.growth;
+                is_reordered = found.is_reordered;
+                found.fields.into_iter().map(|field| (field, Spelling::default())).collect()
             }
             Format::Parquet => {
                 let fields;
@@ -149,6 +154,9 @@ impl Files {
         };
         self.add_partitions(&listed, &mut files, &mut columns)?;
         let mut columns = self.with_given_types(columns, &files[0].stamp)?;
+        if self.hints.has_decimal_comma.is_none() {
+            locales::separate(&mut files, &columns);
+        }
         if let Some(name) = &self.settings.path_column {
             if columns.iter().any(|(field, _)| field.name() == name) {
                 return Err(Error::Invalid(format!("the files have a column `{name}`; choose another `path_column`")));
@@ -163,6 +171,7 @@ impl Files {
             spellings,
             rows,
             divisor: (growth / GROWTH_MAX).max(1),
+            is_reordered,
         })
     }
 
@@ -206,7 +215,17 @@ impl Opened {
     pub(crate) fn signature(&self) -> String {
         let stamps: Vec<_> = self.files.iter().map(|file| &file.stamp).collect();
         let divisor = if self.divisor > 1 { format!(" / {}", self.divisor) } else { String::new() };
-        format!("{:?} {:?} {stamps:?}{divisor}", self.options.settings, self.options.hints)
+        let order = if self.options.keeps_field_order { " in order" } else { "" };
+        format!("{:?} {:?} {stamps:?}{divisor}{order}", self.options.settings, self.options.hints)
+    }
+
+    pub(crate) fn warn_if_reordered(&self) {
+        if self.is_reordered {
+            warn_once(
+                "a function gets the fields of JSON sorted by name, and not in the order of their file; \
+                 choose an order with `Dataset::select` or `Files::keep_field_order`",
+            );
+        }
     }
 
     pub(crate) fn bad_rows(&self) -> Option<BadRows> {

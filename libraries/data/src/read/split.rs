@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    cells::Spelling,
+    cells::{Marks, Spelling},
     json,
     layout::Layout,
     parquet::{self, Rows},
@@ -181,10 +181,14 @@ impl Reader<'_> {
         while let Some(batch) = cells.next(DECODED_ROWS, &mut faults) {
             let mut values = vec![None; fields.len()];
             for (&at, texts) in present.iter().zip(&batch.columns) {
-                let (column, bad) = spellings[at].convert(texts, fields[at].data_type())?;
+                let mut spelling = spellings[at].clone();
+                if layout.has_decimal_points && spelling.marks == Marks::Comma {
+                    spelling.marks = Marks::Plain;
+                }
+                let (column, bad) = spelling.convert(texts, fields[at].data_type())?;
                 let text = |row: usize| texts[row].as_deref().unwrap_or_default();
                 let (name, to) = (fields[at].name(), fields[at].data_type());
-                faults.extend(bad.into_iter().map(|row| spellings[at].misfit(batch.starts[row], name, text(row), to)));
+                faults.extend(bad.into_iter().map(|row| spelling.misfit(batch.starts[row], name, text(row), to)));
                 values[at] = Some(column);
             }
             self.add_records(chunk, &batch.starts, values, std::mem::take(&mut faults))?;

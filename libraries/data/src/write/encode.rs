@@ -35,14 +35,19 @@ pub(super) fn encode(table: &Table, format: Format, shape: &Shape) -> Result<Vec
     Ok(packed.map_err(ArrowError::from)?)
 }
 
-fn parquet(table: &Table, compression: Compression) -> Result<Vec<u8>> {
-    let table = map_columns(table, |values| match values.data_type() {
+/// The table with the types that a file of Parquet gives back.
+pub(super) fn for_parquet(table: &Table) -> Result<Table> {
+    map_columns(table, |values| match values.data_type() {
         // Parquet has no seconds, and other readers would show plain numbers.
         DataType::Timestamp(TimeUnit::Second, zone) => {
             cast(&values, &DataType::Timestamp(TimeUnit::Millisecond, zone.clone()))
         }
         _ => Ok(values),
-    })?;
+    })
+}
+
+fn parquet(table: &Table, compression: Compression) -> Result<Vec<u8>> {
+    let table = for_parquet(table)?;
     let compression = match compression {
         Compression::None => basic::Compression::UNCOMPRESSED,
         Compression::Snappy => basic::Compression::SNAPPY,

@@ -14,7 +14,7 @@ use super::{
     part::REMEDY,
     presence::{sign_of, Guard, Presence},
     survey::{is_temporary, own_paths, Survey},
-    Format, Mode, Output,
+    Appending, Format, Mode, Output,
 };
 use crate::{
     manifest::{
@@ -36,6 +36,7 @@ pub(super) type Done = BTreeMap<u64, Vec<String>>;
 pub(super) struct Folder {
     pub(super) location: Location,
     mode: Mode,
+    appending: Appending,
     format: Format,
     survey: Survey,
     presence: Presence,
@@ -89,7 +90,15 @@ impl Folder {
         if mode == Mode::Append {
             survey.read_columns(output.format)?;
         }
-        let folder = Self { location, mode, format: output.format, survey, presence, has_strays: false };
+        let folder = Self {
+            location,
+            mode,
+            appending: output.appending,
+            format: output.format,
+            survey,
+            presence,
+            has_strays: false,
+        };
         if let Err(complete) = folder.check_mode(&folder.survey.manifest) {
             // Its run may have been killed after the commit.
             folder.tidy();
@@ -233,6 +242,19 @@ impl Folder {
         Ok(prefix)
     }
 
+    /// The columns of the table after a write that has these.
+    fn columns_after(&self, manifest: &Manifest, added: &TableColumns) -> Result<TableColumns> {
+        let is_typed = self.format == Format::Parquet;
+        let earlier = self.columns_kept_of(manifest);
+        let later = earlier.with(added, is_typed).map_err(|reason| self.location.error(reason))?;
+        let changes = earlier.changes(&later, is_typed);
+        if self.appending.keeps_columns && earlier.all().next().is_some() && !changes.is_empty() {
+            let changes = changes.join(", ");
+            return Err(self.location.error(format!("the append would change its columns: {changes}")));
+        }
+        Ok(later)
+    }
+
     pub(super) fn commit(self, files: Vec<String>, is_empty: bool, columns: &TableColumns) -> Result<()> {
         let folders: BTreeSet<&str> = files.iter().flat_map(|file| parents(file)).chain([""]).collect();
         folders.into_iter().try_for_each(|folder| self.location.join(folder).sync())?;
@@ -250,8 +272,7 @@ impl Folder {
                 return Ok(self.check_mode(manifest).and(Err(self.location.error(reason))));
             };
             manifest.drop_open(&ended);
-            let fit = self.columns_kept_of(manifest).with(columns, is_typed);
-            match self.check_mode(manifest).and_then(|()| fit.map_err(|reason| self.location.error(reason))) {
+            match self.check_mode(manifest).and_then(|()| self.columns_after(manifest, columns)) {
                 Ok(all) => manifest.columns = all,
                 Err(refusal) => {
                     manifest.drop_open(std::slice::from_ref(token));
@@ -260,6 +281,9 @@ impl Folder {
             }
             for earlier in &mut manifest.commits {
                 earlier.files.retain(|file| !self.survey.removed.contains(file));
+            }
+            if self.appending.replaces_partitions {
+                manifest.drop_partitions_of(&commit.files);
             }
             manifest.commit(commit.clone(), self.mode == Mode::Overwrite);
             if self.has_strays {
@@ -273,7 +297,7 @@ impl Folder {
         if refusal.is_ok() && !is_empty && earlier.all().next().is_some() && !changes.is_empty() {
             warn(&format!(
                 "an append has changed the columns of {}: {}. Other tools must unite its files by name, as DuckDB does with \
-                 `union_by_name`; `Files::column_type` keeps a type from the first write on",
+                 `union_by_name`; `Files::column_type` keeps a type from the first write on, and `Output::keep_columns` refuses a change",
                 self.location.to_path().display(),
                 changes.join(", ")
             ));

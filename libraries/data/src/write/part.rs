@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use arrow::{
-    datatypes::Schema,
+    datatypes::{Schema, SchemaRef},
     util::display::{ArrayFormatter, FormatOptions},
 };
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +14,8 @@ use super::{encode::encode, fit::fitted, Compression, Format, Shape};
 use crate::{
     manifest::{TableColumns, NULL_PARTITION},
     op::Op,
-    store::{concurrently, Location},
-    table::{column, take_rows},
+    store::{concurrently, Location, Stamp},
+    table::{column, concat, conform, take_rows},
     Error, Result, Table,
 };
 
@@ -82,7 +83,7 @@ impl Part {
     }
 
     /// The rows with the columns of the table that they are appended to.
-    pub(super) fn fitted(&self, table: &Table) -> Result<Table> {
+    pub(crate) fn fitted(&self, table: &Table) -> Result<Table> {
         match self.earlier.all().next() {
             Some(_) => {
                 fitted(table, &self.earlier, self.format == Format::Parquet).map_err(|error| self.folder.error(error))
@@ -92,7 +93,7 @@ impl Part {
     }
 
     /// The columns that stay in the files.
-    fn stored(&self, table: &Table) -> Result<Table> {
+    pub(super) fn stored(&self, table: &Table) -> Result<Table> {
         let stored = Op::Drop(self.shape.partitions.clone()).apply(table, table)?;
         self.check_columns(table.schema_ref())?;
         match stored.num_columns() {
@@ -156,9 +157,12 @@ impl Part {
         self.folder.error(format!("a function gives other rows than in the earlier run; {REMEDY}"))
     }
 
-    /// Returns the paths of the files.
+    /// Writes [fitted](Self::fitted) rows. Returns the paths of the files.
     pub(crate) fn write(&self, table: &Table) -> Result<Vec<String>> {
-        let (size, table) = (self.shape.file_rows.unwrap_or(usize::MAX), &self.fitted(table)?);
+        if table.num_rows() == 0 && !self.is_written {
+            return Ok(Vec::new());
+        }
+        let size = self.shape.file_rows.unwrap_or(usize::MAX);
         let partitions = self.partitions(table)?;
         let files = partitions.iter().flat_map(|(path, table)| {
             (0..table.num_rows()).step_by(size).map(move |at| (path, table.slice(at, size.min(table.num_rows() - at))))
@@ -169,6 +173,14 @@ impl Part {
             self.write_file("", (0, 1), &self.stored(table)?)?;
         }
         concurrently(&files, |(number, (path, table))| self.write_file(path, (*number, files.len()), table))
+    }
+
+    /// Replaces a file of Parquet by one with the same rows, and with these columns.
+    pub(crate) fn retype(&self, file: &Stamp, schema: SchemaRef) -> Result<()> {
+        let reader = ParquetRecordBatchReaderBuilder::try_new(file.read(0..file.bytes)?);
+        let reader = reader.and_then(|builder| builder.build()).map_err(|error| file.error(error))?;
+        let table = concat(&reader.collect::<Result<Vec<_>, _>>()?)?;
+        file.location.put(encode(&conform(&table, schema)?, self.format, &self.shape)?)
     }
 
     /// Writes one file without rows, with all columns.

@@ -1,0 +1,158 @@
+//! `PythonStep`: Python code as a step of a dataset. `python/step.py` converts its batches, and a [pool] runs it.
+
+mod pool;
+
+use std::sync::Arc;
+
+use actinic::{library::codec, resources, ResourceSet, Runtime};
+use actinic_python::Python;
+use serde::{Deserialize, Serialize};
+
+use self::pool::OpenPool;
+use crate::{
+    dataset::{Function, Stage},
+    execute::{Batching, Keepers, Map},
+    Dataset, Error, Result,
+};
+
+const ACTORS_MAX: usize = 4_096;
+
+/// The type in which Python gets a batch. The types of its columns do not depend on the rows of the batch, except where noted.
+///
+/// | column | `Pandas` | `NumPy` |
+/// |---|---|---|
+/// | integers, truth values | `Int64`, `boolean` and so on, with `NA` | their array; one of objects with `None` if the batch has a null |
+/// | floats | floats; null is NaN | the same |
+/// | times, durations | `datetime64` with its zone, `timedelta64` | `datetime64` in UTC, `timedelta64` |
+/// | dates | `ArrowDtype`, which has `.dt` | `datetime64[D]` |
+/// | texts | the default of pandas | objects |
+/// | decimals, lists, structs and others | `ArrowDtype` | objects; lists of numbers with a fixed length are a matrix |
+///
+/// In a result, a NaN that has come from the input stays NaN, and any other one becomes null.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum BatchFormat {
+    /// A `pandas.DataFrame`.
+    #[default]
+    Pandas,
+    /// A `pyarrow.Table`.
+    Arrow,
+    /// A `dict` with an array for each column.
+    NumPy,
+}
+
+/// Python code with the settings of its pool, for [`Dataset::map_python`].
+///
+/// ```no_run
+/// use actinic_data::{BatchFormat, Dataset, PythonStep};
+/// use actinic_python::Python;
+///
+/// let model = PythonStep::new(Python::module("embeddings", "Embedder")).format(BatchFormat::NumPy).actors(4).num_gpus(1);
+/// Dataset::read_parquet("texts").map_python(model).batch_rows(64).write_parquet("vectors")?;
+/// # Ok::<(), actinic_data::Error>(())
+/// ```
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[must_use]
+pub struct PythonStep {
+    python: Python,
+    format: BatchFormat,
+    actors: Option<usize>,
+    demand: ResourceSet,
+}
+
+impl From<Python> for PythonStep {
+    fn from(python: Python) -> Self {
+        Self::new(python)
+    }
+}
+
+impl PythonStep {
+    /// A step that gets data frames of pandas, in a pool that reserves no resources.
+    pub fn new(python: Python) -> Self {
+        Self { python, format: BatchFormat::default(), actors: None, demand: ResourceSet::new() }
+    }
+
+    /// The type of its batches.
+    pub fn format(self, format: BatchFormat) -> Self {
+        Self { format, ..self }
+    }
+
+    /// The most Python processes, from 1 to 4,096. The default is one for each CPU of the cluster, or one if they reserve resources.
+    pub fn actors(self, count: usize) -> Self {
+        Self { actors: Some(count), ..self }
+    }
+
+    /// The CPUs of each process. See [`PythonStep::resource`].
+    pub fn num_cpus(self, units: impl Into<f64>) -> Self {
+        self.resource(resources::CPU, units)
+    }
+
+    /// The GPUs of each process. See [`PythonStep::resource`].
+    pub fn num_gpus(self, units: impl Into<f64>) -> Self {
+        self.resource(resources::GPU, units)
+    }
+
+    /// A resource that each process holds while the pipeline runs. The step begins with the first process that has its resources.
+    pub fn resource(self, name: &str, units: impl Into<f64>) -> Self {
+        Self { demand: self.demand.with(name, units.into()), ..self }
+    }
+
+    /// Opens a pool for one run.
+    fn start(&self, keepers: &Keepers) -> Result<Map> {
+        self.demand.check().map_err(|error| Error::Invalid(error.to_string()))?;
+        let rt = Runtime::current()?;
+        let cpus = rt.cluster_resources().of(resources::CPU).units() as usize;
+        let size = self.actors.unwrap_or(if self.demand.is_empty() { cpus.clamp(1, ACTORS_MAX) } else { 1 });
+        if !(1..=ACTORS_MAX).contains(&size) {
+            return Err(Error::Invalid(format!("a step in Python has {size} actors; choose 1 to {ACTORS_MAX}")));
+        }
+        let description = codec::to_vec(&(self.python.clone(), self.format));
+        let description = description.map_err(|error| Error::Invalid(error.to_string()))?;
+        let mut python = self.python.clone().with_adapter("actinic_step", include_str!("python/step.py"));
+        if size > 1 {
+            python = python.default_threads(1);
+        }
+        let pool = Arc::new(OpenPool::new(&rt, Self { python, ..self.clone() }, size));
+        keepers.keep(pool.handle());
+        let asked = pool.clone();
+        Ok(Map {
+            call: Arc::new(move |slot, batch| pool.submit(slot, batch)),
+            actors: Some((size, Arc::new(move |slot| asked.is_placed(slot)))),
+            signature: format!(" {:x}", xxhash_rust::xxh3::xxh3_64(&description)),
+        })
+    }
+}
+
+impl Dataset {
+    /// Replaces each batch of rows by the result of a Python function, or of an object with `__call__`. It needs the feature `python`,
+    /// and the package PyArrow.
+    ///
+    /// ```no_run
+    /// use actinic_data::Dataset;
+    /// use actinic_python::Python;
+    ///
+    /// const SOURCE: &str = "
+    /// def fares(trips, per_km):
+    ///     return trips.dropna().assign(fare=lambda trips: trips.km * per_km)
+    /// ";
+    ///
+    /// let step = Python::source(SOURCE, "fares").args((2.5,));
+    /// Dataset::read_csv("trips.csv").map_python(step).write_parquet("fares")?;
+    /// # Ok::<(), actinic_data::Error>(())
+    /// ```
+    ///
+    /// A function gets the [arguments](Python::args) after the batch. A class gets them in its constructor, which runs once in each
+    /// process of a [pool](PythonStep). The pool ends with each run of the pipeline. The loss of a process or a node repeats its batches,
+    /// also those that [`materialize`](Self::materialize) or [`split`](Self::split) have kept.
+    ///
+    /// A batch has at least one row; see [`BatchFormat`] and [`batch_rows`](Self::batch_rows). The result is a data frame, a table of
+    /// Arrow, or a `dict` of arrays. A named index becomes columns, and another index is dropped. A column that the step does not touch
+    /// keeps its type and its values. The results get one schema, as for [`map_batches`](Self::map_batches).
+    pub fn map_python(mut self, step: impl Into<PythonStep>) -> Self {
+        let step = step.into();
+        self.limits.actors += step.actors.unwrap_or(1).clamp(1, ACTORS_MAX);
+        let batching = Batching { rows: None, skips_empty: true };
+        self.stages.push(Stage::Map(Function { start: Arc::new(move |keepers| step.start(keepers)), batching }));
+        self
+    }
+}

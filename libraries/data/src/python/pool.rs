@@ -1,0 +1,193 @@
+//! The pool of a Python step: *workers* with one Python process each, and an actor that starts and replaces them.
+//!
+//! A task carries each batch to a worker. So the runtime can compute a lost result again, even after the run of the pipeline has ended.
+//! A dataset with such results keeps the pool alive, which holds no resources then.
+//!
+//! Invariants:
+//! - A closed pool has workers only while a task has borrowed one.
+//! - A task waits for a worker without resources only if no worker has any.
+
+use actinic::{prelude::*, TaskErrorKind};
+use actinic_python::PythonProcess;
+
+use super::PythonStep;
+use crate::{execute::BlockRef, types::unpack, Error, RecordBatch};
+
+/// How often a batch runs again after the loss of its worker.
+const RETRIES_MAX: u32 = 3;
+
+#[remote]
+struct PythonWorker {
+    step: PythonStep,
+    /// The first call starts it, and so gets the whole error of a failed start.
+    process: Option<PythonProcess>,
+}
+
+#[remote]
+impl PythonWorker {
+    fn new(step: PythonStep) -> Self {
+        Self { step, process: None }
+    }
+
+    fn run(&mut self, batch: RecordBatch) -> Result<RecordBatch, actinic_python::Error> {
+        let process = match &mut self.process {
+            Some(process) => process,
+            None => self.process.insert(PythonProcess::start(&self.step.python)?),
+        };
+        process.call("__call__", (self.step.format, batch))
+    }
+}
+
+struct Member {
+    /// Counts the workers in the order of their starts.
+    number: u64,
+    handle: PythonWorkerHandle,
+    borrowers: usize,
+}
+
+impl Member {
+    fn is_placed(&self) -> bool {
+        !self.handle.raw().waits_for_resources()
+    }
+}
+
+#[remote]
+struct PythonPool {
+    step: PythonStep,
+    slots: Vec<Option<Member>>,
+    started: u64,
+    is_open: bool,
+}
+
+impl PythonPool {
+    fn members(&mut self) -> impl Iterator<Item = &mut Member> {
+        self.slots.iter_mut().flatten()
+    }
+
+    /// Starts the worker of a slot, unless it has one.
+    fn fill(&mut self, slot: usize) -> &mut Member {
+        self.slots[slot].get_or_insert_with(|| {
+            let mut options = PythonWorker::options().scheduling_strategy(SchedulingStrategy::Spread);
+            for (name, quantity) in self.step.demand.iter() {
+                options = options.resource(name, quantity.units());
+            }
+            self.started += 1;
+            Member { number: self.started, handle: options.remote(self.step.clone()), borrowers: 0 }
+        })
+    }
+
+    /// A stop lets Python exit normally. Its end returns the resources.
+    fn end_workers(&mut self) {
+        let mut exits = Vec::new();
+        for member in self.slots.iter_mut().filter_map(Option::take) {
+            if member.is_placed() && member.borrowers == 0 {
+                exits.push(member.handle.raw().stop());
+            } else {
+                member.handle.raw().kill();
+            }
+        }
+        drop(actinic::get(exits));
+    }
+}
+
+#[remote]
+impl PythonPool {
+    fn new(step: PythonStep, size: usize) -> Self {
+        Self { step, slots: (0..size).map(|_| None).collect(), started: 0, is_open: true }
+    }
+
+    fn is_placed(&mut self, slot: usize) -> bool {
+        self.fill(slot).is_placed()
+    }
+
+    /// The worker of the slot if it has its resources, and otherwise the one that can answer first. Also returns its number.
+    fn borrow_worker(&mut self, slot: usize) -> (u64, PythonWorkerHandle) {
+        for slot in &mut self.slots {
+            slot.take_if(|member| member.handle.raw().is_dead());
+        }
+        let own = self.fill(slot).number;
+        let order = |member: &&mut Member| {
+            if member.is_placed() {
+                (false, member.number != own, member.borrowers as u64)
+            } else {
+                (true, false, member.number)
+            }
+        };
+        let member = self.members().min_by_key(order).expect("invariant: the slot has a worker");
+        member.borrowers += 1;
+        (member.number, member.handle.clone())
+    }
+
+    fn return_worker(&mut self, number: u64, is_lost: bool) {
+        for slot in &mut self.slots {
+            slot.take_if(|member| is_lost && member.number == number);
+        }
+        if let Some(member) = self.members().find(|member| member.number == number) {
+            member.borrowers = member.borrowers.saturating_sub(1);
+        }
+        if !self.is_open && self.members().all(|member| member.borrowers == 0) {
+            self.end_workers();
+        }
+    }
+
+    fn close(&mut self) {
+        self.is_open = false;
+        self.end_workers();
+    }
+}
+
+fn is_loss(error: &TaskError) -> bool {
+    use TaskErrorKind::{ActorDied, ActorUnavailable, ObjectLost, WorkerLost};
+    matches!(error.kind(), ActorDied { .. } | ActorUnavailable { .. } | WorkerLost { .. } | ObjectLost { .. })
+}
+
+#[remote]
+fn map_python(pool: PythonPoolHandle, slot: usize, batch: RecordBatch) -> Result<RecordBatch, Error> {
+    let batch = RecordBatch::from(unpack(&batch)?);
+    let mut retries = 0;
+    loop {
+        let (number, worker) = actinic::get(pool.borrow_worker(slot))?;
+        let result = worker.run(batch.clone()).get();
+        let is_lost = result.as_ref().is_err_and(is_loss);
+        pool.return_worker(number, is_lost).get()?;
+        if !is_lost || retries == RETRIES_MAX || actinic::is_cancelled() {
+            return Ok(unpack(&*result?)?.into());
+        }
+        retries += 1;
+    }
+}
+
+/// The pool of one run. Its drop ends the workers.
+pub(super) struct OpenPool {
+    pool: PythonPoolHandle,
+    has_demand: bool,
+}
+
+impl OpenPool {
+    pub(super) fn new(rt: &Runtime, step: PythonStep, size: usize) -> Self {
+        // The pipeline does not survive the loss of its own node, so a pool there adds no risk.
+        let here = SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: true };
+        let options = PythonPool::options().share_process(true).scheduling_strategy(here);
+        let has_demand = !step.demand.is_empty();
+        Self { pool: options.max_restarts(3).max_task_retries(3).remote(step, size), has_demand }
+    }
+
+    pub(super) fn handle(&self) -> impl std::any::Any + Send {
+        self.pool.clone()
+    }
+
+    /// A pool that has failed counts as placed, so that the next task reports its error.
+    pub(super) fn is_placed(&self, slot: usize) -> bool {
+        !self.has_demand || self.pool.is_placed(slot).get().unwrap_or(true)
+    }
+
+    pub(super) fn submit(&self, slot: usize, batch: BlockRef) -> BlockRef {
+        map_python.options().num_cpus(0).remote(self.pool.clone(), slot, batch)
+    }
+}
+
+impl Drop for OpenPool {
+    fn drop(&mut self) {
+        drop(self.pool.close().get());
+    }
+}

@@ -1,0 +1,180 @@
+"""Converts the batches of a step between Arrow and its format. The Rust type `BatchFormat` lists the conversions.
+
+A type never depends on the values of a batch where that could change a value. So integers in pandas can always hold a null.
+Floats have only NaN for both null and NaN. A true NaN therefore gets a mark in its payload, which copies and arithmetic keep.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any
+
+pa: Any = importlib.import_module("pyarrow")
+
+# A quiet NaN with the highest bit of its payload set, by the bytes of the float. It stays so when the width changes.
+MARKED_NAN = {2: 0x7F00, 4: 0x7FE0_0000, 8: 0x7FFC_0000_0000_0000}
+
+
+def numpy() -> Any:
+    return importlib.import_module("numpy")
+
+
+def bits(floats: Any) -> Any:
+    return floats.view(f"u{floats.itemsize}")
+
+
+def marked_floats(column: Any) -> Any:
+    floats = column.to_numpy(zero_copy_only=False).copy()
+    is_null = column.is_null().to_numpy(zero_copy_only=False)
+    bits(floats)[numpy().isnan(floats) & ~is_null] = MARKED_NAN[floats.itemsize]
+    return floats
+
+
+def unmarked_floats(floats: Any) -> Any:
+    floats = numpy().array(floats)
+    without_sign = bits(floats) & (2 ** (8 * floats.itemsize - 1) - 1)
+    is_nan = numpy().isnan(floats)
+    is_null = is_nan & (without_sign != MARKED_NAN[floats.itemsize])
+    floats[is_nan] = numpy().nan
+    return pa.array(floats, mask=is_null)
+
+
+def is_time(kind: Any) -> bool:
+    return bool(pa.types.is_timestamp(kind) or pa.types.is_duration(kind))
+
+
+def pandas_column(column: Any) -> Any:
+    pd = importlib.import_module("pandas")
+    kind = column.type
+    if pa.types.is_floating(kind):
+        return marked_floats(column)
+    if pa.types.is_integer(kind):
+        return column.to_pandas(types_mapper=lambda _: masked_type(kind))
+    if pa.types.is_boolean(kind):
+        return column.to_pandas(types_mapper=lambda _: pd.BooleanDtype())
+    if is_time(kind) or pa.types.is_string(kind) or pa.types.is_binary(kind) or pa.types.is_null(kind):
+        return column.to_pandas()
+    return pd.arrays.ArrowExtensionArray(column)
+
+
+def masked_type(integers: Any) -> Any:
+    sign = "U" if pa.types.is_unsigned_integer(integers) else ""
+    return getattr(importlib.import_module("pandas"), f"{sign}Int{integers.bit_width}Dtype")()
+
+
+def numpy_column(column: Any) -> Any:
+    kind = column.type
+    if pa.types.is_floating(kind):
+        return marked_floats(column)
+    is_whole = pa.types.is_integer(kind) or pa.types.is_boolean(kind)
+    if is_time(kind) or pa.types.is_date(kind) or (is_whole and column.null_count == 0):
+        return column.to_numpy(zero_copy_only=False).copy()
+    if pa.types.is_fixed_size_list(kind) and column.null_count == 0:
+        items = numpy_column(column.flatten())
+        if items.dtype.kind != "O":
+            return items.reshape(len(column), kind.list_size, *items.shape[1:])
+    return numpy().fromiter(column.to_pylist(), object, len(column))
+
+
+def as_before(values: Any, kind: Any) -> Any:
+    """Objects in the type of the input column with their name. `None` unless that holds them all exactly."""
+    try:
+        column = pa.array(values, kind)
+    except (pa.ArrowException, TypeError, ValueError, OverflowError):
+        return None
+    # The texts also tell `1` from `1.0`, and find a NaN equal to itself.
+    is_exact = pa.types.is_string(kind) or repr(column.to_pylist()) == repr(list(values))
+    return column if is_exact else None
+
+
+def arrow_column(values: Any, given: tuple[Any, Any] | None) -> Any:
+    """`given` has the type of the input column with the same name, and the `dtype` that the step got for it."""
+    if isinstance(values, (pa.Array, pa.ChunkedArray)):
+        return values
+    if isinstance(values, (list, tuple)):
+        values = numpy().fromiter(values, object, len(values))
+    if not hasattr(values, "dtype") or type(values).__module__.startswith("torch"):
+        values = numpy().asarray(values)
+    if values.ndim == 0:
+        raise TypeError("it is one value, and needs one for each row")
+    kind, dtype = given or (None, None)
+    has_same_dtype = given is not None and values.dtype == dtype
+    is_numpy = isinstance(values.dtype, numpy().dtype)
+    if values.ndim > 1:
+        items = arrow_column(values.reshape(len(values) * values.shape[1], *values.shape[2:]), None)
+        column = pa.FixedSizeListArray.from_arrays(items, values.shape[1])
+    elif is_numpy and values.dtype.kind == "f" and not numpy().ma.isMaskedArray(values):
+        column = unmarked_floats(values)
+    elif is_numpy and values.dtype.kind == "O":
+        column = as_before(values, kind) if has_same_dtype else None
+        return pa.array(values, from_pandas=True) if column is None else column
+    else:
+        column = pa.array(values, from_pandas=True)
+    has_same_shape = values.ndim == 1 or column.type.list_size == getattr(kind, "list_size", None)
+    return column.cast(kind) if has_same_dtype and has_same_shape else column
+
+
+def pandas_columns(frame: Any) -> list[tuple[Any, Any]]:
+    """The named levels of the index, and then the columns."""
+    levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
+    return [(name, frame.index.get_level_values(name).to_series()) for name in levels] + list(frame.items())
+
+
+def to_table(result: Any, given: dict[str, tuple[Any, Any]]) -> Any:
+    pd = sys.modules.get("pandas")
+    if pd is not None and isinstance(result, pd.DataFrame):
+        named = pandas_columns(result)
+    elif isinstance(result, Mapping):
+        named = list(result.items())
+    elif hasattr(result, "__arrow_c_stream__") and hasattr(result, "columns"):
+        return pa.table(result)
+    else:
+        raise TypeError(f"a step must return a data frame, a table or a `dict` of arrays, and not {type(result).__name__}")
+    columns: dict[str, Any] = {}
+    for label, values in named:
+        name = str(label)
+        if name in columns:
+            raise ValueError(f"the result has two columns with the name `{name}`")
+        try:
+            columns[name] = arrow_column(values, given.get(name))
+        except (pa.ArrowException, TypeError, ValueError, OverflowError) as error:
+            raise TypeError(f"the column `{name}` of the result has no type of Arrow: {error}") from None
+    return pa.table(columns)
+
+
+def encode(table: Any) -> bytes:
+    if table.num_columns == 0:
+        raise ValueError("the result of a step needs a column")
+    schema = table.schema.remove_metadata()
+    stream = pa.BufferOutputStream()
+    with pa.ipc.new_stream(stream, schema) as writer:
+        writer.write_batch(pa.record_batch([column.combine_chunks() for column in table.columns], schema=schema))
+    return bytes(stream.getvalue())
+
+
+class Step:
+    def __init__(self, function: Callable[[Any], Any]) -> None:
+        self.function = function
+
+    def __call__(self, batch_format: str, stream: bytes) -> bytes:
+        rows = pa.ipc.open_stream(stream).read_next_batch().replace_schema_metadata()
+        if batch_format == "Arrow":
+            return encode(to_table(self.function(pa.table(rows)), {}))
+        convert = pandas_column if batch_format == "Pandas" else numpy_column
+        batch: Any = {name: convert(column) for name, column in zip(rows.schema.names, rows.columns)}
+        if batch_format == "Pandas":
+            batch = importlib.import_module("pandas").DataFrame(batch)
+        given = {field.name: (field.type, batch[field.name].dtype) for field in rows.schema}
+        return encode(to_table(self.function(batch), given))
+
+
+def adapt(target: Any, args: Any, apply: Callable[[Any, Any], Any]) -> Step:
+    """A class gets the arguments once, and a function after each batch."""
+    if isinstance(target, type):
+        instance = apply(target, args)
+        if not callable(instance):
+            raise TypeError(f"the class {target.__name__} needs a method `__call__(self, batch)`")
+        return Step(instance)
+    return Step(lambda batch: apply(lambda *more, **named: target(batch, *more, **named), args))

@@ -1,0 +1,135 @@
+//! `BlockColumns`: finds one schema for the blocks that a function has given.
+//!
+//! A function sees one batch at a time, so its types can differ: `0` is an integer, `0.75` a float, and a column of only `None` has no
+//! type. Wherever blocks meet, they get the columns that hold them all:
+//!
+//! - Columns are matched by name. Each block with rows needs all of them.
+//! - A column takes the [wider] type of the blocks in which it has values. Floats also count without values, since pandas gives them
+//!   for integers with a null.
+//! - A block without rows counts only if no block has rows.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::Array,
+    datatypes::{Field, Schema, SchemaRef},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    blank::is_blank,
+    table::conform,
+    types::{plain_type, wider},
+    Error, RecordBatch, Result, Table,
+};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct BlockColumns {
+    empty: RecordBatch,
+    /// For each column, whether it has more than nulls.
+    has_values: Vec<bool>,
+    has_rows: bool,
+}
+
+/// The first column that differs in its name or in its [plain type](plain_type).
+pub(crate) fn first_difference<'a>(one: &'a Schema, other: &'a Schema) -> Option<&'a Field> {
+    let (longer, shorter) = if one.fields().len() >= other.fields().len() { (one, other) } else { (other, one) };
+    let is_shared = |at: usize, field: &Field| {
+        shorter.fields().get(at).is_some_and(|partner| {
+            partner.name() == field.name() && plain_type(partner.data_type()) == plain_type(field.data_type())
+        })
+    };
+    let found = longer.fields().iter().enumerate().find(|(at, field)| !is_shared(*at, field));
+    found.map(|(_, field)| &**field)
+}
+
+fn missing(name: &str) -> Error {
+    Error::Invalid(format!(
+        "some batches have the column `{name}`, and others lack it; give each batch the same columns"
+    ))
+}
+
+impl BlockColumns {
+    pub(crate) fn of(table: &Table) -> Self {
+        let has_values = table.columns().iter().map(|values| values.logical_null_count() < values.len()).collect();
+        Self { empty: Table::new_empty(table.schema()).into(), has_values, has_rows: table.num_rows() > 0 }
+    }
+
+    /// Those of all these blocks. `None` if there is no block.
+    pub(crate) fn of_all(blocks: impl IntoIterator<Item = Self>) -> Result<Option<Self>> {
+        let mut blocks = blocks.into_iter();
+        blocks.next().map(|first| blocks.try_fold(first, Self::with)).transpose()
+    }
+
+    /// A table without rows that has these columns.
+    pub(crate) fn empty(&self) -> &Table {
+        &self.empty
+    }
+
+    pub(crate) fn schema(&self) -> SchemaRef {
+        self.empty.schema()
+    }
+
+    pub(crate) fn has_rows(&self) -> bool {
+        self.has_rows
+    }
+
+    pub(crate) fn differs_from(&self, other: &Self) -> bool {
+        first_difference(self.empty.schema_ref(), other.empty.schema_ref()).is_some()
+    }
+
+    /// The columns that hold the rows of both.
+    pub(crate) fn with(mut self, other: Self) -> Result<Self> {
+        if !self.has_rows || !other.has_rows {
+            let other_counts = other.has_rows || (!self.has_rows && is_blank(&self.empty));
+            return Ok(if other_counts { other } else { self });
+        }
+        let own_schema = self.schema();
+        let other_schema = other.schema();
+        if let Some(added) = other_schema.fields().iter().find(|field| own_schema.index_of(field.name()).is_err()) {
+            return Err(missing(added.name()));
+        }
+        let mut fields = Vec::new();
+        for (field, has_values) in own_schema.fields().iter().zip(&mut self.has_values) {
+            let name = field.name();
+            let (at, partner) = other_schema.fields().find(name).ok_or_else(|| missing(name))?;
+            let own_type = plain_type(field.data_type());
+            let other_type = plain_type(partner.data_type());
+            let are_numbers = own_type.is_numeric() && other_type.is_numeric();
+            let both = match wider(&own_type, &other_type) {
+                Some(both) if are_numbers || *has_values == other.has_values[at] => both,
+                _ if !other.has_values[at] => own_type,
+                _ if !*has_values => other_type,
+                _ => {
+                    return Err(Error::Invalid(format!(
+                        "the column `{name}` has the type {own_type} in one batch, and {other_type} in another; \
+                         give it one type in the function"
+                    )));
+                }
+            };
+            *has_values |= other.has_values[at];
+            fields.push(Field::clone(field).with_data_type(both).with_nullable(true));
+        }
+        self.empty = Table::new_empty(Arc::new(Schema::new(fields))).into();
+        Ok(self)
+    }
+}
+
+/// Gives each table of a stream the columns of all tables so far.
+#[derive(Default)]
+pub(crate) struct Widening(Option<BlockColumns>);
+
+impl Widening {
+    pub(crate) fn fit(&mut self, table: Table) -> Result<Table> {
+        let own = BlockColumns::of(&table);
+        let all = match self.0.take() {
+            Some(earlier) => earlier.with(own.clone())?,
+            None => own.clone(),
+        };
+        let all = self.0.insert(all);
+        if own.differs_from(all) {
+            return conform(&table, all.schema());
+        }
+        Ok(table)
+    }
+}

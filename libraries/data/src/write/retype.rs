@@ -1,0 +1,78 @@
+//! Gives all files of one write the same types, before its commit. Other tools take the types of all files from the first one.
+
+use std::{collections::HashSet, sync::Arc};
+
+use actinic::Runtime;
+use arrow::datatypes::{Field, Schema, SchemaRef};
+
+use super::{encode::for_parquet, Part};
+use crate::{
+    execute::Limits,
+    read::parquet_schema,
+    store::{concurrently, Location, Stamp},
+    tasks::retype_file,
+    types::{plain_type, wider},
+    unite::first_difference,
+    RecordBatch, Result, Table,
+};
+
+/// Widens the columns to the types of a file of an earlier run.
+fn widened(columns: &Schema, file: &Stamp, found: &Schema) -> Result<SchemaRef> {
+    let mut fields: Vec<Field> = columns.fields().iter().map(|field| Field::clone(field)).collect();
+    for stored in found.fields() {
+        let own = plain_type(stored.data_type());
+        let field = fields.iter_mut().find(|field| field.name() == stored.name());
+        let both = field.as_ref().and_then(|field| wider(&plain_type(field.data_type()), &own));
+        let (Some(field), Some(both)) = (field, both) else {
+            let name = stored.name();
+            return Err(file.error(format!("its column `{name}` of the type {own} does not fit the later files")));
+        };
+        field.set_data_type(both);
+    }
+    Ok(Arc::new(Schema::new(fields)))
+}
+
+/// The files of a write of Parquet, by their paths below its folder.
+pub(super) struct OwnFiles<'a> {
+    pub(super) folder: &'a Location,
+    pub(super) all: &'a [String],
+    /// The number of first ones that an earlier run has written.
+    pub(super) resumed: usize,
+}
+
+/// `columns` are those of this run's blocks. Returns those of all files.
+pub(super) fn retype(files: OwnFiles<'_>, part: &Part, columns: &Table, limits: Limits) -> Result<Table> {
+    let own: HashSet<&String> = files.all.iter().collect();
+    let resumed: HashSet<&String> = files.all[..files.resumed].iter().collect();
+    let mut entries = files.folder.list()?;
+    entries.retain(|entry| own.contains(&entry.name));
+    let schemas = concurrently(&entries, |entry| parquet_schema(&entry.stamp))?;
+
+    let mut schema = for_parquet(columns)?.schema();
+    for (entry, found) in entries.iter().zip(&schemas) {
+        if resumed.contains(&entry.name) {
+            schema = widened(&schema, &entry.stamp, found)?;
+        }
+    }
+    let columns = Table::new_empty(schema);
+    let stored = part.stored(&columns)?;
+    let differing =
+        entries.into_iter().zip(schemas).filter(|(_, found)| first_difference(found, stored.schema_ref()).is_some());
+    let stamps: Vec<Stamp> = differing.map(|(entry, _)| entry.stamp).collect();
+
+    let rt = Runtime::current()?;
+    for stamps in stamps.chunks(limits.blocks_max(&rt)) {
+        let submit = |stamp: &Stamp| {
+            retype_file.options().num_cpus(limits.task_cpus()).remote(
+                part.clone(),
+                stamp.clone(),
+                RecordBatch::from(stored.clone()),
+            )
+        };
+        let tasks: Vec<_> = stamps.iter().map(submit).collect();
+        // No file is written after its run has returned, so each task ends before the first error counts.
+        let results: Vec<_> = tasks.iter().map(|task| task.get()).collect();
+        results.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok(columns)
+}
