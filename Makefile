@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
+.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits flights hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -26,6 +26,10 @@ demo: ## Train PPO on a cluster of three processes that loses a node, serve the 
 
 digits: #demos# Train and serve a small digit recogniser on a cluster of three processes, one of which is killed half-way.
 	$(CARGO) run --profile demo -p digits
+
+flights: #demos# Prepare a year of flights, tune a model in Python, predict and serve; ARGS=--cluster loses one of two nodes.
+	python=$$(scripts/python.sh) && data=$$(scripts/flights.sh) && ACTINIC_PYTHON=$$python \
+		$(CARGO) run --profile demo -p flights -- "$$data" $(or $(CARGO_TARGET_DIR),target)/flights $(ARGS)
 
 hopper: #demos# Tune and train PPO on MuJoCo's Hopper, on a cluster that loses a node, and serve the policy; ARGS=--help for its options.
 	python=$$(scripts/python.sh) && ACTINIC_PYTHON=$$python $(CARGO) run --profile demo -p hopper -- $(ARGS)
@@ -242,7 +246,7 @@ fix: setup ## Format, and let clippy mend what it can.
 	$(CARGO) fmt --all
 	$(CARGO) clippy --fix --allow-dirty --allow-staged --release --workspace --all-targets
 
-help-demos: ## List the further demos: digits, MuJoCo, language models and a shop.
+help-demos: ## List the further demos: digits, flights, MuJoCo, language models and a shop.
 	$(call list,demos)
 
 help-benches: ## List the further benchmarks.

@@ -187,10 +187,21 @@ else
 fi
 step "the convolutional network, short" bounded 300 "$target/suite/actinic-models" convnet --epochs 2 --folder "$results/convnet"
 step "the digits" output_of digits
+# The drill mostly waits.
+flights=$([[ -n $ACTINIC_PYTHON ]] && scripts/flights.sh) || true
+if [[ -n $flights ]]; then
+    start flights bounded 600 "$ACTINIC_PYTHON" examples/flights/tests/test_flights.py "$target/suite/flights" "$flights"
+fi
 if compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null || command -v initdb >/dev/null; then
     step "the drill of the shop" bounded 600 "$target/suite/shop-drill"
 else
     skip "the drill of the shop" "PostgreSQL is not installed"
+fi
+
+if [[ -n $flights ]]; then
+    step "the flights beside pandas" output_of flights
+else
+    skip "the flights beside pandas" "their data or the Python packages cannot be fetched"
 fi
 
 with_libraries() { build --message-format json | "$@"; }
