@@ -7,6 +7,9 @@ use super::{collect, document, report, root, rust_files, says, File, SOURCES};
 /// The top-level folders besides [`SOURCES`].
 const OTHER_FOLDERS: [&str; 4] = ["docs", "scripts", "deploy", ".ci"];
 
+/// Its blocks are lines of an example, and no doctests.
+const PIPELINE: &str = "docs/guide/pipeline.md";
+
 /// All Markdown pages of the repository.
 fn pages() -> Vec<File> {
     let names = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned());
@@ -85,7 +88,7 @@ fn every_page_of_the_book_is_in_the_summary() {
 fn every_rust_block_is_a_doctest() {
     let registered = document("tests/guide/src/lib.rs");
     let mut faults = Vec::new();
-    for page in pages() {
+    for page in pages().into_iter().filter(|page| page.path != PIPELINE) {
         for (fence, code) in fenced(&page.text).filter(|(fence, _)| says(fence, "rust")) {
             if !registered.contains(&format!("\"../../../{}\"", page.path)) {
                 faults.push(format!("{}: add the page to tests/guide/src/lib.rs", page.path));
@@ -181,6 +184,16 @@ fn the_guide_shows_the_quickstart_as_it_is() {
     let code: Vec<&str> = example.lines().skip_while(|line| line.is_empty() || line.starts_with("//!")).collect();
     let shown = page.contains(&format!("```rust\n{}\n```", code.join("\n")));
     assert!(shown, "docs/guide/from-ray.md differs from examples/quickstart.rs; copy it over, without its header");
+}
+
+#[test]
+fn the_pipeline_of_the_guide_has_the_lines_of_its_example() {
+    let page = document(PIPELINE);
+    let example = document("examples/flights/src/main.rs");
+    let lines: BTreeSet<&str> = example.lines().map(str::trim).collect();
+    let shown = blocks(&page, "rust,ignore").into_iter().flat_map(str::lines).map(str::trim);
+    let missing: Vec<String> = shown.filter(|line| !lines.contains(line)).map(str::to_owned).collect();
+    report("examples/flights lacks these lines of the guide", &missing);
 }
 
 /// The contents of the code blocks of this language.

@@ -1,4 +1,4 @@
-"""An ordinary script with DistributedDataParallel. Each line that Actinic needs has its form for `torchrun` as a comment."""
+"""An ordinary script with DistributedDataParallel. Each line that uses `worker` has its form in plain PyTorch as a comment."""
 
 import sys
 import time

@@ -65,7 +65,8 @@ fn main() -> Result<(), Failure> {
     // 3. Predict in batches.
     let weights: Bytes = Checkpoint::from_bytes(results.best_state()?)?.state()?;
     let model = python("Model").args((weights,));
-    println!("{} flights predicted", test.map_python(model.clone()).write(Output::parquet(out).overwrite())?.rows);
+    let written = test.map_python(model.clone()).write(Output::parquet(out).overwrite())?;
+    println!("{} flights predicted", written.rows);
 
     // 4. Serve the winner, and ask it once.
     let version =
