@@ -413,6 +413,24 @@ fn a_replica_is_busy_until_its_abandoned_call_returns() {
 }
 
 #[test]
+fn an_orderly_stop_reports_no_failure() {
+    const CHILD: &str = "ACTINIC_TEST_CHILD";
+    if let Ok(end) = std::env::var(CHILD) {
+        let rt = Runtime::init().unwrap();
+        let model = Deployment::builder("model", version(1)).replicas(2).start().unwrap();
+        assert_eq!(model.call_blocking(Request::Answer), Ok(1));
+        assert!(end == "drop" || rt.drain(Duration::from_secs(100)));
+        return drop(rt);
+    }
+    for end in ["drain", "drop"] {
+        let mut program = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = program.args(["an_orderly_stop", "--nocapture"]).env(CHILD, end).output().unwrap();
+        let log = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() && !log.contains("failed"), "{end}: {log}");
+    }
+}
+
+#[test]
 fn a_drain_waits_for_an_open_stream() {
     let rt = Runtime::init().unwrap();
     let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));

@@ -138,6 +138,7 @@ fn the_best_policy_is_kept_also_through_a_resume() {
         let training = Training { steps_max, folder: Some(folder.path().to_owned()), ..Training::until(8.0) };
         let outcome = training.run(&mut scripted("Stroll", &[0.0, 0.5, -1.0, 0.25, 0.75, 0.0]), |_| ()).unwrap();
         assert_eq!(outcome.policy.act_once(&[0.0]).unwrap(), [best]);
+        assert!(outcome.policy.act_once(&[f32::NAN]).unwrap_err().to_string().contains("is NaN"));
         assert_eq!(Policy::load(folder.path().join("policy.safetensors")).unwrap(), outcome.policy);
     }
 }

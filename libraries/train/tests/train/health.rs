@@ -1,6 +1,9 @@
 //! Runs that go on without being healthy.
 
-use std::process::Command;
+use std::{
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
+};
 
 use actinic::prelude::*;
 use actinic_train::{register, Checkpoint, Failure, TrainError, TrainLoop, Trainer, Worker};
@@ -80,6 +83,46 @@ fn a_rank_that_waits_for_a_processor_or_a_task_does_not_hang() {
     let finished = trainer.run(&Silent::Starve(2 * timeout));
     crowd.kill().and_then(|()| crowd.wait()).unwrap();
     finished.unwrap();
+}
+
+#[remote]
+struct Holder;
+
+#[remote]
+impl Holder {
+    fn new() -> Self {
+        Self
+    }
+
+    fn ping(&self) {}
+}
+
+/// The actor holds the only CPU until the standard input ends.
+fn train_beside_an_idle_actor() {
+    let _rt = Runtime::builder().num_cpus(1).init().unwrap();
+    let holder = Holder::options().num_cpus(1).remote();
+    holder.ping().get().unwrap();
+    std::thread::spawn(move || {
+        std::io::stdin().read_line(&mut String::new()).unwrap();
+        drop(holder);
+    });
+    Trainer::new(1).num_cpus(1).run(&Silent::Compute(Duration::ZERO)).unwrap();
+}
+
+#[test]
+fn a_waiting_training_names_the_idle_holder() {
+    const CHILD: &str = "ACTINIC_TEST_CHILD";
+    if std::env::var_os(CHILD).is_some() {
+        return train_beside_an_idle_actor();
+    }
+    let mut program = Command::new(std::env::current_exe().unwrap());
+    program.args(["a_waiting_training_names", "--nocapture"]).env(CHILD, "yes");
+    let mut child = program.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut log = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let warning = log.find(|line| line.contains("a training waits")).unwrap();
+    assert!(warning.contains("Holder"), "{warning}");
+    // `wait` closes the standard input.
+    assert!(child.wait().unwrap().success());
 }
 
 /// Saves after each of these losses. Its state is the step.
