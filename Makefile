@@ -175,11 +175,11 @@ paper: setup #benches# The figures and tables of Ray's paper as paper/index.html
 
 pictures: #benches# Make the pictures of the README again, in docs/pictures.
 	@scripts/setup.sh browser
-	$(CARGO) build --release -p cartpole -p actinic --no-default-features --features actinic/cli --bins --example dashboard
+	$(CARGO) build --release -p cartpole -p actinic -p actinic-examples --no-default-features --features actinic/cli --bins --example dashboard
 	scripts/pictures.py $(or $(CARGO_TARGET_DIR),target)/release
 
 soak: setup #stress# Everything at once for ten minutes; FOR=seconds for another time.
-	ACTINIC_SOAK_SECONDS=$(or $(FOR),600) $(CARGO) test --release --test soak -- --nocapture
+	ACTINIC_SOAK_SECONDS=$(or $(FOR),600) $(CARGO) test -p actinic --release --test soak -- --nocapture
 
 model: #stress# Random programs against the public API, checked by a sequential model; FOR=seconds for another time, SEED=x for the same ones.
 	$(CARGO) run --release -p actinic-model -- --seconds $(or $(FOR),600) --seed $(or $(SEED),$(shell date +%s))
@@ -207,18 +207,18 @@ sim-autoscaling: #stress# The autoscaler under 2,000 seeds of failing launches, 
 SIMULATED = --release --no-default-features --features calendar,simulation,web,workflows
 
 sim-entities: #stress# Entities on three replicas under 10,000 seeds of faults, then past bugs; SEEDS=n, SEED=x replays one.
-	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test $(SIMULATED) --test simulation entities_keep_their_rules
+	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation entities_keep_their_rules
 	$(if $(SEED),,CARGO="$(CARGO)" scripts/past_bugs.py $(SIMULATED))
 
 sim-workflows: #stress# Generated workflows under 10,000 seeds of edits, rollbacks, retries and faults; SEEDS=n, SEED=x replays one.
-	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test $(SIMULATED) --test simulation edited_workflows
+	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation edited_workflows
 
 sim-chat: #stress# The chat with plain session actors, and its durable room, each under 1,000 seeds of faults; SEEDS=n, SEED=x replays one.
-	ACTINIC_SIM_SEEDS=$(or $(SEEDS),1000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test $(SIMULATED) --test simulation -- chat:: rooms::
+	ACTINIC_SIM_SEEDS=$(or $(SEEDS),1000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test -p actinic $(SIMULATED) --test simulation -- chat:: rooms::
 
 chaos: setup #stress# Kills, pauses, cuts and a full disk under tasks, objects, streams and actors for ten minutes; FOR=seconds, SEED=x. Needs root.
 	@scripts/setup.sh network
-	ACTINIC_CHAOS_SECONDS=$(or $(FOR),600) ACTINIC_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test --release \
+	ACTINIC_CHAOS_SECONDS=$(or $(FOR),600) ACTINIC_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test -p actinic --release \
 		--test cluster hosts::chaos:: -- --nocapture
 
 chaos-gcs: setup #stress# Replicas of the control store as processes, killed for a minute; FOR=seconds for another time, SEED=x for the same choices.
@@ -226,7 +226,7 @@ chaos-gcs: setup #stress# Replicas of the control store as processes, killed for
 
 hosts: setup #stress# Clusters across network namespaces: cuts, lost packets, narrow and slow links. Needs root.
 	@scripts/setup.sh network
-	$(CARGO) test --release --test cluster hosts:: -- --nocapture
+	$(CARGO) test -p actinic --release --test cluster hosts:: -- --nocapture
 
 deployments: setup ## `srun actinic run` on a real Slurm, and the Helm chart on a real API server; ONLY=slurm, chart or chart-ipv6. Needs root.
 	@CARGO="$(CARGO)" scripts/deployments.sh $(ONLY)

@@ -14,7 +14,7 @@ FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
-RUN CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked --bin actinic
+RUN CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked -p actinic
 
 FROM debian:bookworm-slim
 # tini reaps the processes that tasks leave behind, and passes SIGTERM on. Object stores need the certificates.

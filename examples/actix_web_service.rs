@@ -4,8 +4,8 @@
 //! may wait for it. Further requests get `503 Service Unavailable` with `Retry-After` at once. At the end the server stops
 //! gracefully: it answers all accepted requests first.
 //!
-//! - `cargo run --release --no-default-features --example actix_web_service` sends a small load to itself, then stops.
-//! - `cargo run --release --no-default-features --example actix_web_service -- --serve 8080` runs until Ctrl-C. Try
+//! - `cargo run --release --example actix_web_service` sends a small load to itself, then stops.
+//! - `cargo run --release --example actix_web_service -- --serve 8080` runs until Ctrl-C. Try
 //!   `curl -d '1.5 2 3' http://127.0.0.1:8080/predict`.
 
 use std::{

@@ -3,7 +3,7 @@
 //! A task charges an order, and is retried if its worker is lost. The plan kills workers after the code has run, before its result
 //! leaves. The first version of the shop then charges twice; the second one recognises repeated orders.
 //!
-//! `cargo run --release --no-default-features --features chaos --example chaos`
+//! `cargo run --release --example chaos`
 
 use std::{collections::BTreeSet, error::Error};
 

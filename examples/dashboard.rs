@@ -2,7 +2,7 @@
 //! and metrics of its own.
 //!
 //! ```sh
-//! ACTINIC_DASHBOARD=127.0.0.1:8265 cargo run --release --no-default-features --features dashboard --example dashboard -- 600
+//! ACTINIC_DASHBOARD=127.0.0.1:8265 cargo run --release --example dashboard -- 600
 //! actinic run --nodes 3 --dashboard -- target/release/examples/dashboard 600
 //! ```
 //!

@@ -1,6 +1,6 @@
 //! Plain Actix actors with their own messages, supervised by the runtime: an account.
 //!
-//! `cargo run --release --no-default-features --example message_driven`
+//! `cargo run --release --example message_driven`
 
 use actinic::{message::AskError, prelude::*, spawn_actor};
 use actix::prelude::*;

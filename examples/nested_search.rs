@@ -4,7 +4,7 @@
 //! results that `wait` returns, and cancels the rest. A cancelled task that has not started never runs. A running one checks
 //! `is_cancelled`.
 //!
-//! `cargo run --release --no-default-features --example nested_search`
+//! `cargo run --release --example nested_search`
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},

@@ -3,7 +3,7 @@
 //! The program trains twice: synchronously (one update with all gradients of a round), and asynchronously (one update for each
 //! gradient that `wait` returns). The driver only passes references, and never reads weights or gradients.
 //!
-//! `cargo run --release --no-default-features --example parameter_server`
+//! `cargo run --release --example parameter_server`
 
 use std::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Tasks, objects and an actor: the example of `docs/guide/from-ray.md`.
 //!
-//! `cargo run --release --no-default-features --example quickstart`
+//! `cargo run --release --example quickstart`
 
 use actinic::prelude::*;
 

@@ -3,7 +3,7 @@
 //! Ten tasks fit polynomials of different degrees to the same 200,000 noisy points. The points are encoded once, and each task
 //! reads them in place.
 //!
-//! `cargo run --release --no-default-features --example same_data_different_models`
+//! `cargo run --release --example same_data_different_models`
 
 use std::time::Instant;
 

@@ -3,7 +3,7 @@
 //! An order reserves stock, and waits for its payment. Without one it expires, and returns the stock. Each step is one write, so no
 //! crash loses or duplicates an item.
 //!
-//! - `cargo run --release --no-default-features --features sqlite,web --example shop` starts the service as a child process, sends a load,
+//! - `cargo run --release --example shop` starts the service as a child process, sends a load,
 //!   kills it three times with `SIGKILL`, and checks the books.
 //! - With `-- --serve 8080` it runs until Ctrl-C, with a page at <http://127.0.0.1:8080>. Its data is in the folder `actinic-data`.
 //!

@@ -5,7 +5,7 @@
 //! (Salimans et al., 2017): random changes are tried, and the policy moves towards the successful ones. The GPUs are logical: the
 //! runtime assigns them, but this code does not use them.
 //!
-//! `cargo run --release --no-default-features --example train_policy`
+//! `cargo run --release --example train_policy`
 
 use actinic::prelude::*;
 use rand_xoshiro::{

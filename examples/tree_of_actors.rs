@@ -3,7 +3,7 @@
 //! The driver calls two supervisors, one for each learning rate, and has no handles to their trainers. When the last handle to a
 //! supervisor is dropped, its trainers end, too.
 //!
-//! `cargo run --release --no-default-features --example tree_of_actors`
+//! `cargo run --release --example tree_of_actors`
 
 use actinic::prelude::*;
 

@@ -14,7 +14,7 @@ if (($#)); then
     linted=(-p "$package" --lib --profile test --no-deps)
     tested=(-p "$package" -- "${@:2}")
 else
-    linted=(--features cli)
+    linted=(-p actinic --features cli)
     # Test names that belong to cores. Tests of shells use sockets, files and timers, and take most of the time.
     cores=(core:: placement supervision:: tests::groups tests::properties tests::single tests::ties policy:: record:: mailbox:: leader:: reference_counter:: replica:: shard:: tables:: spec::)
     tested=(-p actinic-gcs -p 'actinic-actors-*' -- "${cores[@]}" --skip interleavings::)

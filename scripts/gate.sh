@@ -49,7 +49,10 @@ docs() { without_warnings describe_into "$work/docs"; }
 
 # In a folder of its own, so that it can run beside the tests.
 no_default_features() {
-    RUSTC_WORKSPACE_WRAPPER='' without_warnings "$cargo" check --target-dir "$work" --profile suite -p actinic --lib --no-default-features
+    local package
+    for package in actinic-core actinic-service actinic; do
+        RUSTC_WORKSPACE_WRAPPER='' without_warnings "$cargo" check --target-dir "$work" --profile suite -p "$package" --lib --no-default-features
+    done
 }
 
 (($#)) || set -- format python clippy docs no_default_features

@@ -62,7 +62,7 @@ def plant(copy: Path) -> None:
         (copy / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(ROOT / name, copy / name)
     for number, bug in enumerate(BUGS):
-        file = copy / "src/entity" / bug.file
+        file = copy / "src/core/entity" / bug.file
         text = file.read_text()
         if text.count(bug.right) != 1:
             sys.exit(f"{bug.file} has changed: update the bug '{bug.name}' in {__file__}")
@@ -73,7 +73,7 @@ def plant(copy: Path) -> None:
 def main() -> None:
     folder = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "past-bugs"
     plant(folder / "source")
-    test = [os.environ.get("CARGO", "cargo"), "test", *sys.argv[1:], "--test", "simulation"]
+    test = [os.environ.get("CARGO", "cargo"), "test", "-p", "actinic", *sys.argv[1:], "--test", "simulation"]
     environment = {**os.environ, "CARGO_TARGET_DIR": str(folder / "target"), "ACTINIC_SIM_SEEDS": str(SEEDS)}
     subprocess.run([*test, "--no-run"], cwd=folder / "source", env=environment, check=True)
     missed = 0

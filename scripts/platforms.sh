@@ -33,8 +33,8 @@ arm() (
     unset RUSTC_WORKSPACE_WRAPPER
     export CARGO_TARGET_DIR=$target/arm CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
     export QEMU_LD_PREFIX=/usr/aarch64-linux-gnu
-    built=(--target "$triple" --no-default-features --features "cli,sqlite,topics" --test tasks --test actors --test objects)
-    "$cargo" build --profile suite "${built[@]}" --bin actinic --example quickstart
+    built=(--target "$triple" -p actinic --no-default-features --features "cli,sqlite,topics" --test tasks --test actors --test objects)
+    "$cargo" build --profile suite "${built[@]}" -p actinic-examples --bin actinic --example quickstart
     # Nodes and workers start their own executable. In a user namespace, the kernel's rule for that concerns no other process.
     emulated() {
         unshare --user --map-root-user --mount sh -ec 'mount -t binfmt_misc none /proc/sys/fs/binfmt_misc

@@ -61,7 +61,7 @@ example_from_git() (
 example_from_packages() (
     folder=$(mktemp -d)
     trap 'rm -rf "$folder"' EXIT
-    crates=(actinic actinic-actors{,-base,-engine,-entities,-node,-wire,-worker} actinic-gcs actinic-macros)
+    crates=(actinic{,-core,-service,-supervise} actinic-actors{,-base,-engine,-entities,-node,-supervision,-wire,-worker} actinic-gcs actinic-macros)
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
     create_example "$folder/example" "version = \"=$version\""
     "$cargo" package --no-verify --target-dir "$folder" "${crates[@]/#/--package=}"
@@ -131,7 +131,7 @@ licences() {
 
 # The build of docs/how-to/start-a-cluster.md. The command runs no entities, so it needs neither `sqlite` nor `topics`.
 command_size() {
-    "$cargo" build --profile dist --locked --bin actinic --no-default-features --features cli,rocksdb
+    "$cargo" build --profile dist --locked -p actinic --no-default-features --features cli,rocksdb
     local bytes
     bytes=$(wc -c <"$target/dist/actinic")
     echo "the command has $bytes bytes"

@@ -68,8 +68,12 @@ class Suite:
     def flags(self, package: str) -> list[str]:
         """The dependencies and all features of a package."""
         own = next(known["id"] for known in self.metadata["packages"] if known["name"] == package)
-        node = next(node for node in self.metadata["resolve"]["nodes"] if node["id"] == own)
+        nodes = {node["id"]: node for node in self.metadata["resolve"]["nodes"]}
+        node = nodes[own]
         crates = {package.replace("-", "_"): own} | {used["name"]: used["pkg"] for used in node["deps"]}
+        # The tests of a release also use what is now a dependency of `actinic-core`.
+        if "actinic_core" in crates:
+            crates |= {used["name"]: used["pkg"] for used in nodes[crates["actinic_core"]]["deps"]}
         flags = [f"--extern={name}={self.libraries[id_]}" for name, id_ in crates.items() if id_ in self.libraries]
         flags += [f'--cfg=feature="{feature}"' for feature in node["features"]]
         return [*flags, *self.link_flags, f"-Ldependency={self.command.with_name('deps')}"]

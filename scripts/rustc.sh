@@ -14,7 +14,7 @@ fi
 
 # Clippy is a compiler, too. So the lints need no second pass over the dependencies, and Cargo keeps their warnings for the gate.
 clippy-driver --version >/dev/null 2>&1 || exec "$@"
-[[ " $* " == *" --crate-type lib "* && ${CARGO_CRATE_NAME:-} =~ ^actinic(_actors_.*|_gcs)?$ ]] || exec clippy-driver "$@"
+[[ " $* " == *" --crate-type lib "* && ${CARGO_CRATE_NAME:-} =~ ^actinic_(actors_.*|core|gcs)$ ]] || exec clippy-driver "$@"
 
 # But it does not simplify generic functions. So the runtime is only checked by it, and compiled as for a user.
 scratch=$(mktemp -d)

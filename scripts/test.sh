@@ -126,7 +126,7 @@ tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
 step "no test has used the default storage" test "$before" = "$(default_storage)"
 
 # Most examples use one core at most.
-start doctests bounded 900 env RUSTDOC="$PWD/scripts/rustdoc-2024.sh" "$cargo" test "${suite[@]}" --doc --no-fail-fast
+start doctests bounded 900 "$cargo" test "${suite[@]}" --doc --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do

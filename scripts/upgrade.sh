@@ -18,7 +18,7 @@ unpack() {
     tar -xm -C "$work/source"
 }
 build() {
-    (cd "$work/source" && CARGO_TARGET_DIR=$work "$cargo" build --profile demo --no-default-features --features cli,rocksdb --bin actinic "$@")
+    (cd "$work/source" && CARGO_TARGET_DIR=$work "$cargo" build -p actinic --profile demo --no-default-features --features cli,rocksdb --bin actinic "$@")
 }
 
 from_release() (

@@ -21,7 +21,7 @@ const UNSAFE_ALLOWED: [&str; 11] = [
     "actors/base/src/thread_safe.rs",
     "actors/base/src/store/copy.rs",
     "actors/worker/src/core_worker/poller/ring.rs",
-    "src/collective/window.rs",
+    "src/core/collective/window.rs",
     "actors/base/src/before_main.rs",
     "actors/base/src/store/page.rs",
     "actors/base/src/store/shm.rs",
@@ -51,7 +51,8 @@ impl File {
 
     /// Whether the file belongs to a core: `core.rs` and the files below it, and modules that are cores as a whole.
     fn is_core(&self) -> bool {
-        let path = &self.path;
+        // That folder is the crate `actinic-core`.
+        let path = &self.path.replace("src/core/", "src/");
         let whole = [
             "actors/base/src/placement",
             "actors/base/src/supervision",

@@ -99,13 +99,20 @@
 //! | **shell** | the actor or thread that feeds a core and carries out its effects |
 //! | **layer** | modules that import only from lower layers |
 
+#[cfg(not(feature = "cluster"))]
+#[path = "no_core_worker.rs"]
+pub mod core_worker;
+
 pub use actinic_actors_base::{
-    before_main, collective, data, debug_as_sentence, environment, error, event_queue, file_lock, format, gpus,
-    label_page, linked_on_use, log_rate, options, panics, placement, process_tree, recent, report, sorted, store,
-    supervision, thread_safe, type_names, Backoff, BriefMutex,
+    before_main, call_policy, collective, data, debug_as_sentence, environment, error, event_queue, exported_path,
+    file_lock, format, gpus, label_page, linked_on_use, log, log_rate, options, panics, placement, process_tree,
+    recent, report, sorted, store, supervision, thread_safe, type_names, worker_process, Backoff, BriefMutex,
 };
 pub use actinic_actors_engine::runtime;
+#[cfg(feature = "entities")]
 pub use actinic_actors_entities::entities;
+#[cfg(feature = "cluster")]
 pub use actinic_actors_node::{autoscaler, node};
 pub use actinic_actors_wire::{gcs, net, protocol, state};
+#[cfg(feature = "cluster")]
 pub use actinic_actors_worker::core_worker;

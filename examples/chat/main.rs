@@ -1,7 +1,7 @@
 //! A chat with rooms, which shows exactly the connected users while replicas are added, drained and killed.
 //!
 //! ```sh
-//! cargo build --example chat --no-default-features --features sqlite,web
+//! cargo build --example chat
 //! export ACTINIC_STORAGE=folder:chat-data ACTINIC_SECRET=$(openssl rand -hex 16)
 //! for n in 1 2 3; do ACTINIC_LISTEN=127.0.0.1:740$n target/debug/examples/chat 127.0.0.1:808$n & done
 //! ```

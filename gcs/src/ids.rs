@@ -265,6 +265,18 @@ impl FunctionId {
     }
 }
 
+/// A replica of a shard. An id is never zero, and belongs to one store: a replica without its store returns under a new one. The
+/// exception is a learner that has never answered, since no vote and no acknowledged entry depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ReplicaId(pub u64);
+
+impl fmt::Display for ReplicaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "replica {}", self.0)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

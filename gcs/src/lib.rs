@@ -30,6 +30,7 @@
 //! ```
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(not(feature = "replica"), allow(dead_code, reason = "only a replica calls some functions of a shard"))]
 
 #[cfg(any(test, feature = "suite"))]
 #[doc(hidden)]
@@ -39,6 +40,7 @@ pub mod ids;
 pub mod linear;
 pub mod msgpack;
 pub mod record;
+#[cfg(feature = "replica")]
 pub mod replica;
 pub mod resources;
 pub mod shard;

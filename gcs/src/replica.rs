@@ -66,7 +66,7 @@ mod seed;
 mod single;
 mod transfer;
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState};
@@ -89,24 +89,13 @@ pub(crate) use self::{
     disk::{PositionRow, Truncated},
     entry::{parse_row, row, Proposal, ProposalRef},
 };
+pub use crate::ids::ReplicaId;
 use crate::{
     shard::{ClientId, Effect, Filter, RequestError, RequestId, ShardFailed, SubscriptionId},
     store::{Column, Cursor, StoreError},
     tables::Read,
     Millis,
 };
-
-/// An id is never zero, and belongs to one store: a replica without its store returns under a new one. The exception is a learner
-/// that has never answered, since no vote and no acknowledged entry depends on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ReplicaId(pub u64);
-
-impl fmt::Display for ReplicaId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "replica {}", self.0)
-    }
-}
 
 /// The addresses of the replicas, as text that only shells interpret.
 pub type Addresses = BTreeMap<ReplicaId, String>;
@@ -166,7 +155,7 @@ impl ReplicaConfig {
             log_entries_max: 8_192,
             log_bytes_max: 16 << 20,
             entry_bytes_max: 1 << 20,
-            write_bytes_max: 16 << 20,
+            write_bytes_max: crate::shard::WRITE_BYTES_MAX,
             waiting_max: 65_536,
             chunk_bytes_max: 1 << 20,
             may_return: false,

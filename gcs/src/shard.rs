@@ -29,6 +29,9 @@ pub(crate) use self::{
 };
 use crate::tables::{Read, Write};
 
+/// The default limit of one encoded write.
+pub const WRITE_BYTES_MAX: usize = 16 << 20;
+
 /// The id of a process that sends requests, for one life of the process. It must be unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

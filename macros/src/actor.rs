@@ -372,6 +372,7 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
     };
     let args = quote!((#(::actinic::__private::IntoArg::<#types>::into_arg(#names),)*));
     let conditions = &constructor.conditions;
+    let path = crate::paths::of_item(shown);
     quote! {
         #(#conditions)*
         #[allow(private_interfaces, dead_code, unreachable_pub)]
@@ -379,7 +380,7 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[Hook]) -> Token
             impl ::actinic::__private::ActorClass for #class {
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Handle = #handle;
-                const NAME: &'static str = ::std::concat!(::std::module_path!(), "::", #shown);
+                const NAME: &'static str = #path;
                 const IS_ENTITY: bool = <#handle>::__IS_ENTITY;
                 const HAS_ARBITER: bool = <#handle>::__HAS_ARBITER;
                 const IS_IN_PROCESS: bool = #is_in_process;

@@ -175,6 +175,7 @@ fn has_skipped_fields(state: &Item) -> bool {
 /// `of(key)`, the traits of an entity class, and its registration.
 fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) -> Result<TokenStream> {
     let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
+    let module = crate::paths::of_module();
     let stored_name = arguments.text("entity_name")?.unwrap_or_else(|| name.to_string());
     let durable = match (is_durable, arguments.find("movable")) {
         (true, _) => quote_spanned!(name.span()=> .durable::<#name>(#skips)),
@@ -205,7 +206,7 @@ fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) ->
 
                 fn entity_type() -> &'static ::actinic::__private::EntityType {
                     static __TYPE: ::actinic::__private::EntityType =
-                        ::actinic::__private::EntityType::of::<#name>(#stored_name, ::std::module_path!(), || {
+                        ::actinic::__private::EntityType::of::<#name>(#stored_name, #module, || {
                             ::actinic::__private::EntitySettings::new(#options::__of_type().creation.options)
                                 #durable #set #upcast #upcast_event #table
                         });

@@ -244,12 +244,13 @@ fn implementation(
     };
     let id = known_id(&quote!(function_id));
     let clause = returned.data_clause(params);
+    let path = crate::paths::of_item(&shown);
     quote! {
         #[allow(trivial_bounds)]
         impl ::actinic::__private::Function for #name #clause {
             type Args = (#(::actinic::__private::Arg<#types>,)*);
             type Out = #output;
-            const NAME: &'static str = ::std::concat!(::std::module_path!(), "::", #shown);
+            const NAME: &'static str = #path;
             const SIGNATURE: &'static str = #text;
             const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
             const IS_ASYNC: bool = #computes_async;
@@ -315,6 +316,7 @@ fn split(
         &quote!(self),
         &quote!(::std::option::Option::Some(::std::sync::Arc::new(self.options))),
     );
+    let path = crate::paths::of_item(&shown);
     quote! {
         #[doc(hidden)]
         #[allow(non_camel_case_types, dead_code, missing_docs)]
@@ -346,7 +348,7 @@ fn split(
             {
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Out = #output;
-                const NAME: &'static str = ::std::concat!(::std::module_path!(), "::", #shown);
+                const NAME: &'static str = #path;
                 const SIGNATURE: &'static str = #text;
             const PLACE: &'static str = ::std::concat!(::std::file!(), ":", ::std::line!(), ":", ::std::column!());
                 const SPLITS: bool = true;

@@ -16,6 +16,7 @@ mod class;
 mod function;
 mod map;
 mod message;
+mod paths;
 mod signature;
 mod simulated;
 mod workflow;

@@ -223,7 +223,7 @@ fn documented_builds_work_without_libclang() {
     let mut found = Vec::new();
     for File { path: name, text } in pages() {
         for block in blocks(&text, "sh").into_iter().filter(|block| !block.contains("make setup")) {
-            let builds = block.lines().filter(|line| line.contains("cargo build") || line.contains("cargo run"));
+            let builds = block.lines().filter(|line| line.contains("cargo ") && line.contains("-p actinic "));
             let unprepared = builds.filter(|line| !line.contains("--no-default-features"));
             found.extend(unprepared.map(|line| format!("{name}: {line}")));
         }

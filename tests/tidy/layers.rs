@@ -1,4 +1,4 @@
-//! Checks the layers of `src` and within the engine's crates: a folder imports only from folders below it.
+//! Checks the layers of `src/core` and within the engine's crates: a folder imports only from folders below it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +21,7 @@ const ENGINE: [&[&str]; 13] = [
     &[
         "at_exit",
         "before_main",
+        "call_policy",
         "file_lock",
         "format",
         "gpus",
@@ -33,13 +34,14 @@ const ENGINE: [&[&str]; 13] = [
         "text",
         "thread_safe",
         "ticks",
+        "worker_process",
     ],
 ];
 
-/// The same for `src`.
+/// The same for `src/core`.
 const API: [&[&str]; 17] = [
     &["dependency", "library"],
-    &["async_hooks", "bin", "web", "collective", "metrics", "service", "simulation"],
+    &["async_hooks", "web", "collective", "metrics", "service", "simulation"],
     &["cluster"],
     &["builder"],
     &["dashboard"],
@@ -58,23 +60,22 @@ const API: [&[&str]; 17] = [
 ];
 
 /// The same for the core worker. Modules that are joined by `+` form one part, and may import each other.
-const CORE_WORKER: [&[&str]; 16] = [
+const CORE_WORKER: [&[&str]; 15] = [
     &["dispatch", "events"],
     &["idle_monitor", "query_answers", "relayed", "stuck", "checkpoints"],
-    &["last_calls"],
     &["actors+held_answers+task_receiver+task_replies+task_runner", "links", "withdrawn_calls"],
     &["actor_client"],
     &["streams+submitted_task+task_submitter"],
     &["ended_parents"],
     &["lineage"],
-    &["queries", "received_args"],
+    &["queries"],
     &["serialize"],
     &["objects", "reference_table"],
     &["fingerprints", "neighbours"],
     &["peer_connections+ports+remote_connections", "job_outcome", "placement_groups", "user_code"],
-    &["connect+log_output+node_link"],
+    &["connect+log_output+node_link+shard_links"],
     &["poller"],
-    &["blocked_detector", "next_work", "reference_counter", "task_class", "worker_process"],
+    &["blocked_detector", "next_work", "reference_counter", "task_class"],
 ];
 
 /// The module of the crate in `folder` to which a file belongs.
@@ -171,5 +172,5 @@ fn folders_of_the_engine_import_only_from_lower_layers() {
 
 #[test]
 fn folders_of_the_api_import_only_from_lower_layers() {
-    check_crate("src/", &API);
+    check_crate("src/core/", &API);
 }

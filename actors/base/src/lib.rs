@@ -5,6 +5,7 @@
 
 pub mod at_exit;
 pub mod before_main;
+pub mod call_policy;
 pub mod collective;
 pub mod data;
 pub mod environment;
@@ -34,6 +35,7 @@ pub mod text;
 mod thread_safe;
 pub mod ticks;
 pub mod type_names;
+pub mod worker_process;
 
 pub use self::sync::{Backoff, BriefMutex};
 pub use actinic_gcs::sorted;

@@ -1,6 +1,6 @@
-//! Log events with the path under which `actinic-actors` exports their module.
+//! Log events and names with the path under which `actinic-actors` or `actinic` exports their module.
 //!
-//! A program's filter, such as `actinic_actors::node=debug`, must not depend on the crate that contains the module.
+//! A program's filter, such as `actinic_actors::node=debug`, must not depend on the crate that contains the module. Nor must an id.
 
 /// `log!(warn, ..)` is `tracing::warn!(..)` with that target.
 #[macro_export]
@@ -13,23 +13,51 @@ macro_rules! log {
 /// The target of the current module, as a constant.
 #[macro_export]
 macro_rules! log_target {
-    () => {{
-        const PATH: &str = module_path!();
-        const TARGET: &str = $crate::log_target::text(&$crate::log_target::padded::<{ PATH.len() }>(PATH));
-        TARGET
+    () => {
+        $crate::exported_path!(module_path!())
+    };
+}
+
+/// A constant path, with the name of the crate that exports it.
+#[macro_export]
+macro_rules! exported_path {
+    ($path:expr) => {{
+        const PATH: &str = $path;
+        const EXPORTED: &str = $crate::log_target::text(&$crate::log_target::padded::<{ PATH.len() }>(PATH));
+        EXPORTED
     }};
 }
 
-/// `path`, with `actinic_actors` as the name of its crate, and spaces up to its former length.
+const fn starts_with(text: &str, start: &str) -> bool {
+    match text.as_bytes().split_at_checked(start.len()) {
+        Some((first, _)) => first.eq_ignore_ascii_case(start.as_bytes()),
+        None => false,
+    }
+}
+
+/// The name under which the crate of a path is exported, and the rest of the path.
+const fn split(path: &str) -> (&str, &[u8]) {
+    let mut rest = path.as_bytes();
+    let exported = if starts_with(path, "actinic_core") {
+        "actinic"
+    } else if starts_with(path, "actinic_actors") {
+        "actinic_actors"
+    } else {
+        return ("", rest);
+    };
+    while let [b'_' | b'a'..=b'z', later @ ..] = rest {
+        rest = later;
+    }
+    (exported, rest)
+}
+
+/// The exported form of `path`, with spaces up to its former length.
 #[must_use]
 pub const fn padded<const LEN: usize>(path: &str) -> [u8; LEN] {
-    let (engine, mut module) = path.as_bytes().split_at("actinic_actors".len());
-    while let [b'_' | b'a'..=b'z', rest @ ..] = module {
-        module = rest;
-    }
+    let (name, module) = split(path);
     let mut bytes = [b' '; LEN];
-    let (start, rest) = bytes.split_at_mut(engine.len());
-    start.copy_from_slice(engine);
+    let (start, rest) = bytes.split_at_mut(name.len());
+    start.copy_from_slice(name.as_bytes());
     rest.split_at_mut(module.len()).0.copy_from_slice(module);
     bytes
 }
@@ -45,5 +73,7 @@ mod tests {
     #[test]
     fn a_target_is_the_exported_path_of_its_module() {
         assert_eq!(log_target!(), "actinic_actors::log_target::tests");
+        assert_eq!(exported_path!("actinic_core::util::Queue"), "actinic::util::Queue");
+        assert_eq!(exported_path!("shop::Cart"), "shop::Cart");
     }
 }

@@ -1,14 +1,15 @@
 //! The names of types, as identities in stored data and between processes.
 //!
 //! The ids of classes and methods derive from such names. Stored data calls the engine's types `actinic_actors::..`, whichever of
-//! its crates defines them. A detached `Stack<Tensor<f32>>` is found only under that name.
+//! its crates defines them. A detached `Stack<Tensor<f32>>` is found only under that name. It calls the types of `actinic-core`
+//! `actinic::..`.
 
 use parking_lot::Mutex;
 
 use crate::sorted::SortedMap;
 
 /// Parts of names, each with the form that it has in stored data.
-const RENAMES: [(&str, &str); 8] = [
+const RENAMES: [(&str, &str); 9] = [
     ("actinic_actors_base::", "actinic_actors::"),
     ("actinic_actors_engine::", "actinic_actors::"),
     ("actinic_actors_entities::", "actinic_actors::"),
@@ -17,9 +18,10 @@ const RENAMES: [(&str, &str); 8] = [
     ("actinic_actors_wire::", "actinic_actors::"),
     ("actinic_actors_worker::", "actinic_actors::"),
     ("actinic_actors::collective::CollectiveError", "actinic::collective::CollectiveError"),
+    ("actinic_core::", "actinic::"),
 ];
 
-/// As [`std::any::type_name`], with `actinic_actors` for each crate of the engine.
+/// As [`std::any::type_name`], with the names of the crates that stored data has.
 #[must_use]
 pub fn type_name<T: ?Sized>() -> &'static str {
     stable(std::any::type_name::<T>())
@@ -28,7 +30,7 @@ pub fn type_name<T: ?Sized>() -> &'static str {
 fn stable(name: &'static str) -> &'static str {
     /// At most one entry for each type of the program.
     static RENAMED: Mutex<SortedMap<&str, &str>> = Mutex::new(SortedMap::new());
-    if !name.contains("actinic_actors_") {
+    if !name.contains("actinic_actors_") && !name.contains("actinic_core::") {
         return name;
     }
     let rename = |name: String, (now, stored): &(&str, &str)| name.replace(now, stored);
@@ -45,6 +47,7 @@ mod tests {
     fn types_of_the_engine_have_the_name_of_one_crate() {
         assert_eq!(type_name::<[Tensor<f32>]>(), "[actinic_actors::data::tensor::Tensor<f32>]");
         assert_eq!(type_name::<(Exit, Exit)>().matches("actinic_actors::supervision::").count(), 2);
+        assert_eq!(stable("Pool<actinic_core::object_ref::ObjectRef<u8>>"), "Pool<actinic::object_ref::ObjectRef<u8>>");
         assert_eq!(stable("actinic_actors_demo::Cart"), "actinic_actors_demo::Cart");
     }
 }

@@ -30,12 +30,11 @@ use std::collections::BTreeMap;
 use actinic_gcs::{NodeId, ResourceSet};
 
 pub use self::core::AutoscalerCore;
+pub use crate::protocol::INSTANCE_LABEL;
 use crate::state::demand::NodeDemand;
 
 /// The label with the name of a node's kind.
 pub const KIND_LABEL: &str = "actinic/kind";
-/// The label with the name of a node's instance.
-pub const INSTANCE_LABEL: &str = "actinic/instance";
 
 /// A kind as its user declares it. The first node that joins corrects the resources and labels.
 #[derive(Clone, Debug, Default)]

@@ -56,7 +56,6 @@ mod lifecycle;
 mod local_listener;
 pub mod local_scheduler;
 pub mod log_file;
-pub mod machine;
 mod members;
 mod memory_monitor;
 pub mod object_manager;
@@ -103,10 +102,9 @@ use self::{
     worker_pool::WorkerPoolEvent,
 };
 pub use self::{
-    address::{own_address, Misadvertised},
+    address::Misadvertised,
     cluster_view::ClusterView,
     credentials::NodeTls,
-    detect::machine_memory,
     error::NodeError,
     gcs_membership::GcsMembers,
     settings::{check_name, check_resource, check_text, NodeOptions, NodeSettings, WorkerLimits},

@@ -12,8 +12,9 @@ use actinic_actors::{
         server::{AdminReply, AdminRequest},
     },
     net::{
-        frame::{preamble, HandshakeReply, Membership, NodeSessionRequest, Purpose, Refusal, PROTOCOL_VERSION},
+        frame::{preamble, HandshakeReply, NodeSessionRequest, Purpose, Refusal, PROTOCOL_VERSION},
         tls::{Identity, JoinToken},
+        Membership,
     },
     node::{worker_pool::Role, NodeSettings, WorkerLimits},
     options::{OverflowPolicy, SchedulingStrategy},

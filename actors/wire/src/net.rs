@@ -37,29 +37,50 @@
 //! | unsent data for a client of the control store | 64 MiB of changes, 1 GiB of replies |
 //! | log lines about refused connections | 20 a minute; further ones are counted |
 
+#[cfg(feature = "cluster")]
 pub mod blocking;
+#[cfg(feature = "cluster")]
 pub mod connection;
+#[cfg(feature = "tls")]
 mod error;
+#[cfg(feature = "cluster")]
 mod fetch_identity;
 pub mod foreign_socket;
 pub mod frame;
+#[cfg(feature = "tls")]
 pub mod frame_reader;
+#[cfg(feature = "tls")]
 pub mod frame_writer;
+#[cfg(feature = "tls")]
 pub mod handshake;
+#[cfg(feature = "tls")]
+mod membership;
+pub mod own_address;
+#[cfg(feature = "tls")]
 pub mod pending_handshakes;
+#[cfg(feature = "tls")]
 pub mod proof;
+#[cfg(feature = "cluster")]
 pub mod rejection_log;
+#[cfg(feature = "cluster")]
 pub mod session;
+#[cfg(feature = "tls")]
 pub mod stream;
+#[cfg(feature = "tls")]
 pub mod tls;
 
 use std::time::Duration;
 
-pub use self::handshake::is_beyond_loopback;
+pub use self::frame::{Refusal, Token};
+#[cfg(feature = "tls")]
 pub use self::{
     error::{NetError, ServerError},
+    handshake::is_beyond_loopback,
+    membership::Membership,
+};
+#[cfg(feature = "cluster")]
+pub use self::{
     fetch_identity::{ask_identity, connect},
-    frame::{Membership, Refusal, Token},
     rejection_log::RejectedCaller,
 };
 

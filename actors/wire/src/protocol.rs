@@ -13,22 +13,26 @@
 
 use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc};
 
-use actinic_gcs::{
-    spec::LabelSelector, ActorId, FunctionId, JobId, NodeId, ObjectId, PlacementGroupId, ResourceSet, TaskId, WorkerId,
-};
+use actinic_gcs::{spec::LabelSelector, FunctionId, JobId, NodeId, ObjectId, ResourceSet, TaskId, WorkerId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 mod actor;
 mod checkpoint;
+#[cfg(feature = "cluster")]
 pub mod compact;
 pub mod hello;
+#[cfg(feature = "cluster")]
+mod hello_reply;
 mod label_match;
+#[cfg(feature = "cluster")]
+mod messages;
 pub mod node;
 pub mod objects;
 mod output;
 pub mod placement_groups;
 mod query;
+#[cfg(feature = "cluster")]
 pub mod run_dir;
 mod trace;
 mod value;
@@ -42,25 +46,28 @@ pub use self::{
         SavedAnswers, StateUpdate, SupervisorCommand, ANSWERS_BYTES_MAX, ANSWERS_MAX, LOG_BYTES_MAX,
     },
     checkpoint::CheckpointHeader,
-    hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},
+    hello::{anonymous_namespace, is_anonymous, Caller, Hello, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},
     node::{
-        Adoption, ClusterStatus, DrainMessage, GcsStatus, InheritedPriority, NodeLoad, NodeStatus, NodeToNode,
-        ReplicaReport, SpilledDemand, SpreadMessage,
+        Adoption, ClusterStatus, DrainMessage, GcsStatus, InheritedPriority, NodeLoad, NodeStatus, ReplicaReport,
+        SpilledDemand, SpreadMessage,
     },
     output::WorkerOutput,
     query::{CancelMode, DrainStep, LeftWork, Query, QueryResult, TaskCount, WorkReport},
     trace::{Surroundings, TraceContext},
     value::{BequeathedCall, Bequest, Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
-use self::{
-    objects::{ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate},
-    placement_groups::{PlacementGroupMessage, PlacementGroupRequest, PlacementGroupUpdate},
-    workload::Workload,
+#[cfg(feature = "cluster")]
+pub use self::{
+    hello_reply::HelloReply,
+    messages::{relay_bytes_max, NodeToNode, NodeToWorker, StateMessage, WorkerToNode, WorkerToWorker},
 };
-use crate::{error::TaskError, net::connection::OUTGOING_BYTES_MAX, options::SchedulingStrategy, recent::Recent};
+use self::{objects::ObjectFigures, workload::Workload};
+use crate::{error::TaskError, options::SchedulingStrategy, recent::Recent};
 
 /// The worker number of a node's `ActorManager`.
 pub const MANAGER: WorkerId = WorkerId(0);
+/// The label with the name of the instance on which the autoscaler has started a node.
+pub const INSTANCE_LABEL: &str = "actinic/instance";
 /// Number of ended processes that are remembered. Messages arrive seconds late at most.
 const DEAD_PROCESSES_MAX: usize = 4_096;
 
@@ -250,272 +257,6 @@ pub enum LeaseEnd {
     Abandoned,
 }
 
-/// From a driver or worker to its node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum WorkerToNode {
-    /// Requests leases.
-    Demand(Demand),
-    /// Returns a lease.
-    Return(LeaseId, LeaseEnd),
-    /// Sent by a driver before it exits: forward everything that its workers have written so far. Each node replies with
-    /// [`NodeToWorker::LogsFlushed`].
-    FlushLogs,
-    /// The reply to [`NodeToWorker::MayExit`].
-    MayExit {
-        /// The number in the question.
-        question: u64,
-        /// False while the worker has objects, references or placement groups that are in use, or unfinished tasks.
-        may: bool,
-    },
-    /// The worker is ready for tasks.
-    Ready {
-        /// The TCP address for processes of other nodes.
-        address: Option<String>,
-    },
-    /// Creates or removes a placement group.
-    Group(PlacementGroupRequest),
-    /// All tasks under this lease are blocked, so the node can lend the lease's CPUs.
-    Blocked(LeaseId),
-    /// Tasks under this lease run again.
-    Unblocked(LeaseId),
-    /// A retired worker no longer uses the resources of its last lease.
-    Vacated,
-    /// The reply to [`NodeToWorker::Revoked`] if tasks still run, and no other process needs this worker.
-    Expendable(LeaseId),
-    /// The reply to [`NodeToWorker::Probe`] if the lease has had no task since the last one.
-    Quiet(LeaseId),
-    /// The reply to the next probe of a quiet lease, unless its owner has answered. The worker runs no more tasks under it.
-    Expired(LeaseId),
-    /// A message for a process without a direct connection.
-    Relay {
-        to: ProcessId,
-        /// An encoded [`WorkerToWorker`] message.
-        body: Bytes,
-        /// Whether a node may refuse it ([`WorkerToWorker::is_refusable`]).
-        is_refusable: bool,
-    },
-    /// A segment of a [session](crate::net::session) that has lost its TCP connection.
-    Segment {
-        to: ProcessId,
-        session: ConnectionId,
-        segment: Bytes,
-    },
-    Object(ObjectRequest),
-    /// A request to an actor manager.
-    Actor {
-        /// The node of that actor manager.
-        managing_node: NodeId,
-        request: ActorRequest,
-    },
-    /// A request of a caller for a detached actor, which another node may have taken over.
-    DetachedActor {
-        actor: ActorId,
-        /// The managing node in the caller's handle.
-        managing_node: NodeId,
-        request: ActorRequest,
-    },
-    /// The reply to [`NodeToWorker::NodeDied`]: the tasks and calls in flight to this node count as lost.
-    LossConfirmed(NodeId),
-    State(StateMessage),
-    /// The sender has a direct connection to a process of this other node, and needs the notice of its end.
-    Uses(NodeId),
-    /// User code of the sender does not end: kill the sender, for this reason.
-    Stuck(String),
-}
-
-/// From a node to one of its drivers or workers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum NodeToWorker {
-    /// The connection is accepted.
-    Accepted(Box<HelloReply>),
-    /// The connection is refused, for this reason.
-    Refused(String),
-    /// A lease was granted.
-    Granted {
-        class: ClassId,
-        lease: LeaseId,
-        worker: ProcessId,
-        /// Addresses for a direct connection to the worker.
-        endpoints: Endpoints,
-        /// Indices of the GPUs assigned to the lease.
-        gpus: Vec<u32>,
-        /// Whether its CPUs are lent by other leases, so that none is free.
-        are_cpus_lent: bool,
-    },
-    /// Asks a worker that has been idle for long whether it may exit.
-    MayExit {
-        /// The reply repeats this number.
-        question: u64,
-        /// Whether the worker's actor has ended, or the owner of its task was lost. Then the tasks and calls that still run there do
-        /// not matter. Those that the worker has submitted itself do.
-        retired: bool,
-    },
-    /// The node needs the lease back. Tasks that were already sent to its worker may finish.
-    Recall(LeaseId),
-    /// To the worker of a lease: its placement group was removed, so its tasks must end.
-    Revoked(LeaseId),
-    /// To the worker of a lease: another job claims its resources. The tasks that the worker submits need leases of their own.
-    Yield(LeaseId),
-    /// Checks whether a lease for tasks is in use.
-    Probe(LeaseId),
-    /// A lease of this process is quiet. The process answers its worker with [`WorkerToWorker::KeepLease`].
-    ProbeOwner {
-        lease: LeaseId,
-        worker: ProcessId,
-    },
-    /// A node lacks resources for a class for which it has granted the owner no lease yet, while the owner holds other leases
-    /// there.
-    ResourceShortage {
-        class: ClassId,
-        node: NodeId,
-        /// The resources missing for one more lease.
-        lacking: ResourceSet,
-    },
-    /// These nodes have room for tasks of a class that is to be spread.
-    SpreadNodes {
-        /// Which class.
-        class: ClassId,
-        /// Which nodes.
-        nodes: Vec<NodeId>,
-    },
-    /// No node can ever run the tasks of this class.
-    Infeasible {
-        class: ClassId,
-        reason: String,
-    },
-    /// The state of a placement group that the receiver created.
-    Group(PlacementGroupId, PlacementGroupUpdate),
-    /// No node of the cluster can run the tasks of this class at present.
-    Unschedulable {
-        class: ClassId,
-        /// Names the demand and the resources of the cluster.
-        reason: String,
-    },
-    /// No node of the cluster can run an actor at present that the receiver created.
-    ActorUnschedulable {
-        actor: ActorId,
-        /// Names the demand and the resources of the cluster.
-        reason: String,
-    },
-    /// A process has ended, and all leases on it with it.
-    ProcessDied {
-        process: ProcessId,
-        reason: String,
-    },
-    /// A session of the node is suspended, so messages can be late by [`DELAY_MS_MAX`](crate::net::session::DELAY_MS_MAX).
-    SessionSuspended,
-    /// A node has ended, and all its processes with it.
-    NodeDied {
-        node: NodeId,
-        reason: String,
-    },
-    /// A message from another process, relayed by nodes.
-    Relay {
-        from: ProcessId,
-        /// An encoded [`WorkerToWorker`] message.
-        body: Bytes,
-        /// Whether a node may refuse it ([`WorkerToWorker::is_refusable`]).
-        is_refusable: bool,
-    },
-    /// A [`WorkerToNode::Segment`] of another process.
-    Segment {
-        from: ProcessId,
-        session: ConnectionId,
-        segment: Bytes,
-    },
-    /// A node had no room for a message of the receiver to another process.
-    NotRelayed {
-        to: ProcessId,
-        /// The message.
-        body: Bytes,
-    },
-    /// Output of one of the job's workers.
-    Output(Box<WorkerOutput>),
-    /// A node has forwarded all output of this driver's workers.
-    LogsFlushed {
-        /// The node that replies.
-        by: NodeId,
-        /// The other nodes that will reply; set by the driver's own node only.
-        others: Option<Vec<NodeId>>,
-    },
-    Status(Box<ClusterStatus>),
-    Object(ObjectUpdate),
-    /// Create this actor in the receiving worker.
-    Host(Box<HostActor>),
-    /// The managing node has a checkpoint of an actor that this worker hosts, so answers need not wait for it.
-    CheckpointSaved {
-        actor: ActorId,
-        /// The number of calls that it includes.
-        calls: u64,
-    },
-    /// End an actor that this worker hosts.
-    EndActor {
-        actor: ActorId,
-        reason: String,
-        /// Whether pending calls run before the actor ends.
-        drain: bool,
-    },
-    /// The location of an actor to which the receiver has a handle.
-    Actor {
-        actor: ActorId,
-        place: ActorStatus,
-    },
-    /// The sender now manages a detached actor that this worker hosts. The worker repeats reports that may have been lost.
-    TakeOver {
-        actor: ActorId,
-        lease: LeaseId,
-    },
-    /// End the detached actor with this lease without answers to its callers, since it may restart elsewhere.
-    AbandonActor(LeaseId),
-    ActorNotice(ActorId, ActorNotice),
-    /// To an actor manager: the node of this lease is drained, so its actor must move. To a worker without a lease: the node is
-    /// drained, so other processes must take over its objects. Older releases ignore that.
-    Vacate(LeaseId),
-    State(StateMessage),
-}
-
-/// A message of the [state API](crate::state). Its contents stay encoded until a thread has time for them.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum StateMessage {
-    Request {
-        number: u64,
-        want: Bytes,
-    },
-    /// The answer to the request with this number.
-    Report {
-        number: u64,
-        report: Bytes,
-    },
-    /// From a process to its node.
-    Batch(Bytes),
-}
-
-/// Unsent bytes to a process or node, beyond which the output of workers is dropped. It must not displace other messages.
-const OUTPUT_BYTES_MAX: usize = 64 << 20;
-
-impl NodeToWorker {
-    /// The message is refused if more bytes than this are unsent. The receiver may wait for any other message, so these always have
-    /// room.
-    #[must_use]
-    pub fn queued_bytes_max(&self) -> usize {
-        match self {
-            Self::Output(_) => OUTPUT_BYTES_MAX,
-            Self::Relay { is_refusable, .. } => relay_bytes_max(*is_refusable),
-            _ => usize::MAX,
-        }
-    }
-}
-
-/// The limit of the unsent bytes before a message between two processes.
-#[must_use]
-pub fn relay_bytes_max(is_refusable: bool) -> usize {
-    if is_refusable {
-        OUTGOING_BYTES_MAX
-    } else {
-        usize::MAX
-    }
-}
-
 /// A task or an actor call, as sent to a worker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunTask {
@@ -605,150 +346,4 @@ pub struct StreamCredit {
     /// For a repeatable stream: the hash of the delivered items.
     #[serde(default)]
     pub digest: Option<u64>,
-}
-
-/// Between two drivers or workers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum WorkerToWorker {
-    /// Run a task under this lease.
-    Run(LeaseId, Box<RunTask>),
-    /// A task has finished.
-    Done {
-        lease: LeaseId,
-        task: TaskId,
-        /// Run time in microseconds.
-        ran_us: u64,
-        /// One for each object that the task returns, in order.
-        outcomes: Vec<WireOutcome>,
-    },
-    /// To the worker of a streaming task.
-    Credit(TaskId, StreamCredit),
-    /// An item of a streaming task.
-    Item {
-        task: TaskId,
-        index: u32,
-        outcome: WireOutcome,
-        /// For a repeatable stream: the hash of all items up to this one.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        digest: Option<u64>,
-    },
-    /// Drop the task if it has not started; otherwise request its cancellation.
-    Cancel(TaskId),
-    /// A task of the receiver is about to end, and tasks that it has submitted are not done. [`WorkerToWorker::Cancel`] reaches them
-    /// here.
-    HasChildren(TaskId),
-    /// Run a method of an actor.
-    Call(ActorId, Box<RunTask>),
-    /// A call has finished.
-    Answer {
-        actor: ActorId,
-        task: TaskId,
-        /// One for each object that the call returns, in order.
-        outcomes: Vec<WireOutcome>,
-    },
-    /// The answer to a call that did not run because the actor had ended.
-    ActorDied {
-        actor: ActorId,
-        task: TaskId,
-        /// Why the actor ended.
-        reason: String,
-    },
-    /// Drop an actor's state and build it again, for this reason.
-    RestartActor(ActorId, String),
-    /// The sender shuts down: end those of these calls that have not started.
-    WithdrawCalls(ActorId, Vec<TaskId>),
-    /// The owner requests tasks back that have not started, to run them elsewhere.
-    StealTasks {
-        /// The lease under which they were sent.
-        lease: LeaseId,
-        tasks: Vec<TaskId>,
-    },
-    /// The reply to [`WorkerToWorker::StealTasks`]: these tasks have not started, and will not start at the sender.
-    TasksStolen {
-        /// The lease under which they were sent.
-        lease: LeaseId,
-        tasks: Vec<TaskId>,
-    },
-    /// This lease has lent its CPUs for a while, so it may not get them back.
-    LongLoan(LeaseId),
-    /// The owner of a probed lease is responsive, so the lease must not expire. It may still encode a task.
-    KeepLease(LeaseId),
-    /// All tasks that the sender has under this lease wait at an `await`, so it can run more of them.
-    WaitingTasks {
-        lease: LeaseId,
-        /// Their number. Zero if some continue.
-        count: u32,
-    },
-    /// The sender has closed these connections. Messages in flight on them are lost.
-    ConnectionsClosed(Vec<ConnectionId>),
-    /// Requests the value of an object; [`WorkerToWorker::Object`] follows as soon as the value exists.
-    Fetch(ObjectId),
-    /// The process from which the sender borrowed its reference has ended. The owner keeps the object until the sender releases it.
-    Borrow(ObjectId),
-    /// The sender releases references that the receiver passed to it.
-    Release {
-        object: ObjectId,
-        /// The number of references. Zero goes the other way: the sender is about to leave a drained node, and offers the object.
-        count: u32,
-    },
-    /// The value or error of a requested object.
-    Object { id: ObjectId, outcome: WireOutcome },
-    /// To the owner: the sender cannot read the object. Answered by [`WorkerToWorker::Recovered`].
-    Recover { stored: StoredId, object: ObjectId },
-    /// The object as it was computed again, or its error. Nothing if a copy of the object exists.
-    Recovered { stored: StoredId, outcome: Result<Option<WireValue>, TaskError> },
-    /// To the process that has lent an object: its owner has ended. Answered by [`WorkerToWorker::Orphan`].
-    FetchOrphan(ObjectId),
-    /// The value of the object that replaces an orphan, or an error.
-    Orphan { id: ObjectId, outcome: WireOutcome },
-    /// A query about objects of the receiver, answered immediately with [`WorkerToWorker::QueryResult`].
-    Query {
-        /// Repeated in the answer.
-        number: u64,
-        query: Query,
-    },
-    QueryResult {
-        /// The number in the query.
-        number: u64,
-        result: QueryResult,
-    },
-    /// As [`WorkerToWorker::Cancel`] for a function. If it does not end, its process does.
-    ForceCancel(TaskId),
-    /// As [`WorkerToWorker::Cancel`] for a function, since its caller has left. Its worker has the same executable.
-    CallerLeft(TaskId),
-    /// The host of an actor is about to end, and has not started these calls. They can be sent to the next one.
-    NotStarted(ActorId, Vec<TaskId>),
-    /// Precedes a result that refers to the object. Only for the owner of a function, which has the same executable.
-    Bequest(Box<Bequest>),
-    /// The reply to the offer of an object: the number of references that the sender has from the receiver. Zero if the sender still
-    /// needs the receiver.
-    TakenOver { object: ObjectId, count: u32 },
-    /// This function of the receiver has returned no reference, and tasks that it has submitted are not done. They would be lost
-    /// with the sender. `None` follows when all are done. Only for the owner of a function, which has the same executable.
-    UnreturnedChildren(Option<String>),
-}
-
-impl WorkerToWorker {
-    /// Whether the message can be refused if the receiver reads nothing for long: it brings work. Without any other message the
-    /// receiver would wait for ever, or keep an object.
-    #[must_use]
-    pub fn is_refusable(&self) -> bool {
-        matches!(self, Self::Run(..) | Self::Call(..))
-    }
-
-    /// The encoded values inside the message.
-    #[must_use]
-    pub fn values(&self) -> Vec<&WireValue> {
-        let outcomes = match self {
-            Self::Run(_, run) | Self::Call(_, run) => return run.args.iter().flat_map(WireArg::values).collect(),
-            Self::Done { outcomes, .. } | Self::Answer { outcomes, .. } => outcomes.as_slice(),
-            Self::Object { outcome, .. } | Self::Orphan { outcome, .. } | Self::Item { outcome, .. } => {
-                std::slice::from_ref(outcome)
-            }
-            Self::Bequest(bequest) => return bequest.values().collect(),
-            Self::Recovered { outcome, .. } => return outcome.iter().flatten().collect(),
-            _ => &[],
-        };
-        outcomes.iter().flatten().collect()
-    }
 }

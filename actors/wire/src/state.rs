@@ -12,9 +12,11 @@
 //! - No decision of the runtime depends on these records. They are dropped under load, and the dropped ones are counted.
 
 pub mod archive;
+#[cfg(feature = "cluster")]
 pub mod dashboard_access;
 pub mod demand;
 pub mod history;
+pub mod machine;
 pub mod metrics;
 pub mod query;
 pub mod report;

@@ -50,7 +50,6 @@ mod fingerprints;
 pub mod held_answers;
 mod idle_monitor;
 mod job_outcome;
-pub mod last_calls;
 pub mod lineage;
 mod links;
 mod log_output;
@@ -64,12 +63,12 @@ pub mod poller;
 mod ports;
 mod queries;
 mod query_answers;
-mod received_args;
 pub mod reference_counter;
 mod reference_table;
 mod relayed;
 pub mod remote_connections;
 mod serialize;
+mod shard_links;
 mod streams;
 mod stuck;
 mod submitted_task;
@@ -80,7 +79,6 @@ mod task_runner;
 pub mod task_submitter;
 pub mod user_code;
 mod withdrawn_calls;
-pub mod worker_process;
 
 use std::{
     any::Any,
@@ -88,7 +86,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{ActorId, FunctionId, ObjectId, Quantity, TaskId};
+use actinic_gcs::{spec::JobOutcome, ActorId, FunctionId, ObjectId, Quantity, TaskId};
 use bytes::Bytes;
 
 use self::{
@@ -115,13 +113,14 @@ use crate::{
     data::codec::Parts,
     error::TaskError,
     protocol::{
-        waits::WaitPoint, ActorRequest, ExitReport, HostActor, LeaseId, ProcessId, RunTask, StateMessage, StateUpdate,
-        SupervisorCommand, WorkerToNode,
+        waits::WaitPoint, ActorRequest, ExitReport, HostActor, LeaseId, LeftWork, ProcessId, Query, QueryResult,
+        StateMessage, StateUpdate, SupervisorCommand, WorkerToNode,
     },
     runtime::{
         actor::AnyActor,
         cluster_port::{ClusterPort, ConnectionPoller},
         engine::Engine,
+        received::Importer,
         references::BorrowedRef,
         shutdown,
         slot::Latch,
@@ -137,20 +136,16 @@ use crate::{
 pub use crate::runtime::cluster_port::disconnected;
 
 pub use self::{
-    actors::{CallImporter, Classes, DirectImporter, StateSaver},
+    actors::{Classes, StateSaver},
     connect::{ask, node_of, ConnectError, DriverInfo, NodeConnection},
     fingerprints::FingerprintHasher,
     placement_groups::OnPlaced,
     queries::NoAnswer,
-    received_args::{EncodedArg, ReceivedArg, ReceivedArgs},
-    serialize::{PeerEncoder, ReceivedTask},
+    serialize::PeerEncoder,
 };
 
 /// Unsent bytes to the node, beyond which task events are dropped.
 const BATCHES_BYTES_MAX: usize = 64 << 20;
-/// Decodes a received task of one remote function.
-pub type Importer = fn(ReceivedArgs<'_>, RunTask) -> Result<ReceivedTask, TaskError>;
-
 /// Decodes an actor of one class and starts it in this process.
 pub type ActorImporter = fn(&Arc<CoreWorker>, HostActor) -> Result<(), TaskError>;
 
@@ -201,11 +196,6 @@ impl ConnectionPoller for CoreWorker {
         self.peers.poller().tick()
     }
 
-    fn gcs_addresses(&self, shard: usize) -> Vec<String> {
-        let replicas = self.link.status().ok().and_then(|status| status.gcs.shards.into_iter().nth(shard));
-        replicas.into_iter().flatten().map(|(address, _)| address).collect()
-    }
-
     fn wake_poller(&self) {
         self.peers.poller().wake();
     }
@@ -253,6 +243,27 @@ impl ClusterPort for CoreWorker {
 
     fn finish_job(&self, until: Instant) {
         Self::finish_job(self, until);
+    }
+
+    fn fail_job(&self, message: String) {
+        job_outcome::end(&self.link, JobOutcome::Failed { message });
+    }
+
+    fn left_in_workers(&self) -> Vec<LeftWork> {
+        let Some(job) = self.link.engine().map(|engine| engine.config.job) else { return Vec::new() };
+        let mut reports = self.reports_of_others(job, None, self.known_processes());
+        reports.retain(|(_, report)| report.as_ref().is_some_and(|report| report.is_busy));
+        let queries: Vec<_> = reports.into_iter().map(|(worker, _)| (worker, Query::LastCalls)).collect();
+        let left = |answer| if let Some(QueryResult::LastCalls(left)) = answer { Some(*left) } else { None };
+        self.queries.query(&queries).into_iter().filter_map(left).collect()
+    }
+
+    fn outlives_job(&self, actor: ActorId) -> bool {
+        self.actors.outlives_job(actor)
+    }
+
+    fn has_lost_node(&self) -> bool {
+        self.link.is_gone()
     }
 
     fn submit(self: Arc<Self>, task: Arc<dyn Task>) {
@@ -537,7 +548,7 @@ impl CoreWorker {
         crate::store::reclaim();
         if !self.link.is_driver {
             crate::log!(info, reason, "the node has ended; this worker exits");
-            worker_process::end_own_group();
+            crate::worker_process::end_own_group();
             std::process::exit(0);
         }
         crate::log!(error, reason, "the node has ended");

@@ -46,11 +46,13 @@ pub(crate) enum Source {
     Invalid(String),
 }
 
+type Start = dyn Fn(&Keepers) -> Result<Map> + Send + Sync;
+
 /// A function of the program.
 #[derive(Clone)]
 pub(crate) struct Function {
     /// Prepares it for one run. What it starts ends with the last clone of the result.
-    pub(crate) start: Arc<dyn Fn(&Keepers) -> Result<Map> + Send + Sync>,
+    pub(crate) start: Arc<Start>,
     pub(crate) batching: Batching,
 }
 

@@ -35,8 +35,9 @@ pub(crate) fn lines(file: &str) -> Result<BTreeSet<String>, Box<dyn Error>> {
     Ok(lines.into_iter().map(in_one_engine).collect())
 }
 
-/// Names the items of the engine's crates as `actinic-actors` exports them.
+/// Names the items of the engine's crates as `actinic-actors` exports them, and those of `actinic-core` as `actinic` does.
 fn in_one_engine(line: String) -> String {
+    let line = line.replace("actinic_core", "actinic");
     let line = line.replace("actinic_actors_supervision", "actinic_actors::supervision");
     let crates = ["base", "engine", "entities", "node", "wire", "worker"];
     crates.iter().fold(line, |line, name| line.replace(&format!("actinic_actors_{name}"), "actinic_actors"))

@@ -101,6 +101,12 @@ fn around(root: &str, path: &str, CgroupNames { bound, usage, cached, unwritten 
     whole.ancestors().take_while(|folder| folder.starts_with(root)).filter_map(of).collect()
 }
 
+/// Memory in bytes of this machine or of the cgroup around this process; 1 GiB if unknown.
+#[must_use]
+pub fn machine_memory() -> u64 {
+    bound_bytes().unwrap_or(1 << 30)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

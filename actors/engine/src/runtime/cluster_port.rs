@@ -18,7 +18,7 @@ use super::{
 use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
-    protocol::{waits::WaitPoint, ExitReport, LeaseId, ProcessId, StateUpdate, SupervisorCommand},
+    protocol::{waits::WaitPoint, ExitReport, LeaseId, LeftWork, ProcessId, StateUpdate, SupervisorCommand},
     state::Batch,
     supervision::Exit,
 };
@@ -33,9 +33,6 @@ pub trait ConnectionPoller: Send + Sync {
 
     /// Wakes the thread that polls.
     fn wake_poller(&self);
-
-    /// Requests the addresses of a shard of the control store from the node. It blocks.
-    fn gcs_addresses(&self, shard: usize) -> Vec<String>;
 
     /// Closes all connections.
     fn close(&self);
@@ -66,6 +63,18 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
 
     /// In a driver: ends its actors, waits for them until the deadline, and prints the last output of its workers.
     fn finish_job(&self, until: Instant);
+
+    /// In a driver: records that its job has failed.
+    fn fail_job(&self, message: String);
+
+    /// In a driver that returns: lets the busy workers of its job deliver their last calls, and returns what they have left. It blocks.
+    fn left_in_workers(&self) -> Vec<LeftWork>;
+
+    /// Whether an actor of another process outlives this job.
+    fn outlives_job(&self, actor: ActorId) -> bool;
+
+    /// Whether the connection to the node has ended for good.
+    fn has_lost_node(&self) -> bool;
 
     /// Submits a task to the workers of the cluster.
     fn submit(self: Arc<Self>, task: Arc<dyn Task>);

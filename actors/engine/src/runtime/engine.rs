@@ -99,12 +99,7 @@ pub enum GcsStorage {
     #[default]
     Memory,
     /// In the cluster.
-    Cluster {
-        /// The cluster with its join token.
-        membership: crate::net::Membership,
-        /// The addresses of each shard.
-        shards: Vec<Vec<String>>,
-    },
+    Cluster,
     /// In a folder. The next runtime finds user values, functions, events, and the history of jobs and actors there.
     #[cfg(feature = "rocksdb")]
     Folder {

@@ -6,7 +6,7 @@
 //! The control store is in memory unless a folder is named, since opening RocksDB takes longer than the rest of a
 //! start.
 
-#[cfg(feature = "rocksdb")]
+#[cfg_attr(not(feature = "rocksdb"), path = "start/no_disk.rs")]
 mod disk;
 mod message_system;
 mod pace;
@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{shard::ClientId, spec::JobOutcome};
+use actinic_gcs::{shard::ClientId, spec::JobOutcome, NodeId};
 use actix::prelude::*;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -29,15 +29,14 @@ use self::message_system::MessageSystem;
 use crate::{
     gcs::{
         client::{fresh_id, messages::Ask, GcsClient},
-        GcsShard, LinkSetup, ShardLink, ShardSetup,
+        MemoryShard,
     },
-    net::Membership,
     panics,
     reply::{self, ReplySender},
     runtime::{
         actor::AnyActor,
         context, drain,
-        engine::{Engine, EngineConfig, GcsStorage},
+        engine::{Engine, EngineConfig},
         resource_scheduler::ResourceScheduler,
         run_queue::RunQueue,
         shutdown,
@@ -73,6 +72,9 @@ pub enum StartError {
 
 crate::debug_as_sentence!(StartError);
 
+/// Starts the shards of a control store, or the links to them, on an arbiter and for this client.
+pub type StartShards = Box<dyn FnOnce(&ArbiterHandle, ClientId) -> Vec<Recipient<Ask>> + Send>;
+
 /// An engine that runs in this process. Dropping it shuts it down.
 pub struct RunningEngine {
     node: Arc<Engine>,
@@ -82,7 +84,6 @@ pub struct RunningEngine {
     messages: MessageSystem,
     /// Whether the shutdown has started.
     ends: AtomicBool,
-    #[cfg(feature = "rocksdb")]
     on_disk: Mutex<Option<disk::OnDisk>>,
 }
 
@@ -90,26 +91,38 @@ struct Started {
     system: System,
     user_actors: ArbiterHandle,
     /// The arbiter of the control store.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code))]
     control: Arbiter,
 }
 
 impl RunningEngine {
-    /// Starts an engine.
+    /// Starts an engine with a control store of its own.
+    ///
+    /// # Errors
+    /// If its threads cannot be started, or its folder cannot be used.
+    pub fn start(mut config: EngineConfig) -> Result<Arc<Self>, StartError> {
+        let id = fresh_id();
+        if let Some((shards, folder)) = disk::open(&mut config, id)? {
+            return Self::start_as(id, config, shards, Some(folder));
+        }
+        let in_memory = |arbiter: &ArbiterHandle, _| vec![start_on(arbiter, MemoryShard::default).recipient()];
+        Self::start_as(id, config, Box::new(in_memory), None)
+    }
+
+    /// Starts an engine that uses the control store of a cluster.
     ///
     /// # Errors
     /// If its threads cannot be started.
-    pub fn start(config: EngineConfig) -> Result<Arc<Self>, StartError> {
+    pub fn start_in_cluster(config: EngineConfig, links: StartShards) -> Result<Arc<Self>, StartError> {
+        Self::start_as(fresh_id(), config, links, None)
+    }
+
+    fn start_as(
+        id: NodeId,
+        config: EngineConfig,
+        shards: StartShards,
+        folder: Option<disk::Folder>,
+    ) -> Result<Arc<Self>, StartError> {
         panics::install_hook();
-        let id = fresh_id();
-        #[cfg(feature = "rocksdb")]
-        let (config, setup, folder) = disk::control_store(config, id)?;
-        #[cfg(not(feature = "rocksdb"))]
-        let setup = ShardSetup::alone(0);
-        let setup = match &config.gcs {
-            GcsStorage::Cluster { membership, shards } => Control::There(membership.clone(), shards.clone()),
-            _ => Control::Here(Box::new(setup)),
-        };
         let io = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("actinic-io")
@@ -121,10 +134,8 @@ impl RunningEngine {
         let (ready, started) = reply::channel();
         let ours = node.clone();
         let thread =
-            thread::Builder::new().name("actinic-system".into()).spawn(move || run_system(&ours, setup, &ready))?;
+            thread::Builder::new().name("actinic-system".into()).spawn(move || run_system(&ours, shards, &ready))?;
         let Ok(Started { system, user_actors, control }) = started.recv() else { return Err(StartError::System) };
-        #[cfg(not(feature = "rocksdb"))]
-        drop(control);
         if let Err(error) = worker::spawn_worker(&node).and_then(|()| worker::spawn_monitor(&node, pool)) {
             node.shut_down();
             system.stop();
@@ -141,7 +152,6 @@ impl RunningEngine {
             pace: pace::CreationPace::default(),
             messages: MessageSystem::default(),
             ends: AtomicBool::new(false),
-            #[cfg(feature = "rocksdb")]
             on_disk: Mutex::new(folder.map(|folder| disk::OnDisk::new(control, folder))),
         }))
     }
@@ -153,7 +163,7 @@ impl RunningEngine {
     #[must_use]
     pub fn start_simulated(
         config: EngineConfig,
-        id: actinic_gcs::NodeId,
+        id: NodeId,
         number: u32,
         io: tokio::runtime::Handle,
         control: &ArbiterHandle,
@@ -162,7 +172,7 @@ impl RunningEngine {
         let node = Engine::numbered(config, id, io, Some(number));
         ResourceScheduler::new(node.clone()).start();
         NodeSupervisor::new(node.clone()).start();
-        let shard = start_on(control, || GcsShard::new(ShardSetup::alone(0)));
+        let shard = start_on(control, MemoryShard::default);
         start_on(control, || GcsClient::new(node.clone(), vec![shard.recipient()]));
         let _ = node.actors.arbiter.set(Arbiter::current());
         Arc::new(Self {
@@ -173,7 +183,6 @@ impl RunningEngine {
             messages: MessageSystem::default(),
             // A shutdown would wait for threads.
             ends: AtomicBool::new(true),
-            #[cfg(feature = "rocksdb")]
             on_disk: Mutex::new(None),
         })
     }
@@ -289,7 +298,6 @@ impl RunningEngine {
         }
         self.messages.stop(until.max(Instant::now() + THREADS_GRACE));
         drop_turns(&self.node.run_queue);
-        #[cfg(feature = "rocksdb")]
         if let Some(on_disk) = &*self.on_disk.lock() {
             on_disk.keep_all(&self.node);
         }
@@ -303,7 +311,6 @@ impl RunningEngine {
             if thread.thread().id() != thread::current().id() {
                 let _ = thread.join();
                 // The folder can be used again when this function returns.
-                #[cfg(feature = "rocksdb")]
                 if let Some(on_disk) = self.on_disk.lock().take() {
                     on_disk.end(&self.node);
                 }
@@ -331,13 +338,7 @@ impl Drop for RunningEngine {
     }
 }
 
-/// The location of the control store.
-enum Control {
-    Here(Box<ShardSetup>),
-    There(Membership, Vec<Vec<String>>),
-}
-
-fn run_system(node: &Arc<Engine>, setup: Control, ready: &ReplySender<Started>) {
+fn run_system(node: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Started>) {
     let system = System::new();
     system.block_on(async {
         // Each has its own arbiter, so none waits for another.
@@ -353,10 +354,7 @@ fn run_system(node: &Arc<Engine>, setup: Control, ready: &ReplySender<Started>) 
         }
         // A request alternates between the two, so they share a thread and need no wake-ups.
         let control = Arbiter::new();
-        let shards = match setup {
-            Control::Here(setup) => vec![start_on(&control.handle(), || GcsShard::new(*setup)).recipient()],
-            Control::There(membership, shards) => links(node, &control.handle(), &membership, shards),
-        };
+        let shards = shards(&control.handle(), ClientId(node.id.0));
         start_on(&control.handle(), || GcsClient::new(node.clone(), shards));
         if let Some(cluster) = node.config.cluster.clone() {
             let (node, (done, is_done)) = (node.clone(), oneshot::channel());
@@ -375,22 +373,6 @@ fn run_system(node: &Arc<Engine>, setup: Control, ready: &ReplySender<Started>) 
     if let Err(error) = system.run() {
         crate::log!(error, %error, "the Actix system ended with an error");
     }
-}
-
-/// Creates the links to the shards of a cluster.
-fn links(
-    node: &Arc<Engine>,
-    arbiter: &ArbiterHandle,
-    membership: &Membership,
-    shards: Vec<Vec<String>>,
-) -> Vec<Recipient<Ask>> {
-    let client = ClientId(node.id.0);
-    let link = |(shard, addresses)| {
-        let on_demand = node.config.cluster.clone().map(|cluster| Arc::new(move || cluster.gcs_addresses(shard)) as _);
-        let setup = LinkSetup { shard, addresses, membership: membership.clone(), client, news: None, on_demand };
-        ShardLink::start_in_arbiter(arbiter, move |_| ShardLink::new(setup)).recipient()
-    };
-    shards.into_iter().enumerate().map(link).collect()
 }
 
 /// Joins the thread of an arbiter to `node`, because users' timers and callbacks that run there may call actors.

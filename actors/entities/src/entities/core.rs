@@ -9,7 +9,6 @@ pub mod moves;
 pub mod parking;
 pub mod passivation;
 pub mod patience;
-pub mod policy;
 pub mod ring;
 pub mod route;
 pub mod rows;

@@ -11,10 +11,7 @@ use std::{
 };
 
 use super::{NodeError, NodeSettings};
-
-/// Addresses reserved for documentation; the default route leads to them.
-const ELSEWHERE: [IpAddr; 2] =
-    [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
+use crate::net::own_address::{own_address_towards, ELSEWHERE};
 
 /// The reason why other machines cannot use an advertised address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,21 +58,6 @@ impl NodeSettings {
         let own = beyond.find_map(own_address_towards);
         own.map(|ip| SocketAddr::new(ip, 0)).ok_or_else(|| failed("no route leads there from this machine".to_owned()))
     }
-}
-
-/// This machine's address on its default route.
-#[must_use]
-pub fn own_address() -> Option<IpAddr> {
-    ELSEWHERE.into_iter().find_map(own_address_towards)
-}
-
-/// This machine's address on the route to another one. Connecting a UDP socket sends nothing.
-fn own_address_towards(ip: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((ip, 9)).ok()?;
-    let own = socket.local_addr().ok()?.ip();
-    (!own.is_unspecified()).then_some(own)
 }
 
 /// Checks the addresses in the settings before anything starts.
@@ -191,6 +173,7 @@ fn leads_beyond(address: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::own_address::own_address;
 
     fn settings(listen: &str, join: Option<&str>, advertise: Option<&str>) -> NodeSettings {
         NodeSettings {

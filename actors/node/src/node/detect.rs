@@ -30,7 +30,7 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
     let detected = [
         (CPU, std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64)),
         (GPU, crate::gpus::DEVICES.len() as f64),
-        (MEMORY, machine_memory() as f64),
+        (MEMORY, crate::store::machine_memory::machine_memory() as f64),
     ];
     let mut resources = ResourceSet::new();
     for (name, units) in detected {
@@ -55,12 +55,6 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
         object_store_bytes: store_config(settings.resources.get(OBJECT_STORE_MEMORY).copied()).capacity_bytes as u64,
         shared_memory: if settings.apart { None } else { crate::store::shared_memory() },
     }
-}
-
-/// Memory in bytes of this machine or of the cgroup around this process; 1 GiB if unknown.
-#[must_use]
-pub fn machine_memory() -> u64 {
-    crate::store::machine_memory::bound_bytes().unwrap_or(1 << 30)
 }
 
 /// Whether more threads of this machine want to run than it has CPUs, at this moment. False if unknown.

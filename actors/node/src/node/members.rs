@@ -45,10 +45,7 @@ use crate::{
         server::{ask_admin, AdminReply, AdminRequest},
         RemoteGcs,
     },
-    net::{
-        frame::{Membership, Refusal},
-        NetError,
-    },
+    net::{frame::Refusal, Membership, NetError},
     node::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent},
     sorted::SortedMap,
     spawn,

@@ -459,7 +459,7 @@ impl ServerState {
                 report.metrics.push(Series::of_runtime("resources_demanded", help, &labels, waiting.units()));
             }
             let spill_folder = shared.lifecycle.options.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
-            report.metrics.extend(super::machine::metrics(node, &spill_folder));
+            report.metrics.extend(crate::state::machine::metrics(node, &spill_folder));
             self.add_usage(&mut report, missing).await;
         }
         report

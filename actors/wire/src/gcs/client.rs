@@ -24,6 +24,7 @@
 mod actor;
 mod actor_states;
 mod callbacks;
+#[cfg(feature = "cluster")]
 pub mod compact;
 mod core;
 mod directory;

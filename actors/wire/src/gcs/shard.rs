@@ -11,7 +11,6 @@
 //! - All requests of one message, and of those queued during the previous write, share one log entry and one fsync.
 //! - After a disk failure the replica is silent until it is open again. Its clients and peers are redirected.
 
-mod clock;
 mod disk;
 mod error;
 
@@ -31,14 +30,12 @@ use actinic_gcs::{
 use actix::prelude::*;
 use futures::channel::oneshot;
 
-use self::{
-    clock::WallClock,
-    disk::{Disk, DiskReport},
-};
+use self::disk::{Disk, DiskReport};
 use super::client::messages::{
-    AdminError, AnswerFrame, Answers, Ask, ChangeMembers, ClientGone, Frame, FromPeer, GetFailure, GetStatus, PeerGone,
-    TransferLeadership,
+    addressed, AdminError, AnswerFrame, Answers, Ask, ChangeMembers, ClientGone, Frame, FromPeer, GetFailure,
+    GetStatus, PeerGone, TransferLeadership,
 };
+use super::clock::WallClock;
 use crate::{
     sorted::SortedMap,
     ticks::{Ticking, Ticks},
@@ -46,8 +43,6 @@ use crate::{
 
 /// The tick interval of a replica in a group: the leader sends heartbeats.
 pub const TICK: Duration = Duration::from_millis(10);
-/// The limit of the log of a single replica in memory. No follower and no recovery reads its applied entries.
-const LOG_BYTES_ALONE: usize = 256 << 10;
 /// Pause before a replica is opened again after a disk failure.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
@@ -89,15 +84,18 @@ pub struct ShardSetup {
 }
 
 impl ShardSetup {
-    /// A single replica with its rows in memory.
+    /// The id of a replica that is [alone](Self::alone).
+    pub const ONLY_REPLICA: ReplicaId = ReplicaId(1);
+
+    /// The only replica of the only shard.
     #[must_use]
-    pub fn alone(index: usize) -> Self {
-        let id = ReplicaId(1);
+    pub fn alone(store: ShardStore) -> Self {
+        let id = Self::ONLY_REPLICA;
         Self {
-            index,
-            replica: ReplicaConfig { log_bytes_max: LOG_BYTES_ALONE, ..ReplicaConfig::new(id, 0) },
+            index: 0,
+            replica: ReplicaConfig::new(id, 0),
             bootstrap: Bootstrap::Found([(id, String::new())].into()),
-            store: ShardStore::Memory,
+            store,
             links: None,
         }
     }
@@ -390,28 +388,6 @@ impl GcsShard {
     fn status(&self) -> Option<ReplicaStatus> {
         self.core.as_ref().map(ReplicaCore::status)
     }
-}
-
-/// The client and the frame for an effect. Expired leases go to `judge`.
-pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(ClientId, AnswerFrame)> {
-    Some(match effect {
-        Effect::Reply { client, request, outcome, .. } => (client, AnswerFrame::Reply { request, outcome }),
-        Effect::Subscribed { client, subscription, sequence, .. } => {
-            (client, AnswerFrame::Subscribed { subscription, sequence, missed: false })
-        }
-        Effect::ResyncNeeded { client, subscription, sequence, .. } => {
-            (client, AnswerFrame::Subscribed { subscription, sequence, missed: true })
-        }
-        Effect::SubscriptionRefused { client, subscription, max } => {
-            (client, AnswerFrame::SubscriptionRefused { subscription, max })
-        }
-        Effect::Notify { client, subscription, change, .. } => (client, AnswerFrame::Change { subscription, change }),
-        Effect::LeaseExpired { node, lease_until } => (*judge?, AnswerFrame::LeaseExpired { node, lease_until }),
-        other => {
-            crate::log!(error, effect = ?other, "unknown effect of a shard");
-            return None;
-        }
-    })
 }
 
 impl Ticking for GcsShard {

@@ -21,12 +21,13 @@ use crate::net::{
     frame_writer::{FrameWriter, WriteError},
 };
 
-/// Limit of the unsent bytes.
-pub const OUTGOING_BYTES_MAX: usize = 256 << 20;
 /// Time limit for the first message of a caller.
 const GREETING_MAX: Duration = Duration::from_secs(5);
 
-pub use crate::net::stream::{Reading, Writing};
+pub use crate::net::{
+    frame::{read_frame, OUTGOING_BYTES_MAX},
+    stream::{Reading, Writing},
+};
 
 /// The sending side of a connection, for any thread.
 #[derive(Clone)]
@@ -249,29 +250,6 @@ fn decode_hello<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
 
 /// Size limit of the first message. That of a driver contains the environment of its workers.
 const GREETING_BYTES_MAX: usize = 1 << 20;
-
-/// Reads one frame from a blocking connection.
-///
-/// # Errors
-/// The system's error, or an invalid frame.
-pub fn read_frame<T: serde::de::DeserializeOwned>(stream: &mut impl io::Read) -> io::Result<T> {
-    use io::Read;
-    let mut length = [0; 4];
-    let mut body = Vec::new();
-    while body.is_empty() {
-        stream.read_exact(&mut length)?;
-        let bytes = u32::from_le_bytes(length) as usize;
-        if bytes > FRAME_BYTES_MAX {
-            return Err(io::Error::other(FrameError::TooLong { bytes, max: FRAME_BYTES_MAX }));
-        }
-        // The buffer grows with the received data, not with the announced length.
-        let read = stream.by_ref().take(bytes as u64).read_to_end(&mut body)?;
-        if read < bytes {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
-    decode(&body).map_err(io::Error::other)
-}
 
 #[cfg(test)]
 mod tests;

@@ -8,10 +8,10 @@ use std::{io, net::TcpStream};
 use tokio::time::timeout;
 
 use super::{
-    frame::{decode, Membership, Purpose},
+    frame::{decode, Purpose},
     handshake,
     tls::Identity,
-    NetError, NetLimits,
+    Membership, NetError, NetLimits,
 };
 
 /// Requests the identity from the node at `address`. Blocks; for the start of a node, before it has a runtime.

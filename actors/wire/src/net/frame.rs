@@ -19,17 +19,12 @@
 //! - Invalid input never causes a panic.
 //! - A refusal states its reason. A caller without the token learns nothing else.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, io};
 
-use actinic_gcs::{replica::ReplicaId, shard::ClientId};
+use actinic_gcs::{ids::ReplicaId, shard::ClientId};
 use bytes::{Buf, Bytes, BytesMut};
 use serde::{de::DeserializeOwned, Deserialize, Serialize};
 use thiserror::Error;
-
-use super::{
-    proof::Nonce,
-    tls::{JoinToken, Tls, TokenError},
-};
 
 /// The first bytes of every connection.
 pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
@@ -51,6 +46,11 @@ pub const STATE_BYTES_MAX: usize = 512 << 20;
 pub const NODE_FRAME_BYTES_MAX: usize = STATE_BYTES_MAX + FRAME_BYTES_MAX;
 /// The size of a frame's length field.
 pub const LENGTH_BYTES: usize = 4;
+/// Limit of the unsent bytes of a connection.
+pub const OUTGOING_BYTES_MAX: usize = 256 << 20;
+
+/// Random bytes of one end, for one connection.
+pub type Nonce = [u8; 32];
 
 /// The secret that all processes of a cluster share. It is neither printed nor sent: [`super::proof`] proves it.
 #[derive(Clone)]
@@ -84,19 +84,6 @@ impl fmt::Debug for Token {
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("the cluster's token is empty; give one of some length, the same everywhere")]
 pub struct EmptyToken;
-
-/// A cluster, and the credentials of its members.
-#[derive(Clone, Debug)]
-pub struct Membership {
-    /// The cluster's id.
-    pub cluster: u128,
-    /// The cluster's token, if it has one.
-    pub token: Option<Token>,
-    /// How connections of the cluster are encrypted.
-    pub tls: Tls,
-    /// While the token is rotated: the credentials that some members still have.
-    pub previous: Option<Arc<Membership>>,
-}
 
 /// What a connection is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -280,6 +267,7 @@ pub enum FrameError {
     #[error("a frame cannot be decoded")]
     Malformed(#[from] rmp_serde::decode::Error),
     /// An invalid message of a replica.
+    #[cfg(feature = "cluster")]
     #[error(transparent)]
     Peer(#[from] actinic_gcs::replica::WireError),
 }
@@ -345,47 +333,25 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
     Ok(actinic_gcs::msgpack::from_message(body)?)
 }
 
-impl Membership {
-    /// The membership of a cluster with its join token. If the token names a certificate, only that one is accepted.
-    ///
-    /// # Errors
-    /// [`TokenError`].
-    pub fn new(cluster: u128, token: Option<String>) -> Result<Self, TokenError> {
-        let Some(token) = token else { return Ok(Self { cluster, token: None, tls: Tls::off(), previous: None }) };
-        let JoinToken { secret, fingerprint } = token.parse()?;
-        let tls = fingerprint.map_or_else(|| Ok(Tls::off()), Tls::pinned)?;
-        Ok(Self { cluster, token: Some(Token::new(secret).map_err(|_| TokenError::Empty)?), tls, previous: None })
-    }
-
-    /// The same membership with this encryption.
-    #[must_use]
-    pub fn with_tls(self, tls: Tls) -> Self {
-        Self { tls, ..self }
-    }
-
-    /// The same membership, which also accepts and tries earlier credentials.
-    ///
-    /// # Errors
-    /// [`TokenError::Tls`].
-    pub fn with_previous(self, previous: Self) -> Result<Self, TokenError> {
-        let tls = self.tls.also_presenting(&previous.tls)?;
-        Ok(Self { tls, previous: Some(Arc::new(previous)), ..self })
-    }
-
-    /// The request of a caller of this cluster.
-    #[must_use]
-    pub fn hello(&self, purpose: Purpose) -> Handshake {
-        Handshake { cluster: self.cluster, purpose }
-    }
-
-    /// Checks that the caller expects this cluster. The caller has already proved the token.
-    ///
-    /// # Errors
-    /// [`Refusal::Cluster`].
-    pub fn admit(&self, hello: &Handshake) -> Result<(), Refusal> {
-        if hello.cluster != self.cluster {
-            return Err(Refusal::Cluster { asked: hello.cluster, here: self.cluster });
+/// Reads one frame from a blocking connection.
+///
+/// # Errors
+/// The system's error, or an invalid frame.
+pub fn read_frame<T: serde::de::DeserializeOwned>(stream: &mut impl io::Read) -> io::Result<T> {
+    use io::Read;
+    let mut length = [0; 4];
+    let mut body = Vec::new();
+    while body.is_empty() {
+        stream.read_exact(&mut length)?;
+        let bytes = u32::from_le_bytes(length) as usize;
+        if bytes > FRAME_BYTES_MAX {
+            return Err(io::Error::other(FrameError::TooLong { bytes, max: FRAME_BYTES_MAX }));
         }
-        Ok(())
+        // The buffer grows with the received data, not with the announced length.
+        let read = stream.by_ref().take(bytes as u64).read_to_end(&mut body)?;
+        if read < bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
     }
+    decode(&body).map_err(io::Error::other)
 }

@@ -17,12 +17,12 @@ use tokio::{
 
 use super::{
     frame::{
-        agreed_version, decode, preamble, version_of, FrameError, Handshake, HandshakeReply, Membership, Purpose,
-        Refusal, Token, HELLO_BYTES_MAX, LENGTH_BYTES, PREAMBLE_BYTES, PROTOCOL_VERSION,
+        agreed_version, decode, preamble, version_of, FrameError, Handshake, HandshakeReply, Purpose, Refusal, Token,
+        HELLO_BYTES_MAX, LENGTH_BYTES, PREAMBLE_BYTES, PROTOCOL_VERSION,
     },
     proof::{self, Challenge, Nonce, Side},
     stream::Stream,
-    NetError,
+    Membership, NetError,
 };
 
 /// How long a refused caller has to read the reason.

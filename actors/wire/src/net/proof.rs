@@ -15,15 +15,12 @@
 //! short token against it. A program that took over the port of a node that has ended can do that: a token should be as long
 //! as a generated one (256 bits).
 
-use ring::{
-    hmac,
-    rand::{SecureRandom, SystemRandom},
-};
+use hmac::{Hmac, Mac};
+use sha2::Sha256;
 
+pub use super::frame::Nonce;
 use super::frame::{FrameError, Token};
 
-/// Random bytes of one end, for one connection.
-pub type Nonce = [u8; 32];
 /// Bytes of a proof.
 pub const PROOF_BYTES: usize = 32;
 
@@ -51,8 +48,7 @@ impl Side {
 /// The system has none.
 pub fn random<const N: usize>() -> std::io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| std::io::Error::other("the system has no random bytes"))?;
+    getrandom::fill(&mut bytes).map_err(|_| std::io::Error::other("the system has no random bytes"))?;
     Ok(bytes)
 }
 
@@ -68,18 +64,19 @@ pub struct Challenge {
 }
 
 impl Challenge {
-    fn mac(&self, side: Side, token: Option<&Token>, body: &[u8]) -> (hmac::Key, Vec<u8>) {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, token.map_or(&[], Token::as_bytes));
+    fn mac(&self, side: Side, token: Option<&Token>, body: &[u8]) -> Hmac<Sha256> {
+        let key = token.map_or(&[][..], Token::as_bytes);
+        let mac = Hmac::new_from_slice(key).expect("invariant: HMAC takes a key of any length");
         let length = u64::try_from(self.channel.len()).unwrap_or(u64::MAX).to_le_bytes();
-        let input = [side.label(), &self.caller, &self.listener, &length, &self.channel, body].concat();
-        (key, input)
+        let input = [side.label(), &self.caller, &self.listener, &length, &self.channel, body];
+        input.into_iter().fold(mac, Mac::chain_update)
     }
 
     /// Puts a proof in front of the body.
     #[must_use]
     pub fn seal(&self, side: Side, token: Option<&Token>, body: &[u8]) -> Vec<u8> {
-        let (key, input) = self.mac(side, token, body);
-        [hmac::sign(&key, &input).as_ref(), body].concat()
+        let proof = self.mac(side, token, body).finalize().into_bytes();
+        [&proof[..], body].concat()
     }
 
     /// Splits a sealed body, and returns whether its proof is valid. The check takes constant time.
@@ -93,8 +90,7 @@ impl Challenge {
         sealed: &'a [u8],
     ) -> Result<(bool, &'a [u8]), FrameError> {
         let (proof, body) = sealed.split_first_chunk::<PROOF_BYTES>().ok_or(FrameError::Unproven)?;
-        let (key, input) = self.mac(side, token, body);
-        Ok((hmac::verify(&key, &input, proof).is_ok(), body))
+        Ok((self.mac(side, token, body).verify_slice(proof).is_ok(), body))
     }
 }
 
@@ -114,6 +110,17 @@ mod tests {
 
     fn is_proven(by: &Challenge, side: Side, token: &str, sealed: &[u8]) -> bool {
         by.open(side, Some(&Token::new(token).unwrap()), sealed).unwrap().0
+    }
+
+    /// Released nodes compute it with `ring`.
+    #[test]
+    fn a_proof_is_the_one_that_released_nodes_expect() {
+        let input = [&b"actinic caller\0\0"[..], &[1; 32], &[2; 32], &14_u64.to_le_bytes(), b"127.0.0.1:7000body"];
+        for token in [None, Some(Token::new("open sesame").unwrap())] {
+            let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, token.as_ref().map_or(&[], Token::as_bytes));
+            let sealed = challenge().seal(Side::Caller, token.as_ref(), b"body");
+            assert_eq!(&sealed[..PROOF_BYTES], ring::hmac::sign(&key, &input.concat()).as_ref());
+        }
     }
 
     #[test]

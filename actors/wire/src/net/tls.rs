@@ -14,16 +14,18 @@
 //! - The key is never printed, and its file can be read by its user only.
 
 mod by_fingerprint;
+mod ed25519;
 mod error;
 mod identity;
 mod join_token;
 mod pinned_verifier;
+#[cfg_attr(not(feature = "tls-ring"), path = "tls/installed_provider.rs")]
+mod provider;
 
 use std::{fmt, io, path::PathBuf, sync::Arc};
 
 use rustls::{
     client::{Resumption, WebPkiServerVerifier},
-    crypto::CryptoProvider,
     pki_types::{pem::PemObject, CertificateDer, PrivateKeyDer, ServerName},
     server::WebPkiClientVerifier,
     version::TLS13,
@@ -38,6 +40,7 @@ pub use self::{
     error::{HandshakeError, TlsError},
     identity::{Fingerprint, Identity},
     join_token::{JoinToken, TokenError},
+    provider::provider,
 };
 use super::stream::{Socket, Stream};
 
@@ -77,10 +80,6 @@ impl fmt::Debug for Tls {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 impl Tls {
     /// No encryption, for loopback.
     #[must_use]
@@ -105,7 +104,7 @@ impl Tls {
     }
 
     fn pin(fingerprint: Fingerprint, identity: Option<Identity>) -> Result<Self, TlsError> {
-        let mut client = client_of(pinned_verifier::verifier(fingerprint, provider()))?.with_no_client_auth();
+        let mut client = client_of(pinned_verifier::verifier(fingerprint, provider()?))?.with_no_client_auth();
         client.resumption = Resumption::disabled();
         client.alpn_protocols = vec![by_fingerprint::label(fingerprint)];
         let acceptor = identity.as_ref().map(|identity| acceptor_with(&[identity])).transpose()?;
@@ -143,11 +142,11 @@ impl Tls {
         let roots = Arc::new(roots);
         let chain = certs(&files.cert)?;
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unreadable(&files.key, &error))?;
-        let of_server = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider()).build()?;
+        let of_server = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider()?).build()?;
         let mut client = client_of(of_server)?.with_client_auth_cert(chain.clone(), key.clone_key())?;
         client.resumption = Resumption::disabled();
-        let of_client = WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?;
-        let server = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
+        let of_client = WebPkiClientVerifier::builder_with_provider(roots, provider()?).build()?;
+        let server = ServerConfig::builder_with_provider(provider()?).with_protocol_versions(&[&TLS13])?;
         let server = server.with_client_cert_verifier(of_client).with_single_cert(chain, key)?;
         let (connector, acceptor) = (TlsConnector::from(Arc::new(client)), Some(acceptor_of(server)));
         Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Files }))))
@@ -220,14 +219,16 @@ impl Tls {
 type ClientBuilder = rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>;
 
 fn client_of(verifier: Arc<dyn rustls::client::danger::ServerCertVerifier>) -> Result<ClientBuilder, TlsError> {
-    let client = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
+    let client = ClientConfig::builder_with_provider(provider()?).with_protocol_versions(&[&TLS13])?;
     // `pinned_verifier` has the security-relevant part.
     Ok(client.dangerous().with_custom_certificate_verifier(verifier))
 }
 
 fn acceptor_with(identities: &[&Identity]) -> Result<TlsAcceptor, TlsError> {
-    let server = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-    Ok(acceptor_of(server.with_no_client_auth().with_cert_resolver(by_fingerprint::resolver(identities, &provider())?)))
+    let server = ServerConfig::builder_with_provider(provider()?).with_protocol_versions(&[&TLS13])?;
+    Ok(acceptor_of(
+        server.with_no_client_auth().with_cert_resolver(by_fingerprint::resolver(identities, &*provider()?)?),
+    ))
 }
 
 fn acceptor_of(mut server: ServerConfig) -> TlsAcceptor {

@@ -51,19 +51,7 @@ pub struct ReplicaReport {
     /// Whether its disk works, and it has a leader.
     pub is_working: bool,
     /// At the leader: its term, and the replicas that do not keep up.
-    pub leading: Option<(u64, Vec<actinic_gcs::replica::ReplicaId>)>,
-}
-
-impl ReplicaReport {
-    /// The reports of a node travel as the answer to this request of the state API, which no node makes. So releases up to 44262130
-    /// ignore them.
-    pub const REQUEST: u64 = u64::MAX;
-
-    #[must_use]
-    pub fn message(all: &[Self]) -> NodeToNode {
-        let report = actinic_gcs::msgpack::to_vec(&all).expect("invariant: numbers can be encoded").into();
-        NodeToNode::State(StateMessage::Report { number: Self::REQUEST, report })
-    }
+    pub leading: Option<(u64, Vec<actinic_gcs::ids::ReplicaId>)>,
 }
 
 /// What a node reports about the work for which other jobs may wait.
@@ -123,77 +111,6 @@ impl SpilledDemand {
     }
 }
 
-/// Between two nodes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum NodeToNode {
-    /// The first message: the node that connected.
-    Hello(Box<actinic_gcs::spec::NodeSpec>),
-    /// The load of the sender.
-    Load(NodeLoad),
-    /// To a global scheduler: choose nodes for this demand.
-    Spilled(Box<SpilledDemand>),
-    /// From a global scheduler: grant this many leases for the demand.
-    Place(Box<SpilledDemand>),
-    Group(PlacementGroupMessage),
-    /// A message for a process of the receiving node.
-    ForProcess {
-        to: ProcessId,
-        frame: Box<NodeToWorker>,
-    },
-    /// Returns a lease of the receiving node.
-    Return(LeaseId, LeaseEnd),
-    /// Workers of this job fail to start at the sender. The global scheduler places their demands on other nodes.
-    CannotRunJob(JobId),
-    /// A process of the sender has ended.
-    ProcessDied {
-        process: ProcessId,
-        reason: String,
-    },
-    /// The job has ended; end its workers.
-    JobEnded(JobId),
-    /// A driver of the sender is about to exit: forward all output of its workers to it.
-    FlushLogs(ProcessId),
-    /// A request to the receiver's actor manager.
-    Actor {
-        from: ProcessId,
-        /// Set if the request creates an actor: the job that the sender belongs to.
-        code: Option<Box<JobCode>>,
-        request: ActorRequest,
-    },
-    /// The sender has created or ended a detached actor.
-    DetachedActorsChanged,
-    /// From the node that leads a shard of the control store: start a replica.
-    HostReplica {
-        shard: usize,
-    },
-    /// Requests a part of an executable.
-    FetchExecutable {
-        exe: ExecutableHash,
-        offset: u64,
-    },
-    /// A part of an executable; empty at its end.
-    ExecutableChunk {
-        exe: ExecutableHash,
-        offset: u64,
-        /// The bytes, or why they cannot be read.
-        bytes: Result<Bytes, String>,
-    },
-    Object(ObjectMessage),
-    Drain(DrainMessage),
-    State(StateMessage),
-    /// To a hub: requests the loads of some nodes, after this one in a cyclic order.
-    LoadsAfter(NodeId),
-    Loads(Vec<(NodeId, NodeLoad)>),
-    /// Through a hub: node `from` cannot reach node `to`.
-    Unreachable {
-        from: NodeId,
-        to: NodeId,
-    },
-    /// The sender may depend on processes of the receiver, which reports their ends from now on.
-    Uses,
-    Spread(ExecutableHash, SpreadMessage),
-}
-
 /// Between a node that lacks an executable and the node of its driver, which chooses a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpreadMessage {
@@ -203,22 +120,6 @@ pub enum SpreadMessage {
     Ended {
         has_copy: bool,
     },
-}
-
-impl NodeToNode {
-    /// Whether it goes to all nodes, or answers such a message. It makes no node depend on a process of the other.
-    #[must_use]
-    pub fn is_broadcast(&self) -> bool {
-        matches!(
-            self,
-            Self::JobEnded(_)
-                | Self::FlushLogs(_)
-                | Self::DetachedActorsChanged
-                | Self::State(_)
-                | Self::Drain(DrainMessage::IsDraining(_))
-                | Self::Group(PlacementGroupMessage::Where(_) | PlacementGroupMessage::Gone(_))
-        )
-    }
 }
 
 /// Between two nodes, about the drain of one of them.

@@ -29,7 +29,7 @@ use super::{
     history::{Batch, History, NODE_TASKS_MAX},
     report::{GcsRows, Report, Want},
 };
-use crate::{format::FormatVersion, net::connection::read_frame, sorted::OrderBy, store::files};
+use crate::{format::FormatVersion, net::frame::read_frame, sorted::OrderBy, store::files};
 
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 pub const ENDED_MAX: usize = 8;

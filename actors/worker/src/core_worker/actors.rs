@@ -34,7 +34,7 @@ use super::{
     remote_connections::DeferredEvent,
     serialize::Values,
     user_code::RunsUserCode,
-    ActorImporter, NoAnswer, ReceivedArgs, ReceivedTask,
+    ActorImporter, NoAnswer,
 };
 use crate::{
     data::codec::Parts,
@@ -42,13 +42,14 @@ use crate::{
     gcs::client::{GcsError, GcsPort},
     options::Lifetime,
     protocol::{
-        ActorRequest, ActorStatus, NewActor, ProcessId, Query, QueryResult, RunTask, WireActor, WireArg, WireRef,
-        WireValue, WorkerToWorker,
+        ActorRequest, ActorStatus, NewActor, ProcessId, Query, QueryResult, WireActor, WireArg, WireRef, WireValue,
+        WorkerToWorker,
     },
     runtime::{
         actor::{is_dropping_here, AnyActor},
         blocking,
         engine::Engine,
+        received::{CallImporter, DirectImporter},
         task::{Task, TaskEncoder, TaskHead},
     },
     sorted::SortedMap,
@@ -59,12 +60,6 @@ pub(super) use self::hosted::{Departure, HostedActors};
 
 /// Smaller calls through the nodes are not counted, since very many would be needed to fill a queue.
 const RELAYED_BYTES_MIN: usize = 1 << 10;
-
-/// Decodes a received call of one method and offers it to the actor.
-pub type CallImporter = fn(ReceivedArgs<'_>, Arc<dyn AnyActor>, RunTask) -> Result<ReceivedTask, TaskError>;
-
-/// Decodes a received call that bypasses the mailbox of the actor to which it was sent, and offers it to another actor.
-pub type DirectImporter = fn(ReceivedArgs<'_>, ActorId, &RunTask) -> Result<ReceivedTask, TaskError>;
 
 /// Encodes the state of an actor of one class for a move.
 pub type StateSaver = fn(Arc<dyn AnyActor>) -> Result<Parts, String>;

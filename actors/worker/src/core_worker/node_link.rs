@@ -30,7 +30,8 @@ use crate::{
         session::DELAY_MS_MAX,
     },
     protocol::{
-        relay_bytes_max, ActorRequest, Caller, ClusterStatus, HelloReply, ProcessId, WorkerToNode, WorkerToWorker,
+        relay_bytes_max, ActorRequest, Caller, ClusterStatus, ExecutableHash, HelloReply, ProcessId, WorkerToNode,
+        WorkerToWorker,
     },
     runtime::engine::Engine,
     state::Want,
@@ -179,6 +180,12 @@ impl NodeLink {
     #[must_use]
     pub fn me(&self) -> ProcessId {
         self.hello.process
+    }
+
+    /// The hash of the executable of this process's job.
+    #[must_use]
+    pub fn executable(&self) -> ExecutableHash {
+        self.hello.code.exe
     }
 
     #[must_use]

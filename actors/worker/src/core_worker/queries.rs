@@ -15,12 +15,9 @@ use super::{
 use crate::{
     net::session::DELAY_MS_MAX,
     protocol::{ProcessId, Query, QueryResult, WorkerToWorker},
-    runtime::{blocking, slot::Latch},
+    runtime::{blocking, last_calls::LAST_CALLS_WAIT, slot::Latch},
     sorted::SortedMap,
 };
-
-/// The time for which a program that returns waits for its calls to actors and entities that outlive it.
-pub(super) const LAST_CALLS_WAIT: Duration = Duration::from_secs(10);
 
 /// The thread that reads the connection answers, so running tasks do not delay the answer.
 pub(super) fn time_limit(query: Query) -> Duration {

@@ -7,7 +7,7 @@ use actinic_gcs::{
     ActorId, JobId,
 };
 
-use super::{actor_client::RemoteActor, actors::host::ActorHost, last_calls, queries::time_limit, CoreWorker};
+use super::{actor_client::RemoteActor, actors::host::ActorHost, queries::time_limit, CoreWorker};
 use crate::{
     protocol::{
         waits::{Awaited, WaitPoint},
@@ -16,6 +16,7 @@ use crate::{
     runtime::{
         cancel,
         explain::explain,
+        last_calls,
         task::TaskState,
         task_registry,
         wait_chain::{core::Chains, local_chains},

@@ -27,8 +27,10 @@ use crate::{
     net::connection::SendError,
     protocol::{Fingerprint, Locator, ProcessId, WireActor, WireRef, WireValue, WorkerToWorker, VALUES_BYTES_MAX},
     runtime::{
+        engine::Engine,
+        received::ValueReceiver,
         references::{BorrowedRef, LocalValue, OwnedRef},
-        task::{Object, Task, TaskEncoder},
+        task::{Object, TaskEncoder},
         RemoteObject, WireForm,
     },
     sorted::OrderBy,
@@ -51,13 +53,6 @@ pub struct PeerEncoder<'a> {
     sent: RefCell<Vec<ObjectId>>,
     /// Whether references to objects of this process get fingerprints.
     has_fingerprints: bool,
-}
-
-/// A received task.
-pub struct ReceivedTask {
-    pub task: Arc<dyn Task>,
-    /// Its results, in order.
-    pub objects: Vec<Arc<dyn Object>>,
 }
 
 /// References, and the descriptions of those that are handles to actors, by index.
@@ -174,6 +169,12 @@ impl PeerEncoder<'_> {
     }
 }
 
+impl ValueReceiver for Values {
+    fn import(&self, from: ProcessId, value: WireValue) -> WireForm {
+        Values::import(self, from, value)
+    }
+}
+
 impl Values {
     /// Encodes a message for a process. If a part of it fails, the registered references are released.
     pub(super) fn export<T>(
@@ -260,6 +261,14 @@ impl Values {
     /// The id of an argument that is moved to the object store: a number that no object of the task has, since these count from 1.
     pub(super) fn argument_id(task: TaskId) -> impl Fn(u32) -> ObjectId {
         move |place| ObjectId::of_put(task, ObjectId::PUT - 1 - place)
+    }
+
+    /// Puts an encoded value into the object store of the node.
+    ///
+    /// # Errors
+    /// If the store has no room, or the node has ended.
+    pub fn put(&self, engine: &Arc<Engine>, id: ObjectId, value: Encoded) -> Result<Arc<RemoteObject>, TaskError> {
+        self.objects.put(engine, id, value)
     }
 
     /// Decodes a received value.

@@ -15,12 +15,12 @@ use super::{
     blocked_detector::{all_wait, BlockedDetector, Checked, Look},
     task_replies::ReplyTo,
     task_submitter::core::{waiting::ADDITIONAL_MAX, DEPTH_MAX},
-    Importer,
 };
 use crate::{
     protocol::{LeaseId, ProcessId, WorkerToNode},
     runtime::{
         engine::Engine,
+        received::Importer,
         task::{Task, TaskState},
     },
     sorted::SortedMap,

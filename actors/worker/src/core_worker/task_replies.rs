@@ -17,13 +17,13 @@ use super::{
     serialize::Values,
     task_receiver::{ExecutionKey, Finished},
     task_runner::TaskRunner,
-    ReceivedTask,
 };
 use crate::{
     core_worker::{disconnected, serialize::not_sent},
     error::TaskErrorKind,
     protocol::{LeaseId, ProcessId, StreamCredit, WireOutcome, WireValue, WorkerToWorker},
     runtime::{
+        received::ReceivedTask,
         slot::{Dependent, Waiter},
         task::{Grant, Object, Task, TaskKind},
     },

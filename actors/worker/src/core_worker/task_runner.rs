@@ -7,7 +7,7 @@ use actinic_gcs::{ActorId, TaskId};
 use super::{
     actors::HostedActors, ended_parents::ChildCancels, lineage::Lineage, node_link::NodeLink,
     peer_connections::PeerConnections, serialize::Values, task_receiver::TaskReceiver, task_replies::ReplyTo,
-    task_submitter::TaskSubmitter, ReceivedArgs,
+    task_submitter::TaskSubmitter,
 };
 use crate::{
     error::{TaskError, TaskErrorKind},
@@ -15,6 +15,7 @@ use crate::{
     runtime::{
         cancel, context,
         engine::Engine,
+        received::ReceivedArgs,
         shutdown,
         task::{Grant, RunMark},
     },
@@ -50,7 +51,7 @@ impl TaskRunner {
     /// Runs a task of another process.
     pub(super) fn run(self: &Arc<Self>, from: ProcessId, lease: LeaseId, mut run: RunTask) {
         let inputs = run.large_inputs();
-        let args = ReceivedArgs::of(&self.values, from, std::mem::take(&mut run.args));
+        let args = ReceivedArgs::of(&*self.values, from, std::mem::take(&mut run.args));
         let Some(node) = self.link.engine() else { return };
         let (id, function, has_cpu, is_additional) = (run.id, run.function, run.has_cpu, run.is_additional);
         if !self.receiver.serve(lease, Some(from), has_cpu) {

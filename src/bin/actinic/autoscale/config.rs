@@ -6,8 +6,9 @@ use std::{
 };
 
 use actinic_actors::{
-    autoscaler::{is_dns_label, AutoscalerSettings, Instance, NodeKind, INSTANCE_LABEL, KIND_LABEL},
+    autoscaler::{is_dns_label, AutoscalerSettings, Instance, NodeKind, KIND_LABEL},
     node::settings::{check_name, check_resource, check_text},
+    protocol::INSTANCE_LABEL,
 };
 use actinic_gcs::ResourceSet;
 use clap::Parser;

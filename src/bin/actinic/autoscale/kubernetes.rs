@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::autoscaler::{is_dns_label, Instance, INSTANCE_LABEL};
+use actinic_actors::{
+    autoscaler::{is_dns_label, Instance},
+    protocol::INSTANCE_LABEL,
+};
 use serde_json::{json, Value};
 use ureq::{
     http::{Method, Request, StatusCode},

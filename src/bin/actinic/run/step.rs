@@ -19,7 +19,8 @@ use actinic_actors::{
     core_worker::{ask, node_of},
     error::sentence,
     gpus::VISIBLE_DEVICES,
-    node::{machine_memory, object_manager::store_config},
+    node::object_manager::store_config,
+    store::machine_memory::machine_memory,
 };
 
 use super::{allocation::Allocation, rendezvous::Invitation, signals::Signals, Run};

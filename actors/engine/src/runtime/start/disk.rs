@@ -6,18 +6,18 @@
 use std::env;
 
 use actinic_gcs::{
-    replica::{ReplicaConfig, ReplicaFailed},
+    replica::ReplicaFailed,
     shard::ClientId,
     store::{Durability, RocksOptions, RocksStore, StoreIdentity},
     NodeId,
 };
-use actix::Arbiter;
+use actix::{Arbiter, ArbiterHandle};
 
-use super::StartError;
+use super::{start_on, StartError, StartShards};
 use crate::{
     gcs::{
         client::{close_previous_run, FolderError},
-        ShardSetup, ShardStore,
+        GcsShard, ShardSetup, ShardStore,
     },
     runtime::engine::{Engine, EngineConfig, GcsStorage},
     store::own_folder::{reclaim_folders, OwnFolder},
@@ -67,15 +67,11 @@ impl OnDisk {
     }
 }
 
-/// Opens the only replica of the only shard. Returns its folder, if it has one.
-pub(super) fn control_store(
-    mut config: EngineConfig,
-    id: NodeId,
-) -> Result<(EngineConfig, ShardSetup, Option<Folder>), StartError> {
-    let mut setup = ShardSetup::alone(0);
-    let identity = StoreIdentity { cluster: EMBEDDED_CLUSTER, shard: 0, replica: setup.replica.id.0 };
+/// Opens the only replica of the only shard. `None` if the control store is not on disk.
+pub(super) fn open(config: &mut EngineConfig, id: NodeId) -> Result<Option<(StartShards, Folder)>, StartError> {
+    let identity = StoreIdentity { cluster: EMBEDDED_CLUSTER, shard: 0, replica: ShardSetup::ONLY_REPLICA.0 };
     let (path, durability, folder) = match &config.gcs {
-        GcsStorage::Memory | GcsStorage::Cluster { .. } => return Ok((config, setup, None)),
+        GcsStorage::Memory | GcsStorage::Cluster => return Ok(None),
         GcsStorage::Folder { path, durability } => (path.clone(), *durability, Folder::Named),
         GcsStorage::Temporary => {
             let folder = temporary()?;
@@ -92,10 +88,9 @@ pub(super) fn control_store(
         // The folder is new.
         Folder::Temporary(_) => drop(opened),
     }
-    // On disk each compaction writes the tables, so the log has the default limit.
-    setup.replica = ReplicaConfig::new(setup.replica.id, setup.replica.seed);
-    setup.store = ShardStore::Rocks { path, identity, options };
-    Ok((config, setup, Some(folder)))
+    let setup = ShardSetup::alone(ShardStore::Rocks { path, identity, options });
+    let start = |arbiter: &ArbiterHandle, _| vec![start_on(arbiter, || GcsShard::new(setup)).recipient()];
+    Ok(Some((Box::new(start), folder)))
 }
 
 fn temporary() -> Result<OwnFolder, FolderError> {

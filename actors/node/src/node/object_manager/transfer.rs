@@ -35,11 +35,7 @@ use tokio::{
 
 use super::pull::core::{Chunk, CHUNK_BYTES};
 use crate::{
-    net::{
-        frame::{Membership, Purpose},
-        handshake,
-        stream::Stream,
-    },
+    net::{frame::Purpose, handshake, stream::Stream, Membership},
     protocol::StoredId,
     sorted::{Entry, SortedMap},
     spawn,

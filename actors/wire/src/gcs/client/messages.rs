@@ -3,16 +3,21 @@
 //! The frames of a message are handled in their order. A client numbers its requests, so a frame that is sent twice takes effect
 //! once.
 
+#[cfg(feature = "cluster")]
+mod replica;
+
 use std::sync::Arc;
 
 use actinic_gcs::{
-    replica::{MembershipChange, MembershipError, PeerMessage, ReplicaId, ReplicaStatus},
-    shard::{Change, ClientId, Filter, Request, RequestError, RequestId, SubscriptionId},
+    shard::{Change, ClientId, Effect, Filter, Request, RequestError, RequestId, SubscriptionId},
     tables::Reply,
     Millis, NodeId,
 };
 use actix::{Message, Recipient};
 use serde::{Deserialize, Serialize};
+
+#[cfg(feature = "cluster")]
+pub use self::replica::{AdminError, ChangeMembers, FromPeer, GetFailure, GetStatus, PeerGone, TransferLeadership};
 
 /// Frames of a client for a shard.
 #[derive(Message)]
@@ -55,54 +60,6 @@ pub enum Frame {
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct ClientGone(pub ClientId);
-
-/// A message of another replica of the group.
-#[derive(Message, Debug)]
-#[rtype(result = "()")]
-pub struct FromPeer {
-    pub from: ReplicaId,
-    pub message: PeerMessage,
-}
-
-/// The connection to another replica was reset. Usually its process has ended.
-#[derive(Message, Clone, Copy, Debug)]
-#[rtype(result = "()")]
-pub struct PeerGone(pub ReplicaId);
-
-/// Changes the members of the group. The answer is sent once the group has committed the change.
-#[derive(Message, Clone, Debug)]
-#[rtype(result = "Result<(), AdminError>")]
-pub struct ChangeMembers(pub MembershipChange);
-
-/// Transfers the leadership to this replica, or to the one with the most recent log.
-#[derive(Message, Clone, Copy, Debug)]
-#[rtype(result = "()")]
-pub struct TransferLeadership(pub Option<ReplicaId>);
-
-/// Requests the status of a replica; `None` while it is not open.
-#[derive(Message, Clone, Copy, Debug)]
-#[rtype(result = "Option<ReplicaStatus>")]
-pub struct GetStatus;
-
-/// Requests the reason why a replica cannot write; `None` once it has written again.
-#[derive(Message, Clone, Copy, Debug)]
-#[rtype(result = "Option<String>")]
-pub struct GetFailure;
-
-/// Why the members of a group were not changed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum AdminError {
-    /// The change is not possible now.
-    #[error(transparent)]
-    Refused(#[from] MembershipError),
-    /// The replica is not open.
-    #[error("this replica is not open")]
-    Closed,
-    /// The leader has changed before the commit. Check the members, and repeat the request at the new leader if needed.
-    #[error("the leader changed before the change of members was committed; it may still take effect")]
-    Unknown,
-}
 
 /// Frames of a shard for a client.
 #[derive(Message)]
@@ -160,4 +117,26 @@ pub enum AnswerFrame {
     },
     /// The addresses of the group's members, after a change.
     Members(Vec<String>),
+}
+
+/// The client and the frame for an effect. Expired leases go to `judge`.
+pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(ClientId, AnswerFrame)> {
+    Some(match effect {
+        Effect::Reply { client, request, outcome, .. } => (client, AnswerFrame::Reply { request, outcome }),
+        Effect::Subscribed { client, subscription, sequence, .. } => {
+            (client, AnswerFrame::Subscribed { subscription, sequence, missed: false })
+        }
+        Effect::ResyncNeeded { client, subscription, sequence, .. } => {
+            (client, AnswerFrame::Subscribed { subscription, sequence, missed: true })
+        }
+        Effect::SubscriptionRefused { client, subscription, max } => {
+            (client, AnswerFrame::SubscriptionRefused { subscription, max })
+        }
+        Effect::Notify { client, subscription, change, .. } => (client, AnswerFrame::Change { subscription, change }),
+        Effect::LeaseExpired { node, lease_until } => (*judge?, AnswerFrame::LeaseExpired { node, lease_until }),
+        other => {
+            crate::log!(error, effect = ?other, "unknown effect of a shard");
+            return None;
+        }
+    })
 }

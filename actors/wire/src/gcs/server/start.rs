@@ -31,7 +31,7 @@ use crate::{
         },
         GcsShard, ShardSetup, ShardStore,
     },
-    net::{frame::Membership, rejection_log::RejectionLog, ServerError},
+    net::{rejection_log::RejectionLog, Membership, ServerError},
     sorted::SortedMap,
 };
 

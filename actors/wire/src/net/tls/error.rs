@@ -14,6 +14,12 @@ pub enum TlsError {
     /// The cluster's own certificate is invalid.
     #[error("the cluster's certificate and key are invalid: {0}")]
     Identity(String),
+    /// The program has chosen no cryptography.
+    #[error(
+        "TLS has no provider; enable Actinic's feature `tls-ring`, or install one at the start of `main`, as with \
+         `rustls::crypto::aws_lc_rs::default_provider().install_default()`"
+    )]
+    NoProvider,
     /// A certificate could not be created.
     #[error("cannot create a certificate: {0}")]
     Made(#[from] rcgen::Error),

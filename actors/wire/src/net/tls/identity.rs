@@ -16,8 +16,8 @@ use std::{
 use rustls::pki_types::{pem::PemObject, CertificateDer, PrivateKeyDer};
 use sha2::{Digest, Sha256};
 
-use super::TlsError;
-use crate::store::files;
+use super::{ed25519::Ed25519Key, TlsError};
+use crate::{net::proof::random, store::files};
 
 /// The name in the certificate of every cluster.
 pub(super) const NAME: &str = "cluster.actinic.internal";
@@ -92,7 +92,7 @@ impl Identity {
 
     /// Creates an identity with other certificate parameters, for tests.
     pub(crate) fn make_with(change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
-        Self::of_key(&rcgen::KeyPair::generate()?, change)
+        Self::of_key(&Ed25519Key::new(random().map_err(unreadable)?)?, change)
     }
 
     /// The identity that follows from a secret, so that a token can be made before its cluster. Ed25519 signs without random
@@ -101,20 +101,17 @@ impl Identity {
     /// # Errors
     /// [`TlsError`].
     pub fn derive(secret: &str) -> Result<Self, TlsError> {
-        /// PKCS #8 around the 32 bytes of an Ed25519 key (RFC 8410, section 7).
-        const PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
         let seed = Sha256::new().chain_update("actinic identity\0").chain_update(secret).finalize();
-        let document = [&PREFIX[..], &seed[..]].concat();
-        let key = rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&document.into(), &rcgen::PKCS_ED25519)?;
-        Self::of_key(&key, |params| params.serial_number = Some(1.into()))
+        Self::of_key(&Ed25519Key::new(seed.into())?, |_| {})
     }
 
-    fn of_key(key: &rcgen::KeyPair, change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
+    fn of_key(key: &Ed25519Key, change: impl FnOnce(&mut rcgen::CertificateParams)) -> Result<Self, TlsError> {
         let mut params = rcgen::CertificateParams::new(vec![NAME.to_owned()])?;
         params.distinguished_name.push(rcgen::DnType::CommonName, "an Actinic cluster");
+        params.serial_number = Some(1.into());
         change(&mut params);
         let certificate = params.self_signed(key)?;
-        Self::from_pem(format!("{}{}", certificate.pem(), key.serialize_pem()))
+        Self::from_pem(format!("{}{}", certificate.pem(), key.to_pem()))
     }
 
     /// Parses the certificate and the key.

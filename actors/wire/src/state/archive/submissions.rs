@@ -12,7 +12,7 @@ use std::{
 
 use super::{frame_of, newest_first, Archive, ArchiveWriter};
 use crate::{
-    net::connection::read_frame,
+    net::frame::read_frame,
     sorted::OrderBy,
     state::submission::{LogPart, LogStart, Submission},
     store::files,

@@ -18,14 +18,14 @@ use crate::{
         task_runner::TaskRunner,
         task_submitter::TaskSubmitter,
         user_code::RunsUserCode,
-        ActorImporter, ReceivedArgs, StateSaver,
+        ActorImporter, StateSaver,
     },
     error::{KnownCause, TaskError, TaskErrorKind},
     net::connection::SendError,
     protocol::{
         ActorRequest, HostActor, LeaseId, LinkedActor, ProcessId, RunTask, SavedAnswers, WireActor, WorkerToWorker,
     },
-    runtime::{blocking, log_label, shutdown},
+    runtime::{blocking, log_label, received::ReceivedArgs, shutdown},
     supervision::Exit,
 };
 
@@ -149,7 +149,7 @@ impl ActorHost {
     /// Runs a call that another process has sent.
     pub(in crate::core_worker) fn run_call(&self, from: ProcessId, actor: ActorId, mut run: RunTask) {
         let inputs = run.large_inputs();
-        let args = ReceivedArgs::of(&self.values, from, std::mem::take(&mut run.args));
+        let args = ReceivedArgs::of(&*self.values, from, std::mem::take(&mut run.args));
         if run.attempt > 0 && self.runner.repeat_answer(from, actor, run.id) {
             return;
         }

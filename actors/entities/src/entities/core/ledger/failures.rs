@@ -5,9 +5,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, LedgerCore, Outgoing, UnixMs};
-use crate::entities::core::{
-    policy::CallPolicy,
-    rows::{self, Change, FAILURES},
+use crate::{
+    call_policy::CallPolicy,
+    entities::core::rows::{self, Change, FAILURES},
 };
 
 const ERROR_CHARS_MAX: usize = 1_024;

@@ -1,0 +1,63 @@
+//! `Ed25519Key`: signs a certificate with the provider of rustls, so that `rcgen` needs no cryptography of its own.
+
+use rustls::{pki_types::PrivatePkcs8KeyDer, sign::Signer, SignatureScheme};
+
+use super::{provider, TlsError};
+
+/// PKCS #8 around the 32 bytes of a private key (RFC 8410, section 7).
+const PKCS8_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+
+pub(super) struct Ed25519Key {
+    pkcs8: Vec<u8>,
+    public: [u8; 32],
+    signer: Box<dyn Signer>,
+}
+
+impl Ed25519Key {
+    pub(super) fn new(private: [u8; 32]) -> Result<Self, TlsError> {
+        let pkcs8 = [&PKCS8_PREFIX[..], &private].concat();
+        let key = provider()?.key_provider.load_private_key(PrivatePkcs8KeyDer::from(pkcs8.clone()).into())?;
+        let unsupported = || TlsError::Identity("the provider of rustls cannot sign with Ed25519".to_owned());
+        // The key itself is the end of its `SubjectPublicKeyInfo`.
+        let public = key.public_key().and_then(|info| info.last_chunk().copied()).ok_or_else(unsupported)?;
+        let signer = key.choose_scheme(&[SignatureScheme::ED25519]).ok_or_else(unsupported)?;
+        Ok(Self { pkcs8, public, signer })
+    }
+
+    pub(super) fn to_pem(&self) -> String {
+        let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        pem::encode_config(&pem::Pem::new("PRIVATE KEY", self.pkcs8.clone()), lines)
+    }
+}
+
+impl rcgen::PublicKeyData for Ed25519Key {
+    fn der_bytes(&self) -> &[u8] {
+        &self.public
+    }
+
+    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+        &rcgen::PKCS_ED25519
+    }
+}
+
+impl rcgen::SigningKey for Ed25519Key {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        self.signer.sign(message).map_err(|_| rcgen::Error::RemoteKeyError)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A join token has the fingerprint of a derived certificate, and released nodes sign it with `rcgen`.
+    #[test]
+    fn a_certificate_is_the_one_that_released_nodes_derive() {
+        let own = Ed25519Key::new([7; 32]).unwrap();
+        let released = rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&own.pkcs8.clone().into(), &rcgen::PKCS_ED25519);
+        let released = released.unwrap();
+        let params = rcgen::CertificateParams::new(vec!["name".to_owned()]).unwrap();
+        assert_eq!(params.self_signed(&own).unwrap().pem(), params.self_signed(&released).unwrap().pem());
+        assert_eq!(own.to_pem(), released.serialize_pem());
+    }
+}

@@ -1,0 +1,39 @@
+//! The links of a driver or worker to the shards of its cluster's control store.
+
+use std::sync::Arc;
+
+use actix::Actor;
+
+use super::node_link::NodeLink;
+use crate::{
+    gcs::{LinkSetup, ShardLink},
+    net::tls::TokenError,
+    runtime::start::StartShards,
+};
+
+impl NodeLink {
+    /// Requests the addresses of a shard from the node. It blocks.
+    fn shard_addresses(&self, shard: usize) -> Vec<String> {
+        let replicas = self.status().ok().and_then(|status| status.gcs.shards.into_iter().nth(shard));
+        replicas.into_iter().flatten().map(|(address, _)| address).collect()
+    }
+
+    /// What starts the links in an engine.
+    ///
+    /// # Errors
+    /// If the node has sent an invalid token or certificate.
+    pub fn shard_links(self: Arc<Self>) -> Result<StartShards, TokenError> {
+        let membership = self.hello.membership()?;
+        Ok(Box::new(move |arbiter, client| {
+            let mut links = Vec::new();
+            for (shard, addresses) in self.hello.gcs.iter().cloned().enumerate() {
+                let node = self.clone();
+                let on_demand = Some(Arc::new(move || node.shard_addresses(shard)) as _);
+                let setup =
+                    LinkSetup { shard, addresses, membership: membership.clone(), client, news: None, on_demand };
+                links.push(ShardLink::start_in_arbiter(arbiter, move |_| ShardLink::new(setup)).recipient());
+            }
+            links
+        }))
+    }
+}

@@ -1,0 +1,208 @@
+//! Gives a new call its route, and its place in the order of its caller's calls.
+
+use std::sync::Arc;
+
+use actinic_actors::{
+    core_worker::actor_client::RemoteActor,
+    error::{TaskError, TaskErrorKind},
+    options::TaskOptions,
+    protocol::RunTask,
+    runtime::{
+        actor::{timer, ActorCell, AnyActor},
+        context::{self, ParentLink, ThreadState},
+        counters::Count,
+        dependencies::MissingArgs,
+        engine::Engine,
+        received::{ReceivedArgs, ReceivedTask},
+        services::refusal_of,
+        slot::{Dependent, Waiter},
+        task::TaskKind,
+    },
+};
+use actinic_gcs::ActorId;
+
+use super::{
+    cell::{AnyCall, Draft},
+    Envelope, Route,
+};
+use crate::{
+    actor::{method::MethodEntry, place::Referent, Place},
+    task::task_cell::life::imported_head,
+};
+
+/// # Errors
+/// Why no call was created.
+pub(super) fn submit(to: &Referent, draft: &mut dyn Draft) -> Result<(), TaskError> {
+    let place = to.place()?;
+    let thread = context::running_state()?;
+    match place {
+        Place::Here(actor) => to_mailbox(&thread, actor, draft),
+        Place::There(actor) => to_process(&thread, actor, draft),
+        Place::Entity(entity) => return entity.call(&thread, draft),
+    }
+    Ok(())
+}
+
+/// Creates a call of the current task. Also returns whether a mailbox may keep it unlisted.
+#[inline(always)]
+pub(crate) fn create(
+    thread: &ThreadState,
+    actor: ActorId,
+    route: Route,
+    draft: &mut dyn Draft,
+) -> (Arc<dyn AnyCall>, bool) {
+    let ids = context::next_call(thread);
+    let has_refs = draft.has_refs();
+    let promotes = matches!(route, Route::Process { .. }) && thread.node.config.cluster.is_some();
+    let runs_here = matches!(route, Route::Mailbox { .. } | Route::Attempt(_));
+    let call = draft.create(&ids, actor, route);
+    if promotes {
+        call.args().promote(thread);
+    }
+    call.cell().on_created(has_refs || promotes);
+    if runs_here {
+        call.cell().keep_span();
+    }
+    timer::on_call(ids.parent, actor, || Arc::<dyn AnyCall>::downgrade(&call));
+    let is_essential = thread.is_essential(ids.parent);
+    if is_essential {
+        call.head().mark_essential();
+    }
+    (call, ids.link != ParentLink::AtOnce && !has_refs && !is_essential)
+}
+
+/// Calls an actor of this process.
+#[inline(always)]
+pub(crate) fn to_mailbox(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Draft) {
+    if let Err(call) = post(thread, actor, draft) {
+        offer(thread, actor, call);
+    }
+}
+
+/// Creates a call to an actor of this process. See [`ActorCell::post`].
+///
+/// # Errors
+/// The call, if it needs [`offer`].
+#[inline(always)]
+pub(crate) fn post(
+    thread: &ThreadState,
+    actor: &Arc<ActorCell>,
+    draft: &mut dyn Draft,
+) -> Result<(), Arc<dyn AnyCall>> {
+    let method = draft.method();
+    match create(thread, actor.id(), Route::to_mailbox(actor.clone()), draft) {
+        (call, true) => {
+            actor.post(call, method.info, method.is_inline, thread).map_err(|call| (method.signature.downcast)(call))
+        }
+        (call, false) => Err(call),
+    }
+}
+
+/// Registers a new call. Returns `false` if a drain has refused it.
+pub(crate) fn register(thread: &ThreadState, node: &Engine, call: &Arc<dyn AnyCall>) -> bool {
+    let head = call.head();
+    node.register_weak(head, Arc::<dyn AnyCall>::downgrade(call), thread);
+    thread.counters.add(Count::ActorCalls, 1);
+    let is_refused = thread.is_refused_by(node, head.parent) && !call.envelope().method.is_stop;
+    if is_refused {
+        call.fail(refusal_of(head.function()));
+    }
+    !is_refused
+}
+
+/// Registers a new call, and adds it to the mailbox of its actor.
+#[inline(never)]
+pub(crate) fn offer(thread: &ThreadState, actor: &Arc<ActorCell>, call: Arc<dyn AnyCall>) {
+    if !register(thread, actor.node(), &call) {
+        return;
+    }
+    let Envelope { method, route, .. } = call.envelope();
+    if method.is_inline && matches!(route, Route::Mailbox { .. }) && call.head().dependencies().is_none() {
+        return actor.offer_inline(call, thread);
+    }
+    enqueue(call, |call, is_ready| actor.offer(call, is_ready, Some(thread)));
+}
+
+/// The call gets its place by `add` before its arguments are watched, so that an argument that becomes ready finds it there.
+fn enqueue(call: Arc<dyn AnyCall>, add: impl FnOnce(Arc<dyn AnyCall>, bool)) {
+    let waiting = call.head().dependencies().map(|_| call.clone());
+    add(call, waiting.is_none());
+    waiting.iter().for_each(arm);
+}
+
+/// Waits for the arguments of a call.
+struct Edge {
+    call: Arc<dyn AnyCall>,
+    missing: MissingArgs,
+}
+
+impl Dependent for Edge {
+    fn dependency_ready(self: Arc<Self>) {
+        if self.missing.one_ready() {
+            self.call.on_arguments_ready();
+        }
+    }
+}
+
+/// Registers a call with each missing argument.
+pub(crate) fn arm(call: &Arc<dyn AnyCall>) {
+    let edge = Arc::new(Edge { call: call.clone(), missing: MissingArgs::default() });
+    call.each_dependency(&mut |object| {
+        edge.missing.add_one();
+        if object.register(Waiter::Dependent(edge.clone())).is_none() {
+            let _ = edge.missing.one_ready();
+        }
+    });
+    edge.dependency_ready();
+}
+
+#[inline(never)]
+pub(crate) fn to_process(thread: &ThreadState, actor: &Arc<RemoteActor>, draft: &mut dyn Draft) {
+    let method = draft.method();
+    let max_retries = (method.max_task_retries)().unwrap_or(actor.wire().max_task_retries);
+    let (call, _) = create(thread, actor.id(), Route::Process { actor: Arc::downgrade(actor), max_retries }, draft);
+    if method.is_stop {
+        // Its answer is always an error. An embedded runtime has no such call, so the state API omits it.
+        let _ = call.head().mark_counted();
+    }
+    if register(thread, actor.engine_other_than(&thread.node).as_ref().unwrap_or(&thread.node), &call) {
+        let caller = call.caller();
+        enqueue(call, |call, is_ready| actor.call(call, caller, is_ready));
+    }
+}
+
+/// Converts a call from another process into one of this process. [`pass_to_actor`] follows.
+pub(crate) fn import(
+    method: &'static MethodEntry,
+    args: ReceivedArgs<'_>,
+    actor: Arc<dyn AnyActor>,
+    run: RunTask,
+) -> Result<ReceivedTask, TaskError> {
+    let actor = actor.into_cell();
+    if actor.class() != (method.class)() {
+        return Err(TaskErrorKind::codec(method.info.name, "the actor is of another class".to_owned()));
+    }
+    let call = receive(method, &run, actor.id(), Route::to_mailbox(actor));
+    call.cell().import(&run, args)?;
+    let received = ReceivedTask { objects: call.clone().objects(), task: call };
+    let _ = context::with_thread(|thread| thread.node.register(&received.task, thread));
+    Ok(received)
+}
+
+/// Allocates a call from another process, without its arguments.
+pub(crate) fn receive(method: &'static MethodEntry, run: &RunTask, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
+    let several = || TaskOptions { num_returns: Some(run.num_returns as usize), ..TaskOptions::default() };
+    let head = imported_head(run, &method.info.name, TaskKind::Method(actor), (run.num_returns != 1).then(several));
+    head.keep_here();
+    (method.signature.create)(
+        head,
+        Envelope { method, caller: run.caller.unwrap_or(run.parent), link: ParentLink::AtOnce, route },
+    )
+}
+
+/// Adds a received call to its mailbox. Its large arguments may still be on their way to this node.
+pub(super) fn pass_to_actor(call: Arc<dyn AnyCall>) {
+    if let Route::Mailbox { actor, .. } = &call.envelope().route {
+        enqueue(call.clone(), |call, is_ready| actor.offer(call, is_ready, None));
+    }
+}

@@ -1,0 +1,395 @@
+//! Actors in other processes of a cluster: creation, lookup and hosting. A constructor is sent once all its arguments are ready.
+
+use std::{
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        Arc,
+    },
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    core_worker::{actor_client::RemoteActor, Classes, CoreWorker},
+    data::codec::Parts,
+    error::{TaskError, TaskErrorKind},
+    gcs::client::{GcsError, GcsPort},
+    options::{ActorOptions, GroupContext, Lifetime, OverflowPolicy, RestartOptions, SchedulingStrategy},
+    panics::{self, Contained, Panic},
+    protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
+    runtime::{
+        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, Extras, Factory},
+        cluster_port::disconnected,
+        context::{self, ThreadState},
+        counters::Count,
+        received::ReceivedArgs,
+        slot::{Dependent, Waiter},
+        task::{Grant, TaskEncoder, TaskHead, TaskKind},
+    },
+};
+use actinic_gcs::{
+    spec::{self, ActorInfo, ActorLocation},
+    tables::{ActorWrite, IfExists, Reply, TableError},
+    ActorId, FunctionId, ObjectId, ResourceSet, TaskId,
+};
+use parking_lot::Mutex;
+
+use super::{all_methods, built_in, RegisteredClass};
+use crate::actor::{
+    class::ClassEntry,
+    create::{factory, is_built_once, spec_of, AnyCreation, NAME_PATIENCE},
+    entity_port::{entities, noting_timers},
+    stop::{self, Stop},
+    ActorClass, ActorHandle, AnyHandle,
+};
+use crate::{
+    actor::method::Method,
+    error::{Error, Result},
+    runtime::running,
+    task::task_cell::args::{dropped, AnyArgs},
+};
+
+/// The ids of all classes and methods of this executable.
+#[must_use]
+pub fn registered_ids() -> Vec<FunctionId> {
+    let classes = classes();
+    classes.actors.into_keys().chain(classes.methods.into_keys()).collect()
+}
+
+/// All classes of this executable.
+pub(crate) fn classes() -> Classes {
+    let mut classes = Classes::default();
+    for class in inventory::iter::<RegisteredClass>.into_iter().chain(built_in().map(|(class, _)| class)) {
+        classes.actors.insert((class.id)(), class.import);
+    }
+    let methods = all_methods().flat_map(|block| block.methods);
+    classes.methods.extend(methods.map(|method| ((method.id)(), method.import)));
+    classes.methods.insert(Stop::id(), stop::import);
+    classes.direct = (entities().direct)();
+    classes
+}
+
+// --- creating --------------------------------------------------------------------------------------------------------
+
+/// Creates an actor in the cluster.
+pub(in crate::actor) fn create(
+    class: &'static ClassEntry,
+    core: &Arc<CoreWorker>,
+    thread: &ThreadState,
+    (parent, task): (TaskId, TaskId),
+    args: Box<dyn AnyArgs>,
+    creation: &AnyCreation,
+) -> Result<AnyHandle> {
+    if core.link.is_gone() {
+        return Err(disconnected().into());
+    }
+    let node = &thread.node;
+    let mut options = creation.options.clone();
+    options.namespace.get_or_insert_with(|| node.config.namespace.clone());
+    let every = creation.checkpoints.as_ref().map(|fns| fns.every());
+    let id = ActorId::of_creation(task);
+    // A child ends with the process of its supervisor.
+    let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
+    let owner = core.link.owner_of_new(is_detached);
+    let mut spec = spec_of(class, node, id, task, &options, every);
+    if !is_detached {
+        spec.lifetime = spec::Lifetime::Job(node.config.job);
+    }
+    spec.owner = Some(ActorLocation { node: owner.node, worker: owner.worker });
+    if options.name.is_some() {
+        let register = |patience| register(class, core, &node.gcs, &spec, options.get_if_exists, patience);
+        // A task that waits briefly keeps its CPU. Otherwise many tasks that share a name would all start, and only one can go on.
+        let registered = match register(BRIEF) {
+            Err(Error::NameTaken { .. }) => {
+                let patience = if options.get_if_exists { ENDING_PATIENCE } else { NAME_PATIENCE };
+                actinic_actors::runtime::blocking::blocked(node, || register(patience))
+            }
+            other => other,
+        };
+        if let Some(there) = registered? {
+            return Ok(there);
+        }
+    }
+    let wire = wire_of(class, &spec);
+    let actor = core
+        .actors
+        .declare(NewActor { spec, owner, parent, options, is_movable: (class.checkpoints)(0).is_some() }, wire);
+    thread.counters.add(Count::ActorsCreated, 1);
+    // The arguments of a detached actor are sent with the request, because it outlives this process.
+    if !actor.wire().detached {
+        args.promote(thread);
+    }
+    construct_when_ready(core, &actor, args);
+    Ok(ActorHandle::there(actor))
+}
+
+/// The longest wait for the end of an actor that cannot be shared, because it has no handle left.
+const ENDING_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The longest wait for a name without lending the CPU.
+const BRIEF: Duration = Duration::from_millis(100);
+
+/// Registers a named actor. Returns the existing one if the options allow it.
+fn register(
+    class: &'static ClassEntry,
+    core: &Arc<CoreWorker>,
+    gcs: &GcsPort,
+    spec: &spec::ActorSpec,
+    share: bool,
+    patience: Duration,
+) -> Result<Option<AnyHandle>> {
+    let if_exists = if share { IfExists::Get } else { IfExists::Fail };
+    let mut began = Instant::now();
+    let (mut until, mut last_holder) = (began + patience, None);
+    loop {
+        let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
+            Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
+                let info = if core.actors.has_ended(actor) { None } else { gcs.actor(actor)? };
+                if let Some(there) = info.map(|info| found(class, core, info)).transpose()?.flatten() {
+                    return Ok(Some(there));
+                }
+                actor
+            }
+            Ok(_) => return Ok(None),
+            Err(GcsError::Refused(TableError::NameTaken { holder, .. })) => holder,
+            Err(error) => return Err(Error::Gcs(error)),
+        };
+        // The limit applies to each holder, because a new one shows that the name was free in between.
+        if share && last_holder.replace(holder) != Some(holder) {
+            began = Instant::now();
+            until = began + patience;
+        }
+        // The start of a worker can take longer than a call.
+        if patience > BRIEF && began.elapsed() < ENDING_PATIENCE && core.actors.is_starting_unheld(holder) {
+            until = Instant::now() + patience;
+        }
+        if !core.actors.has_ended(holder) {
+            let is_over = Instant::now() >= until;
+            // A `Drop` may save what the next actor loads. As in an embedded runtime, the wait for it is limited.
+            let waits_for_drop = began.elapsed() < ENDING_PATIENCE && !is_dropping_here(holder);
+            if is_over && waits_for_drop && patience > BRIEF && is_dropping(core, gcs, holder)? {
+                until = began + ENDING_PATIENCE;
+            } else if !waits_for_drop && core.host.free_name_during_drop(gcs, holder)? {
+                continue;
+            } else if is_over {
+                core.actors.check_actor(gcs, holder)?;
+                let name = spec.name.as_deref().unwrap_or_default().to_owned();
+                return Err(Error::NameTaken { name, namespace: spec.namespace.to_string() });
+            }
+            // Another process may be ending the actor.
+            std::thread::park_timeout(Duration::from_millis(5));
+        }
+        core.actors.free_name(gcs, holder)?;
+    }
+}
+
+fn is_dropping(core: &Arc<CoreWorker>, gcs: &GcsPort, actor: ActorId) -> Result<bool> {
+    Ok(gcs.actor(actor)?.is_some_and(|info| core.host.has_ended_in_host(&info)))
+}
+
+/// Finds an actor by its name. `None` if there is none, or it is ending.
+pub(in crate::actor) fn find(
+    class: &'static ClassEntry,
+    core: &Arc<CoreWorker>,
+    gcs: &GcsPort,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<AnyHandle>> {
+    let until = Instant::now() + NAME_PATIENCE;
+    loop {
+        // Its managing node may not have recorded the death yet.
+        let info = gcs.find_actor(namespace, name)?.filter(|info| !core.actors.has_ended(info.spec.id));
+        let Some(info) = info else { return Ok(None) };
+        let handle = found(class, core, info)?;
+        if handle.is_some() || Instant::now() >= until {
+            return Ok(handle);
+        }
+        // Its owner may still be creating it.
+        std::thread::park_timeout(Duration::from_millis(5));
+    }
+}
+
+fn wire_of(class: &'static ClassEntry, spec: &spec::ActorSpec) -> WireActor {
+    let limit = |limit: spec::Limit, none: u32| match limit {
+        spec::Limit::AtMost(max) => max,
+        spec::Limit::Unlimited => none,
+    };
+    WireActor {
+        id: spec.id,
+        type_name: class.type_name().to_owned(),
+        label: spec
+            .name
+            .as_ref()
+            .map_or_else(|| spec.class_name.to_string(), |name| format!("{} '{name}'", spec.class_name)),
+        is_named: spec.name.is_some(),
+        detached: spec.lifetime == spec::Lifetime::Detached,
+        max_pending_calls: limit(spec.max_pending_calls, u32::MAX) as usize,
+        max_concurrency: spec.max_concurrency as usize,
+        overflow: spec.overflow,
+        max_task_retries: limit(spec.max_task_retries, u32::MAX),
+    }
+}
+
+/// A handle to an actor from the control store. `None` if it is ending.
+pub(crate) fn found(class: &'static ClassEntry, core: &Arc<CoreWorker>, info: ActorInfo) -> Result<Option<AnyHandle>> {
+    let name = || info.spec.name.as_deref().unwrap_or_default().to_owned();
+    if &*info.spec.class_name != class.name {
+        return Err(Error::WrongClass { name: name(), class: class.name });
+    }
+    let Some(owner) = info.spec.owner else {
+        let why = format!("the actor '{}' is in its driver's process, and cannot be called from others", name());
+        return Err(Error::Unsupported(why));
+    };
+    let owner = ProcessId { node: owner.node, worker: owner.worker };
+    if info.state == spec::ActorState::Dead || core.host.has_ended_in_host(&info) {
+        return Ok(None);
+    }
+    let wire = wire_of(class, &info.spec);
+    Ok(core.actors.found(wire, owner).map(ActorHandle::there))
+}
+
+/// Waits for the arguments of a constructor.
+struct Constructor {
+    core: Arc<CoreWorker>,
+    actor: Arc<RemoteActor>,
+    args: Mutex<Option<Box<dyn AnyArgs>>>,
+    missing: AtomicUsize,
+}
+
+impl Dependent for Constructor {
+    fn dependency_ready(self: Arc<Self>) {
+        if self.missing.fetch_sub(1, Ordering::AcqRel) != 1 {
+            return;
+        }
+        let Some(args) = self.args.lock().take() else { return };
+        let args = Arc::new(Contained::new(args));
+        let failed = |panic: Panic| Err(TaskErrorKind::codec("an argument", panic.message));
+        // Encoding runs user code.
+        let export = |exporter: &dyn TaskEncoder| {
+            panics::catch(|| args.export(exporter).ok_or_else(dropped)?).unwrap_or_else(failed)
+        };
+        self.core.actors.construct(&self.actor, export, args.clone());
+    }
+}
+
+fn construct_when_ready(core: &Arc<CoreWorker>, actor: &Arc<RemoteActor>, args: Box<dyn AnyArgs>) {
+    let dependencies = args.objects();
+    // This function itself holds one count.
+    let missing = AtomicUsize::new(dependencies.len() + 1);
+    let (core, actor, args) = (core.clone(), actor.clone(), Mutex::new(Some(args)));
+    let constructor = Arc::new(Constructor { core, actor, args, missing });
+    for object in dependencies {
+        if object.register(Waiter::Dependent(constructor.clone())).is_none() {
+            constructor.clone().dependency_ready();
+        }
+    }
+    constructor.dependency_ready();
+}
+
+// --- hosting ---------------------------------------------------------------------------------------------------------
+
+/// Creates and starts an actor in this process, on request of its managing node.
+///
+/// # Errors
+/// If the number of arguments is wrong.
+pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> Result<(), TaskError> {
+    import_as(ClassEntry::of::<A>(), |actor| save_for_move(ClassEntry::of::<A>(), actor), core, host)
+}
+
+fn import_as(
+    class: &'static ClassEntry,
+    save: fn(Arc<dyn AnyActor>) -> Result<Parts, String>,
+    core: &Arc<CoreWorker>,
+    host: HostActor,
+) -> Result<(), TaskError> {
+    let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, log, .. } = host;
+    let NewActor { spec, parent, options, owner, .. } = new;
+    let cpus = options.demand.of(crate::resources::CPU);
+    core.host.describe_hosted(wire_of(class, &spec), owner, save, cpus);
+    let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
+    let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
+    let received = ReceivedArgs::of(&*core.values, ProcessId::manager(managing_node), args);
+    let args = (class.empty_args)();
+    args.import(received)?;
+    core.values.take_over(managing_node, &objects);
+    // Large arguments may still be on their way to this node.
+    let dependencies = args.objects();
+    let kind = TaskKind::Creation(spec.id);
+    let head = TaskHead::new(spec.creation_task, parent, &class.name, kind, args.dependencies(), None);
+    head.set_attempts(incarnation);
+    context::group::enter(&head, GroupContext::of_actor(&options));
+    if !gpus.is_empty() || !cpus.is_zero() {
+        head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
+    }
+    let checkpoints = spec.checkpoint_every.map(u64::from).and_then(class.checkpoints);
+    let options = hosted(&spec, options, restarts_left);
+    let mut checkpoint = checkpoint.map(|bytes| core.host.import_checkpoint(managing_node, &bytes)).transpose()?;
+    let mut factory = factory(class, args, is_built_once(&options));
+    if let Some(moved) = checkpoint.take_if(|_| checkpoints.is_none()) {
+        factory = continuing(class, moved, factory);
+    }
+    let parts = ActorParts {
+        head,
+        options,
+        factory,
+        dependencies,
+        checkpoints,
+        state: (class.empty_state)(),
+        has_async_readers: (class.methods)().has_async_readers,
+        extras: Extras::of(&class.hooks, class.has_arbiter, None),
+    };
+    context::with_thread(|thread| {
+        let cell = ActorCell::new(&thread.node, parts);
+        cell.begin_with(checkpoint, log);
+        let Some(running) = running(&thread.node) else {
+            return Err(TaskErrorKind::NoRuntime { hint: "the worker is ending".to_owned() }.into());
+        };
+        running.start_actor(cell, thread);
+        thread.node.run_queue.flush(&thread.lifo_slot);
+        Ok(())
+    })?
+}
+
+fn save_for_move(class: &'static ClassEntry, actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
+    let fns = (class.checkpoints)(0).ok_or("it cannot be encoded")?;
+    let state = match noting_timers(|| actor.into_cell().save_for_move(&*fns)) {
+        (_, true) => return Err("it has set timers for an entity, which end with its handle".to_owned()),
+        (state, false) => state?,
+    };
+    // The next host has no other copy of the state.
+    let loaded =
+        actinic_actors::panics::catch(|| fns.load(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));
+    loaded.map(|()| state).map_err(|error| format!("its encoded state cannot be decoded: {error}"))
+}
+
+/// The first life of an actor without checkpoints continues with the state that it had before a move.
+fn continuing(class: &'static ClassEntry, moved: Parts, later: Factory) -> Factory {
+    let moved = Mutex::new(Some(moved));
+    Box::new(move || {
+        let moved = moved.lock().take();
+        match moved.zip((class.checkpoints)(0)) {
+            Some((state, fns)) => fns.load(&state).map_err(|message| TaskErrorKind::codec(class.name, message)),
+            None => later(),
+        }
+    })
+}
+
+/// The options for a hosted actor: its resources belong to its lease, and its managing node counts the handles.
+fn hosted(spec: &spec::ActorSpec, options: ActorOptions, restarts_left: Option<u32>) -> ActorOptions {
+    // The caller's process limits its calls, since this one cannot make a caller of another process wait.
+    let (max_pending_calls, overflow) = match options.overflow {
+        OverflowPolicy::Block(_) => (usize::MAX, OverflowPolicy::Fail),
+        other => (options.max_pending_calls, other),
+    };
+    ActorOptions {
+        demand: ResourceSet::new(),
+        strategy: SchedulingStrategy::Default,
+        labels: Default::default(),
+        namespace: Some(spec.namespace.to_string()),
+        get_if_exists: false,
+        lifetime: Lifetime::Detached,
+        restarts: RestartOptions { max: restarts_left, ..options.restarts },
+        max_pending_calls,
+        overflow,
+        ..options
+    }
+}

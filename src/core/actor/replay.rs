@@ -1,0 +1,40 @@
+//! Runs logged calls again on the state of a restarted actor (option `replay_calls`).
+
+use std::sync::{Arc, LazyLock};
+
+use actinic_actors::{
+    protocol::WireArg,
+    runtime::{
+        actor::{cell::StateRef, AnyState},
+        received::ReceivedArgs,
+    },
+    sorted::SortedMap,
+};
+use actinic_gcs::FunctionId;
+
+use super::{method::MethodEntry, remote::all_methods};
+use crate::task::task_cell::args::{dropped, Params};
+
+/// Runs the method with this id, and discards its result. An `Err` of the method is a result like any other.
+pub(super) fn replay(state: Arc<dyn AnyState>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
+    static METHODS: LazyLock<SortedMap<FunctionId, &MethodEntry>> = LazyLock::new(|| {
+        let methods = all_methods().flat_map(|block| block.methods);
+        methods.map(|method| ((method.id)(), method.entry)).collect()
+    });
+    let method = METHODS.get(&method).ok_or("this executable has no such method")?;
+    if state.class() != (method.class)() {
+        return Err("the method belongs to another class".to_owned());
+    }
+    let slot = (method.signature.empty_args)();
+    let params =
+        slot.import(ReceivedArgs::without_refs(args)).and_then(|()| slot.resolve(false).ok_or_else(dropped)?);
+    let params = Params::Resolved(params.map_err(|error| error.to_string())?);
+    if method.info.is_async {
+        drop(futures::executor::block_on(method.start(state, params)));
+    } else {
+        drop(
+            method.run(StateRef::Exclusive(state.slot().write().state_mut().ok_or("the actor has no state")?), params),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! The request to stop an actor.
+//!
+//! To another process it travels as a call, so it arrives after the earlier calls of its caller. It takes effect on arrival, and never enters the mailbox.
+
+use std::sync::Arc;
+
+use actinic_actors::{
+    core_worker::actor_client::RemoteActor,
+    error::{TaskError, TaskErrorKind},
+    protocol::RunTask,
+    runtime::{
+        actor::{AnyActor, MethodInfo, StateLock},
+        context,
+        received::{ReceivedArgs, ReceivedTask},
+    },
+};
+use futures::future::{self, BoxFuture};
+
+use crate::{
+    actor::method::{Method, MethodEntry},
+    actor::{
+        call::{cell::TypedDraft, submit},
+        AnyHandle, Place,
+    },
+    runtime::services::Services,
+    task::output::Single,
+    task::task_cell::{Body, Given},
+};
+
+/// Its drop requests the stop.
+pub(super) struct StopOnDrop(pub(super) AnyHandle);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        match self.0.place() {
+            Ok(Place::Here(cell)) => {
+                if !Services::of(cell.node()).messages.get().is_some_and(|messages| messages.close(cell.id())) {
+                    cell.clone().stop();
+                }
+            }
+            Ok(Place::There(remote)) => {
+                let has_calls = remote.load() != (0, 0);
+                remote.on_stop();
+                send(remote);
+                if !has_calls && remote.is_unavailable() {
+                    // The request above would wait for the end of the back-off.
+                    remote.end("it was stopped", true);
+                }
+            }
+            Ok(Place::Entity(_)) | Err(_) => {}
+        }
+    }
+}
+
+pub(crate) struct Stop;
+
+impl Method for Stop {
+    type Actor = ();
+    type Args = ();
+    type Out = Single<()>;
+    const INFO: &'static MethodInfo = &MethodInfo { name: "stop", group: None, exclusive: true, is_async: false };
+    const IS_STOP: bool = true;
+
+    fn run((): &mut (), (): ()) -> Body<()> {
+        Body::Now(Ok(()))
+    }
+
+    fn run_shared((): &(), (): ()) -> Body<()> {
+        Body::Now(Ok(()))
+    }
+
+    fn start(_state: StateLock<()>, (): ()) -> BoxFuture<'static, Given<()>> {
+        Box::pin(future::ready(Ok(())))
+    }
+}
+
+/// Sends the request. It is essential, since the calls that wait for the start of the actor have a limit.
+pub(crate) fn send(actor: &Arc<RemoteActor>) {
+    let _ = context::with_essential_calls(|| {
+        context::with_thread(|thread| {
+            submit::to_process(thread, actor, &mut TypedDraft::<(), Single<()>>::new(MethodEntry::of::<Stop>(), ()))
+        })
+    });
+}
+
+/// Stops the actor. The answer is that of any call to a stopped actor.
+pub(super) fn import(
+    _args: ReceivedArgs<'_>,
+    cell: Arc<dyn AnyActor>,
+    _run: RunTask,
+) -> Result<ReceivedTask, TaskError> {
+    let (actor, method, reason) = (cell.label().to_owned(), "stop".to_owned(), "it was stopped".to_owned());
+    cell.stop();
+    Err(TaskErrorKind::ActorDied { actor, method, reason }.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use actinic_gcs::FunctionId;
+
+    use super::{Method, Stop};
+
+    #[test]
+    fn a_stop_has_the_id_that_released_workers_expect() {
+        assert_eq!(Stop::id(), FunctionId::of("actinic::actor::stop::Stop", ""));
+    }
+}

@@ -1,0 +1,44 @@
+//! Runs an `async` constructor or hook on the thread that starts or ends its actor.
+
+use std::{
+    future::Future,
+    pin::pin,
+    sync::{
+        mpsc::{self, SyncSender},
+        Arc,
+    },
+    task::{Context, Poll, Wake, Waker},
+};
+
+use actinic_actors::runtime::context;
+
+/// A channel, since a blocking call within the future could take the token of `Thread::unpark`.
+struct Signal(SyncSender<()>);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        let _ = self.0.try_send(());
+    }
+}
+
+/// Unlike an executor of `futures` or Tokio, it can run within another executor, as the drop of a runtime may.
+pub fn finish_hook<F: Future>(hook: F) -> F::Output {
+    let mut hook = pin!(tokio::task::unconstrained(hook));
+    let mut output = None;
+    poll_until_ready(&mut |cx| hook.as_mut().poll(cx).map(|value| output = Some(value)));
+    output.expect("invariant: the future is ready")
+}
+
+fn poll_until_ready(poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) {
+    let io = context::with_thread(|thread| thread.node.io.clone());
+    let _entered = io.as_ref().map(|io| io.enter());
+    let (signal, woken) = mpsc::sync_channel(1);
+    let waker = Waker::from(Arc::new(Signal(signal)));
+    while poll(&mut Context::from_waker(&waker)).is_pending() {
+        assert!(
+            crate::runtime::simulator::simulator().is_none(),
+            "a constructor or hook cannot wait in a simulation; wait in a method"
+        );
+        let _ = crate::block_in_place(|| woken.recv());
+    }
+}

@@ -1,0 +1,117 @@
+//! Starts the runtime of a driver or worker in a cluster.
+
+use std::sync::Arc;
+
+use actinic_actors::{
+    core_worker::{lineage::LINEAGE_BYTES_MAX, CoreWorker, DriverInfo, NodeConnection},
+    protocol::{is_anonymous, DEFAULT_NAMESPACE},
+    runtime::{engine::GcsStorage, start::RunningEngine},
+};
+
+use super::RuntimeBuilder;
+use crate::{
+    error::{Error, Result},
+    runtime::Runtime,
+};
+
+/// The environment variable of workers with [`RuntimeBuilder::max_lineage_bytes`].
+pub(crate) const LINEAGE_VARIABLE: &str = "ACTINIC_MAX_LINEAGE_BYTES";
+
+/// The environment variable of workers with [`RuntimeBuilder::task_events`].
+pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
+
+/// The interval of the monitor's ticks in a process of a cluster.
+const CLUSTER_TICK_INTERVAL: std::time::Duration = std::time::Duration::from_micros(400);
+
+impl RuntimeBuilder {
+    pub(super) fn connect(self, address: &str) -> Result<Runtime> {
+        self.check_for_cluster()?;
+        let mut env = Vec::new();
+        #[cfg(feature = "opentelemetry")]
+        env.extend(crate::telemetry::variables());
+        env.extend(self.observation.task_events.map(|events| (EVENTS_VARIABLE.to_owned(), events.to_string())));
+        env.extend(self.service.variable());
+        env.extend(self.cluster.env.clone());
+        let lineage_bytes = self.cluster.max_lineage_bytes.unwrap_or(LINEAGE_BYTES_MAX);
+        if lineage_bytes != LINEAGE_BYTES_MAX {
+            env.push((LINEAGE_VARIABLE.to_owned(), lineage_bytes.to_string()));
+        }
+        let functions = crate::task::function::functions();
+        let info = DriverInfo {
+            namespace: self.namespace.clone().unwrap_or_default(),
+            env,
+            functions: functions.len() as u32,
+            share: self.share()?,
+        };
+        let connection = NodeConnection::driver(address, info)?;
+        let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
+        core.link.log_to_driver(self.cluster.log_to_driver);
+        core.lineage.set_limit(lineage_bytes);
+        let runtime = self.join(core.clone())?;
+        core.begin_job();
+        Ok(runtime)
+    }
+
+    /// The settings that have no effect on a cluster, each with its value and the option of `actinic start` that replaces it.
+    fn node_settings(&self) -> Vec<(&'static str, String, &'static str)> {
+        let resource = (!self.resources.is_empty()).then(|| self.resources.to_string());
+        #[cfg(feature = "rocksdb")]
+        let gcs_folder = match &self.gcs {
+            GcsStorage::Folder { path, .. } => Some(path.display().to_string()),
+            _ => None,
+        };
+        #[cfg(not(feature = "rocksdb"))]
+        let gcs_folder = None;
+        let settings = [
+            ("num_cpus", self.num_cpus.map(|units| units.to_string()), "--num-cpus"),
+            ("num_gpus", self.num_gpus.map(|units| units.to_string()), "--num-gpus"),
+            ("memory", self.memory.map(|bytes| bytes.to_string()), "--resource memory=BYTES"),
+            ("resource", resource, "--resource NAME=UNITS"),
+            (
+                "object_store_memory",
+                self.object_store_memory.map(|bytes| bytes.to_string()),
+                "--resource object_store_memory=BYTES",
+            ),
+            ("gcs_folder", gcs_folder, "--gcs-folder"),
+            (
+                "history_folder",
+                self.observation.history_folder.as_ref().map(|path| path.display().to_string()),
+                "--history-folder",
+            ),
+        ];
+        settings.into_iter().filter_map(|(name, value, option)| Some((name, value?, option))).collect()
+    }
+
+    /// Refuses settings that have no effect on a cluster. If only the environment names the cluster, prints a warning instead.
+    fn check_for_cluster(&self) -> Result<()> {
+        let ignored = self.node_settings();
+        let Some((name, value, option)) = ignored.first().cloned() else { return Ok(()) };
+        if self.cluster.address.is_some() {
+            let hint =
+                format!("on a cluster this is a setting of the nodes; omit it, and use `actinic start {option}`");
+            return Err(Error::Setting { name, value, hint });
+        }
+        let names: Vec<String> = ignored.iter().map(|(name, _, option)| format!("{name} ({option})")).collect();
+        eprintln!(
+            "actinic: on a cluster these settings of the program have no effect; use the options of `actinic start`: {}",
+            names.join(", ")
+        );
+        Ok(())
+    }
+
+    /// Starts the runtime of a process that belongs to a cluster.
+    pub(crate) fn join(self, core: Arc<CoreWorker>) -> Result<Runtime> {
+        let mut config = self.config()?;
+        let links = core.link.clone().shard_links().map_err(|error| Error::Unsupported(error.to_string()))?;
+        config.gcs = GcsStorage::Cluster;
+        config.job = core.link.hello.code.job;
+        let namespace = &core.link.hello.code.namespace;
+        config.namespace.clone_from(namespace);
+        config.kv_namespace = if is_anonymous(namespace) { DEFAULT_NAMESPACE.to_owned() } else { namespace.clone() };
+        config.cluster = Some(core);
+        // Messages of other processes need no tick. On a small machine, frequent ticks of several processes would use much of the
+        // CPU.
+        config.pool.tick_interval = CLUSTER_TICK_INTERVAL;
+        Ok(Runtime::own(RunningEngine::start_in_cluster(config, links)?))
+    }
+}

@@ -1,0 +1,16 @@
+//! Stands for `service.rs` without the feature `entities`.
+
+use crate::{error::Result, runtime::Runtime};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ServiceSettings {}
+
+impl ServiceSettings {
+    pub(super) fn prepare(&self, _is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()>> {
+        Ok(|_: &Runtime| Ok(()))
+    }
+
+    pub(super) fn variable(&self) -> Option<(String, String)> {
+        None
+    }
+}

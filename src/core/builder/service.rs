@@ -1,0 +1,117 @@
+//! The settings of a runtime's entities: their storage, and the replicas of their service.
+
+use super::RuntimeBuilder;
+use crate::{
+    entity::{
+        directory::{release_of_environment, RELEASE_VARIABLE},
+        replica::ReplicaSettings,
+        system::EntitySystem,
+    },
+    error::{Error, Result},
+    runtime::Runtime,
+    storage::StorageUrl,
+};
+
+/// Where entities are stored, and how the processes of a service find each other.
+#[derive(Clone, Default)]
+pub(super) struct ServiceSettings {
+    storage: Option<StorageUrl>,
+    /// The address to listen on, and the secret.
+    replica: Option<(String, String)>,
+    advertise: Option<String>,
+    release: Option<String>,
+    /// Whether this job of a cluster only calls the entities of other jobs.
+    is_client: bool,
+}
+
+impl std::fmt::Debug for ServiceSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ServiceSettings").field("storage", &self.storage).finish_non_exhaustive()
+    }
+}
+
+impl ServiceSettings {
+    /// Checks the settings. The result starts the entities of a new runtime.
+    pub(super) fn prepare(&self, is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()>> {
+        let storage = self.storage();
+        let replica = self.replica(is_on_cluster)?;
+        let has_hosts = !self.is_client;
+        Ok(move |rt: &Runtime| EntitySystem::of(&rt.node).start(&rt.node, storage, has_hosts, replica.as_ref()))
+    }
+
+    /// The environment variable that gives these settings to the workers of a cluster.
+    pub(super) fn variable(&self) -> Option<(String, String)> {
+        Some((RELEASE_VARIABLE.to_owned(), self.release()?))
+    }
+
+    fn storage(&self) -> Option<StorageUrl> {
+        self.storage.clone().or_else(StorageUrl::of_environment)
+    }
+
+    fn release(&self) -> Option<String> {
+        self.release.clone().or_else(release_of_environment)
+    }
+
+    /// `None` if the process is no replica.
+    fn replica(&self, is_on_cluster: bool) -> Result<Option<ReplicaSettings>> {
+        let variable =
+            |name| actinic_actors::environment::variable(name)?.into_string().ok().filter(|text| !text.is_empty());
+        let (listen, secret) = self.replica.clone().unzip();
+        let Some(listen) = listen.or_else(|| variable("ACTINIC_LISTEN")) else { return Ok(None) };
+        let invalid = |hint: &str| Err(Error::Setting { name: "listen", value: listen.clone(), hint: hint.to_owned() });
+        if is_on_cluster {
+            return invalid("a replica is no job of a cluster; omit either this setting or the address of the cluster");
+        }
+        if self.storage().is_none_or(|url| url.to_string() == "control-store") {
+            return invalid("replicas share a storage; give its URL, as in `ACTINIC_STORAGE=postgres://…`");
+        }
+        Ok(Some(ReplicaSettings {
+            secret: ReplicaSettings::secret(secret.or_else(|| variable("ACTINIC_SECRET")).as_deref())?,
+            advertise: self.advertise.clone().or_else(|| variable("ACTINIC_ADVERTISE")),
+            release: self.release(),
+            listen,
+        }))
+    }
+}
+
+impl RuntimeBuilder {
+    /// Where durable entities, their messages and reminders are stored. See [`storage`](crate::storage) for the URLs and the defaults.
+    /// Without this setting, the environment variable `ACTINIC_STORAGE` has the same effect.
+    pub fn storage(mut self, url: impl Into<String>) -> Self {
+        self.service.storage = Some(StorageUrl::from(url.into()));
+        self
+    }
+
+    /// Makes this process one replica of the [service](crate::service) that uses its storage and namespace. The other replicas call it
+    /// at `listen`, such as `0.0.0.0:7400`. All have the same `secret`, of at least 16 characters.
+    /// The variables `ACTINIC_LISTEN` and `ACTINIC_SECRET` have the same effect.
+    ///
+    /// If a new replica and the others cannot reach each other, it gets no entities, and `init` fails after 15 s.
+    pub fn replica(mut self, listen: impl Into<String>, secret: impl Into<String>) -> Self {
+        self.service.replica = Some((listen.into(), secret.into()));
+        self
+    }
+
+    /// The `HOST` or `HOST:PORT` at which other replicas reach this one (`ACTINIC_ADVERTISE`). The default is the address on which it
+    /// listens, or for `0.0.0.0` that of the machine's default route.
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.service.advertise = Some(address.into());
+        self
+    }
+
+    /// The name by which an operator [selects](crate::service::Service::select) this build (`ACTINIC_RELEASE`). The default is a hash of
+    /// the executable.
+    pub fn release(mut self, name: impl Into<String>) -> Self {
+        self.service.release = Some(name.into());
+        self
+    }
+
+    /// Whether this job hosts entities and topics on a cluster. The default is `true`. An embedded runtime always hosts them.
+    ///
+    /// With `false`, the job only calls those of the other jobs in its namespace, like a client in Orleans. Its start and its end
+    /// then move no entity, which suits a short tool. A call fails after two minutes without a host.
+    pub fn host_entities(mut self, host_entities: bool) -> Self {
+        self.service.is_client = !host_entities;
+        self
+    }
+}

@@ -1,0 +1,232 @@
+//! Injects the faults of a plan where user code starts.
+//!
+//! Invariant: a fault is in the control store before it takes effect, so a killed process leaves its record.
+
+use std::sync::{
+    atomic::{AtomicBool, Ordering},
+    Arc, OnceLock, Weak,
+};
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    gcs::client::GcsError,
+    log, report,
+    runtime::{blocking, context, engine::Engine},
+    worker_process::{kill_self, ParentNode},
+};
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+
+use super::{Chaos, Fault, Injection};
+use crate::{error::Result, runtime::services::Services};
+
+/// The environment variable of workers with the plan of their job.
+pub(crate) const VARIABLE: &str = "ACTINIC_CHAOS";
+/// The namespace of numbers and records in the control store.
+const NAMESPACE: &str = "_actinic_chaos";
+/// A call has no number, and meets no fault, after losing so many races for one.
+const RACES_MAX: usize = 10_000;
+
+/// Whether this process has had a plan. Other processes pay one load for each call.
+static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
+static OF_WORKER: OnceLock<(Arc<Chaos>, ParentNode)> = OnceLock::new();
+static OF_DRIVERS: RwLock<Vec<(Weak<Engine>, Arc<Chaos>)>> = RwLock::new(Vec::new());
+
+/// Takes the plan of a worker from its environment.
+pub(crate) fn start_in_worker() {
+    let text = actinic_actors::environment::variable(VARIABLE);
+    if let Some(plan) = text.and_then(|text| serde_json::from_str(text.to_str()?).ok()) {
+        let _ = OF_WORKER.set((Arc::new(plan), ParentNode::current()));
+        IS_ACTIVE.store(true, Ordering::Release);
+    }
+}
+
+pub(crate) fn start_in_driver(engine: &Arc<Engine>, plan: Chaos) {
+    let _ = Services::of(engine).last_report.set(warn_of_unmatched);
+    let mut plans = OF_DRIVERS.write();
+    plans.retain(|(engine, _)| engine.strong_count() > 0);
+    plans.push((Arc::downgrade(engine), Arc::new(plan)));
+    IS_ACTIVE.store(true, Ordering::Release);
+}
+
+fn plan_of(engine: &Arc<Engine>) -> Option<Arc<Chaos>> {
+    let plans = OF_DRIVERS.read();
+    let of_driver = plans.iter().find(|(of, _)| of.as_ptr() == Arc::as_ptr(engine)).map(|(_, plan)| plan);
+    of_driver.or_else(|| Some(&OF_WORKER.get()?.0)).cloned()
+}
+
+fn records_prefix(plan: &Chaos) -> String {
+    format!("{:016x}/faults/", plan.id)
+}
+
+pub(super) fn injected(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<Injection>> {
+    blocking::briefly_blocked(engine, || {
+        let mut all = Vec::new();
+        for key in engine.gcs.kv_keys(NAMESPACE, records_prefix(plan).into_bytes())? {
+            let record = engine.gcs.kv_get(NAMESPACE, key)?;
+            all.extend(record.and_then(|record| serde_json::from_slice::<Injection>(&record).ok()));
+        }
+        Ok(all)
+    })
+}
+
+fn calls_key(plan: &Chaos, rule: usize) -> String {
+    format!("{:016x}/calls/{rule}", plan.id)
+}
+
+pub(super) fn unmatched(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<String>> {
+    blocking::briefly_blocked(engine, || {
+        let mut names = Vec::new();
+        for (at, rule) in plan.rules.iter().enumerate() {
+            if engine.gcs.kv_get(NAMESPACE, calls_key(plan, at))?.is_none() {
+                names.push(rule.name.clone());
+            }
+        }
+        Ok(names)
+    })
+}
+
+/// Before the end of a runtime. On a cluster, the faults may have taken the control store, for which this would wait.
+fn warn_of_unmatched(engine: &Arc<Engine>) {
+    let Some(plan) = plan_of(engine).filter(|_| engine.config.cluster.is_none()) else { return };
+    for name in unmatched(&plan, engine).unwrap_or_default() {
+        report::warn(&format!("the chaos rule `{name}` has matched no call that can meet its fault"));
+    }
+}
+
+/// Gives a call the next number of a rule.
+fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>, GcsError> {
+    let key = calls_key(plan, rule);
+    for _ in 0..RACES_MAX {
+        let last = engine.gcs.kv_get(NAMESPACE, key.clone())?;
+        let next = last.as_deref().and_then(|last| last.try_into().ok()).map_or(0, u64::from_be_bytes) + 1;
+        let new = Some(next.to_be_bytes().to_vec().into());
+        if engine.gcs.kv_compare_and_swap(NAMESPACE, key.clone(), last, new)? {
+            return Ok(Some(next));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the plan of this thread's runtime has a rule for calls with this name.
+pub(crate) fn has_rule_for(call: &str) -> bool {
+    let plan = || plan_of(&context::with_thread(|thread| thread.node.clone()).ok()?);
+    is_active() && plan().is_some_and(|plan| plan.rules.iter().any(|rule| rule.matches(call)))
+}
+
+#[inline]
+pub(crate) fn is_active() -> bool {
+    IS_ACTIVE.load(Ordering::Acquire)
+}
+
+/// What a call is, which decides the faults that it can meet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallKind {
+    /// Of a function or a method.
+    Task,
+    /// From an `ActorRef`.
+    Message,
+    /// From an `Addr` or a `Recipient`. Its envelope hides its answer.
+    PlainMessage,
+}
+
+impl CallKind {
+    fn can_meet(self, fault: Fault) -> bool {
+        match fault {
+            Fault::DropMessage => self != Self::Task,
+            Fault::DropAnswer => self == Self::Message,
+            _ => !fault.needs_worker() || OF_WORKER.get().is_some(),
+        }
+    }
+}
+
+fn record_faults(engine: &Engine, plan: &Chaos, call: &str, kind: CallKind) -> Result<Vec<Fault>, GcsError> {
+    let mut faults = Vec::new();
+    for (at, rule) in plan.rules.iter().enumerate().filter(|(_, rule)| kind.can_meet(rule.fault) && rule.matches(call))
+    {
+        let Some(number) = next_number(engine, plan, at)?.filter(|number| plan.fires(at, *number)) else { continue };
+        let record = serde_json::to_vec(&Injection { call: call.to_owned(), number, fault: rule.fault });
+        let key = format!("{}{at:08x}/{number:016x}", records_prefix(plan));
+        engine.gcs.kv_put(NAMESPACE, key, record.unwrap_or_default(), true)?;
+        faults.push(rule.fault);
+    }
+    Ok(faults)
+}
+
+/// The faults of one call.
+#[derive(Default)]
+pub(crate) struct CallFaults(Vec<Fault>);
+
+impl CallFaults {
+    #[inline]
+    pub(crate) fn of(call: &str, kind: CallKind) -> Self {
+        if is_active() {
+            Self::by_plan(call, kind).unwrap_or_default()
+        } else {
+            Self::default()
+        }
+    }
+
+    #[cold]
+    fn by_plan(call: &str, kind: CallKind) -> Option<Self> {
+        let engine = context::with_thread(|thread| thread.node.clone()).ok()?;
+        let plan = plan_of(&engine)?;
+        let faults = record_faults(&engine, &plan, call, kind);
+        faults.inspect_err(|error| log!(warn, call, %error, "cannot inject faults into a call")).map(Self).ok()
+    }
+
+    pub(crate) fn contains(&self, fault: Fault) -> bool {
+        self.0.contains(&fault)
+    }
+
+    fn delay(&self) -> std::time::Duration {
+        self.0.iter().filter_map(|fault| if let Fault::Delay(delay) = fault { Some(*delay) } else { None }).sum()
+    }
+
+    /// Injects the faults that precede the code, on this thread.
+    pub(crate) fn before(&self) {
+        if !self.0.is_empty() {
+            std::thread::sleep(self.delay());
+            self.after_delay();
+        }
+    }
+
+    fn after_delay(&self) {
+        if self.contains(Fault::LoseConnections) {
+            let _ =
+                context::with_thread(|thread| CoreWorker::of(&thread.node).map(|core| core.peers.break_connections()));
+        }
+        if let Some((_, node)) = OF_WORKER.get().filter(|_| self.contains(Fault::LoseNode)) {
+            node.kill();
+        }
+        if self.contains(Fault::LoseNode) || self.contains(Fault::LoseWorker) {
+            kill_self();
+        }
+        assert!(!self.contains(Fault::Panic), "a panic that actinic::chaos has injected");
+    }
+
+    /// Injects the faults that follow the code.
+    pub(crate) fn after(&self) {
+        if self.contains(Fault::LoseResult) {
+            kill_self();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn around<V: 'static>(self, future: BoxFuture<'static, V>) -> BoxFuture<'static, V> {
+        if self.0.is_empty() {
+            return future;
+        }
+        Box::pin(async move {
+            tokio::time::sleep(self.delay()).await;
+            self.after_delay();
+            let given = future.await;
+            self.after();
+            given
+        })
+    }
+}

@@ -1,0 +1,103 @@
+//! How the data of barriers and reductions moves. The ranks agree on that in the first of them.
+
+use std::sync::Arc;
+
+use actinic_actors::{
+    core_worker::{
+        neighbours::{Neighbours, RingListener},
+        CoreWorker,
+    },
+    log,
+    runtime::context,
+};
+use parking_lot::Mutex;
+
+use super::{
+    communicator::Outcome,
+    member::Member,
+    window::{self, Window},
+    Algorithm,
+};
+use crate::{data::Tensor, error::TaskError, util::presence::Presence, Runtime};
+
+pub(super) enum Route {
+    Window(Window),
+    Streams(Box<Neighbours>),
+    /// Through the group's actor and the object stores, for ranks that cannot reach each other.
+    Relayed(Algorithm),
+}
+
+impl Route {
+    pub(super) fn choose(member: &mut Member, operation: &str) -> Outcome<Self> {
+        let chosen = member.group.algorithm;
+        let operation =
+            &chosen.map_or(operation.to_owned(), |chosen| format!("{operation}, with the algorithm {chosen:?}"));
+        if chosen != Some(Algorithm::Ring) {
+            if let Some(window) = map_window(member, operation)? {
+                return Ok(Self::Window(window));
+            }
+        }
+        if chosen != Some(Algorithm::Direct) && member.group.size > 1 {
+            if let Some(neighbours) = connect(member, operation)? {
+                return Ok(Self::Streams(Box::new(neighbours)));
+            }
+        }
+        Ok(Self::Relayed(chosen.unwrap_or(Algorithm::Ring)))
+    }
+}
+
+fn if_on_all<T>(member: &mut Member, operation: &str, own: Option<T>) -> Outcome<Option<T>> {
+    let all = member.gather(operation, &Tensor::from(vec![u8::from(own.is_some())]))?;
+    Ok(own.filter(|_| all.iter().all(|has_it| has_it.item() == Some(1))))
+}
+
+fn map_window(member: &mut Member, operation: &str) -> Outcome<Option<Window>> {
+    let size = member.group.size;
+    let created = (member.rank == 0).then(|| window::create(size).ok()).flatten();
+    let own_memory = shared_memory_id()?;
+    let offer = created.iter().flat_map(|(_, address)| [own_memory].into_iter().chain(*address)).collect();
+    let window = match *member.gather::<u64>(operation, &offer)?[0].as_slice() {
+        [memory, process, descriptor, token] if memory == own_memory => {
+            Window::open([process, descriptor, token], member.rank, size).ok()
+        }
+        _ => None,
+    };
+    if_on_all(member, operation, window)
+}
+
+fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> {
+    let listener = context::with_thread(|thread| CoreWorker::of(&thread.node))?
+        .and_then(|core| RingListener::bind(&core.link, &core.peers));
+    let addresses =
+        member.gather::<u8>(operation, &listener.iter().flat_map(|listener| listener.address.bytes()).collect())?;
+    let Some(listener) = listener.filter(|_| !addresses.iter().any(Tensor::is_empty)) else { return Ok(None) };
+    let size = addresses.len();
+    let previous = String::from_utf8_lossy(addresses[(member.rank + size - 1) % size].as_slice()).into_owned();
+    let signal = Presence::<()>::new();
+    let ready = signal.object();
+    let neighbours = Arc::new(Mutex::new(None));
+    let filled = neighbours.clone();
+    listener.connect(
+        previous,
+        super::ring::ahead_bytes_max(size),
+        Box::new(move |connected| {
+            match connected {
+                Ok(connected) => *filled.lock() = Some(connected),
+                Err(error) => {
+                    log!(warn, %error, "cannot connect the ranks of a collective group; the nodes relay their data")
+                }
+            }
+            drop(signal);
+        }),
+    );
+    ready.map(|ready| ready.get()).transpose()?;
+    let neighbours = neighbours.lock().take();
+    if_on_all(member, operation, neighbours)
+}
+
+/// A number that is equal in processes that share the memory of their object stores.
+fn shared_memory_id() -> Result<u64, TaskError> {
+    let runtime = Runtime::current()?;
+    let (node, nodes) = (runtime.node_id(), runtime.ask(|| runtime.node.gcs.nodes()).unwrap_or_default());
+    Ok(nodes.iter().find(|info| info.spec.id == node).and_then(|info| info.spec.shared_memory).unwrap_or(node.0 as u64))
+}

@@ -1,0 +1,593 @@
+//! Classes of entities: their settings, their registry, and how a state is built from its rows.
+
+use std::{
+    any::{Any, TypeId},
+    sync::{Arc, LazyLock, OnceLock, Weak},
+    time::Duration,
+};
+
+use actinic_actors::{
+    data::codec::unknown_fields::UnknownFields,
+    error::{sentence, TaskError, TaskErrorKind},
+    options::{ActorOptions, RestartOptions},
+    panics,
+    runtime::{
+        actor::{
+            cell::{replaying, ActorParts, StateRef},
+            ActorCell, Extras, OWN_STATE,
+        },
+        context::{self, ThreadState},
+        task::{Object, TaskHead, TaskKind},
+    },
+    sorted::SortedMap,
+    supervision::Backoff,
+};
+use actinic_gcs::ActorId;
+use serde::{de::DeserializeOwned, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    activation::Activation,
+    address::Address,
+    carried::CarriedCodec,
+    key_text,
+    ledger::Lane,
+    schema::{
+        core::{ClassSchema, MethodSchema},
+        fields_of,
+    },
+    table::{ClassTable, Table},
+    upcast::Upcast,
+    wire::{stored_record, to_stored, Input},
+    Sender, Stored,
+};
+use crate::{
+    actor::{
+        class::ClassEntry,
+        entity_method::{self, EntityMethod},
+        method::MethodEntry,
+        ActorClass,
+    },
+    data::Data,
+    error::Error,
+    task::{
+        arg::{Arg, ArgSet},
+        task_cell::{args::Params, AnyValue, Given},
+    },
+};
+use actinic_actors::call_policy::CallPolicy;
+
+/// The default `idle_timeout` of a durable entity (as in Akka).
+const IDLE_TIMEOUT_DURABLE: Duration = Duration::from_secs(120);
+const NAME_BYTES_MAX: usize = 128;
+
+/// The arguments of an entity's constructor.
+#[diagnostic::on_unimplemented(
+    message = "the constructor of an entity takes its key and nothing else: `fn new(key: K) -> Self`"
+)]
+pub trait EntityKey: ArgSet {
+    /// The type of the key.
+    type Key: Data;
+}
+
+impl<K: Data> EntityKey for (Arg<K>,) {
+    type Key = K;
+}
+
+/// A class of entities. Implemented by `#[remote(entity)]` and `#[remote(durable)]`.
+pub trait EntityClass: ActorClass {
+    /// The type of the key.
+    type Key: Data;
+    /// The result of [`Entity::tell`](super::Entity::tell), with a method for each method of the class.
+    type Sender;
+    /// The description of the class.
+    fn entity_type() -> &'static EntityType;
+    /// Adds the methods of the class to `sender`.
+    fn sender(sender: Sender) -> Self::Sender;
+}
+
+/// A class of entities in this program, collected at link time.
+pub struct RegisteredEntity(pub fn() -> &'static EntityType);
+
+inventory::collect!(RegisteredEntity);
+
+/// A built-in class that counts as one of the program, so that its stored messages are sent from the start.
+pub struct UsedClass(pub fn() -> &'static EntityType);
+
+inventory::collect!(UsedClass);
+
+type AnyState = Box<dyn Any>;
+/// The stored fields of a state that this build does not have.
+pub(super) type Unknown = Option<Box<UnknownFields>>;
+type AddUnknown = fn(&UnknownFields, &dyn Any, &[u8], bool) -> Option<(Vec<u8>, Unknown)>;
+type LoadState = fn(&[u8]) -> Result<(AnyState, Unknown), TaskError>;
+type UpcastState = Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>;
+type UpcastEvent = Box<dyn Fn(&mut dyn Any, Stored<'_>) -> Given<bool> + Send + Sync>;
+
+/// How the state of a durable class is stored.
+pub(crate) struct Durability {
+    pub(super) version: u32,
+    pub(super) save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
+    /// See [`UnknownFields::add_to`].
+    pub(super) add_unknown: AddUnknown,
+    load: LoadState,
+    fields: fn() -> &'static [&'static str],
+    upcast: Option<UpcastState>,
+    upcast_event: Option<UpcastEvent>,
+}
+
+/// The options of an entity class.
+#[must_use]
+pub struct EntitySettings {
+    pub(super) options: ActorOptions,
+    pub(super) idle_timeout: Option<Duration>,
+    pub(super) durability: Option<Durability>,
+    /// Whether the state has fields that are not stored.
+    pub(super) has_skipped_fields: bool,
+    /// Set if the class is not durable, and its states can be encoded.
+    pub(super) carried: Option<CarriedCodec>,
+    /// The property of the type for which a move carries no state without the option `movable`.
+    pub(super) obstacle: Option<&'static str>,
+    pub(super) is_movable: bool,
+    pub(super) is_atomic: bool,
+    pub(super) table: Option<ClassTable>,
+    pub(super) keeps_events: bool,
+    pub(super) set_aside_retention: Option<Duration>,
+}
+
+impl EntitySettings {
+    /// The settings of a class that is not durable. `options` are those of its activations.
+    pub fn new(options: ActorOptions) -> Self {
+        // A caller that sends bad input must not delay the calls of others.
+        let restarts = RestartOptions { max: None, backoff: Backoff::NONE, ..RestartOptions::default() };
+        Self {
+            options: ActorOptions { restarts, ..options },
+            idle_timeout: None,
+            durability: None,
+            has_skipped_fields: false,
+            carried: None,
+            obstacle: None,
+            is_movable: false,
+            is_atomic: false,
+            table: None,
+            keeps_events: false,
+            set_aside_retention: None,
+        }
+    }
+
+    /// Stores the state.
+    pub fn durable<A: Serialize + DeserializeOwned + 'static>(self, has_skipped_fields: bool) -> Self {
+        let durability = Durability {
+            version: 1,
+            save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
+            add_unknown: |unknown, state, written, has_gap| {
+                unknown.add_to(state.downcast_ref::<A>().expect(OWN_STATE), written, has_gap)
+            },
+            load: load::<A>,
+            fields: fields_of::<A>,
+            upcast: None,
+            upcast_event: None,
+        };
+        Self { idle_timeout: Some(IDLE_TIMEOUT_DURABLE), durability: Some(durability), has_skipped_fields, ..self }
+    }
+
+    /// A move carries the state.
+    pub fn movable<A: Serialize + DeserializeOwned + 'static>(self) -> Self {
+        Self { carried: Some(CarriedCodec::of::<A>()), is_movable: true, ..self }
+    }
+
+    /// A move carries the state if it has a codec, and if no code can rely on a new one.
+    pub fn carried_if_safe(self, (carried, has_drop, has_skipped_fields): (Option<CarriedCodec>, bool, bool)) -> Self {
+        let obstacle = has_drop.then_some("a `Drop`").or(has_skipped_fields.then_some("fields that serde skips"));
+        Self { carried, obstacle, ..self }
+    }
+
+    /// The time without calls after which an entity is passivated.
+    pub fn idle_timeout(self, timeout: Duration) -> Self {
+        Self { idle_timeout: Some(timeout), ..self }
+    }
+
+    /// A call that returns `Err` is undone.
+    pub fn atomic(self) -> Self {
+        Self { is_atomic: true, ..self }
+    }
+
+    /// A passivation does not replace the events by a snapshot.
+    pub fn keep_events(self) -> Self {
+        Self { keeps_events: true, ..self }
+    }
+
+    /// The time after which a message to the class is deleted once it is set aside.
+    pub fn set_aside_retention(self, retention: Duration) -> Self {
+        Self { set_aside_retention: Some(retention), ..self }
+    }
+
+    /// Keeps a row for each entity in this table.
+    pub fn table<A>(self, table: Table<A>) -> Self {
+        Self { table: Some(table.0), ..self }
+    }
+
+    /// The version of the stored state and events.
+    pub fn version(mut self, version: u32) -> Self {
+        self.durability.iter_mut().for_each(|durability| durability.version = version);
+        self
+    }
+
+    /// Converts a snapshot of an earlier version.
+    pub fn upcast<A: 'static>(mut self, upcast: fn(Stored<'_>) -> Given<A>) -> Self {
+        if let Some(durability) = &mut self.durability {
+            durability.upcast = Some(Box::new(move |stored| Ok(Box::new(upcast(stored)?))));
+        }
+        self
+    }
+
+    /// Applies an event of an earlier version.
+    pub fn upcast_event<A: 'static>(mut self, upcast: fn(&mut A, Stored<'_>) -> Given<bool>) -> Self {
+        if let Some(durability) = &mut self.durability {
+            durability.upcast_event =
+                Some(Box::new(move |state, stored| upcast(state.downcast_mut().expect(OWN_STATE), stored)));
+        }
+        self
+    }
+}
+
+/// A class of entities, without its Rust type.
+pub struct EntityType {
+    /// The name in stores and messages.
+    pub(crate) name: &'static str,
+    module: &'static str,
+    pub(super) has_started_hook: bool,
+    pub(super) has_stopping_hook: bool,
+    actor: &'static ClassEntry,
+    settings_of: fn() -> EntitySettings,
+    settings: OnceLock<EntitySettings>,
+    /// Decodes the parameters of the constructor.
+    load_params: fn(&[u8]) -> Result<AnyValue, TaskError>,
+    key_as_json: fn(&[u8]) -> Option<String>,
+    key_type: fn() -> &'static str,
+    upcast: &'static MethodEntry,
+}
+
+impl EntityType {
+    /// The description of class `A`.
+    ///
+    /// # Panics
+    /// At compile time, if the name is empty or too long.
+    #[must_use]
+    pub const fn of<A: EntityClass>(
+        name: &'static str,
+        module: &'static str,
+        settings: fn() -> EntitySettings,
+    ) -> Self {
+        assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "the name of an entity class has 1 to 128 bytes");
+        Self {
+            name,
+            module,
+            has_started_hook: A::HOOKS.started.is_some(),
+            has_stopping_hook: A::HOOKS.stopping.is_some(),
+            actor: ClassEntry::of::<A>(),
+            settings_of: settings,
+            settings: OnceLock::new(),
+            load_params: entity_method::load::<<A::Args as ArgSet>::Params>,
+            key_as_json: key_text::of_type::<A::Key>,
+            key_type: std::any::type_name::<A::Key>,
+            upcast: MethodEntry::of::<Upcast<A>>(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn settings(&self) -> &EntitySettings {
+        self.settings.get_or_init(self.settings_of)
+    }
+
+    #[inline]
+    pub(super) fn is_durable(&self) -> bool {
+        self.settings().durability.is_some()
+    }
+
+    /// Whether it is a class of this crate, such as that of a topic or a workflow.
+    pub(super) fn is_built_in(&self) -> bool {
+        self.module.starts_with("actinic::")
+    }
+
+    /// Whether its methods decide when a snapshot is stored.
+    pub(super) fn has_shared_changes(&self) -> bool {
+        self.is_built_in() && (self.actor.methods)().by_name.values().any(|method| method.is_shared_change())
+    }
+
+    pub(super) fn type_name(&self) -> &'static str {
+        self.actor.name
+    }
+
+    /// See [`key_text`]. `None` if the key does not fit its type. Runs user code.
+    pub(super) fn readable_key(&self, stored: &[u8]) -> Option<String> {
+        panics::catch(|| (self.key_as_json)(stored)).ok()?.map(key_text::of_json)
+    }
+
+    /// Whether each key certainly has its readable form in the tables of all releases.
+    pub(super) fn has_plain_keys(&self) -> bool {
+        let name = (self.key_type)();
+        name == std::any::type_name::<String>() || ["u16", "u32", "u64", "usize", "i16", "i32", "i64"].contains(&name)
+    }
+
+    /// Zero if the class is not durable.
+    pub(super) fn version(&self) -> u32 {
+        self.settings().durability.as_ref().map_or(0, |durability| durability.version)
+    }
+
+    /// `None` if it is not durable. Runs user code.
+    pub(super) fn schema(&self) -> Option<ClassSchema> {
+        let fields = (self.settings().durability.as_ref()?.fields)().iter().copied().map(str::to_owned).collect();
+        let methods = (self.actor.methods)().by_name.iter().filter_map(|(name, method)| {
+            let EntityMethod { is_event, source: (params, code), .. } = *method.entity.as_ref()?;
+            Some((
+                (*name).to_owned(),
+                MethodSchema {
+                    params: params.split_whitespace().map(str::to_owned).collect(),
+                    event_code: is_event.then_some(code),
+                },
+            ))
+        });
+        Some(ClassSchema { version: self.version(), fields, methods: methods.collect() })
+    }
+
+    /// A hash of its name, its version and the names of its methods.
+    pub(super) fn interface_hash(&self) -> u64 {
+        let seed = xxh3_64_with_seed(self.name.as_bytes(), self.version().into());
+        let methods = (self.actor.methods)().by_name.keys().map(|name| xxh3_64_with_seed(name.as_bytes(), seed));
+        methods.fold(seed, u64::wrapping_add)
+    }
+
+    /// How a call from a program with this version of the class reaches an activation.
+    pub(super) fn delivery_of(
+        &self,
+        to: &Address,
+        method: &str,
+        input: Input,
+        version: u32,
+    ) -> Result<(&'static MethodEntry, Input), TaskError> {
+        let has_upcast =
+            self.settings().durability.as_ref().is_some_and(|durability| durability.upcast_event.is_some());
+        let (found, is_earlier) = (self.method(method), (1..self.version()).contains(&version));
+        match input {
+            _ if version > self.version() => {
+                let reason = format!("its sender has the later version {version} of the class; run the newer program");
+                Err(match input {
+                    // The entity is available, so the message must not delay later ones for ever.
+                    Input::Stored(_) => TaskErrorKind::codec(&format!("{to}.{method}"), reason),
+                    _ => to.not_run(method, reason),
+                })
+            }
+            Input::Stored(args) if has_upcast && is_earlier && found.is_none_or(|found| !found.info.is_async) => {
+                Ok((self.upcast, Input::Stored(stored_record(&((version, method, args),))?)))
+            }
+            input => {
+                let unknown = || {
+                    TaskErrorKind::codec(
+                        &format!("{to}.{method}"),
+                        "the program of its host has no such method".to_owned(),
+                    )
+                };
+                let input = match input {
+                    Input::Live(args) if has_upcast && is_earlier => Input::Earlier(version, args),
+                    input => input,
+                };
+                Ok((found.ok_or_else(unknown)?, input))
+            }
+        }
+    }
+
+    /// The number of calls that can run at once, outside of groups.
+    pub(super) fn concurrency(&self) -> usize {
+        self.settings().options.concurrency_limits((self.actor.methods)().has_async_readers)[0]
+    }
+
+    /// `None` if the class has no such method.
+    pub(super) fn lane(&self, method: &str) -> Option<Lane> {
+        let info = self.method(method)?.info;
+        let ActorOptions { concurrency_groups: groups, max_concurrency, .. } = &self.settings().options;
+        let group = groups.iter().zip(1..).find(|((name, _), _)| Some(&name[..]) == info.group);
+        Some(match (group, max_concurrency) {
+            _ if info.exclusive => Lane::Exclusive,
+            (Some(((_, 1), number)), _) => Lane::Serial(number),
+            (None, Some(1)) => Lane::Serial(0),
+            (None, None) if groups.is_empty() || !info.is_async => Lane::Serial(0),
+            _ => Lane::Parallel,
+        })
+    }
+
+    pub(super) fn policy(&self, method: &str) -> CallPolicy {
+        self.method(method).map(|method| (method.of_entity().policy)()).unwrap_or_default()
+    }
+
+    /// `None` if the method takes no direct calls.
+    pub(super) fn direct_method(&self, name: &[u8]) -> Option<&'static MethodEntry> {
+        self.method(std::str::from_utf8(name).ok()?).filter(|method| !method.has_reply)
+    }
+
+    pub(super) fn method(&self, name: &str) -> Option<&'static MethodEntry> {
+        (self.actor.methods)().by_name.get(name).copied()
+    }
+
+    pub(super) fn new_state(&self, key: &[u8]) -> Result<AnyState, TaskError> {
+        self.actor.build(self.params_of(key)?)
+    }
+
+    pub(super) fn params_of(&self, key: &[u8]) -> Result<AnyValue, TaskError> {
+        // The parameters are a tuple of one value, which MessagePack encodes as an array.
+        const ARRAY_OF_ONE: u8 = 0x91;
+        (self.load_params)(&[&[ARRAY_OF_ONE], key].concat())
+    }
+
+    /// Creates the actor of an activation. It starts when the objects are ready.
+    pub(super) fn create_cell(
+        &self,
+        thread: &ThreadState,
+        activation: Weak<Activation>,
+        dependencies: Vec<Arc<dyn Object>>,
+    ) -> Arc<ActorCell> {
+        let class = self.actor;
+        let (parent, task) = context::next_child(&thread.node);
+        let owner = activation.clone();
+        let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
+        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
+        let parts = ActorParts {
+            head: TaskHead::new(task, parent, &class.name, TaskKind::Creation(ActorId::of_creation(task)), edges, None),
+            options: self.settings().options.clone(),
+            factory: Box::new(move || owner.upgrade().ok_or_else(ended)?.build()),
+            dependencies,
+            checkpoints: None,
+            state: (class.empty_state)(),
+            has_async_readers: (class.methods)().has_async_readers,
+            extras: Extras::of(&class.hooks, class.has_arbiter, Some(activation)),
+        };
+        ActorCell::new(&thread.node, parts)
+    }
+
+    /// Splits a stored value into its version and the rest.
+    fn versioned<'a>(&self, durability: &Durability, value: &'a [u8]) -> Result<(u32, &'a [u8]), String> {
+        let (version, rest) = value.split_first_chunk().ok_or("a row is damaged")?;
+        match (u32::from_be_bytes(*version), durability.version) {
+            (stored, own) if stored > own => Err(format!(
+                "it was stored by version {stored} of {}, and this is version {own}; run the newer program",
+                self.name
+            )),
+            (stored, _) => Ok((stored, rest)),
+        }
+    }
+
+    /// Decodes a snapshot. Also returns whether it has the current version. Only then does it keep its unknown fields.
+    pub(super) fn load_snapshot(
+        &self,
+        durability: &Durability,
+        value: &[u8],
+    ) -> Result<(AnyState, bool, Unknown), String> {
+        let (version, bytes) = self.versioned(durability, value)?;
+        let state = match durability.upcast.as_ref().filter(|_| version < durability.version) {
+            Some(upcast) => upcast(Stored { version, method: "", bytes })
+                .map(|state| (state, None))
+                .map_err(|error| format!("`upcast` has failed for version {version}: {}", sentence(&*error))),
+            None => (durability.load)(bytes).map_err(|error| {
+                format!("{error}; give a new field `#[serde(default)]`, or raise `version` and give `upcast`")
+            }),
+        };
+        let is_current = version == durability.version;
+        state.map(|(state, unknown)| (state, is_current, unknown.filter(|_| is_current)))
+    }
+
+    /// Applies a stored event to a state. Runs within the constructor's task, or [offline](super::offline).
+    pub(super) fn replay(&self, durability: &Durability, state: &mut dyn Any, value: &[u8]) -> Result<(), String> {
+        let (version, rest) = self.versioned(durability, value)?;
+        let named = rest.split_first().and_then(|(len, rest)| rest.split_at_checked(usize::from(*len)));
+        let (method, bytes) = named
+            .and_then(|(name, bytes)| Some((std::str::from_utf8(name).ok()?, bytes)))
+            .ok_or("an event is damaged")?;
+        if super::offline::is_active() {
+            return self.apply(state, Stored { version, method, bytes });
+        }
+        let task = context::current_task().map(|task| task.head().id).ok_or("no constructor runs")?;
+        replaying(task, || self.apply(state, Stored { version, method, bytes }))
+    }
+
+    /// Offers an event, a message or a call to `upcast_event`, if it has an earlier version. Returns whether that has applied it.
+    pub(super) fn upcast_event(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<bool, String> {
+        let upcast = self.settings().durability.as_ref().and_then(|durability| durability.upcast_event.as_ref());
+        let Some(upcast) = upcast.filter(|_| event.version < self.version()) else { return Ok(false) };
+        upcast(state, event)
+            .map_err(|error| format!("`upcast_event` has failed for `{}`: {}", event.method, sentence(&*error)))
+    }
+
+    /// Applies an event or a message to a state: by `upcast_event` if it has an earlier version, or else by its method.
+    pub(super) fn apply(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<(), String> {
+        if self.upcast_event(state, event)? {
+            return Ok(());
+        }
+        let Stored { version, method, bytes } = event;
+        const HINT: &str = "raise `version` and give `upcast_event`, or run the newer build that has stored it";
+        let applied = match self.method(method) {
+            Some(found) if found.info.is_async => Err("an `async` method cannot apply a stored event".to_owned()),
+            Some(found) => found
+                .codec()
+                .load(bytes)
+                .map(|params| drop(found.run(StateRef::Exclusive(state), Params::Resolved(params))))
+                .map_err(|error| error.to_string()),
+            None => Err("the class has no such method".to_owned()),
+        };
+        applied.map_err(|why| format!("`{method}` of version {version}: {why}; {HINT}"))
+    }
+}
+
+fn load<A: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Result<(AnyState, Unknown), TaskError> {
+    let (state, unknown) = UnknownFields::read::<A>(bytes, fields_of::<A>().is_empty()).map_err(|error| {
+        TaskErrorKind::codec(std::any::type_name::<A>(), format!("the stored value does not fit: {error}"))
+    })?;
+    Ok((Box::new(state), unknown))
+}
+
+/// All classes of this executable by their names.
+static CLASSES: LazyLock<SortedMap<&'static str, &'static EntityType>> =
+    LazyLock::new(|| all().map(|class| (class.name, class)).collect());
+
+fn all() -> impl Iterator<Item = &'static EntityType> {
+    inventory::iter::<RegisteredEntity>.into_iter().map(|class| class.0())
+}
+
+/// The classes that the program defines.
+pub(super) fn of_program() -> impl Iterator<Item = &'static EntityType> {
+    let is_used = |class: &EntityType| inventory::iter::<UsedClass>.into_iter().any(|used| used.0().name == class.name);
+    all().filter(move |class| !class.is_built_in() || is_used(class))
+}
+
+#[cfg(feature = "web")]
+pub(crate) fn has_durable() -> bool {
+    of_program().any(EntityType::is_durable)
+}
+
+pub(super) fn named(name: &str) -> Option<&'static EntityType> {
+    CLASSES.get(name).copied()
+}
+
+pub(super) fn of_type(id: TypeId) -> Option<&'static EntityType> {
+    static BY_TYPE: LazyLock<SortedMap<TypeId, &'static EntityType>> =
+        LazyLock::new(|| all().map(|class| (class.actor.state_id(), class)).collect());
+    BY_TYPE.get(&id).copied()
+}
+
+/// Refuses classes with invalid options, and two with the same name.
+pub(crate) fn check() -> Result<(), Error> {
+    for class in of_program() {
+        let invalid = |name, hint: &str| {
+            Err(Error::Setting {
+                name,
+                value: format!("that of {}::{}", class.module, class.name),
+                hint: hint.to_owned(),
+            })
+        };
+        let (options, methods) = (&class.settings().options, (class.actor.methods)());
+        if named(class.name).is_some_and(|other| !std::ptr::eq(other, class)) {
+            return invalid(
+                "entity_name",
+                "another class has this name, so they would share their data; set `entity_name = \"..\"` on one",
+            );
+        }
+        if class.is_durable() && class.version() == 0 {
+            return invalid("version", "the first version is 1");
+        }
+        if !class.is_durable() && methods.by_name.keys().any(|method| class.policy(method) != CallPolicy::default()) {
+            return invalid(
+                "durable",
+                "`max_attempts`, `backoff`, `time_limit` and `ordered` need `#[remote(durable)]`",
+            );
+        }
+        if let Some(hint) = super::table::fault_of(class) {
+            return invalid("table", &hint);
+        }
+        if options.max_pending_calls == 0 {
+            return invalid("max_pending_calls", "the limit must be at least 1");
+        }
+        if !class.is_durable() && methods.by_name.values().any(|method| method.of_entity().is_event) {
+            return invalid("event", "only a durable class has events; use `#[remote(durable)]`");
+        }
+    }
+    Ok(())
+}

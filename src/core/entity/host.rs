@@ -1,0 +1,789 @@
+//! `Host`: the activations and the partitions of one process. An embedded runtime has one that owns all partitions. Each replica
+//! has one, and each node of a cluster has one in a worker. There, its [member](super::member) decides which partitions it owns.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, Weak,
+    },
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::{
+        component::Bell,
+        core::{
+            answers,
+            directory::Directory,
+            passivation::{Cause, PassivationCore},
+            patience::{Patience, PATIENCE},
+        },
+    },
+    error::{TaskError, TaskErrorKind},
+    log, panics,
+    runtime::{
+        actor::{ActorCell, AnyActor},
+        blocking,
+        context::{self, ThreadState},
+        counters::Count,
+        engine::Engine,
+        shutdown::wait_until,
+        slot::{Dependent, Waiter},
+        task::Object,
+    },
+};
+use actinic_gcs::ActorId;
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+
+use super::{
+    activation::Activation,
+    address::Address,
+    carried::Carried,
+    class::{self, EntityType},
+    client::Client,
+    clock::{Clock, Ticks, Watched},
+    erasure,
+    identity::CallId,
+    journal::{Journal, Writer},
+    ledger::{Failure, Receipt, Seen},
+    orders::Orders,
+    pace,
+    refusal::{NotStored, Written},
+    request_key::CallKey,
+    retention::Sweeper,
+    rows,
+    rows::PARTITIONS,
+    schema,
+    slowness::Slowness,
+    table,
+    tenure::{now_ms, warn, Tenure, Transaction, EARLY},
+    trial::Trials,
+    wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
+};
+use crate::{
+    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
+    runtime::running,
+    storage::{Role, Scan, Storage, StorageError, StorageUrl},
+};
+
+/// The time for which a failure to open the storage is returned without a new attempt.
+const REOPEN_AFTER: Duration = Duration::from_millis(500);
+
+/// An activation in the table of its partition.
+struct Listed {
+    activation: Arc<Activation>,
+    /// Its actor. A lookup through the activation would cost two more cache misses.
+    actor: Arc<ActorCell>,
+}
+
+impl Listed {
+    fn new(activation: Arc<Activation>) -> Self {
+        Self { actor: activation.cell.clone(), activation }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Partition {
+    /// The latest activation of each entity.
+    activations: RwLock<HashMap<Address, Listed>>,
+    /// The end of the latest [erasure] of each entity that is being erased. It is locked after `activations`.
+    erasures: Mutex<HashMap<Address, Arc<ObjectCell<()>>>>,
+    tenure: RwLock<Option<Arc<Tenure>>>,
+    pub(super) is_owned: AtomicBool,
+    pub(super) carried: Carried,
+}
+
+impl Partition {
+    pub(super) fn activations(&self) -> Vec<Arc<Activation>> {
+        let all = self.activations.read().values().map(|listed| listed.activation.clone()).collect();
+        pace::ordered(all, |activation: &Arc<Activation>| activation.address.as_bytes())
+    }
+
+    pub(super) fn addresses(&self) -> Vec<Address> {
+        self.activations.read().keys().cloned().collect()
+    }
+
+    /// The latest activation of the entity with this address.
+    pub(super) fn find(&self, address: &[u8]) -> Option<Arc<Activation>> {
+        self.activations.read().get(address).map(|listed| listed.activation.clone())
+    }
+
+    /// While the result exists, no activation is created or closed.
+    pub(super) fn lock(&self) -> impl Sized + '_ {
+        self.activations.write()
+    }
+
+    /// Later activations of the entity wait for `end`. Returns the latest activation, and the end of an erasure that is under way.
+    pub(super) fn begin_erasure(
+        &self,
+        entity: &Address,
+        end: Arc<ObjectCell<()>>,
+    ) -> (Option<Arc<Activation>>, Option<Arc<ObjectCell<()>>>) {
+        let activations = self.activations.write();
+        let earlier = self.erasures.lock().insert(entity.clone(), end);
+        (activations.get(entity).map(|listed| listed.activation.clone()), earlier)
+    }
+
+    pub(super) fn end_erasure(&self, entity: &Address, end: &Arc<ObjectCell<()>>) {
+        let mut erasures = self.erasures.lock();
+        if erasures.get(entity).is_some_and(|latest| Arc::ptr_eq(latest, end)) {
+            erasures.remove(entity);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.activations.read().is_empty()
+    }
+
+    pub(super) fn tenure(&self) -> Option<Arc<Tenure>> {
+        self.tenure.read().clone()
+    }
+}
+
+/// The storage, which an embedded runtime opens at its first use.
+struct Store {
+    url: StorageUrl,
+    storage: Option<Arc<dyn Storage>>,
+    failure: Option<(Instant, StorageError)>,
+}
+
+/// The time until which a member may run code of its entities.
+#[derive(Default)]
+pub(super) struct Lease {
+    /// A [`pace::lease_time`].
+    until_ms: AtomicU64,
+}
+
+impl Lease {
+    pub(super) fn renew(&self, until: Duration) {
+        self.until_ms.store(until.as_millis() as u64, Ordering::Release);
+    }
+
+    pub(super) fn shorten(&self, until: Duration) {
+        self.until_ms.fetch_min(until.as_millis() as u64, Ordering::AcqRel);
+    }
+
+    /// Whether it is valid, or has been within `grace`.
+    #[inline]
+    pub(super) fn is_valid(&self, grace: Duration) -> bool {
+        pace::lease_time() < Duration::from_millis(self.until_ms.load(Ordering::Acquire)) + grace
+    }
+}
+
+pub(crate) struct Host {
+    node: Weak<Engine>,
+    pub(super) partitions: Box<[Partition]>,
+    store: Mutex<Store>,
+    /// Whether the storage is open. Owned partitions then have a tenure, or get one again.
+    is_stored: AtomicBool,
+    pub(super) journal: Journal,
+    pub(super) clock: Clock,
+    /// Those of the components for orders and for the retention of runs.
+    pub(super) orders: Arc<Bell>,
+    pub(super) sweeper: Arc<Bell>,
+    pub(super) trials: Trials,
+    pub(super) slowness: Slowness,
+    pub(super) tables: table::TableStatus,
+    /// Among other hosts: the way to all, and the lease.
+    pub(super) routed: Option<(Arc<Client>, Lease)>,
+    pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
+    /// Whether an older build still owns partitions, so a message that does not fit its receiver may soon do so.
+    pub(super) is_upgrading: AtomicBool,
+    /// Among other hosts: the latest read.
+    pub(super) directory: Mutex<Arc<Directory>>,
+    is_closed: AtomicBool,
+}
+
+actinic_actors::thread_safe!(Host {
+    node,
+    partitions,
+    store,
+    is_stored,
+    journal,
+    clock,
+    orders,
+    sweeper,
+    trials,
+    slowness,
+    tables,
+    routed,
+    passivations,
+    is_upgrading,
+    directory,
+    is_closed
+});
+
+/// Ends a delivery when an activation is gone.
+struct Passivation(Arc<Delivery>);
+
+impl Dependent for Passivation {
+    fn dependency_ready(self: Arc<Self>) {
+        self.0.end(Outcome::Done(Ok(Vec::new())));
+    }
+}
+
+impl Host {
+    /// Starts a host. With a `client`, it owns no partition and has no lease.
+    pub(super) fn start(
+        node: &Arc<Engine>,
+        url: StorageUrl,
+        client: Option<Arc<Client>>,
+    ) -> Result<Arc<Self>, TaskError> {
+        client.iter().for_each(|client| client.has_host.store(true, Ordering::Release));
+        let partition = |_| Partition { is_owned: AtomicBool::new(client.is_none()), ..Partition::default() };
+        let host = Arc::new(Self {
+            node: Arc::downgrade(node),
+            partitions: (0..PARTITIONS).map(partition).collect(),
+            store: Mutex::new(Store { url, storage: None, failure: None }),
+            is_stored: AtomicBool::new(false),
+            journal: Journal::default(),
+            clock: Clock::default(),
+            orders: Arc::default(),
+            sweeper: Arc::default(),
+            trials: Trials::default(),
+            slowness: Slowness::default(),
+            tables: Default::default(),
+            routed: client.map(|client| (client, Lease::default())),
+            passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
+            is_upgrading: AtomicBool::new(false),
+            directory: Mutex::default(),
+            is_closed: AtomicBool::new(false),
+        });
+        pace::start(
+            node,
+            "clock",
+            &host.clock.bell,
+            Ticks { host: host.clone(), latest: pace::instant(), latest_ms: now_ms() },
+        )?;
+        Ok(host)
+    }
+
+    pub(super) fn engine(&self) -> Option<Arc<Engine>> {
+        self.node.upgrade()
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.engine().map(|node| node.name.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn is_routed(&self) -> bool {
+        self.routed.is_some()
+    }
+
+    pub(super) fn is_on_cluster(&self) -> bool {
+        self.routed.as_ref().is_some_and(|(client, _)| client.replica.is_none())
+    }
+
+    #[inline]
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub(super) fn has_lease(&self) -> bool {
+        self.routed.as_ref().is_none_or(|(_, lease)| lease.is_valid(Duration::ZERO))
+    }
+
+    /// Blocks while another host may be about to take the partitions. Returns `false` if this one has ended.
+    ///
+    /// The lease of a replica needs the storage, so it waits no longer than a request to that.
+    #[inline]
+    pub(super) fn wait_for_lease(&self) -> bool {
+        if self.has_lease() {
+            return !self.is_closed();
+        }
+        let is_late = || !self.is_on_cluster() && self.routed.iter().any(|(_, lease)| !lease.is_valid(PATIENCE));
+        self.wait_for_lease_or(|| self.is_closed() || is_late()) && !self.is_closed()
+    }
+
+    /// Returns whether the host has its lease.
+    #[cold]
+    fn wait_for_lease_or(&self, gives_up: impl Fn() -> bool) -> bool {
+        let Some(node) = self.engine() else { return false };
+        let mut has_lease = false;
+        pace::poll_until(&node, || {
+            has_lease = self.has_lease();
+            has_lease || gives_up()
+        });
+        has_lease
+    }
+
+    /// As [`Host::wait_for_lease`], for the hook `stopping`. That also runs while the host ends, unless its entities may have successors.
+    pub(super) fn has_lease_for_hook(&self) -> bool {
+        let is_ending = || self.is_closed() || self.engine().is_none_or(|node| node.actors.port.is_ending());
+        self.has_lease() || self.wait_for_lease_or(is_ending)
+    }
+
+    /// Blocks while the storage is too far behind.
+    #[inline]
+    pub(super) fn wait_for_room(&self) {
+        if self.journal.is_full() {
+            let wait = || _ = self.engine().map(|node| blocking::blocked(&node, || self.journal.wait_for_room()));
+            pace::block(|| !self.journal.is_full() || self.is_closed(), wait);
+        }
+    }
+
+    /// Starts the calls that this thread has made. For threads that run no turns themselves.
+    pub(super) fn flush(&self, node: &Engine) {
+        node.rouse();
+        node.config.cluster.iter().for_each(|cluster| cluster.flush());
+    }
+
+    // --- activations -----------------------------------------------------------------------------------------------
+
+    pub(super) fn find(&self, address: &Address) -> Option<Arc<Activation>> {
+        self.partitions[usize::from(address.partition())].find(address.as_bytes())
+    }
+
+    /// The actor of the latest activation, which may be closed.
+    pub(super) fn find_actor(&self, address: &Address) -> Option<Arc<ActorCell>> {
+        Some(self.partitions[usize::from(address.partition())].activations.read().get(address)?.actor.clone())
+    }
+
+    /// Whether `actor` is an activation of this entity that is not gone.
+    pub(super) fn has_activation(&self, address: &Address, actor: ActorId) -> bool {
+        self.find(address).is_some_and(|latest| latest.is_or_follows(actor))
+    }
+
+    /// Calls `add_call` with an activation that accepts calls. `receipt` is that of a stored message.
+    ///
+    /// # Errors
+    /// If the host has ended, or such a message would undo an erasure.
+    pub(super) fn with_activation<R>(
+        self: &Arc<Self>,
+        thread: &ThreadState,
+        class: &'static EntityType,
+        address: &Address,
+        receipt: Option<&Receipt>,
+        add_call: impl FnOnce(&Arc<Activation>) -> R,
+    ) -> Result<R, TaskError> {
+        let partition = &self.partitions[usize::from(address.partition())];
+        loop {
+            let found = partition.find(address.as_bytes());
+            if let Some((activation, _entered)) = found.as_ref().and_then(|found| Some((found, found.enter()?))) {
+                return Ok(add_call(activation));
+            }
+            let ended = || TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() };
+            let running = running(&thread.node).filter(|_| !self.is_closed()).ok_or_else(ended)?;
+            let mut all = partition.activations.write();
+            let former = all.get(address).map(|listed| &listed.activation);
+            if former.is_some_and(|former| !former.is_closed()) {
+                continue;
+            }
+            let erasure = partition.erasures.lock().get(address).cloned();
+            let is_dropped = |receipt| partition.tenure().is_some_and(|tenure| tenure.is_dropped(receipt));
+            if receipt.is_some_and(|receipt| erasure.is_some() || is_dropped(receipt)) {
+                return Err(address.not_run("a message", "its entity is being erased"));
+            }
+            let activation = Activation::new(thread, self, (class, address.clone()), former, erasure);
+            // Entered first, so that the call reaches this activation even if its start fails at once.
+            let entered = activation.enter();
+            let former = all.insert(address.clone(), Listed::new(activation.clone()));
+            drop((all, former));
+            thread.counters.add(Count::ActorsCreated, 1);
+            let added = add_call(&activation);
+            running.start_actor(activation.cell.clone(), thread);
+            drop(entered);
+            self.clock.watch(&activation);
+            return Ok(added);
+        }
+    }
+
+    /// An activation is gone.
+    pub(super) fn remove(&self, activation: &Arc<Activation>) {
+        let mut all = self.partitions[usize::from(activation.address.partition())].activations.write();
+        let is_latest = all.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(&latest.activation, activation));
+        let removed = is_latest.then(|| all.remove(&activation.address));
+        drop((all, removed));
+    }
+
+    // --- messages --------------------------------------------------------------------------------------------------
+
+    /// Sends a message of an outbox to the owner of its partition.
+    pub(super) fn send(self: &Arc<Self>, message: Message, receipt: Receipt, is_suspect: bool, on_outcome: OnOutcome) {
+        let delivery = Delivery::of_call(Some(receipt), Urgency { is_suspect, ..Urgency::default() }, on_outcome);
+        match &self.routed {
+            Some((client, _)) => drop(client.submit(message, delivery, true)),
+            None => self.accept(message, delivery),
+        }
+    }
+
+    /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage or to read a reminder.
+    pub(super) fn accept(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
+        let accepted = context::with_thread(|thread| match message.action {
+            Action::Call { method, .. } if method == WATCH => {
+                let gone = self.find(&message.to).map(|activation| ObjectRef::<()>::of(activation.gone.clone()));
+                delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
+                Ok(())
+            }
+            Action::Call { method, input, .. } if erasure::is_request(&method) => {
+                erasure::accept(self, &thread.node, message.to, &method, &input, delivery.clone())
+            }
+            Action::Call { method, input, version, trace, key, request, first_key, rules, .. } => {
+                let key = key.map(|hash| CallKey { hash, request, first: first_key, rules });
+                let is_failure = method == STORE_FAILURE;
+                let method = if is_failure { input.decode::<(String, Bytes)>()?.0 } else { method };
+                let unknown = || {
+                    TaskErrorKind::codec(
+                        &format!("{}.{method}", message.to),
+                        "the program of its host has no such class".to_owned(),
+                    )
+                };
+                let class = class::named(message.to.class_name()).ok_or_else(unknown)?;
+                let of_receipt = || Some(CallId::of_receipt(&message.to, &method, &input, delivery.receipt.as_ref()?));
+                if let Some(id) = key.map(|key| CallId::of_key(&message.to, &method, key)).or_else(of_receipt) {
+                    delivery.id.get_or_init(|| if is_failure { id.of_failure() } else { id });
+                }
+                let (method, input) = class.delivery_of(&message.to, &method, input, version)?;
+                let receipt = delivery.receipt.as_ref().filter(|receipt| receipt.is_of_outbox());
+                self.with_activation(thread, class, &message.to, receipt, |activation| {
+                    crate::task::trace::within(trace.as_deref(), || {
+                        super::hosted_call::deliver(method, thread, activation, input, &delivery)
+                    })
+                })
+            }
+            Action::Passivate => {
+                let (activation, waiter) = (self.find(&message.to), Arc::new(Passivation(delivery.clone())));
+                // A new activation still needs the state for the calls before this stop.
+                if activation.as_ref().is_none_or(|activation| activation.is_closed() && activation.is_idle()) {
+                    activation.iter().for_each(|closed| closed.must_stop.store(true, Ordering::Release));
+                    self.partitions[usize::from(message.to.partition())].carried.take(self, &message.to);
+                }
+                let cause = if delivery.urgency.is_essential { Cause::Forced } else { Cause::Stop };
+                activation.iter().for_each(|activation| self.clock.stop_when_idle(activation, cause));
+                if activation
+                    .and_then(|activation| activation.gone.register(Waiter::Dependent(waiter.clone())))
+                    .is_none()
+                {
+                    waiter.dependency_ready();
+                }
+                Ok(())
+            }
+            Action::Resolve { number, retries } => {
+                let tenure =
+                    self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
+                let ((is_found, ticket), delivery) = (tenure.resolve(self, number, retries), delivery.clone());
+                let answer = Opaque::of(&is_found)?;
+                self.when_stored(&thread.node, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
+                    delivery.end(Outcome::Done(
+                        stored.map(|()| vec![answer]).map_err(|why| why.into_error(&message.to, "a message")),
+                    ));
+                });
+                Ok(())
+            }
+            Action::Post(_) | Action::Remind { .. } | Action::CancelReminder { .. } => {
+                let tenure =
+                    self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
+                self.store_message(&thread.node, tenure, message, delivery.clone())
+            }
+        });
+        if let Err(error) = accepted.and_then(|accepted| accepted) {
+            delivery.end(Outcome::Failed(error));
+        }
+    }
+
+    /// Carries out a message that changes only the ledger of `tenure`.
+    pub(super) fn store_message(
+        &self,
+        node: &Arc<Engine>,
+        tenure: Arc<Tenure>,
+        message: Message,
+        delivery: Arc<Delivery>,
+    ) -> Result<(), TaskError> {
+        let to = message.to.clone();
+        let seen = delivery.receipt.as_ref().map_or(Seen::Never, |receipt| tenure.begin(receipt));
+        if seen == Seen::Early {
+            return Err(to.not_run("a message", EARLY));
+        }
+        let ticket = if seen != Seen::Never {
+            tenure.last_ticket()
+        } else {
+            let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));
+            let committed =
+                tenure.commit(self, Transaction { messages: vec![message], receipt, ..Transaction::default() });
+            committed.inspect_err(|_| {
+                delivery.receipt.iter().for_each(|receipt| tenure.forget(receipt, Failure::OfMessage))
+            })?
+        };
+        self.when_stored(node, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
+            delivery.end(stored.map_or_else(
+                |why| Outcome::Failed(why.into_error(&to, "a message")),
+                |()| Outcome::Done(Ok(Vec::new())),
+            ));
+        });
+        Ok(())
+    }
+
+    /// Calls `then` once the writes are decided.
+    pub(super) fn when_stored(
+        &self,
+        node: &Arc<Engine>,
+        written: Option<Written>,
+        then: impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static,
+    ) {
+        match written {
+            Some(written) => self.journal.after(node, written.ticket, move |node| then(node, written.check())),
+            None => then(node, Ok(())),
+        }
+    }
+
+    // --- tenures ---------------------------------------------------------------------------------------------------
+
+    /// The storage, if it is open. Blocks while partitions are loaded.
+    #[cfg(feature = "web")]
+    pub(super) fn storage(&self) -> Option<Arc<dyn Storage>> {
+        self.store.lock().storage.clone()
+    }
+
+    /// One attempt of a request to the storage. The error is the pause before the next one.
+    pub(super) fn attempt<T>(
+        &self,
+        patience: &mut Patience,
+        request: impl FnOnce() -> Result<T, StorageError>,
+    ) -> Result<Result<T, StorageError>, Duration> {
+        let result =
+            panics::catch(request).unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)));
+        let Some(error) = result.as_ref().err().filter(|_| !self.is_closed()) else { return Ok(result) };
+        super::gauges::count_storage_error();
+        if !patience.has_failed() {
+            log!(warn, %error, "a request to the storage has failed and is repeated");
+        }
+        patience.on_failure(pace::lease_time()).map_or(Ok(result), Err)
+    }
+
+    /// Repeats a request to the storage while it fails, for a limited time.
+    pub(super) fn patiently<T>(&self, request: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
+        let mut patience = Patience::new(pace::lease_time());
+        loop {
+            match self.read(|| self.attempt(&mut patience, &request)) {
+                Ok(result) => return result,
+                Err(pause) if pace::pause(pause) => {}
+                Err(_) => return request(),
+            }
+        }
+    }
+
+    /// The tenure of an owned partition. Blocks to open it, if there is none.
+    pub(super) fn tenure(self: &Arc<Self>, partition: u16) -> Result<Arc<Tenure>, StorageError> {
+        let partition = &self.partitions[usize::from(partition)];
+        if let Some(tenure) = partition.tenure() {
+            return Ok(tenure);
+        }
+        self.open()?;
+        partition
+            .tenure()
+            .ok_or_else(|| StorageError::new(&self.store.lock().url, "this process does not own the partition"))
+    }
+
+    /// Opens the storage, and claims and loads the owned partitions without a tenure.
+    pub(super) fn open(self: &Arc<Self>) -> Result<(), StorageError> {
+        let mut store = self.store.lock();
+        if let Some((_, error)) = store.failure.as_ref().filter(|(at, _)| pace::instant() < *at + REOPEN_AFTER) {
+            return Err(error.clone());
+        }
+        let opened = panics::catch(|| self.open_tenures(&mut store));
+        let opened = opened.unwrap_or_else(|panic| Err(StorageError::new(&store.url, panic.message)));
+        let opened = opened.inspect_err(|_| super::gauges::count_storage_error());
+        store.failure = opened.as_ref().err().map(|error| (pace::instant(), error.clone()));
+        drop(store);
+        // The clock sends the loaded messages.
+        self.clock.wake_at(0);
+        opened
+    }
+
+    fn open_tenures(self: &Arc<Self>, store: &mut Store) -> Result<(), StorageError> {
+        let ended = || StorageError::new(&store.url, "the runtime was shut down");
+        let node = self.engine().filter(|_| !self.is_closed()).ok_or_else(ended)?;
+        let storage = match &store.storage {
+            Some(storage) => storage.clone(),
+            None => {
+                let storage: Arc<dyn Storage> =
+                    store.url.open(&node, if self.is_routed() { Role::Host } else { Role::Embedded })?.into();
+                self.start_components(&node, &storage).map_err(|error| StorageError::new(&store.url, error))?;
+                self.is_stored.store(true, Ordering::Release);
+                store.storage.insert(storage).clone()
+            }
+        };
+        let missing = self.without_tenure();
+        if missing.is_empty() {
+            // Before the first move, so that no call waits for it.
+            return if self.tables.are_prepared.load(Ordering::Acquire) {
+                Ok(())
+            } else {
+                self.prepare(&*storage, &store.url)
+            };
+        }
+        if !self.has_lease() {
+            let source = if self.is_on_cluster() { " from the control store" } else { "" };
+            let why = format!("it was not asked, since this host waits for its lease{source}");
+            return Err(StorageError::new(&store.url, why));
+        }
+        super::rows::check_format(&*storage, &store.url)?;
+        if !self.is_routed() {
+            schema::check(&storage, &store.url, false)?;
+        }
+        if !self.tables.are_prepared.load(Ordering::Acquire) || store.failure.is_some() {
+            self.prepare(&*storage, &store.url)?;
+        }
+        self.load(&storage, &store.url, &missing)
+    }
+
+    /// Starts those that need the storage.
+    fn start_components(self: &Arc<Self>, node: &Arc<Engine>, storage: &Arc<dyn Storage>) -> Result<(), TaskError> {
+        if storage.inbox().is_some() && !self.orders.is_served() {
+            pace::start(node, "orders", &self.orders, Orders::new(self.clone()))?;
+        }
+        if let Some(sweeper) = Sweeper::new(self.clone()).filter(|_| !self.sweeper.is_served()) {
+            pace::start(node, "retention", &self.sweeper, sweeper)?;
+        }
+        pace::start(node, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()))
+    }
+
+    fn prepare(&self, storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
+        self.tables.exist.store(table::prepare(storage, url)?, Ordering::Release);
+        self.tables.are_prepared.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Claims and loads partitions. They share each request, so a slow storage delays all of them once.
+    fn load(&self, storage: &Arc<dyn Storage>, url: &StorageUrl, missing: &[u16]) -> Result<(), StorageError> {
+        const LEDGER_PAGE_LEN: usize = 512;
+        let claims: Vec<(u16, u64)> = missing.iter().copied().zip(storage.claim(missing)?).collect();
+        self.slowness.writes_since.lock().take();
+        let partition = |number: u16| &self.partitions[usize::from(number)];
+        claims.iter().for_each(|(number, epoch)| partition(*number).carried.on_claimed(*epoch));
+        if let Some((0, epoch)) = claims.first() {
+            schema::record(&**storage, url, *epoch)?;
+        }
+        let ranges = [
+            (rows::ledger(), LEDGER_PAGE_LEN),
+            (answers::expiring(), 1),
+            (rows::starting_with(rows::CARRIED), 2),
+            (rows::starting_with(rows::TABLES_MARK), 1),
+        ];
+        let has_tables = self.tables.exist.load(Ordering::Acquire);
+        let needed = ranges.iter().zip([true, true, self.is_routed(), has_tables]).filter(|(_, is_needed)| *is_needed);
+        let scans: Vec<_> = needed
+            .flat_map(|((keys, limit), _)| {
+                missing.iter().map(|&partition| Scan { partition, keys: keys.clone(), limit: *limit })
+            })
+            .collect();
+        let mut pages = storage.scan_many(&scans)?;
+        if has_tables {
+            table::fill(storage, url, &claims, pages.split_off(scans.len() - missing.len()))?;
+        }
+        let mut carried = pages.split_off(2 * missing.len()).into_iter();
+        let answers = pages.split_off(missing.len());
+        for (((number, epoch), ledger), answers) in claims.into_iter().zip(pages).zip(answers) {
+            let tenure = Tenure::load(storage, number, epoch, ledger, answers)?;
+            if let Some(first) = carried.next() {
+                partition(number).carried.load(self, &tenure, first)?;
+            }
+            *partition(number).tenure.write() = Some(tenure);
+        }
+        self.sweeper.ring();
+        Ok(())
+    }
+
+    fn without_tenure(&self) -> Vec<u16> {
+        let lacks =
+            |partition: &Partition| partition.is_owned.load(Ordering::Acquire) && partition.tenure.read().is_none();
+        (0..PARTITIONS).filter(|at| lacks(&self.partitions[usize::from(*at)])).collect()
+    }
+
+    /// Whether a tenure was lost, or could not be opened.
+    pub(super) fn needs_open(&self) -> bool {
+        self.is_stored.load(Ordering::Acquire) && !self.without_tenure().is_empty()
+    }
+
+    /// The changes of a tenure could not be written. Its entities load their rows again, in a new one.
+    pub(super) fn lose(&self, tenure: &Arc<Tenure>, reason: &str) {
+        if !tenure.end(reason) {
+            return;
+        }
+        if !self.is_closed() {
+            warn(self.is_on_cluster(), || {
+                format!("the unanswered calls of a partition fail, and may have been stored: {reason}")
+            });
+        }
+        let partition = &self.partitions[usize::from(tenure.partition)];
+        // The cause may be a dropped table, or an older copy of the database.
+        self.tables.are_prepared.store(false, Ordering::Release);
+        partition.tenure.write().take_if(|current| Arc::ptr_eq(current, tenure));
+        partition.activations().iter().for_each(|activation| activation.reload(reason));
+    }
+
+    /// Ends the tenures that the storage has revoked.
+    pub(super) fn lose_revoked(&self) {
+        for tenure in self.partitions.iter().filter_map(Partition::tenure) {
+            tenure.revocation().iter().for_each(|reason| self.lose(&tenure, reason));
+        }
+    }
+
+    /// Gives up a partition without activations. Its queued changes that are not written are only of its ledger.
+    pub(super) fn disown(&self, partition: u16) {
+        let _no_open = self.store.lock();
+        let partition = &self.partitions[usize::from(partition)];
+        partition.is_owned.store(false, Ordering::Release);
+        partition.carried.on_disowned();
+        partition.tenure.write().take().map(|tenure| tenure.end("its partition has moved"));
+    }
+
+    // --- the end ---------------------------------------------------------------------------------------------------
+
+    /// A step of a drain. Returns whether changes or messages are under way.
+    pub(super) fn drain_outboxes(&self) -> bool {
+        // Each partition is visited, so that their retries overlap.
+        let sending = self.partitions.iter().filter_map(Partition::tenure).filter(|tenure| tenure.drain_outbox(self));
+        sending.count() > 0 || !self.journal.is_idle()
+    }
+
+    /// Passivates the idle entities, unless messages are under way. Returns whether nothing is left.
+    pub(super) fn passivate_idle(&self) -> bool {
+        if self.drain_outboxes() {
+            return false;
+        }
+        // Without room the search ends, so that its cost does not grow with the number of entities.
+        let with_room = self.partitions.iter().take_while(|_| self.passivations.lock().has_room(Cause::Release));
+        for activation in with_room.flat_map(Partition::activations) {
+            let _ = activation.has_room(Cause::Release) && activation.close_if_idle(Cause::Release);
+        }
+        self.partitions.iter().all(Partition::is_empty) && !self.drain_outboxes()
+    }
+
+    /// Waits for the messages in the outboxes, and passivates all entities. Returns whether that is done by `until`.
+    pub(super) fn drain(&self, until: Option<Instant>) -> bool {
+        wait_until(until, || self.passivate_idle())
+    }
+
+    /// Ends all activations now, and the components after the queued changes. Waits for these, but not after `until`.
+    pub(super) fn close(&self, reason: &str, until: Instant) {
+        self.is_closed.store(true, Ordering::Release);
+        let bells = [&self.clock.bell, &self.orders, &self.sweeper];
+        for bell in bells {
+            bell.ring();
+        }
+        self.trials.close(self);
+        self.journal.close();
+        for partition in &self.partitions {
+            let activations = std::mem::take(&mut *partition.activations.write());
+            let activations = activations.into_values().map(|listed| listed.activation).collect();
+            for activation in pace::ordered(activations, |activation: &Arc<Activation>| activation.address.as_bytes()) {
+                // The actor outlives its activation, so it cannot ask that for the lease.
+                if !self.has_lease() {
+                    activation.cell.on_moved();
+                }
+                activation.close(Cause::Forced);
+                activation.cell.kill(reason);
+            }
+        }
+        wait_until(Some(until), || !bells.iter().any(|bell| bell.is_served()) && !self.journal.bell.is_served());
+        for partition in &self.partitions {
+            partition.tenure.write().take().map(|tenure| tenure.end(reason));
+        }
+        let storage = self.store.try_lock_until(until).and_then(|mut store| store.storage.take());
+        panics::contain_drop(storage);
+    }
+}

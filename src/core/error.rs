@@ -1,0 +1,123 @@
+//! Errors of the runtime. The error of a task is a [`TaskError`].
+
+pub(crate) mod families;
+
+pub use actinic_actors::error::{TaskError, TaskErrorKind};
+
+/// An error of the runtime.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A task, a call or a `get` failed.
+    #[error(transparent)]
+    Task(#[from] TaskError),
+    /// The runtime could not be started.
+    #[error("the runtime could not be started: {0}")]
+    Start(#[from] actinic_actors::runtime::start::StartError),
+    /// The cluster cannot be reached.
+    #[cfg(feature = "cluster")]
+    #[error(transparent)]
+    Cluster(#[from] actinic_actors::core_worker::ConnectError),
+    /// A cluster of local processes cannot be started.
+    #[error(transparent)]
+    LocalCluster(#[from] families::ClusterError),
+    /// A message to an actor has no answer.
+    #[error(transparent)]
+    Ask(#[from] families::AskError),
+    /// An operation on a [`Queue`](crate::util::Queue) failed.
+    #[error(transparent)]
+    Queue(#[from] families::QueueError),
+    /// A collective operation failed.
+    #[error(transparent)]
+    Collective(#[from] actinic_actors::collective::CollectiveError),
+    /// A setting is invalid.
+    #[error("the setting {name} is {value}: {hint}")]
+    Setting {
+        /// The name of the setting.
+        name: &'static str,
+        /// Its value.
+        value: String,
+        /// What to do.
+        hint: String,
+    },
+    /// The feature is not supported.
+    #[error("{0}")]
+    Unsupported(String),
+    /// A placement group cannot be created.
+    #[error("the placement group cannot be created: {0}")]
+    PlacementGroup(#[from] actinic_actors::placement::GroupError),
+    /// There is no actor with this name.
+    #[error("there is no actor named '{name}' in namespace '{namespace}'; unless it is detached, an actor ends with its last handle. \
+         For an actor of another program, set ACTINIC_ADDRESS to its cluster, and give both programs one `RuntimeBuilder::namespace`")]
+    NoSuchActor {
+        /// The name.
+        name: String,
+        /// The namespace.
+        namespace: String,
+    },
+    /// An actor with this name exists already.
+    #[error(
+        "there is an actor named '{name}' in namespace '{namespace}' already; use get_if_exists(true) to share it"
+    )]
+    NameTaken {
+        /// The name.
+        name: String,
+        /// The namespace.
+        namespace: String,
+    },
+    /// The actor with this name belongs to another class.
+    #[error("the actor named '{name}' does not belong to class {class}; a class is known by its crate and module, so two programs must \
+         take it from one library")]
+    WrongClass {
+        /// The name.
+        name: String,
+        /// The requested class.
+        class: &'static str,
+    },
+    /// A supervisor cannot be added.
+    #[error("the supervisor cannot be added: {0}")]
+    Supervision(#[from] actinic_actors::supervision::SupervisionError),
+    /// The control store refused the request, or cannot be reached.
+    #[error("the control store: {0}")]
+    Gcs(#[from] actinic_actors::gcs::client::GcsError),
+    /// The storage of durable entities cannot be used.
+    #[error(transparent)]
+    Storage(#[from] families::StorageError),
+    /// The input of [`Store::import`](crate::entity::Store::import) is invalid.
+    #[error(transparent)]
+    Import(#[from] families::ImportError),
+    /// A subscription to a topic has no next message.
+    #[cfg(feature = "topics")]
+    #[error(transparent)]
+    Topic(#[from] families::TopicError),
+    /// A request of the state API failed.
+    #[error(transparent)]
+    State(#[from] families::StateError),
+    /// An I/O operation failed.
+    #[error("an I/O operation failed: {0}")]
+    Io(#[from] std::io::Error),
+}
+
+actinic_actors::debug_as_sentence!(Error);
+
+impl From<TaskErrorKind> for Error {
+    fn from(kind: TaskErrorKind) -> Self {
+        Self::Task(kind.into())
+    }
+}
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Lets [`TaskError::downcast_ref`] find this type in an error of `anyhow` or `eyre` from another process, as in
+/// `register_error!(SoldOut);`. The type needs `Serialize` and `Deserialize`. The outermost registered error of a chain is sent.
+#[macro_export]
+macro_rules! register_error {
+    ($error:ty) => {
+        $crate::__private::inventory::submit! {
+            $crate::__private::RegisteredError {
+                codec: || ::std::option::Option::Some($crate::__private::ErrorCodec::of::<$error>()),
+            }
+        }
+    };
+}

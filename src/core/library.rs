@@ -1,0 +1,66 @@
+//! For the authors of libraries on Actinic, such as `actinic-serve` and `actinic-python`. Programs rarely need it.
+
+use std::path::Path;
+
+pub use actinic_actors::{
+    data::codec::stored,
+    environment::variable,
+    error::{sentence, ServerFault},
+    file_lock::FileLock,
+    format::FormatVersion,
+    panics::lose_worker,
+    process_tree::{cpu_time, runnable_times},
+    report::{warn, warn_once},
+    runtime::library::{must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call},
+    store::machine_memory::machine_memory,
+};
+use actinic_gcs::spec::{NodeInfo, PlacementGroupInfo};
+
+use crate::{Data, ObjectRef, Result, Runtime};
+
+/// The encoding of arguments and results: MessagePack, with large data in separate buffers.
+pub mod codec {
+    pub use actinic_actors::data::codec::{decode, encode, from_slice, to_vec, CodecError, Encoded, Parts};
+}
+
+/// Checks a folder for results that must be local. It also [warns if the folder is temporary](warn_if_temporary).
+///
+/// # Errors
+/// The reason, if the path is a URL. If an earlier release has created a local folder with that name, it only warns.
+pub fn check_local_folder(folder: &Path) -> Result<(), String> {
+    warn_if_temporary(folder);
+    let text = folder.to_string_lossy();
+    let Some((scheme, _)) = text.split_once("://") else { return Ok(()) };
+    if !scheme.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-".contains(letter)) {
+        return Ok(());
+    }
+    if !folder.is_dir() {
+        return Err("it is a URL; give the path of a local or mounted folder".to_owned());
+    }
+    warn(&format!(
+        "the results go below the local folder `{scheme}:`, and not to a URL; move them, and give their path"
+    ));
+    Ok(())
+}
+
+/// The task or call that computes an object. `None` if it belongs to another process, or if there is none any more.
+#[must_use]
+pub fn call_of<T: Data>(object: &ObjectRef<T>) -> Option<Call> {
+    object.as_object().producer().map(Call::of_task)
+}
+
+/// The records of all nodes. Unlike the state API, it asks only the control store, so a silent node does not delay it.
+///
+/// # Errors
+/// If the control store cannot be reached.
+pub fn node_records(runtime: &Runtime) -> Result<Vec<NodeInfo>> {
+    runtime.ask(|| runtime.node.gcs.nodes())
+}
+
+/// As [`node_records`], for placement groups.
+///
+/// # Errors
+/// If the control store cannot be reached.
+pub fn group_records(runtime: &Runtime) -> Result<Vec<PlacementGroupInfo>> {
+    runtime.ask(|| runtime.node.gcs.groups())
+}

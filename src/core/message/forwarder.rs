@@ -1,0 +1,334 @@
+//! `Forwarder`: the Actix actor behind a `Recipient` of a class actor, or of a plain actor from a value.
+//! Only the mailbox of an Actix actor can be a `Recipient`.
+//!
+//! Invariants:
+//! - It passes on all accepted messages in their order, also after the drop of its last recipient.
+//! - It pauses while the mailbox of its actor is full, so that its own mailbox fills.
+//! - It ends with its actor, and passes on nothing during a shutdown.
+//!
+//! Recipients with the same closure share a forwarder, unless the closure has data. So they are equal. Without a recipient, a shared
+//! forwarder gives up its handle and stays for the weak ones. That of an entity ends instead, since an entity never does.
+
+use std::{
+    any::{Any, TypeId},
+    future::Future,
+    marker::PhantomData,
+    pin::pin,
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    log, panics,
+    runtime::{actor::AnyActor, context, engine::Engine, shutdown::wait_until},
+    sorted::SortedMap,
+};
+use actinic_gcs::{ActorId, TaskId};
+use actix::{
+    dev::{MessageResponse, OneshotSender},
+    prelude::*,
+    WeakAddr,
+};
+use futures::{
+    future::{self, AbortHandle, Either, LocalBoxFuture},
+    FutureExt, TryFutureExt,
+};
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::timeout};
+
+use super::host::Place;
+use crate::{
+    actor::{ActorClass, AnyHandle, Place as ActorPlace},
+    message::system::MessageSystem,
+    ActorHandle, Data, Handle, ObjectRef, WeakHandle,
+};
+
+/// The interval of the checks for room. An answer causes one, too.
+const CHECK_EVERY: Duration = Duration::from_millis(5);
+/// After this pause one more message leaves, since those without an answer may wait for it.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+impl<A: ActorClass> ActorHandle<A> {
+    /// A recipient for Actix code, as in `counter.recipient(|counter, Add(by)| counter.add(by))`. `call` turns each message into a
+    /// call, and must not block. If that call fails, the sender gets `MailboxError::Closed`.
+    ///
+    /// The recipient counts as a handle, and closes when the actor ends. It passes on its messages in order, from a buffer of 16,
+    /// so a direct call can overtake them. While the mailbox is full, ten messages a second leave the buffer.
+    ///
+    /// If `call` captures nothing, its recipients for one actor are equal and share that buffer. A `WeakRecipient` of them then lasts as
+    /// long as the actor, or for an entity as long as one of them.
+    ///
+    /// # Errors
+    /// If the actor could not be created, or no runtime is running.
+    pub fn recipient<M>(
+        &self,
+        call: impl Fn(&A::Handle, M) -> ObjectRef<M::Result> + Send + 'static,
+    ) -> crate::Result<Recipient<M>>
+    where
+        M: Message<Result: Data> + Send + 'static,
+    {
+        start(self, move |handle, message| context::with_essential_calls(|| call(handle, message)).cancel_on_drop())
+    }
+
+    /// Whether the mailbox counts as full in this process.
+    pub(super) fn is_full(&self) -> bool {
+        match self.place() {
+            Ok(ActorPlace::Here(cell)) => cell.load().0 >= cell.options().max_pending_calls,
+            Ok(ActorPlace::There(remote)) => {
+                let (waiting, under_way) = remote.load();
+                waiting + under_way > remote.wire().max_pending_calls
+            }
+            _ => false,
+        }
+    }
+}
+
+/// A recipient of the forwarder to `actor` with this function. Starts the forwarder unless it exists.
+pub(super) fn start<A, M, F, E, S>(actor: &ActorHandle<A>, send: S) -> crate::Result<Recipient<M>>
+where
+    A: ActorClass,
+    M: Message<Result: Send> + Send + 'static,
+    F: Future<Output = Result<M::Result, E>> + 'static,
+    E: ToString + 'static,
+    S: Fn(&A::Handle, M) -> F + Send + 'static,
+{
+    let node = actor.engine()?;
+    let id = actor.id()?;
+    let place = Place::new(&node, false, None)?;
+    let key = (id, context::next_child(&node).1);
+    let shared_as = (size_of::<S>() == 0).then(|| (id, TypeId::of::<S>()));
+    let forwarders = &MessageSystem::of(&node).forwarders;
+    let mut shared = forwarders.shared.lock();
+    let found = shared_as.and_then(|key| shared.get(&key)?.downcast_ref::<Shared<A, M>>());
+    if let Some((address, holds)) = found.and_then(|found| found.address.upgrade().zip(found.holds.upgrade())) {
+        address.do_send(Hold::<M> { actor: actor.clone().cast(), _counted: holds, message: PhantomData });
+        return Ok(address.recipient());
+    }
+    let (exit, watch) = future::abortable(match A::IS_ENTITY {
+        // The next message activates an entity again.
+        true => Either::Left(future::pending()),
+        false => Either::Right(actor.watch()),
+    });
+    let forwarder = Forwarder {
+        actor: Some(A::Handle::from_raw(actor.clone())),
+        weak_actor: actor.downgrade(),
+        key,
+        shared_as,
+        holds: Arc::default(),
+        node: Arc::downgrade(&node),
+        last_flush: None,
+        answered: Arc::default(),
+        watch,
+        send: Box::new(move |handle, message| {
+            Forwarded::<M>(send(handle, message).map_err(|error| error.to_string()).boxed_local())
+        }),
+    };
+    let holds = Arc::downgrade(&forwarder.holds);
+    let address = Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder);
+    if let Some(key) = shared_as {
+        shared.insert(key, Box::new(Shared { address: address.downgrade(), holds }));
+    }
+    drop(shared);
+    // Unlike a weak address, it reaches a mailbox that has only messages left.
+    let weak = address.clone().recipient::<Flush<M>>().downgrade();
+    let flush: SendFlush = Arc::new(move |_guard, closes| {
+        weak.upgrade().inspect(|forwarder| forwarder.do_send(Flush { _guard, closes, message: PhantomData }));
+    });
+    forwarders.all.lock().insert(key, flush.clone());
+    place.arbiter.spawn(exit.map(move |_| flush(Arc::new(()), true)));
+    Ok(address.recipient())
+}
+
+/// Its guard is dropped once a forwarder has passed on all earlier messages.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Flush<M> {
+    _guard: Guard,
+    /// Whether the forwarder ends then.
+    closes: bool,
+    message: PhantomData<fn(M)>,
+}
+
+/// A shared forwarder has a new recipient, which counts as this handle.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Hold<M> {
+    actor: AnyHandle,
+    _counted: Arc<()>,
+    message: PhantomData<fn(M)>,
+}
+
+type Guard = Arc<dyn Send + Sync>;
+type SendFlush = Arc<dyn Fn(Guard, bool) + Send + Sync>;
+
+/// The forwarders of a runtime, by their actors.
+#[derive(Default)]
+pub(crate) struct Forwarders {
+    all: Mutex<SortedMap<(ActorId, TaskId), SendFlush>>,
+    /// A [`Shared`] for each shared one. Locked while a recipient is made of it, and while it decides to end.
+    shared: Mutex<SortedMap<SharedKey, Box<dyn Any + Send>>>,
+}
+
+struct Shared<A: ActorClass, M: Message + 'static> {
+    address: WeakAddr<Forwarder<A, M>>,
+    holds: Weak<()>,
+}
+
+/// An actor, and the type of a closure without data.
+type SharedKey = (ActorId, TypeId);
+
+impl Forwarders {
+    /// Returns whether all forwarders have passed on their present messages by `until`.
+    pub(crate) fn wait_for_all(&self, until: Option<Instant>) -> bool {
+        let flushed = Arc::new(());
+        self.flush(None, flushed.clone());
+        wait_until(until, || Arc::strong_count(&flushed) == 1)
+    }
+
+    /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages. Those of one actor end then.
+    pub(crate) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
+        let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
+        let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
+        let chosen: Vec<_> = self.all.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
+        chosen.iter().for_each(|flush| flush(guard.clone(), actor.is_some()));
+    }
+}
+
+type SendMessage<A, M> = Box<dyn Fn(&<A as ActorClass>::Handle, M) -> Forwarded<M> + Send>;
+
+struct Forwarder<A: ActorClass, M: Message> {
+    send: SendMessage<A, M>,
+    /// `None` while only weak recipients exist.
+    actor: Option<A::Handle>,
+    weak_actor: WeakHandle<A>,
+    key: (ActorId, TaskId),
+    shared_as: Option<SharedKey>,
+    /// Each waiting [`Hold`] has a clone.
+    holds: Arc<()>,
+    node: Weak<Engine>,
+    /// The guard of the [`Flush`] that follows the messages of the last recipient.
+    last_flush: Option<Weak<()>>,
+    answered: Arc<Notify>,
+    /// The wait for the end of the actor. In the context it would keep the forwarder alive.
+    watch: AbortHandle,
+}
+
+impl<A: ActorClass, M: Message> Drop for Forwarder<A, M> {
+    fn drop(&mut self) {
+        self.watch.abort();
+        self.node.upgrade().map(|node| MessageSystem::of(&node).forwarders.all.lock().remove(&self.key));
+    }
+}
+
+// Actix needs it, and the handle of a class is never pinned.
+impl<A: ActorClass, M: Message> Unpin for Forwarder<A, M> {}
+
+impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
+    type Context = Context<Self>;
+
+    /// Actix stops an actor without addresses even if messages are waiting.
+    fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
+        let last_flush = self.last_flush.get_or_insert_with(|| {
+            let guard = Arc::new(());
+            ctx.address().do_send(Flush { _guard: guard.clone(), closes: false, message: PhantomData });
+            Arc::downgrade(&guard)
+        });
+        let is_flushed = last_flush.strong_count() == 0;
+        let has_no_recipient = ctx.state() == ActorState::Running;
+        if has_no_recipient && !is_flushed {
+            return Running::Continue;
+        }
+        let (Some(key), Some(node)) = (self.shared_as, self.node.upgrade()) else { return Running::Stop };
+        if has_no_recipient && !A::IS_ENTITY {
+            self.actor = None;
+            return Running::Continue;
+        }
+        let mut shared = MessageSystem::of(&node).forwarders.shared.lock();
+        // A recipient may have come, or come and gone, since Actix has looked.
+        if has_no_recipient && (ctx.connected() || Arc::strong_count(&self.holds) > 1) {
+            return Running::Continue;
+        }
+        shared.remove(&key);
+        Running::Stop
+    }
+}
+
+impl<A: ActorClass, M: Message + 'static> Handler<Hold<M>> for Forwarder<A, M> {
+    type Result = ();
+
+    fn handle(&mut self, hold: Hold<M>, _ctx: &mut Context<Self>) {
+        self.actor = Some(A::Handle::from_raw(hold.actor.cast()));
+        self.last_flush = None;
+    }
+}
+
+impl<A: ActorClass, M: Message + 'static> Handler<Flush<M>> for Forwarder<A, M> {
+    type Result = ();
+
+    fn handle(&mut self, flush: Flush<M>, ctx: &mut Context<Self>) {
+        if flush.closes {
+            ctx.stop();
+        }
+    }
+}
+
+struct Forwarded<M: Message>(LocalBoxFuture<'static, Result<M::Result, String>>);
+
+impl<A, M> Handler<M> for Forwarder<A, M>
+where
+    M: Message<Result: Send> + Send + 'static,
+    A: ActorClass,
+{
+    type Result = Forwarded<M>;
+
+    fn handle(&mut self, message: M, ctx: &mut Context<Self>) -> Forwarded<M> {
+        if self.actor.is_none() {
+            // The message is from a weak recipient.
+            self.actor = self.weak_actor.upgrade().map(A::Handle::from_raw);
+            self.last_flush = None;
+        }
+        let Some(actor) = &self.actor else {
+            return Forwarded(Box::pin(future::err("the actor has ended".to_owned())));
+        };
+        let send = || panics::catch(|| (self.send)(actor, message));
+        let answer = match self.node.upgrade().and_then(|node| node.actors.port.unless_ending(send)) {
+            Some(Ok(Forwarded(answer))) => answer,
+            Some(Err(panic)) => Box::pin(future::err(format!("a panic at {}: {}", panic.location, panic.message))),
+            None => {
+                ctx.stop();
+                return Forwarded(Box::pin(future::err("the runtime was shut down".to_owned())));
+            }
+        };
+        let answered = self.answered.clone();
+        if actor.raw().is_full() {
+            let actor = actor.raw().clone();
+            let answered = answered.clone();
+            let room = timeout(PAUSE_MAX, async move {
+                while actor.is_full() {
+                    let _ = timeout(CHECK_EVERY, answered.notified()).await;
+                }
+            });
+            ctx.wait(fut::wrap_future(room.map(drop)));
+        }
+        Forwarded(Box::pin(answer.inspect(move |_| answered.notify_waiters())))
+    }
+}
+
+impl<A: Actor, M: Message + 'static> MessageResponse<A, M> for Forwarded<M> {
+    fn handle(self, _ctx: &mut A::Context, mut sender: Option<OneshotSender<M::Result>>) {
+        actix::spawn(async move {
+            let answer = match &mut sender {
+                // The drop of the future skips a message that has not begun.
+                Some(sender) => match future::select(self.0, pin!(sender.closed())).await {
+                    Either::Left((answer, _)) => answer,
+                    Either::Right(_) => return,
+                },
+                None => self.0.await,
+            };
+            match answer {
+                Ok(result) => drop(sender.map(|sender| sender.send(result))),
+                Err(error) => log!(warn, %error, "a message of a recipient has no answer"),
+            }
+        });
+    }
+}

@@ -1,0 +1,264 @@
+//! Objects of other processes.
+//!
+//! A [`BorrowedObject`] represents an object that another process owns. Its value is requested at the first wait or check, and then
+//! kept. A [`RemoteArg`] is an argument in the memory of some node. The reference within each keeps the object alive.
+
+use std::{
+    any::Any,
+    future::poll_fn,
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc,
+    },
+    task::Poll,
+};
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    data::codec::{AnyRef, Encoded, Parts},
+    error::TaskError,
+    protocol::{CancelMode, Query, QueryResult},
+    runtime::{
+        context,
+        references::{BorrowedRef, OwnedRef},
+        slot::{Latch, ResultSlot, Stored, Waiter, WaiterKey},
+        task::{Object, Task},
+        RemoteObject, WireForm,
+    },
+    sorted::SortedSet,
+};
+use actinic_gcs::ObjectId;
+
+use crate::{
+    data::Data,
+    object_ref::{encoded, remote, ObjectCell, ObjectRef, TypedObject},
+};
+
+/// Converts a received value.
+pub(crate) fn came<T>(value: WireForm) -> Stored<T> {
+    match value {
+        WireForm::Inline(parts) => Stored::Encoded(Arc::new(parts)),
+        WireForm::Remote(remote) => Stored::Remote(remote),
+    }
+}
+
+/// An argument that was received as a locator. It is brought to this machine before its task starts, and kept until then.
+pub(crate) struct RemoteArg<T> {
+    remote: Arc<RemoteObject>,
+    slot: Arc<ResultSlot<T>>,
+    asked: AtomicBool,
+}
+
+impl<T: Data> RemoteArg<T> {
+    pub(crate) fn new(remote: Arc<RemoteObject>) -> Self {
+        Self { remote, slot: Arc::default(), asked: AtomicBool::new(false) }
+    }
+}
+
+impl<T: Data> Object for RemoteArg<T> {
+    fn id(&self) -> ObjectId {
+        self.remote.locator().object
+    }
+
+    fn is_ready(&self) -> bool {
+        self.slot.outcome().is_some()
+    }
+
+    fn error(&self) -> Option<TaskError> {
+        self.slot.error()
+    }
+
+    fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
+        let waits = self.slot.register(waiter);
+        if waits.is_some() && !self.asked.swap(true, Ordering::AcqRel) {
+            let slot = self.slot.clone();
+            self.remote.bring_argument(Box::new(move |parts| {
+                slot.fill(parts.map(|parts| Stored::Encoded(Arc::new(parts))));
+            }));
+        }
+        waits
+    }
+
+    fn unregister(&self, key: WaiterKey) {
+        self.slot.unregister(key);
+    }
+
+    fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>> {
+        None
+    }
+
+    fn encoded(&self) -> Option<Result<WireForm, TaskError>> {
+        Some(Ok(self.remote.clone().into()))
+    }
+
+    fn typed_ref(self: Arc<Self>) -> Option<Arc<dyn Any + Send + Sync>> {
+        Some(Arc::new(ObjectRef::<T>::of(self)))
+    }
+}
+
+impl<T: Data> TypedObject<T> for RemoteArg<T> {
+    fn slot(&self) -> &ResultSlot<T> {
+        &self.slot
+    }
+}
+
+/// An object of another process.
+pub(crate) struct BorrowedObject<T> {
+    borrowed: Arc<BorrowedRef>,
+    slot: Arc<ResultSlot<T>>,
+    asked: AtomicBool,
+}
+
+impl<T: Data> BorrowedObject<T> {
+    pub(crate) fn new(borrowed: Arc<BorrowedRef>) -> Self {
+        Self { borrowed, slot: Arc::default(), asked: AtomicBool::new(false) }
+    }
+}
+
+impl<T: Data> Object for BorrowedObject<T> {
+    fn id(&self) -> ObjectId {
+        self.borrowed.wire().id
+    }
+
+    fn is_ready(&self) -> bool {
+        self.slot.outcome().is_some()
+    }
+
+    fn error(&self) -> Option<TaskError> {
+        self.slot.error()
+    }
+
+    fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
+        let waits = self.slot.register(waiter);
+        if waits.is_some() && !self.asked.swap(true, Ordering::AcqRel) {
+            let slot = self.slot.clone();
+            self.borrowed.fetch(Box::new(move |outcome| {
+                slot.fill(outcome.map(came));
+            }));
+        }
+        waits
+    }
+
+    fn unregister(&self, key: WaiterKey) {
+        self.slot.unregister(key);
+    }
+
+    fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>> {
+        None
+    }
+
+    fn encoded(&self) -> Option<Result<WireForm, TaskError>> {
+        encoded(&self.slot)
+    }
+
+    fn remote(&self) -> Option<Arc<RemoteObject>> {
+        remote(&self.slot)
+    }
+
+    fn typed_ref(self: Arc<Self>) -> Option<Arc<dyn Any + Send + Sync>> {
+        Some(Arc::new(ObjectRef::<T>::of(self)))
+    }
+
+    fn borrowed(&self) -> Option<Arc<BorrowedRef>> {
+        Some(self.borrowed.clone())
+    }
+}
+
+impl<T: Data> TypedObject<T> for BorrowedObject<T> {
+    fn slot(&self) -> &ResultSlot<T> {
+        &self.slot
+    }
+}
+
+/// Copies an object of another process into one of the current actor's process, which also inherits the objects within it. The copy
+/// has no type: see [`retyped`]. `None` if the actor cannot outlive the object, or if the copy fails.
+pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
+    let borrowed = reference.downcast::<BorrowedRef>().ok()?;
+    let core = CoreWorker::from_port(borrowed.core()?)?;
+    if core.host.owner_of_hosted(context::current_task()?.head().actor()) == Some(borrowed.wire().owner) {
+        return None;
+    }
+    let original = BorrowedObject::<()>::new(borrowed);
+    until_ready(&original).await;
+    let mut value = original.encoded()?.ok()?;
+    let node = context::with_thread(|thread| thread.node.clone()).ok()?;
+    let (_, id) = context::next_put(&node);
+    if let WireForm::Remote(large) = &value {
+        let fetching = large.fetch();
+        until_ready(&*fetching).await;
+        let Parts { meta, buffers, refs } = fetching.parts()?.ok()?;
+        value = core.values.put(&node, id, Encoded { meta: meta.into(), buffers, refs: refs.to_vec() }).ok()?.into();
+    }
+    core.lineage.inherit(&value);
+    Some(ObjectRef::<()>::of(ObjectCell::filled(id, Ok(came(value)))).to_any())
+}
+
+/// A typed reference to a copy of [`take_over`], within its process.
+pub(crate) fn retyped<T: Data>(copy: &AnyRef) -> Option<ObjectRef<T>> {
+    let object = &copy.downcast_ref::<OwnedRef>()?.object;
+    Some(ObjectRef::of(ObjectCell::filled(object.id(), object.encoded()?.map(came))))
+}
+
+async fn until_ready(object: &dyn Object) {
+    poll_fn(|cx| object.register(Waiter::Waker(cx.waker().clone())).map_or(Poll::Ready(()), |_| Poll::Pending)).await;
+}
+
+/// Requests the value of an object of another process, without waiting for it.
+pub(crate) fn request(object: &dyn Object) {
+    if object.is_ready() || object.borrowed().is_none() {
+        return;
+    }
+    // The first waiter requests the value, even if it is removed at once.
+    if let Some(key) = object.register(Waiter::Latch(Latch::after(1))) {
+        object.unregister(key);
+    }
+}
+
+/// Asks the owners of those `objects` that belong to other processes which are ready. This takes one round trip for all of them,
+/// and only at the first check. Later the owners send the values without a request.
+pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
+    let (mut owners, mut core) = (SortedSet::new(), None);
+    for object in objects.iter().filter(|object| !object.is_ready()) {
+        let Some(borrowed) = object.borrowed() else { continue };
+        request(&**object);
+        if borrowed.is_first_look() {
+            owners.insert(borrowed.wire().owner);
+            core = core.or_else(|| borrowed.core().and_then(CoreWorker::from_port));
+        }
+    }
+    if let Some(core) = core {
+        let queries: Vec<_> = owners.into_iter().map(|owner| (owner, Query::Ready)).collect();
+        core.queries.query(&queries);
+    }
+}
+
+/// Requests the owner of an object to cancel its task. Returns whether there was one.
+pub(crate) fn cancel(object: &dyn Object, mode: CancelMode) -> bool {
+    let answer =
+        ask(object, |id| if mode == CancelMode::Settle { Query::Cancel(id) } else { Query::CancelAs(id, mode) });
+    // Without an answer the owner is lost, and a recovery would run the task.
+    if let (Some(None | Some(QueryResult::Cancelled(true))), Some(borrowed)) = (&answer, object.borrowed()) {
+        borrowed.core().and_then(CoreWorker::from_port).inspect(|core| core.lineage.cancel_origin(borrowed.wire().id));
+    }
+    matches!(answer, Some(Some(QueryResult::Cancelled(true))))
+}
+
+/// Why an object of another process is not ready, as its owner explains it. `None` if it is ready, or belongs to this process.
+pub(crate) fn explain(object: &Arc<dyn Object>) -> Option<String> {
+    object.borrowed()?;
+    catch_up(std::slice::from_ref(object));
+    Some(match ask(&**object, Query::Explain)? {
+        Some(QueryResult::Explained(why)) => why,
+        _ => format!(
+            "its owner, process {}, does not answer; if it is lost, a read recovers the object",
+            object.borrowed()?.wire().owner
+        ),
+    })
+}
+
+/// Sends a query to the owner of an object that is not ready. `None` if there is no query to send.
+fn ask(object: &dyn Object, query: impl FnOnce(ObjectId) -> Query) -> Option<Option<QueryResult>> {
+    let borrowed = object.borrowed().filter(|_| !object.is_ready())?;
+    let wire = borrowed.wire();
+    borrowed.core().and_then(CoreWorker::from_port)?.queries.query(&[(wire.owner, query(wire.id))]).pop()
+}

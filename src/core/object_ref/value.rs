@@ -1,0 +1,193 @@
+//! How a value becomes an object, and how it is read again. Only a value in memory needs its type; the other forms share their code.
+
+use std::{convert::Infallible, sync::Arc, time::Instant};
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    data::codec::{self, CodecError, Encodable, Encoded, Measured, Parts},
+    error::{sentence, TaskError, TaskErrorKind},
+    panics,
+    runtime::{
+        context,
+        counters::Count,
+        engine::Engine,
+        slot::{Outcome, ResultSlot, Stored},
+        RemoteObject, WireForm,
+    },
+    store::StoredObject,
+    type_names::type_name,
+};
+use actinic_gcs::ObjectId;
+
+use super::{ObjectCell, ObjectRef};
+use crate::data::Data;
+
+/// An outcome other than a value in memory.
+enum Untyped<'a> {
+    InStore(&'a Arc<StoredObject>),
+    Encoded(&'a Parts),
+    Remote(&'a Arc<RemoteObject>),
+    Error(&'a TaskError),
+}
+
+#[inline]
+fn live<T>(outcome: &Outcome<T>) -> Result<&T, Untyped<'_>> {
+    Err(match outcome {
+        Ok(Stored::Live(value)) => return Ok(value),
+        Ok(Stored::InStore(object)) => Untyped::InStore(object),
+        Ok(Stored::Encoded(parts)) => Untyped::Encoded(parts),
+        Ok(Stored::Remote(remote)) => Untyped::Remote(remote),
+        Err(error) => Untyped::Error(error),
+    })
+}
+
+fn store_error(message: impl Into<String>) -> TaskError {
+    TaskErrorKind::ObjectStore { message: message.into() }.into()
+}
+
+impl Untyped<'_> {
+    /// An object on another node is first brought to this one.
+    fn parts(self, deadline: Option<Instant>) -> Result<Parts, TaskError> {
+        match self {
+            Self::InStore(object) => object.parts().map_err(|error| store_error(sentence(&error))),
+            Self::Encoded(parts) => Ok(parts.clone()),
+            Self::Remote(remote) => context::with_thread(|thread| remote.parts(&thread.node, deadline)).unwrap_or_else(|_| {
+                Err(store_error("the value was in the memory of the cluster, and the runtime was shut down; read it before that"))
+            }),
+            Self::Error(error) => Err(error.read()),
+        }
+    }
+
+    fn wire_form(self) -> Result<WireForm, TaskError> {
+        match self {
+            Self::Remote(remote) => Ok(WireForm::Remote(remote.clone())),
+            here => here.parts(None).map(WireForm::Inline),
+        }
+    }
+}
+
+/// Reads a value: a clone of a value in memory, or a view of one in the store.
+pub(super) fn read<T: Data>(outcome: &Outcome<T>, deadline: Option<Instant>) -> Result<T, TaskError> {
+    match live(outcome) {
+        Ok(value) => Ok(value.clone()),
+        Err(Untyped::Encoded(parts)) => decode(parts),
+        Err(other) => decode(&other.parts(deadline)?),
+    }
+}
+
+pub(crate) fn decode<T: Data>(parts: &Parts) -> Result<T, TaskError> {
+    codec::decode(parts).map_err(|error| codec_error::<T>(&error))
+}
+
+pub(crate) fn encode(value: &dyn Encodable) -> Result<Parts, TaskError> {
+    Ok(codec::encode(value).map_err(|error| TaskErrorKind::codec(value.name_of_type(), sentence(&error)))?.into())
+}
+
+pub(crate) fn codec_error<T>(error: &CodecError) -> TaskError {
+    TaskErrorKind::codec(type_name::<T>(), sentence(error))
+}
+
+/// The wire form of the value in `slot`. `None` if the slot is empty.
+pub(crate) fn encoded<T: Data>(slot: &ResultSlot<T>) -> Option<Result<WireForm, TaskError>> {
+    /// Another process has requested the value. If its `Serialize` panics, that is the answer.
+    fn guarded(value: &dyn Encodable) -> Result<WireForm, TaskError> {
+        panics::catch(|| encode(value).map(WireForm::Inline))
+            .unwrap_or_else(|panic| Err(TaskErrorKind::codec(value.name_of_type(), panic.message)))
+    }
+    Some(match live(slot.outcome()?) {
+        Ok(value) => guarded(value),
+        Err(other) => other.wire_form(),
+    })
+}
+
+/// The locator of the value in `slot`, if it is a large one in the memory of some node.
+pub(crate) fn remote<T>(slot: &ResultSlot<T>) -> Option<Arc<RemoteObject>> {
+    let Some(Ok(Stored::Remote(remote))) = slot.outcome() else { return None };
+    Some(remote.clone())
+}
+
+/// The encoded value in `slot`, which is on this machine.
+pub(crate) fn parts_here(slot: &ResultSlot<()>) -> Result<Parts, TaskError> {
+    match slot.outcome().map(live) {
+        Some(Ok(()) | Err(Untyped::Remote(_))) | None => {
+            Err(store_error("its bytes were requested, but are not on this machine"))
+        }
+        Some(Err(here)) => here.parts(None),
+    }
+}
+
+fn count_object(size_bytes: usize) {
+    // A task that has run keeps its result, even if the runtime has ended.
+    let _ = context::with_thread(|thread| {
+        thread.counters.add(Count::Objects, 1);
+        thread.counters.add(Count::ObjectBytes, size_bytes as u64);
+    });
+}
+
+/// Whether the size of the type shows that its values stay out of the store.
+#[inline]
+fn is_small<T>(node: &Engine) -> bool {
+    !std::mem::needs_drop::<T>() && size_of::<T>() <= node.config.inline_bytes_max
+}
+
+fn typed<T>(large: Outcome<Infallible>) -> Outcome<T> {
+    Ok(match large? {
+        Stored::InStore(object) => Stored::InStore(object),
+        Stored::Encoded(parts) => Stored::Encoded(parts),
+        Stored::Remote(remote) => Stored::Remote(remote),
+    })
+}
+
+/// Creates an object of `value`: unencoded if it is small, otherwise in the store.
+#[inline]
+pub(crate) fn seal<T: Data>(node: &Arc<Engine>, id: ObjectId, mut value: T) -> Outcome<T> {
+    fn take_if_large(node: &Engine, id: ObjectId, value: &mut dyn Encodable) -> Result<Option<Encoded>, TaskError> {
+        let is_hashed = id.is_put() && actinic_actors::core_worker::FingerprintHasher::is_needed(node);
+        match codec::in_key_order(is_hashed, || codec::take_if_larger(value, node.config.inline_bytes_max)) {
+            Ok(Measured::Large(encoded)) => return Ok(Some(encoded)),
+            Ok(Measured::Small(size_bytes)) => count_object(size_bytes),
+            Err(error) => return Err(TaskErrorKind::codec((*value).name_of_type(), sentence(&error))),
+        }
+        Ok(None)
+    }
+    if is_small::<T>(node) {
+        count_object(size_of::<T>());
+    } else if let Some(encoded) = take_if_large(node, id, &mut value)? {
+        // It may be a view of an object, which the store must be able to evict.
+        drop(value);
+        return typed(store(node, id, encoded));
+    }
+    Ok(Stored::Live(value))
+}
+
+/// Creates an object of `value` if it is large. `None` if it is small or cannot be encoded.
+pub(crate) fn seal_if_large<T: Data>(node: &Arc<Engine>, value: &T) -> Option<ObjectRef<T>> {
+    fn store_if_large(node: &Arc<Engine>, value: &dyn Encodable) -> Option<(ObjectId, Outcome<Infallible>)> {
+        // If the encoding fails or panics, the task gets the error when it is sent.
+        let measured = panics::catch(|| codec::encode_if_larger(value, node.config.inline_bytes_max));
+        let Ok(Ok(Measured::Large(encoded))) = measured else { return None };
+        let (_, id) = context::next_put(node);
+        Some((id, store(node, id, encoded)))
+    }
+    if is_small::<T>(node) {
+        return None;
+    }
+    let (id, large) = store_if_large(node, value)?;
+    Some(ObjectRef::of(ObjectCell::filled(id, typed(large))))
+}
+
+/// Stores an encoded value in shared memory: that of the node in a cluster, otherwise that of this process.
+fn store(node: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<Infallible> {
+    count_object(encoded.size_bytes());
+    let stored = if let Some(cluster) = CoreWorker::of(node) {
+        Stored::Remote(cluster.values.put(node, id, encoded)?)
+    } else {
+        let object =
+            node.store().and_then(|store| store.put(id, encoded)).map_err(|error| store_error(sentence(&error)))?;
+        node.observer.on_object(&object, (id, object.size_bytes() as u64, node.id), true);
+        Stored::InStore(object)
+    };
+    let maker = context::current_task().map_or("the driver".to_owned(), |task| task.head().name().to_owned());
+    node.observer.on_object_made(id, if id.is_put() { format!("an argument in {maker}") } else { maker });
+    Ok(stored)
+}

@@ -1,0 +1,578 @@
+//! `Runtime`: starts the runtime, waits for objects, and reports its state.
+
+pub(crate) mod accepted_work;
+pub(crate) mod cancel_on_drop;
+mod control_store;
+pub(crate) mod drain_watchers;
+pub(crate) mod group;
+mod refs;
+pub(crate) mod services;
+pub(crate) mod simulator;
+
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    marker::PhantomData,
+    sync::{atomic::Ordering, Arc},
+    time::Duration,
+};
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    protocol::{CancelMode, NodeStatus},
+    report,
+    runtime::{
+        blocking,
+        context::{self, Entered},
+        counters::RuntimeStats,
+        engine::Engine,
+        explain::explain,
+        last_calls,
+        slot::Stored,
+        start::RunningEngine,
+        task::Object,
+        task_graph::{graph_of, TaskGraph},
+        wait::WaitKind,
+    },
+    store::StoreStats,
+    supervision::DeadLetter,
+};
+use actinic_gcs::{resources::GPU, spec::Lifetime, NodeId, ResourceSet};
+use parking_lot::RwLock;
+use tokio::runtime::RuntimeFlavor;
+
+pub use self::refs::{Cancel, Get};
+use self::services::Services;
+use crate::{
+    data::Data,
+    error::{Result, TaskError},
+    object_ref::as_completed::AsCompleted,
+    object_ref::borrowed,
+    object_ref::{seal, ObjectCell, ObjectRef},
+};
+
+/// A running runtime.
+///
+/// The runtime ends when the last clone of the value from [`Runtime::init`] is dropped. A value from [`Runtime::current`] does not
+/// keep it running.
+#[derive(Clone)]
+pub struct Runtime {
+    pub(crate) node: Arc<Engine>,
+    _owner: Option<Arc<Owner>>,
+}
+
+/// The result of [`Runtime::enter`].
+#[must_use = "the thread leaves the runtime when this is dropped"]
+pub struct EnterGuard<'a> {
+    _entered: Entered,
+    _runtime: PhantomData<&'a Runtime>,
+}
+
+/// Holds the dashboard, which ends with its runtime.
+#[cfg(feature = "dashboard")]
+type ServerSlot = std::sync::OnceLock<Box<dyn std::any::Any + Send + Sync>>;
+
+/// Ends the runtime when its last clone is dropped. Running tasks may still use its threads meanwhile.
+struct Owner {
+    running: Arc<RunningEngine>,
+    #[cfg(feature = "dashboard")]
+    server: ServerSlot,
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        last_calls::on_return(self.running.node());
+        Services::before_end(self.running.node());
+        self.running.shut_down();
+    }
+}
+
+/// The engines that run in this process, with their threads.
+static RUNNING: RwLock<Vec<std::sync::Weak<RunningEngine>>> = RwLock::new(Vec::new());
+
+pub(crate) fn running(node: &Engine) -> Option<Arc<RunningEngine>> {
+    RUNNING.read().iter().filter_map(std::sync::Weak::upgrade).find(|running| running.node().tag == node.tag)
+}
+
+/// The free resources of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FreeResources {
+    /// All that is not in use.
+    pub sum: ResourceSet,
+    /// The most that one task or actor could get. Free fractions of several GPUs do not add up.
+    pub largest_demand: ResourceSet,
+}
+
+/// The result of [`Runtime::wait`]: the references that are ready, and the others, each in their original order.
+pub type Waited<T> = (Vec<ObjectRef<T>>, Vec<ObjectRef<T>>);
+
+impl Runtime {
+    /// Converts this clone into one that does not keep the runtime running.
+    pub(crate) fn disown(&mut self) {
+        self._owner = None;
+    }
+
+    /// `None` for a value from [`Runtime::current`].
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn server(&self) -> Option<&ServerSlot> {
+        Some(&self._owner.as_ref()?.server)
+    }
+
+    pub(crate) fn own(running: Arc<RunningEngine>) -> Self {
+        let mut all = RUNNING.write();
+        all.retain(|node| node.strong_count() > 0);
+        all.push(Arc::downgrade(&running));
+        let node = running.node().clone();
+        let owner = Owner {
+            running,
+            #[cfg(feature = "dashboard")]
+            server: ServerSlot::new(),
+        };
+        Self { node, _owner: Some(Arc::new(owner)) }
+    }
+
+    /// The runtime of this thread: the one of the current task, the one that the thread has started or [entered](Self::enter), or
+    /// else the one that was started last: within the Tokio runtime of this thread, or else by the thread from which this one
+    /// descends (on Linux), or else in the process.
+    ///
+    /// # Errors
+    /// `NoRuntime` if no runtime is running.
+    pub fn current() -> Result<Self, TaskError> {
+        context::with_thread(|thread| Self { node: thread.node.clone(), _owner: None })
+    }
+
+    /// Makes this the runtime of the current thread until the result is dropped. Tasks and actors that the thread creates belong to
+    /// it. Only a process with several runtimes needs this, for a thread that would [find](Self::current) another one.
+    ///
+    /// # Examples
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// fn square(n: u64) -> u64 { n * n }
+    ///
+    /// let (first, _second) = (Runtime::init()?, Runtime::init()?);
+    /// let nine = std::thread::scope(|scope| {
+    ///     let thread = scope.spawn(|| {
+    ///         let _entered = first.enter();
+    ///         square.remote(3)
+    ///     });
+    ///     thread.join().unwrap()
+    /// });
+    /// assert_eq!(first.get(&nine)?, 9);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    pub fn enter(&self) -> EnterGuard<'_> {
+        EnterGuard { _entered: context::enter(&self.node), _runtime: PhantomData }
+    }
+
+    /// Waits for one or several values. The caller may run tasks that have not started.
+    ///
+    /// In `async` code, await the reference instead. Within the `block_on` of a tokio runtime, `get` can run another
+    /// task, which fails if it starts such a runtime itself. A panic of the value's `Clone` or `Deserialize` unwinds
+    /// into the caller.
+    ///
+    /// In a recursion, `get` of a list runs the tasks itself, and so it does once 64 threads wait. It then sees a failure only
+    /// between two of them. Give a timeout if they wait for each other.
+    ///
+    /// A detected deadlock has up to 10,000 tasks. Through `await` or across processes, it has up to 1,024 in each of 64 steps, and
+    /// takes about a second to find.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    ///
+    /// #[remote]
+    /// fn square(x: u64) -> u64 { x * x }
+    ///
+    /// #[remote]
+    /// fn name_and_age() -> (String, u32) { ("Ada".to_owned(), 36) }
+    ///
+    /// let rt = Runtime::init()?;
+    /// assert_eq!(rt.get(square.remote(3))?, 9);
+    /// assert_eq!(rt.get([square.remote(1), square.remote(2)])?, [1, 4]);
+    /// assert_eq!(rt.get(name_and_age.remote())?, ("Ada".to_owned(), 36));
+    /// // With a borrowed reference, the object lives on.
+    /// let four = square.remote(2);
+    /// assert_eq!(rt.get(&four)?, 4);
+    /// assert_eq!(rt.get(square.remote(&four))?, 16);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// The error of a reference, as soon as any has one. `Deadlock` if the wait is part of a cycle. `Cancelled` if the waiting task is
+    /// [interrupted](crate::is_cancelled).
+    pub fn get<G: Get>(&self, refs: G) -> Result<G::Value, TaskError> {
+        refs.get_until(None)
+    }
+
+    /// As [`Runtime::get`], but waits at most `timeout`. `Duration::MAX` means no limit. The caller does not run tasks, since that
+    /// could take longer.
+    ///
+    /// # Errors
+    /// As [`Runtime::get`], and `TimedOut`. The tasks continue then.
+    pub fn get_timeout<G: Get>(&self, refs: G, timeout: Duration) -> Result<G::Value, TaskError> {
+        // The error of one reference has only the time that was left for it.
+        refs.get_until(blocking::deadline_after(timeout)).map_err(|error| match error.kind() {
+            crate::TaskErrorKind::TimedOut { .. } => crate::TaskErrorKind::TimedOut { waited: timeout }.into(),
+            _ => error,
+        })
+    }
+
+    /// Waits until `count` of `refs` are ready, or until the timeout (OSDI 2018, Table 1). Returns at most `count` references that
+    /// are ready, and all others, both in the order of `refs` (as Ray does). With `None` it waits without a limit.
+    ///
+    /// A reference that occurs twice counts twice, while Ray refuses it. Borrowed references are cloned into the result. So in a
+    /// loop, pass the vector of the pending ones by value, or use [`Runtime::as_completed`].
+    ///
+    /// Unlike [`Runtime::get`], the caller runs no tasks. So a task that calls this method or `get_timeout` blocks a thread while
+    /// it waits. Nesting with `get` or `await` is limited only by memory. Nesting with `wait` or `get_timeout` is limited by the
+    /// number of threads ([`worker_threads_max`](crate::RuntimeBuilder::worker_threads_max)).
+    ///
+    /// # Errors
+    /// `NoRuntime` if no runtime is running, `Cancelled` if the waiting task is [interrupted](crate::is_cancelled).
+    pub fn wait<'a, T: Data>(
+        &self,
+        refs: impl Into<Cow<'a, [ObjectRef<T>]>>,
+        count: usize,
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<Waited<T>, TaskError> {
+        let deadline = timeout.into().and_then(blocking::deadline_after);
+        let mut refs = refs.into().into_owned();
+        let count = count.min(refs.len());
+        if refs.iter().filter(|object| object.has_come()).take(count).count() < count {
+            let objects: Vec<Arc<dyn Object>> = refs.iter().map(ObjectRef::as_object).collect();
+            blocking::sleep_for(&self.node, WaitKind::Some, &objects, count, deadline)?;
+            // With a short timeout the state of other processes' objects may still be unknown.
+            borrowed::catch_up(&objects);
+        }
+        let ready = refs.extract_if(.., |object| object.has_come()).take(count).collect();
+        Ok((ready, refs))
+    }
+
+    /// As [`Runtime::wait`], for references of different types. Returns for each of them whether it is ready.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// let rt = Runtime::init()?;
+    /// let number = rt.put(1)?;
+    /// let text = rt.put("one".to_owned())?;
+    /// assert_eq!(rt.wait_any((&number, &text), 1, None)?, [true, true]);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Runtime::wait`].
+    pub fn wait_any(
+        &self,
+        refs: impl Get,
+        count: usize,
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<Vec<bool>, TaskError> {
+        let mut all = Vec::new();
+        refs.each_open(&mut |object| all.push(object));
+        let open: Vec<_> = all.iter().flatten().cloned().collect();
+        let count = count.min(all.len()).saturating_sub(all.len() - open.len());
+        blocking::sleep_for(
+            &self.node,
+            WaitKind::Some,
+            &open,
+            count,
+            timeout.into().and_then(blocking::deadline_after),
+        )?;
+        borrowed::catch_up(&open);
+        Ok(all.iter().map(|object| object.as_ref().is_none_or(|object| object.is_ready())).collect())
+    }
+
+    /// Returns the references in the order in which their values or errors become ready: as an iterator that blocks, and as a
+    /// `Stream` for `async` code. The total cost is linear in their number.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    ///
+    /// #[remote]
+    /// fn square(x: u64) -> u64 { x * x }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let all: Vec<_> = (0..100).map(|x| square.remote(x)).collect();
+    /// let mut sum = 0;
+    /// for done in rt.as_completed(&all) {
+    ///     sum += rt.get(&done)?;
+    /// }
+    /// assert_eq!(sum, 328_350);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    #[must_use]
+    pub fn as_completed<T: Data>(&self, refs: &[ObjectRef<T>]) -> AsCompleted<T> {
+        let mut all = AsCompleted::new();
+        refs.iter().for_each(|object| all.push(object.clone()));
+        all
+    }
+
+    /// Creates an object from `value`. Small values stay in memory unchanged, others go to the object store.
+    ///
+    /// # Errors
+    /// If the value cannot be encoded, or the store and its disk are full. Other objects are not affected.
+    #[track_caller]
+    pub fn put<T: Data>(&self, value: T) -> Result<ObjectRef<T>, TaskError> {
+        let place = std::panic::Location::caller();
+        if self.node.is_down() {
+            return Err(crate::TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }.into());
+        }
+        let _entered = context::enter_if_other(&self.node);
+        context::with_thread(|thread| {
+            let (_, id) = context::next_put(&thread.node);
+            let stored = seal(&thread.node, id, value)?;
+            if !matches!(stored, Stored::Live(_)) {
+                thread.node.observer.on_object_made(id, format!("put at {}:{}", place.file(), place.line()));
+            }
+            Ok(ObjectRef::of(ObjectCell::filled(id, Ok(stored))))
+        })?
+    }
+
+    /// Cancels the tasks of one or several objects, with all tasks that they have submitted. Returns whether there was a task to
+    /// cancel.
+    ///
+    /// A task that has not started never runs. The result of a running function is `Cancelled` at once. Its code is interrupted: its
+    /// waits fail, [`is_cancelled`](crate::is_cancelled) is true, and an `async` one ends at its next `await`. A running method is
+    /// interrupted, too. But what it returns is its result, since it may have changed its actor.
+    ///
+    /// For a task that has ended, the result is `false` even if its children are cancelled. A task that is submitted
+    /// from `tokio::spawn` or another thread is not a child; cancel it through its own reference.
+    /// A cancelled task or call keeps under 1 KiB
+    /// until the argument or call that it waits for has ended.
+    ///
+    /// After the loss of an owner, no cancel reaches a recovery that has begun, or its children. The cancel of a child
+    /// by another process is forgotten with that owner.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    ///
+    /// #[remote]
+    /// fn search(from: u64) -> u64 { from }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let all: Vec<_> = (0..100).map(|from| search.remote(from)).collect();
+    /// let (found, rest) = rt.wait(&all, 1, None)?;
+    /// rt.cancel(&rest);
+    /// # assert_eq!(found.len(), 1);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    pub fn cancel<C: Cancel>(&self, refs: C) -> bool {
+        refs.cancel()
+    }
+
+    /// As [`Runtime::cancel`]. On a cluster, a function that still runs after half a second is killed with its worker, and so are its
+    /// children. Other tasks of that worker run again. An embedded runtime cannot stop code that neither waits nor checks.
+    ///
+    /// A running method gets the result `Cancelled`, but only `kill` or `restart` of its actor ends it by force.
+    pub fn force_cancel<C: Cancel>(&self, refs: C) -> bool {
+        refs.cancel_as(CancelMode::Force)
+    }
+
+    /// As [`Runtime::cancel`], but a running function has its result only when it has ended, and that is what it returns. Use it for the
+    /// best value of a search so far, or to wait until a task has cleaned up.
+    pub fn interrupt<C: Cancel>(&self, refs: C) -> bool {
+        refs.cancel_as(CancelMode::Interrupt)
+    }
+
+    /// The dynamic task graph: all living tasks, and those of the whole run if
+    /// [`record_graph`](crate::RuntimeBuilder::record_graph) is set.
+    #[must_use]
+    pub fn graph(&self) -> TaskGraph {
+        graph_of(&self.node)
+    }
+
+    /// Explains in one sentence why `object` has no value yet.
+    #[must_use]
+    pub fn explain<T: Data>(&self, object: &ObjectRef<T>) -> String {
+        let object = object.as_object();
+        borrowed::explain(&object).unwrap_or_else(|| explain(&self.node, &object))
+    }
+
+    /// The namespace for names of this program's actors: that of [`RuntimeBuilder::namespace`](crate::RuntimeBuilder::namespace),
+    /// or its default.
+    #[must_use]
+    pub fn namespace(&self) -> &str {
+        &self.node.config.namespace
+    }
+
+    /// Counters of the tasks, calls and objects of this process since the start.
+    #[must_use]
+    pub fn stats(&self) -> RuntimeStats {
+        let lineage_bytes = CoreWorker::of(&self.node).map_or(0, |core| core.lineage.bytes());
+        RuntimeStats { lineage_bytes, ..self.node.stats() }
+    }
+
+    /// Statistics of the embedded object store. `None` before its first use, and on a cluster, where each node has a store:
+    /// `actinic status` shows them.
+    #[must_use]
+    pub fn store_stats(&self) -> Option<StoreStats> {
+        self.node.store_if_open().map(|store| store.stats())
+    }
+
+    /// The id of this process's node: that of the cluster, or of the embedded runtime.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        self.node.config.cluster.as_ref().map_or(self.node.id, |cluster| cluster.me().node)
+    }
+
+    /// The total resources of all living nodes, or of the embedded runtime. Empty if the node of the cluster does not answer.
+    #[must_use]
+    pub fn cluster_resources(&self) -> ResourceSet {
+        match CoreWorker::of(&self.node) {
+            None => self.node.config.resources.clone(),
+            Some(cluster) => self.sum(&cluster, |node| Some(&node.spec.resources)),
+        }
+    }
+
+    /// The free resources, as far as this node knows them, without those of drained nodes.
+    /// In an embedded runtime, the CPUs of ordinary tasks count as free.
+    #[must_use]
+    pub fn available_resources(&self) -> ResourceSet {
+        match CoreWorker::of(&self.node) {
+            None => self.node.scheduler.free().unwrap_or_default(),
+            Some(cluster) => self.sum(&cluster, |node| node.load.draining.is_none().then_some(&node.load.free)),
+        }
+    }
+
+    /// As [`Runtime::available_resources`], for each node.
+    #[must_use]
+    pub fn available_resources_per_node(&self) -> BTreeMap<NodeId, FreeResources> {
+        let Some(cluster) = CoreWorker::of(&self.node) else {
+            let both = self.node.scheduler.free().zip(self.node.scheduler.room());
+            return both
+                .map(|(sum, largest_demand)| (self.node.id, FreeResources { sum, largest_demand }))
+                .into_iter()
+                .collect();
+        };
+        let room = |NodeStatus { spec, load }| {
+            let mut largest_demand = load.free.clone();
+            load.gpus_max.into_iter().for_each(|largest| largest_demand.set(GPU, largest));
+            load.draining.is_none().then_some((spec.id, FreeResources { sum: load.free, largest_demand }))
+        };
+        let status = blocking::briefly_blocked(&self.node, || cluster.link.status());
+        status.unwrap_or_default().nodes.into_iter().filter_map(room).collect()
+    }
+
+    fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> Option<&ResourceSet>) -> ResourceSet {
+        let status = blocking::briefly_blocked(&self.node, || cluster.link.status());
+        let mut sum = ResourceSet::new();
+        status.unwrap_or_default().nodes.iter().filter_map(of).for_each(|resources| sum.add(resources));
+        sum
+    }
+
+    /// The latest calls that could not be delivered, and the total number.
+    ///
+    /// On a cluster, a call that fails in another process is not among the dead letters of its caller.
+    #[must_use]
+    pub fn dead_letters(&self) -> (Vec<DeadLetter>, u64) {
+        self.node.supervisor.dead_letters()
+    }
+
+    /// The number of restarts of actors. On a cluster: of the actors that end with this job, as far as the control store knows them.
+    #[must_use]
+    pub fn actor_restarts(&self) -> u64 {
+        if self.node.config.cluster.is_none() {
+            return self.node.supervisor.restarts();
+        }
+        let lifetime = Lifetime::Job(self.node.config.job);
+        let actors = self
+            .ask(|| self.node.gcs.actors())
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|actor| actor.spec.lifetime == lifetime);
+        actors.map(|actor| u64::from(actor.incarnation)).sum()
+    }
+
+    /// Whether [`Runtime::drain`] or a shutdown has begun.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.node.actors.port.is_draining() || self.node.actors.port.is_ending() || self.node.is_down()
+    }
+
+    /// Whether the runtime was shut down, or has lost its cluster for good.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.node.is_down() || CoreWorker::of(&self.node).is_some_and(|core| core.link.is_gone())
+    }
+
+    /// Ends the runtime now. Dropping the last clone does the same, but it first waits up to ten seconds for the calls to durable
+    /// entities, detached actors and named actors of other jobs. Both report such calls that have not ended. The drop also reports
+    /// the program's other tasks and calls that have not started.
+    ///
+    /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
+    /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started
+    /// never run; their error is `NoRuntime` or `ActorDied`. [`TaskError::is_safe_to_retry`] distinguishes the two.
+    ///
+    /// On a cluster, it does not wait for `stopping` hooks. Use [`Runtime::drain`] if they must complete.
+    ///
+    /// On a cluster, values over 100 KiB end with the job. Read them before the shutdown.
+    pub fn shutdown(self) {
+        if let Some(running) = running(&self.node) {
+            last_calls::on_shutdown(&self.node);
+            Services::before_end(&self.node);
+            running.shut_down();
+        }
+    }
+
+    /// Ends the runtime in order, within `timeout`. Returns `false` if the time did not suffice; the runtime then ends like
+    /// [`Runtime::shutdown`].
+    ///
+    /// 1. New tasks and calls from the threads of the program are refused with `NoRuntime`, and web requests with status 503.
+    ///    Repeating timers and reminders stop. Running tasks, calls and requests can still submit what they need.
+    ///    Subscriptions to topics end, and the Actix actors that read them can make their last calls in `stopping`.
+    /// 2. All tasks, calls and accepted requests end. A streaming task ends only when its stream is read to the end or dropped.
+    ///    Plain Actix actors get half of the remaining time to become idle, since an `Addr` or a `Recipient` is never refused here.
+    /// 3. Entities are passivated, and the calls of their hooks run.
+    /// 4. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the
+    ///    other: supervised ones in reverse order of the tree, and the others between them, the latest first. So a hook can still
+    ///    call the earlier ones. A parent stops just before its children, so a child's hook cannot call its parent.
+    ///    Actors of [`start`](crate::start), `create` and `restartable` without a supervisor stop together with all of their type. Those
+    ///    that still make calls after half of `timeout` stop then. Those that cannot stop in time are cut off, with their hooks.
+    ///    On a cluster, this step covers only the actors that the driver has created.
+    /// 5. Entities that these hooks have activated are passivated again. On a cluster, other jobs of the namespace take all of them over.
+    ///
+    /// Actors without a handle end meanwhile, and calls from their `Drop` run. The others end with the runtime, when no call can
+    /// run any more.
+    ///
+    /// On a cluster, values over 100 KiB end with the job. Read them before the drain.
+    ///
+    /// On a cluster, a drain does not stop detached actors, and it reaches workers a moment after it begins.
+    ///
+    /// It blocks the calling thread, and so the timers and sockets of that thread. In `async` code, use [`Runtime::drain_async`].
+    pub fn drain(self, timeout: Duration) -> bool {
+        let is_drained = running(&self.node).is_none_or(|running| running.drain(timeout))
+            && !Services::of(&self.node).has_cut_off.load(Ordering::Relaxed);
+        if !is_drained && is_only_thread_of_executor() {
+            report::warn(
+                "a drain has timed out while it blocked the timers and sockets of its thread; \
+                 in `async` code, use `drain_async(..).await`",
+            );
+        }
+        is_drained
+    }
+
+    /// As [`Runtime::drain`], for an `async` main. Its thread keeps running, so hooks and actors can still use timers and connections
+    /// of that thread. Once the future was polled, the drain continues even if it is dropped.
+    ///
+    /// ```
+    /// #[actix::main]
+    /// async fn main() -> actinic::Result<()> {
+    ///     let rt = actinic::Runtime::init()?;
+    ///     assert!(rt.drain_async(std::time::Duration::from_secs(30)).await);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Panics
+    /// Outside of a Tokio or Actix runtime.
+    pub async fn drain_async(self, timeout: Duration) -> bool {
+        tokio::task::spawn_blocking(move || self.drain(timeout)).await.unwrap_or(false)
+    }
+}
+
+/// Whether this thread drives the timers and sockets of an Actix arbiter, or of the `block_on` of a Tokio runtime with one thread.
+fn is_only_thread_of_executor() -> bool {
+    let flavor = tokio::runtime::Handle::try_current().map(|executor| executor.runtime_flavor());
+    let is_in_block_on = matches!(flavor, Ok(RuntimeFlavor::CurrentThread)) && tokio::task::try_id().is_none();
+    is_in_block_on || actix::Arbiter::try_current().is_some()
+}

@@ -1,0 +1,55 @@
+//! `Simulator`: the seam at which the simulation on this thread, if there is one, replaces the machine.
+
+#[cfg(feature = "entities")]
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use actinic_actors::runtime::shutdown;
+#[cfg(feature = "entities")]
+use actinic_actors::{
+    entities::component::{Bell, Component},
+    runtime::engine::Engine,
+};
+
+/// What a simulation puts in place of the machine.
+pub(crate) trait Simulator {
+    fn wall(&self) -> SystemTime;
+    fn lease_time(&self) -> Duration;
+    fn random_bits(&self) -> u64;
+    #[cfg(feature = "entities")]
+    fn start(&self, node: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
+    /// Runs the rest of the simulation until `holds`, which is checked again after `recheck`. Returns `false` if the caller cannot wait.
+    fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool;
+    /// The program uses something that the simulation does not control.
+    fn on_escape(&self, what: &str);
+    /// Adds a line to the trace.
+    fn note(&self, text: &str);
+}
+
+#[cfg(feature = "simulation")]
+thread_local! {
+    pub(crate) static SIMULATOR: std::cell::RefCell<Option<std::rc::Rc<dyn Simulator>>> = const { std::cell::RefCell::new(None) };
+}
+
+#[inline]
+pub(crate) fn simulator() -> Option<std::rc::Rc<dyn Simulator>> {
+    #[cfg(feature = "simulation")]
+    return SIMULATOR.try_with(|simulator| simulator.borrow().clone()).ok().flatten();
+    #[cfg(not(feature = "simulation"))]
+    None
+}
+
+/// See [`Simulator::on_escape`].
+pub(crate) fn on_escape(what: &str) {
+    if let Some(simulator) = simulator() {
+        simulator.on_escape(what);
+    }
+}
+
+/// Blocks a callback until `holds`.
+pub(crate) fn wait_until(mut holds: impl FnMut() -> bool) {
+    match simulator() {
+        Some(simulator) => _ = simulator.block(None, &mut holds),
+        None => _ = shutdown::wait_until(None, holds),
+    }
+}

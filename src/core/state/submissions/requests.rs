@@ -1,0 +1,209 @@
+//! Submits programs to a cluster, stops them, and reads their output.
+
+use std::{
+    ffi::OsString,
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use actinic_actors::{
+    node::{
+        submissions::upload::Upload,
+        tools::{client::WriteUpload, ToolReply, ToolRequest},
+    },
+    state::submission::{Launch, LogPart, LogStart, SubmissionRequest},
+};
+
+use super::SubmissionRow;
+use crate::state::{remote::unexpected, Result, State, StateError, StateSource};
+
+/// A program for [`State::submit`].
+///
+/// ```no_run
+/// use actinic::state::{Credentials, NewSubmission, State};
+///
+/// let cluster = State::connect_remote("10.0.0.1:7000", Credentials::default().token(std::env::var("ACTINIC_TOKEN")?))?;
+/// let train = NewSubmission::new(["target/release/train", "--epochs=9"]).working_dir("config").env("SEED", "1");
+/// println!("{}", cluster.submit(&train)?.id);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+#[must_use]
+pub struct NewSubmission {
+    request: SubmissionRequest,
+    folder: Option<PathBuf>,
+    excluded: Vec<PathBuf>,
+    is_in_place: bool,
+}
+
+impl NewSubmission {
+    /// A program with its arguments. A path is uploaded with its shared libraries; a name alone is looked up on the node.
+    pub fn new(command: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
+        let launch = Launch { command: command.into_iter().map(Into::into).collect(), ..Launch::default() };
+        let request = SubmissionRequest { launch, retries: 3, ..SubmissionRequest::default() };
+        Self { request, folder: None, excluded: Vec::new(), is_in_place: false }
+    }
+
+    /// Uploads this folder, except `.git` and caches such as Cargo's `target`. The driver and its workers run in a copy.
+    pub fn working_dir(self, folder: impl Into<PathBuf>) -> Self {
+        Self { folder: Some(folder.into()), ..self }
+    }
+
+    /// Leaves out the files and folders with this name or this path. Both can be patterns, such as `*.csv` or `data/**/*.bin`.
+    /// A path begins in the working folder or in the current one. If nothing matches, a warning says so.
+    pub fn exclude(mut self, path: impl Into<PathBuf>) -> Self {
+        self.excluded.push(path.into());
+        self
+    }
+
+    /// An environment variable of the driver and its workers.
+    pub fn env(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.request.launch.env.push((name.into(), value.into()));
+        self
+    }
+
+    /// How often the program starts again after the loss of its node; 3 by default.
+    pub fn retries(mut self, retries: u32) -> Self {
+        self.request.retries = retries;
+        self
+    }
+
+    /// Runs the driver on a node with this label. By default it runs on one with a replica of the control store.
+    pub fn label_selector(mut self, key: &str, condition: &str) -> Self {
+        self.request.labels = self.request.labels.with(key, condition);
+        self
+    }
+
+    /// Uploads nothing, and runs the program on this machine, in the folder and the environment of this process. It is not retried.
+    pub fn in_place(self) -> Self {
+        Self { is_in_place: true, ..self }
+    }
+}
+
+/// A part of the output of a submission.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SubmissionLog {
+    /// The offset of the first byte. It is beyond the requested one if the log has dropped its beginning.
+    pub start: u64,
+    /// Up to 1 MiB. It is empty at the end of the log.
+    pub bytes: Vec<u8>,
+}
+
+fn number_of(id: &str) -> Result<u64> {
+    id.strip_prefix('s').and_then(|number| number.parse().ok()).ok_or_else(|| missing(id))
+}
+
+fn missing(id: &str) -> StateError {
+    StateError::NotFound(format!("the cluster has no submission '{id}'; `actinic job list` shows them"))
+}
+
+/// Checks that a program can be found, as `execvp` does it.
+fn find_program(program: &Path) -> io::Result<()> {
+    let folders = std::env::var_os("PATH").filter(|_| program.components().count() == 1);
+    let is_in_path = folders.is_some_and(|all| std::env::split_paths(&all).any(|folder| folder.join(program).exists()));
+    let failed = |error| io::Error::other(format!("cannot start {}: {error}", program.display()));
+    if is_in_path {
+        return Ok(());
+    }
+    program.metadata().map(drop).map_err(failed)
+}
+
+impl State {
+    /// Uploads a program, and queues it.
+    ///
+    /// # Errors
+    /// If a file cannot be read, the upload exceeds 4 GiB, or no node answers.
+    pub fn submit(&self, new: &NewSubmission) -> Result<SubmissionRow> {
+        let mut new = new.clone();
+        let launch = &mut new.request.launch;
+        let upload = match launch.command.first_mut() {
+            None => Err(io::Error::other("a submission needs a command")),
+            Some(_) if new.is_in_place && self.local_nodes().is_empty() => {
+                Err(io::Error::other("no node of the cluster runs on this machine"))
+            }
+            Some(program) if new.is_in_place => {
+                find_program(program.as_ref()).and(std::env::current_dir()).map(|cwd| {
+                    launch.place = Some((cwd.into(), std::env::vars_os().collect()));
+                    Upload::default()
+                })
+            }
+            Some(program) => Upload::collect(new.folder.as_deref(), &new.excluded, program),
+        };
+        let upload = upload.map_err(|error| StateError::Refused(error.to_string()))?;
+        self.submit_archive(new, &mut |to: &mut dyn Write| upload.write(to))
+    }
+
+    /// Submits with a working folder that `archive` writes as a tar archive.
+    pub(crate) fn submit_archive(&self, new: NewSubmission, archive: WriteUpload<'_>) -> Result<SubmissionRow> {
+        self.submission_rows(&ToolRequest::Submit(Box::new(new.request)), Some(archive))?.pop().ok_or_else(unexpected)
+    }
+
+    /// The submission with this id, such as `s1`.
+    ///
+    /// # Errors
+    /// If there is none, or no node answers.
+    pub fn submission(&self, id: &str) -> Result<SubmissionRow> {
+        self.submission_rows(&ToolRequest::Submissions(Some(number_of(id)?)), None)?.pop().ok_or_else(|| missing(id))
+    }
+
+    /// Sends SIGTERM to the processes of a submission, and SIGKILL five seconds later. Returns at once.
+    ///
+    /// # Errors
+    /// As [`State::submission`].
+    pub fn stop_submission(&self, id: &str) -> Result<()> {
+        self.submission(id)?;
+        self.request(&ToolRequest::Stop(number_of(id)?), None).map(drop)
+    }
+
+    /// The output of a submission from this offset on: that of its program and its workers, in all attempts.
+    ///
+    /// # Errors
+    /// If no node answers.
+    pub fn submission_log(&self, id: &str, offset: u64) -> Result<SubmissionLog> {
+        self.log_part(id, LogStart::Offset(offset))
+    }
+
+    pub(crate) fn log_part(&self, id: &str, from: LogStart) -> Result<SubmissionLog> {
+        let reply = match &self.0 {
+            StateSource::Files(files) => {
+                ToolReply::Log(files.submission_log(number_of(id)?, from).ok_or_else(|| missing(id))?)
+            }
+            _ => self.request(&ToolRequest::Log(number_of(id)?, from), None)?,
+        };
+        match reply {
+            ToolReply::Log(LogPart { start, bytes }) => Ok(SubmissionLog { start, bytes: bytes.into() }),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Calls the method that ends a task, an actor, a job, a node or a submission. `kind` is `task`, `actor`, `job`, `node` or
+    /// `submission`, or its plural.
+    ///
+    /// # Errors
+    /// Those of that method.
+    #[deprecated(note = "use `cancel_task`, `kill_actor`, `stop_job`, `stop_node` or `stop_submission`")]
+    pub fn kill(&self, kind: &str, id: &str) -> Result<()> {
+        match (kind.trim_end_matches('s'), id.parse()) {
+            ("task", _) => self.cancel_task(id),
+            ("actor", _) => self.kill_actor(id),
+            ("node", _) => self.stop_node(id),
+            ("submission", _) => self.stop_submission(id),
+            ("job", Ok(job)) => self.stop_job(job),
+            ("job", Err(_)) => Err(StateError::Refused(format!("'{id}' is not the number of a job"))),
+            _ => {
+                Err(StateError::Refused("only a task, an actor, a job, a submission or a node can be ended".to_owned()))
+            }
+        }
+    }
+
+    fn submission_rows(&self, request: &ToolRequest, upload: Option<WriteUpload<'_>>) -> Result<Vec<SubmissionRow>> {
+        let reply = match (&self.0, request) {
+            (StateSource::Files(files), ToolRequest::Submissions(id)) => ToolReply::Submissions(files.submissions(*id)),
+            _ => self.request(request, upload)?,
+        };
+        let ToolReply::Submissions(records) = reply else { return Err(unexpected()) };
+        let now_us = actinic_actors::state::now_us();
+        Ok(records.into_iter().map(|record| SubmissionRow::new(record, now_us)).collect())
+    }
+}

@@ -1,0 +1,339 @@
+//! A local folder as a [`Storage`]: one SQLite database for each namespace, in WAL mode, synced at each commit.
+//!
+//! SQLite lets the processes of a cluster on one machine share the folder, and compiles in a small part of the time of RocksDB.
+//! This module must compile with each version of rusqlite that the manifest allows: `scripts/publishable.sh sqlite_range` checks it.
+
+mod checkpoints;
+
+use std::{
+    fs::{self, File, TryLockError},
+    io::Write,
+    ops::Range,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rusqlite::{params, Connection, ErrorCode, OpenFlags, Row, TransactionBehavior};
+
+use self::checkpoints::Checkpoints;
+use super::{
+    inbox::{Inbox, INBOX},
+    tables::{self, Dialect, Refusal, RefusalCause, TableShape, Tables},
+    Batch, Location, Page, Role, Storage, StorageError,
+};
+use crate::util::FileLock;
+use actinic_actors::{
+    entities::core::rows::TABLES_MARK,
+    log,
+    runtime::{blocking::deadline_after, shutdown::wait_until},
+};
+
+/// The longest wait for the write lock, which other processes of a cluster may hold.
+const BUSY_MAX: Duration = Duration::from_secs(10);
+/// The longest wait for the end of another cluster that uses the folder.
+const ENDING_MAX: Duration = Duration::from_secs(3);
+/// The number of connections for reads.
+const READERS_MAX: usize = 8;
+/// The size after which a page of a scan ends.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+/// The version of the tables. The rows have their own.
+const FORMAT: u32 = 1;
+
+const SCHEMA: &str = "
+    PRAGMA journal_mode = WAL;
+    CREATE TABLE IF NOT EXISTS partitions (id INTEGER PRIMARY KEY, epoch INTEGER NOT NULL);
+    CREATE TABLE IF NOT EXISTS rows (
+        partition INTEGER NOT NULL, key BLOB NOT NULL, value BLOB NOT NULL, PRIMARY KEY (partition, key)
+    ) WITHOUT ROWID;";
+
+/// A cache of 64 MiB.
+const WRITER: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536;";
+
+pub(super) struct Folder {
+    database: PathBuf,
+    namespace: String,
+    tables: Tables,
+    /// Each is opened at its first use.
+    readers: [Mutex<Option<Connection>>; READERS_MAX],
+    writer: Mutex<Connection>,
+    checkpoints: Checkpoints,
+    /// Locked while the store is open: exclusively by an embedded runtime.
+    _lock: FileLock,
+}
+
+fn failed(database: &Path, error: impl std::fmt::Display) -> StorageError {
+    StorageError::new(database.display(), error)
+}
+
+/// The namespace as part of a file name.
+fn file_name(namespace: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    namespace
+        .bytes()
+        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02x}") })
+        .collect()
+}
+
+/// Creates the folder for this user alone, and refuses one in which another user can place files.
+fn create_folder(folder: &Path) -> std::io::Result<()> {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(folder)?;
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        let found = fs::metadata(folder)?;
+        if found.mode() & 0o002 != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
+            return Err(std::io::Error::other(
+                "other users can write to the folder; use one of your own, with mode 700",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Opens a file, and creates it for this user alone. SQLite gives its other files the same mode.
+fn private_file(path: &Path) -> std::io::Result<File> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.create(true).append(true).open(path)
+}
+
+fn connect(database: &Path) -> rusqlite::Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = Connection::open_with_flags(database, flags)?;
+    connection.busy_timeout(BUSY_MAX)?;
+    Ok(connection)
+}
+
+/// Some versions of rusqlite convert a `u64` only with a feature that others lack.
+fn epoch(row: &Row<'_>) -> rusqlite::Result<u64> {
+    let stored: i64 = row.get(0)?;
+    u64::try_from(stored).map_err(|_| rusqlite::Error::IntegralValueOutOfRange(0, stored))
+}
+
+/// Takes the shared lock, unless processes of another cluster have it. The file `.cluster` has the id of the cluster that uses it.
+fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockError> {
+    let path = database.with_extension("cluster");
+    let mut user = private_file(&path).map(FileLock::from).map_err(TryLockError::Error)?;
+    user.lock().map_err(TryLockError::Error)?;
+    let (own, found) = (format!("{cluster:032x}"), fs::read_to_string(&path).map_err(TryLockError::Error)?);
+    if found != own {
+        // The processes of earlier releases write no id.
+        lock.try_lock().or_else(|error| if found.is_empty() { Ok(()) } else { Err(error) })?;
+        user.set_len(0).and_then(|()| user.write_all(own.as_bytes())).map_err(TryLockError::Error)?;
+    }
+    lock.try_lock_shared()
+}
+
+impl Folder {
+    /// The processes of one `cluster` share the namespace.
+    pub(super) fn open(location: Location<'_>, cluster: Option<u128>) -> Result<Self, StorageError> {
+        let folder = Path::new(location.url.strip_prefix("folder:").unwrap_or_default());
+        let database = folder.join(format!("{}.sqlite", file_name(location.namespace)));
+        let failed = |error: &dyn std::fmt::Display| failed(&database, error);
+        if folder.as_os_str().is_empty() {
+            return Err(StorageError::new(location.url, "name a folder, as in `folder:data`"));
+        }
+        if location.role == Role::Host && !database.exists() {
+            return Err(failed(&"this machine does not have the driver's folder; use `control-store` or PostgreSQL"));
+        }
+        if location.role == Role::Reader && !database.exists() {
+            return Err(failed(&"it does not exist; check the folder and the namespace"));
+        }
+        create_folder(folder).map_err(|error| failed(&error))?;
+        let lock =
+            private_file(&database.with_extension("lock")).map(FileLock::from).map_err(|error| failed(&error))?;
+        let try_lock = || match location.role {
+            Role::Embedded => lock.try_lock(),
+            Role::Reader => Ok(()),
+            Role::Driver | Role::Host => share(&lock, &database, cluster.unwrap_or_default()),
+        };
+        // The workers of a cluster that has just ended may still have it.
+        let patience = if location.role == Role::Driver { ENDING_MAX } else { Duration::ZERO };
+        wait_until(deadline_after(patience), || !matches!(try_lock(), Err(TryLockError::WouldBlock)));
+        match try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => {
+                return Err(failed(&super::IN_USE));
+            }
+            Err(TryLockError::Error(error)) => return Err(failed(&error)),
+        }
+        // Closing a file releases all POSIX locks of the process on it, so an existing database is left to SQLite.
+        if !database.exists() {
+            private_file(&database).map_err(|error| failed(&error))?;
+        }
+        let writer = connect(&database).map_err(|error| failed(&error))?;
+        let checkpoints =
+            Checkpoints::for_version(rusqlite::version_number(), &database).map_err(|error| failed(&error))?;
+        checkpoints.configure(&writer).map_err(|error| failed(&error))?;
+        match writer.pragma_query_value(None, "user_version", |row| row.get(0)).map_err(|error| failed(&error))? {
+            0 => writer
+                .execute_batch(&format!("{SCHEMA} PRAGMA user_version = {FORMAT};"))
+                .map_err(|error| failed(&error))?,
+            FORMAT => {}
+            other => {
+                return Err(failed(&format!(
+                    "it has format {other}, and this build reads format {FORMAT}; upgrade actinic"
+                )))
+            }
+        }
+        writer.execute_batch(WRITER).map_err(|error| failed(&error))?;
+        Ok(Self {
+            database,
+            namespace: location.namespace.to_owned(),
+            tables: Tables::default(),
+            readers: Default::default(),
+            writer: Mutex::new(writer),
+            checkpoints,
+            _lock: lock,
+        })
+    }
+
+    fn write<T>(&self, change: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+        let mut writer = self.writer.lock();
+        let transaction = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
+        let result = change(&transaction)?;
+        transaction.commit()?;
+        // The commit is durable without it, and the next commit tries again.
+        if let Err(error) = self.checkpoints.after_commit(&mut writer) {
+            log!(warn, database = %self.database.display(), %error, "a checkpoint of SQLite has failed");
+        }
+        Ok(result)
+    }
+
+    fn write_batches(&self, batches: &[Batch]) -> rusqlite::Result<Result<Vec<bool>, Refusal>> {
+        let mut has_changed_tables = false;
+        let written = self.write(|database| {
+            let mut check = database.prepare_cached("SELECT 1 FROM partitions WHERE id = ? AND epoch = ?")?;
+            let mut delete =
+                database.prepare_cached("DELETE FROM rows WHERE partition = ? AND key >= ? AND key < ?")?;
+            let mut put = database
+                .prepare_cached("INSERT INTO rows VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET value = excluded.value")?;
+            let write = |batch: &Batch| {
+                if !check.exists(params![batch.partition, batch.epoch.cast_signed()])? {
+                    return Ok(false);
+                }
+                for keys in &batch.deletes {
+                    delete.execute(params![batch.partition, keys.start, keys.end])?;
+                }
+                for (key, value) in batch.puts.iter().filter(|put| !tables::is_change(put)) {
+                    put.execute(params![batch.partition, key, value])?;
+                }
+                Ok(true)
+            };
+            let written: Vec<bool> = batches.iter().map(write).collect::<rusqlite::Result<_>>()?;
+            let current: Vec<_> =
+                batches.iter().zip(&written).filter_map(|(batch, is_written)| is_written.then_some(batch)).collect();
+            for (table, action, rows) in self.tables.changes(&current) {
+                let statement = table.statement(Dialect::Sqlite, action, "json_each(?2) WHERE true");
+                has_changed_tables = true;
+                if let Err(error) =
+                    database.prepare_cached(&statement).and_then(|mut cached| cached.execute([&self.namespace, &rows]))
+                {
+                    // A dropped table or column is no fault of a row.
+                    has_changed_tables = database.prepare(&statement).is_ok();
+                    return Err(error);
+                }
+            }
+            Ok(written)
+        });
+        match written {
+            Err(error) if has_changed_tables && is_of_row(&error) => {
+                Ok(Err(Refusal { cause: RefusalCause::Row, message: error.to_string() }))
+            }
+            written => written.map(Ok),
+        }
+    }
+}
+
+/// A function in an index or a trigger fails with the general code, as for malformed JSON.
+fn is_of_row(error: &rusqlite::Error) -> bool {
+    use ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
+    matches!(error.sqlite_error_code(), Some(ConstraintViolation | TooBig | TypeMismatch | Unknown))
+}
+
+impl Inbox for Folder {
+    fn set(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), StorageError> {
+        let written = self.write(|database| match value {
+            Some(value) => database.execute("INSERT OR REPLACE INTO rows VALUES (?, ?, ?)", params![INBOX, key, value]),
+            None => database.execute("DELETE FROM rows WHERE partition = ? AND key = ?", params![INBOX, key]),
+        });
+        written.map(drop).map_err(|error| failed(&self.database, error))
+    }
+}
+
+impl Storage for Folder {
+    fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
+        self.write(|database| {
+            let mut claim = database.prepare_cached(
+                "INSERT INTO partitions VALUES (?, 1) ON CONFLICT DO UPDATE SET epoch = epoch + 1 RETURNING epoch",
+            )?;
+            partitions.iter().map(|partition| claim.query_row([partition], epoch)).collect()
+        })
+        .map_err(|error| failed(&self.database, error))
+    }
+
+    fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+        self.commit_with_tables(batches)?.map_err(|refusal| failed(&self.database, refusal.message))
+    }
+
+    fn commit_with_tables(&self, batches: &[Batch]) -> Result<Result<Vec<bool>, Refusal>, StorageError> {
+        self.write_batches(batches).map_err(|error| failed(&self.database, error))
+    }
+
+    fn inbox(&self) -> Option<&dyn Inbox> {
+        Some(self)
+    }
+
+    fn prepare_table(&self, table: &TableShape) -> Result<bool, StorageError> {
+        let prepared = self.write(|database| {
+            let mut columns = database
+                .prepare(r#"SELECT name, type, NOT "notnull" AND dflt_value IS NULL FROM pragma_table_info(?)"#)?;
+            let existing: Vec<_> = columns.query_map([table.name], |row| row.try_into())?.collect::<Result<_, _>>()?;
+            let definition = table.definition(Dialect::Sqlite, &existing);
+            if let Some(sql) = definition.as_ref().ok().filter(|sql| !sql.is_empty()) {
+                database.execute_batch(sql)?;
+                database.execute(
+                    "DELETE FROM rows WHERE partition IN (SELECT id FROM partitions) AND key = ?",
+                    [TABLES_MARK],
+                )?;
+            }
+            Ok(definition.map(|_| existing))
+        });
+        let existing =
+            prepared.unwrap_or_else(|error| Err(error.to_string())).map_err(|error| failed(&self.database, error))?;
+        self.tables.add(table, existing);
+        Ok(true)
+    }
+
+    fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
+        let read = || {
+            let idle = self.readers.iter().find_map(Mutex::try_lock);
+            let mut place = idle.unwrap_or_else(|| self.readers[usize::from(partition) % READERS_MAX].lock());
+            let reader = place.take().map_or_else(|| connect(&self.database), Ok)?;
+            let (mut page, mut bytes) = (Page::default(), 0);
+            {
+                let mut select = reader.prepare_cached(
+                    "SELECT key, value FROM rows WHERE partition = ? AND key >= ? AND key < ? ORDER BY key",
+                )?;
+                let mut rows = select.query(params![partition, keys.start, keys.end])?;
+                while let Some(row) = rows.next()? {
+                    page.has_more = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
+                    if page.has_more {
+                        break;
+                    }
+                    let (key, value): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
+                    bytes += value.len();
+                    page.rows.push((key, value));
+                }
+            }
+            *place = Some(reader);
+            Ok(page)
+        };
+        read().map_err(|error: rusqlite::Error| failed(&self.database, error))
+    }
+}

@@ -1,0 +1,215 @@
+//! `Lease`: the row by which a process holds a namespace, and notices that the database has lost writes.
+//!
+//! The row is in partition -1. Its key is the id of the cluster or embedded runtime, and that of the process. Its value is the time
+//! of its last write by the server's clock, and the *serial* of that write.
+//!
+//! Invariants:
+//! - Each write of the process raises the serial in its transaction. So an abandoned write has no effect after a later one.
+//! - If the row is missing, or its serial is lower than a confirmed one, all earlier claims of the process are revoked.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    time::{sleep, timeout},
+};
+use tokio_postgres::types::Type;
+
+use super::{
+    database::{Database, Failure, TIMEOUT},
+    session::{Parameter, BEGIN},
+};
+use crate::storage::IN_USE;
+use actinic_actors::log;
+
+/// The time after its last write from which another runtime can take the namespace.
+pub(super) const DURATION: Duration = Duration::from_secs(3);
+const RENEW_EVERY: Duration = Duration::from_millis(500);
+/// The age at which a process deletes the row of another one of its cluster. That one may only be waiting for the database.
+const FORGET_AFTER: Duration = Duration::from_secs(86_400);
+
+/// The value of the row after a write.
+const VALUE: &str = "int8send((extract(epoch FROM clock_timestamp()) * 1000)::int8) || int8send($3)";
+const NO_CHANGE: &str = "changed AS (SELECT 0 AS partition, 0::int8 AS epoch WHERE false)";
+const RELEASE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND key = $2";
+const ONE_AT_A_TIME: &str = "SELECT 1 FROM pg_advisory_xact_lock(hashtext('actinic lease'), hashtext($1))";
+const EXPIRE: &str = "DELETE FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND value < int8send(
+    (extract(epoch FROM clock_timestamp()) * 1000)::int8 - CASE substr(key, 1, 16) WHEN $2 THEN $3 ELSE $4 END)";
+/// A runtime of release a10b2ba6 has no row, but an advisory lock. Those of a cluster share it.
+const OTHERS: &str =
+    "SELECT 1 FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND substr(key, 1, 16) <> substr($2, 1, 16)
+    UNION ALL SELECT 1 WHERE NOT CASE WHEN $4
+        THEN pg_try_advisory_xact_lock_shared(hashtext('actinic ' || current_schema()), hashtext($1))
+        ELSE pg_try_advisory_xact_lock(hashtext('actinic ' || current_schema()), hashtext($1)) END";
+
+#[derive(Default)]
+struct Claim {
+    latest: u64,
+    revoked: u64,
+}
+
+pub(super) struct Lease {
+    database: Database,
+    key: Vec<u8>,
+    is_of_cluster: bool,
+    serials: Mutex<Serials>,
+    /// The epochs of each partition.
+    claims: parking_lot::Mutex<BTreeMap<u16, Claim>>,
+}
+
+#[derive(Default)]
+struct Serials {
+    sent: i64,
+    /// That of the last confirmed write, with its time. `None` while the lease is not held.
+    confirmed: Option<(i64, Instant)>,
+}
+
+/// The right to write, which one request of a process has at a time.
+pub(super) struct Turn<'a> {
+    lease: &'a Lease,
+    serials: MutexGuard<'a, Serials>,
+}
+
+impl Lease {
+    pub(super) fn new(database: Database, cluster: Option<u128>) -> Self {
+        let random = RandomState::new().hash_one(std::process::id());
+        let key = [&cluster.unwrap_or(random.into()).to_be_bytes()[..], &random.to_be_bytes()].concat();
+        Self { database, key, is_of_cluster: cluster.is_some(), serials: Mutex::default(), claims: Default::default() }
+    }
+
+    pub(super) fn is_revoked(&self, partition: u16, epoch: u64) -> bool {
+        self.claims.lock().get(&partition).is_some_and(|claim| epoch <= claim.revoked)
+    }
+
+    pub(super) fn latest_epochs(&self, partitions: &[u16]) -> Vec<i64> {
+        let claims = self.claims.lock();
+        partitions.iter().map(|partition| claims.get(partition).map_or(0, |claim| claim.latest as i64)).collect()
+    }
+
+    pub(super) fn on_claimed(&self, epochs: &BTreeMap<u16, u64>) {
+        let mut claims = self.claims.lock();
+        epochs.iter().for_each(|(partition, epoch)| claims.entry(*partition).or_default().latest = *epoch);
+    }
+
+    fn revoke_claims(&self) {
+        self.claims.lock().values_mut().for_each(|claim| claim.revoked = claim.latest);
+    }
+
+    pub(super) async fn turn(&self) -> Turn<'_> {
+        Turn { lease: self, serials: self.serials.lock().await }
+    }
+
+    /// Takes the lease. It waits for that of a runtime that was killed.
+    pub(super) async fn acquire(self: Arc<Self>) -> Result<(), Failure> {
+        let began = Instant::now();
+        loop {
+            let is_last = began.elapsed() > DURATION;
+            let is_taken = self.turn().await.take().await?;
+            match is_taken {
+                true => return Ok(()),
+                false if is_last => return Err(IN_USE.into()),
+                false => sleep(RENEW_EVERY / 5).await,
+            }
+        }
+    }
+
+    /// Renews the lease while it is held.
+    pub(super) async fn keep(self: Arc<Self>) {
+        loop {
+            sleep(RENEW_EVERY).await;
+            if let Ok(Err(error)) = timeout(TIMEOUT, self.renew()).await {
+                log!(debug, %error, "the lease in PostgreSQL cannot be renewed");
+            }
+        }
+    }
+
+    async fn renew(&self) -> Result<(), Failure> {
+        let mut turn = self.turn().await;
+        if turn.serials.confirmed.is_some_and(|(_, at)| at.elapsed() >= RENEW_EVERY) {
+            turn.write(NO_CHANGE, &[], None).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn release(self: Arc<Self>) -> Result<(), Failure> {
+        if self.serials.lock().await.confirmed.take().is_some() {
+            let (client, namespace) = (self.database.connection().await?, &*self.database.namespace);
+            client.query_typed(RELEASE, &[(&namespace, Type::TEXT), (&self.key, Type::BYTEA)]).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Turn<'_> {
+    fn next_serial(&mut self) -> i64 {
+        self.serials.sent += 1;
+        self.serials.sent
+    }
+
+    /// Takes a lease that is not held. Returns `false` if another runtime has the namespace.
+    pub(super) async fn take(&mut self) -> Result<bool, Failure> {
+        let serial = self.next_serial();
+        let Lease { database, key, is_of_cluster, .. } = self.lease;
+        let namespace: Parameter<'_> = (&&*database.namespace, Type::TEXT);
+        let [own, other] = [FORGET_AFTER, DURATION].map(|age| age.as_millis() as i64);
+        let insert = format!(
+            "INSERT INTO actinic_rows SELECT $1, -1, $2, {VALUE} WHERE NOT EXISTS ({OTHERS}) ON CONFLICT (namespace, partition, key)
+            DO UPDATE SET value = excluded.value WHERE substr(actinic_rows.value, 9) < int8send($3) RETURNING 1");
+        let client = database.connection().await?;
+        let (.., taken, ()) = futures::future::try_join5(
+            client.batch_execute(BEGIN),
+            client.query_typed(ONE_AT_A_TIME, std::slice::from_ref(&namespace)),
+            client.query_typed(
+                EXPIRE,
+                &[namespace.clone(), (&&key[..16], Type::BYTEA), (&own, Type::INT8), (&other, Type::INT8)],
+            ),
+            client.query_typed(
+                &insert,
+                &[namespace.clone(), (key, Type::BYTEA), (&serial, Type::INT8), (is_of_cluster, Type::BOOL)],
+            ),
+            client.batch_execute("COMMIT"),
+        )
+        .await?;
+        client.reuse();
+        self.serials.confirmed = taken.first().map(|_| (serial, Instant::now()));
+        Ok(!taken.is_empty())
+    }
+
+    /// Renews the lease in one statement with `changes`. These are common table expressions that must depend on the row of `lease`.
+    /// Their parameters begin at `$5`. Returns the partitions and epochs in the one named `changed`, or `None` if the lease is lost.
+    pub(super) async fn write(
+        &mut self,
+        changes: &str,
+        parameters: &[Parameter<'_>],
+        lock_timeout: Option<Duration>,
+    ) -> Result<Option<BTreeMap<u16, u64>>, Failure> {
+        let Some((confirmed, _)) = self.serials.confirmed else { return Ok(None) };
+        let serial = self.next_serial();
+        let Lease { database, key, .. } = self.lease;
+        let statement = format!(
+            "WITH lease AS (UPDATE actinic_rows SET value = {VALUE} WHERE namespace = $1 AND partition = -1 AND key = $2
+                AND substr(value, 9) >= int8send($4) AND substr(value, 9) < int8send($3) RETURNING 1), {changes}
+            SELECT partition, epoch FROM lease LEFT JOIN changed ON true");
+        let own: [Parameter<'_>; 4] =
+            [(&&*database.namespace, Type::TEXT), (key, Type::BYTEA), (&serial, Type::INT8), (&confirmed, Type::INT8)];
+        let parameters = [&own, parameters].concat();
+        let rows = database.transact(&statement, &parameters, lock_timeout).await?;
+        self.serials.confirmed = rows.first().map(|_| (serial, Instant::now()));
+        if rows.is_empty() {
+            self.lease.revoke_claims();
+            return Ok(None);
+        }
+        let mut epochs = BTreeMap::new();
+        for row in rows {
+            if let Some(partition) = row.try_get::<_, Option<i32>>(0)? {
+                epochs.insert(partition.try_into()?, row.try_get::<_, i64>(1)?.try_into()?);
+            }
+        }
+        Ok(Some(epochs))
+    }
+}

@@ -1,0 +1,161 @@
+//! TLS to PostgreSQL, with the meanings that libpq gives to `sslmode`.
+
+use std::sync::Arc;
+
+use rustls::{
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::{verify_tls12_signature, verify_tls13_signature, WebPkiSupportedAlgorithms},
+    pki_types::{pem::PemObject, CertificateDer, PrivateKeyDer, ServerName, UnixTime},
+    server::ParsedCertificate,
+    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+
+use tokio_postgres::{
+    config::{ChannelBinding, SslMode},
+    Config,
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::database::Failure;
+
+/// The values of `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+#[derive(Default)]
+pub(super) struct TlsSettings {
+    pub(super) mode: String,
+    pub(super) roots: Option<String>,
+    pub(super) certificate: Option<String>,
+    pub(super) key: Option<String>,
+}
+
+pub(super) struct Connector {
+    pub(super) tls: MakeRustlsConnect,
+    pub(super) mode: SslMode,
+}
+
+fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+        Ok(found) if found.is_empty() => Err(format!("{path} has no certificate in PEM format")),
+        read => read.map_err(|error| format!("{path} cannot be read: {error}")),
+    }
+}
+
+fn unreadable(source: &str, error: &Error) -> String {
+    format!("the certificate of {source} must fit its key and have X.509 version 3; issue it with a subjectAltName ({error})")
+}
+
+impl Connector {
+    pub(super) fn new(settings: &TlsSettings, config: &Config) -> Result<Self, Failure> {
+        let mode = settings.mode.as_str();
+        let (ssl_mode, trusted) = match (mode, settings.roots.as_deref()) {
+            ("disable", _) => (SslMode::Disable, None),
+            ("allow" | "prefer", _) => (SslMode::Prefer, None),
+            ("require", None) => (SslMode::Require, None),
+            ("verify-full", None | Some("system")) => {
+                (SslMode::Require, Some(rustls_native_certs::load_native_certs().certs))
+            }
+            ("require" | "verify-ca", None | Some("system")) => {
+                return Err("name the file of your authority in `sslrootcert`, or use `sslmode=verify-full`".into());
+            }
+            ("require" | "verify-ca" | "verify-full", Some(file)) => (SslMode::Require, Some(certificates(file)?)),
+            _ => return Err("`sslmode` is disable, allow, prefer, require, verify-ca or verify-full".into()),
+        };
+
+        let provider = actinic_actors::net::tls::provider()?;
+        let verifier = Verifier {
+            needs_certificate: trusted.is_some() || config.get_channel_binding() == ChannelBinding::Require,
+            trusted,
+            checks_name: mode == "verify-full",
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let mut tls = match (&settings.certificate, &settings.key) {
+            (None, None) => builder.with_no_client_auth(),
+            (Some(certificate), Some(key)) => {
+                let key =
+                    PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{key} cannot be read: {error}"))?;
+                builder
+                    .with_client_auth_cert(certificates(certificate)?, key)
+                    .map_err(|error| unreadable(certificate, &error))?
+            }
+            _ => return Err("give both `sslcert` and `sslkey`".into()),
+        };
+        tls.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(Self { tls: MakeRustlsConnect::new(tls), mode: ssl_mode })
+    }
+}
+
+/// The class of SQLSTATE.
+const AUTHORIZATION_ERRORS: &str = "28";
+
+/// A server can offer TLS, and admit a user only without it. Its other refusals, as during its start, are no reason to give TLS up.
+pub(super) fn may_concern_tls(error: &tokio_postgres::Error) -> bool {
+    error.code().is_none_or(|code| code.code().starts_with(AUTHORIZATION_ERRORS))
+}
+
+#[derive(Debug)]
+struct Verifier {
+    /// `None` accepts each server.
+    trusted: Option<Vec<CertificateDer<'static>>>,
+    checks_name: bool,
+    /// Whether anything relies on the certificate. If not, it can be one that the library cannot read.
+    needs_certificate: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    fn unchecked(&self, own: &CertificateDer<'_>) -> Option<HandshakeSignatureValid> {
+        (!self.needs_certificate && ParsedCertificate::try_from(own).is_err()).then(HandshakeSignatureValid::assertion)
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
+        let (parsed, mut roots) = (
+            ParsedCertificate::try_from(own).map_err(|error| Error::General(unreadable("the server", &error)))?,
+            RootCertStore::empty(),
+        );
+        // A self-signed certificate is often marked as an authority, which a chain does not allow at its end.
+        if !trusted.iter().any(|root| root == own) {
+            roots.add_parsable_certificates(trusted.iter().cloned());
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.unchecked(own).map_or_else(|| verify_tls12_signature(message, own, signed, &self.algorithms), Ok)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.unchecked(own).map_or_else(|| verify_tls13_signature(message, own, signed, &self.algorithms), Ok)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,450 @@
+//! Arguments of remote calls: values, references to values, and vectors of references. They are checked at compile time.
+//!
+//! | parameter | allowed arguments |
+//! |---|---|
+//! | `T` | a `T`, a `&T`, which is cloned, an `ObjectRef<T>`, or a `&ObjectRef<T>` |
+//! | `Vec<T>` | also a slice or an array of `T`, and a vector, slice or array of `ObjectRef<T>` |
+//! | `String` | also `&str` |
+//! | `ObjectRef<T>` | a reference; the task gets the reference and not its value |
+//!
+//! For an empty `vec![]` the compiler cannot choose between values and references; write `Vec::<T>::new()`.
+//!
+//! A reference as an argument is a data edge: the task starts when its value is ready. A reference within a structure is not.
+
+use std::borrow::Borrow;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use actinic_actors::{
+    core_worker::FingerprintHasher,
+    data::codec::{self, Parts},
+    error::{TaskError, TaskErrorKind},
+    panics,
+    protocol::WireArg,
+    runtime::{
+        context::ThreadState,
+        received::{EncodedArg, ReceivedArg, ReceivedArgs},
+        task::{Object, TaskEncoder},
+        WireForm,
+    },
+};
+use actinic_gcs::ObjectId;
+use serde::{de::DeserializeOwned, Serialize};
+
+use crate::{
+    data::Data,
+    object_ref::borrowed::RemoteArg,
+    object_ref::{codec_error, decode, encode, seal_if_large, ObjectRef, TypedObject},
+};
+
+/// An argument, by value or by reference.
+#[derive(Clone)]
+pub enum Arg<T> {
+    /// A value.
+    Value(T),
+    /// A value from another process.
+    Received(EncodedArg),
+    /// A reference to an object.
+    Ref(ObjectRef<T>),
+    /// References to several objects, which form one value.
+    Gather(Arc<dyn Gather<T>>),
+}
+
+/// Several objects that form one argument.
+pub trait Gather<T>: Send + Sync {
+    /// Passes each object to `visit`.
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
+    /// Collects the values.
+    ///
+    /// # Errors
+    /// The error of the first object that has one.
+    fn gather(&self) -> Result<T, TaskError>;
+    /// The wire form of each value, if one of them is on another node. `None` if all are here, so they can be sent together.
+    ///
+    /// # Errors
+    /// The error of the first object that has one.
+    fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError>;
+}
+
+impl<T: Data> Gather<Vec<T>> for Vec<ObjectRef<T>> {
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        self.iter().for_each(|object| visit(object.as_object()));
+    }
+
+    fn gather(&self) -> Result<Vec<T>, TaskError> {
+        ObjectRef::get_all(self, None)
+    }
+
+    fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
+        let all = self.iter().map(ObjectRef::encoded).collect::<Result<Vec<_>, _>>()?;
+        Ok(all.iter().any(|value| matches!(value, WireForm::Remote(_))).then_some(all))
+    }
+}
+
+/// Values that were received separately, some of them as locators.
+struct Gathered(Vec<Element>);
+
+#[derive(Clone)]
+enum Element {
+    Here(Parts),
+    Away(Arc<RemoteArg<()>>),
+}
+
+impl Gathered {
+    fn of(values: Vec<WireForm>) -> Arc<Self> {
+        let element = |value| match value {
+            WireForm::Inline(parts) => Element::Here(parts),
+            WireForm::Remote(remote) => Element::Away(Arc::new(RemoteArg::new(remote))),
+        };
+        Arc::new(Self(values.into_iter().map(element).collect()))
+    }
+
+    fn each_object(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        for element in &self.0 {
+            if let Element::Away(cell) = element {
+                visit(cell.clone());
+            }
+        }
+    }
+
+    fn parts(&self) -> Result<Vec<Parts>, TaskError> {
+        let each = |element: &Element| match element {
+            Element::Here(parts) => Ok(parts.clone()),
+            Element::Away(cell) => crate::object_ref::parts_here(cell.slot()),
+        };
+        self.0.iter().map(each).collect()
+    }
+
+    fn wire_forms(&self) -> Result<Vec<WireForm>, TaskError> {
+        let each = |element: &Element| match element {
+            Element::Here(parts) => Ok(parts.clone().into()),
+            Element::Away(cell) => cell.encoded().unwrap_or_else(|| Err(missing())),
+        };
+        self.0.iter().map(each).collect()
+    }
+}
+
+impl<T: Data> Gather<T> for Gathered {
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        self.each_object(visit);
+    }
+
+    fn gather(&self) -> Result<T, TaskError> {
+        codec::decode_all(&self.parts()?).map_err(|error| codec_error::<T>(&error))
+    }
+
+    fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
+        self.wire_forms().map(Some)
+    }
+}
+
+fn missing() -> TaskError {
+    TaskErrorKind::ObjectStore { message: "an argument is missing although its task has started".to_owned() }.into()
+}
+
+impl<T: Data> Arg<T> {
+    #[inline]
+    pub(crate) fn resolve(self) -> Result<T, TaskError> {
+        if let Self::Value(value) = self {
+            Ok(value)
+        } else {
+            self.read()
+        }
+    }
+
+    #[inline(never)]
+    fn read(self) -> Result<T, TaskError> {
+        match self {
+            Self::Value(value) => Ok(value),
+            Self::Received(encoded) => panics::catch(|| decode(&encoded.into()))
+                .unwrap_or_else(|panic| Err(TaskErrorKind::codec(std::any::type_name::<T>(), panic.message))),
+            Self::Ref(object) => object.get(),
+            Self::Gather(objects) => objects.gather(),
+        }
+    }
+
+    fn import(arg: Option<ReceivedArg>) -> Result<Self, TaskError> {
+        match arg {
+            Some(ReceivedArg::Value(WireForm::Inline(parts))) => Ok(Self::Received(parts.into())),
+            Some(ReceivedArg::Value(WireForm::Remote(remote))) => {
+                Ok(Self::Ref(ObjectRef::of(Arc::new(RemoteArg::new(remote)))))
+            }
+            Some(ReceivedArg::Gather(values)) => Ok(Self::Gather(Gathered::of(values))),
+            None => Err(TaskErrorKind::codec(
+                std::any::type_name::<T>(),
+                "the number of arguments does not fit the function".to_owned(),
+            )),
+        }
+    }
+
+    /// Moves a large value into the node's shared memory, so that it is not copied with the call.
+    fn promoted(self, thread: &ThreadState) -> Self {
+        match self {
+            Self::Value(value) => match seal_if_large(&thread.node, &value) {
+                Some(object) => {
+                    panics::contain_drop(value);
+                    Self::Ref(object)
+                }
+                None => Self::Value(value),
+            },
+            other => other,
+        }
+    }
+
+    fn is_value(&self) -> bool {
+        matches!(self, Self::Value(_) | Self::Received(_))
+    }
+}
+
+/// An [`Arg`] of any type.
+trait AnyArg {
+    fn is_gather(&self) -> bool;
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
+    /// See [`Gather::portable`].
+    fn elements(&self) -> Result<Option<Vec<WireForm>>, TaskError>;
+    fn wire_form(&self) -> Result<WireForm, TaskError>;
+}
+
+impl<T: Data> AnyArg for Arg<T> {
+    fn is_gather(&self) -> bool {
+        matches!(self, Self::Gather(_))
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        match self {
+            Self::Value(_) | Self::Received(_) => {}
+            Self::Ref(object) => visit(object.as_object()),
+            Self::Gather(objects) => objects.each(visit),
+        }
+    }
+
+    fn elements(&self) -> Result<Option<Vec<WireForm>>, TaskError> {
+        if let Self::Gather(objects) = self {
+            objects.portable()
+        } else {
+            Ok(None)
+        }
+    }
+
+    fn wire_form(&self) -> Result<WireForm, TaskError> {
+        let parts = match self {
+            Self::Value(value) => encode(value),
+            Self::Received(encoded) => Ok(encoded.clone().into()),
+            Self::Ref(object) => return object.encoded(),
+            Self::Gather(objects) => encode(&objects.gather()?),
+        };
+        parts.map(WireForm::Inline)
+    }
+}
+
+fn export_all(args: &[&dyn AnyArg], exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError> {
+    let mut all = Vec::with_capacity(args.len());
+    for arg in args {
+        let mut edges = Vec::new();
+        arg.each(&mut |object| edges.extend(exporter.dependency(&object)));
+        all.push(match (edges.is_empty(), arg.is_gather()) {
+            (false, true) => WireArg::Gather(edges.into_iter().collect::<Result<_, _>>()?),
+            (false, false) => WireArg::Value(edges.remove(0)?),
+            (true, _) => match arg.elements()? {
+                Some(elements) => {
+                    WireArg::Gather(elements.into_iter().map(|value| exporter.value(value)).collect::<Result<_, _>>()?)
+                }
+                None => WireArg::Value(exporter.value(arg.wire_form()?)?),
+            },
+        });
+    }
+    Ok(all)
+}
+
+fn hash_all(args: &[&dyn AnyArg], hasher: &mut FingerprintHasher) -> Option<()> {
+    args.iter().try_for_each(|arg| {
+        let mut objects = Vec::new();
+        arg.each(&mut |object| objects.push(object));
+        if arg.is_gather() {
+            objects.len().hash(hasher);
+        } else if objects.is_empty() {
+            return hasher.add_value(&arg.wire_form().ok()?);
+        }
+        objects.iter().try_for_each(|object| hasher.add_object(object))
+    })
+}
+
+/// An argument for a parameter of type `T`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be given for an argument of type `{T}`",
+    label = "expected `{T}`, or a reference to an object of that type",
+    note = "an argument of type `T` takes a `T`, a `&T`, an `ObjectRef<T>` or a `&ObjectRef<T>`"
+)]
+pub trait IntoArg<T> {
+    /// Converts it into an argument.
+    fn into_arg(self) -> Arg<T>;
+}
+
+// Without `T: Data`, so that a missing trait causes only one error, at the function.
+impl<T> IntoArg<T> for T {
+    fn into_arg(self) -> Arg<T> {
+        Arg::Value(self)
+    }
+}
+
+impl<T: Clone> IntoArg<T> for &T {
+    fn into_arg(self) -> Arg<T> {
+        Arg::Value(self.clone())
+    }
+}
+
+impl<T: Data> IntoArg<T> for ObjectRef<T> {
+    fn into_arg(self) -> Arg<T> {
+        Arg::Ref(self)
+    }
+}
+
+impl<T: Data> IntoArg<T> for &ObjectRef<T> {
+    fn into_arg(self) -> Arg<T> {
+        Arg::Ref(self.clone())
+    }
+}
+
+macro_rules! vectors {
+    ($([$($of:tt)*] $self:ty, $values:expr;)*) => {
+        $(impl<T: Data $($of)*> IntoArg<Vec<T>> for $self {
+            fn into_arg(self) -> Arg<Vec<T>> {
+                $values(self)
+            }
+        })*
+    };
+}
+
+vectors! {
+    [] &[T], |all: &[T]| Arg::Value(all.to_vec());
+    [, const N: usize] [T; N], |all: [T; N]| Arg::Value(all.into());
+    [, const N: usize] &[T; N], |all: &[T; N]| Arg::Value(all.to_vec());
+    [] Vec<ObjectRef<T>>, |all| Arg::Gather(Arc::new(all));
+    [] &Vec<ObjectRef<T>>, |all: &Vec<_>| Arg::Gather(Arc::new(all.clone()));
+    [] &[ObjectRef<T>], |all: &[_]| Arg::Gather(Arc::new(all.to_vec()));
+    [, const N: usize] [ObjectRef<T>; N], |all: [_; N]| Arg::Gather(Arc::new(Vec::from(all)));
+    [, const N: usize] &[ObjectRef<T>; N], |all: &[_; N]| Arg::Gather(Arc::new(all.to_vec()));
+}
+
+impl IntoArg<String> for &str {
+    fn into_arg(self) -> Arg<String> {
+        Arg::Value(self.to_owned())
+    }
+}
+
+/// All arguments of a call.
+pub trait ArgSet: Clone + Send + Sync + 'static {
+    /// The values.
+    type Params: Serialize + DeserializeOwned + Send + 'static;
+    /// The arguments of a call that keeps them while they are encoded, or for another attempt.
+    type Shared: SharedArgs<Self>;
+    /// Reads the values.
+    ///
+    /// # Errors
+    /// The error of the first object that has one, or that an argument cannot be decoded.
+    fn resolve(self) -> Result<Self::Params, TaskError>;
+    /// Passes each object among the arguments to `visit`.
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
+    /// Encodes the arguments for another process. All objects are ready.
+    ///
+    /// # Errors
+    /// The error of the first object that has one, or that an argument cannot leave this process.
+    fn export(&self, exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError>;
+    /// Takes arguments from another process. They are decoded by [`ArgSet::resolve`].
+    ///
+    /// # Errors
+    /// If their number is wrong.
+    fn import(args: ReceivedArgs<'_>) -> Result<Self, TaskError>;
+    /// Moves large values into the node's shared memory.
+    fn promoted(self, thread: &ThreadState) -> Self;
+    /// Hashes the arguments, which runs user code. `None` if one of them cannot be identified.
+    fn add_to(&self, _hasher: &mut FingerprintHasher) -> Option<()> {
+        None
+    }
+    /// Whether no argument is a reference.
+    fn all_values(&self) -> bool;
+    /// The ids of the referenced objects. `None` if there are none.
+    fn dependencies(&self) -> Option<Box<[ObjectId]>> {
+        if self.all_values() {
+            return None;
+        }
+        let mut ids = Vec::new();
+        self.each(&mut |object| ids.push(object.id()));
+        Some(ids.into_boxed_slice())
+    }
+}
+
+/// Arguments that are cloned without user code.
+pub trait SharedArgs<A>: From<A> + Borrow<A> + Clone + Send + Sync + 'static {
+    /// Runs the `Clone` of the arguments, unless this is the only holder.
+    fn into_owned(self) -> A;
+}
+
+impl<A: ArgSet> SharedArgs<A> for Arc<A> {
+    fn into_owned(self) -> A {
+        Self::unwrap_or_clone(self)
+    }
+}
+
+/// A call without arguments needs no pointer and no allocation for them.
+impl SharedArgs<()> for () {
+    fn into_owned(self) {}
+}
+
+macro_rules! arg_set {
+    () => {
+        arg_set!(@shared_as (););
+    };
+    ($($name:ident $at:tt),+) => {
+        arg_set!(@shared_as Arc<Self>; $($name $at),+);
+    };
+    (@shared_as $shared:ty; $($name:ident $at:tt),*) => {
+        impl<$($name: Data),*> ArgSet for ($(Arg<$name>,)*) {
+            type Params = ($($name,)*);
+            type Shared = $shared;
+
+            fn resolve(self) -> Result<Self::Params, TaskError> {
+                Ok(($(self.$at.resolve()?,)*))
+            }
+
+            fn export(&self, exporter: &dyn TaskEncoder) -> Result<Vec<WireArg>, TaskError> {
+                export_all(&[$(&self.$at),*], exporter)
+            }
+
+            #[allow(unused_variables, unused_mut)]
+            fn import(mut args: ReceivedArgs<'_>) -> Result<Self, TaskError> {
+                Ok(($(Arg::<$name>::import(args.next())?,)*))
+            }
+
+            #[allow(unused_variables, clippy::unused_unit)]
+            fn promoted(self, thread: &ThreadState) -> Self {
+                ($(self.$at.promoted(thread),)*)
+            }
+
+            #[allow(unused_variables)]
+            fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+                $(self.$at.each(visit);)*
+            }
+
+            fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()> {
+                hash_all(&[$(&self.$at),*], hasher)
+            }
+
+            fn all_values(&self) -> bool {
+                true $(&& self.$at.is_value())*
+            }
+        }
+    };
+}
+
+arg_set!();
+arg_set!(A 0);
+arg_set!(A 0, B 1);
+arg_set!(A 0, B 1, C 2);
+arg_set!(A 0, B 1, C 2, D 3);
+arg_set!(A 0, B 1, C 2, D 3, E 4);
+arg_set!(A 0, B 1, C 2, D 3, E 4, F 5);
+arg_set!(A 0, B 1, C 2, D 3, E 4, F 5, G 6);
+arg_set!(A 0, B 1, C 2, D 3, E 4, F 5, G 6, H 7);
+arg_set!(A 0, B 1, C 2, D 3, E 4, F 5, G 6, H 7, I 8);
+arg_set!(A 0, B 1, C 2, D 3, E 4, F 5, G 6, H 7, I 8, J 9);

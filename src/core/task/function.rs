@@ -1,0 +1,278 @@
+//! Remote functions: how a call becomes a task.
+
+mod run;
+
+use std::{
+    hash::Hash,
+    rc::Rc,
+    sync::{Arc, OnceLock},
+};
+
+use actinic_actors::{
+    core_worker::FingerprintHasher,
+    data::codec::in_key_order,
+    error::{TaskError, TaskErrorKind},
+    options::{GroupContext, RunSettings, SchedulingStrategy, TaskOptions},
+    panics,
+    protocol::{RunTask, Surroundings},
+    runtime::{
+        cancel,
+        context::{self, group, ThreadState},
+        engine::Engine,
+        received::{Importer, ReceivedArgs, ReceivedTask},
+        resource_scheduler::invalid_demand,
+        task::{Grant, Task, TaskHead, TaskKind},
+    },
+    sorted::SortedMap,
+};
+use actinic_gcs::FunctionId;
+
+use self::run::FunctionCell;
+use crate::task::{
+    arg::ArgSet,
+    map::chunk::ChunkRunner,
+    output::Output,
+    task_cell::{
+        args::Params,
+        life::{imported_head, AnyCell},
+        AnyValue, Body,
+    },
+};
+
+/// A remote function. Implemented by `#[remote]`.
+pub trait Function: Send + Sync + 'static {
+    /// The arguments, each by value or by reference.
+    type Args: ArgSet;
+    /// The results.
+    type Out: Output;
+    /// The name of the function with its module path.
+    const NAME: &'static str;
+    /// The types of arguments and result as text. It must be equal in the worker.
+    const SIGNATURE: &'static str;
+    /// The place in the source code. Functions inside of other functions can have the same name and signature.
+    const PLACE: &'static str;
+    /// Whether this is the variant of another function that splits its vector.
+    const SPLITS: bool = false;
+    /// Whether `async` code computes the results. The items of an iterator come from synchronous code.
+    const IS_ASYNC: bool;
+    /// Runs a chunk of `map`, if the function has one.
+    const RUN_CHUNK: Option<ChunkRunner> = None;
+    /// The id. The macro computes it once.
+    fn id() -> FunctionId
+    where
+        Self: Sized,
+    {
+        function_id::<Self>()
+    }
+    /// Runs the function.
+    fn run(params: <Self::Args as ArgSet>::Params) -> Body<<Self::Out as Output>::Value>;
+}
+
+/// A remote function of this program, collected at link time.
+pub struct RegisteredFunction {
+    /// [`Function::NAME`].
+    pub name: &'static str,
+    /// [`Function::SIGNATURE`].
+    pub signature: &'static str,
+    /// The id of the function.
+    pub id: fn() -> FunctionId,
+    /// Converts a call from another process into a task of this process.
+    pub import: Importer,
+}
+
+inventory::collect!(RegisteredFunction);
+
+/// All remote functions of this executable.
+pub(crate) fn functions() -> SortedMap<FunctionId, Importer> {
+    inventory::iter::<RegisteredFunction>.into_iter().map(|function| ((function.id)(), function.import)).collect()
+}
+
+/// The only use of a [`Function`] implementation by generated code, so that an invalid type causes only one error.
+pub struct RemoteFunction<A, R> {
+    /// [`submit`].
+    pub submit: fn(A, Option<Arc<TaskOptions>>) -> R,
+    /// The entry by which workers find the function.
+    pub registered: RegisteredFunction,
+}
+
+impl<A, R> RemoteFunction<A, R> {
+    /// Creates the entry of `F`.
+    #[must_use]
+    pub const fn of<F: Function<Args = A>>() -> Self
+    where
+        F::Out: Output<Refs = R>,
+    {
+        let registered =
+            RegisteredFunction { name: F::NAME, signature: F::SIGNATURE, id: function_id::<F>, import: import::<F> };
+        Self { submit: submit::<F>, registered }
+    }
+}
+
+/// A [`Function`] without its types.
+struct FunctionEntry {
+    name: &'static str,
+    is_async: bool,
+    id: fn() -> FunctionId,
+    run: fn(Params<'_>) -> Body<AnyValue>,
+    /// Allocates a task without arguments.
+    create: fn(TaskHead, &'static Self) -> Arc<dyn AnyCell>,
+}
+
+impl FunctionEntry {
+    const fn of<F: Function>() -> &'static Self {
+        fn create<A: ArgSet, O: Output>(head: TaskHead, function: &'static FunctionEntry) -> Arc<dyn AnyCell> {
+            FunctionCell::<A, O>::new(head, function, None)
+        }
+        fn run<F: Function>(params: Params<'_>) -> Body<AnyValue> {
+            match params.take::<F::Args>() {
+                Ok(params) => F::run(params).erased(),
+                Err(error) => Body::Now(Err(error.into())),
+            }
+        }
+        &Self { name: F::NAME, is_async: F::IS_ASYNC, id: F::id, run: run::<F>, create: create::<F::Args, F::Out> }
+    }
+}
+
+/// Whether the worker of a task may run the task's children under its lease. The crash of a child then costs the parent an attempt,
+/// so the parent needs a retry, in which its children run elsewhere. Children must not see its variables, either.
+pub(super) fn hosts_children(task: &TaskHead) -> bool {
+    let allows = |options: &TaskOptions| {
+        options.has_cpu() && options.max_retries != Some(0) && RunSettings::of(&options.labels).variables.is_empty()
+    };
+    task.attempts() == 0 && task.options.as_deref().is_none_or(allows)
+}
+
+pub(super) fn surroundings(task: &TaskHead) -> Surroundings {
+    let runs_once = task.options.as_ref().is_some_and(|options| options.max_retries == Some(0) && options.is_plain());
+    let cpus = task.options.as_ref().map(|options| options.whole_cpus()).filter(|cpus| *cpus > 1);
+    Surroundings { group: task.group(), runs_once, cpus }
+}
+
+/// The error of a task that can never run with these options.
+fn refusal(node: &Engine, function: &str, options: &TaskOptions) -> Option<TaskError> {
+    let name = options.name.as_deref().unwrap_or(function);
+    match (RunSettings::of(&options.labels).refusal(node.config.cluster.is_some()), &node.config.cluster) {
+        (Some(reason), _) => {
+            Some(TaskErrorKind::Infeasible { task: name.to_owned(), demand: "variables".to_owned(), reason }.into())
+        }
+        (None, None) => node.scheduler.refusal(name, options),
+        (None, Some(_)) => invalid_demand(name, &options.resources()),
+    }
+}
+
+/// Submits a call of `F`.
+pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> <F::Out as Output>::Refs {
+    submit_as::<F::Args, F::Out>(const { FunctionEntry::of::<F>() }, args, options)
+}
+
+fn submit_as<A: ArgSet, O: Output>(
+    function: &'static FunctionEntry,
+    args: A,
+    options: Option<Arc<TaskOptions>>,
+) -> O::Refs {
+    let thread = match context::running_state() {
+        Ok(thread) => thread,
+        Err(error) => return O::failed(error, options.and_then(|options| options.num_returns)),
+    };
+    let has_refs = !args.all_values();
+    let cell = FunctionCell::<A, O>::new(new_head(&thread, function, options), function, Some(args));
+    prepare(&*cell, &thread, function, has_refs);
+    let refs = O::refs(&cell);
+    start(cell, thread);
+    refs
+}
+
+fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options: Option<Arc<TaskOptions>>) -> TaskHead {
+    if let Some(own) =
+        group::of_child(options.as_ref().map_or(&SchedulingStrategy::Default, |options| &options.strategy))
+    {
+        let TaskOptions { strategy, labels, .. } = Arc::make_mut(options.get_or_insert_default());
+        group::adopt(own, strategy, labels);
+    }
+    let (parent, id) = context::next_child(&thread.node);
+    TaskHead::new(id, parent, &function.name, TaskKind::Function, None, options)
+}
+
+/// Completes a task before other threads can reach it.
+fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, has_refs: bool) {
+    let is_on_cluster = thread.node.config.cluster.is_some();
+    let is_hashed = FingerprintHasher::is_needed(&thread.node);
+    if is_on_cluster {
+        in_key_order(is_hashed, || cell.args().promote(thread));
+    }
+    cell.on_created(has_refs || is_on_cluster);
+    let head = cell.head();
+    if is_hashed {
+        let mut hasher = FingerprintHasher::default();
+        ((function.id)(), head.options.as_ref().and_then(|options| options.num_returns)).hash(&mut hasher);
+        // If the encoding fails or panics, the task gets the error when it is sent.
+        if panics::catch(|| in_key_order(true, || cell.args().add_to(&mut hasher))) == Ok(Some(())) {
+            head.set_call_hash(hasher.into_hash().get());
+        }
+    }
+    group::enter(head, head.options.as_ref().and_then(|options| GroupContext::of(&options.strategy, &options.labels)));
+}
+
+fn start(task: Arc<dyn Task>, thread: Rc<ThreadState>) {
+    let head = task.head();
+    let options = head.options.as_deref().filter(|options| !options.is_plain());
+    match options.and_then(|options| refusal(&thread.node, head.function(), options)) {
+        // A cancelled task must not leave others behind.
+        None if context::is_cancelled() => task.fail(head.cancelled_error()),
+        None => {
+            let child = (context::depth() > 0).then(|| task.clone());
+            thread.node.submit(task, &thread);
+            // A cancellation may have listed the children just before this one was added.
+            if let Some(task) = child.filter(|_| context::is_cancelled()) {
+                cancel::cancel(&task);
+            }
+        }
+        Some(error) => task.fail(error),
+    }
+}
+
+/// The id of `F`, by which a worker finds it.
+#[must_use]
+pub fn function_id<F: Function>() -> FunctionId {
+    fn id(name: &str, place: &str, signature: &str, splits: bool) -> FunctionId {
+        FunctionId(FunctionId::of(&format!("{name} at {place}"), signature).0 ^ u128::from(splits))
+    }
+    id(F::NAME, F::PLACE, F::SIGNATURE, F::SPLITS)
+}
+
+/// Computes an id once. For generated code.
+#[doc(hidden)]
+pub fn cached_id(cache: &OnceLock<FunctionId>, compute: fn() -> FunctionId) -> FunctionId {
+    *cache.get_or_init(compute)
+}
+
+/// Converts a call of `F` from another process into a task of this process.
+///
+/// # Errors
+/// If the number of arguments is wrong.
+pub fn import<F: Function>(args: ReceivedArgs<'_>, run: RunTask) -> Result<ReceivedTask, TaskError> {
+    import_as(const { FunctionEntry::of::<F>() }, args, run)
+}
+
+fn import_as(
+    function: &'static FunctionEntry,
+    args: ReceivedArgs<'_>,
+    mut run: RunTask,
+) -> Result<ReceivedTask, TaskError> {
+    let name = run.name.take();
+    let Surroundings { group, runs_once, cpus } = run.surroundings();
+    actinic_actors::runtime::library::on_leased_task(cpus.unwrap_or(1));
+    let options = (run.num_returns != 1 || name.is_some() || runs_once).then(|| TaskOptions {
+        num_returns: Some(run.num_returns as usize),
+        name,
+        max_retries: runs_once.then_some(0),
+        ..TaskOptions::default()
+    });
+    let cell = (function.create)(imported_head(&run, &function.name, TaskKind::Function, options), function);
+    cell.import(&run, args)?;
+    group::enter(cell.head(), group);
+    if !run.gpus.is_empty() {
+        cell.head().set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: run.gpus.into() }));
+    }
+    Ok(ReceivedTask { objects: cell.clone().objects(), task: cell })
+}

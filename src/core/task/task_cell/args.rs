@@ -1,0 +1,184 @@
+//! The arguments within a call, and their untyped interface.
+//!
+//! Invariant: cloning, encoding and dropping arguments runs user code, so it happens without their lock.
+
+use std::{any::Any, borrow::Borrow, sync::Arc};
+
+use actinic_actors::{
+    core_worker::FingerprintHasher,
+    error::{TaskError, TaskErrorKind},
+    panics,
+    protocol::WireArg,
+    runtime::{
+        context::ThreadState,
+        received::ReceivedArgs,
+        task::{Object, TaskEncoder},
+    },
+    BriefMutex,
+};
+use actinic_gcs::ObjectId;
+use smallvec::SmallVec;
+
+use super::{typed, AnyValue, OWN_TYPE};
+use crate::task::arg::{ArgSet, SharedArgs};
+
+enum Held<A: ArgSet> {
+    Nothing,
+    /// For a single attempt.
+    Own(A),
+    /// Kept for another attempt, or being sent.
+    Shared(A::Shared),
+}
+
+pub(crate) struct ArgSlot<A: ArgSet>(BriefMutex<Held<A>>);
+
+impl<A: ArgSet> ArgSlot<A> {
+    #[inline]
+    pub(crate) fn new(args: Option<A>) -> Self {
+        Self(BriefMutex::new(if let Some(args) = args { Held::Own(args) } else { Held::Nothing }))
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&mut self) -> bool {
+        matches!(self.0.get_mut(), Held::Nothing)
+    }
+
+    #[inline]
+    fn replace(&self, args: Held<A>) -> Held<A> {
+        std::mem::replace(&mut self.0.lock(), args)
+    }
+
+    #[inline]
+    pub(crate) fn take(&self) -> Option<A> {
+        match self.replace(Held::Nothing) {
+            Held::Nothing => None,
+            Held::Own(args) => Some(args),
+            Held::Shared(args) => Some(Self::unshared(args)),
+        }
+    }
+
+    #[cold]
+    fn unshared(args: A::Shared) -> A {
+        args.into_owned()
+    }
+
+    /// The slot keeps the arguments, too.
+    fn share(&self) -> Option<A::Shared> {
+        let mut held = self.0.lock();
+        let args = match std::mem::replace(&mut *held, Held::Nothing) {
+            Held::Nothing => return None,
+            Held::Own(args) => args.into(),
+            Held::Shared(args) => args,
+        };
+        *held = Held::Shared(args.clone());
+        Some(args)
+    }
+}
+
+/// An [`ArgSlot`] of any type. The methods are those of [`ArgSet`], and give `None` if the slot is empty.
+pub(crate) trait AnyArgs: Any + Send + Sync {
+    /// Fills the slot of a new call.
+    fn import(&self, args: ReceivedArgs<'_>) -> Result<(), TaskError>;
+    /// Only for a call that no other thread can reach.
+    fn promote(&self, thread: &ThreadState);
+    /// Only for a call that no other thread can reach.
+    fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()>;
+    /// `visit` runs under the lock.
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
+    fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Vec<WireArg>, TaskError>>;
+    /// The parameters. With `keeps`, they are clones, and the arguments remain.
+    fn resolve(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>>;
+    fn clear(&self);
+}
+
+impl<A: ArgSet> AnyArgs for ArgSlot<A> {
+    fn import(&self, args: ReceivedArgs<'_>) -> Result<(), TaskError> {
+        self.replace(Held::Own(A::import(args)?));
+        Ok(())
+    }
+
+    fn promote(&self, thread: &ThreadState) {
+        if let Some(args) = self.take() {
+            self.replace(Held::Own(args.promoted(thread)));
+        }
+    }
+
+    fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()> {
+        let Held::Own(args) = &*self.0.lock() else { return None };
+        args.add_to(hasher)
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        match &*self.0.lock() {
+            Held::Nothing => {}
+            Held::Own(args) => args.each(visit),
+            Held::Shared(args) => A::each(args.borrow(), visit),
+        }
+    }
+
+    fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Vec<WireArg>, TaskError>> {
+        Some(A::export(self.share()?.borrow(), exporter))
+    }
+
+    fn resolve(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>> {
+        let args = if keeps { self.share()?.into_owned() } else { self.take()? };
+        Some(match args.resolve() {
+            Ok(params) => Ok(Box::new(params)),
+            Err(error) => Err(error),
+        })
+    }
+
+    fn clear(&self) {
+        panics::contain_drop_by(&mut || drop(self.replace(Held::Nothing)));
+    }
+}
+
+impl dyn AnyArgs {
+    pub(crate) fn objects(&self) -> Vec<Arc<dyn Object>> {
+        let mut all = Vec::new();
+        self.each(&mut |object| all.push(object));
+        all
+    }
+
+    /// For a visitor that may end the task.
+    pub(crate) fn each_unlocked(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        let mut all = SmallVec::<[_; 8]>::new();
+        self.each(&mut |object| all.push(object));
+        all.into_iter().for_each(visit);
+    }
+
+    /// The ids of the referenced objects. `None` if there are none.
+    pub(crate) fn dependencies(&self) -> Option<Box<[ObjectId]>> {
+        let mut ids = SmallVec::<[_; 8]>::new();
+        self.each(&mut |object| ids.push(object.id()));
+        (!ids.is_empty()).then(|| ids[..].into())
+    }
+}
+
+/// The parameters for one run of user code.
+pub(crate) enum Params<'a> {
+    /// Plain values, which are moved out of their slot.
+    InSlot(&'a dyn AnyArgs),
+    Resolved(AnyValue),
+}
+
+impl Params<'_> {
+    /// # Errors
+    /// If a shutdown has emptied the slot. The call has its error then.
+    #[inline]
+    pub(crate) fn take<A: ArgSet>(self) -> Result<A::Params, TaskError> {
+        match self {
+            Self::Resolved(params) => Ok(typed(params)),
+            Self::InSlot(slot) => match (slot as &dyn Any).downcast_ref::<ArgSlot<A>>().expect(OWN_TYPE).take() {
+                Some(args) => args.resolve(),
+                None => Err(dropped()),
+            },
+        }
+    }
+}
+
+/// The error for an empty slot.
+#[cold]
+pub(crate) fn dropped() -> TaskError {
+    TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }.into()
+}

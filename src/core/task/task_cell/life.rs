@@ -1,0 +1,315 @@
+//! What happens to every call, of a function or a method: its parameters are read, its code runs, and it gets its results.
+
+use std::{
+    future::{poll_fn, Future},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+};
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    error::{TaskError, TaskErrorKind},
+    options::TaskOptions,
+    panics::{self, Panic},
+    protocol::{Payload, RunTask},
+    runtime::{
+        context,
+        engine::Engine,
+        observer::{self, Ending},
+        received::ReceivedArgs,
+        task::{FunctionName, Object, RunMark, Task, TaskEncoder, TaskHead, TaskKind, TaskState},
+        WireForm,
+    },
+};
+use actinic_gcs::{FunctionId, TaskId};
+
+use super::{
+    args::{AnyArgs, Params},
+    errors, AnyFuture, AnyValue, Body, Given,
+};
+use crate::{
+    runtime::group,
+    task::{function, output::AnyOutput, trace},
+};
+use tracing::{level_filters::LevelFilter, Instrument, Span};
+
+/// A [`TaskCell`](super::TaskCell) of any type.
+pub(crate) trait AnyCell: Task {
+    fn args(&self) -> &dyn AnyArgs;
+    fn output(&self) -> &dyn AnyOutput;
+    /// The results as objects.
+    fn objects(self: Arc<Self>) -> Vec<Arc<dyn Object>>;
+    /// The call ends with this error.
+    fn on_error(&self, _error: &TaskError) {}
+    /// The call was ended from outside, possibly before its arguments were ready.
+    fn on_aborted(&self) {}
+}
+
+/// The head for a call from another process.
+pub(crate) fn imported_head(
+    run: &RunTask,
+    name: FunctionName,
+    kind: TaskKind,
+    options: Option<TaskOptions>,
+) -> TaskHead {
+    TaskHead::new(run.id, run.parent, name, kind, None, options.map(Arc::new))
+}
+
+impl dyn AnyCell {
+    /// Completes a new call of this process. Without `may_have_refs`, all its arguments are values.
+    #[inline]
+    pub(crate) fn on_created(&self, may_have_refs: bool) {
+        let trace = trace::current();
+        if may_have_refs || trace.is_some() {
+            self.head().set_origins(self.args().dependencies(), trace);
+        }
+    }
+
+    /// Gives a call from another process its arguments.
+    pub(crate) fn import(&self, run: &RunTask, args: ReceivedArgs<'_>) -> Result<(), TaskError> {
+        self.args().import(args)?;
+        self.on_imported(run);
+        Ok(())
+    }
+
+    /// Completes a call from another process.
+    pub(crate) fn on_imported(&self, run: &RunTask) {
+        let head = self.head();
+        let dependencies = if run.inputs.is_empty() { self.args().dependencies() } else { Some(run.inputs[..].into()) };
+        head.set_origins(dependencies, cfg!(feature = "opentelemetry").then(|| run.trace_context()).flatten());
+        head.set_attempts(run.attempt);
+        if run.is_additional && head.kind() != TaskKind::Function {
+            head.mark_essential();
+        }
+    }
+
+    /// The parameters for an attempt. With `keeps`, the call may run again. `None` if a shutdown has dropped the arguments.
+    #[inline]
+    pub(crate) fn params(&self, keeps: bool) -> Option<Result<Params<'_>, TaskError>> {
+        let head = self.head();
+        if !keeps && head.has_plain_args() {
+            return Some(Ok(Params::InSlot(self.args())));
+        }
+        Some(self.resolved_params(keeps)?.map(Params::Resolved))
+    }
+
+    /// Reads, decodes or clones the arguments, which runs user code.
+    pub(crate) fn resolved_params(&self, keeps: bool) -> Option<Result<AnyValue, TaskError>> {
+        if keeps {
+            self.head().share_args();
+        }
+        panics::catch(|| self.args().resolve(keeps)).unwrap_or_else(|panic| Some(Err(self.panicked(panic))))
+    }
+
+    /// Runs user code with its injected faults and its span.
+    #[inline(always)]
+    pub(crate) fn observed(&self, body: impl FnOnce() -> Body<AnyValue>) -> Body<AnyValue> {
+        #[cfg(feature = "chaos")]
+        let body = || crate::task::faults::around_body(self.head().function(), self.is_async(), body);
+        #[cfg(feature = "opentelemetry")]
+        let body = || crate::task::spans::around_body(self.head(), self.head().trace_context(), body);
+        let _span = self.span_of_caller().map(Span::entered);
+        body()
+    }
+
+    /// As `observed`, for an `async` method.
+    pub(crate) fn observed_later(&self, future: AnyFuture) -> AnyFuture {
+        #[cfg(feature = "chaos")]
+        let future = crate::chaos::inject::CallFaults::of(self.head().function(), crate::chaos::inject::CallKind::Task)
+            .around(future);
+        #[cfg(feature = "opentelemetry")]
+        let future = crate::task::spans::around_future(self.head(), self.head().trace_context(), future);
+        match self.span_of_caller() {
+            Some(span) => Box::pin(future.instrument(span)),
+            None => future,
+        }
+    }
+
+    /// Lets the code of a new call run in the current `tracing` span.
+    #[inline]
+    pub(crate) fn keep_span(&self) {
+        if let Some(span) = has_subscriber().then(Span::current).filter(|span| !span.is_disabled()) {
+            self.head().set_span(span);
+        }
+    }
+
+    #[inline]
+    fn span_of_caller(&self) -> Option<Span> {
+        has_subscriber().then(|| self.head().take_span())?
+    }
+
+    /// Stores the result of user code, which runs further user code. After an error, the results are still empty.
+    #[inline]
+    pub(crate) fn fill(&self, node: &Arc<Engine>, given: Given<AnyValue>) -> Result<(), TaskError> {
+        let head = self.head();
+        match given {
+            Ok(_) if head.is_overruled() => Err(head.cancelled_error()),
+            Ok(value) => self.output().store(node, head.id, value),
+            Err(error) => Err(errors::failed(head, node, error)),
+        }
+    }
+
+    /// Awaits user code and stores its result. When this returns, the user's future or iterator has been dropped.
+    pub(crate) async fn fill_later(&self, node: &Arc<Engine>, future: AnyFuture) -> Result<(), TaskError> {
+        let Some(stream) = self.output().as_stream() else { return self.fill(node, future.await) };
+        let head = self.head();
+        // A method runs even if its stream is dropped, since it may change the state of its actor.
+        let future = match head.kind() {
+            TaskKind::Function => future,
+            _ => Box::pin(std::future::ready(future.await)),
+        };
+        let mut filled = pin!(async {
+            match future.await {
+                Ok(source) if !head.is_overruled() => stream.store_items(node, head.id, source).await,
+                given => self.fill(node, given),
+            }
+        });
+        let until_over = poll_fn(|cx| {
+            // Otherwise the task would stay until its `await` returns, perhaps for ever.
+            if stream.poll_over(cx).is_ready() {
+                group::remove_of_interrupted(node);
+                return Poll::Ready(Ok(()));
+            }
+            filled.as_mut().poll(cx)
+        });
+        until_over.await
+    }
+
+    /// Stores the outcomes that another process has sent.
+    pub(crate) fn fill_received(&self, outcomes: Vec<Result<WireForm, TaskError>>) -> Result<(), TaskError> {
+        self.head().set_run_mark(RunMark::Elsewhere);
+        self.output().store_encoded(outcomes.into_iter().collect::<Result<_, _>>()?)
+    }
+
+    /// Ends a call that has its results.
+    #[inline]
+    pub(crate) fn succeed(&self, node: &Engine) {
+        let head = self.head();
+        let_go_of_future(head);
+        node.observer.on_end(head, Ending::Finished);
+        self.close(head, node);
+    }
+
+    /// Ends a running call with `error`, whatever its options say.
+    pub(crate) fn end_without_retry(&self, node: &Engine, error: TaskError) {
+        let head = self.head();
+        node.observer.on_end(head, Ending::Failed(&error));
+        self.on_error(&error);
+        let_go_of_future(head);
+        self.store_error(error);
+        self.close(head, node);
+    }
+
+    #[inline]
+    fn close(&self, head: &TaskHead, node: &Engine) {
+        self.output().close();
+        head.finish();
+        if head.shares_args() && !head.keeps_args() {
+            // They may contain references. Their objects would otherwise live as long as the result.
+            self.args().clear();
+        }
+        if head.options.is_some() {
+            node.task_done(head);
+        }
+    }
+
+    /// See [`Task::fail`].
+    pub(crate) fn abort(&self, error: TaskError) {
+        let head = self.head();
+        let error = errors::after_earlier_attempts(head, error);
+        observer::on_failed(head, &error);
+        self.on_error(&error);
+        self.store_error(error);
+        head.finish();
+        // Also that of an earlier attempt, if the call was to run again.
+        if let Some(inflight) = head.take_future() {
+            inflight.discard_after_shutdown();
+        }
+        self.on_aborted();
+        self.args().clear();
+    }
+
+    /// See [`Task::fail_results`].
+    pub(crate) fn store_error(&self, error: TaskError) {
+        // A stop is answered with this error, and the call of a timer may follow the end of its actor.
+        let is_expected = self.head().is_essential() && matches!(error.kind(), TaskErrorKind::ActorDied { .. });
+        if !is_expected && !self.head().is_kept_here() && context::engine_of(self.head()).is_some() {
+            error.mark_unread();
+        }
+        self.output().store_error(error);
+    }
+
+    /// The error for a panic of user code.
+    pub(crate) fn panicked(&self, panic: Panic) -> TaskError {
+        errors::panicked(self.head(), panic)
+    }
+
+    /// See [`Task::export`]. `caller` is that of a method, if it is not the parent of the call.
+    pub(crate) fn to_wire(
+        &self,
+        function: FunctionId,
+        caller: Option<TaskId>,
+        exporter: &dyn TaskEncoder,
+    ) -> Option<Result<Box<RunTask>, TaskError>> {
+        let head = self.head();
+        head.share_args();
+        let args =
+            panics::catch(|| self.args().export(exporter)).unwrap_or_else(|panic| Some(Err(self.panicked(panic))))?;
+        let options = head.options.as_deref();
+        Some(args.map(|args| {
+            let mut run = Box::new(RunTask {
+                id: head.id,
+                parent: head.parent,
+                caller,
+                attempt: head.attempts(),
+                function,
+                num_returns: options.and_then(|options| options.num_returns).unwrap_or(1) as u32,
+                args,
+                gpus: Vec::new(),
+                has_cpu: function::hosts_children(head),
+                is_additional: head.is_essential(),
+                name: options.and_then(|options| options.name.clone()),
+                inputs: head
+                    .dependencies()
+                    .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
+                trace: None,
+                payload: Payload::new(),
+            });
+            run.add_trace_context(head.trace_context());
+            run.add_surroundings(function::surroundings(head));
+            run
+        }))
+    }
+}
+
+#[inline]
+pub(crate) fn let_go_of_future(head: &TaskHead) {
+    if head.is_inflight() {
+        drop(head.take_future());
+    }
+}
+
+/// Brings a cancel to the place where the call waits or runs. False if it has not ended, and has no future that would end it.
+pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
+    let head = task.head();
+    let cluster = context::engine_of(head).and_then(|node| CoreWorker::of(&node));
+    if let (Some(cluster), false) = (&cluster, head.is_kept_here()) {
+        cluster.cancel(head);
+    }
+    if head.state() == TaskState::Done {
+        return true;
+    }
+    group::cancel_unplaced(head);
+    if let Some(cluster) = cluster.filter(|_| head.is_forced() && head.kind() == TaskKind::Function) {
+        cluster.host.end_task_if_stuck(task);
+    }
+    // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
+    let inflight = head.future_or_default().lock().clone();
+    inflight.map(std::task::Wake::wake).is_some()
+}
+
+#[inline]
+fn has_subscriber() -> bool {
+    LevelFilter::current() != LevelFilter::OFF
+}

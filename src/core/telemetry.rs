@@ -1,0 +1,149 @@
+//! Distributed traces with OpenTelemetry (feature `opentelemetry`).
+//!
+//! A task or a call that is made inside a span runs inside a child span, in any process. So a trace goes on from a web request
+//! through tasks, actors and stored messages, with its `tracestate` and baggage. Calls outside of any span have none. Constructors,
+//! timers and periodic reminders have none.
+//!
+//! ```no_run
+//! use actinic::{prelude::*, telemetry::{self, opentelemetry::{global, trace::Tracer}}};
+//!
+//! #[remote]
+//! fn square(n: u64) -> u64 {
+//!     n * n
+//! }
+//!
+//! // With OTEL_EXPORTER_OTLP_ENDPOINT=http://localhost:4318
+//! let _exporter = telemetry::export_from_env()?;
+//! let rt = Runtime::init()?;
+//! global::tracer("app").in_span("request", |_| rt.get(&square.remote(7)))?;
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! A driver can also install any other global tracer provider. Workers never run `main`. They get the variables `OTEL_*` of their
+//! driver, and call [`export_from_env`] themselves.
+//!
+//! Subscribers, and messages to an `Addr` or a `Recipient`, continue no trace either.
+
+mod exporter;
+
+use std::{
+    io,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use actinic_actors::{
+    environment::variable,
+    log,
+    protocol::{TraceContext, TraceParent},
+};
+
+pub use opentelemetry;
+use opentelemetry::{
+    baggage::{BaggageExt, KeyValueMetadata},
+    global,
+    trace::{SpanContext, TraceContextExt, TraceFlags},
+    Context,
+};
+use opentelemetry_sdk::trace::SdkTracerProvider;
+
+/// Whether [`export_from_env`] has installed an exporter.
+pub(crate) static IS_EXPORTING: AtomicBool = AtomicBool::new(false);
+
+/// Exports the remaining spans when it is dropped.
+#[derive(Debug)]
+#[must_use = "the export ends when this is dropped"]
+pub struct TraceExport(SdkTracerProvider);
+
+impl TraceExport {
+    /// A function that exports the spans so far.
+    pub(crate) fn flusher(&self) -> impl Fn() + Send + Sync + 'static {
+        let provider = self.0.clone();
+        move || _ = provider.force_flush()
+    }
+}
+
+impl Drop for TraceExport {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.shutdown() {
+            log!(warn, %error, "cannot export the last spans");
+        }
+    }
+}
+
+/// Installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, over HTTP or HTTPS. Does nothing if that
+/// variable is not set, if `OTEL_SDK_DISABLED` is `true`, or if `OTEL_TRACES_EXPORTER` is `none`.
+///
+/// It also reads `OTEL_EXPORTER_OTLP_` with `HEADERS`, `CERTIFICATE`, `TIMEOUT`, `COMPRESSION` (`none` or `gzip`) and `PROTOCOL`
+/// (`http/json`, the default, or `http/protobuf`). The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.
+///
+/// Another protocol gives a warning, and `http/json`. If another variable cannot work, or HTTPS has no root certificate, this warns
+/// and exports nothing.
+///
+/// After a network error or the status 429, 502, 503 or 504, a batch is retried up to three times within `TIMEOUT`. Batches leave every
+/// five seconds, so a killed process loses its last spans. On a cluster, `CERTIFICATE` needs the same absolute path on each node.
+///
+/// # Errors
+/// None at present.
+pub fn export_from_env() -> io::Result<Option<TraceExport>> {
+    let warn = |error: &io::Error| actinic_actors::report::warn_once(&format!("no spans are exported: {error}"));
+    let Ok(Some(exporter)) = exporter::from_env().inspect_err(warn) else { return Ok(None) };
+    let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).build();
+    global::set_tracer_provider(provider.clone());
+    IS_EXPORTING.store(true, Ordering::Relaxed);
+    Ok(Some(TraceExport(provider)))
+}
+
+/// The variables that workers get from their driver.
+pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
+    let names =
+        std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|name| name.starts_with("OTEL_"));
+    names.filter_map(|name| Some((name.clone(), variable(&name)?.into_string().ok()?)))
+}
+
+/// Whether this thread still has its context. `opentelemetry` panics without it, and the destructor of a thread-local value may
+/// make calls.
+#[inline]
+pub(crate) fn has_context() -> bool {
+    // Created after the context, and so destroyed before it.
+    thread_local!(static MARK: Box<u8> = Context::map_current(|_| Box::new(0)));
+    MARK.try_with(|_| ()).is_ok()
+}
+
+/// The span of this thread, if there is one.
+#[inline]
+pub(crate) fn current() -> Option<Box<TraceContext>> {
+    has_context().then_some(())?;
+    Context::map_current(|context| {
+        let span = context.has_active_span().then(|| context.span())?;
+        let span = Some(span.span_context()).filter(|span| span.is_valid())?;
+        let (trace, id) =
+            (u128::from_be_bytes(span.trace_id().to_bytes()), u64::from_be_bytes(span.span_id().to_bytes()));
+        let mut current = TraceContext::from(TraceParent { trace, span: id, flags: span.trace_flags().to_u8() });
+        current.state = span.trace_state().header();
+        for (name, (value, metadata)) in context.baggage() {
+            current.baggage.push((name.to_string(), value.to_string(), metadata.as_str().to_owned()));
+        }
+        Some(Box::new(current))
+    })
+}
+
+/// The inverse of [`current`].
+pub(crate) fn restored(trace: &TraceContext) -> Context {
+    let TraceParent { trace: id, span, flags } = trace.parent;
+    let state = trace.state.parse().unwrap_or_default();
+    let span = SpanContext::new(id.into(), span.into(), TraceFlags::new(flags), true, state);
+    let context = Context::new().with_remote_span_context(span);
+    if trace.baggage.is_empty() {
+        return context;
+    }
+    let entries = trace.baggage.iter().cloned();
+    context.with_baggage(entries.map(|(name, value, metadata)| KeyValueMetadata::new(name, value, metadata.as_str())))
+}
+
+/// Runs code in the span of `trace`, or outside of any span.
+#[inline]
+pub(crate) fn within<R>(trace: Option<&TraceContext>, run: impl FnOnce() -> R) -> R {
+    let differs = has_context() && (trace.is_some() || Context::map_current(Context::has_active_span));
+    let _attached = differs.then(|| trace.map_or_else(Context::new, restored).attach());
+    run()
+}

@@ -1,0 +1,128 @@
+//! Configures `opentelemetry-otlp` from the environment, and gives it an HTTP client.
+//!
+//! That crate encodes, compresses and retries. It ignores invalid variables, so they are checked here. Its own clients would add
+//! `reqwest`, `hyper` and a second library of ciphers.
+
+use std::{fmt::Display, fs, io, sync::Arc, time::Duration};
+
+use actinic_actors::{
+    environment::variable,
+    report::{warn, warn_once},
+};
+use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
+use opentelemetry_otlp::{
+    Protocol, SpanExporter, WithExportConfig, WithHttpConfig, OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT,
+};
+use ureq::{
+    http::{HeaderName, HeaderValue, Uri},
+    tls::{parse_pem, Certificate, PemItem, RootCerts, TlsConfig},
+    Agent,
+};
+
+/// The exporter that the variables describe. `None` without an endpoint, or if the SDK or its traces are disabled.
+pub(super) fn from_env() -> io::Result<Option<SpanExporter>> {
+    let is = |name, expected| variable(name).is_some_and(|value| value.eq_ignore_ascii_case(expected));
+    if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
+        return Ok(None);
+    }
+    let Some(is_https) = setting("ENDPOINT", is_https)? else { return Ok(None) };
+    let protocol = setting("PROTOCOL", |name| match name.to_ascii_lowercase().as_str() {
+        "http/json" => Ok(Protocol::HttpJson),
+        "http/protobuf" => Ok(Protocol::HttpBinary),
+        _ => Err(format!("{name} is not supported; use http/protobuf or http/json, usually on port 4318")),
+    });
+    // A deployment often sets this variable for all its programs.
+    let protocol =
+        protocol.inspect_err(|error| warn_once(&format!("{error}. Spans are sent as http/json"))).unwrap_or(None);
+    setting("COMPRESSION", |name| match name.to_ascii_lowercase().as_str() {
+        "gzip" | "none" => Ok(()),
+        _ => Err(format!("{name} is not supported; use gzip or none")),
+    })?;
+    setting("HEADERS", check_headers)?;
+    let timeout = match setting("TIMEOUT", |ms| ms.parse::<u32>().map_err(|_| "use a number of milliseconds"))? {
+        None => OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT,
+        // Zero means no limit.
+        Some(0) => Duration::from_millis(u32::MAX.into()),
+        Some(ms) => Duration::from_millis(ms.into()),
+    };
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(actinic_actors::net::tls::provider().map_err(io::Error::other)?)
+        .root_certs(if is_https { roots()? } else { RootCerts::new_with_certs(&[]) });
+    // A redirect would take the credentials in the headers to another host.
+    let config = Agent::config_builder().max_redirects(0).http_status_as_error(false).timeout_global(Some(timeout));
+    let exporter = SpanExporter::builder()
+        .with_http()
+        .with_http_client(CollectorClient(config.tls_config(tls.build()).build().into()))
+        .with_protocol(protocol.unwrap_or(Protocol::HttpJson))
+        .with_timeout(timeout);
+    exporter.build().map(Some).map_err(io::Error::other)
+}
+
+/// Parses the variable for traces, or else the general one. An error names the variable.
+fn setting<T, E: Display>(suffix: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> io::Result<Option<T>> {
+    for name in [format!("OTEL_EXPORTER_OTLP_TRACES_{suffix}"), format!("OTEL_EXPORTER_OTLP_{suffix}")] {
+        if let Some(value) = variable(&name).filter(|value| !value.is_empty()) {
+            return parse(&value.to_string_lossy()).map(Some).map_err(|why| io::Error::other(format!("{name}: {why}")));
+        }
+    }
+    Ok(None)
+}
+
+fn is_https(endpoint: &str) -> Result<bool, &'static str> {
+    match endpoint.parse::<Uri>().ok().as_ref().and_then(Uri::scheme_str) {
+        Some("https") => Ok(true),
+        Some("http") => Ok(false),
+        _ => Err("use a URL that begins with http:// or https://"),
+    }
+}
+
+/// The error omits the text, which can contain a credential.
+fn check_headers(headers: &str) -> Result<(), &'static str> {
+    let is_valid =
+        |(name, value): (&str, &str)| name.trim().parse::<HeaderName>().is_ok() && value.parse::<HeaderValue>().is_ok();
+    let mut pairs = headers.split(',').map(str::trim).filter(|pair| !pair.is_empty());
+    pairs.all(|pair| pair.split_once('=').is_some_and(is_valid)).then_some(()).ok_or("use NAME=VALUE,NAME=VALUE")
+}
+
+fn roots() -> io::Result<RootCerts> {
+    setting("CLIENT_CERTIFICATE", |_| Err::<(), _>("client certificates are not supported; use a local collector"))?;
+    let own = setting("CERTIFICATE", |path| read_roots(path).map_err(|error| format!("cannot read {path}: {error}")))?;
+    if let Some(own) = own {
+        return Ok(own);
+    }
+    let system = rustls_native_certs::load_native_certs().certs;
+    if system.is_empty() {
+        return Err(io::Error::other("this system has no root certificates; set OTEL_EXPORTER_OTLP_CERTIFICATE"));
+    }
+    Ok(system.iter().map(|der| Certificate::from_der(der).to_owned()).into())
+}
+
+fn read_roots(path: &str) -> Result<RootCerts, HttpError> {
+    let mut roots = Vec::new();
+    for item in parse_pem(&fs::read(path)?) {
+        if let PemItem::Certificate(root) = item? {
+            roots.push(root);
+        }
+    }
+    if roots.is_empty() {
+        return Err("it has no certificate in PEM format".into());
+    }
+    Ok(roots.into())
+}
+
+#[derive(Debug)]
+struct CollectorClient(Agent);
+
+#[async_trait::async_trait]
+impl HttpClient for CollectorClient {
+    /// The batch processor calls this on a thread of its own, so it may block.
+    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let sent = self.0.run(request.map(Vec::<u8>::from));
+        let response = sent.inspect_err(|error| warn(&format!("cannot send spans to the OTLP collector: {error}")))?;
+        if !response.status().is_success() {
+            warn(&format!("the OTLP collector has refused spans with the status {}", response.status()));
+        }
+        // The status decides: a retry after a broken body would duplicate the spans.
+        Ok(response.map(|mut body| body.read_to_vec().unwrap_or_default().into()))
+    }
+}

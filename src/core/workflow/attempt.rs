@@ -1,0 +1,227 @@
+//! A step while the function waits for it, and its attempts.
+
+use std::{
+    collections::BTreeSet,
+    future::{poll_fn, Future},
+    pin::{pin, Pin},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use actinic_actors::entities::core::run::{kind_and_name, Entry, LastingAnswer, StepOutcome};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{
+    pass::{Order, Pass, Stage, Want},
+    player::Scope,
+    warnings,
+};
+use crate::{
+    entity::{
+        identity::{hash, CallId},
+        now_ms,
+        request_key::{KeyRules, RequestKey},
+        Activation, Effects,
+    },
+    TaskError,
+};
+use actinic_actors::call_policy::CallPolicy;
+
+const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(60);
+const ERROR_BYTES_MAX: usize = 64 << 10;
+
+pub(super) fn after(delay: Duration) -> u64 {
+    now_ms().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))
+}
+
+pub(super) fn brief(mut error: String) -> String {
+    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rfind(|at| error.is_char_boundary(*at));
+    error.truncate(end.unwrap_or(0));
+    error
+}
+
+/// Returns the size of the messages, unless they and a value of `value_bytes` exceed one write.
+pub(super) fn check_size(value_bytes: usize, effects: &Effects) -> Result<usize, String> {
+    let limit = Activation::current().map_or(usize::MAX, |(activation, _)| activation.write_bytes_max() / 16 * 15);
+    match effects.size_bytes().map_err(|error| error.to_string())? {
+        bytes if bytes + value_bytes <= limit => Ok(bytes),
+        bytes => Err(format!(
+            "its value and its messages have {} bytes, and this storage allows {limit}",
+            bytes + value_bytes
+        )),
+    }
+}
+
+/// The error of an attempt, or its encoded value.
+pub(super) type Attempted = Result<Result<Bytes, TaskError>, String>;
+
+/// Keeps the slot with this number.
+pub(super) struct Awaited(pub(super) Arc<Mutex<Pass>>, pub(super) usize);
+
+impl Drop for Awaited {
+    fn drop(&mut self) {
+        self.0.lock().leave(self.1);
+    }
+}
+
+impl Awaited {
+    /// Waits for the outcome, or returns `None` when an attempt is due.
+    pub(super) async fn next(&self) -> Option<StepOutcome> {
+        poll_fn(|cx| {
+            let mut pass = self.0.lock();
+            let slot = pass.slot(self.1);
+            slot.waker.clone_from(cx.waker());
+            match &slot.stage {
+                Stage::Released(outcome) => Poll::Ready(Some(outcome.clone())),
+                Stage::Runs => Poll::Ready(None),
+                _ => Poll::Pending,
+            }
+        })
+        .await
+    }
+
+    /// The idempotency key of the step.
+    pub(super) fn key(&self) -> u128 {
+        let pass = self.0.lock();
+        hash(&[pass.run.seed.as_bytes(), pass.slots[&self.1].step.as_bytes()])
+    }
+
+    /// For a step that has ended without a value.
+    pub(super) fn attempted_key(&self) -> Option<String> {
+        let pass = self.0.lock();
+        let slot = &pass.slots[&self.1];
+        let has_run =
+            matches!(slot.want, Want::Attempt) && pass.run.steps.get(&slot.step).is_some_and(|of| of.failures > 0);
+        drop(pass);
+        has_run.then(|| format!("{:032x}", self.key()))
+    }
+
+    /// Its messages are stored with its value, and dropped after a failure.
+    pub(super) async fn attempt(
+        &self,
+        policy: CallPolicy,
+        is_idempotent: bool,
+        mut code: Pin<&mut impl Future<Output = Attempted>>,
+    ) {
+        // Another host may have ended the step, and may have undone it. The next pass finds that out.
+        if Activation::current().is_some_and(|(activation, _)| !activation.is_current()) {
+            let mut pass = self.0.lock();
+            pass.slot(self.1).stage = Stage::Spent;
+            return;
+        }
+        let mut attempt = StepAttempt::new(self, is_idempotent);
+        let limit = policy.time_limit.unwrap_or(TIME_LIMIT_DEFAULT);
+        let mut timer = pin!(tokio::time::sleep(limit));
+        let ended = poll_fn(|cx| match attempt.poll(&mut || code.as_mut().poll(cx)) {
+            Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
+            ready => ready.map(Some),
+        })
+        .await;
+        attempt.end(policy, ended.ok_or(limit));
+    }
+}
+
+struct StepAttempt<'a> {
+    step: &'a Awaited,
+    effects: Effects,
+    /// See [`Scope::attempt`].
+    awaited_runs: Arc<()>,
+    has_panicked: bool,
+    /// The number of lasting answers that its slot has.
+    listed_answers: usize,
+    /// Set if it applies to all calls.
+    key: Option<Arc<RequestKey>>,
+}
+
+impl<'a> StepAttempt<'a> {
+    fn new(step: &'a Awaited, is_idempotent: bool) -> Self {
+        let mut effects = Effects::default();
+        effects.id = Some(CallId::new(step.key()));
+        effects.lasting_answers = Some(BTreeSet::new());
+        // The ids of calls must stay as they were when the run began.
+        let rules = KeyRules { names_arguments: step.0.lock().run.version > 0, ..KeyRules::default() };
+        let key = is_idempotent.then(|| RequestKey::of_step(step.key(), rules));
+        Self { step, effects, awaited_runs: Arc::default(), has_panicked: false, listed_answers: 0, key }
+    }
+
+    fn poll(&mut self, code: &mut dyn FnMut() -> Poll<Attempted>) -> Poll<Attempted> {
+        let _with_key = self.key.as_ref().map(RequestKey::enter);
+        let polled = Scope::run(&self.step.0, Some(self.awaited_runs.clone()), &mut None, &mut self.effects, code);
+        self.has_panicked = polled.is_err();
+        if let Some(answers) = self.effects.lasting_answers.as_ref().filter(|all| all.len() > self.listed_answers) {
+            self.listed_answers = answers.len();
+            // The function can drop the attempt at any wait.
+            self.step.0.lock().slot(self.step.1).answers.clone_from(answers);
+        }
+        polled?
+    }
+
+    /// The error is the time limit that it has reached.
+    fn end(self, policy: CallPolicy, ended: Result<Attempted, Duration>) {
+        let Awaited(pass, number) = self.step;
+        let pass = &mut *pass.lock();
+        pass.slot(*number).stage = Stage::Spent;
+        let step = pass.slots[number].step.clone();
+        let answers = std::mem::take(&mut pass.slot(*number).answers);
+        let ended = match ended {
+            Ok(Ok(value)) => return end_with_value(pass, *number, value, self.effects, answers),
+            Ok(Err(error)) => Ok(error),
+            Err(limit) => Err(limit),
+        };
+        pass.keep_answers(&step, answers);
+        let error = match ended {
+            Ok(error) => brief(error),
+            // Another run can take any time, so the wait for it uses up no attempt.
+            Err(_) if policy.time_limit.is_none() && Arc::strong_count(&self.awaited_runs) > 1 => return,
+            Err(limit) => format!("it has not ended within {limit:?}"),
+        };
+        let bytes = error.len();
+        if pass.cancel_watchers.is_some() && pass.is_cancelled(&pass.slots[number]) {
+            // The step now ends as cancelled, also if this was its last attempt.
+            return pass.write(Some(Entry::Failed { step, error, until_ms: 0, halted_in: None }), Order::None, bytes);
+        }
+        match policy.pause_after(pass.run.steps[&step].failures + 1) {
+            Some(pause) => {
+                let warning = Order::Warn(format!("tries its step `{}` again: {error}", kind_and_name(&step).1));
+                pass.write(
+                    Some(Entry::Failed { step, error, until_ms: after(pause), halted_in: None }),
+                    warning,
+                    bytes,
+                );
+            }
+            // An error would let the function undo its work because of a bug.
+            None if self.has_panicked => pass.write(
+                Some(Entry::Failed { step, error, until_ms: 0, halted_in: Some(pass.epoch) }),
+                Order::None,
+                bytes,
+            ),
+            None => pass.end(*number, now_ms(), StepOutcome::Failed(error), (Order::None, bytes)),
+        }
+    }
+}
+
+/// The attempt has had its effect, so a value that cannot be stored causes no further one.
+fn end_with_value(
+    pass: &mut Pass,
+    number: usize,
+    value: Result<Bytes, TaskError>,
+    mut effects: Effects,
+    answers: BTreeSet<LastingAnswer>,
+) {
+    let step = pass.slots[&number].step.clone();
+    let earlier = &pass.run.steps[&step].answers;
+    if earlier.difference(&answers).any(|answer| answer.is_change) {
+        warnings::on_abandoned_calls(&pass.key.0, kind_and_name(&step).1);
+    }
+    effects.forget(answers.union(earlier));
+    let value = value.map_err(|error| error.to_string());
+    match value.and_then(|value| Ok((check_size(value.len(), &effects)?, value))) {
+        Ok((bytes, value)) => pass.end(number, now_ms(), StepOutcome::Value(value), (Order::Messages(effects), bytes)),
+        Err(error) => {
+            pass.keep_answers(&step, answers);
+            pass.end(number, now_ms(), StepOutcome::Failed(error), (Order::None, 0));
+        }
+    }
+}
