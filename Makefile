@@ -13,7 +13,7 @@ ifeq ($(shell uname -s),Darwin)
 export PROTOC ?= $(CURDIR)/scripts/protoc.sh
 endif
 
-.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits flights hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
+.PHONY: help help-demos help-benches help-stress released-tests upgrade demo digits flights hopper chat finetune models shop postgres paper pictures setup check gate test bench benchmarks graphs programs instructions compile-cost profile services libraries guide compatible crates first-builds publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-autoscaling sim-entities sim-workflows sim-chat chaos chaos-gcs hosts deployments platforms fuzz verify fix
 
 # Lists the targets that have this word between the two signs before their description.
 list = @grep -E '^[a-z-]+:.*\#$(1)\# ' Makefile | sed -E 's/^([a-z-]+):.*\#$(1)\# /  make \1\t/' | expand -t 24
@@ -110,6 +110,9 @@ instructions: #benches# Count the instructions of one task and one call, and com
 
 LIBRARY = $(CARGO) build -p actinic --lib --message-format json-render-diagnostics
 
+first-builds: #benches# The first release build of a small program with each crate, beside Actix.
+	@CARGO="$(CARGO)" tests/crates/first_builds.py $(ONLY)
+
 compile-cost: setup #benches# What a method, a class and an application of 100 methods cost the compiler, beside Actix.
 	$(LIBRARY) --all-features | benches/compile_cost.py lines rebuild
 	$(LIBRARY) --no-default-features --release | benches/compile_cost.py release
@@ -149,6 +152,9 @@ guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 
 compatible: setup ## The examples and the public API of earlier releases against this checkout; a part of `make test`.
 	@CARGO="$(CARGO)" scripts/compatible.sh examples api
+
+crates: ## One program with each of the three crates, both providers of TLS, and each feature alone.
+	@CARGO="$(CARGO)" tests/crates/check.py $(ONLY)
 
 publishable: setup ## The checks before a release: packages, the first example as a user builds it, oldest Rust, macOS, licences, size of the command.
 	@CARGO="$(CARGO)" scripts/publishable.sh

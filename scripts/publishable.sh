@@ -23,7 +23,7 @@ readme_block() {
 
 # Creates the README's first example as a package in the new folder $1. $2 replaces the source of its dependency on Actinic.
 create_example() {
-    local dependencies source='path = "../actinic"'
+    local dependencies source='path = "../actinic/src/core"'
     dependencies=$(readme_block toml)
     if [[ $dependencies != *"$source"* ]]; then
         echo "the first toml block of README.md lacks $source" >&2
@@ -100,6 +100,10 @@ END
     done
 )
 
+small_crates() {
+    tests/crates/check.py
+}
+
 # OLDEST_CARGO names the Cargo of that version if rustup does not manage it.
 oldest_rust() {
     local version oldest
@@ -114,6 +118,7 @@ oldest_rust() {
     "${oldest[@]}" check --locked --target-dir "$target/oldest" --no-default-features \
         -p actinic -p actinic-python -p actinic-rl -p actinic-serve -p actinic-tune \
         --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite,actinic/web
+    "${oldest[@]}" check --locked --target-dir "$target/oldest" -p actinic-service
 }
 
 # Checks the types for Apple Silicon. Nothing is linked, so `true` replaces the C tools, which would need Apple's SDK.
@@ -138,7 +143,7 @@ command_size() {
     ((bytes < COMMAND_BYTES_MAX))
 }
 
-(($#)) || set -- packages example_from_git example_from_packages sqlite_range oldest_rust apple licences command_size
+(($#)) || set -- packages small_crates example_from_git example_from_packages sqlite_range oldest_rust apple licences command_size
 for check; do
     echo
     echo "== $check"
