@@ -419,7 +419,7 @@ fn an_orderly_stop_reports_no_failure() {
         let rt = Runtime::init().unwrap();
         let model = Deployment::builder("model", version(1)).replicas(2).start().unwrap();
         assert_eq!(model.call_blocking(Request::Answer), Ok(1));
-        assert!(end == "drop" || rt.drain(Duration::from_secs(100)));
+        assert!(end == "drop" || rt.clone().drain(Duration::from_secs(100)));
         return drop(rt);
     }
     for end in ["drain", "drop"] {

@@ -39,7 +39,7 @@ fn answer(shard: &mut ShardCore<MemoryStore>, frame: Frame) -> Vec<AnswerFrame> 
     }
     effects
         .into_iter()
-        .filter_map(|effect| crate::gcs::shard::addressed(effect, None))
+        .filter_map(|effect| crate::gcs::client::messages::addressed(effect, None))
         .map(|(_, frame)| frame)
         .collect()
 }

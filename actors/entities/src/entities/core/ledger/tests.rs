@@ -264,7 +264,7 @@ fn the_backlog_follows_failures_retries_and_late_reminders() {
     assert_eq!(figures(&core), (2, 0, Some(10)));
     core.on_own_failure(
         first,
-        crate::entities::core::policy::CallPolicy::default().max_attempts(1),
+        crate::call_policy::CallPolicy::default().max_attempts(1),
         "no",
         30,
         &mut changes,
