@@ -9,7 +9,7 @@ pub use actinic_actors::{
     file_lock::FileLock,
     format::FormatVersion,
     panics::lose_worker,
-    process_tree::{cpu_time, runnable_times},
+    process_tree::{cpu_time, thread_times, ThreadTimes},
     report::{warn, warn_once},
     runtime::library::{must_end, num_cpus, visible_gpus, warn_if_temporary, with_gpus, ActorLife, Call},
     store::machine_memory::machine_memory,

@@ -65,22 +65,35 @@ pub fn cpu_time() -> Option<Duration> {
     Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
-/// For each thread of this process and of all that it has started: its id, and the time in which it has run or has waited for a
-/// processor. It is empty unless the system is Linux.
+/// What the scheduler has counted for one thread.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub struct ThreadTimes {
+    /// The time on a processor.
+    pub running: Duration,
+    /// The time in which it has waited for a processor.
+    pub waiting: Duration,
+    /// How often it has got a processor.
+    pub turns: u64,
+}
+
+/// The times of each thread of this process and of all that it has started, by its id. It is empty unless the system is Linux.
 #[must_use]
-pub fn runnable_times() -> Vec<(u32, Duration)> {
+pub fn thread_times() -> Vec<(u32, ThreadTimes)> {
     let mut times = Vec::new();
     for process in ProcessTree::read().take_family(std::process::id()) {
         let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-        times.extend(threads.filter_map(|thread| runnable_time(&thread)));
+        times.extend(threads.filter_map(|thread| times_of(&thread)));
     }
     times
 }
 
-/// The file `schedstat` begins with the nanoseconds on a processor, and those in the run queue.
-fn runnable_time(thread: &fs::DirEntry) -> Option<(u32, Duration)> {
+/// The file `schedstat` has these three figures, with the times in nanoseconds.
+fn times_of(thread: &fs::DirEntry) -> Option<(u32, ThreadTimes)> {
     let id = thread.file_name().to_str()?.parse().ok()?;
-    let figures = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-    let nanoseconds = figures.split_whitespace().take(2).filter_map(|figure| figure.parse::<u64>().ok()).sum();
-    Some((id, Duration::from_nanos(nanoseconds)))
+    let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+    let mut figures = text.split_whitespace().map_while(|figure| figure.parse::<u64>().ok());
+    let running = Duration::from_nanos(figures.next()?);
+    let waiting = Duration::from_nanos(figures.next()?);
+    Some((id, ThreadTimes { running, waiting, turns: figures.next()? }))
 }

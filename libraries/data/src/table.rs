@@ -96,8 +96,13 @@ pub(crate) fn take_rows(table: &Table, rows: &UInt32Array) -> Result<Table> {
 /// The table with the columns of `schema`. Missing ones have nulls.
 pub(crate) fn conform(table: &Table, schema: SchemaRef) -> Result<Table> {
     let column = |field: &Arc<Field>| match table.column_by_name(field.name()) {
-        Some(values) => convert(values, field.data_type())
-            .map_err(|error| Error::Invalid(format!("the column `{}`: {error}", field.name()))),
+        Some(values) => convert(values, field.data_type()).map_err(|error| {
+            let reason = match error {
+                Error::Invalid(reason) => reason,
+                other => other.to_string(),
+            };
+            Error::Invalid(format!("the column `{}`: {reason}", field.name()))
+        }),
         None => Ok(new_null_array(field.data_type(), table.num_rows())),
     };
     let columns = schema.fields().iter().map(column).collect::<Result<_>>()?;

@@ -28,7 +28,7 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 /// | `worker.allreduce(value, op="sum")` | combines a number, an array or a tensor; also `"mean"`, `"min"`, `"max"`, `"product"` |
 /// | `worker.epoch(name, batch, seed=0, skip=0)` | the batches of a dataset, as by `Worker::epoch`, without the first `skip`; it has a `len` |
 /// | `batch.rows`, `batch.weight` | a `pyarrow.Table`, and its part of the step's rows |
-/// | `batch.numpy(columns, dtype="float32")` | these columns as a matrix, in this order, or one column as a vector; null is NaN |
+/// | `batch.numpy(columns, dtype="float32")` | these columns as a matrix, in this order, or one column as a vector; null is NaN. An integer type must hold each value, and floats that round integers give a warning |
 ///
 /// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. They are from `torch.save` if the program
 /// has imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust.
@@ -43,7 +43,7 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 /// | variable | meaning |
 /// |---|---|
 /// | `ACTINIC_CHECKPOINT` | the file that `save` writes and `restore` reads. Without it, nothing is saved |
-/// | `ACTINIC_DATASETS` | a folder with a folder of Parquet files for each dataset, such as `train`. Each rank reads all rows into memory |
+/// | `ACTINIC_DATASETS` | a folder with a folder of Parquet files for each dataset, such as `train`. Each rank reads all rows into memory, and a seed gives another order than in the trainer |
 ///
 /// # The end of a run
 ///

@@ -54,8 +54,9 @@ pub(crate) struct Checkpoint {
     pub(crate) state: Bytes,
     /// Whether the trial waits for the rest of its population.
     pub(crate) is_waiting: bool,
-    #[serde(default)]
-    pub(crate) metrics: Vec<Metrics>,
+    /// Fields are known by their position, so this is `None` only if `best` is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) metrics: Option<Vec<Metrics>>,
     /// If the score of an earlier step counts: the steps up to that one, and the state after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) best: Option<(usize, Bytes)>,

@@ -157,7 +157,7 @@ impl<T: Trainable> Run<'_, T> {
             self.queues.resumed.insert(saved.trial.id);
             let is_waiting = saved.is_waiting;
             let open = OpenTrial {
-                record: Record::new(saved.trial.clone(), saved.metrics.clone()),
+                record: Record::new(saved.trial.clone(), saved.metrics.clone().unwrap_or_default()),
                 history: replay(&mut self.rungs, self.study, &saved.trial),
                 checkpoint: Some(saved),
                 restarts: 0,
@@ -355,7 +355,8 @@ impl<T: Trainable> Run<'_, T> {
         let counted_steps = trial.counted_steps(self.study);
         let earlier = open.counted_state(self.study).filter(|_| counted_steps < trial.scores.len());
         let best = earlier.map(|state| (counted_steps, state));
-        let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics: metrics.clone(), best };
+        let metrics = (best.is_some() || !metrics.is_empty()).then(|| metrics.clone());
+        let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics, best };
         self.ledger.save(&checkpoint)?;
         open.checkpoint = Some(checkpoint);
         Ok(())

@@ -3,7 +3,7 @@
 //! That crate encodes, compresses and retries. It ignores invalid variables, so they are checked here. Its own clients would add
 //! `reqwest`, `hyper` and a second library of ciphers.
 
-use std::{fmt::Display, fs, io, sync::Arc, time::Duration};
+use std::{fmt::Display, fs, io, time::Duration};
 
 use actinic_actors::{
     environment::variable,

@@ -231,7 +231,11 @@ impl Chain {
 
     pub(super) fn cancel(&self, rt: &Runtime) {
         rt.cancel(&self.mapped);
-        self.open.iter().for_each(|(stats, _)| _ = rt.interrupt(stats));
+        for (stats, _) in &self.open {
+            rt.interrupt(stats);
+            // The pipeline returns its first error. Those of other batches must not be reported as unread.
+            drop(stats.try_get());
+        }
     }
 
     pub(super) fn wait_for_write(&self) {

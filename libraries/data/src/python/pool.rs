@@ -7,11 +7,13 @@
 //! - A closed pool has workers only while a task has borrowed one.
 //! - A task waits for a worker without resources only if no worker has any.
 
+use std::error::Error;
+
 use actinic::{prelude::*, TaskErrorKind};
 use actinic_python::PythonProcess;
 
 use super::PythonStep;
-use crate::{execute::BlockRef, types::unpack, Error, RecordBatch};
+use crate::{execute::BlockRef, types::unpack, RecordBatch};
 
 /// How often a batch runs again after the loss of its worker.
 const RETRIES_MAX: u32 = 3;
@@ -141,8 +143,9 @@ fn is_loss(error: &TaskError) -> bool {
     matches!(error.kind(), ActorDied { .. } | ActorUnavailable { .. } | WorkerLost { .. } | ObjectLost { .. })
 }
 
+/// With a boxed error, that of the worker keeps its kind.
 #[remote]
-fn map_python(pool: PythonPoolHandle, slot: usize, batch: RecordBatch) -> Result<RecordBatch, Error> {
+fn map_python(pool: PythonPoolHandle, slot: usize, batch: RecordBatch) -> Result<RecordBatch, Box<dyn Error + Send + Sync>> {
     let batch = RecordBatch::from(unpack(&batch)?);
     let mut retries = 0;
     loop {

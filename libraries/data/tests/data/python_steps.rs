@@ -179,19 +179,20 @@ both! {
 
 #[test]
 fn kept_results_are_computed_again_after_the_loss_of_a_node() {
-    let (mut cluster, _rt) = modes::cluster(MODES.nodes);
+    let (mut cluster, _rt) = modes::cluster(&[&[("CPU", 0.0)], &[("CPU", 2.0)]]);
     if !has_python() {
         return;
     }
-    // Large blocks stay on the node that has computed them.
+    // Large blocks stay on the node that has computed them. The last step needs a CPU, so that is the second node.
     let rows = 400_000;
     let block = |rows: &[Row]| actinic::put(batch_of(rows)).unwrap();
     let input = Dataset::from_blocks(numbers(rows).chunks(50_000).map(block)).shuffle(1).block_bytes(1 << 20);
     let log = tempfile::NamedTempFile::new().unwrap();
-    let (first, second) = input.map_python(model(log.path()).actors(2)).split(0.5).unwrap();
+    let (first, second) = input.map_python(model(log.path()).actors(2)).select(["twice"]).split(0.5).unwrap();
     let loads = || fs::read_to_string(log.path()).unwrap().lines().count();
     let before = loads();
     cluster.nodes()[1].kill().unwrap();
+    cluster.add_node(&[("CPU", 2.0)]).unwrap();
     assert_eq!(sum_of_twice(&first.union(second)), format!("sum_twice:Int64 | {}", rows * (rows - 1)));
     assert!(loads() > before, "no result was lost");
 }

@@ -151,6 +151,12 @@ from actinic import worker
 total, steps = 0, 0
 for batch in worker.epoch('numbers', 33, seed=1, skip=0):
     matrix = batch.numpy(['value', 'key'], 'int64')
+    for column, dtype, reason in ('value', 'bool', 'does not fit bool'), ('valeu', 'int64', 'no column `valeu`'):
+        try:
+            batch.numpy(column, dtype)
+            assert matrix[:, 0].max() < 2
+        except (KeyError, ValueError) as error:
+            assert reason in str(error)
     assert (matrix[:, 0] % 7 == batch.numpy('key')).all() and len(batch) == len(matrix) > 0
     total += int(matrix[:, 0].sum()) if batch.weight else 0
     steps += 1

@@ -12,6 +12,7 @@ import os
 import pathlib
 import pickle
 import sys
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, SupportsFloat
 
@@ -64,7 +65,15 @@ def numbers(column: Any, name: str, dtype: Any) -> Any:
         raise TypeError(f"the column `{name}` has the type {column.type}, and an array needs numbers")
     if column.null_count > 0 and dtype.kind != "f":
         raise ValueError(f"the column `{name}` has a null, which does not fit {dtype}")
-    return column.to_numpy(zero_copy_only=False).astype(dtype).reshape(-1, 1)
+    values = column.to_numpy(zero_copy_only=False)
+    converted = values.astype(dtype)
+    if dtype.kind != "f" and (converted != values).any():
+        raise ValueError(f"the column `{name}` has a value that does not fit {dtype}")
+    if dtype.kind == "f" and types.is_integer(column.type):
+        exact_max = 2 ** (importlib.import_module("numpy").finfo(dtype).nmant + 1)
+        if (abs(converted) > exact_max).any():
+            warnings.warn(f"{dtype} rounds the large integers of the column `{name}`; `batch.rows` has them exactly", stacklevel=1)
+    return converted.reshape(-1, 1)
 
 
 class Batch:
@@ -81,6 +90,9 @@ class Batch:
         """These columns as a matrix, in this order. A column of lists gives several. One name gives a vector, unless it has lists."""
         np = importlib.import_module("numpy")
         names = [columns] if isinstance(columns, str) else columns
+        for name in names:
+            if name not in self.rows.column_names:
+                raise KeyError(f"the dataset has no column `{name}`, only {self.rows.column_names}")
         matrix = np.hstack([numbers(self.rows[name].combine_chunks(), name, np.dtype(dtype)) for name in names])
         is_vector = isinstance(columns, str) and self.rows[columns].type.num_fields == 0
         return matrix[:, 0] if is_vector else matrix
@@ -149,7 +161,8 @@ class Alone:
 
     def table(self, dataset: str) -> Any:
         if dataset not in self.tables:
-            if not (folder := os.environ.get("ACTINIC_DATASETS")):
+            folder = os.environ.get("ACTINIC_DATASETS")
+            if not folder or not pathlib.Path(folder, dataset).exists():
                 raise RuntimeError(f"set ACTINIC_DATASETS to a folder that has the files of Parquet in `{dataset}`")
             self.tables[dataset] = importlib.import_module("pyarrow.parquet").read_table(pathlib.Path(folder, dataset)).combine_chunks()
         return self.tables[dataset]

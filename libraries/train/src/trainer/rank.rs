@@ -122,8 +122,7 @@ pub struct Activity(Arc<AtomicU64>);
 pub struct Pulse {
     pub(super) events: u64,
     pub(super) cpu_time: Option<Duration>,
-    /// For each thread, the time in which it has run or has waited for a processor.
-    pub(super) runnable_times: BTreeMap<u32, Duration>,
+    pub(super) threads: BTreeMap<u32, actinic::library::ThreadTimes>,
 }
 
 impl Activity {
@@ -133,7 +132,7 @@ impl Activity {
         Pulse {
             events: self.0.load(Ordering::Relaxed),
             cpu_time: actinic::library::cpu_time(),
-            runnable_times: actinic::library::runnable_times().into_iter().collect(),
+            threads: actinic::library::thread_times().into_iter().collect(),
         }
     }
 

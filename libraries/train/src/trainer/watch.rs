@@ -3,6 +3,18 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{rank::Pulse, Checkpoint, Report};
+use actinic::library::ThreadTimes;
+
+/// A thread that polls leaves the processor sooner.
+const COMPUTING_TURN_MIN: Duration = Duration::from_micros(300);
+
+/// Whether a thread computes on a crowded machine. It then mostly waits for a processor, and uses each turn that it gets.
+fn is_starved(before: ThreadTimes, after: ThreadTimes, timeout: Duration) -> bool {
+    let running = after.running.saturating_sub(before.running);
+    let waiting = after.waiting.saturating_sub(before.waiting);
+    let turns = after.turns.saturating_sub(before.turns);
+    running + waiting > timeout / 2 && running >= COMPUTING_TURN_MIN.mul_f64(turns as f64)
+}
 
 /// The pulses of all ranks at their last progress, with the time of that.
 #[derive(Default)]
@@ -14,9 +26,8 @@ impl Stall {
         let is_idle = |(before, after): (&Pulse, &Pulse)| {
             let has_computed =
                 before.cpu_time.zip(after.cpu_time).is_none_or(|(before, after)| after > before + timeout / 10);
-            // On a crowded machine, a thread that computes mostly waits for a processor.
-            let has_tried = after.runnable_times.iter().any(|(thread, after)| {
-                *after > before.runnable_times.get(thread).copied().unwrap_or_default() + timeout / 2
+            let has_tried = after.threads.iter().any(|(thread, after)| {
+                is_starved(before.threads.get(thread).copied().unwrap_or_default(), *after, timeout)
             });
             before.events == after.events && !after.is_in_operation() && !has_computed && !has_tried
         };

@@ -54,7 +54,7 @@ impl<'a> Ledger<'a> {
                     trial: trial.clone(),
                     state: Bytes::new(),
                     is_waiting: false,
-                    metrics: Vec::new(),
+                    metrics: None,
                     best: None,
                 })?;
                 folder.append(&Record::new(trial, Vec::new()))?;
