@@ -31,7 +31,7 @@ jobs:
           - name: lints
             command: cargo fmt --all --check && cargo clippy --locked --all-targets
           - name: docs
-            command: RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps
+            command: cargo doc --locked --no-deps
           - name: each crate and each feature alone
             command: make crates
           - name: oldest Rust

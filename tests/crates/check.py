@@ -26,6 +26,7 @@ def build(name, package, folder, features=(), own_features=()):
     line = f'actinic = {{ package = "{package}", path = "{folder}", default-features = false, features = {json.dumps(features)} }}'
     manifest = [
         line,
+        'futures = "0.3"',
         'serde = { version = "1", features = ["derive"] }',
         'rustls = { version = "0.23", default-features = false, features = ["ring"], optional = true }',
         "[features]",
@@ -76,7 +77,7 @@ def moves(folder):
 
 
 def replica(folder):
-    return {"ACTINIC_STORAGE": str(folder / "shared"), "ACTINIC_LISTEN": "127.0.0.1:0", "ACTINIC_SECRET": "one secret for the test"}
+    return {"ACTINIC_STORAGE": f"folder:{folder}/shared", "ACTINIC_LISTEN": "127.0.0.1:0", "ACTINIC_SECRET": "one secret for the test"}
 
 
 def tls(folder):

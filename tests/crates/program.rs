@@ -1,6 +1,6 @@
 //! One program for all three crates. `check.py` builds it with each, and changes only the line of its manifest that names the crate.
 
-use actinic::{prelude::*, util::Queue, __private::type_name};
+use actinic::{__private::type_name, prelude::*, util::Queue};
 
 #[remote]
 fn square(n: u64) -> u64 {
@@ -57,7 +57,11 @@ fn main() -> actinic::Result<()> {
 
 #[cfg(feature = "durable")]
 mod durable {
-    use actinic::{prelude::*, topic::DurableTopic, workflow::{StepError, Steps}};
+    use actinic::{
+        prelude::*,
+        topic::DurableTopic,
+        workflow::{StepError, Steps},
+    };
 
     #[remote(durable)]
     #[derive(serde::Serialize, serde::Deserialize)]
@@ -77,7 +81,7 @@ mod durable {
 
     #[remote(workflow)]
     async fn first_like(steps: Steps, name: String) -> Result<u64, StepError> {
-        steps.run("like", |_| Page::of(name).like()).await
+        steps.idempotent().run("like", |_| Page::of(name).like()).await
     }
 
     /// Prints a count, an idempotent answer, the result of a run, and the length of a topic. Only the first and the last grow.
@@ -85,7 +89,7 @@ mod durable {
         let likes = rt.get(Page::of("tea").like())?;
         let once = rt.get(Page::of("milk").idempotent("once").like())?;
         rt.get(first_like("run").start("sugar".to_owned()))?;
-        let result = rt.get(first_like("run").result())?;
+        let result = futures::executor::block_on(first_like("run").result())?;
         let news = DurableTopic::<u64>::new("news");
         rt.get(news.publish(likes))?;
         println!("{likes} {once} {result} {}", rt.get(news.end())?);

@@ -129,7 +129,7 @@ pub enum DrainMessage {
     Request(bool),
     /// Whether the sender is drained. It is repeated for nodes that join.
     IsDraining(bool),
-    /// The reply to [`ObjectMessage::Adopt`].
+    /// The reply to [`ObjectMessage::Adopt`](super::objects::ObjectMessage::Adopt).
     Adopted(StoredId, Adoption),
     /// The reply to [`NodeToWorker::Vacate`] while the actor stays, with the reason.
     ActorStays(LeaseId, String),
@@ -139,7 +139,7 @@ pub enum DrainMessage {
     CompletionSeen,
 }
 
-/// The progress of an [`ObjectMessage::Adopt`].
+/// The progress of an [`ObjectMessage::Adopt`](super::objects::ObjectMessage::Adopt).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Adoption {
     /// The request has started a pull.
