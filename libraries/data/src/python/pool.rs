@@ -145,7 +145,11 @@ fn is_loss(error: &TaskError) -> bool {
 
 /// With a boxed error, that of the worker keeps its kind.
 #[remote]
-fn map_python(pool: PythonPoolHandle, slot: usize, batch: RecordBatch) -> Result<RecordBatch, Box<dyn Error + Send + Sync>> {
+fn map_python(
+    pool: PythonPoolHandle,
+    slot: usize,
+    batch: RecordBatch,
+) -> Result<RecordBatch, Box<dyn Error + Send + Sync>> {
     let batch = RecordBatch::from(unpack(&batch)?);
     let mut retries = 0;
     loop {
