@@ -24,7 +24,7 @@ def chances(x: Any, weights: Any) -> Any:
 
 def fit(penalty: float) -> None:
     """Each epoch is one step of Newton's method."""
-    from actinic import worker  # type: ignore[import-not-found]
+    from actinic import worker
 
     def mean(dataset: str, epoch: int, of_rows: Any) -> Any:
         total, rows = 0.0, 0
