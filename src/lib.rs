@@ -36,7 +36,7 @@
 //! # Ok::<(), actinic::Error>(())
 //! ```
 //!
-//! [`remote`] lists what it generates for each kind of item.
+//! The front page of [`actinic_core`] lists what [`#[remote]`](macro@remote) generates for each kind of item.
 
 #[doc(inline)]
 pub use actinic_core::*;

@@ -157,11 +157,22 @@ impl<S: Store> ShardCore<S> {
         effects: &mut Vec<Effect>,
     ) -> Result<(), ShardFailed> {
         match what {
-            Request::Write(write) => {
-                self.on_writes(vec![(now, vec![(client, request, write.clone())])], Batch::new(), effects)
-            }
+            Request::Write(write) => self.on_write_group(now, vec![(client, request, write.clone())], effects),
             Request::Read(read) => self.on_read(request, client, read, effects),
         }
+    }
+
+    /// As [`ShardCore::on_request`] for each write. Together they share the rows that record their changes and outcomes.
+    ///
+    /// # Errors
+    /// As [`ShardCore::on_request`].
+    pub fn on_write_group(
+        &mut self,
+        now: Millis,
+        writes: Vec<(ClientId, RequestId, Write)>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), ShardFailed> {
+        self.on_writes(vec![(now, writes)], Batch::new(), effects)
     }
 
     /// As [`ShardCore::on_request`], for a read.

@@ -137,7 +137,8 @@ struct Hints {
 ///
 /// # Limits
 ///
-/// - The columns of JSON are sorted by name, unless you [`keep_field_order`](Self::keep_field_order). JSON can have 10,000 rare fields at its top level, and stays text below 50 levels.
+/// - The columns of JSON are sorted by name, unless you [`keep_field_order`](Self::keep_field_order).
+/// - JSON can have 10,000 rare fields at its top level, and stays text below 50 levels.
 /// - The column of a folder has the type that `partition_by` has written, with `i64` for integers. Those of other tools are integers,
 ///   dates or texts.
 /// - The driver reads each text file that is larger than a block, to divide it. Parquet and smaller files are read only by the tasks.

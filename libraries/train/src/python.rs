@@ -66,6 +66,10 @@ pub struct PythonLoop {
     datasets: Datasets,
 }
 
+// It only passes the handles of its datasets on.
+impl std::panic::UnwindSafe for PythonLoop {}
+impl std::panic::RefUnwindSafe for PythonLoop {}
+
 impl PythonLoop {
     /// The loop that this script or function describes.
     #[must_use]

@@ -10,6 +10,19 @@ const INTERNAL: [&str; 2] = ["actinic_actors", "actinic_gcs"];
 /// create a cell. So no program has used them, and a fact that names one is no promise.
 const MACHINERY: [&str; 7] = ["TaskCell", "Invoke", "AfterAnswer", "FunctionCall", "MethodCall", "RemoteCall", "SEAL"];
 
+/// Items that have moved between the internal crates: a released path, and the present one. Programs reach them as before.
+const MOVED: [(&str, &str); 9] = [
+    ("::core_worker::received_args::", "::runtime::received::"),
+    ("::core_worker::serialize::ReceivedTask", "::runtime::received::ReceivedTask"),
+    ("::core_worker::Importer", "::runtime::received::Importer"),
+    ("::entities::core::policy::", "::call_policy::"),
+    ("::node::address::own_address", "::net::own_address::own_address"),
+    ("::node::own_address", "::net::own_address::own_address"),
+    ("::node::detect::machine_memory", "::store::machine_memory::machine_memory"),
+    ("::node::machine_memory", "::store::machine_memory::machine_memory"),
+    ("::replica::ReplicaId", "::ids::ReplicaId"),
+];
+
 fn is_of_machinery(item: &str, fact: &str) -> bool {
     let mut words = [item, fact].into_iter().flat_map(|text| text.split(|c: char| !c.is_alphanumeric()));
     item.starts_with("actinic::") && words.any(|word| MACHINERY.contains(&word))
@@ -69,9 +82,12 @@ fn without_private_modules(listing: &str) -> String {
     listing.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').map(shortened).collect()
 }
 
-/// Removes the differences that no program notices: the order of `Send` and `Sync`, and the fields of a struct if all are private.
+/// Removes the differences that no program notices: [`MOVED`], the order of `Send` and `Sync`, and the fields of a struct if all are
+/// private.
 fn canonical(listing: &str) -> String {
-    let listing = without_private_modules(listing).replace("std::Sync + std::Send", "std::Send + std::Sync");
+    let listing =
+        MOVED.iter().fold(listing.to_owned(), |listing, (released, present)| listing.replace(released, present));
+    let listing = without_private_modules(&listing).replace("std::Sync + std::Send", "std::Send + std::Sync");
     let lines = listing.lines().map(|line| match line.rsplit_once("(_") {
         Some((name, rest)) if name.contains("pub struct ") && rest.trim_start_matches(", _") == ")" => name,
         _ => line,

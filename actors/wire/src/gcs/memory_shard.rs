@@ -3,17 +3,25 @@
 //! It has no replicas and no disk, so it needs no log: it passes each request to the [`ShardCore`] at once. Its only node is its own
 //! process, so it expires no lease.
 
+use std::sync::Arc;
+
 use actinic_gcs::{
     record,
-    shard::{ClientId, Effect, Request, RequestError, ShardCore, ShardFailed, ShardLimits, WRITE_BYTES_MAX},
+    shard::{
+        ClientId, Effect, Order, Request, RequestError, RequestId, ShardCore, ShardFailed, ShardLimits, WRITE_BYTES_MAX,
+    },
     store::MemoryStore,
+    tables::Write,
+    Millis,
 };
 use actix::prelude::*;
 
 use super::{
-    client::messages::{addressed, AnswerFrame, Answers, Ask, Frame},
+    client::messages::{addressed, Answers, Ask, Frame},
     clock::WallClock,
 };
+
+type Writes = Vec<(ClientId, RequestId, Write)>;
 
 /// It serves one client.
 pub struct MemoryShard {
@@ -29,8 +37,7 @@ impl Default for MemoryShard {
 }
 
 /// The limits of a write are those of a replica, so that a program gets the same answers on a cluster.
-fn check(request: &Request) -> Result<(), RequestError> {
-    let Request::Write(write) = request else { return Ok(()) };
+fn check(write: &Write) -> Result<(), RequestError> {
     let bytes = record::encode(write).map_err(|_| RequestError::Unreadable)?.len();
     if bytes > WRITE_BYTES_MAX {
         return Err(RequestError::TooLarge { bytes, max: WRITE_BYTES_MAX });
@@ -39,20 +46,46 @@ fn check(request: &Request) -> Result<(), RequestError> {
 }
 
 impl MemoryShard {
-    fn on_frame(&mut self, client: ClientId, frame: Frame, answers: &mut Vec<AnswerFrame>) -> Result<(), ShardFailed> {
-        let mut effects: Vec<Effect> = Vec::new();
-        match frame {
-            Frame::Request { request, what } | Frame::StaleRead { request, what } => match check(&what) {
-                Ok(()) => self.core.on_request(self.clock.now(), request, client, &what, &mut effects)?,
-                Err(error) => answers.push(AnswerFrame::Reply { request, outcome: Err(error) }),
-            },
-            Frame::Subscribe { subscription, filter, from } => {
-                self.core.on_subscribe(client, subscription, filter, from, &mut effects)?;
+    /// Consecutive writes are one group, which takes less time and memory.
+    fn on_frames(
+        &mut self,
+        client: ClientId,
+        frames: Vec<Frame>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), ShardFailed> {
+        let now = self.clock.now();
+        let mut writes = Vec::new();
+        for frame in frames {
+            match frame {
+                Frame::Request { request, what } | Frame::StaleRead { request, what } => {
+                    match Arc::unwrap_or_clone(what) {
+                        Request::Write(write) => match check(&write) {
+                            Ok(()) => writes.push((client, request, write)),
+                            Err(error) => {
+                                effects.push(Effect::Reply { client, request, outcome: Err(error), order: Order::Now })
+                            }
+                        },
+                        read @ Request::Read(_) => {
+                            self.apply(now, &mut writes, effects)?;
+                            self.core.on_request(now, request, client, &read, effects)?;
+                        }
+                    }
+                }
+                Frame::Subscribe { subscription, filter, from } => {
+                    self.apply(now, &mut writes, effects)?;
+                    self.core.on_subscribe(client, subscription, filter, from, effects)?;
+                }
+                Frame::Unsubscribe(subscription) => self.core.on_unsubscribe(client, subscription),
             }
-            Frame::Unsubscribe(subscription) => self.core.on_unsubscribe(client, subscription),
         }
-        answers.extend(effects.into_iter().filter_map(|effect| addressed(effect, None)).map(|(_, frame)| frame));
-        Ok(())
+        self.apply(now, &mut writes, effects)
+    }
+
+    fn apply(&mut self, now: Millis, writes: &mut Writes, effects: &mut Vec<Effect>) -> Result<(), ShardFailed> {
+        if writes.is_empty() {
+            return Ok(());
+        }
+        self.core.on_write_group(now, std::mem::take(writes), effects)
     }
 }
 
@@ -64,16 +97,14 @@ impl Handler<Ask> for MemoryShard {
     type Result = ();
 
     fn handle(&mut self, ask: Ask, ctx: &mut Context<Self>) {
-        let mut frames = Vec::new();
-        for frame in ask.frames {
-            if let Err(error) = self.on_frame(ask.client, frame, &mut frames) {
-                crate::log!(error, %error, "the control store has failed, and ends");
-                ctx.stop();
-                break;
-            }
+        let mut effects = Vec::new();
+        if let Err(error) = self.on_frames(ask.client, ask.frames, &mut effects) {
+            crate::log!(error, %error, "the control store has failed, and ends");
+            ctx.stop();
         }
-        if !frames.is_empty() {
-            ask.answers.do_send(Answers { shard: 0, frames });
+        if !effects.is_empty() {
+            let frames = effects.into_iter().filter_map(|effect| addressed(effect, None)).map(|(_, frame)| frame);
+            ask.answers.do_send(Answers { shard: 0, frames: frames.collect() });
         }
     }
 }

@@ -99,10 +99,7 @@ fn a_wrong_result_names_its_column_or_its_line() {
     }
     let all = [
         ("df.assign(p='a' if df.value[0] else 1)", "the column `p` has the type Int64 in one batch, and Utf8"),
-        (
-            "df.assign(p=0.5 if df.value[0] else 2**53 + 1)",
-            "the column `p`: invalid pipeline: an integer has too many digits",
-        ),
+        ("df.assign(p=0.5 if df.value[0] else 2**53 + 1)", "the column `p`: an integer has too many digits"),
         ("pd.get_dummies(df.value, prefix='is')", "some batches have the column `is_1`"),
         ("df.assign(p=[object()])", "the column `p` of the result has no type of Arrow"),
         ("df.dropna(inplace=True)", "and not NoneType"),
@@ -177,6 +174,11 @@ both! {
     }
 }
 
+#[remote]
+fn pass_on(batch: RecordBatch) -> RecordBatch {
+    batch
+}
+
 #[test]
 fn kept_results_are_computed_again_after_the_loss_of_a_node() {
     let (mut cluster, _rt) = modes::cluster(&[&[("CPU", 0.0)], &[("CPU", 2.0)]]);
@@ -188,7 +190,8 @@ fn kept_results_are_computed_again_after_the_loss_of_a_node() {
     let block = |rows: &[Row]| actinic::put(batch_of(rows)).unwrap();
     let input = Dataset::from_blocks(numbers(rows).chunks(50_000).map(block)).shuffle(1).block_bytes(1 << 20);
     let log = tempfile::NamedTempFile::new().unwrap();
-    let (first, second) = input.map_python(model(log.path()).actors(2)).select(["twice"]).split(0.5).unwrap();
+    let doubled = input.map_python(model(log.path()).actors(2)).map_batches(|batch| pass_on.remote(batch));
+    let (first, second) = doubled.split(0.5).unwrap();
     let loads = || fs::read_to_string(log.path()).unwrap().lines().count();
     let before = loads();
     cluster.nodes()[1].kill().unwrap();

@@ -56,6 +56,8 @@ impl Pulses {
         let children = |states: &str| {
             let query =
                 StateQuery::new().filter(format!("parent={}", loops.join("|"))).filter(format!("state={states}"));
+            // This call is a rank's membership in its group, so it always runs.
+            let query = query.filter("name!=Exchange.join");
             let page = runtime.state().list::<TaskRow>(&query.sort("-started_at_us").limit(1));
             page.map(|page| page.rows.into_iter().map(|task| task.id).collect::<Vec<_>>()).unwrap_or_default()
         };
