@@ -49,7 +49,8 @@ fn main() -> Result<(), Failure> {
     let flights = read("flights.csv").join(weather, ["origin", "time_hour"], JoinKind::Inner);
     let (known, test) = flights.map_python(python("prepare")).split(0.8)?;
     let (train, check) = known.split(0.75)?;
-    let (train, check) = (train.samples()?, check.samples()?);
+    let train = train.samples()?;
+    let check = check.samples()?;
 
     // 2. Tune. Each trial trains on two ranks.
     let space = Space::new().choice("penalty", [0.1, 0.01, 0.001, 0.0001]);
