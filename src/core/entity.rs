@@ -88,7 +88,8 @@
 mod activation;
 pub(crate) mod address;
 mod call;
-pub(crate) mod carried;
+mod carried;
+pub(crate) mod carried_codec;
 pub(crate) mod chance;
 pub(crate) mod class;
 mod client;
@@ -98,14 +99,17 @@ pub(crate) mod describe;
 pub(crate) mod direct;
 pub(crate) mod directory;
 mod erasure;
+mod field_names;
 mod held_calls;
 mod host;
 mod host_actor;
 pub(crate) mod hosted_call;
 pub(crate) mod identity;
 mod journal;
+mod json;
 mod keeper;
 pub(crate) mod key_text;
+mod lookups;
 mod member;
 mod mover;
 pub(crate) mod offline;
@@ -114,6 +118,7 @@ mod own_timer;
 pub(crate) mod pace;
 #[cfg(feature = "web")]
 mod probe;
+mod reference;
 mod refusal;
 pub(crate) mod remote_call;
 pub(crate) mod replica;
@@ -121,17 +126,22 @@ pub(crate) mod request_key;
 pub(crate) mod retention;
 mod router;
 pub(crate) mod rows;
+mod running_store;
 #[cfg(feature = "calendar")]
 mod schedule;
 pub(crate) mod schema;
 mod slowness;
 mod step_answers;
+#[cfg(feature = "workflows")]
+mod step_effects;
 mod store;
 pub(crate) mod system;
 mod table;
+mod table_rows;
 mod tenure;
 mod trial;
 mod upcast;
+mod warning;
 mod wire;
 
 use std::{
@@ -145,13 +155,9 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     runtime::{context, slot::Stored as Value, task::TaskKind},
 };
-use serde::de::DeserializeOwned;
 
-use self::request_key::{CallKey, HandleKey, RequestKey};
 #[cfg(feature = "calendar")]
 pub use self::schedule::Schedule;
-#[cfg(any(feature = "web", feature = "workflows"))]
-pub(crate) use self::tenure::{now_ms, warn};
 #[cfg(any(feature = "topics", feature = "workflows"))]
 pub(crate) use self::wire::stored;
 pub(crate) use self::{
@@ -161,22 +167,29 @@ pub(crate) use self::{
 #[cfg(feature = "workflows")]
 pub(crate) use self::{
     activation::{Effects, StateWrite},
-    tenure::unix_ms as to_unix_ms,
+    pace::unix_ms as to_unix_ms,
 };
 use self::{
-    address::{Address, EntityRef},
+    address::Address,
     class::EntityClass,
-    tenure::unix_ms,
+    identity::CallKey,
+    pace::unix_ms,
+    reference::EntityRef,
+    request_key::{HandleKey, RequestKey},
     wire::{Action, Message},
 };
 pub use self::{
-    identity::call_id,
+    chance::call_id,
+    running_store::{drop_message, retry_message},
     store::{
-        drop_message, retry_message, ImportError, Imported, Store, StoredAddress, StoredCall, StoredEntity,
-        StoredMessage, StoredReminder, StoredRun, StoredStep,
+        ImportError, Imported, Store, StoredAddress, StoredCall, StoredEntity, StoredMessage, StoredReminder,
+        StoredRun, StoredStep,
     },
     table::{SqlValue, Table},
+    upcast::Stored,
 };
+#[cfg(any(feature = "web", feature = "workflows"))]
+pub(crate) use self::{pace::now_ms, warning::warn};
 #[doc(hidden)]
 pub use crate::actor::entity_port::Sender;
 use crate::{
@@ -463,116 +476,6 @@ pub fn delete_state() -> bool {
     current
         .and_then(|(activation, call)| activation.with_effects(call, |effects| effects.deletes_state = true))
         .is_some()
-}
-
-/// A snapshot, an event or a message of an earlier version of a durable class.
-///
-/// Values are stored with the names of their fields. So a new field with `#[serde(default)]` and a removed field need no new version. For
-/// other changes, raise `version`, which is 1 by default, and give functions that read the earlier ones. An entity is converted when it is
-/// next loaded. Messages and reminders that an earlier version has stored also pass through `upcast_event`, unless their method is
-/// `async`. A program refuses to load an entity that a later version has stored.
-///
-/// The calls of an earlier version to synchronous methods on `&mut self` pass through `upcast_event`, too. If that returns
-/// `Ok(true)`, the call takes effect without a result. Unless the method returns nothing, its caller gets an error that says so.
-/// `upcast` runs at each load until the state is stored again, so it must have no effects.
-///
-/// # While two builds run
-///
-/// | case | result |
-/// |---|---|
-/// | The host lacks the method, or the caller has a later `version` | The call fails. So remove a method only when no running build calls it |
-/// | The same, for a message | It waits for the move to the newer build, and so do later messages. Without a newer build, it is treated like a panic |
-/// | The caller has an earlier `version` | If the arguments still fit the method, the call passes through `upcast_event` |
-/// | `upcast_event` returns `Ok(true)` for a call | The call takes effect. If the method has a result, the caller gets `ActorUnavailable` with "has taken effect" |
-/// | `upcast_event` returns `Err` for a call | The call panics. So return `Ok(false)` for each unchanged method |
-/// | The result type has changed | The call takes effect, and the caller gets `Codec` |
-///
-/// - `upcast_event` sees no call or message to an `async` method. It also sees no call on `&self`, and none with references inside its
-///   arguments. Rename such a method if its meaning changes.
-/// - Partitions move separately, so for a moment entities call each other across builds. In an upgrade, such a call waits up to five
-///   seconds for the move. In a rollback, it does not wait. Use `tell` where an error would lose work.
-/// - A subscriber gets an error for a message that it cannot decode, and a later `ack` includes that message. So upgrade subscribers
-///   before publishers.
-///
-/// # After a rollback
-///
-/// | a new field of | is kept |
-/// |---|---|
-/// | the state, or a struct in one of its fields | until `delete_state`, also if the older build assigns a whole new value |
-/// | a struct in a map, an `Option` or a variant | until a write lacks that key, value or variant, or an `event` method changes the struct |
-/// | an element of a sequence or a tuple | while the element is unchanged |
-/// | a struct within a flattened, untagged or internally tagged type | never |
-///
-/// If both builds have stored a renamed field, the value of the older build counts, unless it is empty or zero.
-///
-/// A removed field stays in the storage until you raise `version`.
-///
-/// ```standalone_crate
-/// use actinic::{entity::Stored, prelude::*};
-/// use serde::{Deserialize, Serialize};
-///
-/// #[remote(durable, version = 2, upcast = upcast, upcast_event = upcast_event)]
-/// #[derive(Serialize, Deserialize)]
-/// struct Wallet {
-///     cents: u64,
-/// }
-///
-/// #[remote]
-/// impl Wallet {
-///     fn new(_owner: u64) -> Self {
-///         Self { cents: 0 }
-///     }
-///
-///     #[remote(event)]
-///     fn add_cents(&mut self, cents: u64) {
-///         self.cents += cents;
-///     }
-/// }
-///
-/// fn upcast(snapshot: Stored<'_>) -> Result<Wallet, TaskError> {
-///     #[derive(Deserialize)]
-///     struct Version1 {
-///         euros: u64,
-///     }
-///     Ok(Wallet { cents: 100 * snapshot.decode::<Version1>()?.euros })
-/// }
-///
-/// /// Returns `false` to run the present method with the name of the event.
-/// fn upcast_event(wallet: &mut Wallet, event: Stored<'_>) -> Result<bool, TaskError> {
-///     if event.method() == "add_euros" {
-///         let (euros,): (u64,) = event.decode()?;
-///         wallet.add_cents(100 * euros);
-///     }
-///     Ok(event.method() == "add_euros")
-/// }
-/// ```
-#[derive(Clone, Copy, Debug)]
-pub struct Stored<'a> {
-    version: u32,
-    method: &'a str,
-    bytes: &'a [u8],
-}
-
-impl<'a> Stored<'a> {
-    /// The version of the class that has stored it.
-    #[must_use]
-    pub fn version(&self) -> u32 {
-        self.version
-    }
-
-    /// The name of the event's method. Empty for a snapshot.
-    #[must_use]
-    pub fn method(&self) -> &'a str {
-        self.method
-    }
-
-    /// Decodes the state of a snapshot, or the arguments of an event as a tuple.
-    ///
-    /// # Errors
-    /// `Codec` if the value does not fit `T`.
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, TaskError> {
-        from_stored(self.bytes)
-    }
 }
 
 /// The handle to the entity of class `A` with this key. For generated code.

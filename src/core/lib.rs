@@ -395,11 +395,12 @@ pub mod __private {
         util::map::Mapped,
     };
 
+    #[cfg(feature = "entities")]
+    pub use crate::entity::carried_codec::{LacksTrait, StateProbe};
     #[cfg(feature = "cluster")]
     pub use crate::actor::remote::registered_ids;
     #[cfg(feature = "entities")]
     pub use crate::entity::{
-        carried::{LacksTrait, StateProbe},
         class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity, UsedClass},
         entity_of,
     };

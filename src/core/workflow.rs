@@ -50,8 +50,8 @@ pub use crate::entity::retention::Retention;
 use crate::{
     entity::{
         fail_message, from_stored,
-        identity::hash,
-        request_key::{CallKey, HandleKey},
+        identity::{hash, CallKey},
+        request_key::HandleKey,
         stored, with_key, Effects,
     },
     Data, Entity, ObjectRef, TaskError, TaskErrorKind,

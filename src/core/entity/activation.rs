@@ -15,7 +15,7 @@ use std::{
     any::Any,
     sync::{
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
-        Arc,
+        Arc, Weak,
     },
 };
 
@@ -24,11 +24,15 @@ use actinic_actors::{
     error::{KnownCause, TaskError, TaskErrorKind},
     report::warn_once_for,
     runtime::{
-        actor::{cell::Companion, timer::CallTimers, ActorCell, AnyActor},
+        actor::{
+            cell::{ActorParts, Companion},
+            timer::CallTimers,
+            ActorCell, AnyActor, Extras,
+        },
         context::{self, ThreadState},
         engine::Engine,
         slot::Stored,
-        task::{Object, Task, TaskKind},
+        task::{Object, Task, TaskHead, TaskKind},
     },
     sorted::SortedMap,
 };
@@ -44,7 +48,8 @@ use super::{
     identity::CallId,
     refusal::{Link, NotStored, WriteChain, Written},
     rows::{self, Change, STATE},
-    tenure::{warn, Tenure, Transaction},
+    tenure::{Tenure, Transaction},
+    warning::warn,
     wire::Message,
 };
 use crate::{
@@ -196,7 +201,7 @@ impl Activation {
         let ends = earlier.iter().map(|activation| activation.gone.clone()).chain(erasure);
         let awaited = ends.map(|end| end as Arc<dyn Object>).collect();
         Arc::new_cyclic(|myself| {
-            let cell = class.create_cell(thread, myself.clone(), awaited);
+            let cell = Self::create_cell(class, thread, myself.clone(), awaited);
             Self {
                 class,
                 address,
@@ -211,6 +216,31 @@ impl Activation {
                 saved: Mutex::default(),
             }
         })
+    }
+
+    /// Creates the actor of an activation. It starts when the objects are ready.
+    fn create_cell(
+        entity: &EntityType,
+        thread: &ThreadState,
+        activation: Weak<Self>,
+        dependencies: Vec<Arc<dyn Object>>,
+    ) -> Arc<ActorCell> {
+        let class = entity.actor;
+        let (parent, task) = context::next_child(&thread.node);
+        let owner = activation.clone();
+        let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
+        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
+        let parts = ActorParts {
+            head: TaskHead::new(task, parent, &class.name, TaskKind::Creation(ActorId::of_creation(task)), edges, None),
+            options: entity.settings().options.clone(),
+            factory: Box::new(move || owner.upgrade().ok_or_else(ended)?.build()),
+            dependencies,
+            checkpoints: None,
+            state: (class.empty_state)(),
+            has_async_readers: (class.methods)().has_async_readers,
+            extras: Extras::of(&class.hooks, class.has_arbiter, Some(activation)),
+        };
+        ActorCell::new(&thread.node, parts)
     }
 
     /// The activation of which a method runs on this thread, with the id of the call.
@@ -479,7 +509,7 @@ impl Activation {
         let link = self.saved.lock().link(false);
         let mut transaction = Transaction { entity: Some(self.address.clone()), link, ..Transaction::default() };
         self.snapshot(state, &mut transaction.changes)?;
-        transaction.changes.extend(super::table::row_change(
+        transaction.changes.extend(super::table_rows::row_change(
             &self.host,
             &tenure,
             self.class,

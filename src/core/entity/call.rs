@@ -13,11 +13,12 @@ use actinic_actors::{
 
 use super::{
     activation::Activation,
-    address::EntityRef,
+    client::Client,
     hosted_call,
     identity::CallId,
     offline, own_timer,
-    remote_call::{self, Origin},
+    reference::EntityRef,
+    remote_call::{self, Origin, Target},
     system::{self, Access},
 };
 use crate::actor::{
@@ -84,7 +85,7 @@ impl EntityRef {
             return Ok(());
         }
         match system::access(&thread.node)? {
-            Access::Routed(client) => remote_call::call(thread, client, self, draft),
+            Access::Routed(client) => self.call_host(thread, client, draft),
             Access::Embedded(host) => {
                 match (!self.class.is_durable()).then(|| host.find_actor(&self.address)).flatten() {
                     Some(actor) if call_if_open(thread, &actor, draft) => self.actor.set(actor),
@@ -95,6 +96,14 @@ impl EntityRef {
             }
         }
         Ok(())
+    }
+
+    fn call_host(&self, thread: &ThreadState, client: &Arc<Client>, draft: &mut dyn Draft) {
+        let origin = (!client.calls_from_outside(&thread.node)).then(|| Origin::current(thread, &self.address));
+        let new_target = || Target::new(client.clone(), self.address.clone(), self.class.is_durable(), self.call_key());
+        let kept = self.target.get_or_init(new_target);
+        let target = if Arc::ptr_eq(&kept.client, client) { kept.clone() } else { new_target() };
+        remote_call::submit(thread, target, origin.unwrap_or_default(), draft);
     }
 
     fn call_activation(&self, thread: &ThreadState, activation: &Arc<Activation>, draft: &mut dyn Draft) {

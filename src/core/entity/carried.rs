@@ -6,24 +6,25 @@
 //!
 //! Invariant: a state continues once at most. Only the next epoch reads the rows, and a host that uses a written state deletes them.
 
-use std::{any::Any, marker::PhantomData, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use actinic_actors::{
     report,
-    runtime::actor::OWN_STATE,
     sorted::{SortedMap, SortedSet},
 };
 use actinic_gcs::ActorId;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::{de::DeserializeOwned, Deserialize, Serialize};
+use serde::{Deserialize, Serialize};
 
 use super::{
     address::Address,
     host::Host,
+    pace::now_ms,
     rows::{self, Change, CARRIED},
-    tenure::{now_ms, warn, Tenure, Transaction},
-    wire::{from_stored, stored_record, to_stored},
+    tenure::{Tenure, Transaction},
+    warning::warn,
+    wire::{from_stored, stored_record},
 };
 use crate::{
     storage::{each_row_from, Page, StorageError},
@@ -31,55 +32,6 @@ use crate::{
 };
 
 const ROW_BYTES_MAX: usize = 256 << 10;
-
-/// Encodes and decodes the states of a class.
-#[derive(Clone, Copy)]
-pub struct CarriedCodec {
-    save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
-    pub(super) load: fn(&[u8]) -> Loaded,
-}
-
-type Loaded = Result<Box<dyn Any>, TaskError>;
-
-impl CarriedCodec {
-    pub(super) const fn of<A: Serialize + DeserializeOwned + 'static>() -> Self {
-        Self {
-            save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
-            load: |bytes| Ok(Box::new(from_stored::<A>(bytes)?)),
-        }
-    }
-
-    /// Runs user code.
-    pub(super) fn encode(self, state: &dyn Any) -> Result<Bytes, TaskError> {
-        let mut bytes = Vec::new();
-        (self.save)(state, &mut bytes)?;
-        Ok(bytes.into())
-    }
-}
-
-/// Detects the traits of a state at compile time: an inherent constant hides that of [`LacksTrait`].
-pub struct StateProbe<A>(PhantomData<A>);
-
-impl<A: Serialize + DeserializeOwned + 'static> StateProbe<A> {
-    /// Set if the state supports serde.
-    pub const CODEC: Option<CarriedCodec> = Some(CarriedCodec::of::<A>());
-}
-
-#[allow(drop_bounds)]
-impl<A: Drop> StateProbe<A> {
-    /// Whether the type itself implements `Drop`.
-    pub const HAS_DROP: bool = true;
-}
-
-/// The results of a [`StateProbe`] for missing traits.
-pub trait LacksTrait {
-    /// Set if the state supports serde.
-    const CODEC: Option<CarriedCodec> = None;
-    /// Whether the type itself implements `Drop`.
-    const HAS_DROP: bool = false;
-}
-
-impl<A> LacksTrait for StateProbe<A> {}
 
 #[derive(Clone, Serialize, Deserialize)]
 struct CarriedState {

@@ -2,7 +2,9 @@
 
 use std::{
     cell::Cell,
+    hash::{BuildHasher, RandomState},
     ops::Range,
+    sync::LazyLock,
     time::{Duration, SystemTime},
 };
 
@@ -74,13 +76,7 @@ pub(crate) fn bits() -> u128 {
         SCRIPT.set(Some(script));
         return bits;
     }
-    let half = || {
-        pace::simulator().map_or_else(
-            || getrandom::u64().expect("the operating system gives no random numbers"),
-            |simulator| simulator.random_bits(),
-        )
-    };
-    u128::from(half()) << 64 | u128::from(half())
+    pace::random_bits()
 }
 
 /// The current time: that of the system, or the virtual one of a simulation. Reminders follow this clock.
@@ -112,4 +108,18 @@ pub fn new_id() -> String {
     // Version and variant, as in RFC 9562, section 5.4.
     let digits = format!("{:032x}", bits() & !(0xf << 76 | 3 << 62) | 4 << 76 | 2 << 62);
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
+}
+
+/// Within a method of a durable entity: 32 hexadecimal digits that name this call. Give them to an outside service as the
+/// idempotency key. `None` anywhere else, also in the replay of an event.
+///
+/// Each attempt of a message has the same id, also after a crash. So has each call with one [key](crate::Entity::idempotent).
+#[must_use]
+pub fn call_id() -> Option<String> {
+    static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));
+    let (activation, call) = Activation::current()?;
+    let (id, engine) = (activation.with_effects(call, |effects| effects.id)?, activation.host.engine()?);
+    let local = || hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]);
+    let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]));
+    Some(format!("{id:032x}"))
 }

@@ -2,40 +2,35 @@
 
 use std::{
     any::{Any, TypeId},
-    sync::{Arc, LazyLock, OnceLock, Weak},
+    sync::{LazyLock, OnceLock},
     time::Duration,
 };
 
 use actinic_actors::{
     data::codec::unknown_fields::UnknownFields,
+    entities::core::schema::{ClassSchema, MethodSchema},
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
     panics,
     runtime::{
         actor::{
-            cell::{replaying, ActorParts, StateRef},
-            ActorCell, Extras, OWN_STATE,
+            cell::{replaying, StateRef},
+            OWN_STATE,
         },
-        context::{self, ThreadState},
-        task::{Object, TaskHead, TaskKind},
+        context,
     },
     sorted::SortedMap,
     supervision::Backoff,
 };
-use actinic_gcs::ActorId;
 use serde::{de::DeserializeOwned, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    activation::Activation,
     address::Address,
-    carried::CarriedCodec,
+    carried_codec::CarriedCodec,
+    field_names::fields_of,
     key_text,
     ledger::Lane,
-    schema::{
-        core::{ClassSchema, MethodSchema},
-        fields_of,
-    },
     table::{ClassTable, Table},
     upcast::Upcast,
     wire::{stored_record, to_stored, Input},
@@ -238,7 +233,7 @@ pub struct EntityType {
     module: &'static str,
     pub(super) has_started_hook: bool,
     pub(super) has_stopping_hook: bool,
-    actor: &'static ClassEntry,
+    pub(super) actor: &'static ClassEntry,
     settings_of: fn() -> EntitySettings,
     settings: OnceLock<EntitySettings>,
     /// Decodes the parameters of the constructor.
@@ -417,31 +412,6 @@ impl EntityType {
         // The parameters are a tuple of one value, which MessagePack encodes as an array.
         const ARRAY_OF_ONE: u8 = 0x91;
         (self.load_params)(&[&[ARRAY_OF_ONE], key].concat())
-    }
-
-    /// Creates the actor of an activation. It starts when the objects are ready.
-    pub(super) fn create_cell(
-        &self,
-        thread: &ThreadState,
-        activation: Weak<Activation>,
-        dependencies: Vec<Arc<dyn Object>>,
-    ) -> Arc<ActorCell> {
-        let class = self.actor;
-        let (parent, task) = context::next_child(&thread.node);
-        let owner = activation.clone();
-        let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
-        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
-        let parts = ActorParts {
-            head: TaskHead::new(task, parent, &class.name, TaskKind::Creation(ActorId::of_creation(task)), edges, None),
-            options: self.settings().options.clone(),
-            factory: Box::new(move || owner.upgrade().ok_or_else(ended)?.build()),
-            dependencies,
-            checkpoints: None,
-            state: (class.empty_state)(),
-            has_async_readers: (class.methods)().has_async_readers,
-            extras: Extras::of(&class.hooks, class.has_arbiter, Some(activation)),
-        };
-        ActorCell::new(&thread.node, parts)
     }
 
     /// Splits a stored value into its version and the rest.

@@ -31,6 +31,8 @@ use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
 
 use super::{
+    address::Address,
+    host::Peers,
     host_actor::EntityHostHandle,
     ledger::{Floor, Receipt},
     member::{Request, RequestId},
@@ -39,6 +41,7 @@ use super::{
     replica::{exchange::Packet, Replica},
     router::Router,
     rows::PARTITIONS,
+    system::EntitySystem,
     wire::{Delivery, Message, Outcome},
 };
 use crate::{
@@ -440,4 +443,19 @@ fn is_refusal(error: &TaskError) -> bool {
 
 fn abandon(Abandoned { call, may_have_run }: Abandoned<Outbound>) {
     call.1.end(if may_have_run { Outcome::Lost } else { Outcome::Rejected });
+}
+
+impl Peers for Client {
+    fn forward(self: Arc<Self>, message: Message, delivery: Arc<Delivery>) {
+        self.submit(message, delivery, true);
+    }
+
+    fn is_cluster(&self) -> bool {
+        self.replica.is_none()
+    }
+
+    fn is_parking(&self, entity: &Address) -> bool {
+        let member = self.node.upgrade().and_then(|node| EntitySystem::of(&node).member.lock().upgrade());
+        member.is_some_and(|member| member.is_parking(entity))
+    }
 }

@@ -22,8 +22,8 @@ use super::{
     activation::Activation,
     host::{Host, Partition},
     ledger::UnixMs,
-    pace,
-    tenure::{now_ms, warn},
+    pace::{self, now_ms},
+    warning::warn,
 };
 
 /// The longest sleep. It bounds the effect of a step of the system's clock.

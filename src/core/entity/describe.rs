@@ -2,9 +2,9 @@
 
 use super::{
     address::Address,
+    json::json_of,
     ledger::reminders::split_row,
     rows::{self, OUTBOX, REMINDER, STATE},
-    store::json_of,
     wire::{from_stored, Action, Input, Message},
 };
 

@@ -23,7 +23,7 @@ use actinic_actors::{
     },
 };
 use actinic_gcs::{ActorId, FunctionId};
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 
 use super::{
     activation::Activation,
@@ -38,7 +38,6 @@ use crate::{
         method::MethodEntry,
     },
     entity::system::EntitySystem,
-    object_ref::opaque::Opaque,
 };
 
 /// The function of all direct calls. The header names class and method, since the host may run another version of the program.
@@ -56,16 +55,6 @@ pub(super) fn rejection() -> TaskError {
 
 pub(super) fn is_rejection(error: &TaskError) -> bool {
     matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
-}
-
-/// The arguments for a request. That needs an encoded value, also if there are no parameters.
-pub(super) fn opaque_args(mut args: Parts) -> Opaque {
-    /// `()` in MessagePack.
-    const NIL: &[u8] = &[0xc0];
-    if args.meta.is_empty() {
-        args.meta = Bytes::from_static(NIL);
-    }
-    Opaque(args)
 }
 
 /// The start of the payload of a direct call: the generation, the origin, two lengths, the method's name, and the address. The encoded parameters

@@ -32,7 +32,7 @@ use super::{
     identity::CallId,
     refusal::{Link, WriteChain, Written},
     rows::{self, Change, LOG, PARTITIONS, REMINDER, STATE},
-    system, table,
+    table_rows::row_change,
     tenure::{Tenure, Transaction},
     wire::{Action, Answer, Delivery, Input, Message, Outcome, Urgency},
 };
@@ -52,9 +52,11 @@ pub(super) const NAME: &str = "erase";
 type Dropped = Vec<(u16, u64)>;
 /// It must not block, and must not run user code.
 type OnEnd = Box<dyn FnOnce(Result<(), TaskError>) + Send>;
+/// Passes a message to the host of its entity.
+pub(super) type SendRequest = Arc<dyn Fn(Message, Arc<Delivery>) + Send + Sync>;
 
 fn request(
-    node: &Arc<Engine>,
+    send: &SendRequest,
     to: Address,
     method: &str,
     input: Opaque,
@@ -62,7 +64,7 @@ fn request(
 ) {
     let message = Message { action: Action::live(&to, method, input, None, None), to: to.clone() };
     let on_outcome = move |outcome: Outcome| on_answer(outcome.into_answer(&to, NAME));
-    system::send(node, message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
+    send(message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
 }
 
 /// The first step, at the caller.
@@ -88,7 +90,7 @@ impl Purges {
 }
 
 /// Begins an erasure, in any process of the service.
-pub(super) fn begin(node: &Arc<Engine>, entity: &Address, on_end: OnEnd) {
+pub(super) fn begin(node: &Arc<Engine>, send: &SendRequest, entity: &Address, on_end: OnEnd) {
     let purges = Arc::new(Mutex::new(Purges { left: PARTITIONS, dropped: Ok(Vec::new()), on_end: Some(on_end) }));
     for partition in 0..PARTITIONS {
         let to = Address::within(partition).expect("invariant: each partition has such an address");
@@ -96,12 +98,13 @@ pub(super) fn begin(node: &Arc<Engine>, entity: &Address, on_end: OnEnd) {
         let purges = purges.clone();
         let engine = node.clone();
         let entity = entity.clone();
-        request(node, to, PURGE, input, move |answer| {
+        let send_next = send.clone();
+        request(send, to, PURGE, input, move |answer| {
             let last = purges.lock().on_answer(partition, answer);
             match last {
                 Some((Ok(dropped), on_end)) => engine.call_back("an erasure", move |node| {
                     let input = Opaque::of(&dropped).expect("invariant: numbers are plain data");
-                    request(node, entity, ERASE, input, |answer| on_end(answer.map(drop)));
+                    request(&send_next, entity, ERASE, input, |answer| on_end(answer.map(drop)));
                     flush(node);
                 }),
                 Some((Err(error), on_end)) => on_end(Err(error)),
@@ -220,7 +223,7 @@ impl Target {
     fn delete_row(&self) -> Result<(), TaskError> {
         let Self { host, tenure, entity, .. } = self;
         let Some(class) = class::named(entity.class_name()) else { return Ok(()) };
-        let Some(change) = table::row_change(host, tenure, class, entity, None)? else { return Ok(()) };
+        let Some(change) = row_change(host, tenure, class, entity, None)? else { return Ok(()) };
         let chain = Arc::<WriteChain>::default();
         let link = Some(Link { chain: chain.clone(), needs_row: true });
         let ticket = tenure.commit(host, Transaction { changes: vec![change], link, ..Transaction::default() })?;

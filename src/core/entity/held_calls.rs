@@ -28,12 +28,11 @@ use parking_lot::Mutex;
 
 use super::{
     address::Address,
-    direct::opaque_args,
     hosted_call::ANSWER_BYTES_MAX,
+    identity::CallKey,
     remote_call::{encode_args, Origin},
-    request_key::CallKey,
     system,
-    wire::{stored_record, Action, Answer, Delivery, Message, Outcome, Urgency, STORE_FAILURE},
+    wire::{opaque_args, stored_record, Action, Answer, Delivery, Message, Outcome, Urgency, STORE_FAILURE},
 };
 use crate::{
     actor::call::{

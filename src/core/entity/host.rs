@@ -42,24 +42,23 @@ use super::{
     address::Address,
     carried::Carried,
     class::{self, EntityType},
-    client::Client,
     clock::{Clock, Ticks, Watched},
     erasure,
-    identity::CallId,
+    identity::{CallId, CallKey},
     journal::{Journal, Writer},
     ledger::{Failure, Receipt, Seen},
     orders::Orders,
-    pace,
+    pace::{self, now_ms},
     refusal::{NotStored, Written},
-    request_key::CallKey,
     retention::Sweeper,
-    rows,
-    rows::PARTITIONS,
+    rows::{self, PARTITIONS},
     schema,
     slowness::Slowness,
-    table,
-    tenure::{now_ms, warn, Tenure, Transaction, EARLY},
+    store, table,
+    table_rows::TableStatus,
+    tenure::{Tenure, Transaction, EARLY},
     trial::Trials,
+    warning::warn,
     wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
 };
 use crate::{
@@ -149,6 +148,16 @@ struct Store {
     failure: Option<(Instant, StorageError)>,
 }
 
+/// What a host among other hosts needs from the layer of routes.
+pub(super) trait Peers: Send + Sync {
+    /// Sends a message to the owner of its partition, and repeats it if that host is lost.
+    fn forward(self: Arc<Self>, message: Message, delivery: Arc<Delivery>);
+    /// False among replicas.
+    fn is_cluster(&self) -> bool;
+    /// Whether a move waits for the calls of this entity.
+    fn is_parking(&self, entity: &Address) -> bool;
+}
+
 /// The time until which a member may run code of its entities.
 #[derive(Default)]
 pub(super) struct Lease {
@@ -185,9 +194,9 @@ pub(crate) struct Host {
     pub(super) sweeper: Arc<Bell>,
     pub(super) trials: Trials,
     pub(super) slowness: Slowness,
-    pub(super) tables: table::TableStatus,
+    pub(super) tables: TableStatus,
     /// Among other hosts: the way to all, and the lease.
-    pub(super) routed: Option<(Arc<Client>, Lease)>,
+    pub(super) routed: Option<(Arc<dyn Peers>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
     /// Whether an older build still owns partitions, so a message that does not fit its receiver may soon do so.
     pub(super) is_upgrading: AtomicBool,
@@ -225,14 +234,13 @@ impl Dependent for Passivation {
 }
 
 impl Host {
-    /// Starts a host. With a `client`, it owns no partition and has no lease.
+    /// Starts a host. With `peers`, it owns no partition and has no lease.
     pub(super) fn start(
         node: &Arc<Engine>,
         url: StorageUrl,
-        client: Option<Arc<Client>>,
+        peers: Option<Arc<dyn Peers>>,
     ) -> Result<Arc<Self>, TaskError> {
-        client.iter().for_each(|client| client.has_host.store(true, Ordering::Release));
-        let partition = |_| Partition { is_owned: AtomicBool::new(client.is_none()), ..Partition::default() };
+        let partition = |_| Partition { is_owned: AtomicBool::new(peers.is_none()), ..Partition::default() };
         let host = Arc::new(Self {
             node: Arc::downgrade(node),
             partitions: (0..PARTITIONS).map(partition).collect(),
@@ -245,7 +253,7 @@ impl Host {
             trials: Trials::default(),
             slowness: Slowness::default(),
             tables: Default::default(),
-            routed: client.map(|client| (client, Lease::default())),
+            routed: peers.map(|peers| (peers, Lease::default())),
             passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
             directory: Mutex::default(),
@@ -273,7 +281,12 @@ impl Host {
     }
 
     pub(super) fn is_on_cluster(&self) -> bool {
-        self.routed.as_ref().is_some_and(|(client, _)| client.replica.is_none())
+        self.routed.as_ref().is_some_and(|(peers, _)| peers.is_cluster())
+    }
+
+    /// Whether a move waits for the calls of this entity.
+    pub(super) fn is_parking(&self, entity: &Address) -> bool {
+        self.routed.as_ref().is_some_and(|(peers, _)| peers.is_parking(entity))
     }
 
     #[inline]
@@ -404,8 +417,13 @@ impl Host {
     /// Sends a message of an outbox to the owner of its partition.
     pub(super) fn send(self: &Arc<Self>, message: Message, receipt: Receipt, is_suspect: bool, on_outcome: OnOutcome) {
         let delivery = Delivery::of_call(Some(receipt), Urgency { is_suspect, ..Urgency::default() }, on_outcome);
+        self.submit(message, delivery);
+    }
+
+    /// Passes a message to the owner of its partition, which may be this host.
+    pub(super) fn submit(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
         match &self.routed {
-            Some((client, _)) => drop(client.submit(message, delivery, true)),
+            Some((peers, _)) => peers.clone().forward(message, delivery),
             None => self.accept(message, delivery),
         }
     }
@@ -672,7 +690,7 @@ impl Host {
             .collect();
         let mut pages = storage.scan_many(&scans)?;
         if has_tables {
-            table::fill(storage, url, &claims, pages.split_off(scans.len() - missing.len()))?;
+            store::fill(storage, url, &claims, pages.split_off(scans.len() - missing.len()))?;
         }
         let mut carried = pages.split_off(2 * missing.len()).into_iter();
         let answers = pages.split_off(missing.len());

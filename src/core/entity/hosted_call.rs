@@ -8,6 +8,7 @@ use std::{
 use actinic_actors::{
     error::{sentence, KnownCause, TaskError},
     panics,
+    protocol::RunTask,
     runtime::{
         actor::{cell::StateRef, ActorCell, AnyActor, AnyState, Ran},
         context::ThreadState,
@@ -22,10 +23,9 @@ use parking_lot::Mutex;
 
 use super::{
     activation::{Activation, Attempt, Skipped},
-    direct::{opaque_args, ReceivedCall},
     identity::CallId,
     refusal::NotStored,
-    wire::{from_stored, stored_record, Answer, Delivery, Input, Outcome},
+    wire::{from_stored, opaque_args, stored_record, Answer, Delivery, Input, Outcome},
     Stored,
 };
 use crate::{
@@ -101,11 +101,12 @@ pub(super) fn deliver_direct(
     method: &'static MethodEntry,
     thread: &ThreadState,
     activation: &Arc<Activation>,
-    direct: &ReceivedCall<'_>,
+    run: &RunTask,
+    args: EncodedArg,
 ) -> ReceivedTask {
-    let route = route(activation, None, Source::Direct(Mutex::new(Some(direct.args()))));
-    let call = submit::receive(method, direct.run, activation.cell.id(), route);
-    call.cell().on_imported(direct.run);
+    let route = route(activation, None, Source::Direct(Mutex::new(Some(args))));
+    let call = submit::receive(method, run, activation.cell.id(), route);
+    call.cell().on_imported(run);
     let received = ReceivedTask { objects: call.clone().objects(), task: call.clone() };
     thread.node.register(&received.task, thread);
     activation.cell.offer(call, true, None);

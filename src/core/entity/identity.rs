@@ -2,41 +2,66 @@
 //!
 //! The answers to the calls of a step also have a [lasting](super::step_answers) row.
 
-use std::{
-    hash::{BuildHasher, RandomState},
-    sync::LazyLock,
-};
+use std::ops::Range;
 
 use actinic_actors::entities::core::answers::{self, DAY_MS, LAST_DAY};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, Xxh3};
 
 use super::{
-    activation::Activation,
     address::Address,
+    json::json,
     ledger::{Receipt, UnixMs},
-    request_key::{CallKey, KeyRules},
-    rows,
-    rows::Change,
-    store::json,
-    tenure::Tenure,
+    rows::{self, Change},
     wire::Input,
 };
-use crate::{
-    actor::method::MethodEntry,
-    storage::{Row, Scan, StorageError},
-    task::task_cell::AnyValue,
-};
+use crate::{actor::method::MethodEntry, storage::Row, task::task_cell::AnyValue};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// Stands for the hash of the arguments before a [stored failure](super::held_calls), which answers any arguments.
 const FAILURE: [u8; 8] = [0xff; 8];
 
+/// The idempotency key of one call.
+#[derive(Clone, Copy)]
+pub(crate) struct CallKey {
+    pub(crate) hash: u128,
+    /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
+    /// With it, the answer of a read is stored, too.
+    pub(crate) request: Option<u64>,
+    /// For the retry of a call with a stored failure: the key of the first try. The retry keeps its `call_id`.
+    pub(crate) first: Option<u128>,
+    pub(crate) rules: KeyRules,
+}
+
+/// How an entity treats a key.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeyRules {
+    /// See [`step_answers`](super::step_answers).
+    pub(crate) is_lasting: bool,
+    /// Whether the `call_id` depends on the arguments, so that a retry with others has its own.
+    pub(crate) names_arguments: bool,
+}
+
+impl KeyRules {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "Serde passes a reference")]
+    pub(super) fn are_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl CallKey {
+    pub(crate) fn new(hash: u128, request: Option<u64>) -> Self {
+        Self { hash, request, first: None, rules: KeyRules::default() }
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct CallId {
     pub(super) hash: u128,
-    /// What [`call_id`] is derived from.
-    shown: u128,
+    /// What [`call_id`](crate::entity::call_id) is derived from.
+    pub(super) shown: u128,
     /// Whether its caller has given a key, so that its answer is stored.
     pub(super) is_idempotent: bool,
     /// A hash of the arguments of an idempotent call. It precedes the stored answer.
@@ -191,15 +216,10 @@ impl CallId {
         Some([Change::Put(answer, FAILURE.to_vec()), Change::delete(mark)])
     }
 
-    /// The rows of the answer, if it has not expired.
-    pub(super) fn read_answer(self, tenure: &Tenure) -> Result<Option<Vec<Row>>, StorageError> {
-        let days = tenure.answer_days().into_iter().chain(self.lasting_day());
-        let keys = days.map(|day| rows::starting_with(&answers::key(day, self.hash)));
-        let scans: Vec<_> = keys.map(|keys| Scan { partition: tenure.partition, keys, limit: 2 }).collect();
-        if scans.is_empty() {
-            return Ok(None);
-        }
-        Ok(tenure.storage()?.scan_many(&scans)?.into_iter().map(|page| page.rows).find(|rows| !rows.is_empty()))
+    /// The keys under which its answer can be: those of these days, and the lasting ones.
+    pub(super) fn answer_keys(self, days: Vec<u64>) -> impl Iterator<Item = Range<Vec<u8>>> {
+        let days = days.into_iter().chain(self.lasting_day());
+        days.map(move |day| rows::starting_with(&answers::key(day, self.hash)))
     }
 
     /// Stores an answer. It is erased with each of its `owners`.
@@ -217,18 +237,4 @@ impl CallId {
         }
         changes
     }
-}
-
-/// Within a method of a durable entity: 32 hexadecimal digits that name this call. Give them to an outside service as the
-/// idempotency key. `None` anywhere else, also in the replay of an event.
-///
-/// Each attempt of a message has the same id, also after a crash. So has each call with one [key](super::Entity::idempotent).
-#[must_use]
-pub fn call_id() -> Option<String> {
-    static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));
-    let (activation, call) = Activation::current()?;
-    let (id, engine) = (activation.with_effects(call, |effects| effects.id)?, activation.host.engine()?);
-    let local = || hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]);
-    let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.shown.to_be_bytes()]));
-    Some(format!("{id:032x}"))
 }

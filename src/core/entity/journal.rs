@@ -30,7 +30,8 @@ use super::{
     pace,
     refusal::{Link, WriteChain},
     rows::{self, Change},
-    tenure::{warn, Tenure},
+    tenure::Tenure,
+    warning::warn,
 };
 use crate::storage::{
     tables::{row_of, Refusal, RefusalCause},

@@ -32,7 +32,7 @@ use super::{
     directory::{self, NAMESPACE},
     host_actor::{EntityHost, EntityHostHandle},
     pace,
-    tenure::warn,
+    warning::warn,
 };
 use crate::{
     entity::system::EntitySystem,

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use serde::{de::DeserializeOwned, Serialize};
 use serde_json::Value;
 
-use super::{store::readable_json, wire::from_stored};
+use super::{json::readable_json, wire::from_stored};
 
 /// Runs user code.
 pub(super) fn of_type<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Option<String> {

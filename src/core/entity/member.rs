@@ -36,7 +36,7 @@ use super::{
     address::Address,
     class,
     client::Client,
-    direct::{opaque_args, rejection, DirectHeader, LatestTarget, ReceivedCall},
+    direct::{rejection, DirectHeader, LatestTarget, ReceivedCall},
     directory::Roster,
     host::{Host, Partition},
     hosted_call::deliver_direct,
@@ -44,8 +44,8 @@ use super::{
     mover::Mover,
     pace,
     rows::PARTITIONS,
-    tenure::warn,
-    wire::{Action, Delivery, Input, Message, Outcome, Urgency},
+    warning::warn,
+    wire::{opaque_args, Action, Delivery, Input, Message, Outcome, Urgency},
 };
 use crate::{entity::system::EntitySystem, storage::StorageUrl};
 
@@ -110,6 +110,7 @@ impl Member {
         (entry, roster): (&core::Member, Roster),
         peers: usize,
     ) -> Result<Arc<Self>, TaskError> {
+        client.has_host.store(true, Ordering::Release);
         let member = Arc::new(Self {
             actor: entry.actor,
             host: Host::start(node, url, Some(client.clone()))?,
@@ -287,7 +288,7 @@ impl Member {
         let is_served = gate.parked.is_none() && self.serves(gate, header.generation);
         let live = is_served.then(|| gate.latest.find(&self.host.partitions[usize::from(partition)], header)).flatten();
         if let Some((live, method, _entered)) = live.and_then(|(live, method)| Some((live, method, live.enter()?))) {
-            return Ok(deliver_direct(method, thread, live, call));
+            return Ok(deliver_direct(method, thread, live, call.run, call.args()));
         }
         self.activate_or_park(thread, gate, call)
     }
@@ -315,7 +316,7 @@ impl Member {
         if !self.serves(gate, generation) {
             return Err(rejection());
         }
-        let deliver = |activation: &_| deliver_direct(method, thread, activation, call);
+        let deliver = |activation: &_| deliver_direct(method, thread, activation, call.run, call.args());
         self.host.with_activation(thread, class, &to, None, deliver).map_err(|_| rejection())
     }
 

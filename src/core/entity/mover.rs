@@ -17,7 +17,7 @@ use actinic_actors::{
 };
 use actinic_gcs::JobId;
 
-use super::{address::Address, directory::Roster, member::Member, pace, tenure::warn};
+use super::{address::Address, directory::Roster, member::Member, pace, warning::warn};
 
 /// The longest pause after the first failed change of the directory, on a fast storage.
 const RETRY_MAX: Duration = Duration::from_millis(50);

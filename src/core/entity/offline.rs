@@ -2,19 +2,12 @@
 //!
 //! Invariant: its code sends no call and no message to an entity meanwhile.
 
-use std::{
-    any::{Any, TypeId},
-    cell::RefCell,
-    sync::Arc,
-};
+use std::{any::Any, cell::RefCell};
 
 use actinic_actors::panics;
 
-use super::{
-    address::{Address, EntityRef},
-    class::{self, EntityType},
-};
-use crate::{actor::entity_port::SharedEntity, TaskError, TaskErrorKind};
+use super::{address::Address, class::EntityType};
+use crate::{TaskError, TaskErrorKind};
 
 thread_local! {
     static ENTITY: RefCell<Option<Address>> = const { RefCell::new(None) };
@@ -37,11 +30,9 @@ pub(super) fn refusal() -> TaskError {
     TaskErrorKind::NoRuntime { hint: "a scan of stored states makes no calls".to_owned() }.into()
 }
 
-/// The result of `current()` within a replayed event.
-pub(super) fn entity(class: TypeId) -> Option<SharedEntity> {
-    let address = ENTITY.try_with(|entity| entity.borrow().clone()).ok()??;
-    let class = class::of_type(class).filter(|class| class.name == address.class_name())?;
-    Some(Arc::new(EntityRef::new(class, address)))
+/// The entity of which the state is being built on this thread.
+pub(super) fn entity() -> Option<Address> {
+    ENTITY.try_with(|entity| entity.borrow().clone()).ok()?
 }
 
 impl EntityRows {

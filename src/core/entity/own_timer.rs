@@ -14,7 +14,6 @@ use actinic_actors::runtime::{
 use actinic_gcs::TaskId;
 
 use super::{activation::Activation, address::Address};
-use crate::entity::system::EntitySystem;
 
 /// The id under which the callback runs, its activation and its entity.
 type BoundTimer = (TaskId, Weak<Activation>, Address);
@@ -31,8 +30,7 @@ pub(super) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
         let begin = |thread: &ThreadState| {
             let Some(own) = activation.upgrade().filter(|own| !own.is_closed()) else { return false };
             LATEST.set(Some((context::current_id(&thread.node), activation.clone(), own.address.clone())));
-            let member = EntitySystem::of(&thread.node).member.lock().upgrade();
-            !member.is_some_and(|member| member.is_parking(&own.address))
+            !own.host.is_parking(&own.address)
         };
         !context::with_thread(begin).unwrap_or(false) || tick()
     })

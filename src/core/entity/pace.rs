@@ -6,18 +6,29 @@ use std::{
 };
 
 use actinic_actors::{
-    entities::component::{Bell, Component},
+    entities::{
+        component::{Bell, Component, Components},
+        core::ledger::UnixMs,
+    },
     error::{TaskError, TaskErrorKind},
     runtime::{blocking, engine::Engine, shutdown},
     sorted::OrderBy,
 };
 use rustix::time::{clock_gettime, ClockId};
 
-use crate::entity::system::EntitySystem;
+use crate::runtime::services::Services;
 pub(crate) use crate::runtime::simulator::simulator;
 
 pub(crate) fn wall() -> SystemTime {
     simulator().map_or_else(SystemTime::now, |simulator| simulator.wall())
+}
+
+pub(crate) fn unix_ms(time: SystemTime) -> UnixMs {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+pub(crate) fn now_ms() -> UnixMs {
+    unix_ms(wall())
 }
 
 /// Tokio's clock, which a simulation advances.
@@ -42,6 +53,15 @@ pub(crate) fn lease_time() -> Duration {
 pub(super) fn jitter(seed: u128, most: Duration) -> Duration {
     let hash = xxhash_rust::xxh3::xxh3_64_with_seed(&seed.to_be_bytes(), lease_time().as_nanos() as u64);
     Duration::from_millis(1 + hash % most.as_millis() as u64)
+}
+
+/// Random bits from the operating system, or from the seed of a simulation.
+pub(super) fn random_bits() -> u128 {
+    let half = || match simulator() {
+        Some(simulator) => simulator.random_bits(),
+        None => getrandom::u64().expect("the operating system gives no random numbers"),
+    };
+    u128::from(half()) << 64 | u128::from(half())
 }
 
 /// Blocks until `holds`. Outside of a simulation, `wait` does that.
@@ -72,11 +92,13 @@ pub(super) fn pause(time: Duration) -> bool {
 pub(super) fn start(node: &Arc<Engine>, name: &str, bell: &Arc<Bell>, part: impl Component) -> Result<(), TaskError> {
     match simulator() {
         Some(simulator) => simulator.start(node, bell.clone(), Box::new(part)),
-        None => {
-            EntitySystem::of(node).components()?.add(node, name, bell.clone(), Box::new(part)).map_err(no_thread)?
-        }
+        None => components(node)?.add(node, name, bell.clone(), Box::new(part)).map_err(no_thread)?,
     }
     Ok(())
+}
+
+pub(super) fn components(node: &Arc<Engine>) -> Result<&Components, TaskError> {
+    Services::of(node).components.get_or_init(Components::start).as_ref().map_err(no_thread)
 }
 
 pub(super) fn no_thread(error: impl std::fmt::Display) -> TaskError {

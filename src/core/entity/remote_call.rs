@@ -29,12 +29,12 @@ use parking_lot::Mutex;
 
 use super::{
     activation::Activation,
-    address::{Address, EntityRef},
+    address::Address,
     client::{Client, QueueKey},
-    direct::{is_rejection, opaque_args, rejection, DirectArgs, DirectHeader},
-    request_key::CallKey,
+    direct::{is_rejection, rejection, DirectArgs, DirectHeader},
+    identity::CallKey,
     system,
-    wire::{Delivery, Message, Outcome, Urgency},
+    wire::{opaque_args, Delivery, Message, Outcome, Urgency},
 };
 use crate::actor::call::{
     cell::{AnyCall, Draft},
@@ -88,18 +88,8 @@ pub(super) struct Target {
 }
 
 impl Target {
-    fn of(entity: &EntityRef, client: &Arc<Client>) -> Arc<Self> {
-        let new = || {
-            let (client, address, is_durable) = (client.clone(), entity.address.clone(), entity.class.is_durable());
-            let key = entity.call_key();
-            Arc::new(Self { client, partition: address.partition(), id: address.id(), address, is_durable, key })
-        };
-        let kept = entity.target.get_or_init(new);
-        if Arc::ptr_eq(&kept.client, client) {
-            kept.clone()
-        } else {
-            new()
-        }
+    pub(super) fn new(client: Arc<Client>, address: Address, is_durable: bool, key: Option<CallKey>) -> Arc<Self> {
+        Arc::new(Self { client, partition: address.partition(), id: address.id(), address, is_durable, key })
     }
 }
 
@@ -182,11 +172,6 @@ impl Origin {
         let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
         Self { partition, own_actor: own.filter(|own| own.address == *to).map(|own| own.cell.id()) }
     }
-}
-
-pub(super) fn call(thread: &ThreadState, client: &Arc<Client>, entity: &EntityRef, draft: &mut dyn Draft) {
-    let origin = (!client.calls_from_outside(&thread.node)).then(|| Origin::current(thread, &entity.address));
-    submit(thread, Target::of(entity, client), origin.unwrap_or_default(), draft);
 }
 
 pub(super) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draft: &mut dyn Draft) {

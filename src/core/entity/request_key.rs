@@ -25,13 +25,13 @@ use actinic_actors::{
     sorted::SortedMap,
 };
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::{
     activation::Activation,
-    address::{Address, EntityRef},
+    address::Address,
     held_calls::{FailedCall, HeldCalls},
-    identity::hash,
+    identity::{hash, CallKey, KeyRules},
+    reference::EntityRef,
     step_answers,
 };
 use crate::{
@@ -45,41 +45,6 @@ use crate::{
     object_ref::abandoned::ResultWatch,
 };
 use actinic_gcs::{ActorId, TaskId};
-
-/// The idempotency key of one call.
-#[derive(Clone, Copy)]
-pub(crate) struct CallKey {
-    pub(crate) hash: u128,
-    /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
-    /// With it, the answer of a read is stored, too.
-    pub(crate) request: Option<u64>,
-    /// For the retry of a call with a stored failure: the key of the first try. The retry keeps its `call_id`.
-    pub(crate) first: Option<u128>,
-    pub(crate) rules: KeyRules,
-}
-
-/// How an entity treats a key.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct KeyRules {
-    /// See [`step_answers`].
-    pub(crate) is_lasting: bool,
-    /// Whether the `call_id` depends on the arguments, so that a retry with others has its own.
-    pub(crate) names_arguments: bool,
-}
-
-impl KeyRules {
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "Serde passes a reference")]
-    pub(super) fn are_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-impl CallKey {
-    pub(crate) fn new(hash: u128, request: Option<u64>) -> Self {
-        Self { hash, request, first: None, rules: KeyRules::default() }
-    }
-}
 
 pub(crate) enum HandleKey {
     Call(CallKey),

@@ -23,10 +23,10 @@ use actinic_actors::{
 use super::{
     address::Address,
     host::{Host, Partition},
-    pace,
+    pace::{self, now_ms},
     store::state_of_run,
-    system,
-    tenure::{now_ms, warn, Tenure},
+    tenure::Tenure,
+    warning::warn,
     wire::{Action, Delivery, Message, Urgency},
     Store,
 };
@@ -88,7 +88,7 @@ impl Sweeper {
     }
 
     /// After a failure, the next sweep finds the run again.
-    fn expire(&self, node: &Arc<Engine>, to: Address, retention_ms: u64) {
+    fn expire(&self, to: Address, retention_ms: u64) {
         let input = Opaque::of(&(retention_ms,)).expect("invariant: a number is plain data");
         let open = self.open.clone();
         let bell = self.host.sweeper.clone();
@@ -99,7 +99,7 @@ impl Sweeper {
             }
         };
         let message = Message { action: Action::live(&to, "expire", input, None, None), to };
-        system::send(node, message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
+        self.host.submit(message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
     }
 }
 
@@ -113,7 +113,7 @@ impl Component for Sweeper {
         }
         if !self.due.is_empty() {
             for (run, retention_ms) in self.due.split_off(self.due.len().saturating_sub(OPEN_MAX)) {
-                self.expire(node, run, retention_ms);
+                self.expire(run, retention_ms);
             }
             self.host.flush(node);
             return Next::Now;

@@ -13,8 +13,7 @@ use croner::{
 use jiff::{tz::TimeZone, Timestamp};
 
 use super::{
-    pace,
-    tenure::unix_ms,
+    pace::{self, unix_ms},
     wire::{from_stored, Action, Message},
 };
 use crate::{Error, Result};
@@ -88,6 +87,6 @@ pub(super) fn next_date(message: &[u8], now: UnixMs) -> Option<UnixMs> {
     };
     let (pattern, zone) = schedule.rsplit_once(' ')?;
     let schedule = Schedule::new(pattern, zone)
-        .inspect_err(|error| super::tenure::warn(false, || format!("a reminder of {to} fires no more: {error}")));
+        .inspect_err(|error| super::warning::warn(false, || format!("a reminder of {to} fires no more: {error}")));
     schedule.ok()?.next_after(SystemTime::UNIX_EPOCH + Duration::from_millis(now)).map(unix_ms)
 }

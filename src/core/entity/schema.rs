@@ -1,57 +1,19 @@
 //! Stores a description of the durable classes, and refuses a build that would misread their rows.
 
-pub(super) use actinic_actors::entities::core::schema as core;
 pub(crate) mod trial_load;
 
 use std::sync::Arc;
 
-use actinic_actors::panics;
-use serde::{
-    de::{self, value::Error, DeserializeOwned, Visitor},
-    forward_to_deserialize_any,
-};
+use actinic_actors::entities::core::schema::{Affects, Classes, Conflict, Schema};
 
-use self::core::{Affects, Classes, Conflict, Schema};
 use super::{
     class,
     rows::SCHEMA,
-    tenure::warn,
+    warning::warn,
     wire::{from_stored, stored_record},
     Store, StoredCall,
 };
 use crate::storage::{successor, Batch, Storage, StorageError, StorageUrl};
-
-/// The names that a struct reads, with their aliases. Empty for other types.
-pub(super) fn fields_of<A: DeserializeOwned>() -> &'static [&'static str] {
-    let mut probe = FieldProbe(&[]);
-    let _ = panics::catch(|| A::deserialize(&mut probe).is_ok());
-    probe.0
-}
-
-struct FieldProbe(&'static [&'static str]);
-
-impl<'de> de::Deserializer<'de> for &mut FieldProbe {
-    type Error = Error;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, Error> {
-        Err(de::Error::custom("only the names of fields are read"))
-    }
-
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        _name: &'static str,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Error> {
-        self.0 = fields;
-        self.deserialize_any(visitor)
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq tuple
-        tuple_struct map enum identifier ignored_any
-    }
-}
 
 fn own_classes() -> Classes {
     let own = class::of_program().filter(|class| !class.is_built_in());

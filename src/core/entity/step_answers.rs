@@ -12,8 +12,7 @@ use actinic_actors::{
 use super::{
     activation::{Activation, Effects},
     address::Address,
-    identity::CallId,
-    request_key::CallKey,
+    identity::{CallId, CallKey},
     wire::{Action, Message},
 };
 use crate::actor::method::MethodEntry;

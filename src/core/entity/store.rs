@@ -4,8 +4,10 @@
 
 mod copy;
 mod export;
+mod fill;
 mod import;
 mod lines;
+pub(super) mod order;
 mod records;
 mod repair;
 mod runs;
@@ -14,35 +16,28 @@ mod states;
 use std::{ops::Range, sync::Arc};
 
 use actinic_actors::entities::export::{json::Parser, values};
-use actinic_actors::{error::TaskError, runtime::engine::Engine, sorted::SortedMap};
+use actinic_actors::{error::TaskError, sorted::SortedMap};
 use serde::Serialize;
 use serde_json::Value;
 
-#[cfg(feature = "simulation")]
-pub(super) use self::records::json_of;
+pub(super) use self::{fill::fill, runs::state_of_run};
 pub use self::{
     import::{ImportError, Imported},
     records::{StoredCall, StoredEntity, StoredMessage, StoredReminder},
     runs::{StoredRun, StoredStep},
 };
-pub(super) use self::{
-    records::{json, readable_json},
-    runs::state_of_run,
-};
 use super::{
     address::Address,
     class::EntityClass,
+    json::{json, readable_json},
     key_text,
     ledger::FailureRecord,
     rows::{self, starting_with, FAILURES, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
-    system,
-    wire::{from_stored, to_stored_key, Action, Message},
+    wire::{from_stored, to_stored_key},
 };
 use crate::{
-    entity::system::EntitySystem,
     error::Result,
     storage::{first_pages, successor, Page, Role, Row, Storage, StorageError, StorageUrl},
-    ObjectRef, Runtime,
 };
 
 const PAGE_LEN: usize = 256;
@@ -119,24 +114,6 @@ fn damaged(partition: u16, key: &[u8]) -> crate::Error {
 }
 
 impl Store {
-    /// The storage of a runtime.
-    ///
-    /// # Errors
-    /// If it cannot be opened.
-    pub fn of(rt: &Runtime) -> Result<Self> {
-        Self::of_node(&rt.node)
-    }
-
-    fn of_node(node: &Arc<Engine>) -> Result<Self> {
-        Ok(Self::reading(EntitySystem::of(node).url(node).open(node, Role::Reader)?.into()))
-    }
-
-    /// As [`Store::of`]. `None` if a program without durable classes has not created a storage.
-    pub(crate) fn if_used(node: &Arc<Engine>) -> Result<Option<Self>> {
-        let is_needed = super::class::of_program().any(|class| class.is_durable());
-        Self::of_node(node).map(Some).or_else(|error| if is_needed { Err(error) } else { Ok(None) })
-    }
-
     pub(super) fn reading(storage: Arc<dyn Storage>) -> Self {
         Self { storage, stopped: None }
     }
@@ -354,16 +331,6 @@ fn is_event(row: &Result<(u16, Row)>) -> bool {
     row.as_ref().is_ok_and(|(_, (key, _))| rows::number_of(key) != Some(0))
 }
 
-/// Gives a message that was set aside all its attempts again. The result is `false` if no such message has this [id](StoredMessage::id).
-pub fn retry_message(id: &str) -> ObjectRef<bool> {
-    resolve(id, true).unwrap_or_else(ObjectRef::failed)
-}
-
-/// Deletes a message that was set aside. The result is `false` if no such message has this [id](StoredMessage::id).
-pub fn drop_message(id: &str) -> ObjectRef<bool> {
-    resolve(id, false).unwrap_or_else(ObjectRef::failed)
-}
-
 /// `key` is encoded.
 fn address_of(class: &str, key: &[u8]) -> Result<Address, TaskError> {
     Address::new(class, |bytes| {
@@ -373,20 +340,11 @@ fn address_of(class: &str, key: &[u8]) -> Result<Address, TaskError> {
 }
 
 /// The partition and the number of a message.
-fn parse_id(id: &str) -> Option<(u16, u64)> {
+pub(super) fn parse_id(id: &str) -> Option<(u16, u64)> {
     let (partition, number) = id.split_once('-')?;
     Some((partition.parse().ok().filter(|partition| *partition < PARTITIONS)?, number.parse().ok()?))
 }
 
-fn invalid_id() -> TaskError {
+pub(super) fn invalid_id() -> TaskError {
     crate::TaskErrorKind::codec("the id of a message", "it has a form such as 17-1099511627776".to_owned())
-}
-
-fn resolve(id: &str, retries: bool) -> Result<ObjectRef<bool>, TaskError> {
-    let parsed = parse_id(id).and_then(|(partition, number)| Some((Address::within(partition)?, number)));
-    let (to, number) = parsed.ok_or_else(invalid_id)?;
-    let request = Message { to, action: Action::Resolve { number, retries } };
-    Ok(system::request_with(request, "a message", |found| {
-        found.first().is_some_and(|found| found.decode() == Ok(true))
-    }))
 }

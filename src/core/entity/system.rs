@@ -8,7 +8,6 @@ use std::{
 };
 
 use actinic_actors::{
-    entities::component::Components,
     error::TaskError,
     gcs::FOLDER_LABEL,
     protocol::DrainStep,
@@ -36,10 +35,10 @@ use super::{
     host::{Host, Partition},
     keeper::Keeper,
     member::Member,
-    pace,
     remote_call::{submit_in_order, Origin},
     replica::{Replica, ReplicaSettings, Stage},
-    tenure::{warn, Tenure},
+    tenure::Tenure,
+    warning::warn,
     wire::{Action, Delivery, Message, Outcome, Urgency},
 };
 use crate::{
@@ -60,7 +59,6 @@ pub(super) enum Access {
 #[derive(Default)]
 pub(crate) struct EntitySystem {
     url: OnceLock<StorageUrl>,
-    components: OnceLock<std::io::Result<Components>>,
     #[cfg(feature = "web")]
     probe: OnceLock<StorageProbe>,
     access: OnceLock<Result<Access, TaskError>>,
@@ -225,7 +223,14 @@ pub(super) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
             object.fill(Ok(Stored::Live(())));
         } else {
             let filled = object.clone();
-            erasure::begin(&thread.node, entity, Box::new(move |erased| filled.fill(erased.map(Stored::Live))));
+            let node = thread.node.clone();
+            let to_hosts: erasure::SendRequest = Arc::new(move |message, delivery| send(&node, message, delivery));
+            erasure::begin(
+                &thread.node,
+                &to_hosts,
+                entity,
+                Box::new(move |erased| filled.fill(erased.map(Stored::Live))),
+            );
         }
         Ok(ObjectRef::of(object))
     })?
@@ -269,10 +274,6 @@ impl EntitySystem {
 
     pub(crate) fn url(&self, node: &Engine) -> StorageUrl {
         self.url.get_or_init(|| StorageUrl::resolved(None, node.config.cluster.is_some())).clone()
-    }
-
-    pub(super) fn components(&self) -> Result<&Components, TaskError> {
-        self.components.get_or_init(Components::start).as_ref().map_err(pace::no_thread)
     }
 
     pub(crate) fn replica(&self) -> Option<&Arc<Replica>> {
@@ -380,7 +381,7 @@ impl Entities for EntitySystem {
         member.inspect(|member| member.carry_idle_states());
     }
 
-    fn shut_down(&self, until: Instant) {
+    fn shut_down(&self, services: &Services, until: Instant) {
         #[cfg(feature = "web")]
         self.probe.get().into_iter().for_each(StorageProbe::close);
         if let Some(Ok(keeper)) = self.keeper.get() {
@@ -395,7 +396,9 @@ impl Entities for EntitySystem {
             Some(Ok(Access::Routed(client))) => client.close(),
             _ => {}
         }
-        self.components.get().into_iter().flatten().for_each(Components::stop);
+        if let Some(Ok(components)) = services.components.get() {
+            components.stop();
+        }
     }
 
     fn as_replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {

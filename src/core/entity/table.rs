@@ -1,33 +1,20 @@
 //! `Table`: a row in SQL for each entity of a durable class.
 //!
-//! A call writes its row together with its state. A host [fills](fill) the tables anew if something else has written the states.
+//! A call writes its row together with its state. A host [fills](super::store::fill) the tables anew if something else has written the states.
 
-mod fill;
-
-use std::{
-    any::Any,
-    marker::PhantomData,
-    sync::atomic::{AtomicBool, Ordering},
-    time::SystemTime,
-};
+use std::{any::Any, marker::PhantomData, time::SystemTime};
 
 use serde_json::Value;
 
-pub(super) use self::fill::fill;
 use super::{
     address::Address,
     class::{self, EntityType},
-    host::Host,
     pace,
     rows::Change,
-    tenure::Tenure,
 };
-use crate::{
-    storage::{
-        tables::{claim, RowAction, SqlType, TableShape, OWN_COLUMNS},
-        Storage, StorageError, StorageUrl,
-    },
-    TaskError, TaskErrorKind,
+use crate::storage::{
+    tables::{RowAction, SqlType, TableShape, OWN_COLUMNS},
+    Storage, StorageError, StorageUrl,
 };
 use actinic_actors::report::warn_once;
 
@@ -82,7 +69,7 @@ impl<T: SqlValue> SqlValue for Option<T> {
     }
 }
 
-fn without_nul(text: &str) -> String {
+pub(super) fn without_nul(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
 }
 
@@ -95,19 +82,12 @@ fn signed_ms(time: SystemTime) -> Option<i64> {
     (-62_135_596_800_000..253_402_300_800_000).contains(&ms).then_some(ms)
 }
 
-/// The tables in the storage of a host.
-#[derive(Default)]
-pub(super) struct TableStatus {
-    pub(super) are_prepared: AtomicBool,
-    pub(super) exist: AtomicBool,
-}
-
 type CellOf = Box<dyn Fn(&dyn Any) -> Option<Value> + Send + Sync>;
 
 pub(crate) struct ClassTable {
-    shape: TableShape,
+    pub(super) shape: TableShape,
     cells: Vec<CellOf>,
-    revision: u32,
+    pub(super) revision: u32,
 }
 
 /// An ordinary table of SQLite or PostgreSQL with a row for each stored entity of the class `A`, for its option `table`.
@@ -140,7 +120,13 @@ impl<A: 'static> Table<A> {
 
 impl ClassTable {
     /// Runs user code.
-    fn change(&self, put: RowAction, claim: u64, entity: &Address, state: Option<&dyn Any>) -> Result<Change, String> {
+    pub(super) fn change(
+        &self,
+        put: RowAction,
+        claim: u64,
+        entity: &Address,
+        state: Option<&dyn Any>,
+    ) -> Result<Change, String> {
         let key = without_nul(&entity.key_text());
         let Some(state) = state else { return Ok(self.shape.change(RowAction::Delete, claim, &key, Vec::new())) };
         let cells = self.cells.iter().zip(&self.shape.columns).map(|(cell, (name, _))| {
@@ -151,7 +137,7 @@ impl ClassTable {
     }
 }
 
-fn all() -> impl Iterator<Item = (&'static EntityType, &'static ClassTable)> {
+pub(super) fn all() -> impl Iterator<Item = (&'static EntityType, &'static ClassTable)> {
     class::of_program().filter_map(|class| Some((class, class.settings().table.as_ref()?)))
 }
 
@@ -173,21 +159,6 @@ pub(super) fn fault_of(class: &EntityType) -> Option<String> {
     }
     (all().filter(|(_, table)| table.shape.name == *name).count() > 1)
         .then(|| format!("another class has the table `{name}`"))
-}
-
-/// The change of an entity's row, if it has one. Runs user code.
-pub(super) fn row_change(
-    host: &Host,
-    tenure: &Tenure,
-    class: &EntityType,
-    entity: &Address,
-    state: Option<&dyn Any>,
-) -> Result<Option<Change>, TaskError> {
-    let Some(table) = &class.settings().table else { return Ok(None) };
-    // Also without tables, so that a call fails on each storage alike.
-    let change = table.change(RowAction::Put, claim(tenure.partition, tenure.epoch), entity, state);
-    Ok(Some(change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?)
-        .filter(|_| host.tables.exist.load(Ordering::Acquire)))
 }
 
 /// Creates the tables and their new columns. Returns whether the storage has any.

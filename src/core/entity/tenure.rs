@@ -6,16 +6,13 @@ use std::{
     ops::Range,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
-        Arc, LazyLock, OnceLock, Weak,
+        Arc, OnceLock, Weak,
     },
-    time::{Duration, Instant, SystemTime},
 };
 
 use actinic_actors::{
     error::{KnownCause, TaskError, TaskErrorKind},
-    log,
-    log_rate::LogRateLimit,
-    panics, report,
+    panics,
     sorted::SortedMap,
 };
 use bytes::Bytes;
@@ -26,16 +23,19 @@ use super::{
     class,
     gauges::{self, Share},
     host::Host,
+    identity::CallId,
     ledger::{
         reminders::{self, Read, Schedule},
         Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs,
     },
+    pace::now_ms,
     refusal::Link,
     rows::{self, Change, REMINDER},
     trial::is_verdict,
+    warning::warn,
     wire::{from_stored, stored_record, Action, Message, Outcome},
 };
-use crate::storage::{each_row_from, successor, Page, Storage, StorageError};
+use crate::storage::{each_row_from, successor, Page, Row, Scan, Storage, StorageError};
 use actinic_actors::call_policy::CallPolicy;
 
 /// The reason for [`Seen::Early`].
@@ -45,29 +45,6 @@ pub(super) const EARLY: &str = KnownCause::EarlyMessage.mark();
 const OUTBOX_LEN_MAX: usize = 1_000_000;
 /// The rows that a sweep reads between two checks of the due reminders.
 const SWEEP_PAGE_LEN: usize = 256;
-
-pub(crate) fn unix_ms(time: SystemTime) -> UnixMs {
-    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
-}
-
-pub(crate) fn now_ms() -> UnixMs {
-    unix_ms(super::pace::wall())
-}
-
-/// Reports a problem that no caller learns of, at most ten times in ten seconds.
-pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
-    if let Some(simulator) = super::pace::simulator() {
-        return simulator.note(&text());
-    }
-    static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
-    let Some(omitted) = LINES.on_event(Instant::now()) else { return };
-    let text = report::as_one_line(&text());
-    log!(warn, omitted, "{text}");
-    // The events of a worker have no subscriber, but its error output appears at the driver.
-    if is_on_cluster || !tracing::dispatcher::has_been_set() {
-        eprintln!("actinic: {text}");
-    }
-}
 
 fn warn_of_missed_ticks(message: &[u8]) {
     let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else { return };
@@ -436,6 +413,17 @@ impl Tenure {
         self.ledger.lock().answers.to_read(now_ms())
     }
 
+    /// The rows of the answer to a call, if it has not expired.
+    pub(super) fn read_answer(&self, id: CallId) -> Result<Option<Vec<Row>>, StorageError> {
+        let keys = id.answer_keys(self.answer_days());
+        let scans: Vec<_> = keys.map(|keys| Scan { partition: self.partition, keys, limit: 2 }).collect();
+        if scans.is_empty() {
+            return Ok(None);
+        }
+        let pages = self.storage()?.scan_many(&scans)?;
+        Ok(pages.into_iter().map(|page| page.rows).find(|rows| !rows.is_empty()))
+    }
+
     /// See [`LedgerCore::retry_for_drain`].
     pub(super) fn retry_for_drain(&self, now: UnixMs) {
         self.queue(self.ledger.lock(), |ledger| ledger.retry_for_drain(now));
@@ -578,7 +566,7 @@ impl Step {
                     ledger.reminders.defer(&name);
                 }
             }
-            Self::Forget(answers) => changes.extend(answers.into_iter().map(super::identity::CallId::forget)),
+            Self::Forget(answers) => changes.extend(answers.into_iter().map(CallId::forget)),
             Self::Cancel(name) => {
                 ledger.withdraw_ticks(&name, now_ms(), changes);
                 ledger.cancel_reminder(name, changes);

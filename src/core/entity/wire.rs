@@ -3,12 +3,10 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use actinic_actors::{
+    data::codec::Parts,
     error::TaskError,
     protocol::TraceContext,
-    runtime::{
-        task::{Task, TaskHead},
-        WireForm,
-    },
+    runtime::{task::Task, WireForm},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,10 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     address::Address,
-    class::{self, EntityType},
-    identity::CallId,
+    identity::{CallId, KeyRules},
     ledger::{Receipt, UnixMs},
-    request_key::{CallKey, KeyRules},
 };
 pub(crate) use crate::actor::stored::*;
 use crate::object_ref::opaque::Opaque;
@@ -43,10 +39,10 @@ pub(crate) enum Action {
         /// The hash of the caller's idempotency key.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<u128>,
-        /// See [`CallKey::request`].
+        /// See [`CallKey::request`](super::identity::CallKey::request).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         request: Option<u64>,
-        /// See [`CallKey::first`]. A stored message has none.
+        /// See [`CallKey::first`](super::identity::CallKey::first). A stored message has none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         first_key: Option<u128>,
         #[serde(default, skip_serializing_if = "KeyRules::are_default")]
@@ -88,35 +84,6 @@ pub(crate) enum Action {
 pub(crate) struct Message {
     pub(crate) to: Address,
     pub(crate) action: Action,
-}
-
-impl Action {
-    /// The call of a caller that waits.
-    pub(super) fn live(
-        to: &Address,
-        method: &str,
-        args: Opaque,
-        trace: Option<&TraceContext>,
-        key: Option<CallKey>,
-    ) -> Self {
-        Self::Call {
-            method: method.to_owned(),
-            input: Input::Live(args),
-            version: class::named(to.class_name()).map_or(0, EntityType::version),
-            trace: trace.cloned().map(Box::new),
-            key: key.map(|key| key.hash),
-            request: key.and_then(|key| key.request),
-            first_key: key.and_then(|key| key.first),
-            rules: key.map(|key| key.rules).unwrap_or_default(),
-            schedule: None,
-        }
-    }
-}
-
-impl Message {
-    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead, key: Option<CallKey>) -> Self {
-        Self { action: Action::live(&to, method, args, call.trace_context(), key), to }
-    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -225,4 +192,14 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         self.end(Outcome::Lost);
     }
+}
+
+/// The arguments for a request. That needs an encoded value, also if there are no parameters.
+pub(super) fn opaque_args(mut args: Parts) -> Opaque {
+    /// `()` in MessagePack.
+    const NIL: &[u8] = &[0xc0];
+    if args.meta.is_empty() {
+        args.meta = Bytes::from_static(NIL);
+    }
+    Opaque(args)
 }

@@ -100,7 +100,7 @@ pub(crate) trait Entities: Any + Send + Sync {
     /// Passivates the entities, and ends their hosts on a cluster. Returns whether that is done by `until`.
     fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool;
     fn on_drain_timeout(&self);
-    fn shut_down(&self, until: Instant);
+    fn shut_down(&self, services: &Services, until: Instant);
     fn as_replicas(&self) -> Option<&dyn Replicas>;
     fn each(&self, node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow));
 }
@@ -135,6 +135,9 @@ pub(crate) struct Services {
     /// Each of these two is set by its first use.
     pub(crate) entities: OnceLock<Box<dyn Entities>>,
     pub(crate) messages: OnceLock<Box<dyn Messages>>,
+    /// The actors of the components of entities. The first component starts them.
+    #[cfg(feature = "entities")]
+    pub(crate) components: OnceLock<std::io::Result<actinic_actors::entities::component::Components>>,
     /// A report that needs the control store, for the end of the runtime.
     pub(crate) last_report: OnceLock<fn(&Arc<Engine>)>,
     /// The watches of living actors.
@@ -167,6 +170,8 @@ impl Services {
                 node: Arc::downgrade(node),
                 entities: OnceLock::new(),
                 messages: OnceLock::new(),
+                #[cfg(feature = "entities")]
+                components: OnceLock::new(),
                 last_report: OnceLock::new(),
                 watches: Mutex::default(),
                 dependencies: Mutex::default(),
@@ -331,7 +336,7 @@ impl services::Services for Services {
     fn shut_down(&self, until: Instant) {
         self.is_closing.send_replace(true);
         self.has_ended.send_replace(true);
-        self.entities.get().inspect(|entities| entities.shut_down(until));
+        self.entities.get().inspect(|entities| entities.shut_down(self, until));
         let left = std::mem::take(&mut *self.stoppers.lock());
         let dependencies = std::mem::take(&mut *self.dependencies.lock());
         actinic_actors::panics::contain_drop((left, dependencies));

@@ -268,7 +268,7 @@ impl Process {
         self.within(world, || {
             let entities = EntitySystem::of(&self.runtime.node);
             entities.replica().iter().for_each(|replica| replica.end_lease());
-            entities.shut_down(Instant::now());
+            entities.shut_down(Services::of(&self.runtime.node), Instant::now());
             for part in self.parts.take() {
                 drop(part.component);
                 part.bell.serve(None);

@@ -11,8 +11,8 @@ use super::{first_response::StoredResponse, Error};
 use crate::{
     entity::{
         chance::{self, Chance, Script},
-        identity::hash,
-        request_key::{CallKey, HandleKey},
+        identity::{hash, CallKey},
+        request_key::HandleKey,
         with_key, Activation,
     },
     remote, TaskError,

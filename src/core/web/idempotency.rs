@@ -7,8 +7,8 @@ use futures::{stream, StreamExt};
 use xxhash_rust::xxh3::{xxh3_128, Xxh3};
 
 use crate::entity::{
-    identity::hash,
-    request_key::{KeyRules, Request, RequestKey},
+    identity::{hash, KeyRules},
+    request_key::{Request, RequestKey},
 };
 
 pub(super) static HEADER: header::HeaderName = header::HeaderName::from_static("idempotency-key");

@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{
     entity::{
-        identity::{hash, CallId},
+        identity::{hash, CallId, KeyRules},
         now_ms,
-        request_key::{KeyRules, RequestKey},
+        request_key::RequestKey,
         Activation, Effects,
     },
     TaskError,

@@ -20,9 +20,10 @@ use crate::{
         hosted_call::ANSWER_BYTES_MAX,
         identity::CallId,
         ledger::{Failure, Receipt, Seen},
+        pace::now_ms,
         refusal::{NotStored, Written},
         rows::{self, Change, STATE},
-        tenure::{now_ms, Tenure, Transaction, EARLY},
+        tenure::{Tenure, Transaction, EARLY},
         trial::{is_verdict, Trial},
         wire::stored_record,
     },
@@ -171,7 +172,7 @@ impl Attempt {
         let Activation { host, address, saved, .. } = &*self.activation;
         let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
         host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
-        let read = host.patiently(|| id.read_answer(tenure));
+        let read = host.patiently(|| tenure.read_answer(id));
         read.map_err(|error| Skipped::Failed(address.not_run(self.method.info.name, error)))
     }
 
@@ -390,7 +391,7 @@ impl Attempt {
         }
         drop(saved);
         if changes.len() > earlier {
-            changes.extend(crate::entity::table::row_change(host, tenure, class, address, remaining)?);
+            changes.extend(crate::entity::table_rows::row_change(host, tenure, class, address, remaining)?);
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::{any::Any, sync::atomic::Ordering};
 
 use super::Activation;
-use crate::entity::{carried::Carried, tenure::warn};
+use crate::entity::{carried::Carried, warning::warn};
 
 impl Activation {
     fn carried(&self) -> &Carried {

@@ -34,7 +34,7 @@ use crate::{
         client::Client,
         member::{Request, RequestId},
         pace,
-        tenure::warn,
+        warning::warn,
         wire::{from_stored, Delivery, Outcome},
     },
     error::Result,

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::ReplicaSettings;
 use crate::{
-    entity::{pace, system::EntitySystem},
+    entity::pace,
     error::{Error, Result},
     storage::{StorageError, StorageUrl},
 };
@@ -27,7 +27,7 @@ pub(super) fn start(
     on_event: OnLinkEvent,
 ) -> Result<Box<dyn Network>> {
     provider().map_err(|error| Error::Unsupported(error.to_string()))?;
-    let arbiter = EntitySystem::of(node).components()?.arbiter();
+    let arbiter = pace::components(node)?.arbiter();
     let service = (xxh3_128(node.config.kv_namespace.as_bytes()), settings.secret.clone());
     let network = TcpNetwork::start(arbiter, listener, service, on_event).map_err(pace::no_thread)?;
     for other in others.members.iter().filter_map(|member| member.endpoint.as_ref()) {

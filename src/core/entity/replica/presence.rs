@@ -28,7 +28,7 @@ use crate::{
         keeper::own_build,
         member::Member,
         pace,
-        tenure::warn,
+        warning::warn,
     },
     error::Result,
 };

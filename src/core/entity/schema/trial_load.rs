@@ -17,7 +17,7 @@ use crate::entity::{
     class::{self, EntityType},
     offline::EntityRows,
     rows::{self, PARTITIONS, REMINDER, STATE},
-    tenure::warn,
+    warning::warn,
     wire::{from_stored, Action, Input, Message},
     Store,
 };

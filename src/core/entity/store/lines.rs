@@ -8,10 +8,10 @@ use actinic_actors::entities::export::{
 };
 use bytes::Bytes;
 
-use super::records::nests_values;
 use crate::{
     entity::{
         address::Address,
+        json::nests_values,
         ledger::{reminders, Addressee, LedgerCore},
         rows::{self, FORMAT_MARK, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
         wire::{from_stored, stored_record, Action, Input, Message},
@@ -180,7 +180,7 @@ fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
         key: line.optional("idempotency_key", key)?,
         request: line.optional("request", to_u64)?,
         first_key: None,
-        rules: crate::entity::request_key::KeyRules::default(),
+        rules: crate::entity::identity::KeyRules::default(),
         schedule: line.optional("schedule", Json::as_text)?.map(Into::into),
     };
     stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string())

@@ -1,14 +1,18 @@
-//! Deletes and erases entities, and retries or drops messages. A running service gets an [order](crate::entity::orders) instead.
+//! Deletes and erases entities, and retries or drops messages. A running service gets an [order](super::order) instead.
 
 use actinic_actors::entities::core::answers;
 
-use super::{copy::Target, invalid_id, parse_id, Store, StoredAddress, TABLES_OF_ENTITIES};
+use super::{
+    copy::Target,
+    invalid_id,
+    order::{self, Order},
+    parse_id, Store, StoredAddress, TABLES_OF_ENTITIES,
+};
 use crate::{
     entity::{
         address::Address,
         identity::CallId,
         ledger::Floor,
-        orders::{self, Order},
         rows::{self, Change, ANSWER, FAILURES, OUTBOX, PARTITIONS, RECEIPT},
         wire::{from_stored, Message},
     },
@@ -47,7 +51,7 @@ impl Store {
     /// If the storage fails, or the service gives an error or no answer. Only a service on SQLite or PostgreSQL takes such a request.
     pub fn erase(&self, entity: &StoredAddress) -> Result<()> {
         if self.stopped.is_none() {
-            return orders::give(&*self.storage, Order::Erase(entity.0.clone())).map(drop);
+            return order::give(&*self.storage, Order::Erase(entity.0.clone())).map(drop);
         }
         let home = entity.0.partition();
         let mut changes = Vec::from(TABLES_OF_ENTITIES.map(|table| (home, Change::Delete(entity.keys_in(table)))));
@@ -97,7 +101,7 @@ impl Store {
         let (partition, number) = parse_id(id).ok_or_else(invalid_id)?;
         if self.stopped.is_none() {
             let to = Address::within(partition).ok_or_else(invalid_id)?;
-            return orders::give(&*self.storage, Order::Resolve { to, number, retries });
+            return order::give(&*self.storage, Order::Resolve { to, number, retries });
         }
         let mut outbox = self.rows(partition..partition + 1, rows::starting_with(OUTBOX));
         let found = outbox.find(|row| row.as_ref().map_or(true, |(_, (key, _))| rows::number_of(key) == Some(number)));

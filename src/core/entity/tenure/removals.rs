@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{now_ms, Tenure};
+use super::Tenure;
 use crate::{
-    entity::{address::Address, host::Host, ledger::Receipt, refusal::WriteChain, rows::Change},
+    entity::{address::Address, host::Host, ledger::Receipt, pace::now_ms, refusal::WriteChain, rows::Change},
     storage::{successor, tables::Refusal},
 };
 

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use actinic_actors::sorted::SortedMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{all, without_nul, ClassTable};
+use super::Store;
 use crate::{
     entity::{
         class::EntityType,
         key_text,
         rows::{self, Change, TABLES_MARK},
-        tenure::warn,
-        Store,
+        table::{all, without_nul, ClassTable},
+        warning::warn,
     },
     storage::{
         tables::{claim, row_of, Refusal, RefusalCause, RowAction},

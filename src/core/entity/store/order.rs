@@ -1,0 +1,71 @@
+//! Lets a process that has only the storage change a running service, as `actinic store erase` does.
+//!
+//! That process writes an *order* into the [inbox](crate::storage::inbox). The host of partition 0 carries it out, and replaces it by its
+//! outcome. The process then deletes the row. After a move or a crash, the next host may carry an order out again.
+
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    entity::{
+        address::Address,
+        pace,
+        wire::{from_stored, stored_record},
+    },
+    storage::{inbox::INBOX, successor, Storage, StorageError},
+    Error, TaskError,
+};
+
+/// The time between two reads of the waiting process.
+const PAUSE: Duration = Duration::from_millis(50);
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Order {
+    Erase(Address),
+    /// See [`Action::Resolve`](crate::entity::wire::Action::Resolve).
+    Resolve {
+        to: Address,
+        number: u64,
+        retries: bool,
+    },
+}
+
+/// Whether the order has found its object.
+pub(crate) type Found = Result<bool, TaskError>;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum InboxRow {
+    Open(Order),
+    Done(Found),
+}
+
+/// Waits until a host has carried out the order. Returns whether that has found its object.
+pub(super) fn give(storage: &dyn Storage, order: Order) -> Result<bool, Error> {
+    let hint = "this storage takes no requests for a running service; use `erase`, `retry_message` or `drop_message` within that \
+                service, or change a stopped service with `Store::open_stopped`";
+    let inbox = storage.inbox().ok_or_else(|| Error::Unsupported(hint.to_owned()))?;
+    let key = pace::random_bits().to_be_bytes();
+    inbox.set(&key, Some(&stored_record(&InboxRow::Open(order))?))?;
+    let outcome = wait_for_outcome(storage, &key);
+    inbox.set(&key, None)?;
+    outcome
+}
+
+fn wait_for_outcome(storage: &dyn Storage, key: &[u8]) -> Result<bool, Error> {
+    let began = Instant::now();
+    while began.elapsed() < WAIT_MAX {
+        std::thread::sleep(PAUSE);
+        let Some((_, row)) = storage.scan(INBOX, key..&successor(key), 1)?.rows.pop() else { continue };
+        if let InboxRow::Done(found) = from_stored(&row)? {
+            return Ok(found?);
+        }
+    }
+    let why = format!(
+        "no host has answered within {} s, so the request may or may not take effect; a stopped service needs \
+         `Store::open_stopped`, and one of release 44262130 or earlier takes no requests",
+        WAIT_MAX.as_secs()
+    );
+    Err(StorageError::new("of the service", why).into())
+}
