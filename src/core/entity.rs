@@ -85,64 +85,15 @@
 //! - A key with `Some(None)` or `Some(())` is refused.
 //! - The replay of events precedes `started`. So a class with that hook and with skipped fields stores its whole state for events, too.
 
-mod activation;
-pub(crate) mod address;
-mod call;
-mod carried;
-pub(crate) mod carried_codec;
-pub(crate) mod chance;
 pub(crate) mod class;
-mod client;
-mod clock;
-#[cfg(feature = "simulation")]
-pub(crate) mod describe;
-pub(crate) mod direct;
-pub(crate) mod directory;
-mod erasure;
-mod field_names;
-mod held_calls;
-mod host;
+pub(crate) mod handle;
+pub(crate) mod host;
 mod host_actor;
-pub(crate) mod hosted_call;
-pub(crate) mod identity;
-mod journal;
-mod json;
-mod keeper;
-pub(crate) mod key_text;
-mod lookups;
-mod member;
-mod mover;
-pub(crate) mod offline;
-mod orders;
-mod own_timer;
 pub(crate) mod pace;
-#[cfg(feature = "web")]
-mod probe;
-mod reference;
-mod refusal;
-pub(crate) mod remote_call;
-pub(crate) mod replica;
-pub(crate) mod request_key;
-pub(crate) mod retention;
-mod router;
-pub(crate) mod rows;
-mod running_store;
-#[cfg(feature = "calendar")]
-mod schedule;
-pub(crate) mod schema;
-mod slowness;
-mod step_answers;
-#[cfg(feature = "workflows")]
-mod step_effects;
-mod store;
-pub(crate) mod system;
-mod table;
-mod table_rows;
-mod tenure;
-mod trial;
-mod upcast;
+pub(crate) mod record;
+pub(crate) mod route;
+pub(crate) mod store;
 mod warning;
-mod wire;
 
 use std::{
     any::Any,
@@ -151,42 +102,50 @@ use std::{
 };
 
 use actinic_actors::{
-    entities::{core::ledger, gauges},
     error::{TaskError, TaskErrorKind},
     runtime::{context, slot::Stored as Value, task::TaskKind},
 };
 
 #[cfg(feature = "calendar")]
-pub use self::schedule::Schedule;
+pub use self::record::schedule::Schedule;
 #[cfg(any(feature = "topics", feature = "workflows"))]
-pub(crate) use self::wire::stored;
-pub(crate) use self::{
-    activation::Activation,
-    wire::{from_stored, Input},
-};
-#[cfg(feature = "workflows")]
-pub(crate) use self::{
-    activation::{Effects, StateWrite},
-    pace::unix_ms as to_unix_ms,
-};
+pub(crate) use self::record::wire::stored;
 use self::{
-    address::Address,
     class::EntityClass,
-    identity::CallKey,
+    handle::{
+        reference::EntityRef,
+        request_key::{HandleKey, RequestKey},
+    },
     pace::unix_ms,
-    reference::EntityRef,
-    request_key::{HandleKey, RequestKey},
-    wire::{Action, Message},
+    record::{
+        address::Address,
+        identity::CallKey,
+        wire::{self, Action, Message},
+    },
+    route::system,
 };
 pub use self::{
-    chance::call_id,
-    running_store::{drop_message, retry_message},
+    class::{
+        table::{SqlValue, Table},
+        upcast::Stored,
+    },
+    handle::{
+        chance::call_id,
+        running_store::{drop_message, retry_message},
+    },
     store::{
         ImportError, Imported, Store, StoredAddress, StoredCall, StoredEntity, StoredMessage, StoredReminder,
         StoredRun, StoredStep,
     },
-    table::{SqlValue, Table},
-    upcast::Stored,
+};
+pub(crate) use self::{
+    host::activation::Activation,
+    record::wire::{from_stored, Input},
+};
+#[cfg(feature = "workflows")]
+pub(crate) use self::{
+    host::activation::{Effects, StateWrite},
+    pace::unix_ms as to_unix_ms,
 };
 #[cfg(any(feature = "web", feature = "workflows"))]
 pub(crate) use self::{pace::now_ms, warning::warn};

@@ -162,7 +162,7 @@ pub mod method {
 
 #[cfg(feature = "entities")]
 pub use self::entity::{
-    chance::{new_id, now, random},
+    handle::chance::{new_id, now, random},
     Entity,
 };
 pub use self::{
@@ -395,10 +395,10 @@ pub mod __private {
         util::map::Mapped,
     };
 
-    #[cfg(feature = "entities")]
-    pub use crate::entity::carried_codec::{LacksTrait, StateProbe};
     #[cfg(feature = "cluster")]
     pub use crate::actor::remote::registered_ids;
+    #[cfg(feature = "entities")]
+    pub use crate::entity::class::carried_codec::{LacksTrait, StateProbe};
     #[cfg(feature = "entities")]
     pub use crate::entity::{
         class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity, UsedClass},

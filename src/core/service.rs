@@ -26,7 +26,7 @@ use serde::Deserialize;
 use serde::Serialize;
 
 use crate::{
-    entity::{directory, replica::roster::StoredRoster, system::EntitySystem},
+    entity::route::{directory, replica::roster::StoredRoster, system::EntitySystem},
     error::{Error, Result},
     storage::{Role, StorageUrl},
     Runtime,

@@ -71,7 +71,7 @@ impl<T: Data> Topic<T> {
     /// The topic with this name in the namespace of the runtime.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        entity::system::prepare();
+        entity::route::system::prepare();
         Self { topic: LiveTopic::of(name), capacity: 1_024, message: PhantomData }
     }
 
@@ -157,7 +157,7 @@ impl<T: Data> DurableTopic<T> {
     /// The topic with this name in the namespace of the runtime. It is separate from the [`Topic`] with that name.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        entity::system::prepare();
+        entity::route::system::prepare();
         Self { topic: StoredTopic::of(name), capacity: 1_000_000, message: PhantomData }
     }
 

@@ -73,8 +73,8 @@ pub use self::{
     streams::{events, topic_events, values},
 };
 use crate::{
-    entity::system::EntitySystem, runtime::cancel_on_drop::CancelOnDrop, AskError, Data, ObjectRef, Runtime, TaskError,
-    TaskErrorKind,
+    entity::route::system::EntitySystem, runtime::cancel_on_drop::CancelOnDrop, AskError, Data, ObjectRef, Runtime,
+    TaskError, TaskErrorKind,
 };
 
 /// The time that a server has at least to close its connections after a drain. Actix-web checks them once a second.

@@ -46,12 +46,12 @@ use self::{
     player::Scope,
 };
 #[doc(hidden)]
-pub use crate::entity::retention::Retention;
+pub use crate::entity::host::retention::Retention;
 use crate::{
     entity::{
         fail_message, from_stored,
-        identity::{hash, CallKey},
-        request_key::HandleKey,
+        handle::request_key::HandleKey,
+        record::identity::{hash, CallKey},
         stored, with_key, Effects,
     },
     Data, Entity, ObjectRef, TaskError, TaskErrorKind,

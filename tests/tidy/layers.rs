@@ -78,6 +78,10 @@ const CORE_WORKER: [&[&str]; 15] = [
     &["blocked_detector", "next_work", "reference_counter", "task_class"],
 ];
 
+/// The same for entities.
+const ENTITIES: [&[&str]; 8] =
+    [&["handle"], &["route+host_actor"], &["host"], &["store"], &["class"], &["record"], &["warning"], &["pace"]];
+
 /// The module of the crate in `folder` to which a file belongs.
 fn module<'a>(folder: &str, path: &'a str) -> Option<&'a str> {
     let name = path.strip_prefix(folder)?.split('/').next()?.trim_end_matches(".rs");
@@ -160,6 +164,15 @@ fn parts_of_the_core_worker_import_only_from_lower_layers() {
     check(FOLDER, &CORE_WORKER, |file| {
         let up = "super::".repeat(file.path[FOLDER.len()..].split('/').count());
         &imports(file, &up) | &imports(file, "core_worker::")
+    });
+}
+
+#[test]
+fn parts_of_entities_import_only_from_lower_layers() {
+    const FOLDER: &str = "src/core/entity/";
+    check(FOLDER, &ENTITIES, |file| {
+        let up = "super::".repeat(file.path[FOLDER.len()..].split('/').count());
+        &imports(file, &up) | &imports(file, "entity::")
     });
 }
 

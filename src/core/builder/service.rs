@@ -2,7 +2,7 @@
 
 use super::RuntimeBuilder;
 use crate::{
-    entity::{
+    entity::route::{
         directory::{release_of_environment, RELEASE_VARIABLE},
         replica::ReplicaSettings,
         system::EntitySystem,

@@ -1,5 +1,12 @@
 //! Classes of entities: their settings, their registry, and how a state is built from its rows.
 
+pub(crate) mod carried_codec;
+mod field_names;
+mod lookups;
+pub(crate) mod offline;
+pub(crate) mod table;
+pub(crate) mod upcast;
+
 use std::{
     any::{Any, TypeId},
     sync::{LazyLock, OnceLock},
@@ -8,7 +15,10 @@ use std::{
 
 use actinic_actors::{
     data::codec::unknown_fields::UnknownFields,
-    entities::core::schema::{ClassSchema, MethodSchema},
+    entities::core::{
+        ledger::Lane,
+        schema::{ClassSchema, MethodSchema},
+    },
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
     panics,
@@ -25,16 +35,19 @@ use actinic_actors::{
 use serde::{de::DeserializeOwned, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{
-    address::Address,
+use self::{
     carried_codec::CarriedCodec,
     field_names::fields_of,
-    key_text,
-    ledger::Lane,
     table::{ClassTable, Table},
-    upcast::Upcast,
-    wire::{stored_record, to_stored, Input},
-    Sender, Stored,
+    upcast::{Stored, Upcast},
+};
+use super::{
+    record::{
+        address::Address,
+        key_text,
+        wire::{stored_record, to_stored, Input},
+    },
+    Sender,
 };
 use crate::{
     actor::{
@@ -445,14 +458,14 @@ impl EntityType {
         state.map(|(state, unknown)| (state, is_current, unknown.filter(|_| is_current)))
     }
 
-    /// Applies a stored event to a state. Runs within the constructor's task, or [offline](super::offline).
+    /// Applies a stored event to a state. Runs within the constructor's task, or [offline](offline).
     pub(super) fn replay(&self, durability: &Durability, state: &mut dyn Any, value: &[u8]) -> Result<(), String> {
         let (version, rest) = self.versioned(durability, value)?;
         let named = rest.split_first().and_then(|(len, rest)| rest.split_at_checked(usize::from(*len)));
         let (method, bytes) = named
             .and_then(|(name, bytes)| Some((std::str::from_utf8(name).ok()?, bytes)))
             .ok_or("an event is damaged")?;
-        if super::offline::is_active() {
+        if offline::is_active() {
             return self.apply(state, Stored { version, method, bytes });
         }
         let task = context::current_task().map(|task| task.head().id).ok_or("no constructor runs")?;
@@ -549,7 +562,7 @@ pub(crate) fn check() -> Result<(), Error> {
                 "`max_attempts`, `backoff`, `time_limit` and `ordered` need `#[remote(durable)]`",
             );
         }
-        if let Some(hint) = super::table::fault_of(class) {
+        if let Some(hint) = table::fault_of(class) {
             return invalid("table", &hint);
         }
         if options.max_pending_calls == 0 {

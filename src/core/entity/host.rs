@@ -1,5 +1,30 @@
 //! `Host`: the activations and the partitions of one process. An embedded runtime has one that owns all partitions. Each replica
-//! has one, and each node of a cluster has one in a worker. There, its [member](super::member) decides which partitions it owns.
+//! has one, and each node of a cluster has one in a worker. There, its [member](super::route::member) decides which partitions it owns.
+//!
+//! # Storage and messages
+//!
+//! - A folder uses SQLite, not RocksDB: the processes of a machine can share it, and it compiles sooner.
+//! - Each message names the earlier ones that it must follow. A shutdown or a failed activation can drop one while later ones are under
+//!   way.
+//! - Constructor, hooks and methods send through one outbox, since two paths have no common order. So does a topic's `ack`: a call
+//!   would survive the rollback of its method.
+//! - Only the reminders of the next hour are in memory. A sweep over all rows finds the next ones, since an index by due time would be
+//!   stale after a rollback. `remind_if_absent` and a repeating reminder in `started` read one row, before they lock the ledger.
+//! - Storing the receipt of a due tick withdraws it within the same write.
+
+pub(crate) mod activation;
+mod carried;
+mod clock;
+pub(crate) mod erasure;
+pub(crate) mod hosted_call;
+mod journal;
+mod orders;
+mod refusal;
+pub(crate) mod retention;
+mod slowness;
+mod table_rows;
+pub(crate) mod tenure;
+mod trial;
 
 use std::{
     collections::HashMap,
@@ -16,9 +41,11 @@ use actinic_actors::{
         core::{
             answers,
             directory::Directory,
+            ledger::{Failure, Receipt, Seen},
             passivation::{Cause, PassivationCore},
             patience::{Patience, PATIENCE},
         },
+        gauges,
     },
     error::{TaskError, TaskErrorKind},
     log, panics,
@@ -37,29 +64,30 @@ use actinic_gcs::ActorId;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use super::{
+use self::{
     activation::Activation,
-    address::Address,
     carried::Carried,
-    class::{self, EntityType},
     clock::{Clock, Ticks, Watched},
-    erasure,
-    identity::{CallId, CallKey},
     journal::{Journal, Writer},
-    ledger::{Failure, Receipt, Seen},
     orders::Orders,
-    pace::{self, now_ms},
     refusal::{NotStored, Written},
     retention::Sweeper,
-    rows::{self, PARTITIONS},
-    schema,
     slowness::Slowness,
-    store, table,
     table_rows::TableStatus,
     tenure::{Tenure, Transaction, EARLY},
     trial::Trials,
+};
+use super::{
+    class::{self, table, EntityType},
+    pace::{self, now_ms},
+    record::{
+        address::Address,
+        identity::{CallId, CallKey},
+        rows::{self, PARTITIONS},
+        wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
+    },
+    store::{self, schema},
     warning::warn,
-    wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, STORE_FAILURE, WATCH},
 };
 use crate::{
     object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
@@ -192,9 +220,9 @@ pub(crate) struct Host {
     /// Those of the components for orders and for the retention of runs.
     pub(super) orders: Arc<Bell>,
     pub(super) sweeper: Arc<Bell>,
-    pub(super) trials: Trials,
-    pub(super) slowness: Slowness,
-    pub(super) tables: TableStatus,
+    trials: Trials,
+    slowness: Slowness,
+    tables: TableStatus,
     /// Among other hosts: the way to all, and the lease.
     pub(super) routed: Option<(Arc<dyn Peers>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
@@ -458,7 +486,7 @@ impl Host {
                 let receipt = delivery.receipt.as_ref().filter(|receipt| receipt.is_of_outbox());
                 self.with_activation(thread, class, &message.to, receipt, |activation| {
                     crate::task::trace::within(trace.as_deref(), || {
-                        super::hosted_call::deliver(method, thread, activation, input, &delivery)
+                        hosted_call::deliver(method, thread, activation, input, &delivery)
                     })
                 })
             }
@@ -535,7 +563,7 @@ impl Host {
     }
 
     /// Calls `then` once the writes are decided.
-    pub(super) fn when_stored(
+    fn when_stored(
         &self,
         node: &Arc<Engine>,
         written: Option<Written>,
@@ -564,7 +592,7 @@ impl Host {
         let result =
             panics::catch(request).unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)));
         let Some(error) = result.as_ref().err().filter(|_| !self.is_closed()) else { return Ok(result) };
-        super::gauges::count_storage_error();
+        gauges::count_storage_error();
         if !patience.has_failed() {
             log!(warn, %error, "a request to the storage has failed and is repeated");
         }
@@ -603,7 +631,7 @@ impl Host {
         }
         let opened = panics::catch(|| self.open_tenures(&mut store));
         let opened = opened.unwrap_or_else(|panic| Err(StorageError::new(&store.url, panic.message)));
-        let opened = opened.inspect_err(|_| super::gauges::count_storage_error());
+        let opened = opened.inspect_err(|_| gauges::count_storage_error());
         store.failure = opened.as_ref().err().map(|error| (pace::instant(), error.clone()));
         drop(store);
         // The clock sends the loaded messages.
@@ -638,7 +666,7 @@ impl Host {
             let why = format!("it was not asked, since this host waits for its lease{source}");
             return Err(StorageError::new(&store.url, why));
         }
-        super::rows::check_format(&*storage, &store.url)?;
+        super::record::rows::check_format(&*storage, &store.url)?;
         if !self.is_routed() {
             schema::check(&storage, &store.url, false)?;
         }

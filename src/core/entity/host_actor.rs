@@ -1,4 +1,6 @@
-//! `EntityHost`: the actor through which a [member](super::member) takes part in a cluster, and the component that renews its lease.
+//! `EntityHost`: the actor through which a [member](super::route::member) takes part in a cluster, and the component that renews its lease.
+//!
+//! It belongs to the layer [`route`](super::route). But other builds find the actor by the path of this module, so that must not change.
 
 use std::{
     sync::{atomic::Ordering, Arc},
@@ -23,15 +25,16 @@ use actinic_actors::{
 };
 
 use super::{
-    directory::{self, Roster},
-    keeper::own_build,
-    member::{Member, Request},
     pace,
-    system::{self, Access},
-    wire::Outcome,
+    record::wire::Outcome,
+    route::{
+        directory::{self, Roster},
+        keeper::own_build,
+        member::{Member, Request},
+        system::{self, Access, EntitySystem},
+    },
 };
 use crate::{
-    entity::system::EntitySystem,
     error::{Error, Result},
     remote,
     storage::StorageUrl,

@@ -11,11 +11,15 @@ pub(super) mod order;
 mod records;
 mod repair;
 mod runs;
+pub(crate) mod schema;
 mod states;
 
 use std::{ops::Range, sync::Arc};
 
-use actinic_actors::entities::export::{json::Parser, values};
+use actinic_actors::entities::{
+    core::ledger::FailureRecord,
+    export::{json::Parser, values},
+};
 use actinic_actors::{error::TaskError, sorted::SortedMap};
 use serde::Serialize;
 use serde_json::Value;
@@ -27,13 +31,14 @@ pub use self::{
     runs::{StoredRun, StoredStep},
 };
 use super::{
-    address::Address,
     class::EntityClass,
-    json::{json, readable_json},
-    key_text,
-    ledger::FailureRecord,
-    rows::{self, starting_with, FAILURES, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
-    wire::{from_stored, to_stored_key},
+    record::{
+        address::Address,
+        json::{json, readable_json},
+        key_text,
+        rows::{self, starting_with, FAILURES, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
+        wire::{from_stored, to_stored_key},
+    },
 };
 use crate::{
     error::Result,

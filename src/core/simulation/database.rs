@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, ops::Range, rc::Rc};
 use super::{faults, process::Process, world::World};
 use crate::{
     entity::{
-        replica::roster::DIRECTORY,
-        rows::{self, FAILURES, OUTBOX, PARTITIONS},
+        record::rows::{self, FAILURES, OUTBOX, PARTITIONS},
+        route::replica::roster::DIRECTORY,
     },
     storage::{Batch, Location, Page, Scan, Storage, StorageError, StorageUrl},
 };

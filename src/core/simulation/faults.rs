@@ -12,7 +12,7 @@ use super::{
     script::{Script, Strike},
     world::{Time, World},
 };
-use crate::{entity::replica::roster::StoredRoster, storage::Role};
+use crate::{entity::route::replica::roster::StoredRoster, storage::Role};
 
 const SILENCE: Time = SILENCE_MAX.as_millis() as Time;
 

@@ -26,7 +26,7 @@ use super::{
     world::{Event, EventKey, Time, World},
 };
 use crate::{
-    entity::{
+    entity::route::{
         replica::{roster::StoredRoster, Replica, Stage},
         system::EntitySystem,
     },

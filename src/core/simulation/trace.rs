@@ -4,7 +4,7 @@ use actinic_actors::entities::core::directory::Directory;
 
 use super::world::Time;
 use crate::{
-    entity::{describe, from_stored, replica::roster::DIRECTORY},
+    entity::{from_stored, record::describe, route::replica::roster::DIRECTORY},
     storage::{Batch, Row},
 };
 
@@ -20,7 +20,7 @@ impl PartialEq for What {
     fn eq(&self, other: &Self) -> bool {
         let summary = |(key, value): &Row| {
             // An answer begins with a hash of its arguments, and its second row has one of its request.
-            let is_answer = key.starts_with(crate::entity::rows::ANSWER);
+            let is_answer = key.starts_with(crate::entity::record::rows::ANSWER);
             let mut counts = [0_u32; 256];
             value.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
             (!is_answer).then(|| (key.clone(), counts))

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
 use super::{rows::rows, Column, ColumnType, Result, Row, RowPage, State, StateQuery, StateSource};
-use crate::entity::{key_text::unquoted, Store, StoredMessage, StoredReminder, StoredRun};
+use crate::entity::{record::key_text::unquoted, Store, StoredMessage, StoredReminder, StoredRun};
 
 /// The number of stored rows from which a page is selected.
 const READ_MAX: usize = 10_000;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    entity::{pace, rows::Change, Activation, Input},
+    entity::{pace, record::rows::Change, Activation, Input},
     object_ref::opaque::Opaque,
     remote, Reply, TaskError, TaskErrorKind,
 };

@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::{first_response::StoredResponse, Error};
 use crate::{
     entity::{
-        chance::{self, Chance, Script},
-        identity::{hash, CallKey},
-        request_key::HandleKey,
+        handle::{
+            chance::{self, Chance, Script},
+            request_key::HandleKey,
+        },
+        record::identity::{hash, CallKey},
         with_key, Activation,
     },
     remote, TaskError,

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use super::Error;
 use crate::{
     actor::Place,
-    entity::{class::EntityClass, entity_of, request_key::HandleKey},
+    entity::{class::EntityClass, entity_of, handle::request_key::HandleKey},
     task::arg::Arg,
     Handle, Runtime,
 };

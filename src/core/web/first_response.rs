@@ -17,7 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{claims, errors::task_error};
-use crate::{entity::request_key::RequestKey, TaskError, TaskErrorKind};
+use crate::{entity::handle::request_key::RequestKey, TaskError, TaskErrorKind};
 
 /// Of its body and its headers. The stored answer of a read has at most 64 KiB.
 const BYTES_MAX: u64 = 60 << 10;

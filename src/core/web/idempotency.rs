@@ -7,8 +7,8 @@ use futures::{stream, StreamExt};
 use xxhash_rust::xxh3::{xxh3_128, Xxh3};
 
 use crate::entity::{
-    identity::{hash, KeyRules},
-    request_key::{Request, RequestKey},
+    handle::request_key::{Request, RequestKey},
+    record::identity::{hash, KeyRules},
 };
 
 pub(super) static HEADER: header::HeaderName = header::HeaderName::from_static("idempotency-key");

@@ -17,9 +17,11 @@ use super::{
     idempotency::{self, Mode, UserOf},
 };
 use crate::entity::{
-    chance::{Script, SCRIPT},
     class,
-    request_key::{RequestKey, IS_KEY_IGNORED},
+    handle::{
+        chance::{Script, SCRIPT},
+        request_key::{RequestKey, IS_KEY_IGNORED},
+    },
 };
 
 #[derive(Default)]

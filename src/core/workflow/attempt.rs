@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{
     entity::{
-        identity::{hash, CallId, KeyRules},
+        handle::request_key::RequestKey,
         now_ms,
-        request_key::RequestKey,
+        record::identity::{hash, CallId, KeyRules},
         Activation, Effects,
     },
     TaskError,

@@ -18,9 +18,9 @@ use super::{
 use crate::{
     actor::stored::stored_record,
     entity::{
-        call_id,
-        identity::{hash, hash_without_order},
-        now_ms, warn, Activation, Effects, StateWrite,
+        call_id, now_ms,
+        record::identity::{hash, hash_without_order},
+        warn, Activation, Effects, StateWrite,
     },
     Entity, Handle,
 };

@@ -25,7 +25,7 @@ use super::{
     warnings,
 };
 use crate::{
-    entity::{identity::hash, now_ms, Activation, Effects},
+    entity::{now_ms, record::identity::hash, Activation, Effects},
     ObjectRef,
 };
 

@@ -25,7 +25,7 @@ use super::{
     Status,
 };
 use crate::{
-    entity::{schema::trial_load::StateCheck, Activation, Stored},
+    entity::{store::schema::trial_load::StateCheck, Activation, Stored},
     remote, Entity, TaskError,
 };
 

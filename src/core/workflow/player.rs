@@ -25,8 +25,8 @@ use super::{
     steps::Steps,
 };
 use crate::entity::{
-    chance::{Chance, Script, SCRIPT},
-    identity::hash,
+    handle::chance::{Chance, Script, SCRIPT},
+    record::identity::hash,
     Effects,
 };
 

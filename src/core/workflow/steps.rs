@@ -23,7 +23,10 @@ use super::{
     rehearsal, warnings, Run,
 };
 use crate::{
-    entity::{chance::SCRIPT, from_stored, identity::hash, schema::trial_load, stored, to_unix_ms, Effects},
+    entity::{
+        from_stored, handle::chance::SCRIPT, record::identity::hash, store::schema::trial_load, stored, to_unix_ms,
+        Effects,
+    },
     Data,
 };
 use actinic_actors::call_policy::CallPolicy;

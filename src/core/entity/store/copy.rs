@@ -4,7 +4,7 @@ use actinic_actors::sorted::SortedMap;
 
 use super::{all_keys, Store};
 use crate::{
-    entity::rows::{self, Change, FORMAT_MARK, INCOMPLETE, PARTITIONS, SCHEMA},
+    entity::record::rows::{self, Change, FORMAT_MARK, INCOMPLETE, PARTITIONS, SCHEMA},
     error::Result,
     storage::{successor, Role, Row, Storage, StorageError, StorageUrl},
 };

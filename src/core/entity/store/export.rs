@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{all_keys, lines::Record, of_class, Store, StoredAddress, TABLES_OF_ENTITIES};
 use crate::{
-    entity::rows::{self, FORMAT_MARK, PARTITIONS, STATE},
+    entity::record::rows::{self, FORMAT_MARK, PARTITIONS, STATE},
     error::Result,
 };
 

@@ -13,10 +13,14 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Store;
 use crate::{
     entity::{
-        class::EntityType,
-        key_text,
-        rows::{self, Change, TABLES_MARK},
-        table::{all, without_nul, ClassTable},
+        class::{
+            table::{all, without_nul, ClassTable},
+            EntityType,
+        },
+        record::{
+            key_text,
+            rows::{self, Change, TABLES_MARK},
+        },
         warning::warn,
     },
     storage::{
@@ -127,7 +131,7 @@ impl Fill<'_> {
 }
 
 /// Makes the tables current for partitions that were just claimed, before any of their entities runs. Runs user code.
-pub(in crate::entity) fn fill(
+pub(crate) fn fill(
     storage: &Arc<dyn Storage>,
     url: &StorageUrl,
     claims: &[(u16, u64)],

@@ -4,7 +4,10 @@
 
 use std::io::Read;
 
-use actinic_actors::entities::export::json::{Json, Parser};
+use actinic_actors::entities::{
+    core::ledger::epoch_in,
+    export::json::{Json, Parser},
+};
 use actinic_actors::sorted::SortedMap;
 
 use super::{
@@ -15,10 +18,7 @@ use super::{
 };
 pub use crate::error::families::ImportError;
 use crate::{
-    entity::{
-        ledger::epoch_in,
-        rows::{self, Change, PARTITIONS, STATE},
-    },
+    entity::record::rows::{self, Change, PARTITIONS, STATE},
     error::{Error, Result},
     storage::{successor, StorageError, StorageUrl},
 };

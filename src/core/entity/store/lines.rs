@@ -2,17 +2,19 @@
 //!
 //! Invariant: rows get a readable record only if that reads back as the same bytes. Otherwise each gets a record of the kind `row`.
 
-use actinic_actors::entities::export::{
-    json::Json,
-    values::{self, within, Form},
+use actinic_actors::entities::{
+    core::ledger::{reminders, Addressee, LedgerCore},
+    export::{
+        json::Json,
+        values::{self, within, Form},
+    },
 };
 use bytes::Bytes;
 
 use crate::{
-    entity::{
+    entity::record::{
         address::Address,
         json::nests_values,
-        ledger::{reminders, Addressee, LedgerCore},
         rows::{self, FORMAT_MARK, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
         wire::{from_stored, stored_record, Action, Input, Message},
     },
@@ -180,7 +182,7 @@ fn message_of(to: &Address, line: &mut Fields<'_>) -> Result<Bytes, String> {
         key: line.optional("idempotency_key", key)?,
         request: line.optional("request", to_u64)?,
         first_key: None,
-        rules: crate::entity::identity::KeyRules::default(),
+        rules: crate::entity::record::identity::KeyRules::default(),
         schedule: line.optional("schedule", Json::as_text)?.map(Into::into),
     };
     stored_record(&Message { to: to.clone(), action }).map_err(|error| error.to_string())

@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     entity::{
-        address::Address,
         pace,
-        wire::{from_stored, stored_record},
+        record::{
+            address::Address,
+            wire::{from_stored, stored_record},
+        },
     },
     storage::{inbox::INBOX, successor, Storage, StorageError},
     Error, TaskError,
@@ -24,7 +26,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Order {
     Erase(Address),
-    /// See [`Action::Resolve`](crate::entity::wire::Action::Resolve).
+    /// See [`Action::Resolve`](crate::entity::record::wire::Action::Resolve).
     Resolve {
         to: Address,
         number: u64,

@@ -1,14 +1,13 @@
 //! Stored rows as JSON, without the types of the program.
 
+use actinic_actors::entities::core::ledger::{reminders, FailureRecord};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::entity::{
+use crate::entity::record::{
     address::Address,
     json::{json, json_of},
-    key_text,
-    ledger::{reminders, FailureRecord},
-    rows,
+    key_text, rows,
     wire::{from_stored, Action, Input, Message},
 };
 

@@ -1,6 +1,6 @@
 //! Deletes and erases entities, and retries or drops messages. A running service gets an [order](super::order) instead.
 
-use actinic_actors::entities::core::answers;
+use actinic_actors::entities::core::{answers, ledger::Floor};
 
 use super::{
     copy::Target,
@@ -9,10 +9,9 @@ use super::{
     parse_id, Store, StoredAddress, TABLES_OF_ENTITIES,
 };
 use crate::{
-    entity::{
+    entity::record::{
         address::Address,
         identity::CallId,
-        ledger::Floor,
         rows::{self, Change, ANSWER, FAILURES, OUTBOX, PARTITIONS, RECEIPT},
         wire::{from_stored, Message},
     },

@@ -11,9 +11,11 @@ use serde::Serialize;
 use super::{damaged, Store};
 use crate::{
     entity::{
-        from_stored,
-        offline::EntityRows,
-        rows::{self, PARTITIONS},
+        class::offline::EntityRows,
+        record::{
+            rows::{self, PARTITIONS},
+            wire::from_stored,
+        },
     },
     Result,
 };
@@ -89,7 +91,7 @@ fn step_of((key, step): (&String, &StepState)) -> StoredStep {
     }
 }
 
-pub(in crate::entity) fn state_of_run(rows: &EntityRows) -> Option<(RunKey, RunState)> {
+pub(crate) fn state_of_run(rows: &EntityRows) -> Option<(RunKey, RunState)> {
     let (version, snapshot) = rows.snapshot.split_first_chunk()?;
     let mut run: RunState = match u32::from_be_bytes(*version) {
         1 => from_stored::<RunOfVersion1>(snapshot).ok()?.into(),

@@ -3,11 +3,12 @@
 use super::{damaged, of_class, Store};
 use crate::{
     entity::{
-        address::Address,
-        class::EntityClass,
-        from_stored,
-        offline::EntityRows,
-        rows::{self, PARTITIONS, STATE},
+        class::{offline::EntityRows, EntityClass},
+        record::{
+            address::Address,
+            rows::{self, PARTITIONS, STATE},
+            wire::from_stored,
+        },
     },
     storage::{each_row, successor, Page, Row, StorageError},
     Result, TaskErrorKind,
@@ -27,7 +28,7 @@ impl Store {
         })
     }
 
-    pub(in crate::entity) fn entity_rows(
+    pub(crate) fn entity_rows(
         &self,
         class: &str,
         partitions: Vec<u16>,

@@ -1,0 +1,175 @@
+//! `Table`: a row in SQL for each entity of a durable class.
+//!
+//! A call writes its row together with its state. A host [fills](crate::entity::store::fill) the tables anew if something else has written the states.
+
+use std::{any::Any, marker::PhantomData, time::SystemTime};
+
+use serde_json::Value;
+
+use super::EntityType;
+use crate::{
+    entity::{
+        class, pace,
+        record::{address::Address, rows::Change},
+    },
+    storage::{
+        tables::{RowAction, SqlType, TableShape, OWN_COLUMNS},
+        Storage, StorageError, StorageUrl,
+    },
+};
+use actinic_actors::report::warn_once;
+
+const COLUMNS_MAX: usize = 256;
+
+/// A value in a [`Table`].
+///
+/// | Rust | PostgreSQL | SQLite |
+/// |---|---|---|
+/// | integers | `bigint`. A value beyond `i64` fails its call | the same |
+/// | `f32`, `f64` | `double precision`, or `NULL` if it is not finite | the same |
+/// | `bool` | `boolean` | 0 or 1 |
+/// | `String`, `&'static str` | `text`, with U+FFFD in place of U+0000 | the same |
+/// | `SystemTime` | `timestamptz`, in milliseconds | UTC as text, which compares with `datetime()` |
+/// | `None` | `NULL` | the same |
+pub trait SqlValue {
+    #[doc(hidden)]
+    const TYPE: SqlType;
+    /// `None` if it is out of range.
+    #[doc(hidden)]
+    fn cell(self) -> Option<Value>;
+}
+
+macro_rules! sql_values {
+    ($($($of:ty),+ => $sql:ident, |$value:ident| $cell:expr;)+) => {$($(
+        impl SqlValue for $of {
+            const TYPE: SqlType = SqlType::$sql;
+
+            fn cell(self) -> Option<Value> {
+                let $value = self;
+                Some($cell.into())
+            }
+        }
+    )+)+};
+}
+
+sql_values! {
+    i8, i16, i32, i64, u8, u16, u32 => Integer, |number| number;
+    u64, usize => Integer, |number| i64::try_from(number).ok()?;
+    f32, f64 => Real, |number| number;
+    bool => Boolean, |flag| flag;
+    String => Text, |text| without_nul(&text);
+    &'static str => Text, |text| without_nul(text);
+    SystemTime => Time, |time| signed_ms(time)?;
+}
+
+impl<T: SqlValue> SqlValue for Option<T> {
+    const TYPE: SqlType = T::TYPE;
+
+    fn cell(self) -> Option<Value> {
+        self.map_or(Some(Value::Null), T::cell)
+    }
+}
+
+pub(crate) fn without_nul(text: &str) -> String {
+    text.replace('\0', "\u{fffd}")
+}
+
+/// `None` outside of the years 1 to 9999.
+fn signed_ms(time: SystemTime) -> Option<i64> {
+    let ms = match time.duration_since(SystemTime::UNIX_EPOCH) {
+        Ok(since) => i64::try_from(since.as_millis()).ok()?,
+        Err(before) => -i64::try_from(before.duration().as_millis()).ok()?,
+    };
+    (-62_135_596_800_000..253_402_300_800_000).contains(&ms).then_some(ms)
+}
+
+type CellOf = Box<dyn Fn(&dyn Any) -> Option<Value> + Send + Sync>;
+
+pub(crate) struct ClassTable {
+    pub(crate) shape: TableShape,
+    cells: Vec<CellOf>,
+    pub(crate) revision: u32,
+}
+
+/// An ordinary table of SQLite or PostgreSQL with a row for each stored entity of the class `A`, for its option `table`.
+///
+/// A row is written in the transaction of its state. Besides your columns, it has the texts `key` and `namespace`, and `actinic_claim`.
+/// If the database refuses the row, that call fails and is undone. `docs/how-to/query-entities.md` is the guide.
+#[must_use]
+pub struct Table<A>(pub(crate) ClassTable, PhantomData<fn(&A)>);
+
+impl<A: 'static> Table<A> {
+    /// The names of tables and columns have up to 63 small letters, digits and underscores.
+    pub fn new(name: &'static str) -> Self {
+        let shape = TableShape { name, columns: Vec::new(), others: Vec::new() };
+        Self(ClassTable { shape, cells: Vec::new(), revision: 0 }, PhantomData)
+    }
+
+    /// Adds one of up to 256 columns. `value` must depend only on the stored fields.
+    pub fn column<T: SqlValue + 'static>(mut self, name: &'static str, value: fn(&A) -> T) -> Self {
+        self.0.shape.columns.push((name, T::TYPE));
+        self.0.cells.push(Box::new(move |state| value(state.downcast_ref()?).cell()));
+        self
+    }
+
+    /// Raise it when you change the function of a column, so that all rows are computed again.
+    pub fn revision(mut self, revision: u32) -> Self {
+        self.0.revision = revision;
+        self
+    }
+}
+
+impl ClassTable {
+    /// Runs user code.
+    pub(crate) fn change(
+        &self,
+        put: RowAction,
+        claim: u64,
+        entity: &Address,
+        state: Option<&dyn Any>,
+    ) -> Result<Change, String> {
+        let key = without_nul(&entity.key_text());
+        let Some(state) = state else { return Ok(self.shape.change(RowAction::Delete, claim, &key, Vec::new())) };
+        let cells = self.cells.iter().zip(&self.shape.columns).map(|(cell, (name, _))| {
+            cell(state)
+                .ok_or_else(|| format!("its value is out of the range of the column `{}.{name}`", self.shape.name))
+        });
+        Ok(self.shape.change(put, claim, &key, cells.collect::<Result<_, _>>()?))
+    }
+}
+
+pub(crate) fn all() -> impl Iterator<Item = (&'static EntityType, &'static ClassTable)> {
+    class::of_program().filter_map(|class| Some((class, class.settings().table.as_ref()?)))
+}
+
+/// Why the table of a class is invalid.
+pub(super) fn fault_of(class: &EntityType) -> Option<String> {
+    let TableShape { name, columns, .. } = &class.settings().table.as_ref()?.shape;
+    let columns: Vec<&str> = OWN_COLUMNS.into_iter().chain(columns.iter().map(|(name, _)| *name)).collect();
+    let is_plain = |name: &str| {
+        (1..=63).contains(&name.len()) && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+    };
+    if let Some(invalid) = columns.iter().chain([name]).find(|name| !is_plain(name)) {
+        return Some(format!("the name {invalid:?} must have 1 to 63 small letters, digits and underscores"));
+    }
+    if let Some(at) = (0..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) {
+        return Some(format!("the table already has a column `{}`", columns[at]));
+    }
+    if columns.len() > COLUMNS_MAX + OWN_COLUMNS.len() {
+        return Some(format!("a table has at most {COLUMNS_MAX} columns"));
+    }
+    (all().filter(|(_, table)| table.shape.name == *name).count() > 1)
+        .then(|| format!("another class has the table `{name}`"))
+}
+
+/// Creates the tables and their new columns. Returns whether the storage has any.
+pub(crate) fn prepare(storage: &dyn Storage, url: &StorageUrl) -> Result<bool, StorageError> {
+    let mut has_tables = false;
+    for (_, ClassTable { shape, .. }) in all() {
+        has_tables = storage.prepare_table(shape)?;
+        if !has_tables && pace::simulator().is_none() {
+            warn_once(&format!("the storage {url} has no SQL, so it keeps no table `{}`", shape.name));
+        }
+    }
+    Ok(has_tables)
+}

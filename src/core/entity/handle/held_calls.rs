@@ -1,0 +1,259 @@
+//! `HeldCalls`: stores the failures on which a repeatable request has acted, and holds its later calls back until then.
+//!
+//! A failed call usually runs again in a repetition of its request. But if the request has gone on with another change, such as a refund,
+//! the repetition must take the same way. So that failure becomes the stored answer of the call.
+//!
+//! Invariant: no later call or message of the request is sent before the failure is stored. If it cannot be stored, none is sent.
+
+use std::{
+    any::Any,
+    collections::VecDeque,
+    sync::{Arc, Weak},
+};
+
+use actinic_actors::{
+    data::codec::Encoded,
+    error::TaskError,
+    protocol::RunTask,
+    runtime::{
+        context::{self, ThreadState},
+        engine::Engine,
+        slot::Stored,
+        task::{RunMark, TaskEncoder, TaskState},
+        WireForm,
+    },
+};
+use actinic_gcs::{ActorId, TaskId};
+use parking_lot::Mutex;
+
+use crate::{
+    actor::call::{
+        cell::{AnyCall, Draft},
+        entity_routes::HostRoute,
+        submit, Route,
+    },
+    entity::{
+        host::hosted_call::ANSWER_BYTES_MAX,
+        record::{
+            address::Address,
+            identity::CallKey,
+            wire::{opaque_args, stored_record, Action, Answer, Delivery, Message, Outcome, Urgency, STORE_FAILURE},
+        },
+        route::{
+            remote_call::{encode_args, Origin},
+            system,
+        },
+    },
+    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
+};
+
+/// A call that has failed. Its caller has read the error.
+pub(super) struct FailedCall {
+    pub(crate) to: Address,
+    pub(crate) method: &'static str,
+    pub(crate) key: CallKey,
+    pub(crate) error: TaskError,
+}
+
+enum Held {
+    Failure(FailedCall),
+    Call(Arc<dyn AnyCall>),
+    Message(Message, Arc<Delivery>),
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Held>,
+    /// Whether an entry is being sent, or a failure is being stored.
+    is_busy: bool,
+    /// Why nothing more is sent.
+    refusal: Option<String>,
+}
+
+pub(crate) struct HeldCalls {
+    node: Weak<Engine>,
+    urgency: Urgency,
+    queue: Mutex<Queue>,
+}
+
+impl FailedCall {
+    fn message(&self) -> Result<Message, TaskError> {
+        let stored = |error: &TaskError| stored_record(&Answer::Err(error.clone()));
+        let answer = match stored(&self.error) {
+            Ok(answer) if answer.len() <= ANSWER_BYTES_MAX => answer,
+            _ => stored(&self.to.unavailable(self.method, "it has failed with an error that could not be stored"))?,
+        };
+        let input = Opaque::of(&(self.method, answer))?;
+        Ok(Message { to: self.to.clone(), action: Action::live(&self.to, STORE_FAILURE, input, None, Some(self.key)) })
+    }
+}
+
+impl HeldCalls {
+    pub(crate) fn new(thread: &ThreadState, to: &Address) -> Arc<Self> {
+        let urgency = Urgency { origin: Origin::current(thread, to).partition, ..Urgency::default() };
+        Arc::new(Self { node: Arc::downgrade(&thread.node), urgency, queue: Mutex::default() })
+    }
+
+    pub(super) fn add_failure(self: &Arc<Self>, failed: FailedCall) {
+        self.add(Held::Failure(failed));
+    }
+
+    pub(crate) fn add_call(self: &Arc<Self>, thread: &ThreadState, to: &Address, key: CallKey, draft: &mut dyn Draft) {
+        let route = Route::Host(Box::new(HeldRoute { held: self.clone(), to: to.clone(), key }));
+        let (call, _) = submit::create(thread, to.id(), route, draft);
+        if submit::register(thread, &thread.node, &call) {
+            self.queue.lock().waiting.push_back(Held::Call(call.clone()));
+            submit::arm(&call);
+        }
+    }
+
+    /// The object is ready when the message is stored.
+    pub(crate) fn add_message(self: &Arc<Self>, message: Message) -> ObjectRef<()> {
+        let added = context::with_thread(|thread| {
+            let (object, to) = (ObjectCell::pending(context::next_put(&thread.node).1), message.to.clone());
+            let filled = object.clone();
+            let on_outcome =
+                move |outcome: Outcome| filled.fill(outcome.into_answer(&to, "a message").map(|_| Stored::Live(())));
+            self.add(Held::Message(message, Delivery::of_call(None, self.urgency, Box::new(on_outcome))));
+            ObjectRef::of(object)
+        });
+        added.unwrap_or_else(ObjectRef::failed)
+    }
+
+    fn add(self: &Arc<Self>, held: Held) {
+        self.queue.lock().waiting.push_back(held);
+        self.send_soon();
+    }
+
+    fn send_soon(self: &Arc<Self>) {
+        let (Some(node), this) = (self.node.upgrade(), self.clone()) else { return };
+        node.call_back("the held calls of a request", move |node| {
+            this.send_ready(node);
+            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        });
+    }
+
+    /// The first entry, if it can be sent now, and the refusal.
+    fn claim_next(&self) -> Option<(Held, Option<String>)> {
+        let mut queue = self.queue.lock();
+        let lacks_arguments =
+            matches!(queue.waiting.front()?, Held::Call(call) if call.head().state() == TaskState::Waiting);
+        if queue.is_busy || lacks_arguments {
+            return None;
+        }
+        queue.is_busy = true;
+        Some((queue.waiting.pop_front()?, queue.refusal.clone()))
+    }
+
+    /// Runs user code.
+    fn send_ready(self: &Arc<Self>, node: &Arc<Engine>) {
+        while let Some(next) = self.claim_next() {
+            match next {
+                (Held::Failure(failed), None) => return self.store(node, failed),
+                (Held::Failure(_), Some(_)) => {}
+                (Held::Call(call), refusal) => HeldRoute::of(&*call).send(&call, node, refusal),
+                (Held::Message(message, delivery), None) => system::send(node, message, delivery),
+                (Held::Message(message, delivery), Some(refusal)) => {
+                    delivery.end(Outcome::Failed(message.to.not_run("a message", refusal)));
+                }
+            }
+            self.queue.lock().is_busy = false;
+        }
+    }
+
+    /// The queue stays busy until the entity has answered.
+    fn store(self: &Arc<Self>, node: &Arc<Engine>, failed: FailedCall) {
+        let (this, message) = (self.clone(), failed.message());
+        let on_outcome = move |outcome: Outcome| {
+            let FailedCall { to, method, .. } = failed;
+            let has_failed = |results: Vec<Opaque>| results.first().map_or(Ok(false), Opaque::decode);
+            let cause = match outcome.into_answer(&to, method).and_then(has_failed) {
+                Ok(true) => None,
+                Ok(false) => Some("that call has taken effect after all".to_owned()),
+                Err(error) => Some(format!("that failure cannot be stored: {error}")),
+            };
+            let mut queue = this.queue.lock();
+            queue.is_busy = false;
+            queue.refusal =
+                cause.map(|cause| format!("it follows a failure of {to}.{method}, but {cause}; repeat the request"));
+            drop(queue);
+            this.send_soon();
+        };
+        let delivery = Delivery::of_call(None, self.urgency, Box::new(on_outcome));
+        match message {
+            Ok(message) => system::send(node, message, delivery),
+            Err(error) => delivery.end(Outcome::Failed(error)),
+        }
+    }
+}
+
+/// The content of [`Route::Host`] for a held call. It becomes a request to the host of its entity, also within one process.
+struct HeldRoute {
+    held: Arc<HeldCalls>,
+    to: Address,
+    key: CallKey,
+}
+
+impl HeldRoute {
+    fn of(call: &dyn AnyCall) -> &Self {
+        let Route::Host(route) = &call.envelope().route else {
+            unreachable!("invariant: `add_call` has set this route")
+        };
+        (&**route as &dyn Any).downcast_ref().expect("invariant: the queue has no other calls")
+    }
+
+    /// Sends the call, unless it has ended. Runs user code.
+    fn send(&self, call: &Arc<dyn AnyCall>, node: &Arc<Engine>, refusal: Option<String>) {
+        let (head, method) = (call.head(), call.envelope().method.own_name());
+        let Some(args) = head.claim().then(|| encode_args(&**call)).flatten() else { return };
+        let args = match refusal {
+            Some(refusal) => Err(self.to.not_run(method, refusal)),
+            None if head.is_withdrawn() => Err(head.cancelled_error()),
+            None => args,
+        };
+        let args = match args {
+            Ok(args) => opaque_args(Encoded::from(args).into()),
+            Err(error) => return call.cell().end_without_retry(node, error),
+        };
+        head.set_run_mark(RunMark::Elsewhere);
+        let message = Message::of_call(self.to.clone(), method, args, head, Some(self.key));
+        let (task, engine, to) = (call.clone(), node.clone(), self.to.clone());
+        let on_outcome = move |outcome: Outcome| task.settle(&engine, outcome.into_results(&to, method));
+        let delivery = Delivery::of_call(None, self.held.urgency, Box::new(on_outcome));
+        delivery.set_waiter(Arc::<dyn AnyCall>::downgrade(call));
+        system::send(node, message, delivery);
+    }
+}
+
+impl HostRoute for HeldRoute {
+    fn is_durable(&self) -> bool {
+        true
+    }
+
+    fn direct_host(&self) -> Option<ActorId> {
+        None
+    }
+
+    fn send_ready(&self, _caller: TaskId) {
+        self.held.send_soon();
+    }
+
+    fn export(&self, _call: &dyn AnyCall, _exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        None
+    }
+
+    fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
+        call.end(node, call.cell().fill_received(outcomes));
+    }
+
+    fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError) {
+        call.fail(error);
+    }
+
+    fn on_withdrawn(&self) {}
+
+    /// A call that was sent runs to its end.
+    fn on_cancel(&self, call: &dyn AnyCall) -> bool {
+        call.head().state() != TaskState::Done
+    }
+}

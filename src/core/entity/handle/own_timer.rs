@@ -1,0 +1,48 @@
+//! Binds the timers of an activation to it.
+//!
+//! Invariant: the calls that such a timer makes to its entity reach this activation or fail. They never start another one.
+
+use std::{
+    cell::RefCell,
+    sync::{Arc, Weak},
+};
+
+use actinic_actors::runtime::{
+    actor::timer::Tick,
+    context::{self, ThreadState},
+};
+use actinic_gcs::TaskId;
+
+use crate::entity::{host::activation::Activation, record::address::Address};
+
+/// The id under which the callback runs, its activation and its entity.
+type BoundTimer = (TaskId, Weak<Activation>, Address);
+
+thread_local! {
+    /// The latest one that has ticked on this thread.
+    static LATEST: RefCell<Option<BoundTimer>> = const { RefCell::new(None) };
+}
+
+/// The tick is postponed while the activation is closed, or must become idle for a move.
+pub(crate) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
+    let activation = Arc::downgrade(activation);
+    Box::new(move || {
+        let begin = |thread: &ThreadState| {
+            let Some(own) = activation.upgrade().filter(|own| !own.is_closed()) else { return false };
+            LATEST.set(Some((context::current_id(&thread.node), activation.clone(), own.address.clone())));
+            !own.host.is_parking(&own.address)
+        };
+        !context::with_thread(begin).unwrap_or(false) || tick()
+    })
+}
+
+/// The activation of `entity`, if the caller is one of its timers.
+pub(super) fn activation_of_caller(thread: &ThreadState, entity: &Address) -> Option<Weak<Activation>> {
+    let find = |latest: &RefCell<Option<BoundTimer>>| match &*latest.borrow() {
+        Some((timer, own, address)) if address == entity && *timer == context::current_id(&thread.node) => {
+            Some(own.clone())
+        }
+        _ => None,
+    };
+    LATEST.try_with(find).ok().flatten()
+}

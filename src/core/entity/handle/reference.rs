@@ -1,0 +1,268 @@
+//! `EntityRef`: the content of a handle to an entity.
+
+use std::{
+    any::TypeId,
+    fmt,
+    sync::{atomic::Ordering, Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use actinic_actors::{
+    entities::actor_cache::ActorCache,
+    error::{TaskError, TaskErrorKind},
+    log,
+    runtime::{
+        actor::{
+            timer::{self, Tick, TimerOwner, TimerTarget},
+            AnyActor, TimerHandle,
+        },
+        context::{self, ThreadState},
+        engine::Engine,
+    },
+    supervision::Exit,
+};
+use actinic_gcs::ActorId;
+use bytes::Bytes;
+
+use super::{own_timer, request_key::HandleKey};
+use crate::{
+    actor::{
+        call::cell::Draft,
+        entity_port::{AnyEntity, EntityLookup, SharedEntity, HAS_ENCODED_TIMERS},
+        Watcher,
+    },
+    entity::{
+        class::{self, offline, EntityType},
+        host::activation::Activation,
+        record::{
+            address::Address,
+            wire::{Action, Input, Message, WATCH},
+        },
+        route::{direct, remote_call::Target, system},
+    },
+    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
+};
+
+/// The content of a handle to an entity.
+pub(crate) struct EntityRef {
+    /// Only set in an embedded runtime, for a class that is not durable.
+    pub(crate) actor: ActorCache,
+    pub(crate) class: &'static EntityType,
+    pub(crate) address: Address,
+    /// It is boxed, since few handles have one.
+    pub(crate) idempotency_key: Option<Box<HandleKey>>,
+    /// On a cluster: the client, id and partition that the first call has found.
+    pub(crate) target: OnceLock<Arc<Target>>,
+    /// The activation in which the handle was made.
+    made_in: Option<Weak<Activation>>,
+    /// The timers that were set from outside of the entity. They end with the last clone of the handle.
+    timers: OnceLock<Arc<HandleTimers>>,
+}
+
+actinic_actors::thread_safe!(EntityRef { actor, class, address, idempotency_key, target, made_in, timers });
+
+/// The engines that have such timers.
+#[derive(Default)]
+struct HandleTimers(parking_lot::Mutex<Vec<Weak<Engine>>>);
+
+/// The activation of an entity, if it is in this process.
+fn local_activation(entity: &Address) -> Option<Arc<Activation>> {
+    context::with_thread(|thread| system::local_host(&thread.node)?.find(entity)).ok().flatten()
+}
+
+impl HandleTimers {
+    fn owner(&self) -> TimerOwner {
+        TimerOwner::Local(std::ptr::from_ref(self).addr())
+    }
+
+    fn engines(&self) -> Vec<Arc<Engine>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    fn target(&self, engine: &Arc<Engine>, entity: &EntityRef) -> TimerTarget {
+        if !self.engines().iter().any(|known| Arc::ptr_eq(known, engine)) {
+            self.0.lock().push(Arc::downgrade(engine));
+        }
+        let address = entity.address.clone();
+        TimerTarget {
+            owner: self.owner(),
+            has_id: Box::new(move |id| {
+                id == address.id() || local_activation(&address).is_some_and(|own| own.cell.id() == id)
+            }),
+            remote_concurrency: system::is_routed(engine).then(|| entity.class.concurrency()),
+            crash: Box::new(|reason| log!(warn, "{reason}")),
+        }
+    }
+}
+
+impl Drop for HandleTimers {
+    fn drop(&mut self) {
+        self.engines().iter().for_each(|engine| engine.actors.timers.end(self.owner()));
+    }
+}
+
+impl EntityRef {
+    #[inline]
+    pub(crate) fn new(class: &'static EntityType, address: Address) -> Self {
+        Self {
+            actor: ActorCache::default(),
+            class,
+            address,
+            idempotency_key: None,
+            target: OnceLock::new(),
+            made_in: None,
+            timers: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn with_idempotency_key(&self, key: HandleKey) -> Result<Self, TaskError> {
+        let other = || TaskErrorKind::codec(self.class.name, "only a durable entity has idempotent calls".to_owned());
+        let key = self.class.is_durable().then(|| Box::new(key)).ok_or_else(other)?;
+        Ok(Self { idempotency_key: Some(key), ..Self::new(self.class, self.address.clone()) })
+    }
+
+    fn decoded(class: TypeId, name: &'static str, key: &[u8]) -> Result<SharedEntity, TaskError> {
+        let other = || TaskErrorKind::codec(name, "it is no class of entities".to_owned());
+        let class = class::of_type(class).ok_or_else(other)?;
+        let append_key = |bytes: &mut Vec<u8>| {
+            bytes.extend_from_slice(key);
+            Ok(())
+        };
+        Ok(Arc::new(Self::new(class, Address::new(class.name, append_key)?)))
+    }
+
+    fn of_cell(cell: &dyn AnyActor) -> Option<SharedEntity> {
+        let activation = Activation::of_cell(cell)?;
+        let made_in = Some(Arc::downgrade(&activation));
+        Some(Arc::new(Self { made_in, ..Self::new(activation.class, activation.address.clone()) }))
+    }
+
+    /// The result of `current()` within an event that is replayed [offline].
+    fn offline(class: TypeId) -> Option<SharedEntity> {
+        let address = offline::entity()?;
+        let class = class::of_type(class).filter(|class| class.name == address.class_name())?;
+        Some(Arc::new(Self::new(class, address)))
+    }
+
+    /// The activation of this entity to which the running code belongs.
+    fn own_activation(&self) -> Option<Weak<Activation>> {
+        let Some(task) = context::current_task() else {
+            // A callback, a spawned future or the hook `stopping`.
+            return self.made_in.clone().filter(|_| context::is_engine_thread());
+        };
+        Activation::of_task(&*task).filter(|own| own.address == self.address).as_ref().map(Arc::downgrade)
+    }
+
+    /// The tick of a repeating timer. One from outside is skipped while the entity must stop, which needs an empty mailbox.
+    fn repeating(&self, tick: Tick) -> Tick {
+        let entity = self.address.clone();
+        let is_own = self.own_activation().is_some();
+        Box::new(move || match local_activation(&entity).filter(|own| own.must_stop.load(Ordering::Relaxed)) {
+            Some(own) => !is_own || own.cell.run_own_tick(true, &tick),
+            None => tick(),
+        })
+    }
+}
+
+impl AnyEntity for EntityRef {
+    fn call(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
+        self.submit(thread, draft)
+    }
+
+    fn encoded(&self) -> Bytes {
+        if self.timers.get().is_some_and(|own| own.engines().iter().any(|engine| engine.actors.timers.has(own.owner())))
+        {
+            HAS_ENCODED_TIMERS.set(true);
+        }
+        Bytes::copy_from_slice(self.address.key())
+    }
+
+    fn without_timers(&self) -> SharedEntity {
+        Arc::new(Self { made_in: self.own_activation(), ..Self::new(self.class, self.address.clone()) })
+    }
+
+    fn id(&self) -> ActorId {
+        self.address.id()
+    }
+
+    fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
+        let tick = if repeat { self.repeating(tick) } else { tick };
+        let started = match self.own_activation() {
+            Some(activation) => activation
+                .upgrade()
+                .map(|own| own.cell.clone().start_timer(period, repeat, own_timer::bind(&own, tick))),
+            None => {
+                let timers = self.timers.get_or_init(Arc::default);
+                context::with_thread(|thread| {
+                    timer::start(&thread.node, timers.target(&thread.node, self), (period, repeat), tick)
+                })
+                .ok()
+            }
+        };
+        started.unwrap_or_else(TimerHandle::ended)
+    }
+
+    fn load(&self) -> (usize, usize) {
+        local_activation(&self.address).map_or((0, 0), |activation| activation.cell.load())
+    }
+
+    fn max_pending_calls(&self) -> usize {
+        self.class.settings().options.max_pending_calls
+    }
+
+    fn passivate(&self) -> ObjectRef<Exit> {
+        system::request(Message { to: self.address.clone(), action: Action::Passivate }, "stop", Exit::Normal)
+    }
+
+    /// The host answers at once with a reference to the end of the activation. So a watch delays no move and no drain.
+    fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
+        let node = context::with_thread(|thread| thread.node.clone())?;
+        let input = Input::Live(Opaque::of(&())?);
+        let action = Action::Call {
+            method: WATCH.to_owned(),
+            input,
+            version: 0,
+            trace: None,
+            key: None,
+            request: None,
+            first_key: None,
+            rules: crate::entity::record::identity::KeyRules::default(),
+            schedule: None,
+        };
+        let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);
+        let exit = async move {
+            let Some(gone) = answer.await?.pop() else { return Ok(Exit::Normal) };
+            let gone: ObjectRef<()> = gone.decode()?;
+            Ok(gone.await.map_or_else(|error| Exit::Failed(format!("its host was lost: {error}")), |()| Exit::Normal))
+        };
+        let object = ObjectCell::pending(context::next_put(&node).1);
+        let watcher = Watcher(object.clone());
+        actinic_actors::runtime::own_tasks::spawn(&node.io, async move {
+            match exit.await {
+                Ok(exit) => watcher.fill(exit),
+                Err(error) => watcher.0.fill(Err(error)),
+            }
+        });
+        Ok(ObjectRef::of(object))
+    }
+
+    fn unsupported(&self, what: &str) -> TaskError {
+        self.address.not_run(what, "an entity never dies, and does not support this")
+    }
+}
+
+inventory::submit! {
+    EntityLookup {
+        of_cell: EntityRef::of_cell,
+        offline: EntityRef::offline,
+        decoded: EntityRef::decoded,
+        is_offline: offline::is_active,
+        direct: || Some((direct::function(), direct::import)),
+    }
+}
+
+impl fmt::Display for EntityRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.address.fmt(f)
+    }
+}

@@ -1,0 +1,330 @@
+//! `RequestKey`: derives a key for each durable call of a request from the idempotency key of that request. The attempt of an idempotent
+//! step is such a request, too.
+//!
+//! The calls to one method of one entity are numbered in their order. If a change has failed, or the handler has stopped awaiting
+//! it, the next call counts as its repetition and gets its number. So a handler can retry a call, too.
+//!
+//! A repeated handler must decide as it did the first time. So the answers of reads are stored as well, and so is
+//! [a failure that another change follows](super::held_calls).
+#![cfg_attr(not(feature = "web"), allow(dead_code))]
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::{Arc, OnceLock},
+};
+
+use actinic_actors::{
+    entities::core::run,
+    error::TaskError,
+    report::{warn_once, warn_once_for},
+    runtime::{
+        context,
+        context::{NewCall, ThreadState},
+        task::Object,
+    },
+    sorted::SortedMap,
+};
+use parking_lot::Mutex;
+
+use super::{
+    held_calls::{FailedCall, HeldCalls},
+    reference::EntityRef,
+    step_answers,
+};
+use crate::{
+    actor::{
+        call::{
+            cell::{AnyCall, Draft},
+            Route,
+        },
+        method::MethodEntry,
+    },
+    entity::{
+        host::activation::Activation,
+        record::{
+            address::Address,
+            identity::{hash, CallKey, KeyRules},
+        },
+    },
+    object_ref::abandoned::ResultWatch,
+};
+use actinic_gcs::{ActorId, TaskId};
+
+pub(crate) enum HandleKey {
+    Call(CallKey),
+    Request(Arc<RequestKey>),
+}
+
+/// An entity, and the name of one of its methods.
+type Target = (Address, &'static str);
+
+/// Makes a call with this key, and returns its result. The call must join the held calls, if there are any.
+type Submit<'a> = &'a mut dyn FnMut(CallKey, Option<Arc<HeldCalls>>) -> Option<Arc<dyn Object>>;
+
+/// The latest call with one number.
+struct Numbered {
+    key: CallKey,
+    /// `None` until the call is made.
+    result: Option<ResultWatch>,
+    is_failure_stored: bool,
+}
+
+#[derive(Default)]
+struct Calls {
+    numbered: SortedMap<Target, Vec<Numbered>>,
+    /// The targets and numbers of the calls that are not known to have succeeded.
+    open: Vec<(Target, usize)>,
+    /// False if only an extractor gives the keys. A repetition then runs each failed call again.
+    stores_failures: bool,
+    /// Set from the first stored failure on.
+    held: Option<Arc<HeldCalls>>,
+}
+
+/// What all keys of one request share.
+pub(crate) struct Request {
+    /// A hash of the request, once its body has been read.
+    content: Arc<OnceLock<u64>>,
+    /// False for a request such as GET, which a client repeats in order to get fresh answers.
+    keeps_reads: bool,
+    rules: KeyRules,
+    calls: Mutex<Calls>,
+}
+
+pub(crate) struct RequestKey {
+    pub(crate) key: u128,
+    request: Arc<Request>,
+}
+
+thread_local! {
+    /// The request of which all calls are idempotent, while its code runs on this thread. A step runs within a task.
+    static CURRENT: RefCell<Option<(Arc<RequestKey>, Option<TaskId>)>> = const { RefCell::new(None) };
+    /// Set while the handler of a request runs that has an idempotency key, if no middleware applies that.
+    pub(crate) static IS_KEY_IGNORED: Cell<bool> = const { Cell::new(false) };
+}
+
+fn current_task() -> Option<TaskId> {
+    context::current_task().map(|task| task.head().id)
+}
+
+/// Keeps the first result of the call that it creates.
+struct Observed<'a>(&'a mut dyn Draft, Option<Arc<dyn Object>>);
+
+impl Draft for Observed<'_> {
+    fn method(&self) -> &'static MethodEntry {
+        self.0.method()
+    }
+
+    fn has_refs(&self) -> bool {
+        self.0.has_refs()
+    }
+
+    fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall> {
+        let call = self.0.create(ids, actor, route);
+        self.1 = call.clone().objects().into_iter().next();
+        call
+    }
+}
+
+impl Calls {
+    /// The request makes a new change by the method `next`. Returns the failures that must be stored before it.
+    fn go_on(&mut self, next: &str) -> Vec<FailedCall> {
+        let mut failed = Vec::new();
+        self.open.retain(|(target @ (to, method), number)| {
+            let call = &mut self.numbered.get_mut(target).expect("invariant: an open call has a number")[*number];
+            let Some(result) = call.result.as_ref().filter(|_| !call.is_failure_stored) else {
+                return call.result.is_none();
+            };
+            if let Some(error) = result.read_error().filter(|_| self.stores_failures) {
+                call.is_failure_stored = true;
+                failed.push(FailedCall { to: to.clone(), method, key: call.key, error });
+            } else if result.is_unanswered() {
+                warn_once(&format!(
+                    "a request with an idempotency key calls `{next}` although it has no answer of `{method}`. A repetition may get \
+                     that answer, but repeats no call that has succeeded; to undo earlier calls, use a workflow"
+                ));
+            }
+            !call.is_failure_stored && !result.has_succeeded()
+        });
+        failed
+    }
+}
+
+impl Request {
+    pub(crate) fn new(content: Arc<OnceLock<u64>>, keeps_reads: bool, rules: KeyRules) -> Arc<Self> {
+        Arc::new(Self { content, keeps_reads, rules, calls: Mutex::default() })
+    }
+
+    pub(crate) fn key(self: &Arc<Self>, key: u128) -> Arc<RequestKey> {
+        Arc::new(RequestKey { key, request: self.clone() })
+    }
+}
+
+impl RequestKey {
+    /// The key for all calls of a request.
+    pub(crate) fn for_all_calls(self: Arc<Self>) -> Arc<Self> {
+        self.request.calls.lock().stores_failures = true;
+        self
+    }
+
+    /// For one attempt of the step with this key.
+    #[cfg(feature = "workflows")]
+    pub(crate) fn of_step(key: u128, rules: KeyRules) -> Arc<Self> {
+        Request::new(Arc::new(OnceLock::from(0)), true, rules).key(key).for_all_calls()
+    }
+
+    /// Whether a call has no answer from its method, so that it may or may not have run.
+    pub(crate) fn has_uncertain_call(&self) -> bool {
+        let calls = self.request.calls.lock();
+        let is_certain = |result: &ResultWatch| result.has_succeeded() || result.has_exception();
+        let is_uncertain = |call: &Numbered| !call.is_failure_stored && !call.result.as_ref().is_some_and(is_certain);
+        calls.numbered.values().flatten().any(is_uncertain)
+    }
+
+    /// The [owners](Address::owner) of the entities that the request has called.
+    pub(crate) fn called_entities(&self) -> Vec<u64> {
+        let mut owners: Vec<u64> = self.request.calls.lock().numbered.keys().map(|(to, _)| to.owner()).collect();
+        owners.dedup();
+        owners
+    }
+
+    /// Whether the calls of this method get keys.
+    pub(super) fn covers(&self, method: &MethodEntry) -> bool {
+        method.info.exclusive || (self.request.keeps_reads && self.request.content.get().is_some())
+    }
+
+    /// While the result exists, it applies to each handle without a key of its own.
+    pub(crate) fn enter(self: &Arc<Self>) -> impl Drop + use<> {
+        struct Leave(Option<(Arc<RequestKey>, Option<TaskId>)>);
+        impl Drop for Leave {
+            fn drop(&mut self) {
+                CURRENT.set(self.0.take());
+            }
+        }
+        Leave(CURRENT.replace(Some((self.clone(), current_task()))))
+    }
+
+    fn first_key(&self, number: usize, is_change: bool) -> CallKey {
+        let request = self.request.content.get().copied();
+        let (key, ordinal) = (self.key.to_be_bytes(), (number as u64).to_be_bytes());
+        let hash = match request.filter(|_| !is_change) {
+            // Another request with this key reads afresh.
+            Some(request) => hash(&[&key, &ordinal, &request.to_be_bytes()]),
+            None if number == 0 => self.key,
+            None => hash(&[&key, &ordinal]),
+        };
+        CallKey { rules: self.request.rules, ..CallKey::new(hash, request) }
+    }
+
+    /// Gives the next call to this method its key.
+    pub(crate) fn number(&self, to: &Address, entry: &MethodEntry, submit: Submit<'_>) {
+        let (target, is_change) = ((to.clone(), entry.own_name()), entry.is_change());
+        let mut calls = self.request.calls.lock();
+        let earlier = calls.numbered.entry(target.clone()).or_default();
+        let is_repeated = |call: &Numbered| is_change && call.result.as_ref().is_some_and(ResultWatch::is_unanswered);
+        let repeated = earlier.iter().position(is_repeated);
+        let number = repeated.unwrap_or(earlier.len());
+        let key = earlier.get(number).map_or_else(|| self.first_key(number, is_change), Numbered::key_of_retry);
+        let key = step_answers::lasting_key(to, entry, key, false).unwrap_or(key);
+        let call = Numbered { key, result: None, is_failure_stored: false };
+        match earlier.get_mut(number) {
+            Some(former) => *former = call,
+            None => earlier.push(call),
+        }
+        let failed = if is_change && repeated.is_none() { calls.go_on(target.1) } else { Vec::new() };
+        calls.open.push((target.clone(), number));
+        if calls.held.is_none() && !failed.is_empty() {
+            calls.held = context::with_thread(|thread| HeldCalls::new(thread, to)).ok();
+        }
+        let held = calls.held.clone();
+        drop(calls);
+        if let Some(held) = &held {
+            failed.into_iter().for_each(|failed| held.add_failure(failed));
+        }
+        let result = submit(key, held).map(ResultWatch::new);
+        self.request.calls.lock().numbered.entry(target).or_default()[number].result = result;
+    }
+
+    pub(crate) fn call(
+        &self,
+        thread: &ThreadState,
+        entity: &EntityRef,
+        draft: &mut dyn Draft,
+    ) -> Result<(), TaskError> {
+        let mut submitted = Ok(());
+        self.number(&entity.address, draft.method(), &mut |key, held| {
+            let mut draft = Observed(draft, None);
+            match held {
+                Some(held) => held.add_call(thread, &entity.address, key, &mut draft),
+                None => {
+                    let keyed = entity.with_idempotency_key(HandleKey::Call(key));
+                    submitted = keyed.and_then(|keyed| keyed.submit(thread, &mut draft));
+                }
+            }
+            draft.1
+        });
+        submitted
+    }
+}
+
+impl Numbered {
+    /// The retry may have other arguments. Their answer must not pass for that of the first ones, so its key names no request.
+    fn key_of_retry(&self) -> CallKey {
+        let CallKey { hash: own, first, .. } = self.key;
+        match self.is_failure_stored {
+            true => {
+                CallKey { hash: hash(&[&own.to_be_bytes()]), request: None, first: first.or(Some(own)), ..self.key }
+            }
+            false => CallKey { request: None, ..self.key },
+        }
+    }
+}
+
+impl EntityRef {
+    pub(crate) fn call_key(&self) -> Option<CallKey> {
+        let HandleKey::Call(key) = self.idempotency_key.as_deref()? else { return None };
+        Some(*key)
+    }
+
+    /// A workflow repeats the calls of a failed attempt. They get no key by default, since a step may poll by them.
+    /// A client repeats its requests.
+    pub(super) fn warn_if_repeated(&self, method: &MethodEntry) {
+        let is_in_run = || Activation::current().is_some_and(|(own, _)| own.address.class_name() == run::CLASS);
+        if !method.info.exclusive || self.idempotency_key.is_some() {
+            return;
+        }
+        let name = method.info.name;
+        if IS_KEY_IGNORED.get() && current_task().is_none() {
+            warn_once_for(&format!("request {name}"), || {
+                format!(
+                    "a request with an `Idempotency-Key` calls `{name}` without a key, so its repetition repeats that change; \
+                     add `Requests::first_responses`"
+                )
+            });
+        } else if is_in_run() {
+            warn_once_for(&format!("workflow {name}"), || {
+                format!(
+                    "a workflow calls `{name}` without a key, so a retry or a crash repeats that change; \
+                     call it in a step of `steps.idempotent()`, or use `tell`"
+                )
+            });
+        }
+    }
+
+    /// The request that gives keys to the calls of this handle.
+    pub(crate) fn request(&self) -> Option<Arc<RequestKey>> {
+        match self.idempotency_key.as_deref() {
+            Some(HandleKey::Request(request)) => Some(request.clone()),
+            None if self.class.is_durable() => {
+                let (request, task) = CURRENT.try_with(|current| current.borrow().clone()).ok()??;
+                // A method can run on the thread of its caller.
+                (task == current_task()).then_some(request)
+            }
+            _ => None,
+        }
+    }
+
+    /// As [`EntityRef::request`], for messages. Those of a step are stored with its result, and need no key.
+    pub(crate) fn request_of_messages(&self) -> Option<Arc<RequestKey>> {
+        self.request().filter(|_| Activation::current().is_none())
+    }
+}

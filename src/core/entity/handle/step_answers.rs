@@ -1,0 +1,64 @@
+//! The answers to the idempotent calls of a workflow's step. They *last* as long as that step can run again.
+//!
+//! The entity stores such an answer twice: under its day, and in a lasting row. The run lists its lasting rows, and has them deleted.
+
+use std::collections::BTreeMap;
+
+use actinic_actors::{
+    entities::core::{answers::mark, run::LastingAnswer},
+    report::warn_once_for,
+};
+
+use crate::{
+    actor::method::MethodEntry,
+    entity::{
+        host::activation::{Activation, Effects},
+        record::{
+            address::Address,
+            identity::{CallId, CallKey},
+            wire::{Action, Message},
+        },
+    },
+};
+
+/// No reminder has this name.
+const NO_REMINDER: &str = "\0";
+
+/// Within the attempt of a step: lists the answer of this call, and returns its lasting key. `None` anywhere else.
+///
+/// `is_chosen`: the program has given the key, and may have given it before by mistake.
+pub(super) fn lasting_key(to: &Address, method: &MethodEntry, key: CallKey, is_chosen: bool) -> Option<CallKey> {
+    let (activation, call) = Activation::current()?;
+    let id = CallId::of_key(to, method.own_name(), key);
+    let answer =
+        LastingAnswer { partition: to.partition(), call: id.hash, owner: to.owner(), is_change: method.is_change() };
+    let list = |effects: &mut Effects| Some(effects.lasting_answers.as_mut()?.insert(answer));
+    let is_new = activation.with_effects(call, list)??;
+    if !is_new && is_chosen && answer.is_change {
+        let name = method.info.name;
+        warn_once_for(&format!("twice {name}"), || {
+            format!(
+                "a step calls `{name}` twice with one idempotency key, so only one of these calls takes effect; use \
+                 `steps.idempotent()`, which gives each call a key of its own"
+            )
+        });
+    }
+    let mut lasting = key;
+    lasting.rules.is_lasting = true;
+    Some(lasting)
+}
+
+impl Effects {
+    /// Adds the messages that delete these lasting answers.
+    #[cfg_attr(not(feature = "workflows"), expect(dead_code))]
+    pub(crate) fn forget<'a>(&mut self, answers: impl IntoIterator<Item = &'a LastingAnswer>) {
+        let mut by_partition = BTreeMap::<u16, Vec<u128>>::new();
+        for answer in answers {
+            by_partition.entry(answer.partition).or_default().extend([answer.call, mark(answer.owner, answer.call)]);
+        }
+        for (partition, answers) in by_partition {
+            let action = Action::CancelReminder { name: NO_REMINDER.to_owned(), answers };
+            self.messages.extend(Address::within(partition).map(|to| Message { to, action }));
+        }
+    }
+}

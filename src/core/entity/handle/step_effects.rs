@@ -1,0 +1,61 @@
+//! The effects of the steps of a workflow. The steps of a run share one call, and each has effects of its own.
+
+use actinic_actors::{entities::core::run, error::TaskError};
+
+use crate::entity::{
+    host::activation::{Activation, Effects},
+    record::wire::stored_record,
+};
+
+impl Effects {
+    /// Changes the effects of the durable call that runs on this thread.
+    pub(crate) fn of_call<R>(change: impl FnOnce(&mut Self) -> R) -> Option<R> {
+        let (activation, call) = Activation::current()?;
+        activation.with_effects(call, change)
+    }
+
+    /// Collects the effects of `code` here, apart from those of its call. `code` must not panic.
+    pub(crate) fn collect<R>(&mut self, code: impl FnOnce() -> R) -> R {
+        Self::of_call(|own| std::mem::swap(own, self));
+        let result = code();
+        Self::of_call(|own| std::mem::swap(own, self));
+        result
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.failure.is_none()
+    }
+
+    /// Whether it has a message to the entity of a handle.
+    pub(crate) fn reach(&self, entity: &impl crate::Handle) -> bool {
+        crate::entity::address_of(entity).is_ok_and(|to| self.messages.iter().any(|message| message.to == to))
+    }
+
+    /// A repeated start or cancel of a run does no harm, unlike other messages.
+    pub(crate) fn reach_other_than_runs(&self) -> bool {
+        self.messages.iter().any(|message| message.to.class_name() != run::CLASS)
+    }
+
+    /// Removes the messages to the entity of a handle.
+    pub(crate) fn take_for(&mut self, entity: &impl crate::Handle) -> Self {
+        let to = crate::entity::address_of(entity).ok();
+        Self {
+            messages: self.messages.extract_if(.., |message| Some(&message.to) == to.as_ref()).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The size of its messages, or why one cannot be stored.
+    pub(crate) fn size_bytes(&self) -> Result<usize, TaskError> {
+        self.failure.clone().map_or(Ok(()), Err)?;
+        self.messages.iter().map(|message| Ok(stored_record(message)?.len())).sum()
+    }
+
+    /// Adds its messages to the call that runs on this thread.
+    pub(crate) fn send(self) {
+        Self::of_call(|own| {
+            own.messages.extend(self.messages);
+            own.acks.extend(self.acks);
+        });
+    }
+}

@@ -1,0 +1,663 @@
+//! `Activation`: one stay of an entity in memory, as an actor of its class.
+//!
+//! Invariants:
+//! - An activation starts only when the earlier ones of its entity are gone, and their changes are decided.
+//! - The state of a durable entity is that of its rows after its queued changes. A call that cannot be stored restarts the actor,
+//!   which loads the rows again.
+//! - An answer leaves only when the changes that it may reveal are written.
+
+mod attempt;
+mod moving;
+#[cfg(feature = "workflows")]
+mod of_runs;
+
+use std::{
+    any::Any,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        Arc, Weak,
+    },
+};
+
+use actinic_actors::{
+    entities::core::passivation::Cause,
+    error::{KnownCause, TaskError, TaskErrorKind},
+    report::warn_once_for,
+    runtime::{
+        actor::{
+            cell::{ActorParts, Companion},
+            timer::CallTimers,
+            ActorCell, AnyActor, Extras,
+        },
+        context::{self, ThreadState},
+        engine::Engine,
+        slot::Stored,
+        task::{Object, Task, TaskHead, TaskKind},
+    },
+    sorted::SortedMap,
+};
+use actinic_gcs::{ActorId, TaskId};
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_128;
+
+pub(super) use self::attempt::{Attempt, Skipped};
+use super::{
+    refusal::{Link, NotStored, WriteChain, Written},
+    tenure::{Tenure, Transaction},
+    Host,
+};
+use crate::{
+    entity::{
+        class::{Durability, EntityType, Unknown},
+        record::{
+            address::Address,
+            identity::CallId,
+            rows::{self, Change, STATE},
+            wire::Message,
+        },
+        warning::warn,
+    },
+    object_ref::ObjectCell,
+    storage::{each_row, Row, StorageError},
+};
+
+/// Set in `Activation::callers` once no further call is accepted.
+const CLOSED: usize = 1 << (usize::BITS - 1);
+/// No call has this number, so the next check for idleness finds a use.
+const IN_USE: u64 = u64::MAX;
+/// Events are replaced by a snapshot when they are larger than the last one, and than this.
+const EVENT_BYTES_MIN: usize = 4 << 10;
+/// A passivation that rewrites a snapshot of this size for events of a sixteenth gives a warning.
+const LARGE_SNAPSHOT_BYTES: usize = 256 << 10;
+/// The number of subscribers of which an activation remembers the position.
+const ACKS_MAX: usize = 1_024;
+
+/// For the names of a durable topic and of a subscriber: the offset after the acknowledged messages.
+type Acks = SortedMap<(String, String), u64>;
+
+/// Runs when the changes before an answer are decided. The error tells why they may not be written.
+type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send>;
+
+/// How a call stores its state, if not as its method declares.
+#[cfg_attr(not(feature = "workflows"), allow(dead_code))]
+pub(crate) enum StateWrite {
+    Snapshot,
+    /// The row of an event. It is added however many there are.
+    Event(Vec<u8>),
+    /// The call has reset the state itself, so the entity does not restart.
+    Delete,
+}
+
+/// What a running call has requested besides changes of the state.
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub(crate) messages: Vec<Message>,
+    pub(crate) changes: Vec<Change>,
+    pub(crate) acks: Acks,
+    pub(crate) deletes_state: bool,
+    pub(crate) write: Option<StateWrite>,
+    pub(crate) id: Option<CallId>,
+    /// Set within the attempt of a step.
+    pub(crate) lasting_answers: Option<std::collections::BTreeSet<actinic_actors::entities::core::run::LastingAnswer>>,
+    /// Why a message of the call cannot be stored.
+    pub(crate) failure: Option<TaskError>,
+    /// The [owners](actinic_actors::entities::core::answers) of further entities that its stored answer concerns.
+    pub(crate) concerns: Vec<u64>,
+    pub(crate) timers: CallTimers,
+}
+
+/// The rows of a durable entity, including those that are not written yet.
+#[derive(Default)]
+struct Saved {
+    tenure: Option<Arc<Tenure>>,
+    /// The ticket of the last change.
+    ticket: u64,
+    /// Set if the class has a table.
+    chain: Option<Arc<WriteChain>>,
+    /// The size and the hash of the snapshot. `None` if there is none of the current version.
+    snapshot: Option<(usize, u128)>,
+    /// The fields of the snapshot that a newer build has written.
+    unknown: Unknown,
+    events: u64,
+    event_bytes: usize,
+    effects: Vec<(TaskId, Effects)>,
+    /// The acknowledgements of committed calls. Their topics may not have them yet.
+    acks: Acks,
+    /// While a call changes the state: the deferred answers that were sent meanwhile.
+    held: Option<Vec<OnStored>>,
+    /// Whether a call may have changed the state, and was not stored.
+    is_spoiled: bool,
+    /// Whether the constructor or the hook `started` has set a reminder.
+    has_reminded: bool,
+    /// The ids of the idempotent calls that may not be written yet, each with its ticket.
+    unwritten: Vec<(u128, u64)>,
+}
+
+impl Saved {
+    /// All writes so far.
+    fn written(&self) -> Option<Written> {
+        Some(Written { tenure: self.tenure.clone()?, ticket: self.ticket, chain: self.chain.clone(), is_own: false })
+    }
+
+    fn link(&self, needs_row: bool) -> Option<Link> {
+        Some(Link { chain: self.chain.clone()?, needs_row })
+    }
+}
+
+pub(crate) struct Activation {
+    pub(crate) class: &'static EntityType,
+    pub(crate) address: Address,
+    pub(crate) host: Arc<Host>,
+    pub(crate) cell: Arc<ActorCell>,
+    /// The number of threads that are adding a call, and [`CLOSED`].
+    callers: AtomicUsize,
+    /// The number of the latest call at the last check for idleness, or [`IN_USE`].
+    checked_call: AtomicU64,
+    /// Whether a stop was requested.
+    pub(crate) must_stop: AtomicBool,
+    /// Whether the next activation continues with its state.
+    is_carried: AtomicBool,
+    /// Ready when the actor is gone and its changes are decided.
+    pub(crate) gone: Arc<ObjectCell<()>>,
+    /// The earlier activations that were not gone at the start of this one.
+    earlier: Mutex<Vec<Arc<Activation>>>,
+    saved: Mutex<Saved>,
+}
+
+actinic_actors::thread_safe!(Activation {
+    class,
+    address,
+    host,
+    cell,
+    callers,
+    checked_call,
+    must_stop,
+    is_carried,
+    gone,
+    earlier,
+    saved
+});
+
+/// While it exists, the activation accepts calls.
+pub(crate) struct Entered<'a>(&'a Activation);
+
+impl Drop for Entered<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.callers.fetch_sub(1, Ordering::AcqRel) == CLOSED + 1 {
+            self.0.cell.clone().stop();
+        }
+    }
+}
+
+impl Activation {
+    /// Creates an activation after `former` and after the end of an erasure. Its actor is not started.
+    pub(crate) fn new(
+        thread: &ThreadState,
+        host: &Arc<Host>,
+        (class, address): (&'static EntityType, Address),
+        former: Option<&Arc<Self>>,
+        erasure: Option<Arc<ObjectCell<()>>>,
+    ) -> Arc<Self> {
+        let mut earlier = former.map(|former| former.earlier.lock().clone()).unwrap_or_default();
+        earlier.extend(former.cloned());
+        earlier.retain(|activation| !activation.gone.is_ready());
+        let ends = earlier.iter().map(|activation| activation.gone.clone()).chain(erasure);
+        let awaited = ends.map(|end| end as Arc<dyn Object>).collect();
+        Arc::new_cyclic(|myself| {
+            let cell = Self::create_cell(class, thread, myself.clone(), awaited);
+            Self {
+                class,
+                address,
+                host: host.clone(),
+                cell,
+                callers: AtomicUsize::new(0),
+                checked_call: AtomicU64::new(IN_USE),
+                must_stop: AtomicBool::new(false),
+                is_carried: AtomicBool::new(false),
+                gone: ObjectCell::pending(context::next_put(&thread.node).1),
+                earlier: Mutex::new(earlier),
+                saved: Mutex::default(),
+            }
+        })
+    }
+
+    /// Creates the actor of an activation. It starts when the objects are ready.
+    fn create_cell(
+        entity: &EntityType,
+        thread: &ThreadState,
+        activation: Weak<Self>,
+        dependencies: Vec<Arc<dyn Object>>,
+    ) -> Arc<ActorCell> {
+        let class = entity.actor;
+        let (parent, task) = context::next_child(&thread.node);
+        let owner = activation.clone();
+        let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
+        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
+        let parts = ActorParts {
+            head: TaskHead::new(task, parent, &class.name, TaskKind::Creation(ActorId::of_creation(task)), edges, None),
+            options: entity.settings().options.clone(),
+            factory: Box::new(move || owner.upgrade().ok_or_else(ended)?.build()),
+            dependencies,
+            checkpoints: None,
+            state: (class.empty_state)(),
+            has_async_readers: (class.methods)().has_async_readers,
+            extras: Extras::of(&class.hooks, class.has_arbiter, Some(activation)),
+        };
+        ActorCell::new(&thread.node, parts)
+    }
+
+    /// The activation of which a method runs on this thread, with the id of the call.
+    pub(crate) fn current() -> Option<(Arc<Self>, TaskId)> {
+        let task = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Method(_)))?;
+        Some((Self::of_task(&*task)?, task.head().id))
+    }
+
+    /// The activation of a method, a constructor or a hook `started`. These can outlast the entry of their actor in the directory.
+    pub(crate) fn of_task(task: &dyn Task) -> Option<Arc<Self>> {
+        Self::of_cell(&*task.local_actor()?)
+    }
+
+    pub(crate) fn of_cell(cell: &dyn AnyActor) -> Option<Arc<Self>> {
+        (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()
+    }
+
+    /// `None` if the activation is closed.
+    #[inline]
+    pub(crate) fn enter(&self) -> Option<Entered<'_>> {
+        let open = |callers: usize| (callers & CLOSED == 0).then_some(callers + 1);
+        self.callers.fetch_update(Ordering::AcqRel, Ordering::Acquire, open).ok()?;
+        Some(Entered(self))
+    }
+
+    /// As [`Activation::enter`], but it waits for a check for idleness.
+    pub(crate) fn enter_unless_closed(&self) -> Option<Entered<'_>> {
+        let _no_check = self.host.partitions[usize::from(self.address.partition())].lock();
+        self.enter()
+    }
+
+    /// Passivates the entity after the accepted calls. Later calls go to the next activation.
+    pub(crate) fn close(&self, cause: Cause) {
+        if cause == Cause::Release && !self.is_closed_for_good() {
+            self.on_release();
+        }
+        self.report_closed(cause);
+        let partition = self.host.partitions[usize::from(self.address.partition())].lock();
+        let callers = self.callers.fetch_or(CLOSED, Ordering::AcqRel);
+        drop(partition);
+        if callers == 0 {
+            self.cell.clone().stop();
+        }
+    }
+
+    /// The objects that are ready when this activation and the earlier ones are gone.
+    pub(super) fn ends(&self) -> Vec<Arc<ObjectCell<()>>> {
+        self.earlier.lock().iter().map(|earlier| earlier.gone.clone()).chain([self.gone.clone()]).collect()
+    }
+
+    /// Must precede the stop of the actor.
+    fn report_closed(&self, cause: Cause) {
+        if cause != Cause::Forced && self.cell.has_single_timer() {
+            let class = self.class.name;
+            warn_once_for(&format!("timer {class}"), || {
+                format!(
+                    "an entity of `{class}` is passivated, moved or stopped before its timer has fired, so that timer is \
+                     dropped; for a call that must follow, use `remind`"
+                )
+            });
+        }
+        if self.host.is_routed() || self.class.has_stopping_hook {
+            let mut passivations = self.host.passivations.lock();
+            // Checked under the lock, so that `on_gone` removes the entry afterwards.
+            if !self.gone.is_ready() {
+                passivations.on_closed(
+                    self.cell.id(),
+                    self.address.clone(),
+                    self.class.has_stopping_hook.then_some(cause),
+                );
+            }
+        }
+    }
+
+    /// Whether the limit of hooks allows its passivation now.
+    pub(crate) fn has_room(&self, cause: Cause) -> bool {
+        !self.class.has_stopping_hook || self.host.passivations.lock().has_room(cause)
+    }
+
+    /// As [`Activation::close`], unless a call waits or runs. Returns whether the activation is closed.
+    pub(crate) fn close_if_idle(&self, cause: Cause) -> bool {
+        // A caller that cannot enter looks again under this lock, so it never acts on the first step alone.
+        let no_successor = self.host.partitions[usize::from(self.address.partition())].lock();
+        if let Err(callers) = self.callers.compare_exchange(0, CLOSED, Ordering::AcqRel, Ordering::Acquire) {
+            return callers & CLOSED != 0;
+        }
+        // The mailbox decides, since a handle that has kept the actor does not enter.
+        if !self.cell.close_if_idle() {
+            self.callers.store(0, Ordering::Release);
+            return false;
+        }
+        drop(no_successor);
+        if cause == Cause::Release {
+            self.on_release();
+        }
+        self.report_closed(cause);
+        self.cell.clone().stop();
+        true
+    }
+
+    /// Without the lock of the partition, it can also be true during a check for idleness.
+    #[inline]
+    pub(crate) fn is_closed(&self) -> bool {
+        self.callers.load(Ordering::Acquire) & CLOSED != 0
+    }
+
+    fn is_closed_for_good(&self) -> bool {
+        let _no_check = self.host.partitions[usize::from(self.address.partition())].lock();
+        self.is_closed()
+    }
+
+    /// Whether no call waits or runs, also in the earlier activations.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.cell.load() == (0, 0) && self.earlier.lock().iter().all(|earlier| earlier.cell.load() == (0, 0))
+    }
+
+    /// Whether a call has waited or run since the last check.
+    pub(super) fn check_use(&self) -> bool {
+        let (latest, is_busy) = (self.cell.latest_call(), !self.is_idle());
+        // A call that runs now counts as a use at the next check, since it ends later.
+        self.checked_call.swap(if is_busy { IN_USE } else { latest }, Ordering::Relaxed) != latest || is_busy
+    }
+
+    pub(super) fn is_or_follows(&self, actor: ActorId) -> bool {
+        self.cell.id() == actor || self.earlier.lock().iter().any(|earlier| earlier.cell.id() == actor)
+    }
+
+    /// Builds the state for a new life of the actor. Runs user code.
+    pub(crate) fn build(self: &Arc<Self>) -> Result<Box<dyn Any>, TaskError> {
+        /// A failure ends the actor, so later calls must not enter.
+        struct CloseUnlessBuilt<'a>(Option<&'a Activation>);
+        impl Drop for CloseUnlessBuilt<'_> {
+            fn drop(&mut self) {
+                self.0.iter().for_each(|activation| activation.close(Cause::Forced));
+            }
+        }
+        let mut guard = CloseUnlessBuilt(Some(self));
+        self.earlier.lock().clear();
+        if !self.host.wait_for_lease() {
+            return Err(self.load_error("its host has no lease"));
+        }
+        let state = match (self.take_carried(), &self.class.settings().durability) {
+            (Some(state), _) => state,
+            (None, Some(durability)) => self.load(durability)?,
+            (None, None) => self.new_state()?,
+        };
+        guard.0 = None;
+        Ok(state)
+    }
+
+    fn new_state(&self) -> Result<Box<dyn Any>, TaskError> {
+        self.cell.end_constructor_timers();
+        self.class.new_state(self.address.key())
+    }
+
+    fn load_error(&self, message: impl std::fmt::Display) -> TaskError {
+        let (task, node) = (format!("the activation of {}", self.address), self.host.name());
+        TaskErrorKind::Failed { task, node, message: message.to_string(), causes: Vec::new() }.into()
+    }
+
+    fn unloadable(&self, why: &str) -> TaskError {
+        let error = self.load_error(format!("{}: {why}", KnownCause::UnloadableState.mark()));
+        warn(self.host.is_on_cluster(), || error.to_string());
+        error
+    }
+
+    /// Reads the snapshot and the events, after the queued changes.
+    fn read_rows(&self) -> Result<(Arc<Tenure>, Vec<Row>), StorageError> {
+        let ticket = self.saved.lock().ticket;
+        self.host.journal.wait_for(ticket);
+        let (tenure, mut rows) = (self.host.tenure(self.address.partition())?, Vec::new());
+        each_row(
+            &*tenure.storage()?,
+            tenure.partition,
+            rows::range(STATE, self.address.as_bytes(), 0..u64::MAX),
+            |row| {
+                rows.push(row);
+                Ok::<(), StorageError>(())
+            },
+        )?;
+        Ok((tenure, rows))
+    }
+
+    fn load(self: &Arc<Self>, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
+        let (tenure, rows) = self.host.patiently(|| self.read_rows()).map_err(|error| self.load_error(error))?;
+        let mut former = self.saved.lock();
+        let is_written = !tenure.is_lost() && former.tenure.as_ref().is_some_and(|former| Arc::ptr_eq(former, &tenure));
+        let is_refused = former.chain.as_ref().is_some_and(|chain| chain.is_refused());
+        let acks = if is_written && !is_refused { std::mem::take(&mut former.acks) } else { Acks::new() };
+        drop(former);
+        let chain = self.class.settings().table.as_ref().map(|_| WriteChain::of(Arc::downgrade(self)));
+        let mut saved = Saved { tenure: Some(tenure), chain, acks, ..Saved::default() };
+        let Some(((_, snapshot), events)) = rows.split_first() else {
+            *self.saved.lock() = saved;
+            let state = self.new_state()?;
+            // Otherwise the constructor would postpone its reminder at each activation.
+            if self.saved.lock().has_reminded {
+                self.store_snapshot(&*state)?;
+                self.saved.lock().snapshot.take_if(|_| self.class.has_started_hook);
+            }
+            return Ok(state);
+        };
+        let (mut state, is_current, unknown) =
+            self.class.load_snapshot(durability, snapshot).map_err(|why| self.unloadable(&why))?;
+        saved.unknown = unknown;
+        // A replay would lack the changes of the hook, so the first write is a snapshot.
+        saved.snapshot = (is_current && !self.class.has_started_hook).then(|| {
+            // In a simulation, the order of a `HashMap` must not decide whether the next call writes.
+            (snapshot.len(), if crate::entity::pace::simulator().is_some() { 0 } else { xxh3_128(snapshot) })
+        });
+        for (key, event) in events {
+            self.class.replay(durability, &mut *state, event).map_err(|why| self.unloadable(&why))?;
+            saved.events = rows::number_of(key).unwrap_or_default();
+            saved.event_bytes += key.len() + event.len();
+        }
+        *self.saved.lock() = saved;
+        Ok(state)
+    }
+
+    pub(crate) fn on_reminder_of_start(&self) {
+        self.saved.lock().has_reminded = true;
+    }
+
+    /// Adds the changes that replace the rows by this state. Runs user code.
+    fn snapshot(&self, state: &dyn Any, changes: &mut Vec<Change>) -> Result<(), TaskError> {
+        let Self { class, address, saved, .. } = self;
+        let Some(durability) = &class.settings().durability else { return Ok(()) };
+        let mut snapshot = Vec::with_capacity(128);
+        snapshot.extend(durability.version.to_be_bytes());
+        (durability.save)(state, &mut snapshot)?;
+        self.add_unknown_fields(durability, state, &mut snapshot);
+        let (summary, mut saved) = (Some((snapshot.len(), xxh3_128(&snapshot))), saved.lock());
+        if saved.events > 0 {
+            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 1..saved.events + 1)));
+        }
+        if saved.snapshot != summary {
+            changes.push(Change::Put(rows::numbered(STATE, address.as_bytes(), 0), snapshot));
+        }
+        (saved.snapshot, saved.events, saved.event_bytes) = (summary, 0, 0);
+        Ok(())
+    }
+
+    /// Runs user code.
+    fn add_unknown_fields(&self, durability: &Durability, state: &dyn Any, snapshot: &mut Vec<u8>) {
+        const START: usize = size_of::<u32>();
+        let mut saved = self.saved.lock();
+        let Some(unknown) = saved.unknown.take() else { return };
+        let has_events = saved.events > 0;
+        drop(saved);
+        let Some((merged, unknown)) = (durability.add_unknown)(&unknown, state, &snapshot[START..], has_events) else {
+            let text = || {
+                format!(
+                    "{} drops the stored fields that this build lacks, since it would not load with them",
+                    self.address
+                )
+            };
+            return warn(self.host.is_on_cluster(), text);
+        };
+        snapshot.splice(START.., merged);
+        self.saved.lock().unknown = unknown;
+    }
+
+    /// Queues a snapshot outside of calls.
+    fn store_snapshot(&self, state: &dyn Any) -> Result<(), TaskError> {
+        let Some(tenure) = self.saved.lock().tenure.clone() else { return Ok(()) };
+        let link = self.saved.lock().link(false);
+        let mut transaction = Transaction { entity: Some(self.address.clone()), link, ..Transaction::default() };
+        self.snapshot(state, &mut transaction.changes)?;
+        transaction.changes.extend(super::table_rows::row_change(
+            &self.host,
+            &tenure,
+            self.class,
+            &self.address,
+            Some(state),
+        )?);
+        let ticket = tenure.commit(&self.host, transaction)?;
+        self.saved.lock().ticket = ticket;
+        Ok(())
+    }
+
+    /// Whether a durable call on `&mut self` runs.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.saved.lock().held.is_some()
+    }
+
+    /// Changes the effects of a running call. `None` if the entity is not durable.
+    pub(crate) fn with_effects<R>(&self, call: TaskId, change: impl FnOnce(&mut Effects) -> R) -> Option<R> {
+        if !self.class.is_durable() {
+            return None;
+        }
+        let effects = &mut self.saved.lock().effects;
+        let at = effects.iter().position(|(of, _)| *of == call).unwrap_or_else(|| {
+            effects.push((call, Effects::default()));
+            effects.len() - 1
+        });
+        Some(change(&mut effects[at].1))
+    }
+
+    /// The row of an event, without its arguments.
+    pub(crate) fn event_header(&self, method: &str) -> Vec<u8> {
+        let version = self.class.version();
+        let mut header = Vec::with_capacity(64);
+        header.extend(version.to_be_bytes().into_iter().chain([method.len() as u8]).chain(method.bytes()));
+        header
+    }
+
+    /// The offset up to which `call` or an earlier one has acknowledged for a subscriber.
+    #[cfg(feature = "topics")]
+    pub(crate) fn acked(&self, call: TaskId, subscriber: &(String, String)) -> Option<u64> {
+        let saved = self.saved.lock();
+        let own = saved.effects.iter().find(|(of, _)| *of == call).map(|(_, effects)| &effects.acks);
+        own.and_then(|acks| acks.get(subscriber)).or(saved.acks.get(subscriber)).copied()
+    }
+
+    /// The key of a row of the entity's log.
+    #[cfg(feature = "topics")]
+    pub(crate) fn log_key(&self, offset: u64) -> Vec<u8> {
+        rows::numbered(rows::LOG, self.address.as_bytes(), offset)
+    }
+
+    /// The limit of the storage for the changes of one call.
+    #[cfg(any(feature = "topics", feature = "workflows"))]
+    pub(crate) fn write_bytes_max(&self) -> usize {
+        self.saved.lock().tenure.as_ref().map_or(usize::MAX, |tenure| tenure.write_bytes_max)
+    }
+
+    /// The first rows of the entity's log from `offset` on, after its queued changes.
+    #[cfg(feature = "topics")]
+    pub(crate) fn read_log(&self, offset: u64, limit: usize) -> Result<Vec<Row>, StorageError> {
+        let ticket = self.saved.lock().ticket;
+        self.host.journal.wait_for(ticket);
+        let tenure = self.host.tenure(self.address.partition())?;
+        let keys = rows::range(rows::LOG, self.address.as_bytes(), offset..u64::MAX);
+        Ok(tenure.storage()?.scan(tenure.partition, &keys.start[..]..&keys.end[..], limit)?.rows)
+    }
+
+    /// Calls `then` when all changes of the entity so far are decided, including those of a call that still runs.
+    pub(super) fn when_stored(
+        &self,
+        node: &Arc<Engine>,
+        then: impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static,
+    ) {
+        let mut saved = self.saved.lock();
+        if let Some(held) = &mut saved.held {
+            return held.push(Box::new(then));
+        }
+        let written = saved.written();
+        drop(saved);
+        self.host.when_stored(node, written, then);
+    }
+
+    /// The actor must load its rows again.
+    pub(crate) fn reload(&self, reason: &str) {
+        if self.class.is_durable() {
+            self.cell.crash(reason.to_owned());
+        }
+    }
+}
+
+impl Companion for Activation {
+    fn allows_stopping(&self) -> bool {
+        self.host.has_lease_for_hook()
+    }
+
+    /// Replaces the events by a snapshot, so that the code of a later build does not replay them.
+    fn before_stopping(&self, state: &dyn Any) {
+        let saved = self.saved.lock();
+        let Some((snapshot_bytes, _)) = saved.snapshot.filter(|_| saved.events > 0 && !saved.is_spoiled) else {
+            return;
+        };
+        let is_wasteful = snapshot_bytes >= LARGE_SNAPSHOT_BYTES && saved.event_bytes < snapshot_bytes / 16;
+        drop(saved);
+        let keeps_events = self.class.settings().keeps_events || self.class.has_shared_changes();
+        if keeps_events || !self.is_closed() || self.host.is_closed() {
+            return;
+        }
+        if is_wasteful && !self.class.is_built_in() {
+            let class = self.class.name;
+            warn_once_for(&format!("events {class}"), || {
+                format!("each passivation of a `{class}` writes its large state for a few events; the option `keep_events` avoids that")
+            });
+        }
+        if let Err(error) = self.store_snapshot(state) {
+            warn(self.host.is_on_cluster(), || format!("{} keeps its events: {error}", self.address));
+        }
+    }
+
+    fn after_stopping(&self, state: &dyn Any) {
+        self.carry(state);
+    }
+
+    fn predecessor(&self) -> Option<ActorId> {
+        self.earlier.lock().iter().find(|earlier| !earlier.gone.is_ready()).map(|earlier| earlier.cell.id())
+    }
+
+    fn with_timers_of(&self, call: TaskId, change: &mut dyn FnMut(&mut CallTimers)) {
+        if self.is_changing() {
+            self.with_effects(call, |effects| change(&mut effects.timers));
+        }
+    }
+
+    fn on_gone(self: Arc<Self>) {
+        let partition = self.host.partitions[usize::from(self.address.partition())].lock();
+        self.callers.fetch_or(CLOSED, Ordering::AcqRel);
+        drop(partition);
+        let (Some(node), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
+        self.host.clone().journal.after(&node, ticket, move |_| {
+            self.gone.fill(Ok(Stored::Live(())));
+            let has_waiter = self.host.passivations.lock().on_gone(self.cell.id());
+            if has_waiter {
+                self.host.clock.wake_at(0);
+            }
+            self.host.remove(&self);
+        });
+    }
+}

@@ -1,0 +1,442 @@
+//! `Attempt`: one call of an activation, as a transaction.
+
+use std::{any::Any, cell::LazyCell, convert::Infallible, sync::Arc};
+
+use actinic_actors::{
+    entities::core::ledger::{Failure, Receipt, Seen},
+    error::TaskError,
+    report::warn_once_for,
+    runtime::{
+        actor::{timer::CallTimers, AnyActor},
+        engine::Engine,
+    },
+};
+use actinic_gcs::TaskId;
+use bytes::Bytes;
+
+use super::{Activation, Effects, StateWrite, ACKS_MAX, EVENT_BYTES_MIN};
+use crate::{
+    actor::method::MethodEntry,
+    entity::{
+        host::{
+            hosted_call::ANSWER_BYTES_MAX,
+            refusal::{NotStored, Written},
+            tenure::{Tenure, Transaction, EARLY},
+            trial::{is_verdict, Trial},
+        },
+        pace::now_ms,
+        record::{
+            identity::CallId,
+            rows::{self, Change, STATE},
+            wire::stored_record,
+        },
+    },
+    object_ref::opaque::Opaque,
+    storage::Row,
+};
+
+/// Why a call does not run.
+pub(in crate::entity::host) enum Skipped {
+    /// It has taken effect before, with this stored answer. The ticket may not be decided yet.
+    Repeated(Bytes, Option<Written>),
+    Failed(TaskError),
+}
+
+/// One run of a call. If it is dropped before [`Attempt::commit`] has succeeded, it has had no durable effect.
+pub(in crate::entity::host) struct Attempt {
+    activation: Arc<Activation>,
+    call: TaskId,
+    method: &'static MethodEntry,
+    /// A hash of the state before a call that an `Err` undoes.
+    before: Option<u128>,
+    /// Whether the method is a change, and the entity is durable.
+    changes_state: bool,
+    /// `None` if the call writes nothing.
+    tenure: Option<Arc<Tenure>>,
+    receipt: Option<Receipt>,
+    /// Whether it is a call that has begun after the grace period of a shutdown, such as one from a hook `stopping`.
+    is_late_call: bool,
+    has_returned: bool,
+    is_committed: bool,
+    trial: Option<Trial>,
+}
+
+impl Attempt {
+    /// May block: while the host has no lease, or the storage is behind.
+    pub(in crate::entity::host) fn begin(
+        node: &Engine,
+        activation: &Arc<Activation>,
+        (call, entry): (TaskId, &'static MethodEntry),
+        receipt: Option<Receipt>,
+    ) -> Result<Self, Skipped> {
+        let method = entry.info.name;
+        let (host, is_durable) = (&activation.host, activation.class.is_durable());
+        let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
+        if !host.wait_for_lease() {
+            return Err(failed(&"its host has no lease"));
+        }
+        host.wait_for_room();
+        // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
+        let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
+        let tenure = match &receipt {
+            _ if is_durable => activation.saved.lock().tenure.clone(),
+            Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),
+            None => None,
+        };
+        if tenure.as_ref().is_some_and(|tenure| tenure.is_lost()) {
+            activation.reload("its rows could not be written");
+            return Err(failed(&"its rows could not be written, so it starts again"));
+        }
+        if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt.as_ref()) {
+            match tenure.begin(receipt) {
+                Seen::Never => {}
+                Seen::Early => return Err(failed(&EARLY)),
+                Seen::Running => {
+                    return Err(Skipped::Failed(
+                        activation.address.unavailable(method, "an earlier attempt still runs"),
+                    ))
+                }
+                Seen::Done(answer) => {
+                    let chain = activation.saved.lock().chain.clone();
+                    let written = Written { chain, ..Written::of_ledger(tenure.clone(), tenure.last_ticket()) };
+                    return Err(Skipped::Repeated(answer, Some(written)));
+                }
+            }
+        }
+        let changes_state = is_durable && entry.is_change();
+        if changes_state {
+            let mut saved = activation.saved.lock();
+            (saved.held, saved.is_spoiled) = (Some(Vec::new()), true);
+        }
+        let is_late_call = node.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
+        Ok(Self {
+            activation: activation.clone(),
+            call,
+            method: entry,
+            before: None,
+            changes_state,
+            tenure,
+            receipt,
+            is_late_call,
+            has_returned: false,
+            is_committed: false,
+            trial: None,
+        })
+    }
+
+    /// Whether the call has outlasted the grace period of a shutdown. It must then write nothing, as after a crash.
+    pub(in crate::entity::host) fn is_interrupted(&self, node: &Engine) -> bool {
+        self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
+    }
+
+    /// Begins the trial of a suspect. May block.
+    pub(in crate::entity::host) fn examine(mut self, is_suspect: bool, method: &str) -> Result<Self, Skipped> {
+        let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()).filter(|_| is_suspect) else {
+            return Ok(self);
+        };
+        let trial = Trial::begin(&self.activation.host, tenure, receipt, (&self.activation.address, method));
+        // The state is untouched, so it needs no load.
+        let trial = trial.inspect_err(|error| (self.is_committed, self.has_returned) = (true, is_verdict(error)));
+        self.trial = Some(trial.map_err(Skipped::Failed)?);
+        Ok(self)
+    }
+
+    /// Gives the call its id. An idempotent call that has taken effect before ends here. May block.
+    pub(in crate::entity::host) fn identify(
+        self,
+        id: Option<CallId>,
+        method: &str,
+        has_set: &dyn Fn() -> bool,
+    ) -> Result<Self, Skipped> {
+        let Some((mut id, tenure)) = id.zip(self.tenure.as_ref()) else { return Ok(self) };
+        id.is_idempotent = self.activation.class.is_durable() && id.keeps_answer_of(self.method);
+        let host = &self.activation.host;
+        if id.is_idempotent {
+            let read = self.stored_answer(tenure, id)?;
+            // A read can run again.
+            if let Some(row) =
+                read.filter(|rows| self.changes_state || (id.has_answer(rows) && id.answer_in(rows, has_set).is_some()))
+            {
+                let reused = || {
+                    TaskError::failed(method, &host.name(), "this idempotency key was used with other arguments".into())
+                };
+                let answer = id.answer_in(&row, has_set).ok_or_else(reused);
+                // Later messages wait for the receipt of this one.
+                let written =
+                    self.commit(None, None, || answer.clone().unwrap_or_default()).map_err(Skipped::Failed)?;
+                return Err(Skipped::Repeated(answer.map_err(Skipped::Failed)?, written));
+            }
+        }
+        self.activation.with_effects(self.call, |effects| effects.id = Some(id));
+        Ok(self)
+    }
+
+    /// May block.
+    fn stored_answer(&self, tenure: &Tenure, id: CallId) -> Result<Option<Vec<Row>>, Skipped> {
+        let Activation { host, address, saved, .. } = &*self.activation;
+        let unwritten = saved.lock().unwritten.iter().find(|(of, _)| *of == id.hash).copied();
+        host.journal.wait_for(unwritten.map_or(0, |(_, ticket)| ticket));
+        let read = host.patiently(|| tenure.read_answer(id));
+        read.map_err(|error| Skipped::Failed(address.not_run(self.method.info.name, error)))
+    }
+
+    /// Carries out [`STORE_FAILURE`](crate::entity::record::wire::STORE_FAILURE), in which the method does not run. May block.
+    pub(in crate::entity::host) fn store_failure(self, id: CallId, failure: &[u8]) -> Result<Infallible, Skipped> {
+        let activation = self.activation.clone();
+        let not_durable = || Skipped::Failed(activation.address.not_run(self.method.info.name, "it is not durable"));
+        let tenure = self.tenure.clone().ok_or_else(not_durable)?;
+        let stored = self.stored_answer(&tenure, id)?;
+        let has_failed = Opaque::of(&stored.as_deref().is_none_or(CallId::is_failure));
+        let answer = stored_record(&has_failed.map(|has_failed| vec![has_failed])).map_err(Skipped::Failed)?;
+        if stored.is_none() {
+            let changes = id.write_answer(failure, &[activation.address.owner()], now_ms());
+            activation.with_effects(self.call, |effects| effects.changes = changes);
+        }
+        let written = self.commit(None, None, || answer.clone()).map_err(Skipped::Failed)?;
+        let ticket = written.as_ref().map_or(0, |written| written.ticket);
+        activation.saved.lock().unwritten.push((id.hash, ticket));
+        Err(Skipped::Repeated(answer, written))
+    }
+
+    /// Runs user code.
+    fn hash_of(&self, state: &dyn Any) -> Option<u128> {
+        let mut bytes = Vec::new();
+        (self.activation.class.settings().durability.as_ref()?.save)(state, &mut bytes).ok()?;
+        Some(xxhash_rust::xxh3::xxh3_128(&bytes))
+    }
+
+    /// Most methods check first, and change nothing before an `Err`. Their entity then needs no restart. Runs user code.
+    pub(in crate::entity::host) fn remember(&mut self, state: &dyn Any) {
+        /// The cost of an event must not grow with its state.
+        const BYTES_MAX: usize = 64 << 10;
+        let is_large = self.activation.saved.lock().snapshot.is_some_and(|(bytes, _)| bytes > BYTES_MAX);
+        if !(is_large && self.method.of_entity().is_event) {
+            self.before = self.hash_of(state);
+        }
+    }
+
+    /// As [`Attempt::commit`], for a call that its `Err` undoes. Only its receipt is stored, so a repetition with its key runs again.
+    pub(in crate::entity::host) fn refuse(
+        mut self,
+        state: Option<&dyn Any>,
+        answer: impl FnOnce() -> Bytes,
+    ) -> Result<Option<Written>, TaskError> {
+        drop(self.take_effects());
+        let is_unchanged = self.before.is_some() && state.and_then(|state| self.hash_of(state)) == self.before;
+        let written = self.queue(None, None, answer)?;
+        if self.changes_state && !is_unchanged {
+            if self.before.is_some() && !self.activation.class.settings().is_atomic {
+                warn_of_discarded_change(self.method.info.name);
+            }
+            self.is_committed = false;
+            self.activation.saved.lock().is_spoiled = true;
+            self.activation.cell.on_served();
+        }
+        Ok(written)
+    }
+
+    /// Undoes a call that has caused its own failure.
+    pub(in crate::entity::host) fn undo(mut self) {
+        self.has_returned = true;
+    }
+
+    fn take_effects(&self) -> Effects {
+        let effects = &mut self.activation.saved.lock().effects;
+        effects.iter().position(|(of, _)| *of == self.call).map(|at| effects.swap_remove(at).1).unwrap_or_default()
+    }
+
+    /// Queues the effects of the call: `event` or else `state`, its messages, and its receipt with `answer`. Runs user code.
+    /// Returns the ticket after which the answer may leave.
+    pub(in crate::entity::host) fn commit(
+        mut self,
+        state: Option<&dyn Any>,
+        event: Option<Vec<u8>>,
+        answer: impl FnOnce() -> Bytes,
+    ) -> Result<Option<Written>, TaskError> {
+        self.queue(state, event, answer)
+    }
+
+    fn queue(
+        &mut self,
+        state: Option<&dyn Any>,
+        event: Option<Vec<u8>>,
+        answer: impl FnOnce() -> Bytes,
+    ) -> Result<Option<Written>, TaskError> {
+        self.has_returned = true;
+        let Some(tenure) = self.tenure.clone() else {
+            self.is_committed = true;
+            return Ok(None);
+        };
+        let Effects { messages, mut changes, acks, deletes_state, failure, id, write, mut concerns, timers, .. } =
+            self.take_effects();
+        let id = id.filter(|id| id.is_idempotent);
+        failure.map_or(Ok(()), Err)?;
+        let answer = LazyCell::new(answer);
+        if let Some(id) = id {
+            // The answers of built-in classes have no values of their own.
+            if !self.activation.class.is_built_in() {
+                concerns.push(self.activation.address.owner());
+            }
+            changes.extend(id.write_answer(self.kept_of(&answer, &tenure), &concerns, now_ms()));
+        }
+        if let Some(state) = state.filter(|_| self.changes_state) {
+            let write = if deletes_state { Some(StateWrite::Delete) } else { write };
+            if let Some(write) = write.or_else(|| self.method.info.exclusive.then(|| self.declared_write(event))) {
+                self.save(&tenure, state, write, &mut changes)?;
+            }
+        }
+        let is_read = !(self.changes_state && self.method.info.exclusive) && changes.is_empty() && messages.is_empty();
+        // A repeated read does no harm.
+        let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
+        let receipt = receipt.map(|receipt| {
+            let is_kept = !receipt.is_of_outbox() && answer.len() <= ANSWER_BYTES_MAX;
+            let answer = if is_kept { Bytes::clone(&answer) } else { Bytes::new() };
+            (receipt, answer)
+        });
+        let mut ticket = 0;
+        let is_own = receipt.is_some() || !changes.is_empty() || !messages.is_empty();
+        let link = self.activation.saved.lock().link(true);
+        let chain = link.as_ref().map(|link| link.chain.clone());
+        if is_own {
+            let has_receipt = receipt.is_some();
+            let entity = Some(self.activation.address.clone());
+            let queued = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt, entity, link });
+            // After a refusal, the call is no cause of its own failure.
+            self.has_returned = !chain.as_ref().is_some_and(|chain| chain.is_refused());
+            ticket = queued?;
+            self.receipt.take_if(|_| has_receipt);
+        }
+        self.is_committed = true;
+        if self.activation.class.is_durable() {
+            let mut saved = self.activation.saved.lock();
+            saved.ticket = saved.ticket.max(ticket);
+            ticket = saved.ticket;
+            saved.is_spoiled &= deletes_state || !self.changes_state;
+            saved.unwritten.retain(|(_, ticket)| !self.activation.host.journal.is_decided(*ticket));
+            saved.unwritten.extend(id.map(|id| (id.hash, ticket)));
+            saved.acks.extend(acks);
+            if saved.acks.len() > ACKS_MAX {
+                saved.acks.clear();
+            }
+        }
+        let written = Written { tenure, ticket, chain, is_own };
+        self.start_timers(timers, &written);
+        if deletes_state {
+            // The call has succeeded, so the restart needs no pause.
+            self.activation.cell.on_served();
+            // The constructor and the hook `started` run as at any other start.
+            self.activation.reload("its state was deleted");
+        }
+        Ok(Some(written))
+    }
+
+    /// The timers of the call tick once it is stored, or may be.
+    fn start_timers(&self, mut timers: CallTimers, written: &Written) {
+        let node = self.activation.cell.node();
+        if timers.on_returned(&node.actors.timers) {
+            self.activation.host.when_stored(node, Some(written.clone()), |_, stored| {
+                if matches!(stored, Ok(()) | Err(NotStored::Uncertain(_))) {
+                    timers.release();
+                }
+            });
+        }
+    }
+
+    /// The answer of an idempotent call, or nothing if it is too large. A read can run again, so it keeps less than a change.
+    fn kept_of<'a>(&self, answer: &'a [u8], tenure: &Tenure) -> &'a [u8] {
+        let limit = if self.changes_state { tenure.write_bytes_max / 16 } else { 0 }.clamp(ANSWER_BYTES_MAX, 4 << 20);
+        if answer.len() > limit && self.changes_state {
+            let name = self.method.info.name;
+            let text = || {
+                format!("the answer of `{name}` exceeds {limit} bytes, so a repetition with its key gets an error; return less")
+            };
+            warn_once_for(&format!("answer {name}"), text);
+        }
+        if answer.len() <= limit {
+            answer
+        } else {
+            &[]
+        }
+    }
+
+    fn declared_write(&self, event: Option<Vec<u8>>) -> StateWrite {
+        let Activation { class, saved, .. } = &*self.activation;
+        // The hook may set a skipped field that the event reads, and a replay comes before the hook.
+        let event = event.filter(|_| !(class.has_started_hook && class.settings().has_skipped_fields));
+        let saved = saved.lock();
+        // So the cost of snapshots stays proportional to that of the events.
+        let has_room = saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN));
+        event.filter(|_| has_room).map_or(StateWrite::Snapshot, StateWrite::Event)
+    }
+
+    fn save(
+        &self,
+        tenure: &Tenure,
+        state: &dyn Any,
+        write: StateWrite,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), TaskError> {
+        let Activation { host, class, address, saved, .. } = &*self.activation;
+        let remaining = (!matches!(write, StateWrite::Delete)).then_some(state);
+        let earlier = changes.len();
+        let mut saved = saved.lock();
+        match write {
+            StateWrite::Delete => {
+                changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
+                saved.snapshot = None;
+            }
+            StateWrite::Event(event) if saved.snapshot.is_some() => {
+                saved.events += 1;
+                let key = rows::numbered(STATE, address.as_bytes(), saved.events);
+                saved.event_bytes += key.len() + event.len();
+                changes.push(Change::Put(key, event));
+            }
+            _ => parking_lot::MutexGuard::unlocked(&mut saved, || self.activation.snapshot(state, changes))?,
+        }
+        drop(saved);
+        if changes.len() > earlier {
+            changes.extend(crate::entity::host::table_rows::row_change(host, tenure, class, address, remaining)?);
+        }
+        Ok(())
+    }
+}
+
+fn warn_of_discarded_change(method: &str) {
+    warn_once_for(&format!("discarded {method}"), || {
+        format!(
+            "`{method}` has changed its state and returned `Err`, and its idempotency key undoes that change. To keep it, \
+             return the refusal as a value; if the undo is intended, mark the class `atomic`"
+        )
+    });
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
+            // Otherwise a restart or a shutdown has interrupted it.
+            let is_own = self.has_returned || std::thread::panicking();
+            let is_overtaken = is_own && !(self.method.of_entity().policy)().is_ordered;
+            tenure.forget(receipt, if is_overtaken { Failure::OfMessage } else { Failure::Interrupted });
+        }
+        if !self.is_committed {
+            drop(self.take_effects());
+        }
+        if !self.changes_state {
+            return;
+        }
+        // After a panic the engine restarts the actor, with the text of the panic.
+        if !self.is_committed && !std::thread::panicking() {
+            self.activation.reload("a call has changed the state, and was not stored");
+        }
+        let held = self.activation.saved.lock().held.take().unwrap_or_default();
+        let Some(node) = held.first().and_then(|_| self.activation.host.engine()) else { return };
+        for then in held {
+            match self.is_committed {
+                true => self.activation.when_stored(&node, then),
+                false => node.call_back("the answer of an entity", |node| {
+                    then(node, Err(NotStored::Undone("the call that has sent its answer was rolled back".to_owned())))
+                }),
+            }
+        }
+    }
+}

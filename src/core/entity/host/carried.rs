@@ -1,0 +1,185 @@
+//! Carries the states of entities that are not durable through the orderly move of their partition.
+//!
+//! 1. A move or a drain passivates an entity. Its encoded state stays in the memory of the partition, so a move that is given up loses nothing.
+//! 2. The host writes all these states to the storage, under its epoch, and then releases the partition.
+//! 3. The next host reads the rows, and deletes them. The next activation of each entity takes its state.
+//!
+//! Invariant: a state continues once at most. Only the next epoch reads the rows, and a host that uses a written state deletes them.
+
+use std::{sync::Arc, time::Duration};
+
+use actinic_actors::{
+    report,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_gcs::ActorId;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    tenure::{Tenure, Transaction},
+    Host,
+};
+use crate::{
+    entity::{
+        pace::now_ms,
+        record::{
+            address::Address,
+            rows::{self, Change, CARRIED},
+            wire::{from_stored, stored_record},
+        },
+        warning::warn,
+    },
+    storage::{each_row_from, Page, StorageError},
+    TaskError,
+};
+
+const ROW_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct CarriedState {
+    bytes: Bytes,
+    /// The end of its `idle_timeout`, in Unix time.
+    expires_ms: u64,
+}
+
+/// The content of the rows.
+#[derive(Serialize, Deserialize)]
+struct Shipment {
+    /// The hosts at that time. If none is left, the service has stopped, and all other states have ended with it.
+    hosts: Vec<ActorId>,
+    states: Vec<(Bytes, CarriedState)>,
+}
+
+#[derive(Default)]
+struct States {
+    by_address: SortedMap<Bytes, CarriedState>,
+    /// The warnings about states that stay behind. They are due only if the partition moves.
+    losses: SortedSet<String>,
+    /// The first claim of this host. A failed load claims again.
+    first_epoch: Option<u64>,
+    is_loaded: bool,
+    /// The epoch of the rows that equal `by_address`.
+    written: Option<u64>,
+}
+
+/// The states of one partition that wait for their next activation.
+#[derive(Default)]
+pub(crate) struct Carried(Mutex<States>);
+
+fn queue(host: &Host, tenure: &Arc<Tenure>, change: Change) -> Result<u64, TaskError> {
+    tenure.commit(host, Transaction { changes: vec![change], ..Transaction::default() })
+}
+
+fn delete_rows(host: &Host, tenure: &Arc<Tenure>) {
+    // Only a large change is refused.
+    let _ = queue(host, tenure, Change::Delete(rows::starting_with(CARRIED)));
+}
+
+fn write_rows(host: &Host, tenure: &Arc<Tenure>, shipment: &Shipment) -> Result<(), TaskError> {
+    let bytes = stored_record(shipment)?;
+    delete_rows(host, tenure);
+    for (number, part) in (0..).zip(bytes.chunks((tenure.write_bytes_max / 2).clamp(1, ROW_BYTES_MAX))) {
+        queue(host, tenure, Change::Put(rows::numbered(CARRIED, &tenure.epoch.to_be_bytes(), number), part.to_vec()))?;
+    }
+    Ok(())
+}
+
+impl Carried {
+    pub(super) fn on_claimed(&self, epoch: u64) {
+        self.0.lock().first_epoch.get_or_insert(epoch);
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        self.0.lock().is_loaded
+    }
+
+    /// Reads the states that the former host has left.
+    pub(crate) fn load(&self, host: &Host, tenure: &Arc<Tenure>, first: Page) -> Result<(), StorageError> {
+        let former = self.0.lock().first_epoch.unwrap_or(tenure.epoch).saturating_sub(1);
+        let valid = [CARRIED, &former.to_be_bytes()].concat();
+        let mut bytes = Vec::new();
+        let mut has_rows = false;
+        if former > 0 && !self.is_loaded() {
+            each_row_from(
+                first,
+                &*tenure.storage()?,
+                tenure.partition,
+                rows::starting_with(CARRIED),
+                |(key, value)| {
+                    has_rows = true;
+                    if key.starts_with(&valid) {
+                        bytes.extend(value);
+                    }
+                    Ok::<(), StorageError>(())
+                },
+            )?;
+        }
+        if has_rows {
+            delete_rows(host, tenure);
+        }
+        // The rows are incomplete if their host was lost while it wrote them.
+        let shipment = from_stored::<Shipment>(&bytes)
+            .ok()
+            .filter(|found| found.hosts.iter().any(|known| host.directory.lock().member(*known).is_some()));
+        let mut states = self.0.lock();
+        if !std::mem::replace(&mut states.is_loaded, true) {
+            states.by_address.extend(shipment.into_iter().flat_map(|found| found.states));
+        }
+        Ok(())
+    }
+
+    /// An entity starts without the rows, so they must not replace its state later.
+    pub(super) fn skip_load(&self) {
+        self.0.lock().is_loaded = true;
+    }
+
+    pub(crate) fn keep(&self, entity: &Address, bytes: Bytes, idle_timeout: Option<Duration>) {
+        let left_ms = idle_timeout.and_then(|left| u64::try_from(left.as_millis()).ok()).unwrap_or(u64::MAX);
+        let mut states = self.0.lock();
+        states.by_address.insert(
+            Bytes::copy_from_slice(entity.as_bytes()),
+            CarriedState { bytes, expires_ms: now_ms().saturating_add(left_ms) },
+        );
+        states.written = None;
+    }
+
+    pub(super) fn leave_behind(&self, class: &str, reason: &str) {
+        self.0.lock().losses.insert(format!("entities of `{class}` have lost their states in a move: {reason}"));
+    }
+
+    pub(crate) fn take(&self, host: &Host, entity: &Address) -> Option<Bytes> {
+        let mut states = self.0.lock();
+        let state = states.by_address.remove(entity.as_bytes())?;
+        if states.written.take().is_some() {
+            host.partitions[usize::from(entity.partition())].tenure().inspect(|tenure| delete_rows(host, tenure));
+        }
+        (now_ms() < state.expires_ms).then_some(state.bytes)
+    }
+
+    /// Queues the write of the states for the next host, unless the tenure has it.
+    pub(crate) fn hand_over(&self, host: &Host, tenure: Option<&Arc<Tenure>>, successor: ActorId) {
+        let losses = std::mem::take(&mut self.0.lock().losses);
+        losses.iter().for_each(|text| report::warn_once(text));
+        let mut states = self.0.lock();
+        if states.by_address.is_empty() || tenure.is_some_and(|tenure| states.written == Some(tenure.epoch)) {
+            return;
+        }
+        states.written = tenure.map(|tenure| tenure.epoch);
+        let now = now_ms();
+        let living = states.by_address.iter().filter(|(_, state)| now < state.expires_ms);
+        let living: Vec<_> = living.map(|(entity, state)| (entity.clone(), state.clone())).collect();
+        let count = living.len();
+        let hosts = host.directory.lock().members.iter().map(|member| member.actor).chain([successor]).collect();
+        if tenure.is_none_or(|tenure| write_rows(host, tenure, &Shipment { hosts, states: living }).is_err()) {
+            warn(host.is_on_cluster(), || {
+                format!("{count} entities lose their states in a move, since the storage has failed")
+            });
+        }
+    }
+
+    pub(super) fn on_disowned(&self) {
+        *self.0.lock() = States::default();
+    }
+}

@@ -1,0 +1,201 @@
+//! `Clock`: the component of a host that fires reminders, repeats messages, opens lost partitions again, and passivates idle entities.
+
+use std::{
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        Arc, Weak,
+    },
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::{
+        component::{Bell, Component, Next},
+        core::{ledger::UnixMs, passivation::Cause},
+    },
+    runtime::{engine::Engine, task::TaskState},
+    sorted::{SortedMap, SortedSet},
+};
+use parking_lot::Mutex;
+
+use super::{activation::Activation, Host, Partition};
+use crate::entity::{
+    pace::{self, now_ms},
+    warning::warn,
+};
+
+/// The longest sleep. It bounds the effect of a step of the system's clock.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// The time until reminders are checked again while the host has no lease or no room.
+const PAUSE_MS: u64 = 20;
+/// An entity is passivated after this many idle checks in a row, so at most a quarter later than its `idle_timeout`.
+const IDLE_CHECKS: u32 = 4;
+
+/// The longest time between two checks of an entity that must stop once it is idle.
+const STOP_CHECK_MAX: Duration = Duration::from_millis(50);
+
+/// Why an activation is checked.
+#[derive(Clone, Copy)]
+pub(crate) enum Check {
+    /// For its `idle_timeout`, with the number of idle checks in a row.
+    Idle(u32),
+    /// For a requested stop, with the time since the last check.
+    Stop(Duration, Cause),
+}
+
+pub(super) type Watched = (Weak<Activation>, Check);
+
+/// By the time of the next check, and a number that makes the key unique.
+type IdleChecks = SortedMap<(Instant, u64), Watched>;
+
+#[derive(Default)]
+pub(crate) struct Clock {
+    /// The time of the next wake-up.
+    next: AtomicU64,
+    pub(crate) bell: Arc<Bell>,
+    /// With the next number for a key.
+    idle_checks: Mutex<(IdleChecks, u64)>,
+}
+
+impl Clock {
+    /// The clock wakes at this time, or earlier.
+    pub(super) fn wake_at(&self, time: UnixMs) {
+        if self.next.fetch_min(time, Ordering::SeqCst) > time {
+            self.bell.ring();
+        }
+    }
+
+    /// Passivates the activation once it is idle.
+    pub(crate) fn watch(&self, activation: &Arc<Activation>) {
+        self.check_later(activation, Check::Idle(0));
+    }
+
+    /// Passivates the activation as soon as no call waits or runs. An accepted call may wait for a later one, so none is held back.
+    pub(crate) fn stop_when_idle(&self, activation: &Arc<Activation>, cause: Cause) {
+        if activation.has_room(cause) && activation.close_if_idle(cause) {
+            return;
+        }
+        // An earlier stop may wait for room.
+        if !activation.must_stop.swap(true, Ordering::Relaxed) || cause == Cause::Forced {
+            self.check_later(activation, Check::Stop(Duration::ZERO, cause));
+        }
+    }
+
+    fn check_later(&self, activation: &Arc<Activation>, check: Check) {
+        let period = match (check, activation.class.settings().idle_timeout) {
+            (Check::Idle(_), None) => return,
+            (Check::Idle(_), Some(timeout)) => timeout / IDLE_CHECKS,
+            (Check::Stop(period, _), _) => period,
+        };
+        let period = period.max(Duration::from_millis(1));
+        let Some(at) = pace::instant().checked_add(period) else { return };
+        let (checks, number) = &mut *self.idle_checks.lock();
+        *number += 1;
+        checks.insert((at, *number), (Arc::downgrade(activation), check));
+        self.wake_at(now_ms().saturating_add(period.as_millis() as u64));
+    }
+
+    /// Makes the due checks. Returns the time until the next one.
+    fn check_idle(&self, host: &Host) -> Option<Duration> {
+        let now = pace::instant();
+        let due = {
+            let checks = &mut self.idle_checks.lock().0;
+            let later = checks.split_off(&(now, u64::MAX));
+            std::mem::replace(checks, later)
+        };
+        let waiting = std::iter::from_fn(|| host.passivations.lock().next_with_room());
+        for (activation, check) in waiting.chain(due.into_values()) {
+            // Only `close_if_idle` can tell whether it is closed: a concurrent attempt sets that mark for a moment.
+            let Some(activation) = activation.upgrade() else { continue };
+            let next = match check {
+                Check::Stop(period, cause) => {
+                    Check::Stop((2 * period + Duration::from_millis(1)).min(STOP_CHECK_MAX), cause)
+                }
+                Check::Idle(checks) => Check::Idle(if activation.check_use() { 0 } else { checks + 1 }),
+            };
+            let cause = if let Check::Stop(_, cause) = next { cause } else { Cause::Idle };
+            let must_wait = || {
+                activation.class.has_stopping_hook
+                    && !host.passivations.lock().admit(cause, (Arc::downgrade(&activation), next))
+            };
+            if matches!(next, Check::Idle(..IDLE_CHECKS)) || !(must_wait() || activation.close_if_idle(cause)) {
+                self.check_later(&activation, next);
+            }
+        }
+        self.idle_checks.lock().0.keys().next().map(|(at, _)| at.saturating_duration_since(pace::instant()))
+    }
+
+    /// Does all that is due.
+    fn tick(&self, host: &Arc<Host>, node: &Arc<Engine>) {
+        self.next.store(u64::MAX, Ordering::SeqCst);
+        if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
+            warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
+            self.next.store(now_ms() + SLEEP_MAX.as_millis() as u64, Ordering::SeqCst);
+        }
+        let now = now_ms();
+        let mut next = self
+            .check_idle(host)
+            .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
+        // Reminders would keep a drain from ending, but a reply may need one.
+        let exempt = node.actors.port.is_draining().then(|| partitions_with_replies(node));
+        for tenure in host.partitions.iter().filter_map(Partition::tenure) {
+            tenure.resume();
+            let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
+            let is_paused = !host.has_lease() || host.journal.is_full() || is_drained;
+            next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
+            if is_drained {
+                tenure.retry_for_drain(now);
+            }
+            tenure.send_queued(host);
+        }
+        host.flush(node);
+        self.next.fetch_min(next, Ordering::SeqCst);
+    }
+}
+
+/// The component of a clock.
+pub(super) struct Ticks {
+    pub(crate) host: Arc<Host>,
+    /// The time of the latest routine tick.
+    pub(crate) latest: Instant,
+    /// The system's clock at the latest step.
+    pub(super) latest_ms: UnixMs,
+}
+
+impl Component for Ticks {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        let (clock, now) = (&self.host.clock, pace::instant());
+        if self.host.is_closed() {
+            return Next::End;
+        }
+        let routine = SLEEP_MAX.saturating_sub(now - self.latest);
+        let (next, now_ms) = (clock.next.load(Ordering::SeqCst), now_ms());
+        let step_back_ms = std::mem::replace(&mut self.latest_ms, now_ms).saturating_sub(now_ms);
+        if step_back_ms > 0 {
+            for tenure in self.host.partitions.iter().filter_map(Partition::tenure) {
+                tenure.on_clock_back(step_back_ms, now_ms);
+            }
+        } else if next > now_ms && !routine.is_zero() {
+            let due = (next < u64::MAX).then(|| Duration::from_millis(next - now_ms));
+            return Next::Wait { due, routine: Some(routine) };
+        }
+        if routine.is_zero() {
+            self.latest = now;
+            self.host.lose_revoked();
+        }
+        clock.tick(&self.host, node);
+        Next::Now
+    }
+}
+
+/// The partitions in which a call of an entity waits for its `Reply`.
+fn partitions_with_replies(node: &Arc<Engine>) -> SortedSet<u16> {
+    let calls = node.actors.port.deferred_calls();
+    let waiting = calls.iter().filter(|call| call.head().state() != TaskState::Done);
+    let partitions = waiting.filter_map(|call| Some(Activation::of_task(&**call)?.address.partition())).collect();
+    // The drop of a call can run user code.
+    if !calls.is_empty() {
+        node.call_back("the drop of a call", move |_| drop(calls));
+    }
+    partitions
+}

@@ -1,0 +1,287 @@
+//! Erases an entity of a running service.
+//!
+//! 1. Each partition *purges*: it drops its messages to the entity, and empties the answers that concern it.
+//! 2. The host of the entity closes its activation. Later calls wait for the end of the erasure, and stored messages are refused.
+//! 3. When the activation is gone, the host deletes the row of its table, which the database can refuse.
+//! 4. One write deletes the state, the reminders and the remaining answers. It has a receipt for each dropped message, since that may
+//!    still be under way.
+//!
+//! Invariant: each step can be repeated.
+
+use std::{ops::Range, sync::Arc};
+
+use actinic_actors::{
+    entities::core::{
+        answers::{self, LAST_DAY},
+        passivation::Cause,
+    },
+    runtime::{
+        context,
+        engine::Engine,
+        slot::{Dependent, Stored, Waiter},
+        task::Object,
+    },
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{
+    refusal::{Link, WriteChain, Written},
+    table_rows::row_change,
+    tenure::{Tenure, Transaction},
+    Host, Partition,
+};
+use crate::{
+    entity::{
+        class,
+        record::{
+            address::Address,
+            identity::CallId,
+            rows::{self, Change, LOG, PARTITIONS, REMINDER, STATE},
+            wire::{Action, Answer, Delivery, Input, Message, Outcome, Urgency},
+        },
+    },
+    object_ref::{opaque::Opaque, ObjectCell},
+    storage::{each_row_from, Row, Scan, StorageError},
+    TaskError,
+};
+
+// They travel as the methods of an `Action::Call`, so that a host of an older build answers with an error.
+const PURGE: &str = "(purge)";
+const ERASE: &str = "(erase)";
+/// The name of both in errors.
+pub(crate) const NAME: &str = "erase";
+
+/// The partition and the number of each dropped message.
+type Dropped = Vec<(u16, u64)>;
+/// It must not block, and must not run user code.
+type OnEnd = Box<dyn FnOnce(Result<(), TaskError>) + Send>;
+/// Passes a message to the host of its entity.
+pub(crate) type SendRequest = Arc<dyn Fn(Message, Arc<Delivery>) + Send + Sync>;
+
+fn request(
+    send: &SendRequest,
+    to: Address,
+    method: &str,
+    input: Opaque,
+    on_answer: impl FnOnce(Answer) + Send + 'static,
+) {
+    let message = Message { action: Action::live(&to, method, input, None, None), to: to.clone() };
+    let on_outcome = move |outcome: Outcome| on_answer(outcome.into_answer(&to, NAME));
+    send(message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
+}
+
+/// The first step, at the caller.
+struct Purges {
+    left: u16,
+    dropped: Result<Dropped, TaskError>,
+    on_end: Option<OnEnd>,
+}
+
+impl Purges {
+    /// After the last answer, it returns what the next step needs.
+    fn on_answer(&mut self, partition: u16, answer: Answer) -> Option<(Result<Dropped, TaskError>, OnEnd)> {
+        let numbers = answer.and_then(|results| results.first().map_or(Ok(Vec::new()), Opaque::decode::<Vec<u64>>));
+        match (&mut self.dropped, numbers) {
+            (Ok(dropped), Ok(numbers)) => dropped.extend(numbers.into_iter().map(|number| (partition, number))),
+            (Ok(_), Err(error)) => self.dropped = Err(error),
+            (Err(_), _) => {}
+        }
+        self.left -= 1;
+        let on_end = self.on_end.take_if(|_| self.left == 0)?;
+        Some((std::mem::replace(&mut self.dropped, Ok(Vec::new())), on_end))
+    }
+}
+
+/// Begins an erasure, in any process of the service.
+pub(crate) fn begin(node: &Arc<Engine>, send: &SendRequest, entity: &Address, on_end: OnEnd) {
+    let purges = Arc::new(Mutex::new(Purges { left: PARTITIONS, dropped: Ok(Vec::new()), on_end: Some(on_end) }));
+    for partition in 0..PARTITIONS {
+        let to = Address::within(partition).expect("invariant: each partition has such an address");
+        let input = Opaque::of(entity).expect("invariant: an address is plain data");
+        let purges = purges.clone();
+        let engine = node.clone();
+        let entity = entity.clone();
+        let send_next = send.clone();
+        request(send, to, PURGE, input, move |answer| {
+            let last = purges.lock().on_answer(partition, answer);
+            match last {
+                Some((Ok(dropped), on_end)) => engine.call_back("an erasure", move |node| {
+                    let input = Opaque::of(&dropped).expect("invariant: numbers are plain data");
+                    request(&send_next, entity, ERASE, input, |answer| on_end(answer.map(drop)));
+                    flush(node);
+                }),
+                Some((Err(error), on_end)) => on_end(Err(error)),
+                None => {}
+            }
+        });
+    }
+    flush(node);
+}
+
+fn flush(node: &Engine) {
+    if let Some(cluster) = &node.config.cluster {
+        cluster.flush();
+    }
+}
+
+pub(super) fn is_request(method: &str) -> bool {
+    method == PURGE || method == ERASE
+}
+
+/// Carries out a request at the host of its partition. It does not block.
+pub(crate) fn accept(
+    host: &Arc<Host>,
+    node: &Arc<Engine>,
+    to: Address,
+    method: &str,
+    input: &Input,
+    delivery: Arc<Delivery>,
+) -> Result<(), TaskError> {
+    let tenure = host.tenure(to.partition()).map_err(|error| to.not_run(NAME, error))?;
+    let host = host.clone();
+    if method == PURGE {
+        let target = Target { host, tenure, entity: input.decode()?, delivery };
+        node.call_back("an erasure", move |node| target.purge(node));
+        return Ok(());
+    }
+    let dropped = input.decode()?;
+    let target = Target { host, tenure, entity: to, delivery };
+    let end = ObjectCell::pending(context::next_put(node).1);
+    let (activation, earlier) = target.partition().begin_erasure(&target.entity, end.clone());
+    let mut awaited = Vec::from_iter(earlier);
+    if let Some(activation) = activation {
+        activation.close(Cause::Forced);
+        awaited.extend(activation.ends());
+    }
+    Arc::new(Erasure { target, dropped, awaited: Mutex::new(awaited), end }).dependency_ready();
+    Ok(())
+}
+
+/// A request at its host.
+struct Target {
+    host: Arc<Host>,
+    tenure: Arc<Tenure>,
+    entity: Address,
+    delivery: Arc<Delivery>,
+}
+
+impl Target {
+    fn partition(&self) -> &Partition {
+        &self.host.partitions[usize::from(self.tenure.partition)]
+    }
+
+    fn fail(&self, error: TaskError) {
+        self.delivery.end(Outcome::Failed(error));
+    }
+
+    /// The rows in these ranges, after the queued changes. It blocks.
+    fn read(&self, ranges: Vec<Range<Vec<u8>>>) -> Result<Vec<Row>, TaskError> {
+        let partition = self.tenure.partition;
+        let scans: Vec<_> = ranges.into_iter().map(|keys| Scan { partition, keys, limit: 256 }).collect();
+        if scans.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.host.journal.wait_for(self.tenure.last_ticket());
+        let read = || {
+            let storage = self.tenure.storage()?;
+            let mut rows = Vec::new();
+            for (scan, first) in scans.iter().zip(storage.scan_many(&scans)?) {
+                each_row_from(first, &*storage, partition, scan.keys.clone(), |row| {
+                    rows.push(row);
+                    Ok::<(), StorageError>(())
+                })?;
+            }
+            Ok(rows)
+        };
+        self.host.patiently(read).map_err(|error| self.entity.unavailable(NAME, error))
+    }
+
+    /// The changes that empty the answers of these days which concern the entity. It blocks.
+    fn erased_answers(&self, days: Vec<u64>) -> Result<Vec<Change>, TaskError> {
+        let marks = self.read(days.into_iter().map(|day| answers::marks(day, self.entity.owner())).collect())?;
+        Ok(marks.into_iter().filter_map(CallId::erase_answer).flatten().collect())
+    }
+
+    fn answer_after(&self, node: &Arc<Engine>, ticket: u64, answer: Answer) {
+        let entity = self.entity.clone();
+        let delivery = self.delivery.clone();
+        self.host.when_stored(node, Some(Written::of_ledger(self.tenure.clone(), ticket)), move |_, stored| {
+            delivery.end(
+                stored.map_or_else(|why| Outcome::Failed(why.into_error(&entity, NAME)), |()| Outcome::Done(answer)),
+            );
+        });
+    }
+
+    fn purge(&self, node: &Arc<Engine>) {
+        match self.erased_answers(self.tenure.answer_days()) {
+            Ok(changes) => {
+                let (numbers, ticket) = self.tenure.purge(&self.host, &self.entity, changes);
+                self.answer_after(node, ticket, Opaque::of(&numbers).map(|numbers| vec![numbers]));
+            }
+            Err(error) => self.fail(error),
+        }
+    }
+
+    /// It blocks. Runs user code.
+    fn delete_row(&self) -> Result<(), TaskError> {
+        let Self { host, tenure, entity, .. } = self;
+        let Some(class) = class::named(entity.class_name()) else { return Ok(()) };
+        let Some(change) = row_change(host, tenure, class, entity, None)? else { return Ok(()) };
+        let chain = Arc::<WriteChain>::default();
+        let link = Some(Link { chain: chain.clone(), needs_row: true });
+        let ticket = tenure.commit(host, Transaction { changes: vec![change], link, ..Transaction::default() })?;
+        host.journal.wait_for(ticket);
+        let written = Written { tenure: tenure.clone(), ticket, chain: Some(chain), is_own: true };
+        written.check().map_err(|why| why.into_error(entity, NAME))
+    }
+
+    /// The entity must have no activation. Returns the ticket of the last write. It blocks. Runs user code.
+    fn erase(&self, dropped: &Dropped) -> Result<u64, TaskError> {
+        let Self { host, tenure, entity, .. } = self;
+        let keys_in = |table: &[u8]| rows::starting_with(&[table, entity.as_bytes()].concat());
+        let reminders = self.read(vec![keys_in(REMINDER)])?;
+        let reminders = reminders.iter().map(|(key, _)| Bytes::copy_from_slice(&key[REMINDER.len()..])).collect();
+        let mut changes = self.erased_answers([tenure.answer_days(), vec![LAST_DAY]].concat())?;
+        changes.extend([STATE, LOG].map(|table| Change::Delete(keys_in(table))));
+        self.delete_row()?;
+        self.partition().carried.take(host, entity);
+        Ok(tenure.erase(host, entity, changes, reminders, dropped))
+    }
+}
+
+/// The steps at the host of the entity. Its drop lets the next activation start.
+struct Erasure {
+    target: Target,
+    dropped: Dropped,
+    /// The ends of the activations and of an earlier erasure.
+    awaited: Mutex<Vec<Arc<ObjectCell<()>>>>,
+    end: Arc<ObjectCell<()>>,
+}
+
+impl Dependent for Erasure {
+    fn dependency_ready(self: Arc<Self>) {
+        let next = || self.awaited.lock().pop();
+        while let Some(end) = next() {
+            if end.register(Waiter::Dependent(self.clone())).is_some() {
+                return;
+            }
+        }
+        let Some(node) = self.target.host.engine() else { return };
+        node.call_back("an erasure", move |node| match self.target.erase(&self.dropped) {
+            Ok(ticket) => {
+                self.target.answer_after(node, ticket, Ok(Vec::new()));
+                // The next activation reads the storage.
+                self.target.host.clone().journal.after(node, ticket, move |_| drop(self));
+            }
+            Err(error) => self.target.fail(error),
+        });
+    }
+}
+
+impl Drop for Erasure {
+    fn drop(&mut self) {
+        self.target.partition().end_erasure(&self.target.entity, &self.end);
+        self.end.fill(Ok(Stored::Live(())));
+    }
+}

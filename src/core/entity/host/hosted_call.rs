@@ -1,0 +1,429 @@
+//! A call at the host of its entity, from the mailbox of the activation to the answer. It runs as an [`Attempt`].
+
+use std::{
+    any::Any,
+    sync::{Arc, Weak},
+};
+
+use actinic_actors::{
+    error::{sentence, KnownCause, TaskError},
+    panics,
+    protocol::RunTask,
+    runtime::{
+        actor::{cell::StateRef, ActorCell, AnyActor, AnyState, Ran},
+        context::ThreadState,
+        engine::Engine,
+        received::{EncodedArg, ReceivedTask},
+        task::{Task, TaskState},
+        WireForm,
+    },
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{
+    activation::{Activation, Attempt, Skipped},
+    refusal::NotStored,
+};
+use crate::{
+    actor::{
+        call::{
+            cell::{AnyCall, Draft},
+            entity_routes::AttemptRoute,
+            submit, Envelope, Route,
+        },
+        method::MethodEntry,
+    },
+    entity::{
+        class::upcast::Stored,
+        record::{
+            identity::CallId,
+            wire::{from_stored, opaque_args, stored_record, Answer, Delivery, Input, Outcome},
+        },
+    },
+    task::task_cell::{args::Params, errors, AnyFuture, AnyValue, Body, Given},
+};
+use futures::future::BoxFuture;
+
+/// Larger answers are not stored in receipts, which stay in memory.
+pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// The content of [`Route::Attempt`].
+pub(crate) struct Hosted {
+    activation: Arc<Activation>,
+    id: Option<CallId>,
+    source: Source,
+}
+
+/// Where a call comes from. Encoded arguments are taken when it starts.
+enum Source {
+    /// A caller in this process.
+    Handle,
+    /// A request or a stored message. Its outcome goes to the sender, and the results of the call stay empty.
+    Message(Mutex<Option<Input>>, Arc<Delivery>),
+    /// A [direct call](crate::entity::route::direct).
+    Direct(Mutex<Option<EncodedArg>>),
+}
+
+fn route(activation: &Arc<Activation>, id: Option<CallId>, source: Source) -> Route {
+    Route::Attempt(Box::new(Hosted { activation: activation.clone(), id, source }))
+}
+
+/// Adds a call of this process to the mailbox of an activation.
+pub(crate) fn call(thread: &ThreadState, activation: &Arc<Activation>, id: Option<CallId>, draft: &mut dyn Draft) {
+    let (call, _) = submit::create(thread, activation.cell.id(), route(activation, id, Source::Handle), draft);
+    submit::offer(thread, &activation.cell, call);
+}
+
+/// Adds the call of a message to the mailbox of an activation.
+pub(crate) fn deliver(
+    mut method: &'static MethodEntry,
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    input: Input,
+    delivery: &Arc<Delivery>,
+) {
+    let route =
+        route(activation, delivery.id.get().copied(), Source::Message(Mutex::new(Some(input)), delivery.clone()));
+    let (call, _) = submit::create(thread, activation.cell.id(), route, &mut method);
+    let is_of_outbox = Run::of(&call).hosted.is_of_outbox();
+    if (activation.host.is_routed() || delivery.has_waiter()) && !is_of_outbox {
+        // The call of its sender is counted, and owns the error.
+        call.head().keep_here();
+    }
+    // An outbox bounds its messages, and a refusal would only bring them back later.
+    if delivery.urgency.is_essential || is_of_outbox {
+        call.head().mark_essential();
+    }
+    delivery.continue_in(Arc::downgrade(&call) as Weak<dyn Task>);
+    let _ = delivery.task.set(Arc::downgrade(&call) as Weak<dyn Task>);
+    submit::offer(thread, &activation.cell, call);
+}
+
+/// Adds a [direct call](crate::entity::route::direct) to the mailbox of an activation.
+pub(crate) fn deliver_direct(
+    method: &'static MethodEntry,
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    run: &RunTask,
+    args: EncodedArg,
+) -> ReceivedTask {
+    let route = route(activation, None, Source::Direct(Mutex::new(Some(args))));
+    let call = submit::receive(method, run, activation.cell.id(), route);
+    call.cell().on_imported(run);
+    let received = ReceivedTask { objects: call.clone().objects(), task: call.clone() };
+    thread.node.register(&received.task, thread);
+    activation.cell.offer(call, true, None);
+    received
+}
+
+impl Hosted {
+    fn delivery(&self) -> Option<&Delivery> {
+        let Source::Message(_, delivery) = &self.source else { return None };
+        Some(delivery)
+    }
+
+    /// Whether it is a stored message, for which no caller waits.
+    fn is_of_outbox(&self) -> bool {
+        self.delivery().and_then(|delivery| delivery.receipt.as_ref()).is_some_and(|receipt| receipt.is_of_outbox())
+    }
+
+    /// Whether an `Err` undoes the call.
+    fn is_atomic(&self) -> bool {
+        self.id.is_some_and(|id| id.is_idempotent) || self.activation.class.settings().is_atomic
+    }
+
+    /// See [`Input::Earlier`]. `None` once the call has begun.
+    fn earlier_version(&self) -> Option<u32> {
+        let Source::Message(input, _) = &self.source else { return None };
+        let Some(Input::Earlier(version, _)) = *input.lock() else { return None };
+        Some(version)
+    }
+
+    async fn run_async(call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) {
+        let run = Run::of(&call);
+        let Some((mut attempt, params, _)) = run.begin() else { return };
+        if run.method.info.exclusive && run.hosted.is_atomic() {
+            state.slot().read().state().into_iter().for_each(|state| attempt.remember(state));
+        }
+        let method = call.cell().observed_later(run.method.start(state.clone(), Params::Resolved(params)));
+        let given = match run.within_time_limit(method).await {
+            Ok(given) => given,
+            Err(error) => {
+                attempt.undo();
+                return run.fail(error);
+            }
+        };
+        // The call still counts as running, so no other one has the lock.
+        let slot = run.method.info.exclusive.then(|| state.slot().write());
+        run.commit(attempt, None, slot.as_ref().and_then(|slot| slot.state()), Body::Now(given));
+    }
+}
+
+impl AttemptRoute for Hosted {
+    fn actor(&self) -> &Arc<ActorCell> {
+        &self.activation.cell
+    }
+
+    fn is_durable(&self) -> bool {
+        self.activation.class.is_durable()
+    }
+
+    fn is_received(&self) -> bool {
+        !matches!(self.source, Source::Handle)
+    }
+
+    fn on_error(&self, error: &TaskError) {
+        self.delivery().iter().for_each(|delivery| delivery.end(Outcome::Failed(error.clone())));
+    }
+
+    fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran {
+        let run = Run::of(&call);
+        let earlier = run.hosted.earlier_version().filter(|_| run.method.info.exclusive);
+        let Some((mut attempt, params, event)) = run.begin() else { return Ran::Done };
+        let method =
+            |state: StateRef<'_>, params| call.cell().observed(|| run.method.run(state, Params::Resolved(params)));
+        let ran = panics::catch(|| {
+            let state = match state {
+                StateRef::Shared(shared) => return run.commit(attempt, None, Some(shared), method(state, params)),
+                StateRef::Exclusive(state) => state,
+            };
+            if run.hosted.is_atomic() {
+                attempt.remember(state);
+            }
+            match earlier.map_or(Ok(false), |version| run.upcast(state, version, &params)) {
+                Ok(false) => {}
+                Ok(true) => return run.commit_upcast(attempt, state),
+                // As for a message, the panic rolls the state back.
+                Err(why) => panic!("{why}"),
+            }
+            let body = method(StateRef::Exclusive(state), params);
+            run.commit(attempt, event, Some(state), body);
+        });
+        ran.map_or_else(|panic| Ran::Crashed(panic.into()), |()| Ran::Done)
+    }
+
+    fn on_reply(&self, call: Arc<dyn AnyCall>, node: &Arc<Engine>, given: Given<AnyValue>) {
+        let run = Run::of(&call);
+        run.hosted.activation.when_stored(node, run.answer_with(run.ended(given)));
+    }
+
+    fn start(&self, call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
+        Box::pin(Self::run_async(call, state))
+    }
+}
+
+/// The result of a method, in the form in which its caller needs it.
+enum Ended {
+    Given(Given<AnyValue>),
+    Encoded(Answer),
+}
+
+/// An attempt that has begun, with the parameters and the row of its event.
+type Begun = (Attempt, AnyValue, Option<Vec<u8>>);
+
+/// The parts of a call with [`Route::Attempt`].
+struct Run<'a> {
+    call: &'a Arc<dyn AnyCall>,
+    method: &'static MethodEntry,
+    hosted: &'a Hosted,
+    node: &'a Arc<Engine>,
+}
+
+impl<'a> Run<'a> {
+    fn of(call: &'a Arc<dyn AnyCall>) -> Self {
+        let Envelope { method, route: Route::Attempt(hosted), .. } = call.envelope() else {
+            unreachable!("invariant: the route of the call leads here")
+        };
+        let hosted: &Hosted = (&**hosted as &dyn Any).downcast_ref().expect("invariant: this route has no other type");
+        Self { call, method, hosted, node: hosted.actor().node() }
+    }
+
+    fn fail(&self, error: TaskError) {
+        self.call.cell().end_without_retry(self.node, error);
+    }
+
+    /// The error of a call that may have taken effect.
+    fn unavailable(&self, reason: &str) -> TaskError {
+        self.hosted.activation.address.unavailable(self.method.info.name, reason)
+    }
+
+    /// Runs user code that does not touch the state, so its panic is no crash.
+    fn guarded<T>(&self, code: impl FnOnce() -> Result<T, TaskError>) -> Result<T, TaskError> {
+        panics::catch(code).unwrap_or_else(|panic| Err(self.call.cell().panicked(panic)))
+    }
+
+    /// Runs user code. `None` if the call must not start.
+    fn params(&self) -> Option<Result<AnyValue, TaskError>> {
+        let input = match &self.hosted.source {
+            _ if self.call.head().is_withdrawn() => return None,
+            Source::Handle => return self.call.cell().resolved_params(false),
+            Source::Message(input, _) => input.lock().take()?,
+            Source::Direct(args) => Input::Live(opaque_args(args.lock().take()?.into())),
+        };
+        Some(self.method.codec().decode(&input))
+    }
+
+    fn try_begin(&self) -> Result<Begun, Skipped> {
+        let Self { method, hosted, .. } = self;
+        let head = self.call.head();
+        let receipt = hosted.delivery().and_then(|delivery| delivery.receipt.clone());
+        if let (Some(id), Source::Message(input, _)) = (hosted.id.filter(|id| id.is_of_failure()), &hosted.source) {
+            let input = input.lock().take().ok_or_else(|| head.cancelled_error());
+            let (_, failure): (String, Bytes) = input.and_then(|input| input.decode()).map_err(Skipped::Failed)?;
+            let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt)?;
+            match attempt.store_failure(id, &failure)? {}
+        }
+        let prepared = self.guarded(|| {
+            let params = self.params().ok_or_else(|| head.cancelled_error())??;
+            let header = method.of_entity().is_event.then(|| hosted.activation.event_header(method.own_name()));
+            let event = header.map(|header| method.codec().store(&params, header)).transpose()?;
+            let id = hosted.id.map(|id| id.with_arguments(|| method.codec().record(&params)));
+            Ok((params, event, id))
+        });
+        let (params, event, id) = prepared.map_err(Skipped::Failed)?;
+        let is_suspect = hosted.delivery().is_some_and(|delivery| delivery.urgency.is_suspect);
+        let name = method.info.name;
+        let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt);
+        let has_set = || panics::catch(|| crate::entity::record::identity::has_set(method, &params)).unwrap_or(false);
+        match attempt.and_then(|attempt| attempt.examine(is_suspect, name)?.identify(id, name, &has_set)) {
+            Ok(attempt) => Ok((attempt, params, event)),
+            Err(skipped) => {
+                panics::contain_drop(params);
+                Err(skipped)
+            }
+        }
+    }
+
+    /// Begins the attempt, or ends the call.
+    fn begin(&self) -> Option<Begun> {
+        match self.try_begin() {
+            Ok(begun) => return Some(begun),
+            Err(Skipped::Failed(error)) => self.fail(error),
+            Err(Skipped::Repeated(answer, written)) => {
+                const LOST: &str = "the call has taken effect, but its answer was lost: it was too large to be stored, or had a reference";
+                let lost = |_| Err(self.unavailable(LOST));
+                let answer =
+                    if self.hosted.is_of_outbox() { Ok(Vec::new()) } else { from_stored(&answer).unwrap_or_else(lost) };
+                self.hosted.activation.host.when_stored(self.node, written, self.answer_with(Ended::Encoded(answer)));
+            }
+        }
+        None
+    }
+
+    async fn within_time_limit(&self, method: AnyFuture) -> Result<Given<AnyValue>, TaskError> {
+        let Some(limit) = (self.method.of_entity().policy)().time_limit else { return Ok(method.await) };
+        Box::pin(tokio::time::timeout(limit, method)).await.map_err(|_| {
+            let limit_ms = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
+            KnownCause::time_limit(&format!("`{}`", self.method.info.name), limit_ms).into()
+        })
+    }
+
+    /// See [`EntityType::upcast_event`](crate::entity::class::EntityType::upcast_event). Runs user code.
+    fn upcast(&self, state: &mut dyn Any, version: u32, params: &AnyValue) -> Result<bool, String> {
+        // No event or message can have such arguments.
+        let Ok(bytes) = self.method.codec().store(params, Vec::new()) else { return Ok(false) };
+        self.hosted
+            .activation
+            .class
+            .upcast_event(state, Stored { version, method: self.method.own_name(), bytes: &bytes })
+    }
+
+    /// Encodes the result if the call is a message or idempotent. Runs user code.
+    fn ended(&self, given: Given<AnyValue>) -> Ended {
+        let is_kept = given.is_ok() && self.hosted.id.is_some_and(|id| id.keeps_answer_of(self.method));
+        if self.hosted.delivery().is_none() && !is_kept {
+            return Ended::Given(given);
+        }
+        let has_caller = is_kept || !self.hosted.is_of_outbox();
+        Ended::Encoded(self.guarded(|| match given {
+            Ok(value) if has_caller => (self.method.of_entity().encode_result)(&value),
+            Ok(_) => Ok(Vec::new()),
+            Err(error) => Err(errors::failed(self.call.head(), self.node, error)),
+        }))
+    }
+
+    /// Ends the call once the changes before its answer are decided.
+    fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static {
+        let call = self.call.clone();
+        move |node, stored| {
+            let run = Run::of(&call);
+            match (stored, ended, run.hosted.delivery()) {
+                _ if call.head().state() == TaskState::Done => {}
+                (Err(why), ..) => run.fail(why.into_error(&run.hosted.activation.address, run.method.info.name)),
+                (Ok(()), Ended::Given(given), _) => call.finish(node, given),
+                (Ok(()), Ended::Encoded(answer), None) => {
+                    let forms =
+                        answer.map(|results| results.into_iter().map(|result| WireForm::Inline(result.0)).collect());
+                    call.end(node, forms.and_then(|forms| call.output().store_encoded(forms)));
+                }
+                (Ok(()), Ended::Encoded(answer), Some(delivery)) => {
+                    let result = answer.as_ref().map(drop).map_err(Clone::clone);
+                    delivery.end(Outcome::Done(answer));
+                    call.end(node, result);
+                }
+            }
+        }
+    }
+
+    /// As [`Run::commit`], for a call that `upcast_event` has applied. That gives no result, so only `()` can be answered.
+    fn commit_upcast(&self, attempt: Attempt, state: &mut dyn Any) {
+        const NO_RESULT: &str =
+            "the call of an earlier version has taken effect by `upcast_event`, which gives no result";
+        // An interrupted call does not use its result.
+        if (self.method.of_entity().returns_nothing)() || attempt.is_interrupted(self.node) {
+            return self.commit(attempt, None, Some(state), Body::Now(Ok(Box::new(()))));
+        }
+        let answer = self.answer_with(Ended::Encoded(Err(self.unavailable(NO_RESULT))));
+        match attempt.commit(Some(state), None, Bytes::new) {
+            Ok(written) => self.hosted.activation.host.when_stored(self.node, written, answer),
+            Err(error) => self.fail(error),
+        }
+    }
+
+    /// The method has returned. Queues its effects, and plans its answer. Runs user code.
+    fn commit(&self, attempt: Attempt, event: Option<Vec<u8>>, state: Option<&dyn Any>, body: Body<AnyValue>) {
+        let Self { call, hosted, node, .. } = *self;
+        if attempt.is_interrupted(node) {
+            drop(attempt);
+            return self.fail(self.unavailable("the runtime was shut down while it ran"));
+        }
+        let answer_after = |written, ended| hosted.activation.host.when_stored(node, written, self.answer_with(ended));
+        let is_sent_again = || {
+            hosted.activation.class.settings().is_atomic || (self.method.of_entity().policy)().max_attempts.is_some()
+        };
+        let committed = match body {
+            Body::Now(Err(error)) if hosted.is_of_outbox() && is_sent_again() => {
+                attempt.undo();
+                // As a text, so that the error of an inner call counts as a failure of this message.
+                Err(errors::failed(call.head(), node, sentence(&*error).into()))
+            }
+            // As for any actor, a panic while the result is stored is a crash. A direct call writes nothing, so its answer need not wait.
+            Body::Now(given) if matches!(hosted.source, Source::Direct(_)) && !self.method.info.is_async => {
+                attempt.commit(state, event, Bytes::new).map(|_| call.end(node, call.cell().fill(node, given)))
+            }
+            Body::Now(given) => {
+                let is_undone = given.is_err() && hosted.is_atomic();
+                let ended = self.ended(given);
+                let answer = || match &ended {
+                    Ended::Encoded(answer) => stored_record(answer).unwrap_or_default(),
+                    Ended::Given(_) => Bytes::new(),
+                };
+                let written =
+                    if is_undone { attempt.refuse(state, answer) } else { attempt.commit(state, event, answer) };
+                written.map(|written| answer_after(written, ended))
+            }
+            Body::Deferred(deferred) => {
+                attempt.commit(state, event, Bytes::new).map(|written| match hosted.is_of_outbox() {
+                    // No caller waits for the reply.
+                    true => answer_after(written, Ended::Encoded(Ok(Vec::new()))),
+                    false => call.clone().defer(node, deferred),
+                })
+            }
+            Body::Later(_) => Err(errors::dropped_reply(call.head())),
+        };
+        if let Err(error) = committed {
+            self.fail(error);
+        }
+    }
+}

@@ -1,0 +1,403 @@
+//! `Journal`: the group commit of one host. One component writes the changes of all partitions, as many at once as have accumulated.
+//!
+//! Invariants:
+//! - Entries are written in the order of their tickets.
+//! - After an entry of a tenure has failed, no later one of that tenure is written.
+//! - A commit that a table refuses is divided, until the [refusal](super::refusal) concerns one entity.
+//! - No user code runs in that component, except that of a [`Storage`].
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+        Arc,
+    },
+};
+
+use actinic_actors::{
+    entities::{
+        component::{Bell, Component, Next},
+        core::patience::Patience,
+    },
+    panics,
+    runtime::engine::Engine,
+    sorted::SortedMap,
+};
+use parking_lot::{Condvar, Mutex};
+
+use super::{
+    refusal::{Link, WriteChain},
+    tenure::Tenure,
+    Host,
+};
+use crate::{
+    entity::{
+        pace,
+        record::rows::{self, Change},
+        warning::warn,
+    },
+    storage::{
+        tables::{row_of, Refusal, RefusalCause},
+        Batch, Storage, StorageError,
+    },
+};
+
+/// The size of unwritten changes at which new calls wait.
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// The size after which a commit takes no further entry.
+const COMMIT_BYTES_MAX: usize = 1 << 20;
+
+/// Runs on a worker thread once a ticket is decided. It may run user code.
+pub(super) type Then = Box<dyn FnOnce(&Arc<Engine>) + Send>;
+
+struct Entry {
+    ticket: u64,
+    tenure: Arc<Tenure>,
+    changes: Vec<Change>,
+    bytes: usize,
+    /// The end of the tenure's outbox after these changes.
+    outbox_end: u64,
+    /// Set for an entity with a table.
+    link: Option<Link>,
+}
+
+/// An entry with the row of a table.
+struct Suspect {
+    ticket: u64,
+    tenure: Arc<Tenure>,
+    link: Link,
+    table: String,
+    key: String,
+}
+
+impl Entry {
+    fn row(&self) -> Option<(&str, &str)> {
+        self.link.as_ref().and_then(|_| self.changes.iter().find_map(row_of))
+    }
+
+    fn as_suspect(&self) -> Option<Suspect> {
+        let (table, key) = self.row()?;
+        Some(Suspect {
+            ticket: self.ticket,
+            tenure: self.tenure.clone(),
+            link: self.link.clone()?,
+            table: table.to_owned(),
+            key: key.to_owned(),
+        })
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    entries: VecDeque<Entry>,
+    last_ticket: u64,
+    waiting: Vec<(u64, Then)>,
+    is_closed: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Journal {
+    queue: Mutex<Queue>,
+    /// That of its writer.
+    pub(crate) bell: Arc<Bell>,
+    has_progress: Condvar,
+    /// All tickets up to this one are written or have failed.
+    decided: AtomicU64,
+    backlog_bytes: AtomicUsize,
+}
+
+/// The changes of one tenure within a commit.
+struct Part {
+    tenure: Arc<Tenure>,
+    changes: Vec<Change>,
+    ticket: u64,
+    outbox_end: u64,
+}
+
+/// By partition and epoch.
+type Parts = SortedMap<(u16, u64), Part>;
+
+struct Commit {
+    parts: Vec<Part>,
+    batches: Vec<Batch>,
+    /// They have their changes only if a table can refuse the commit.
+    entries: Vec<Entry>,
+    /// That of its last entry.
+    ticket: u64,
+    bytes: usize,
+    patience: Patience,
+    written: Option<Result<Result<Vec<bool>, Refusal>, StorageError>>,
+}
+
+/// The component of a journal. It writes a commit in one step, and acts on the outcome in the next.
+pub(super) struct Writer {
+    host: Arc<Host>,
+    storage: Arc<dyn Storage>,
+    commit: Option<Commit>,
+    /// While it divides a refused commit: the last tickets of its parts, the next one last.
+    parts: Vec<u64>,
+}
+
+impl Writer {
+    pub(crate) fn new(host: Arc<Host>, storage: Arc<dyn Storage>) -> Self {
+        Self { host, storage, commit: None, parts: Vec::new() }
+    }
+
+    fn write(&mut self, mut commit: Commit) -> Next {
+        let is_repeated = commit.patience.has_failed();
+        let request = || {
+            if commit.batches.is_empty() {
+                return Ok(Ok(Vec::new()));
+            }
+            match self.storage.commit_with_tables(&commit.batches)? {
+                // The earlier attempt may have taken effect, so nothing can be undone.
+                Err(refusal) if is_repeated => Err(StorageError::new("of this runtime", refusal.message)),
+                written => Ok(written),
+            }
+        };
+        if !commit.batches.is_empty() {
+            self.host.slowness.writes_since.lock().get_or_insert_with(pace::instant);
+        }
+        let attempted = self.host.attempt(&mut commit.patience, request);
+        self.host
+            .slowness
+            .writes_since
+            .lock()
+            .take_if(|_| matches!(attempted, Ok(Ok(_))) && !commit.batches.is_empty());
+        let next = attempted.map(|written| commit.written = Some(written)).map_or_else(Next::Sleep, |()| Next::Now);
+        self.commit = Some(commit);
+        next
+    }
+
+    /// Queues the entries again: without the refused ones if these are known, and otherwise as two parts.
+    fn on_refused(&mut self, commit: Commit, refusal: &Refusal) {
+        let host = &self.host;
+        let suspects: Vec<Suspect> = commit.entries.iter().filter_map(Entry::as_suspect).collect();
+        host.journal.put_back(commit.entries);
+        self.parts.push(commit.ticket);
+        let is_of_one_table = suspects.windows(2).all(|pair| pair[0].table == pair[1].table);
+        if suspects.len() > 1 && !(refusal.cause == RefusalCause::LockedTable && is_of_one_table) {
+            self.parts.push(suspects[suspects.len() / 2].ticket - 1);
+            return;
+        }
+        for Suspect { ticket, tenure, link, table, key } in suspects {
+            if link.needs_row {
+                tenure.undo(host, &link.chain, ticket, refusal);
+            } else {
+                host.journal.drop_row(ticket);
+                warn(host.is_on_cluster(), || format!("`{table}` has refused the row {key:?}: {}", refusal.message));
+            }
+        }
+    }
+
+    fn next_commit(&mut self) -> Option<Commit> {
+        let journal = &self.host.journal;
+        while self.parts.pop_if(|last| journal.is_decided(*last)).is_some() {}
+        journal.next_commit(self.parts.last().copied().unwrap_or(u64::MAX))
+    }
+
+    fn on_written(&self, node: &Arc<Engine>, commit: &Commit, written: &Result<Vec<bool>, StorageError>) {
+        let host = &self.host;
+        for (at, part) in commit.parts.iter().enumerate() {
+            match written {
+                Ok(written) if written.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
+                Ok(_) => {
+                    // No message may leave the other partitions of a store that has lost writes.
+                    host.lose_revoked();
+                    host.lose(&part.tenure, "another process has claimed its partition in the storage");
+                }
+                Err(error) => host.lose(&part.tenure, &error.to_string()),
+            }
+        }
+        host.journal.backlog_bytes.fetch_sub(commit.bytes, Ordering::Relaxed);
+        // The messages leave first, so that they precede the next call of a sender that has awaited them.
+        for part in &commit.parts {
+            part.tenure.send_stored(host, part.outbox_end);
+        }
+        host.journal.decide(node, commit.ticket);
+        host.flush(node);
+    }
+}
+
+impl Component for Writer {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        // Read first, since no entry follows the close.
+        let is_closed = self.host.journal.queue.lock().is_closed;
+        let Some(mut commit) = self.commit.take().or_else(|| self.next_commit()) else {
+            return if is_closed { Next::End } else { Next::RING };
+        };
+        match commit.written.take() {
+            None => return self.write(commit),
+            Some(Ok(Ok(written))) => self.on_written(node, &commit, &Ok(written)),
+            Some(Ok(Err(refusal))) => self.on_refused(commit, &refusal),
+            Some(Err(error)) => self.on_written(node, &commit, &Err(error)),
+        }
+        Next::Now
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.host.journal.close();
+        let unwritten = std::mem::take(&mut self.host.journal.queue.lock().entries);
+        drop(unwritten);
+        self.host.engine().iter().for_each(|node| self.host.journal.decide(node, u64::MAX));
+    }
+}
+
+impl Journal {
+    /// Queues changes that take effect together. Returns their ticket.
+    pub(super) fn append(&self, tenure: Arc<Tenure>, changes: Vec<Change>, outbox_end: u64, link: Option<Link>) -> u64 {
+        let bytes = changes.iter().map(Change::size_bytes).sum();
+        self.backlog_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let mut queue = self.queue.lock();
+        queue.last_ticket += 1;
+        let ticket = queue.last_ticket;
+        if !queue.is_closed {
+            queue.entries.push_back(Entry { ticket, tenure, changes, bytes, outbox_end, link });
+        }
+        drop(queue);
+        self.bell.ring();
+        ticket
+    }
+
+    pub(crate) fn is_decided(&self, ticket: u64) -> bool {
+        ticket <= self.decided.load(Ordering::Acquire)
+    }
+
+    /// Calls `then` once the ticket is decided: on this thread if it is already.
+    pub(crate) fn after(&self, node: &Arc<Engine>, ticket: u64, then: impl FnOnce(&Arc<Engine>) + Send + 'static) {
+        if !self.is_decided(ticket) {
+            let mut queue = self.queue.lock();
+            if !self.is_decided(ticket) {
+                return queue.waiting.push((ticket, Box::new(then)));
+            }
+        }
+        then(node);
+    }
+
+    /// Blocks until the ticket is decided, or the journal has ended.
+    pub(super) fn wait_for(&self, ticket: u64) {
+        if !self.is_decided(ticket) {
+            self.wait_until(|_| self.is_decided(ticket));
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.backlog_bytes.load(Ordering::Relaxed) > BACKLOG_BYTES_MAX
+    }
+
+    /// Blocks while the storage is too far behind.
+    pub(crate) fn wait_for_room(&self) {
+        self.wait_until(|queue| !self.is_full() || queue.is_closed);
+    }
+
+    fn wait_until(&self, holds: impl Fn(&Queue) -> bool) {
+        let wait = || self.has_progress.wait_while(&mut self.queue.lock(), |queue| !holds(queue));
+        pace::block(|| holds(&self.queue.lock()), wait);
+    }
+
+    /// Whether all tickets are decided.
+    pub(crate) fn is_idle(&self) -> bool {
+        let last_ticket = self.queue.lock().last_ticket;
+        self.is_decided(last_ticket)
+    }
+
+    /// The writer writes the queued entries, and then ends.
+    pub(crate) fn close(&self) {
+        self.queue.lock().is_closed = true;
+        self.bell.ring();
+    }
+
+    fn put_back(&self, entries: Vec<Entry>) {
+        let mut queue = self.queue.lock();
+        for entry in entries.into_iter().rev() {
+            queue.entries.push_front(entry);
+        }
+    }
+
+    fn drop_row(&self, ticket: u64) {
+        if let Some(entry) = self.queue.lock().entries.iter_mut().find(|entry| entry.ticket == ticket) {
+            entry.changes.retain(|change| row_of(change).is_none());
+        }
+    }
+
+    /// Takes the changes of a chain out of the queue, from `ticket` on. Their tickets are still decided in their turn.
+    pub(super) fn take_changes(&self, chain: &Arc<WriteChain>, ticket: u64) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for entry in self.queue.lock().entries.iter_mut().filter(|entry| entry.ticket >= ticket) {
+            if entry.link.as_ref().is_some_and(|link| Arc::ptr_eq(&link.chain, chain)) {
+                changes.append(&mut entry.changes);
+            }
+        }
+        changes
+    }
+
+    /// The value that a stored row will have after the queued changes. For the writer, between two commits.
+    pub(super) fn after_queue(&self, tenure: &Arc<Tenure>, key: &Vec<u8>, stored: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        let queue = self.queue.lock();
+        let own = queue.entries.iter().filter(|entry| Arc::ptr_eq(&entry.tenure, tenure));
+        let latest = own.flat_map(|entry| &entry.changes).rev().find_map(|change| match change {
+            Change::Put(other, value) => (other == key).then(|| Some(value.clone())),
+            Change::Delete(keys) => keys.contains(key).then_some(None),
+        });
+        latest.unwrap_or(stored)
+    }
+
+    /// The queued entries up to a ticket, as far as they fit into one commit.
+    fn next_commit(&self, ticket_max: u64) -> Option<Commit> {
+        let mut queue = self.queue.lock();
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            let fits = bytes < COMMIT_BYTES_MAX && entry.ticket <= ticket_max;
+            bytes += if fits { entry.bytes } else { 0 };
+            fits
+        };
+        let len = queue.entries.iter().take_while(fits).count();
+        let mut entries: Vec<Entry> = queue.entries.drain(..len).collect();
+        drop(queue);
+        let last = entries.last()?.ticket;
+        let has_rows = entries.iter().any(|entry| entry.row().is_some());
+        let mut parts = Parts::new();
+        for Entry { ticket, tenure, changes, outbox_end, .. } in &mut entries {
+            let first = || Part { tenure: tenure.clone(), changes: Vec::new(), ticket: 0, outbox_end: 0 };
+            let part = parts.entry((tenure.partition, tenure.epoch)).or_insert_with(first);
+            if has_rows {
+                part.changes.extend_from_slice(changes);
+            } else {
+                part.changes.append(changes);
+            }
+            part.ticket = *ticket;
+            part.outbox_end = *outbox_end;
+        }
+        let mut parts: Vec<Part> = parts.into_values().filter(|part| !part.tenure.is_lost()).collect();
+        let batch = |part: &mut Part| {
+            rows::batch_of(part.tenure.partition, part.tenure.epoch, std::mem::take(&mut part.changes))
+        };
+        let batches = parts.iter_mut().map(batch).collect();
+        Some(Commit {
+            parts,
+            batches,
+            entries,
+            ticket: last,
+            bytes,
+            patience: Patience::new(pace::lease_time()),
+            written: None,
+        })
+    }
+
+    fn decide(&self, node: &Arc<Engine>, ticket: u64) {
+        let mut queue = self.queue.lock();
+        self.decided.store(ticket, Ordering::Release);
+        let ready: Vec<Then> = queue.waiting.extract_if(.., |(of, _)| *of <= ticket).map(|(_, then)| then).collect();
+        drop(queue);
+        self.has_progress.notify_all();
+        if !ready.is_empty() {
+            let ready = panics::Contained::new(Mutex::new(ready));
+            node.call_back("the answers of entities", move |node| {
+                ready.lock().drain(..).for_each(|then| panics::contain("the answer of an entity", || then(node)));
+                node.config.cluster.iter().for_each(|cluster| cluster.flush());
+            });
+        }
+    }
+}

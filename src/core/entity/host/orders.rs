@@ -1,0 +1,98 @@
+//! `Orders`: the component of a host that carries out the [orders](crate::entity::store::order) of other processes.
+
+use std::{sync::Arc, time::Duration};
+
+use actinic_actors::{
+    entities::component::{Component, Next},
+    log,
+    runtime::engine::Engine,
+    sorted::SortedMap,
+};
+use parking_lot::Mutex;
+
+use super::{erasure, Host};
+use crate::{
+    entity::{
+        record::wire::{from_stored, stored_record, Action, Delivery, Message, Outcome, Urgency},
+        store::order::{Found, InboxRow, Order},
+    },
+    storage::{each_row, inbox::INBOX, Storage, StorageError},
+};
+
+/// The time between two reads of a host.
+const HOST_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) struct Orders {
+    host: Arc<Host>,
+    /// By their keys. An outcome stays until it is written.
+    begun: SortedMap<Vec<u8>, Arc<Mutex<Option<Found>>>>,
+}
+
+impl Orders {
+    pub(crate) fn new(host: Arc<Host>) -> Self {
+        Self { host, begun: SortedMap::new() }
+    }
+
+    fn begin(&mut self, node: &Arc<Engine>, key: Vec<u8>, order: Order) {
+        let outcome = self.begun.entry(key).or_default().clone();
+        let bell = self.host.orders.clone();
+        let on_end = move |found: Found| {
+            *outcome.lock() = Some(found);
+            bell.ring();
+        };
+        match order {
+            Order::Erase(entity) => {
+                let host = self.host.clone();
+                let send: erasure::SendRequest = Arc::new(move |message, delivery| host.submit(message, delivery));
+                erasure::begin(node, &send, &entity, Box::new(move |erased| on_end(erased.map(|()| true))));
+            }
+            Order::Resolve { to, number, retries } => {
+                let message = Message { to: to.clone(), action: Action::Resolve { number, retries } };
+                let on_outcome = move |outcome: Outcome| {
+                    let results = outcome.into_answer(&to, "a message");
+                    on_end(results.and_then(|results| results.first().map_or(Ok(false), |found| found.decode())));
+                };
+                self.host.submit(message, Delivery::of_call(None, Urgency::default(), Box::new(on_outcome)));
+            }
+        }
+    }
+
+    fn serve(&mut self, node: &Arc<Engine>, storage: &dyn Storage) -> Result<(), StorageError> {
+        let Some(inbox) = storage.inbox() else { return Ok(()) };
+        let mut rows = Vec::new();
+        each_row(storage, INBOX, Vec::new()..vec![u8::MAX; 17], |row| {
+            rows.push(row);
+            Ok::<(), StorageError>(())
+        })?;
+        self.begun.retain(|key, _| rows.iter().any(|(other, _)| other == key));
+        for (key, row) in rows {
+            // A later build may know further orders.
+            let Ok(InboxRow::Open(order)) = from_stored(&row) else { continue };
+            match self.begun.get(&key).map(|outcome| outcome.lock().clone()) {
+                None => self.begin(node, key, order),
+                Some(None) => {}
+                Some(Some(found)) => {
+                    let done = stored_record(&InboxRow::Done(found))
+                        .map_err(|error| StorageError::new("of the service", error))?;
+                    inbox.set(&key, Some(&done))?;
+                }
+            }
+        }
+        self.host.flush(node);
+        Ok(())
+    }
+}
+
+impl Component for Orders {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        if self.host.is_closed() {
+            return Next::End;
+        }
+        let tenure =
+            self.host.partitions[0].tenure().filter(|_| self.host.has_lease() && !node.actors.port.is_draining());
+        if let Some(Err(error)) = tenure.map(|tenure| self.serve(node, &*tenure.storage()?)) {
+            log!(debug, %error, "the orders for this service cannot be read or answered");
+        }
+        Next::Wait { due: None, routine: Some(HOST_PAUSE) }
+    }
+}

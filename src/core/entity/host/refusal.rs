@@ -1,0 +1,117 @@
+//! What follows when the database refuses the row of an entity. Other entities notice nothing, although they share its commit.
+//!
+//! 1. The [journal](super::journal) divides the refused commit until one write remains.
+//! 2. That write is taken out of the queue, and so are the later ones of its entity, which build on it.
+//! 3. The ledger takes their effects back, and the entity loads its stored state.
+//! 4. The call of the first write fails, and the later calls can be repeated.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use actinic_actors::{error::KnownCause, runtime::actor::AnyActor};
+
+use super::{activation::Activation, tenure::Tenure};
+use crate::{
+    entity::record::address::Address,
+    storage::tables::{Refusal, RefusalCause},
+    TaskError,
+};
+
+/// The writes of an entity with a table, from one load of its state to the next.
+#[derive(Default)]
+pub(super) struct WriteChain {
+    activation: Weak<Activation>,
+    /// With the ticket of the refused write.
+    refusal: OnceLock<(u64, Refusal)>,
+}
+
+/// The place of a write in its chain.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(crate) chain: Arc<WriteChain>,
+    /// False for a write without a caller, which is stored without a refused row.
+    pub(super) needs_row: bool,
+}
+
+/// Why the changes before an answer may not be written.
+#[derive(Clone)]
+pub(super) enum NotStored {
+    Uncertain(String),
+    /// They are not, and a repetition can succeed.
+    Undone(String),
+    /// They are not, and a repetition would be refused, too.
+    Refused(String),
+}
+
+/// The writes for which an answer waits.
+#[derive(Clone)]
+pub(super) struct Written {
+    pub(crate) tenure: Arc<Tenure>,
+    pub(super) ticket: u64,
+    pub(crate) chain: Option<Arc<WriteChain>>,
+    /// Whether the last of them is that of the answered call.
+    pub(crate) is_own: bool,
+}
+
+impl WriteChain {
+    pub(crate) fn of(activation: Weak<Activation>) -> Arc<Self> {
+        Arc::new(Self { activation, refusal: OnceLock::new() })
+    }
+
+    /// Only the first refusal counts.
+    pub(super) fn refuse(&self, ticket: u64, refusal: &Refusal) {
+        self.refusal.get_or_init(|| (ticket, refusal.clone()));
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.refusal.get().is_some()
+    }
+
+    pub(super) fn reload_entity(&self) {
+        if let Some(activation) = self.activation.upgrade() {
+            activation.cell.on_served();
+            activation.reload(KnownCause::RefusedRow.mark());
+        }
+    }
+
+    /// Whether the writes up to `ticket` have been spared. For `is_own`, see [`Written::is_own`].
+    pub(crate) fn check(&self, ticket: u64, is_own: bool) -> Result<(), NotStored> {
+        let Some((first, Refusal { cause, message })) = self.refusal.get().filter(|(first, _)| *first <= ticket) else {
+            return Ok(());
+        };
+        Err(match cause {
+            RefusalCause::Row if is_own && ticket == *first => {
+                NotStored::Refused(format!("{}, so the call is undone: {message}", KnownCause::RefusedRow.mark()))
+            }
+            RefusalCause::Row => NotStored::Undone(format!(
+                "it is undone with an earlier call, which the database has refused: {message}"
+            )),
+            RefusalCause::LockedRow | RefusalCause::LockedTable => {
+                NotStored::Undone(format!("it is undone, since another session locks its table or its row: {message}"))
+            }
+        })
+    }
+}
+
+impl NotStored {
+    pub(super) fn into_error(self, to: &Address, method: &str) -> TaskError {
+        match self {
+            Self::Uncertain(why) | Self::Undone(why) => to.unavailable(method, why),
+            Self::Refused(why) => TaskError::failed(method, "its host", why.into()),
+        }
+    }
+}
+
+impl Written {
+    /// The writes of a tenure that belong to no call of an entity.
+    pub(super) fn of_ledger(tenure: Arc<Tenure>, ticket: u64) -> Self {
+        Self { tenure, ticket, chain: None, is_own: false }
+    }
+
+    /// The ticket must be decided.
+    pub(crate) fn check(&self) -> Result<(), NotStored> {
+        if let Some(chain) = &self.chain {
+            chain.check(self.ticket, self.is_own)?;
+        }
+        self.tenure.check_stored(self.ticket).map_err(|why| NotStored::Uncertain(why.to_owned()))
+    }
+}

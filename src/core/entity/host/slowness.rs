@@ -1,0 +1,60 @@
+//! `Slowness`: keeps a slow storage from occupying the CPUs of a host, and notices one that makes no progress.
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::runtime::blocking;
+use parking_lot::Mutex;
+
+use super::Host;
+use crate::entity::pace;
+
+/// After a longer read, the next ones lend their CPUs. For shorter ones, another thread would cost more than it saves.
+const READ_MAX: Duration = Duration::from_millis(20);
+/// Each such read keeps a thread.
+const LENDERS_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Slowness {
+    is_slow: AtomicBool,
+    lenders: AtomicUsize,
+    /// The start of the first commit since the last one that has succeeded.
+    pub(super) writes_since: Mutex<Option<Instant>>,
+}
+
+impl Host {
+    /// Runs a read of a call. It must not panic.
+    pub(crate) fn read<T>(&self, read: impl FnOnce() -> T) -> T {
+        let Slowness { is_slow, lenders, .. } = &self.slowness;
+        let timed = || {
+            let began = pace::instant();
+            let result = read();
+            is_slow.store(pace::instant() - began > READ_MAX, Relaxed);
+            result
+        };
+        // A simulated read can run other turns, and cannot lend a CPU.
+        let is_real = pace::simulator().is_none();
+        let lends = lenders.fetch_add(1, Relaxed) < LENDERS_MAX && is_slow.load(Relaxed) && is_real;
+        let result = match lends.then(|| self.engine()).flatten() {
+            Some(node) => blocking::blocked(&node, timed),
+            None => timed(),
+        };
+        lenders.fetch_sub(1, Relaxed);
+        result
+    }
+
+    /// Why its entities have made no progress for this time.
+    #[cfg(feature = "web")]
+    pub(crate) fn standstill(&self, time: Duration) -> Option<&'static str> {
+        if self.routed.iter().any(|(_, lease)| !lease.is_valid(time)) {
+            return Some("this host has no lease");
+        }
+        let since = *self.slowness.writes_since.lock();
+        since
+            .filter(|_| !self.journal.is_idle() || self.needs_open())
+            .filter(|since| pace::instant() - *since > time)
+            .map(|_| "it completes no write")
+    }
+}

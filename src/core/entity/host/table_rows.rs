@@ -1,0 +1,39 @@
+//! The rows that a host writes into the [tables](crate::entity::class::table) of its classes.
+
+use std::{
+    any::Any,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use actinic_actors::error::{TaskError, TaskErrorKind};
+
+use super::{tenure::Tenure, Host};
+use crate::{
+    entity::{
+        class::EntityType,
+        record::{address::Address, rows::Change},
+    },
+    storage::tables::{claim, RowAction},
+};
+
+/// The tables in the storage of a host.
+#[derive(Default)]
+pub(super) struct TableStatus {
+    pub(super) are_prepared: AtomicBool,
+    pub(super) exist: AtomicBool,
+}
+
+/// The change of an entity's row, if it has one. Runs user code.
+pub(super) fn row_change(
+    host: &Host,
+    tenure: &Tenure,
+    class: &EntityType,
+    entity: &Address,
+    state: Option<&dyn Any>,
+) -> Result<Option<Change>, TaskError> {
+    let Some(table) = &class.settings().table else { return Ok(None) };
+    // Also without tables, so that a call fails on each storage alike.
+    let change = table.change(RowAction::Put, claim(tenure.partition, tenure.epoch), entity, state);
+    Ok(Some(change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?)
+        .filter(|_| host.tables.exist.load(Ordering::Acquire)))
+}

@@ -1,0 +1,601 @@
+//! `Tenure`: the use of one partition's rows by one host, from its claim until its release or loss. The shell of the [ledger](actinic_actors::entities::core::ledger).
+
+mod removals;
+
+use std::{
+    ops::Range,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, OnceLock, Weak,
+    },
+};
+
+use actinic_actors::{
+    entities::{
+        core::ledger::{
+            reminders::{self, Read, Schedule},
+            Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs,
+        },
+        gauges::{self, Share},
+    },
+    error::{KnownCause, TaskError, TaskErrorKind},
+    panics,
+    sorted::SortedMap,
+};
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{refusal::Link, trial::is_verdict, Host};
+use crate::{
+    entity::{
+        class,
+        pace::now_ms,
+        record::{
+            address::Address,
+            identity::CallId,
+            rows::{self, Change, REMINDER},
+            wire::{from_stored, stored_record, Action, Message, Outcome},
+        },
+        warning::warn,
+    },
+    storage::{each_row_from, successor, Page, Row, Scan, Storage, StorageError},
+};
+use actinic_actors::call_policy::CallPolicy;
+
+/// The reason for [`Seen::Early`].
+pub(super) const EARLY: &str = KnownCause::EarlyMessage.mark();
+
+/// The maximum number of undelivered messages of a partition.
+const OUTBOX_LEN_MAX: usize = 1_000_000;
+/// The rows that a sweep reads between two checks of the due reminders.
+const SWEEP_PAGE_LEN: usize = 256;
+
+fn warn_of_missed_ticks(message: &[u8]) {
+    let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else { return };
+    let name = format!("{}.{method}", to.class_name());
+    actinic_actors::report::warn_once_for(&format!("ticks {name}"), || {
+        format!("a reminder for `{name}` has missed several dates, and fires once for all; let the method catch up by `actinic::now()`")
+    });
+}
+
+fn addressee(message: &[u8]) -> Addressee {
+    let Ok(Message { to, action }) = from_stored(message) else { return Addressee::default() };
+    let lane = match action {
+        // A method of another version of the program gets the strictest order.
+        Action::Call { method, .. } => {
+            class::named(to.class_name()).and_then(|class| class.lane(&method)).unwrap_or(Lane::Exclusive)
+        }
+        _ => Lane::Ledger,
+    };
+    Addressee { entity: to.id().0, lane }
+}
+
+fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
+    if is_verdict(error) {
+        return CallPolicy::default().max_attempts(1);
+    }
+    let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else {
+        return CallPolicy::default();
+    };
+    let Some(class) = class::named(to.class_name()) else { return CallPolicy::default() };
+    let policy = class.policy(&method);
+    let is_undone = class.settings().is_atomic && matches!(error.kind(), TaskErrorKind::Failed { .. });
+    if is_undone || KnownCause::RefusedRow.explains(error.kind()) {
+        policy.max_attempts(policy.max_attempts.unwrap_or(1))
+    } else {
+        policy
+    }
+}
+
+fn retention_of(message: &[u8]) -> Option<u64> {
+    let Message { to, .. } = from_stored(message).ok()?;
+    let retention = class::named(to.class_name())?.settings().set_aside_retention?;
+    Some(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn damaged(partition: u16, key: &[u8]) -> StorageError {
+    StorageError::new(
+        format!("partition {partition}"),
+        format!("the row {key:02x?} is damaged; restore it from a backup"),
+    )
+}
+
+/// The effects of one call, which are written together.
+#[derive(Default)]
+pub(super) struct Transaction {
+    pub(crate) changes: Vec<Change>,
+    pub(crate) messages: Vec<Message>,
+    /// The receipt of the call, with its stored answer.
+    pub(crate) receipt: Option<(Receipt, Bytes)>,
+    /// The entity of the call.
+    pub(crate) entity: Option<Address>,
+    /// Set if that entity has a table.
+    pub(crate) link: Option<Link>,
+}
+
+pub(crate) struct Tenure {
+    pub(crate) partition: u16,
+    pub(crate) epoch: u64,
+    /// Results of calls can keep a tenure, and must not keep the storage open.
+    storage: Weak<dyn Storage>,
+    pub(crate) write_bytes_max: usize,
+    ledger: Mutex<LedgerCore>,
+    /// `None` once the tenure has ended.
+    metrics: Mutex<Option<Share>>,
+    /// Messages that the ledger has released.
+    unsent: Mutex<Vec<Outgoing>>,
+    /// Held while they are sent, so that they keep their order.
+    sending: Mutex<()>,
+    /// The end of the outbox after the load.
+    loaded_end: u64,
+    is_resumed: AtomicBool,
+    /// The ticket of the last change.
+    appended: AtomicU64,
+    /// The ticket of the last change that is certainly written.
+    stored: AtomicU64,
+    /// Why the tenure has ended.
+    lost: OnceLock<String>,
+}
+
+impl Tenure {
+    /// Loads the ledger of a partition that was just claimed. `first` is the first page of its rows, and `answers` that of its answers.
+    pub(crate) fn load(
+        storage: &Arc<dyn Storage>,
+        partition: u16,
+        epoch: u64,
+        first: Page,
+        answers: Page,
+    ) -> Result<Arc<Self>, StorageError> {
+        let now = now_ms();
+        let mut ledger = LedgerCore::new(partition, epoch, now, addressee);
+        ledger.retention_of = retention_of;
+        if let Some((key, _)) = answers.rows.first() {
+            ledger.answers.on_loaded(key, now);
+        }
+        #[cfg(feature = "calendar")]
+        ledger.reminders.calendar.replace(crate::entity::record::schedule::next_date);
+        each_row_from(first, &**storage, partition, rows::ledger(), |(key, value)| {
+            ledger.load(&key, &value, now).ok_or_else(|| damaged(partition, &key))
+        })?;
+        let (appended, stored) = (AtomicU64::new(0), AtomicU64::new(0));
+        Ok(Arc::new(Self {
+            partition,
+            epoch,
+            storage: Arc::downgrade(storage),
+            write_bytes_max: storage.write_bytes_max(),
+            loaded_end: ledger.outbox_end(),
+            metrics: Mutex::new(Some(Share::new(ledger.backlog()))),
+            ledger: Mutex::new(ledger),
+            unsent: Mutex::default(),
+            sending: Mutex::new(()),
+            is_resumed: AtomicBool::new(false),
+            appended,
+            stored,
+            lost: OnceLock::new(),
+        }))
+    }
+
+    pub(crate) fn storage(&self) -> Result<Arc<dyn Storage>, StorageError> {
+        self.storage.upgrade().ok_or_else(|| StorageError::new("of this runtime", "it was closed"))
+    }
+
+    /// See [`Storage::revocation`].
+    pub(super) fn revocation(&self) -> Option<String> {
+        let storage = self.storage.upgrade()?;
+        Some(panics::catch(|| storage.revocation(self.partition, self.epoch)).ok()??.to_string())
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.lost.get().is_some()
+    }
+
+    /// Ends the tenure. Returns `false` if it had ended.
+    pub(crate) fn end(&self, reason: &str) -> bool {
+        *self.metrics.lock() = None;
+        self.lost.set(reason.to_owned()).is_ok()
+    }
+
+    pub(crate) fn last_ticket(&self) -> u64 {
+        self.appended.load(Ordering::Acquire)
+    }
+
+    pub(super) fn on_stored(&self, ticket: u64) {
+        self.stored.store(ticket, Ordering::Release);
+    }
+
+    /// Whether the changes up to a decided ticket are certainly written.
+    pub(super) fn check_stored(&self, ticket: u64) -> Result<(), &str> {
+        match ticket <= self.stored.load(Ordering::Acquire) {
+            true => Ok(()),
+            false => Err(self.lost.get().map_or("the runtime was shut down", String::as_str)),
+        }
+    }
+
+    /// A step of a drain. Returns whether messages are under way.
+    pub(super) fn drain_outbox(&self, host: &Host) -> bool {
+        let mut ledger = self.ledger.lock();
+        let (has_retries, is_sending) = (ledger.begin_drain(now_ms()), ledger.is_sending());
+        drop(ledger);
+        if has_retries {
+            host.clock.wake_at(0);
+        }
+        is_sending
+    }
+
+    /// See [`LedgerCore::begin`].
+    pub(crate) fn begin(&self, receipt: &Receipt) -> Seen {
+        self.ledger.lock().begin(receipt, now_ms())
+    }
+
+    pub(crate) fn forget(&self, receipt: &Receipt, failure: Failure) {
+        self.ledger.lock().forget(receipt, failure);
+    }
+
+    /// Changes the ledger, and queues the changes of its rows in the same order. Returns the ticket of the last change.
+    fn change(self: &Arc<Self>, host: &Host, change: impl FnOnce(&mut LedgerCore, &mut Vec<Change>)) -> u64 {
+        let mut ledger = self.ledger.lock();
+        let mut changes = Vec::new();
+        change(&mut ledger, &mut changes);
+        self.append(host, &mut ledger, changes, None)
+    }
+
+    fn append(self: &Arc<Self>, host: &Host, ledger: &mut LedgerCore, changes: Vec<Change>, link: Option<Link>) -> u64 {
+        if !changes.is_empty() {
+            let ticket = host.journal.append(self.clone(), changes, ledger.outbox_end(), link);
+            self.appended.store(ticket, Ordering::Release);
+            ledger.reminders.on_queued(self.last_ticket());
+        }
+        self.metrics.lock().iter_mut().for_each(|share| share.set(ledger.backlog()));
+        self.last_ticket()
+    }
+
+    /// Reads rows of reminders. The caller must not hold the lock of the ledger.
+    fn scan(&self, keys: Range<Vec<u8>>, limit: usize) -> Result<Page, StorageError> {
+        let storage = self.storage()?;
+        let page = panics::catch(|| storage.scan(self.partition, &keys.start[..]..&keys.end[..], limit));
+        page.unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)))
+            .inspect_err(|_| gauges::count_storage_error())
+    }
+
+    /// The schedules of the reminders on which steps depend, with the read that keeps them valid. A failure ends the tenure, as
+    /// that of a write does.
+    fn look_up(self: &Arc<Self>, host: &Host, steps: &[Step]) -> (Option<Read>, SortedMap<Bytes, Schedule>) {
+        let (names, mut schedules): (Vec<_>, _) =
+            (steps.iter().filter_map(Step::depends_on).collect(), SortedMap::new());
+        if names.is_empty() {
+            return (None, schedules);
+        }
+        let mut ledger = self.ledger.lock();
+        let (far, known): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| ledger.reminders.needs_read(name));
+        schedules.extend(
+            known.into_iter().filter_map(|name| Some((name.clone(), ledger.reminders.schedule_of(name, None)?))),
+        );
+        let read = ledger.reminders.begin_read();
+        drop(ledger);
+        let looked_up = far.into_iter().try_for_each(|name| {
+            let key = [REMINDER, name].concat();
+            for (_, value) in self.scan(key.clone()..successor(&key), 1)?.rows {
+                let (schedule, _) = reminders::split_row(&value).ok_or_else(|| damaged(self.partition, &key))?;
+                schedules.insert(name.clone(), schedule);
+            }
+            Ok::<(), StorageError>(())
+        });
+        looked_up.unwrap_or_else(|error| host.lose(self, &error.to_string()));
+        (Some(read), schedules)
+    }
+
+    /// Loads a page of the reminders that have come near, if a sweep is due.
+    fn sweep(&self, host: &Host, now: UnixMs) {
+        let Some((read, keys)) = self.ledger.lock().reminders.begin_page(now) else { return };
+        let page = self.scan(keys, SWEEP_PAGE_LEN);
+        let mut ledger = self.ledger.lock();
+        let loaded = page.and_then(|Page { rows, has_more }| {
+            for (key, value) in &rows {
+                ledger.reminders.load(key, value, now).ok_or_else(|| damaged(self.partition, key))?;
+            }
+            ledger.reminders.end_page(rows.last().filter(|_| has_more).map(|(key, _)| successor(key)), now);
+            Ok(())
+        });
+        ledger.reminders.end_read(read, now);
+        drop(ledger);
+        if let Err(error) = loaded {
+            warn(host.is_on_cluster(), || format!("reminders cannot be read, and may fire late: {error}"));
+        }
+    }
+
+    /// Queues the effects of a call. Returns their ticket. It may block to read a far reminder.
+    ///
+    /// # Errors
+    /// If they exceed a limit, or follow a refused write. Nothing is queued then.
+    pub(super) fn commit(self: &Arc<Self>, host: &Host, transaction: Transaction) -> Result<u64, TaskError> {
+        let Transaction { mut changes, messages, receipt, entity, link } = transaction;
+        let exceeds = |what: String, limit| {
+            Err(TaskErrorKind::LimitExceeded { what: format!("{what}; the call has had no effect"), limit }.into())
+        };
+        let steps: Vec<Step> =
+            messages.into_iter().map(|message| Step::of(self.partition, message)).collect::<Result<_, _>>()?;
+        let bytes = changes.iter().map(Change::size_bytes).chain(steps.iter().map(Step::size_bytes)).sum::<usize>();
+        if bytes > self.write_bytes_max {
+            return exceeds(
+                format!("state and messages of one call have {bytes} bytes, too many for this storage"),
+                self.write_bytes_max,
+            );
+        }
+        if !steps.is_empty() && self.ledger.lock().outbox_len() + steps.len() > OUTBOX_LEN_MAX {
+            return exceeds("too many messages wait for their delivery".to_owned(), OUTBOX_LEN_MAX);
+        }
+        let (read, schedules) = self.look_up(host, &steps);
+        // Under this lock, so that no write joins a chain after its refusal.
+        let mut ledger = self.ledger.lock();
+        let first_due = ledger.reminders.first_due();
+        let admitted = link.as_ref().map_or(Ok(()), |link| link.chain.check(u64::MAX, false));
+        for step in steps.into_iter().filter(|_| admitted.is_ok()) {
+            step.apply(&mut ledger, &schedules, link.is_some(), &mut changes);
+        }
+        if let Some(read) = read {
+            ledger.reminders.end_read(read, now_ms());
+        }
+        if let Some((why, entity)) = admitted.err().zip(entity.as_ref()) {
+            return Err(why.into_error(entity, "a call"));
+        }
+        for change in &changes {
+            if let Change::Put(key, _) = change {
+                ledger.answers.on_written(key);
+            }
+        }
+        if let Some((receipt, answer)) = receipt {
+            ledger.record(&receipt, answer, entity.map(|entity| entity.id().0), &mut changes);
+        }
+        let ticket = self.append(host, &mut ledger, changes, link);
+        let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
+        let next = ledger.answers.next_expiry().into_iter().chain(earlier_due).min();
+        drop(ledger);
+        if let Some(next) = next {
+            host.clock.wake_at(next);
+        }
+        Ok(ticket)
+    }
+
+    /// See [`LedgerCore::resolve`]. Also returns the ticket of the change.
+    pub(crate) fn resolve(self: &Arc<Self>, host: &Host, number: u64, retries: bool) -> (bool, u64) {
+        let mut is_found = false;
+        let ticket = self.change(host, |ledger, changes| is_found = ledger.resolve(number, retries, changes));
+        host.clock.wake_at(0);
+        (is_found, ticket)
+    }
+
+    /// Sends the messages before `outbox_end` that were not sent.
+    pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
+        if !self.is_lost() {
+            let mut ledger = self.ledger.lock();
+            let first_due = ledger.reminders.first_due();
+            ledger.reminders.on_stored(self.stored.load(Ordering::Acquire), now_ms());
+            let earlier_due = ledger.reminders.first_due().filter(|due| Some(*due) != first_due);
+            let next = ledger.reminders.next_sweep().into_iter().chain(earlier_due).min();
+            self.queue(ledger, |ledger| ledger.release(outbox_end));
+            if let Some(next) = next {
+                host.clock.wake_at(next);
+            }
+            self.send_queued(host);
+        }
+    }
+
+    /// Queues the messages that were loaded, unless they were sent.
+    pub(super) fn resume(&self) {
+        if !self.is_resumed.swap(true, Ordering::Relaxed) {
+            self.queue(self.ledger.lock(), |ledger| ledger.release(self.loaded_end));
+        }
+    }
+
+    /// Fires due reminders, and repeats failed messages. Returns the time of the next call. It may block to read far reminders.
+    pub(super) fn on_time(self: &Arc<Self>, host: &Arc<Host>, now: UnixMs) -> UnixMs {
+        if !host.is_closed() {
+            self.sweep(host, now);
+        }
+        let mut next = 0;
+        let mut missed_ticks = Vec::new();
+        self.change(host, |ledger, changes| {
+            if ledger.next_due(now) <= now {
+                self.unsent.lock().extend(ledger.on_time(now, changes));
+            }
+            next = ledger.next_due(now);
+            missed_ticks = std::mem::take(&mut ledger.missed_ticks);
+        });
+        for message in missed_ticks {
+            warn_of_missed_ticks(&message);
+        }
+        next
+    }
+
+    /// See [`LedgerCore::on_clock_back`].
+    pub(super) fn on_clock_back(&self, step_ms: u64, now: UnixMs) {
+        self.ledger.lock().on_clock_back(step_ms, now);
+    }
+
+    /// The days on which a stored answer can be.
+    pub(super) fn answer_days(&self) -> Vec<u64> {
+        self.ledger.lock().answers.to_read(now_ms())
+    }
+
+    /// The rows of the answer to a call, if it has not expired.
+    pub(super) fn read_answer(&self, id: CallId) -> Result<Option<Vec<Row>>, StorageError> {
+        let keys = id.answer_keys(self.answer_days());
+        let scans: Vec<_> = keys.map(|keys| Scan { partition: self.partition, keys, limit: 2 }).collect();
+        if scans.is_empty() {
+            return Ok(None);
+        }
+        let pages = self.storage()?.scan_many(&scans)?;
+        Ok(pages.into_iter().map(|page| page.rows).find(|rows| !rows.is_empty()))
+    }
+
+    /// See [`LedgerCore::retry_for_drain`].
+    pub(super) fn retry_for_drain(&self, now: UnixMs) {
+        self.queue(self.ledger.lock(), |ledger| ledger.retry_for_drain(now));
+    }
+
+    /// Queues the messages that the ledger releases, under its lock, so that they keep their order.
+    fn queue(&self, mut ledger: MutexGuard<'_, LedgerCore>, release: impl FnOnce(&mut LedgerCore) -> Vec<Outgoing>) {
+        self.unsent.lock().extend(release(&mut ledger));
+    }
+
+    /// For the threads of the journal and of the clock.
+    pub(super) fn send_queued(self: &Arc<Self>, host: &Arc<Host>) {
+        let _in_order = self.sending.lock();
+        let messages = std::mem::take(&mut *self.unsent.lock());
+        for Outgoing { receipt, message } in messages {
+            let (tenure, own_host, bytes) = (self.clone(), host.clone(), message.clone());
+            let (number, is_suspect) = (receipt.number, receipt.epoch() + 2 <= self.epoch);
+            let on_outcome = move |outcome| tenure.on_outcome(&own_host, number, &bytes, outcome);
+            match from_stored(&message) {
+                Ok(message) => host.send(message, receipt, is_suspect, Box::new(on_outcome)),
+                Err(error) => on_outcome(Outcome::Failed(error)),
+            }
+        }
+    }
+
+    fn on_outcome(self: &Arc<Self>, host: &Arc<Host>, number: u64, message: &[u8], outcome: Outcome) {
+        if self.is_lost() {
+            return;
+        }
+        let to = || {
+            from_stored::<Message>(message).map_or_else(|_| "an entity".to_owned(), |message| message.to.to_string())
+        };
+        if let Outcome::Done(answer) = outcome {
+            // The journal sends the released messages after this change.
+            self.change(host, |ledger, changes| self.unsent.lock().extend(ledger.on_delivered(number, changes)));
+            if let Err(error) = answer {
+                warn(host.is_on_cluster(), || format!("a message to {} has returned an error: {error}", to()));
+            }
+            return;
+        }
+
+        if !self.ledger.lock().has_message(number) {
+            return;
+        }
+        let failure = match &outcome {
+            Outcome::Failed(error) if error.is_exception() => Failure::OfMessage,
+            Outcome::Failed(error) => match error.kind() {
+                TaskErrorKind::Codec { .. } if !host.is_upgrading.load(Ordering::Acquire) => Failure::OfMessage,
+                TaskErrorKind::ActorUnavailable { .. } => Failure::Interrupted,
+                TaskErrorKind::LimitExceeded { .. } => Failure::OfMessage,
+                _ => Failure::Unavailable,
+            },
+            _ => Failure::Unavailable,
+        };
+        let (now, mut is_repeated, mut next) = (now_ms(), false, 0);
+        self.change(host, |ledger, changes| {
+            let released;
+            (is_repeated, released) = match (&outcome, failure) {
+                (Outcome::Failed(error), Failure::OfMessage) => {
+                    ledger.on_own_failure(number, policy(message, error), &error.to_string(), now, changes)
+                }
+                _ => ledger.on_failed(number, failure, now),
+            };
+            next = if released.is_empty() { ledger.next_due(now) } else { now };
+            self.unsent.lock().extend(released);
+        });
+        host.clock.wake_at(next);
+        let then = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
+        match outcome {
+            _ if host.is_closed() || host.engine().is_none_or(|node| node.actors.port.is_ending()) => {}
+            // The failure of the earlier message is reported.
+            Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
+            Outcome::Failed(error) => {
+                warn(host.is_on_cluster(), || format!("a message to {} has failed; {then}: {error}", to()))
+            }
+            _ if !is_repeated => {
+                warn(host.is_on_cluster(), || format!("a message to {} cannot be delivered; {then}", to()))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// What a ledger does for a message.
+enum Step {
+    Post(u16, Bytes),
+    Remind {
+        name: Bytes,
+        due: UnixMs,
+        period_ms: u64,
+        message: Bytes,
+        keeps_ticks: bool,
+        if_absent: bool,
+    },
+    Cancel(Bytes),
+    /// Deletes lasting answers.
+    Forget(Vec<u128>),
+}
+
+impl Step {
+    fn of(own_partition: u16, message: Message) -> Result<Self, TaskError> {
+        let (partition, name_of) =
+            (message.to.partition(), |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat()));
+        Ok(match &message.action {
+            Action::Post(inner) => Self::Post(partition, inner.clone()),
+            &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks, if_absent }
+                if partition == own_partition =>
+            {
+                Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks, if_absent }
+            }
+            Action::CancelReminder { answers, .. } if partition == own_partition && !answers.is_empty() => {
+                Self::Forget(answers.clone())
+            }
+            Action::CancelReminder { name, .. } if partition == own_partition => Self::Cancel(name_of(name)),
+            _ => Self::Post(partition, stored_record(&message)?),
+        })
+    }
+
+    /// `schedules` are from [`Tenure::look_up`]. `may_be_refused`: the write of the call can still be undone.
+    fn apply(
+        self,
+        ledger: &mut LedgerCore,
+        schedules: &SortedMap<Bytes, Schedule>,
+        may_be_refused: bool,
+        changes: &mut Vec<Change>,
+    ) {
+        match self {
+            Self::Post(partition, message) => ledger.post(partition, message, now_ms(), changes),
+            Self::Remind { name, due, period_ms, message, keeps_ticks, if_absent } => {
+                let due = match ledger.reminders.schedule_of(&name, schedules.get(&name).copied()) {
+                    Some(_) if if_absent => return,
+                    Some((due, period)) if keeps_ticks && period == period_ms && period > 0 => due,
+                    _ => due,
+                };
+                if !keeps_ticks && !if_absent {
+                    ledger.withdraw_ticks(&name, now_ms(), changes);
+                }
+                ledger.remind(name.clone(), due, period_ms, message, changes);
+                if may_be_refused {
+                    ledger.reminders.defer(&name);
+                }
+            }
+            Self::Forget(answers) => changes.extend(answers.into_iter().map(CallId::forget)),
+            Self::Cancel(name) => {
+                ledger.withdraw_ticks(&name, now_ms(), changes);
+                ledger.cancel_reminder(name, changes);
+            }
+        }
+    }
+
+    /// The reminder on the schedule of which its effect depends.
+    fn depends_on(&self) -> Option<&Bytes> {
+        match self {
+            Self::Remind { name, if_absent: true, .. }
+            | Self::Remind { name, keeps_ticks: true, period_ms: 1.., .. } => Some(name),
+            _ => None,
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        /// The key and the numbers of a row.
+        const ROW_BYTES: usize = 24;
+        ROW_BYTES
+            + match self {
+                Self::Post(_, message) => message.len(),
+                Self::Remind { name, message, .. } => name.len() + message.len(),
+                Self::Cancel(name) => 2 * name.len(),
+                Self::Forget(answers) => size_of_val(&answers[..]),
+            }
+    }
+}

@@ -1,0 +1,107 @@
+//! Finds a message that ends its process, as by an abort or a stack overflow.
+//!
+//! A message that has outlived two epochs of its outbox is a *suspect*. Its attempt is a *trial*: a row counts it before it starts,
+//! and is deleted at its end. So other messages cost no write. Messages that have crashed in a trial are retried one at a time.
+
+use std::{sync::Arc, time::Duration};
+
+use actinic_actors::{
+    entities::core::ledger::Receipt,
+    error::{KnownCause, TaskError, TaskErrorKind},
+    sorted::SortedMap,
+};
+use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
+
+use super::{
+    tenure::{Tenure, Transaction},
+    Host,
+};
+use crate::{
+    entity::record::{
+        address::Address,
+        rows::{self, Change, TRIAL},
+    },
+    storage::successor,
+};
+
+/// The number of trials that a message may leave unfinished. A kill from outside looks like a crash that the message has caused, as by
+/// its use of memory. So each further trial costs one crash for a bad message, and makes the verdict on a good one much rarer.
+const CRASHES_MAX: u8 = 3;
+/// The longest wait for the trial of another message, which may wait for this entity.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+pub(super) fn is_verdict(error: &TaskError) -> bool {
+    KnownCause::RepeatedCrashes.explains(error.kind())
+}
+
+/// The trials of one host.
+#[derive(Default)]
+pub(super) struct Trials {
+    /// By the keys of their rows.
+    open: Mutex<SortedMap<Vec<u8>, Arc<Tenure>>>,
+    turn: Arc<Mutex<()>>,
+}
+
+fn write(host: &Host, tenure: &Arc<Tenure>, change: Change) -> Result<u64, TaskError> {
+    tenure.commit(host, Transaction { changes: vec![change], ..Transaction::default() })
+}
+
+impl Trials {
+    /// The host ends in order, which counts against no message.
+    pub(crate) fn close(&self, host: &Host) {
+        let open = std::mem::take(&mut *self.open.lock());
+        open.into_iter().for_each(|(key, tenure)| _ = write(host, &tenure, Change::delete(key)));
+    }
+}
+
+pub(super) struct Trial {
+    host: Arc<Host>,
+    key: Vec<u8>,
+    _turn: Option<ArcMutexGuard<RawMutex, ()>>,
+}
+
+impl Trial {
+    /// Blocks until the trial is stored.
+    ///
+    /// # Errors
+    /// A [verdict](is_verdict), or a reason to send the message again.
+    pub(crate) fn begin(
+        host: &Arc<Host>,
+        tenure: &Arc<Tenure>,
+        receipt: &Receipt,
+        (to, method): (&Address, &str),
+    ) -> Result<Self, TaskError> {
+        let key = rows::numbered(TRIAL, &receipt.sender.to_be_bytes(), receipt.number);
+        host.journal.wait_for(tenure.last_ticket());
+        let read = host.patiently(|| tenure.storage()?.scan(tenure.partition, &key[..]..&successor(&key)[..], 1));
+        let rows = read.map_err(|error| to.not_run(method, error))?.rows;
+        let crashes = rows.first().and_then(|(_, count)| count.first().copied()).unwrap_or(0);
+        if crashes >= CRASHES_MAX {
+            write(host, tenure, Change::delete(key))?;
+            let what = KnownCause::RepeatedCrashes.mark().to_owned();
+            return Err(TaskErrorKind::LimitExceeded { what, limit: CRASHES_MAX.into() }.into());
+        }
+        let busy = || to.unavailable(method, "the messages of a crashed process run one at a time");
+        let turn = (crashes > 0).then(|| host.trials.turn.try_lock_arc_for(TURN_MAX).ok_or_else(busy)).transpose()?;
+        let mut open = host.trials.open.lock();
+        if host.is_closed() {
+            return Err(to.not_run(method, "its host has ended"));
+        }
+        let ticket = write(host, tenure, Change::Put(key.clone(), vec![crashes + 1]))?;
+        open.insert(key.clone(), tenure.clone());
+        drop(open);
+        let trial = Self { host: host.clone(), key, _turn: turn };
+        host.journal.wait_for(ticket);
+        tenure.check_stored(ticket).map(|()| trial).map_err(|why| to.not_run(method, why))
+    }
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        // Under the lock, so that the journal is not closed before the change.
+        let mut open = self.host.trials.open.lock();
+        if let Some((key, tenure)) = open.remove_entry(&self.key) {
+            let _ = write(&self.host, &tenure, Change::delete(key));
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! The identity of a durable call, and the stored answers of idempotent ones.
+//!
+//! The answers to the calls of a step also have a [lasting](crate::entity::handle::step_answers) row.
+
+use std::ops::Range;
+
+use actinic_actors::entities::core::{
+    answers::{self, DAY_MS, LAST_DAY},
+    ledger::{Receipt, UnixMs},
+};
+use bytes::Bytes;
+use xxhash_rust::xxh3::{xxh3_64, Xxh3};
+
+use super::{
+    address::Address,
+    json::json,
+    rows::{self, Change},
+    wire::Input,
+};
+use crate::{actor::method::MethodEntry, storage::Row, task::task_cell::AnyValue};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Stands for the hash of the arguments before a [stored failure](crate::entity::handle::held_calls), which answers any arguments.
+const FAILURE: [u8; 8] = [0xff; 8];
+
+/// The idempotency key of one call.
+#[derive(Clone, Copy)]
+pub(crate) struct CallKey {
+    pub(crate) hash: u128,
+    /// A hash of the request that makes the call. If that repeats, the arguments of the call may differ.
+    /// With it, the answer of a read is stored, too.
+    pub(crate) request: Option<u64>,
+    /// For the retry of a call with a stored failure: the key of the first try. The retry keeps its `call_id`.
+    pub(crate) first: Option<u128>,
+    pub(crate) rules: KeyRules,
+}
+
+/// How an entity treats a key.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeyRules {
+    /// See [`step_answers`](crate::entity::handle::step_answers).
+    pub(crate) is_lasting: bool,
+    /// Whether the `call_id` depends on the arguments, so that a retry with others has its own.
+    pub(crate) names_arguments: bool,
+}
+
+impl KeyRules {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "Serde passes a reference")]
+    pub(super) fn are_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl CallKey {
+    pub(crate) fn new(hash: u128, request: Option<u64>) -> Self {
+        Self { hash, request, first: None, rules: KeyRules::default() }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct CallId {
+    pub(crate) hash: u128,
+    /// What [`call_id`](crate::entity::call_id) is derived from.
+    pub(crate) shown: u128,
+    /// Whether its caller has given a key, so that its answer is stored.
+    pub(crate) is_idempotent: bool,
+    /// A hash of the arguments of an idempotent call. It precedes the stored answer.
+    arguments: [u8; 8],
+    /// See [`CallKey::request`].
+    request: Option<u64>,
+    /// If the arguments contain a list: their hash without the order of lists.
+    unordered: Option<u64>,
+    rules: KeyRules,
+}
+
+pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
+    let mut hasher = Xxh3::new();
+    for part in parts {
+        hasher.update(&(part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    hasher.digest128()
+}
+
+/// As JSON, the order within a map does not count.
+fn json_of(record: Option<Bytes>) -> Option<Value> {
+    let mut json = json(&record?)?;
+    json.sort_all_objects();
+    Some(json)
+}
+
+fn unordered_hash(seed: u64, value: &Value) -> u64 {
+    let inner = match value {
+        Value::Array(items) => items.iter().map(|item| unordered_hash(0, item)).fold(0, u64::wrapping_add),
+        Value::Object(fields) => {
+            fields.iter().fold(0, |hash, (name, value)| unordered_hash(hash ^ xxh3_64(name.as_bytes()), value))
+        }
+        plain => xxh3_64(plain.to_string().as_bytes()),
+    };
+    xxhash_rust::xxh3::xxh3_64_with_seed(&inner.to_be_bytes(), seed)
+}
+
+/// A hash of a stored value that is the same for each order of its maps, sets and lists.
+#[cfg(feature = "workflows")]
+pub(crate) fn hash_without_order(value: &[u8]) -> u64 {
+    let mut json = json(value).unwrap_or_default();
+    json.sort_all_objects();
+    unordered_hash(0, &json)
+}
+
+/// Whether parameters contain a `HashSet`. Serde shows it as a list, but each copy has an order of its own. Runs user code.
+pub(crate) fn has_set(method: &MethodEntry, params: &AnyValue) -> bool {
+    const COPIES: usize = 32;
+    let codec = method.codec();
+    let Ok(stored) = codec.store(params, Vec::new()) else { return false };
+    let own = json_of(codec.record(params));
+    (0..COPIES).any(|_| codec.load(&stored).is_ok_and(|copy| json_of(codec.record(&copy)) != own))
+}
+
+impl CallId {
+    pub(crate) fn new(hash: u128) -> Self {
+        Self {
+            hash,
+            shown: hash,
+            is_idempotent: false,
+            arguments: [0; 8],
+            request: None,
+            unordered: None,
+            rules: KeyRules::default(),
+        }
+    }
+
+    pub(crate) fn of_key(to: &Address, method: &str, key: CallKey) -> Self {
+        let of = |key: u128| hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]);
+        let own = Self::new(of(key.hash));
+        Self {
+            is_idempotent: true,
+            request: key.request,
+            rules: key.rules,
+            shown: key.first.map_or(own.hash, of),
+            ..own
+        }
+    }
+
+    /// The id of a request that stores a failure for this call, instead of running it.
+    pub(crate) fn of_failure(self) -> Self {
+        Self { arguments: FAILURE, request: None, ..self }
+    }
+
+    pub(crate) fn is_of_failure(self) -> bool {
+        self.arguments == FAILURE
+    }
+
+    pub(crate) fn is_failure(rows: &[Row]) -> bool {
+        rows.first().is_some_and(|(_, value)| value.starts_with(&FAILURE))
+    }
+
+    /// The numbers of messages repeat in a restored storage, so their content counts, too.
+    pub(crate) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
+        let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
+        let (sender, number) = (receipt.sender.to_be_bytes(), receipt.number.to_be_bytes());
+        // In a simulation, the id must not depend on the order of a `HashMap`.
+        let args = if crate::entity::pace::simulator().is_some() { &[] } else { args };
+        Self::new(hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]))
+    }
+
+    /// Runs user code.
+    pub(crate) fn with_arguments(self, record: impl FnOnce() -> Option<Bytes>) -> Self {
+        let Some(json) = self.is_idempotent.then(|| json_of(record())).flatten() else {
+            return self;
+        };
+        let text = json.to_string();
+        let unordered =
+            json.as_array().filter(|_| text[1..].contains('[')).map(|all| all.iter().fold(0, unordered_hash));
+        let arguments = xxh3_64(text.as_bytes());
+        let shown = match self.rules.names_arguments {
+            true => hash(&[&self.shown.to_be_bytes(), &unordered.unwrap_or(arguments).to_be_bytes()]),
+            false => self.shown,
+        };
+        Self { arguments: arguments.to_be_bytes(), unordered, shown, ..self }
+    }
+
+    /// `None` if the rows belong to another request with other arguments.
+    pub(crate) fn answer_in(self, rows: &[Row], has_set: &dyn Fn() -> bool) -> Option<Bytes> {
+        let (arguments, answer) = rows.first()?.1.split_first_chunk()?;
+        let is_same = |hash: Option<u64>| rows.get(1).is_some_and(|(key, _)| rows::number_of(key) == hash);
+        ([self.arguments, FAILURE].contains(arguments)
+            || is_same(self.request)
+            || (is_same(self.unordered) && has_set()))
+        .then(|| Bytes::copy_from_slice(answer))
+    }
+
+    /// Whether the answer of a successful call is stored.
+    pub(crate) fn keeps_answer_of(self, method: &MethodEntry) -> bool {
+        self.is_idempotent && (method.is_change() || self.request.is_some())
+    }
+
+    /// False for an answer that was too large to be stored, or had references.
+    pub(crate) fn has_answer(self, rows: &[Row]) -> bool {
+        rows.first().is_some_and(|(_, value)| value.len() > self.arguments.len())
+    }
+
+    fn lasting_day(self) -> Option<u64> {
+        self.rules.is_lasting.then_some(LAST_DAY)
+    }
+
+    /// Deletes the lasting rows of the call with this hash.
+    pub(crate) fn forget(hash: u128) -> Change {
+        Change::Delete(rows::starting_with(&answers::key(LAST_DAY, hash)))
+    }
+
+    /// Empties the answer that has this mark, and deletes the mark. A repetition of its call still has no effect.
+    pub(crate) fn erase_answer((mark, id): Row) -> Option<[Change; 2]> {
+        let (day, _) = answers::split_key(&mark)?;
+        let answer = answers::key(day, u128::from_be_bytes(id.try_into().ok()?));
+        Some([Change::Put(answer, FAILURE.to_vec()), Change::delete(mark)])
+    }
+
+    /// The keys under which its answer can be: those of these days, and the lasting ones.
+    pub(crate) fn answer_keys(self, days: Vec<u64>) -> impl Iterator<Item = Range<Vec<u8>>> {
+        let days = days.into_iter().chain(self.lasting_day());
+        days.map(move |day| rows::starting_with(&answers::key(day, self.hash)))
+    }
+
+    /// Stores an answer. It is erased with each of its `owners`.
+    pub(crate) fn write_answer(self, answer: &[u8], owners: &[u64], now: UnixMs) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for day in [now / DAY_MS].into_iter().chain(self.lasting_day()) {
+            let row = answers::key(day, self.hash);
+            let of_request = self.request.or(self.unordered).map(|request| rows::numbered(&row, &[], request));
+            changes.push(Change::Put(row, [&self.arguments, answer].concat()));
+            changes.extend(of_request.map(|key| Change::Put(key, Vec::new())));
+            for owner in owners {
+                let mark = answers::key(day, answers::mark(*owner, self.hash));
+                changes.push(Change::Put(mark, self.hash.to_be_bytes().to_vec()));
+            }
+        }
+        changes
+    }
+}

@@ -1,0 +1,67 @@
+//! The readable form of an entity's key: its JSON, and a text without its quotes.
+//!
+//! A key is stored in serde's compact form, in which a type such as `Uuid` is no text. Only its type can tell the readable form, so a
+//! program without that type takes 16 bytes for a UUID.
+
+use std::fmt::Write as _;
+
+use serde::{de::DeserializeOwned, Serialize};
+use serde_json::Value;
+
+use super::{json::readable_json, wire::from_stored};
+
+/// Runs user code.
+pub(crate) fn of_type<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Option<String> {
+    serde_json::to_string(&from_stored::<K>(stored).ok()?).ok()
+}
+
+/// The readable form of a result of [`of_type`]. Its fields have the order that a `Value` gives them.
+pub(crate) fn of_json(json: String) -> String {
+    // A `Value` would round a number of 128 bits.
+    let is_number = json.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    match serde_json::from_str(&json) {
+        Ok(value) if !is_number && has_only_exact_numbers(&value) => unquoted(value),
+        _ => json,
+    }
+}
+
+fn has_only_exact_numbers(value: &Value) -> bool {
+    match value {
+        Value::Number(number) => !number.is_f64() || number.as_f64().is_some_and(|float| float.abs() < 1e18),
+        Value::Array(items) => items.iter().all(has_only_exact_numbers),
+        Value::Object(fields) => fields.values().all(has_only_exact_numbers),
+        _ => true,
+    }
+}
+
+pub(crate) fn without_type(stored: &[u8]) -> Option<Value> {
+    readable_json(stored)
+}
+
+pub(crate) fn unquoted(key: Value) -> String {
+    match key {
+        Value::String(text) => text,
+        other => other.to_string(),
+    }
+}
+
+/// The form that releases up to 44262130 have written into tables.
+pub(crate) fn of_releases(stored: &[u8]) -> String {
+    rmp_serde::from_slice(stored).map_or_else(|_| format!("{stored:02x?}"), unquoted)
+}
+
+/// The usual text of a UUID.
+pub(super) fn uuid(bytes: &[u8; 16]) -> String {
+    let mut text = String::new();
+    for (at, byte) in bytes.iter().enumerate() {
+        let dash = if matches!(at, 4 | 6 | 8 | 10) { "-" } else { "" };
+        let _ = write!(text, "{dash}{byte:02x}");
+    }
+    text
+}
+
+/// The number in the text of a UUID, in small or capital letters.
+pub(crate) fn parse_uuid(text: &str) -> Option<u128> {
+    let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
+    uuid(&number.to_be_bytes()).eq_ignore_ascii_case(text).then_some(number)
+}

@@ -1,0 +1,93 @@
+//! `Schedule`: the dates of a reminder that follows a calendar.
+
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
+
+use actinic_actors::entities::core::ledger::{reminders::BY_CALENDAR, UnixMs};
+use croner::{
+    parser::{CronParser, FixedTimeRule},
+    Cron,
+};
+use jiff::{tz::TimeZone, Timestamp};
+
+use super::wire::{from_stored, Action, Message};
+use crate::{
+    entity::pace::{self, unix_ms},
+    Error, Result,
+};
+
+const PATTERN_BYTES_MAX: usize = 1_024;
+
+/// Dates by a pattern of cron in a time zone, for [`Entity::remind_on`](crate::entity::Entity::remind_on). Needs the feature `calendar`.
+///
+/// A pattern has minute, hour, day, month and weekday: `0 9 1 * *` is 9:00 on the first of each month, and `0 0 L * *` the start of its
+/// last day. A sixth field at the front has the second. A time that daylight saving repeats counts once, and one that it skips follows
+/// at the end of the gap. The zones are those of the system, or else a copy in the executable.
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    cron: Cron,
+    zone: TimeZone,
+    text: String,
+}
+
+impl Schedule {
+    /// `zone` is a name such as `Europe/Berlin` or `UTC`.
+    ///
+    /// # Errors
+    /// If the zone is unknown, or the pattern is invalid, exceeds 1 KiB, or has no future date.
+    pub fn new(pattern: &str, zone: &str) -> Result<Self> {
+        let text = format!("{pattern} {zone}");
+        let invalid = |hint: &dyn fmt::Display| Error::Setting {
+            name: "schedule",
+            value: text.chars().take(100).collect(),
+            hint: hint.to_string(),
+        };
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(invalid(&"its pattern exceeds 1 KiB"));
+        }
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
+        let schedule = Self {
+            cron: parser.parse(pattern).map_err(|error| invalid(&error))?,
+            zone: TimeZone::get(zone).map_err(|error| invalid(&error))?,
+            text: text.clone(),
+        };
+        schedule
+            .next_after(pace::wall())
+            .map(|_| schedule)
+            .ok_or_else(|| invalid(&"no future date matches its pattern"))
+    }
+
+    /// The first date after `time`, if there is one.
+    #[must_use]
+    pub fn next_after(&self, time: SystemTime) -> Option<SystemTime> {
+        let second = Timestamp::from_second(Timestamp::try_from(time).ok()?.as_second()).ok()?;
+        let next = self.cron.find_next_occurrence(&second.to_zoned_datetime(self.zone.clone()), false).ok()?;
+        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(next.timestamp().as_second().try_into().ok()?))
+    }
+
+    /// See [`BY_CALENDAR`].
+    pub(crate) fn period(&self) -> u64 {
+        BY_CALENDAR | xxhash_rust::xxh3::xxh3_64(self.text.as_bytes())
+    }
+}
+
+/// The pattern, and then the zone.
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// The next date of the reminder with this message.
+pub(crate) fn next_date(message: &[u8], now: UnixMs) -> Option<UnixMs> {
+    let Message { to, action: Action::Call { schedule: Some(schedule), .. } } = from_stored(message).ok()? else {
+        return None;
+    };
+    let (pattern, zone) = schedule.rsplit_once(' ')?;
+    let schedule = Schedule::new(pattern, zone).inspect_err(|error| {
+        crate::entity::warning::warn(false, || format!("a reminder of {to} fires no more: {error}"))
+    });
+    schedule.ok()?.next_after(SystemTime::UNIX_EPOCH + Duration::from_millis(now)).map(unix_ms)
+}

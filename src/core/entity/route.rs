@@ -1,0 +1,47 @@
+//! Finds the host of an entity, and moves partitions between hosts. [`system`] starts the parts that a process needs.
+//!
+//! # Moves and drains
+//!
+//! - A move parks new calls, except those from moving entities, since a running call or hook may wait for them. It gives up if running
+//!   calls do not end, since force would fail them.
+//! - A state that is not durable moves through the storage. Its epochs keep an old state from returning, on a cluster and among
+//!   replicas.
+//! - An entity stays open until there is room for its hook `stopping`. Waiting hooks would take all threads, and closed entities would
+//!   block their calls.
+//! - A drain passivates entities before and after it stops actors: a call activates an entity again, but a stopped actor refuses it.
+//! - Only partitions with a kept `Reply` fire reminders during a drain. A reply may need one, but all reminders would keep the drain
+//!   from ending.
+//! - Of jobs that drain together, the last keeps its hosts for the hooks. It closes them to clients, which would activate entities
+//!   without end.
+//!
+//! # Replicas
+//!
+//! | | cluster | replicas | simulation |
+//! |---|---|---|---|
+//! | the directory is in | the control store | the storage | rows in memory |
+//! | a dead host is found by | the control store | counts in the storage | the same counts |
+//! | requests travel by | calls to an actor | links | delayed packets |
+//!
+//! Directory, lease, moves, routes and ledger are the same cores in all three (`actors/entities/src/entities/core.rs`).
+//!
+//! - The directory changes by claim, read and commit, so each `Storage` serves replicas without a further method.
+//! - A replica renews its lease through a connection of its own. Behind the commits of a busy host, it would look dead.
+//! - A replica announces the length of its lease, which follows the latency of the storage. A fixed one would end before a slow
+//!   renewal.
+//! - A transaction in PostgreSQL is sent whole, so a frozen replica holds no lock.
+//! - A link has the handshake and the encryption of a cluster, but does not resume like a session. Receipts already cover a lost
+//!   connection.
+//! - A call to the replica's own host is encoded like any other, so no behaviour depends on where an entity is.
+
+pub(crate) mod client;
+pub(crate) mod direct;
+pub(crate) mod directory;
+pub(crate) mod keeper;
+pub(crate) mod member;
+mod mover;
+#[cfg(feature = "web")]
+mod probe;
+pub(crate) mod remote_call;
+pub(crate) mod replica;
+mod router;
+pub(crate) mod system;

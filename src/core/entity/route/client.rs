@@ -1,0 +1,467 @@
+//! `Client`: sends the requests of one process of a cluster, or of one replica, to the hosts. The shell of one [`RouteCore`] for each partition.
+
+use std::{
+    collections::{hash_map::Entry, HashMap, VecDeque},
+    hash::{BuildHasher, RandomState},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc, Weak,
+    },
+    time::Duration,
+};
+
+use actinic_actors::{
+    core_worker::actor_client::RemoteActor,
+    entities::{
+        component::Bell,
+        core::{
+            ledger::{Floor, Receipt},
+            route::{Abandoned, Attempted, RouteCore},
+        },
+        links::LinkId,
+    },
+    error::{TaskError, TaskErrorKind},
+    options::MAX_PENDING_CALLS_DEFAULT,
+    runtime::{
+        context::{self, Frame},
+        engine::Engine,
+        slot::{Dependent, Waiter},
+        task::Task,
+    },
+    sorted::SortedSet,
+};
+use actinic_gcs::{ActorId, TaskId};
+use parking_lot::Mutex;
+
+use super::{
+    member::{Request, RequestId},
+    remote_call::{EncodedCall, StalledCall},
+    replica::{exchange::Packet, Replica},
+    router::Router,
+    system::EntitySystem,
+};
+use crate::{
+    actor::{Handle, Place},
+    entity::{
+        host::Peers,
+        host_actor::EntityHostHandle,
+        pace,
+        record::{
+            address::Address,
+            rows::PARTITIONS,
+            wire::{Delivery, Message, Outcome},
+        },
+    },
+    object_ref::ObjectRef,
+};
+
+/// A request without an outcome. The receipt of its delivery is that of an outbox, if it comes from one.
+type Outbound = Arc<(Message, Arc<Delivery>)>;
+/// A caller and an entity.
+pub(super) type QueueKey = (TaskId, ActorId);
+type StalledCalls = VecDeque<Arc<dyn StalledCall>>;
+type Route = (Peer, u64);
+
+/// The way to a host.
+#[derive(Clone)]
+pub(super) enum Peer {
+    Actor(EntityHostHandle),
+    Replica(LinkId),
+}
+
+impl Peer {
+    fn actor(&self) -> Option<&EntityHostHandle> {
+        let Self::Actor(host) = self else { return None };
+        Some(host)
+    }
+}
+
+/// The requests to one partition.
+#[derive(Default)]
+struct Lane {
+    /// The context in which requests are sent, so that they have one caller. It is locked while they are, so that they keep their order.
+    sending: Mutex<Option<Frame>>,
+    core: Mutex<RouteCore<Outbound, Route>>,
+}
+
+pub(crate) struct Client {
+    pub(crate) node: Weak<Engine>,
+    /// The id of this process in receipts.
+    session: u128,
+    lanes: Box<[Lane]>,
+    /// The calls that wait for their arguments or behind such calls.
+    pub(super) stalled: Mutex<HashMap<QueueKey, StalledCalls>>,
+    /// Whether `stalled` may have a call. Written under its lock.
+    any_is_stalled: AtomicBool,
+    /// The partitions of which a request may wait for a route.
+    waiting: Mutex<SortedSet<u16>>,
+    /// That of its router.
+    bell: Arc<Bell>,
+    /// `None` on a cluster.
+    pub(crate) replica: Option<Arc<Replica>>,
+    /// Whether this process has ever had a host.
+    pub(super) has_host: AtomicBool,
+    is_closed: AtomicBool,
+}
+
+actinic_actors::thread_safe!(Client {
+    node,
+    session,
+    lanes,
+    stalled,
+    any_is_stalled,
+    waiting,
+    bell,
+    replica,
+    has_host,
+    is_closed
+});
+
+/// Waits for the outcome of one attempt.
+struct Sent {
+    client: Arc<Client>,
+    partition: u16,
+    number: u64,
+    outcome: Mutex<Option<ObjectRef<Outcome>>>,
+}
+
+impl Dependent for Sent {
+    fn dependency_ready(self: Arc<Self>) {
+        let Some(outcome) = self.outcome.lock().take() else { return };
+        let is_large = outcome.as_object().remote().is_some();
+        let node = self.client.node.upgrade();
+        let read = move |_: &Arc<Engine>| self.client.on_outcome(self.partition, self.number, outcome.get());
+        match node {
+            // This may be the thread that reads the connections, and a large value must be fetched.
+            Some(node) if is_large => node.call_back("the answer of an entity", read),
+            Some(node) => read(&node),
+            None => {}
+        }
+    }
+}
+
+impl Client {
+    pub(crate) fn start(node: &Arc<Engine>, replica: Option<Arc<Replica>>) -> Result<Arc<Self>, TaskError> {
+        let of_process = || RandomState::new().hash_one(std::process::id());
+        let random = u128::from(replica.as_ref().map_or_else(of_process, |replica| replica.job.0.into()));
+        let client = Arc::new(Self {
+            node: Arc::downgrade(node),
+            session: (node.id.0 ^ random) | 1 << 127,
+            lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
+            stalled: Mutex::default(),
+            any_is_stalled: AtomicBool::new(false),
+            waiting: Mutex::default(),
+            bell: Arc::default(),
+            replica,
+            has_host: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+        });
+        pace::start(node, "router", &client.bell, Router::new(client.clone()))?;
+        Ok(client)
+    }
+
+    /// Whether this is the client of `node`, and no entity can be the caller.
+    #[inline]
+    pub(crate) fn calls_from_outside(&self, node: &Arc<Engine>) -> bool {
+        self.node.as_ptr() == Arc::as_ptr(node) && !self.has_host.load(Ordering::Acquire)
+    }
+
+    /// Whether an earlier call of this caller to this entity is not sent yet.
+    #[inline]
+    pub(super) fn has_stalled(&self, key: &QueueKey) -> bool {
+        self.any_is_stalled.load(Ordering::Acquire) && self.stalled.lock().contains_key(key)
+    }
+
+    /// Queues a call behind the earlier ones. Returns whether there are none.
+    pub(super) fn stall(&self, key: QueueKey, call: Arc<dyn StalledCall>) -> bool {
+        let mut stalled = self.stalled.lock();
+        self.any_is_stalled.store(true, Ordering::Release);
+        let queue = stalled.entry(key).or_default();
+        queue.push_back(call);
+        queue.len() == 1
+    }
+
+    /// Sends the calls at the front of a queue that are ready. Runs user code.
+    pub(super) fn send_stalled(&self, key: QueueKey, node: &Arc<Engine>) {
+        let front = || self.stalled.lock().get(&key)?.front().filter(|call| call.claim_if_ready()).cloned();
+        // A call stays in the queue while it is sent, so that no later one overtakes it.
+        while let Some(call) = front() {
+            call.clone().send(node);
+            let mut stalled = self.stalled.lock();
+            if let Entry::Occupied(mut queue) = stalled.entry(key) {
+                queue.get_mut().pop_front();
+                if queue.get().is_empty() {
+                    queue.remove();
+                }
+            }
+            self.any_is_stalled.store(!stalled.is_empty(), Ordering::Release);
+        }
+    }
+
+    /// Sends a message to the owner of its partition, as soon as there is one. Returns its number for [`Client::cancel`].
+    ///
+    /// `may_repeat` tells whether the message is sent again after the loss of its host.
+    pub(crate) fn submit(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>, may_repeat: bool) -> u64 {
+        let partition = message.to.partition();
+        let (lane, call) = (&self.lanes[usize::from(partition)], Arc::new((message, delivery)));
+        let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
+        if self.is_closed.load(Ordering::Acquire) || core.len() >= MAX_PENDING_CALLS_DEFAULT {
+            drop((core, frame));
+            let (actor, method, limit) = (call.0.to.to_string(), "a call".to_owned(), MAX_PENDING_CALLS_DEFAULT);
+            let is_closed = self.is_closed.load(Ordering::Acquire);
+            call.1.end(if is_closed {
+                Outcome::Rejected
+            } else {
+                Outcome::Failed(TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into())
+            });
+            return u64::MAX;
+        }
+        let (number, route) = core.submit(call.clone(), may_repeat);
+        let floor = core.floor(number);
+        drop(core);
+        let outcome = route.and_then(|route| self.in_frame(&mut frame, || self.send(&route, number, floor, &call)));
+        drop(frame);
+        match outcome {
+            Some(outcome) => self.watch(partition, number, outcome),
+            None => self.wait_for_route(partition),
+        }
+        number
+    }
+
+    /// Counts a [direct call](super::direct), and returns its number, its host and the generation. `None` if it must be a request.
+    #[inline]
+    pub(super) fn route_direct(&self, partition: u16) -> Option<(u64, Arc<RemoteActor>, u64)> {
+        let mut core = self.lanes[usize::from(partition)].core.lock();
+        let (number, (host, generation)) = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct())??;
+        let Some(Ok(Place::There(host))) = host.actor().map(|host| host.raw().place()) else {
+            core.on_direct_answer();
+            return None;
+        };
+        Some((number, host.clone(), *generation))
+    }
+
+    /// The actor of the host to which the calls for a partition go.
+    pub(super) fn host_of(&self, partition: u16) -> Option<ActorId> {
+        self.lanes[usize::from(partition)].core.lock().route()?.0.actor()?.raw().id().ok()
+    }
+
+    #[inline]
+    pub(super) fn on_direct_answer(&self, partition: u16) {
+        self.lanes[usize::from(partition)].core.lock().on_direct_answer();
+    }
+
+    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    pub(super) fn on_direct_failure(&self, number: u64, call: EncodedCall, error: TaskError) {
+        let Some(node) = self.node.upgrade() else { return };
+        let (partition, task, request) = (call.to.partition, call.task.clone(), Arc::new(call.into_request(node)));
+        let mut core = self.lanes[usize::from(partition)].core.lock();
+        // Read under the lock: a later cancel or close finds the request.
+        let is_over = task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);
+        core.on_direct_failure(number, request, is_over);
+        drop(core);
+        self.on_outcome(partition, number, Err(error));
+    }
+
+    /// `None` if the runtime has ended.
+    fn in_frame<R>(&self, frame: &mut Option<Frame>, send: impl FnOnce() -> R) -> Option<R> {
+        let new = || {
+            let node = self.node.upgrade()?;
+            Some(Frame::of_callback(context::next_child(&node).1, "entities"))
+        };
+        context::push_frame(frame.take().or_else(new)?);
+        let sent = send();
+        *frame = context::pop_frame();
+        Some(sent)
+    }
+
+    fn with_exchange(&self, send: impl FnOnce(&Replica)) {
+        send(self.replica.as_ref().expect("invariant: only a replica has links"));
+    }
+
+    /// Returns the outcome, unless the exchange reports it.
+    fn send(
+        &self,
+        (peer, generation): &Route,
+        number: u64,
+        floor: Floor,
+        call: &Outbound,
+    ) -> Option<ObjectRef<Outcome>> {
+        let receipt =
+            call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: Vec::new() });
+        let (id, urgency, message) = ((self.session, number), call.1.urgency, call.0.clone());
+        let request = Request { generation: *generation, id, receipt, urgency, message };
+        let outcome = match peer {
+            // The message has its own trace. This thread may be in another one.
+            Peer::Actor(host) => crate::task::trace::within(None, || host.call(request)),
+            Peer::Replica(link) => {
+                self.with_exchange(|replica| replica.exchange.call(*link, request));
+                return None;
+            }
+        };
+        if let Some(request) = outcome.as_object().producer() {
+            call.1.continue_in(Arc::downgrade(&request));
+        }
+        Some(outcome)
+    }
+
+    fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: Option<ObjectRef<Outcome>>) {
+        let Some(outcome) = outcome else { return };
+        let object = outcome.as_object();
+        let sent = Arc::new(Sent { client: self.clone(), partition, number, outcome: Mutex::new(Some(outcome)) });
+        if object.register(Waiter::Dependent(sent.clone())).is_none() {
+            sent.dependency_ready();
+        }
+    }
+
+    pub(crate) fn on_outcome(&self, partition: u16, number: u64, outcome: Result<Outcome, TaskError>) {
+        use TaskErrorKind as K;
+        let outcome = outcome.unwrap_or_else(|error| match error.kind() {
+            K::ActorDied { .. } => Outcome::Rejected,
+            K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. } => {
+                Outcome::Lost
+            }
+            _ => Outcome::Failed(error),
+        });
+        let attempted = match outcome {
+            Outcome::Done(_) | Outcome::Failed(_) => Attempted::Answered,
+            Outcome::Rejected => Attempted::Rejected,
+            Outcome::Lost => Attempted::Lost,
+        };
+        let mut core = self.lanes[usize::from(partition)].core.lock();
+        if matches!(outcome, Outcome::Done(_)) {
+            core.on_done(number);
+        }
+        let (ended, has_waiting) = (core.on_attempt(number, attempted), core.has_waiting());
+        drop(core);
+        if has_waiting {
+            self.wait_for_route(partition);
+        }
+        match (ended, outcome) {
+            // An earlier attempt may have taken effect, although this one has not.
+            (Some(ended), Outcome::Failed(error)) if ended.may_have_run && is_refusal(&error) => abandon(ended),
+            (Some(ended), outcome) if attempted == Attempted::Answered => ended.call.1.end(outcome),
+            (ended, _) => ended.into_iter().for_each(abandon),
+        }
+    }
+
+    /// Cancels a request, here or at its host.
+    pub(crate) fn cancel(&self, partition: u16, number: u64) {
+        let id = (self.session, number);
+        self.recall(partition, number, |host| host.cancel(partition, id), &Packet::Cancel(partition, id));
+    }
+
+    /// As [`Client::cancel`], unless the call has started.
+    pub(crate) fn withdraw(&self, partition: u16, number: u64) {
+        let id = (self.session, number);
+        self.recall(partition, number, |host| host.withdraw(partition, id), &Packet::Withdraw(partition, id));
+    }
+
+    fn recall(
+        &self,
+        partition: u16,
+        number: u64,
+        at_host: impl FnOnce(EntityHostHandle) -> ObjectRef<()>,
+        packet: &Packet,
+    ) {
+        let lane = &self.lanes[usize::from(partition)];
+        let mut frame = lane.sending.lock();
+        let cancelled = lane.core.lock().cancel(number);
+        match cancelled {
+            Some(Err((Peer::Actor(host), _))) => drop(self.in_frame(&mut frame, || at_host(host))),
+            Some(Err((Peer::Replica(link), _))) => self.with_exchange(|replica| replica.exchange.send(link, packet)),
+            Some(Ok(waiting)) => {
+                drop(frame);
+                abandon(waiting);
+            }
+            None => {}
+        }
+    }
+
+    fn wait_for_route(&self, partition: u16) {
+        self.waiting.lock().insert(partition);
+        self.bell.ring();
+    }
+
+    /// The partitions that need a route now. `None` if no request waits.
+    pub(super) fn without_route(&self) -> Option<Vec<u16>> {
+        let (mut partitions, mut waiting) = (Vec::new(), self.waiting.lock());
+        waiting.retain(|partition| {
+            let core = self.lanes[usize::from(*partition)].core.lock();
+            partitions.extend(core.needs_route().then_some(*partition));
+            core.has_waiting()
+        });
+        (!waiting.is_empty()).then_some(partitions)
+    }
+
+    /// Ends the requests that have waited too long for a host.
+    pub(crate) fn expire(&self, now: Duration) {
+        for lane in &self.lanes {
+            let expired = lane.core.lock().expire(now.as_millis() as u64);
+            expired.into_iter().for_each(abandon);
+        }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn on_route(self: &Arc<Self>, partition: u16, route: &Route) {
+        let lane = &self.lanes[usize::from(partition)];
+        let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
+        let calls = core.on_route(route.clone());
+        let calls: Vec<_> = calls.into_iter().map(|(number, call)| (number, core.floor(number), call)).collect();
+        drop(core);
+        let send = |(number, floor, call): (u64, Floor, Outbound)| (number, self.send(route, number, floor, &call));
+        let sent: Vec<_> = self.in_frame(&mut frame, || calls.into_iter().map(send).collect()).unwrap_or_default();
+        drop(frame);
+        sent.into_iter().for_each(|(number, outcome)| self.watch(partition, number, outcome));
+    }
+
+    /// The partition and the id of the sent request for which `call` waits.
+    pub(super) fn request_of(&self, call: &dyn Task) -> Option<(u16, RequestId)> {
+        (0..).zip(&self.lanes).find_map(|(partition, lane)| {
+            let number = lane.core.lock().find_sent(|request| request.1.is_awaited_by(call))?;
+            Some((partition, (self.session, number)))
+        })
+    }
+
+    /// Whether a request has no outcome.
+    pub(super) fn has_requests(&self) -> bool {
+        self.lanes.iter().any(|lane| !lane.core.lock().is_empty())
+    }
+
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.bell.ring();
+        for lane in &self.lanes {
+            let open = lane.core.lock().close();
+            open.into_iter().for_each(abandon);
+        }
+        let stalled = std::mem::take(&mut *self.stalled.lock());
+        actinic_actors::panics::contain_drop(stalled);
+    }
+}
+
+/// Whether a host can give this error without a look at its receipts. `Codec` comes from a build that does not fit the call.
+fn is_refusal(error: &TaskError) -> bool {
+    error.is_safe_to_retry() || matches!(error.kind(), TaskErrorKind::Codec { .. })
+}
+
+fn abandon(Abandoned { call, may_have_run }: Abandoned<Outbound>) {
+    call.1.end(if may_have_run { Outcome::Lost } else { Outcome::Rejected });
+}
+
+impl Peers for Client {
+    fn forward(self: Arc<Self>, message: Message, delivery: Arc<Delivery>) {
+        self.submit(message, delivery, true);
+    }
+
+    fn is_cluster(&self) -> bool {
+        self.replica.is_none()
+    }
+
+    fn is_parking(&self, entity: &Address) -> bool {
+        let member = self.node.upgrade().and_then(|node| EntitySystem::of(&node).member.lock().upgrade());
+        member.is_some_and(|member| member.is_parking(entity))
+    }
+}

@@ -1,0 +1,120 @@
+//! The directory of a cluster's entities in the control store: one row for each namespace, changed by compare-and-swap.
+
+use std::sync::Arc;
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    entities::core::directory::{Build, Directory, Member},
+    gcs::client::GcsError,
+    runtime::engine::Engine,
+};
+use actinic_gcs::{
+    spec::{ActorState, JobState},
+    tables::{JobRead, NodeRead, Reply},
+    ActorId, JobId, NodeId,
+};
+use bytes::Bytes;
+
+use super::{keeper::class_names, replica::roster::StoredRoster};
+use crate::{
+    actor::{class::ClassEntry, remote::found, Handle},
+    entity::{
+        class,
+        host_actor::{EntityHost, EntityHostHandle},
+    },
+    error::{Error, Result},
+    storage::StorageUrl,
+};
+
+/// The variable with the name of the build.
+pub(crate) const RELEASE_VARIABLE: &str = "ACTINIC_RELEASE";
+pub(super) const NAMESPACE: &str = actinic_actors::protocol::ENTITY_NAMESPACE;
+/// How often a change is repeated if others change the row at the same time.
+const UPDATES_MAX: usize = 64;
+
+/// Where the directory is.
+#[derive(Clone)]
+pub(crate) enum Roster {
+    ControlStore,
+    Stored(Arc<StoredRoster>),
+}
+
+impl Roster {
+    /// Applies `change` to the current directory. Returns the new one. After an error, the change may have taken effect.
+    pub(crate) fn update(&self, node: &Engine, change: impl FnMut(&mut Directory)) -> Result<Arc<Directory>> {
+        match self {
+            Self::ControlStore => update(node, change).map(Arc::new),
+            Self::Stored(roster) => Ok(roster.update(change)?),
+        }
+    }
+}
+
+pub(crate) fn release_of_environment() -> Option<String> {
+    actinic_actors::environment::variable(RELEASE_VARIABLE)?.into_string().ok().filter(|name| !name.is_empty())
+}
+
+/// The name of a build without one.
+pub(crate) fn release_of(executable: u64) -> String {
+    format!("{:012x}", executable >> 16)
+}
+
+/// The entry of a new host of this program, without its node and build.
+pub(crate) fn entry(actor: ActorId, job: JobId, url: &StorageUrl, release: String) -> Member {
+    let durable = class::of_program().filter(|class| class.is_durable());
+    Member {
+        actor,
+        node: NodeId(0),
+        job,
+        classes: class_names(),
+        build: Build::default(),
+        release,
+        versions: durable.map(|class| (class.name.to_owned(), class.version())).collect(),
+        endpoint: None,
+        storage: url.to_string(),
+        is_leaving: false,
+        is_closed: false,
+    }
+}
+
+fn row(node: &Engine) -> Result<(Directory, Option<Bytes>)> {
+    let bytes = node.gcs.kv_get(NAMESPACE, node.config.kv_namespace.clone())?;
+    let directory = bytes.as_deref().map(crate::entity::record::wire::from_stored).transpose()?;
+    Ok((directory.unwrap_or_default(), bytes))
+}
+
+pub(crate) fn read(node: &Engine) -> Result<Directory> {
+    Ok(row(node)?.0)
+}
+
+/// Applies `change` to the current directory. Returns the new one.
+pub(crate) fn update(node: &Engine, mut change: impl FnMut(&mut Directory)) -> Result<Directory> {
+    for _ in 0..UPDATES_MAX {
+        let (before, expected) = row(node)?;
+        let mut directory = before.clone();
+        change(&mut directory);
+        let (key, new) = (node.config.kv_namespace.clone(), crate::entity::record::wire::stored_record(&directory)?);
+        if directory == before || node.gcs.kv_compare_and_swap(NAMESPACE, key, expected, Some(new))? {
+            return Ok(directory);
+        }
+    }
+    Err(Error::Unsupported("the directory of entities changes too often; try again".to_owned()))
+}
+
+/// Whether the control store has the end of a member's actor, node or job.
+pub(crate) fn is_dead(node: &Engine, member: &Member) -> Result<bool, GcsError> {
+    Ok(node.gcs.actor(member.actor)?.is_none_or(|actor| actor.state == ActorState::Dead)
+        || matches!(node.gcs.read(NodeRead::Get(member.node))?, Reply::Node(Some(node)) if !node.is_alive())
+        || has_ended(node, member.job)?)
+}
+
+pub(crate) fn has_ended(node: &Engine, job: JobId) -> Result<bool, GcsError> {
+    let Reply::Job(row) = node.gcs.read(JobRead::Get(job))? else { return Ok(false) };
+    // The row of an ended job expires, and the job of detached actors never has one.
+    Ok(row.map_or(job == job.origin(), |row| row.state != JobState::Running))
+}
+
+/// A handle to a host. `None` if it has ended or cannot be reached.
+pub(super) fn handle_of(node: &Arc<Engine>, actor: ActorId) -> Option<EntityHostHandle> {
+    let host = found(ClassEntry::of::<EntityHost>(), &CoreWorker::of(node)?, node.gcs.actor(actor).ok()??).ok()??;
+    Some(EntityHostHandle::from_raw(host.cast()))
+}

@@ -1,0 +1,315 @@
+//! `Keeper`: keeps one host of its job on each node of a cluster. It runs in the driver, which owns the hosts.
+//!
+//! An autoscaled node gets a host only if there is no other node. It would never be idle, and each scaling would move partitions.
+
+use std::{
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc, OnceLock,
+    },
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    entities::{
+        component::{Component, Next},
+        core::directory::{Build, Directory, Member},
+    },
+    error::{KnownCause, TaskError},
+    options::SchedulingStrategy,
+    protocol::INSTANCE_LABEL,
+    runtime::{drain::let_all_end, engine::Engine, shutdown::wait_until},
+    sorted::{SortedMap, SortedSet},
+    supervision::Exit,
+};
+use actinic_gcs::{JobId, NodeId};
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    directory::{self, NAMESPACE},
+    system::EntitySystem,
+};
+use crate::{
+    entity::{
+        class,
+        host_actor::{EntityHost, EntityHostHandle},
+        pace,
+        warning::warn,
+    },
+    error::{Error, Result},
+    storage::{Role, Storage, StorageUrl},
+    ObjectRef,
+};
+
+/// The time between two checks of the nodes.
+const TICK: Duration = Duration::from_millis(250);
+/// The longest wait before a host is started again on a node where it keeps failing.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The longest wait of a new job for the partitions of an older build.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(10);
+
+struct Started {
+    host: EntityHostHandle,
+    at: Instant,
+    /// The minimum time until the next start on this node.
+    backoff: Duration,
+    /// Whether it may wait for other hosts before it takes partitions.
+    has_peers: bool,
+}
+
+pub(super) struct Keeper {
+    /// `None` if the job hosts no entities.
+    url: Option<StorageUrl>,
+    hosts: Mutex<SortedMap<NodeId, Started>>,
+    /// In a drain: the time until which the requests of this process delay a move to another job. `None` has no limit.
+    requests_until: OnceLock<Option<Instant>>,
+    is_closed: AtomicBool,
+}
+
+/// The component of a keeper.
+struct Rounds {
+    keeper: Arc<Keeper>,
+    /// Whether the directory has its job among those with a keeper.
+    is_recorded: bool,
+}
+
+impl Component for Rounds {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        let Self { keeper, is_recorded } = self;
+        if keeper.is_closed.load(Ordering::Acquire) || node.is_down() {
+            return Next::End;
+        }
+        *is_recorded = *is_recorded || directory::update(node, |directory| directory.keep(node.config.job)).is_ok();
+        // After a failure, such as an election in the control store, the next tick tries again.
+        let _ = keeper.tick(node);
+        // Another job can start during a drain.
+        if keeper.requests_until.get().is_some() && keeper.may_hand_over(node) {
+            keeper.hand_over(node);
+        }
+        Next::Sleep(TICK)
+    }
+}
+
+/// The names of the classes that the program defines.
+pub(super) fn class_names() -> SortedSet<String> {
+    class::of_program().map(|class| class.name.to_owned()).collect()
+}
+
+pub(crate) fn own_build(node: &Arc<Engine>) -> Build {
+    let class_count = class::of_program().count();
+    let core = CoreWorker::of(node).filter(|_| class_count > 0);
+    Build {
+        class_count,
+        versions: class::of_program().map(|class| u64::from(class.version())).sum(),
+        interface: class::of_program().map(class::EntityType::interface_hash).fold(0, u64::wrapping_add),
+        executable: core.map_or(0, |core| xxh3_64(&core.link.executable().0)),
+    }
+}
+
+impl Keeper {
+    /// Waits while an older build hosts entities, since that may lack methods of this one.
+    pub(super) fn wait_for_takeover(node: &Arc<Engine>) {
+        let build = own_build(node);
+        let is_done = || {
+            directory::read(node)
+                .is_ok_and(|directory| directory.selected().is_some() || !directory.has_older_owner(build))
+        };
+        if !wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done) {
+            warn(false, || {
+                "an older build still hosts entities; until they move, calls of new methods and versions fail"
+                    .to_owned()
+            });
+        }
+    }
+
+    /// Checks that the storage can be opened, and that the running jobs of the namespace belong to the same application.
+    pub(crate) fn check(node: &Arc<Engine>, url: &StorageUrl) -> Result<()> {
+        let storage: Arc<dyn Storage> = url.open(node, Role::Driver)?.into();
+        crate::entity::record::rows::check_format(&*storage, url)?;
+        crate::entity::store::schema::check(&storage, url, Self::successor(node).is_some())?;
+        crate::entity::class::table::prepare(&*storage, url)?;
+        let classes = class_names();
+        for member in directory::read(node)?.members.iter().filter(|member| !member.is_leaving) {
+            let difference = if member.storage != url.to_string() {
+                format!("in the storage {}", member.storage)
+            } else if !member.classes.is_subset(&classes) && !classes.is_subset(&member.classes) {
+                format!("of other classes: {:?}", member.classes)
+            } else {
+                continue;
+            };
+            if !directory::is_dead(node, member)? {
+                let hint = format!(
+                    "job {} has entities in this namespace {difference}; end that job, or set another namespace",
+                    member.job
+                );
+                return Err(Error::Setting { name: "namespace", value: node.config.kv_namespace.clone(), hint });
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn start(node: &Arc<Engine>, url: Option<StorageUrl>) -> Result<Arc<Self>, TaskError> {
+        let keeper = Arc::new(Self {
+            url,
+            hosts: Mutex::default(),
+            requests_until: OnceLock::new(),
+            is_closed: AtomicBool::new(false),
+        });
+        let is_recorded = !node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
+        pace::start(node, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), is_recorded })?;
+        Ok(keeper)
+    }
+
+    fn tick(&self, node: &Arc<Engine>) -> Result<()> {
+        let (Some(core), Some(url)) = (CoreWorker::of(node), &self.url) else { return Ok(()) };
+        let (draining, staying): (Vec<_>, Vec<_>) =
+            core.link.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
+        let mut hosts = self.hosts.lock();
+        let is_lost = |(id, started): (&NodeId, &Started)| {
+            started.host.is_dead() || staying.iter().all(|node| node.spec.id != *id)
+        };
+        if hosts.iter().any(is_lost) {
+            let waiting = hosts
+                .values_mut()
+                .filter_map(|started| std::mem::take(&mut started.has_peers).then(|| started.host.clone()));
+            Self::call_hosts(node, waiting.filter(|host| !host.is_dead()).collect(), EntityHostHandle::expect_no_peers);
+        }
+        if self.is_closed.load(Ordering::Acquire) || node.actors.port.is_ending() {
+            return Ok(());
+        }
+        let (autoscaled, lasting): (Vec<_>, Vec<_>) =
+            staying.iter().partition(|node| node.spec.labels.contains_key(INSTANCE_LABEL));
+        let chosen = if lasting.is_empty() { autoscaled } else { lasting };
+        // A later host must not wait for peers: one of them may leave meanwhile.
+        let peers = if hosts.is_empty() { chosen.len() } else { 1 };
+        hosts.retain(|id, _| staying.iter().chain(&draining).any(|node| node.spec.id == *id));
+        for id in chosen.iter().map(|node| node.spec.id) {
+            let backoff = match hosts.get(&id) {
+                Some(started) if !started.host.is_dead() || started.at.elapsed() < started.backoff => continue,
+                Some(started) if started.at.elapsed() < 2 * BACKOFF_MAX => (2 * started.backoff).min(BACKOFF_MAX),
+                _ => TICK,
+            };
+            hosts.insert(
+                id,
+                Started {
+                    host: Self::start_host(node, url, id, peers),
+                    at: Instant::now(),
+                    backoff,
+                    has_peers: peers > 1,
+                },
+            );
+        }
+        node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        if !draining.is_empty() && !staying.is_empty() {
+            let must_leave = |member: &&mut Member| draining.iter().any(|node| node.spec.id == member.node);
+            directory::update(node, |directory| {
+                directory.members.iter_mut().filter(must_leave).for_each(|member| member.is_leaving = true)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn start_host(node: &Engine, url: &StorageUrl, on: NodeId, peers: usize) -> EntityHostHandle {
+        let options =
+            EntityHost::options().namespace(NAMESPACE).name(format!("job {} on node {}", node.config.job, on.short()));
+        let options =
+            options.get_if_exists(true).scheduling_strategy(SchedulingStrategy::NodeAffinity { node: on, soft: false });
+        let host = options.remote(url.clone(), peers);
+        host.after_death(move |exit| match exit {
+            Exit::Failed(reason) if KnownCause::FailedConstructor.is_in(&reason) => {
+                warn(true, || format!("node {} cannot host entities: {reason}", on.short()))
+            }
+            _ => {}
+        });
+        host
+    }
+
+    /// If another job stays, the partitions move to its hosts: its calls would keep the hosts of this job busy. A move drops
+    /// kept replies, so the requests of this process get half of the time first.
+    pub(crate) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
+        let now = Instant::now();
+        self.requests_until.get_or_init(|| until.map(|until| now + until.saturating_duration_since(now) / 2));
+        if Self::successor(node).is_some() {
+            wait_until(None, || self.may_hand_over(node));
+        }
+        self.hand_over(node);
+        // A drain reaches only the processes that have got a call, and a host may have had nothing but reminders.
+        Self::call_hosts(node, self.hosts(), EntityHostHandle::ping);
+    }
+
+    /// Another job of the namespace with a host that stays.
+    fn successor(node: &Engine) -> Option<JobId> {
+        let stays = |member: &Member| {
+            member.job != node.config.job && !member.is_leaving && !directory::is_dead(node, member).unwrap_or(true)
+        };
+        directory::read(node).ok()?.members.into_iter().find(stays).map(|member| member.job)
+    }
+
+    fn may_hand_over(&self, node: &Arc<Engine>) -> bool {
+        let is_late = self.requests_until.get().copied().flatten().is_some_and(|until| Instant::now() >= until);
+        is_late || self.url.is_none() || !EntitySystem::of(node).has_requests()
+    }
+
+    /// Passes the partitions to a successor. Without one, it closes the hosts to clients.
+    fn hand_over(&self, node: &Arc<Engine>) {
+        let (job, successor, mut has_closed) = (node.config.job, Self::successor(node), false);
+        let updated = directory::update(node, |directory| {
+            successor.iter().for_each(|successor| directory.hand_over(job, *successor));
+            has_closed = directory.close(job);
+        });
+        if updated.is_ok_and(|directory| directory.dependents.contains(&job)) {
+            self.is_closed.store(true, Ordering::Release);
+        } else if has_closed {
+            Self::call_hosts(node, self.hosts(), EntityHostHandle::close_to_clients);
+        }
+    }
+
+    /// A drain refuses the calls of this thread, but not those of a callback.
+    fn call_hosts(node: &Arc<Engine>, hosts: Vec<EntityHostHandle>, call: fn(&EntityHostHandle) -> ObjectRef<()>) {
+        if hosts.is_empty() {
+            return;
+        }
+        node.call_back("the keeper of entities", move |node| {
+            hosts.iter().for_each(|host| drop(call(host)));
+            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        });
+    }
+
+    fn hosts(&self) -> Vec<EntityHostHandle> {
+        self.hosts.lock().values().map(|started| started.host.clone()).collect()
+    }
+
+    /// Returns whether the hosts of this job leave. They stay while the drain of another job needs them.
+    fn try_leave(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+        let job = node.config.job;
+        let is_free_after = |change: &dyn Fn(&mut Directory)| {
+            directory::update(node, change).is_ok_and(|directory| !directory.is_needed(job))
+        };
+        let runs = |job: &JobId| !directory::has_ended(node, *job).unwrap_or(false);
+        self.hand_over(node);
+        let is_free = is_free_after(&|directory| directory.dependents.retain(runs));
+        // The passivation follows that check, since the last calls of a dependent can activate entities.
+        let_all_end(node, until) && is_free && is_free_after(&|directory| directory.leave_unless_needed(job))
+    }
+
+    /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
+    pub(crate) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+        if !wait_until(until, || self.try_leave(node, until)) {
+            return false;
+        }
+        self.is_closed.store(true, Ordering::Release);
+        let hosts = self.hosts();
+        wait_until(until, || {
+            // A host can join late.
+            let _ = directory::update(node, |directory| directory.leave(node.config.job));
+            hosts.iter().all(|host| host.is_dead())
+        })
+    }
+
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        drop(self.hosts.try_lock_for(TICK).map(|mut hosts| std::mem::take(&mut *hosts)));
+    }
+}

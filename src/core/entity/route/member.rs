@@ -1,0 +1,425 @@
+//! `Member`: a [host](crate::entity::host) among others. Its gates admit, park or reject the requests for each partition.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        Arc, Weak,
+    },
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::{
+        component::Bell,
+        core::{
+            directory::{self as core, PRIVILEGED},
+            lease::View,
+            ledger::Receipt,
+            moves::Gates,
+            passivation::Cause,
+        },
+    },
+    error::TaskError,
+    recent::Recent,
+    runtime::{
+        cancel, context::ThreadState, engine::Engine, received::ReceivedTask, shutdown::wait_until, task::Task,
+        task_registry::Children,
+    },
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_gcs::{ActorId, TaskId};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    client::Client,
+    direct::{rejection, DirectHeader, LatestTarget, ReceivedCall},
+    directory::Roster,
+    mover::Mover,
+    system::EntitySystem,
+};
+use crate::{
+    entity::{
+        class,
+        host::{activation::Activation, hosted_call::deliver_direct, Host, Partition},
+        pace,
+        record::{
+            address::Address,
+            rows::PARTITIONS,
+            wire::{opaque_args, Action, Delivery, Input, Message, Outcome, Urgency},
+        },
+        warning::warn,
+    },
+    storage::StorageUrl,
+};
+
+/// A message for the owner of a partition.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// The generation of the owner that the sender has found.
+    pub(super) generation: u64,
+    /// The sending process, and its number for the request within the partition.
+    pub(crate) id: (u128, u64),
+    pub(crate) receipt: Receipt,
+    pub(crate) urgency: Urgency,
+    pub(crate) message: Message,
+}
+
+/// A request at its host.
+struct Arrival {
+    generation: u64,
+    message: Message,
+    delivery: Arc<Delivery>,
+}
+
+/// Decides about the requests for one partition.
+#[derive(Default)]
+struct Gate {
+    latest: LatestTarget,
+    /// `None` if the host does not own the partition.
+    generation: Option<u64>,
+    /// Whether it admits only [`PRIVILEGED`] requests.
+    is_closed: bool,
+    parked: Option<Vec<Arrival>>,
+    /// If there are any, only the requests for these entities are parked.
+    slow: Option<SortedSet<Address>>,
+}
+
+/// See [`Request::id`].
+pub(super) type RequestId = (u128, u64);
+/// The latest calls that have submitted tasks, by partition and request. A late cancel reaches these tasks.
+type EndedCalls = Recent<(usize, RequestId), (TaskId, Children), 16_384>;
+type OpenRequests = SortedMap<RequestId, Weak<Delivery>>;
+
+pub(crate) struct Member {
+    pub(crate) actor: ActorId,
+    pub(crate) host: Arc<Host>,
+    gates: Box<[Mutex<Gate>]>,
+    /// The requests without an outcome, by partition.
+    open: Box<[Mutex<OpenRequests>]>,
+    ended: Mutex<EndedCalls>,
+    view: Mutex<View>,
+    /// That of its mover.
+    bell: Arc<Bell>,
+    /// See [`MoveCore::plan`](actinic_actors::entities::core::moves::MoveCore::plan).
+    pub(crate) peers: AtomicUsize,
+}
+
+impl Member {
+    /// Starts the host of `entry`. It takes partitions once a [view](Member::on_view) shows that entry.
+    pub(crate) fn start(
+        node: &Arc<Engine>,
+        client: &Arc<Client>,
+        url: StorageUrl,
+        (entry, roster): (&core::Member, Roster),
+        peers: usize,
+    ) -> Result<Arc<Self>, TaskError> {
+        client.has_host.store(true, Ordering::Release);
+        let member = Arc::new(Self {
+            actor: entry.actor,
+            host: Host::start(node, url, Some(client.clone()))?,
+            gates: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
+            open: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
+            ended: Mutex::default(),
+            view: Mutex::default(),
+            bell: Arc::default(),
+            peers: AtomicUsize::new(peers),
+        });
+        let started = pace::start(node, "mover", &member.bell, Mover::new(member.clone(), entry.job, roster));
+        started.inspect_err(|_| member.end("it cannot start", Instant::now()))?;
+        Ok(member)
+    }
+
+    /// Makes it the host of this process.
+    pub(crate) fn serve(self: &Arc<Self>, node: &Arc<Engine>) {
+        *EntitySystem::of(node).hosted.lock() = Some(self.host.clone());
+        *EntitySystem::of(node).member.lock() = Arc::downgrade(self);
+    }
+
+    pub(crate) fn view(&self) -> View {
+        self.view.lock().clone()
+    }
+
+    pub(crate) fn on_view(&self, view: View) {
+        self.host.is_upgrading.store(view.directory.is_upgrading(), Ordering::Release);
+        self.host.routed.iter().for_each(|(_, lease)| lease.renew(view.lease_until()));
+        *self.host.directory.lock() = view.directory.clone();
+        *self.view.lock() = view;
+        self.bell.ring();
+    }
+
+    /// Ends the host, and with it each open request.
+    pub(crate) fn end(&self, reason: &str, until: Instant) {
+        self.host.close(reason, until);
+        self.close_gates();
+        self.bell.ring();
+    }
+
+    pub(super) fn has_mover(&self) -> bool {
+        self.bell.is_served()
+    }
+
+    /// The call of an open request.
+    pub(super) fn find_call(&self, is_meant: impl Fn(u16, RequestId) -> bool) -> Option<Arc<dyn Task>> {
+        let find = |(partition, open): (u16, &Mutex<OpenRequests>)| {
+            open.lock().iter().find(|(id, _)| is_meant(partition, **id)).map(|(_, delivery)| delivery.clone())
+        };
+        (0..).zip(&self.open).find_map(find)?.upgrade()?.task.get()?.upgrade()
+    }
+
+    pub(super) fn close_gates(&self) {
+        (0..PARTITIONS).for_each(|partition| self.set_generation(partition, None));
+    }
+
+    /// `waiter` is the call that ends with the outcome.
+    pub(crate) fn receive(
+        self: &Arc<Self>,
+        request: Request,
+        waiter: Option<Weak<dyn Task>>,
+        reply: impl FnOnce(Outcome) + Send + 'static,
+    ) -> Weak<Delivery> {
+        let Request { generation, id, receipt, urgency, message } = request;
+        let partition = message.to.partition();
+        // If the class is not durable in the caller's build, its floors omit this call. A receipt would then mark it as a duplicate.
+        let is_sent_once = matches!(message.action, Action::Call { input: Input::Live(_), version: 0, .. });
+        let receipt = (!is_sent_once).then_some(receipt);
+        // Locked first: the release of the partition reports each open request as lost.
+        let mut gate = self.gate(partition);
+        let delivery = self.open_request((partition, id), receipt, urgency, reply);
+        waiter.into_iter().for_each(|waiter| delivery.set_waiter(waiter));
+        let received = Arc::downgrade(&delivery);
+        self.admit(&mut gate, Arrival { generation, message, delivery });
+        received
+    }
+
+    /// Rejects further calls of clients. It also passivates the topics, which ends the requests of their subscribers.
+    pub(crate) fn close_to_clients(&self) {
+        let Self { gates, host, .. } = self;
+        gates.iter().for_each(|gate| gate.lock().is_closed = true);
+        let topics = host.partitions.iter().flat_map(Partition::activations).filter(|found| found.class.is_built_in());
+        topics.for_each(|topic| host.clock.stop_when_idle(&topic, Cause::Forced));
+    }
+
+    /// A drain has timed out, since calls keep some partitions from moving. Writes the states of their idle entities for the next host.
+    pub(super) fn carry_idle_states(&self) {
+        const WAIT_MAX: Duration = Duration::from_secs(1);
+        let Self { gates, host, .. } = self;
+        let directory = self.view().directory;
+        let Some(successor) = directory.members.iter().find(|other| other.actor != self.actor && !other.is_leaving)
+        else {
+            return;
+        };
+        gates.iter().for_each(|gate| gate.lock().is_closed = true);
+        let left = || {
+            host.partitions
+                .iter()
+                .flat_map(Partition::activations)
+                .filter(|found| found.class.settings().carried.is_some())
+        };
+        let is_ending =
+            |found: &Arc<Activation>| !found.has_room(Cause::Release) || found.close_if_idle(Cause::Release);
+        wait_until(Some(Instant::now() + WAIT_MAX), || left().filter(is_ending).count() == 0);
+        for partition in &host.partitions {
+            partition.carried.hand_over(host, partition.tenure().as_ref(), successor.actor);
+        }
+        if let count @ 1.. = left().count() {
+            warn(false, || format!("{count} busy entities lose their states, since the drain has timed out"));
+        }
+    }
+
+    /// The id of the request that a parked direct call becomes. No sender reaches its number.
+    pub(super) fn id_of_direct(call: TaskId) -> RequestId {
+        (call.0, u64::MAX)
+    }
+
+    /// Registers a request until its outcome.
+    pub(super) fn open_request(
+        self: &Arc<Self>,
+        (partition, id): (u16, RequestId),
+        receipt: Option<Receipt>,
+        urgency: Urgency,
+        reply: impl FnOnce(Outcome) + Send + 'static,
+    ) -> Arc<Delivery> {
+        let (member, partition) = (self.clone(), usize::from(partition));
+        let on_outcome = Box::new(move |outcome| {
+            let delivery = member.open[partition].lock().remove(&id);
+            let call = delivery.and_then(|delivery| delivery.upgrade()?.task.get()?.upgrade());
+            let head = call.as_ref().map(|call| call.head()).filter(|head| !head.is_cancelled());
+            if let Some((parent, children)) = head.and_then(|head| Some((head.id, head.children()?))) {
+                member.ended.lock().insert((partition, id), (parent, children.take()));
+            }
+            // The calls that the end of the host fails go to the next owner.
+            reply(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {
+                Outcome::Lost
+            } else {
+                outcome
+            });
+        });
+        let delivery = Delivery::of_call(receipt, urgency, on_outcome);
+        self.open[partition].lock().insert(id, Arc::downgrade(&delivery));
+        delivery
+    }
+
+    fn admit(&self, gate: &mut Gate, arrival: Arrival) {
+        let is_served = self.serves(gate, arrival.generation);
+        match &mut gate.parked {
+            Some(parked) => parked.push(arrival),
+            None if is_served => self.host.accept(arrival.message, arrival.delivery),
+            None => arrival.delivery.end(Outcome::Rejected),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_ended(&self) -> bool {
+        self.host.is_closed()
+    }
+
+    fn serves(&self, gate: &Gate, generation: u64) -> bool {
+        gate.generation == Some(generation & !PRIVILEGED)
+            && (!gate.is_closed || generation & PRIVILEGED != 0)
+            && !self.host.is_closed()
+    }
+
+    /// As [`Member::admit`], for a direct call.
+    #[inline]
+    pub(super) fn admit_direct(
+        self: &Arc<Self>,
+        thread: &ThreadState,
+        call: &ReceivedCall<'_>,
+    ) -> Result<ReceivedTask, TaskError> {
+        let (header, partition) = (&call.header, Address::partition_of(call.header.to));
+        let gate = &mut *self.gate(partition);
+        let is_served = gate.parked.is_none() && self.serves(gate, header.generation);
+        let live = is_served.then(|| gate.latest.find(&self.host.partitions[usize::from(partition)], header)).flatten();
+        if let Some((live, method, _entered)) = live.and_then(|(live, method)| Some((live, method, live.enter()?))) {
+            return Ok(deliver_direct(method, thread, live, call.run, call.args()));
+        }
+        self.activate_or_park(thread, gate, call)
+    }
+
+    /// Admits a direct call that has found no live activation.
+    #[inline(never)]
+    fn activate_or_park(
+        self: &Arc<Self>,
+        thread: &ThreadState,
+        gate: &mut Gate,
+        call: &ReceivedCall<'_>,
+    ) -> Result<ReceivedTask, TaskError> {
+        let DirectHeader { generation, origin, method, to } = call.header;
+        let to = Address::from_bytes(to);
+        let class = class::named(to.class_name()).ok_or_else(rejection)?;
+        let method = class.direct_method(method).ok_or_else(rejection)?;
+        // The class may be durable in this build only.
+        if gate.parked.is_some() || class.is_durable() {
+            let (received, delivery) = super::direct::park(method, &thread.node, self, to.clone(), origin, call.run);
+            let message =
+                Message::of_call(to, method.own_name(), opaque_args(call.args().into()), received.task.head(), None);
+            self.admit(gate, Arrival { generation, message, delivery });
+            return Ok(received);
+        }
+        if !self.serves(gate, generation) {
+            return Err(rejection());
+        }
+        let deliver = |activation: &_| deliver_direct(method, thread, activation, call.run, call.args());
+        self.host.with_activation(thread, class, &to, None, deliver).map_err(|_| rejection())
+    }
+
+    pub(crate) fn cancel(&self, partition: u16, id: RequestId) {
+        let ended = self.ended.lock().remove(&(usize::from(partition), id));
+        ended.iter().for_each(|(call, children)| cancel::cancel_children_of_ended(children, *call));
+        self.recall(partition, id).map(|task| cancel::cancel(&task));
+    }
+
+    /// Rejects a request if it is parked. Otherwise it returns its call.
+    pub(crate) fn recall(&self, partition: u16, id: RequestId) -> Option<Arc<dyn Task>> {
+        let delivery = self.open.get(usize::from(partition))?.lock().get(&id).cloned()?.upgrade()?;
+        if let Some(parked) = &mut self.gate(partition).parked {
+            // The sender ends a cancelled call that has no outcome.
+            parked
+                .extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery))
+                .for_each(|arrival| arrival.delivery.end(Outcome::Rejected));
+        }
+        delivery.task.get()?.upgrade()
+    }
+
+    fn gate(&self, partition: u16) -> parking_lot::MutexGuard<'_, Gate> {
+        self.gates[usize::from(partition)].lock()
+    }
+
+    pub(crate) fn is_parking(&self, entity: &Address) -> bool {
+        let gate = self.gate(entity.partition());
+        gate.parked.is_some() && gate.slow.as_ref().is_none_or(|slow| slow.contains(entity))
+    }
+}
+
+impl Gates<Address> for Member {
+    fn is_busy(&self, entity: &Address) -> bool {
+        // The hook of a closed activation may not have started yet.
+        self.host.find(entity).is_some_and(|found| found.is_closed() || !found.is_idle())
+    }
+
+    fn entities(&self, partition: u16) -> Vec<Address> {
+        self.host.partitions[usize::from(partition)].addresses()
+    }
+
+    fn park(&self, partition: u16) {
+        self.gate(partition).parked.get_or_insert_default();
+    }
+
+    fn set_generation(&self, partition: u16, generation: Option<u64>) {
+        let mut gate = self.gate(partition);
+        (gate.generation, gate.latest, gate.slow) = (generation, LatestTarget::default(), None);
+        for arrival in gate.parked.take().unwrap_or_default() {
+            self.admit(&mut gate, arrival);
+        }
+        if generation.is_none() {
+            // Deferred answers that were kept outside of the state. Their senders wait for them before they go on.
+            let open = std::mem::take(&mut *self.open[usize::from(partition)].lock());
+            open.values().filter_map(Weak::upgrade).for_each(|delivery| delivery.end(Outcome::Lost));
+        }
+    }
+
+    fn try_release(&self, number: u16, successor: Option<ActorId>) -> bool {
+        let partition = &self.host.partitions[usize::from(number)];
+        let activations = partition.activations();
+        if activations.iter().all(|activation| activation.is_idle()) {
+            let with_room = activations.iter().filter(|activation| activation.has_room(Cause::Release));
+            with_room.for_each(|activation| activation.close(Cause::Release));
+        }
+        let tenure = partition.tenure();
+        if let Some(successor) = successor.filter(|_| activations.is_empty()) {
+            partition.carried.hand_over(&self.host, tenure.as_ref(), successor);
+        }
+        let is_done =
+            activations.is_empty() && tenure.is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()));
+        if is_done {
+            self.host.disown(number);
+        }
+        is_done
+    }
+
+    /// The earlier requests for the same entities run before them, so each caller keeps its order.
+    fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool) {
+        let mut gate = self.gate(partition);
+        let Some(mut parked) = gate.parked.take() else { return };
+        let calls = parked.iter().enumerate().filter(|(_, call)| call.delivery.urgency.origin.is_some_and(is_origin));
+        let last_calls: HashMap<Address, usize> = calls.map(|(at, call)| (call.message.to.clone(), at)).collect();
+        let mut places = 0..;
+        let is_due = |arrival: &mut Arrival| places.next() <= last_calls.get(&arrival.message.to).copied();
+        parked.extract_if(.., is_due).for_each(|arrival| self.admit(&mut gate, arrival));
+        gate.parked = Some(parked);
+    }
+
+    fn park_only(&self, partition: u16, slow: Option<&SortedSet<Address>>) {
+        let mut gate = self.gate(partition);
+        let Some((slow, mut parked)) = slow.and_then(|slow| Some((slow, gate.parked.take()?))) else {
+            gate.slow = None;
+            return;
+        };
+        gate.slow = Some(slow.clone());
+        let due = parked.extract_if(.., |arrival| !slow.contains(&arrival.message.to));
+        due.for_each(|arrival| self.admit(&mut gate, arrival));
+        gate.parked = Some(parked);
+    }
+}

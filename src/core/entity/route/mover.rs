@@ -1,0 +1,105 @@
+//! `Mover`: the component that takes and releases the partitions of a [member](super::member). The shell of [`MoveCore`].
+
+use std::{
+    sync::{atomic::Ordering, Arc},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::{
+        component::{Component, Next},
+        core::{
+            lease::LEASE,
+            moves::{Gates, Handover, MoveCore, Plan},
+        },
+    },
+    runtime::engine::Engine,
+};
+use actinic_gcs::JobId;
+
+use super::{directory::Roster, member::Member};
+use crate::entity::{pace, record::address::Address, warning::warn};
+
+/// The longest pause after the first failed change of the directory, on a fast storage.
+const RETRY_MAX: Duration = Duration::from_millis(50);
+
+enum Phase {
+    Plan,
+    /// After a failure the outcome is unknown, so the gates cannot open before a success.
+    Publish(Handover),
+    /// The partitions with their new generations.
+    Open(Vec<(u16, Option<u64>)>),
+}
+
+pub(super) struct Mover {
+    member: Arc<Member>,
+    roster: Roster,
+    core: MoveCore<Address>,
+    phase: Phase,
+    /// Whether the latest change of the directory has failed.
+    has_failed: bool,
+}
+
+impl Mover {
+    pub(crate) fn new(member: Arc<Member>, job: JobId, roster: Roster) -> Self {
+        Self { core: MoveCore::new(member.actor, job), member, roster, phase: Phase::Plan, has_failed: false }
+    }
+
+    fn plan(&mut self) -> Next {
+        let (view, peers) = (self.member.view(), self.member.peers.load(Ordering::Relaxed));
+        match self.core.plan(pace::lease_time(), &view, peers, &*self.member) {
+            Plan::Publish(handover) => self.phase = Phase::Publish(handover),
+            Plan::Wait(time) => return Next::Sleep(time),
+            Plan::Settled => return Next::RING,
+            Plan::End => {
+                const REASON: &str = "the directory has lost changes, as at a failover to an older copy";
+                warn(self.member.host.is_on_cluster(), || format!("a host of entities starts again: {REASON}"));
+                self.member.end(REASON, Instant::now());
+            }
+        }
+        Next::Now
+    }
+
+    fn publish(&mut self, node: &Engine, handover: Handover) -> Next {
+        let Ok(directory) = self.roster.update(node, |directory| handover.apply(directory)) else {
+            self.phase = Phase::Publish(handover);
+            let is_repeated = std::mem::replace(&mut self.has_failed, true);
+            // A change fails those of others that are under way. On a slow storage, these take as much longer as the lease does.
+            let slowness = self.member.view().lease.saturating_sub(LEASE / 2);
+            let most = if is_repeated || slowness > LEASE / 2 { slowness } else { RETRY_MAX };
+            return Next::Sleep(pace::jitter(self.member.actor.0, most.max(RETRY_MAX)));
+        };
+        self.has_failed = false;
+        self.phase = Phase::Open(self.core.on_published(pace::lease_time(), &handover, &directory));
+        handover.released.iter().for_each(|partition| self.member.set_generation(*partition, None));
+        Next::Now
+    }
+
+    fn open(&self, taken: &[(u16, Option<u64>)]) -> Next {
+        let host = &self.member.host;
+        for (partition, _) in taken.iter().filter(|(_, generation)| generation.is_some()) {
+            host.partitions[usize::from(*partition)].is_owned.store(true, Ordering::Release);
+        }
+        if let Some(Err(error)) = (!taken.is_empty()).then(|| host.open()) {
+            warn(host.is_on_cluster(), || format!("a host cannot load its partitions, and tries again: {error}"));
+        }
+        taken.iter().for_each(|(partition, generation)| self.member.set_generation(*partition, *generation));
+        Next::Now
+    }
+}
+
+impl Component for Mover {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        if self.member.has_ended() || node.is_down() {
+            self.member.close_gates();
+            return Next::End;
+        }
+        let next = match std::mem::replace(&mut self.phase, Phase::Plan) {
+            Phase::Plan => self.plan(),
+            Phase::Publish(handover) => self.publish(node, handover),
+            Phase::Open(taken) => self.open(&taken),
+        };
+        self.member.host.flush(node);
+        next
+    }
+}

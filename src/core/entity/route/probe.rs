@@ -1,0 +1,57 @@
+//! `StorageProbe`: tests whether the storage of a runtime answers, for readiness probes.
+//!
+//! Invariant: one request is under way at a time, so a stalled storage blocks one thread.
+
+use std::{sync::Arc, time::Duration};
+
+use actinic_actors::runtime::engine::Engine;
+
+use super::system::local_host;
+use crate::{
+    entity::record::rows::STATE,
+    storage::{successor, Role, Storage, StorageError, StorageUrl},
+};
+
+/// A storage that takes longer counts as unavailable.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct StorageProbe {
+    url: StorageUrl,
+    /// A driver of a cluster has no host, so its first test opens the storage.
+    opened: Arc<tokio::sync::Mutex<Option<Arc<dyn Storage>>>>,
+}
+
+impl StorageProbe {
+    pub(crate) fn new(url: StorageUrl) -> Self {
+        Self { url, opened: Arc::default() }
+    }
+
+    /// Reads a range without rows.
+    pub(crate) async fn test(&self, node: Arc<Engine>) -> Result<(), StorageError> {
+        if let Some(reason) = local_host(&node).and_then(|host| host.standstill(ANSWER_MAX)) {
+            return Err(StorageError::new(&self.url, reason));
+        }
+        let url = self.url.clone();
+        let read = async {
+            let mut opened = self.opened.clone().lock_owned().await;
+            let read = move || {
+                let storage = match local_host(&node).and_then(|host| host.storage()).or_else(|| opened.clone()) {
+                    Some(storage) => storage,
+                    None => opened.insert(url.open(&node, Role::Driver)?.into()).clone(),
+                };
+                let page = storage.scan(0, STATE..&successor(STATE), 1);
+                opened.take_if(|_| node.is_down());
+                page.map(drop)
+            };
+            tokio::task::spawn_blocking(read).await.map_err(|error| StorageError::new(&self.url, error))?
+        };
+        tokio::time::timeout(ANSWER_MAX, read).await.map_err(|_| StorageError::new(&self.url, "it does not answer"))?
+    }
+
+    /// The runtime is down. A request under way closes the storage itself.
+    pub(crate) fn close(&self) {
+        if let Ok(mut opened) = self.opened.try_lock() {
+            *opened = None;
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! Calls to entities on a cluster, on the side of the caller.
+//!
+//! A call is sent once its arguments are ready. The later calls of the same caller to the same entity wait behind it.
+
+use std::{
+    any::Any,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc,
+    },
+};
+
+use actinic_actors::{
+    core_worker::CoreWorker,
+    data::codec::Encoded,
+    error::TaskError,
+    panics,
+    protocol::{RunTask, WireArg},
+    runtime::{
+        actor::AnyActor,
+        context::{self, ThreadState},
+        engine::{Engine, INLINE_BYTES_MAX},
+        task::{RunMark, Task, TaskEncoder, TaskState},
+        WireForm,
+    },
+};
+use actinic_gcs::{ActorId, TaskId};
+use parking_lot::Mutex;
+
+use super::{
+    client::{Client, QueueKey},
+    direct::{is_rejection, rejection, DirectArgs, DirectHeader},
+    system,
+};
+use crate::{
+    actor::call::{
+        cell::{AnyCall, Draft},
+        entity_routes::HostRoute,
+        submit, Route,
+    },
+    entity::{
+        host::activation::Activation,
+        record::{
+            address::Address,
+            identity::CallKey,
+            wire::{opaque_args, Delivery, Message, Outcome, Urgency},
+        },
+    },
+};
+
+/// A call in the queue of its caller.
+pub(super) trait StalledCall: Send + Sync {
+    /// Whether its arguments are ready, or it has ended. Returns `true` to one thread, which sends the call.
+    fn claim_if_ready(&self) -> bool;
+    /// Encodes the arguments, which runs user code, and sends the call.
+    fn send(self: Arc<Self>, node: &Arc<Engine>);
+}
+
+/// A request behind the stalled calls of its caller.
+struct StalledRequest {
+    client: Arc<Client>,
+    message: Message,
+    delivery: Arc<Delivery>,
+    is_claimed: AtomicBool,
+}
+
+impl StalledCall for StalledRequest {
+    fn claim_if_ready(&self) -> bool {
+        !self.is_claimed.swap(true, Ordering::AcqRel)
+    }
+
+    fn send(self: Arc<Self>, _node: &Arc<Engine>) {
+        self.client.submit(self.message.clone(), self.delivery.clone(), true);
+    }
+}
+
+/// Sends a request after the earlier calls of `caller` to its entity.
+pub(super) fn submit_in_order(client: &Arc<Client>, caller: TaskId, message: Message, delivery: Arc<Delivery>) {
+    if let Some(queue) = client.stalled.lock().get_mut(&(caller, message.to.id())) {
+        let (client, is_claimed) = (client.clone(), AtomicBool::new(false));
+        return queue.push_back(Arc::new(StalledRequest { client, message, delivery, is_claimed }));
+    }
+    client.submit(message, delivery, true);
+}
+
+/// An entity, as the calls of one client need it. A handle keeps it, so that a call computes no hash.
+pub(crate) struct Target {
+    pub(crate) client: Arc<Client>,
+    pub(crate) address: Address,
+    pub(crate) partition: u16,
+    id: ActorId,
+    is_durable: bool,
+    key: Option<CallKey>,
+}
+
+impl Target {
+    pub(crate) fn new(client: Arc<Client>, address: Address, is_durable: bool, key: Option<CallKey>) -> Arc<Self> {
+        Arc::new(Self { client, partition: address.partition(), id: address.id(), address, is_durable, key })
+    }
+}
+
+/// A call with encoded arguments.
+pub(super) struct EncodedCall {
+    /// Gets the results.
+    pub(crate) task: Arc<dyn Task>,
+    pub(crate) to: Arc<Target>,
+    pub(crate) method: &'static str,
+    /// Empty if the method has no parameters.
+    pub(crate) args: Encoded,
+    urgency: Urgency,
+}
+
+impl EncodedCall {
+    pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
+        let Self { task, to, method, args, urgency } = self;
+        let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()), task.head(), to.key);
+        let waiter = Arc::downgrade(&task);
+        let on_outcome = move |outcome| {
+            let results = match outcome {
+                Outcome::Rejected if task.head().is_cancelled() || task.head().is_withdrawn() => {
+                    vec![Err(task.head().cancelled_error())]
+                }
+                outcome => outcome.into_results(&to.address, task.head().function()),
+            };
+            task.settle(&node, results);
+        };
+        let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
+        delivery.set_waiter(waiter);
+        (message, delivery)
+    }
+}
+
+/// The content of [`Route::Host`].
+pub(crate) struct ToHost {
+    to: Arc<Target>,
+    /// See [`Urgency::origin`].
+    origin: Option<u16>,
+    sent: Sent,
+}
+
+/// How a call was sent. The sending thread sets `takes_cancel` last.
+#[derive(Default)]
+struct Sent {
+    /// The number of the call within its partition.
+    number: AtomicU64,
+    /// Whether a cancel must be passed to the client.
+    takes_cancel: AtomicBool,
+    /// Whether it is a direct call without an outcome. The route of its partition does not change meanwhile.
+    is_direct: AtomicBool,
+    /// The generation and the arguments of that direct call.
+    generation: AtomicU64,
+    args: Mutex<DirectArgs>,
+}
+
+impl Sent {
+    /// Either the sender then sees an earlier cancel, or the cancelling thread sees the number.
+    #[inline]
+    fn set_number(&self, number: u64) {
+        self.number.store(number, Ordering::Relaxed);
+        self.takes_cancel.store(true, Ordering::SeqCst);
+    }
+}
+
+/// The entity that makes a call, if any does.
+#[derive(Default)]
+pub(crate) struct Origin {
+    /// See [`Urgency::origin`].
+    pub(crate) partition: Option<u16>,
+    /// Its actor, if it calls itself. With this id, a method that waits for the call gets the error `Deadlock`.
+    own_actor: Option<ActorId>,
+}
+
+impl Origin {
+    /// The origin of a call to `to` by the code that runs on this thread.
+    pub(crate) fn current(thread: &ThreadState, to: &Address) -> Self {
+        let own = context::current_task().and_then(|task| Activation::of_task(&*task));
+        let of_hook = system::stopping_entity(&thread.node).map(|entity| entity.partition());
+        let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
+        Self { partition, own_actor: own.filter(|own| own.address == *to).map(|own| own.cell.id()) }
+    }
+}
+
+pub(crate) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draft: &mut dyn Draft) {
+    let actor = origin.own_actor.unwrap_or(to.id);
+    let route = Route::Host(Box::new(ToHost { to, origin: origin.partition, sent: Sent::default() }));
+    let (call, _) = submit::create(thread, actor, route, draft);
+    let route = ToHost::of(&*call);
+    let queue = (call.caller(), route.to.id);
+    let is_plain = call.head().dependencies().is_none();
+    if !submit::register(thread, &thread.node, &call) {
+        return;
+    }
+    let is_ready = is_plain && call.head().mark_queued();
+    if is_plain && !route.to.client.has_stalled(&queue) {
+        return route.send(&call, &thread.node);
+    }
+    let is_first =
+        route.to.client.stall(queue, Arc::new(Stalled { call: call.clone(), is_claimed: AtomicBool::new(false) }));
+    if !is_ready {
+        submit::arm(&call);
+    } else if is_first {
+        // The earlier calls have left since the check.
+        route.send_ready(call.caller());
+    }
+}
+
+/// A call that waits for its arguments, or behind such a call.
+struct Stalled {
+    call: Arc<dyn AnyCall>,
+    is_claimed: AtomicBool,
+}
+
+impl StalledCall for Stalled {
+    fn claim_if_ready(&self) -> bool {
+        self.call.head().state() != TaskState::Waiting && !self.is_claimed.swap(true, Ordering::AcqRel)
+    }
+
+    fn send(self: Arc<Self>, node: &Arc<Engine>) {
+        ToHost::of(&*self.call).send(&self.call, node);
+    }
+}
+
+/// Runs user code. `None` after a shutdown.
+pub(crate) fn encode_args(call: &dyn AnyCall) -> Option<Result<DirectArgs, TaskError>> {
+    Some(call.cell().resolved_params(false)?.and_then(|params| {
+        let encoded = panics::catch(move || call.envelope().method.codec().encode(params));
+        encoded.unwrap_or_else(|panic| Err(call.cell().panicked(panic))).map(DirectArgs::from)
+    }))
+}
+
+impl ToHost {
+    fn of(call: &dyn AnyCall) -> &Self {
+        let Route::Host(route) = &call.envelope().route else { unreachable!("invariant: `submit` has set this route") };
+        (&**route as &dyn Any).downcast_ref().expect("invariant: this route has no other type")
+    }
+
+    /// The direct call has an outcome. Returns its arguments, once.
+    fn take_direct(&self) -> Option<DirectArgs> {
+        self.sent.is_direct.swap(false, Ordering::AcqRel).then(|| std::mem::take(&mut *self.sent.args.lock()))
+    }
+
+    fn encoded(&self, call: &Arc<dyn AnyCall>, args: DirectArgs) -> EncodedCall {
+        let urgency = Urgency { is_essential: call.head().is_essential(), origin: self.origin, is_suspect: false };
+        EncodedCall {
+            task: call.clone(),
+            to: self.to.clone(),
+            method: call.envelope().method.own_name(),
+            args: args.into(),
+            urgency,
+        }
+    }
+
+    /// Sends the call, unless it has ended.
+    fn send(&self, call: &Arc<dyn AnyCall>, node: &Arc<Engine>) {
+        let head = call.head();
+        if !head.claim() {
+            return;
+        }
+        let args = match encode_args(&**call) {
+            _ if head.is_withdrawn() => return call.cell().end_without_retry(node, head.cancelled_error()),
+            Some(Ok(args)) => args,
+            Some(Err(error)) => return call.cell().end_without_retry(node, error),
+            None => return,
+        };
+        head.set_run_mark(RunMark::Elsewhere);
+        let Self { to, sent, .. } = self;
+        let has_baggage = head.trace_context().is_some_and(|context| !context.is_bare());
+        let may_be_direct =
+            !to.is_durable && !call.has_reply() && !has_baggage && args.size_bytes() <= INLINE_BYTES_MAX;
+        if let Some((number, host, generation)) = may_be_direct.then(|| to.client.route_direct(to.partition)).flatten()
+        {
+            *sent.args.lock() = args;
+            sent.generation.store(generation, Ordering::Relaxed);
+            sent.is_direct.store(true, Ordering::Release);
+            sent.set_number(number);
+            // After an earlier cancel, the call is not sent.
+            return host.forward(call.clone(), head.parent);
+        }
+        let (message, delivery) = self.encoded(call, args).into_request(node.clone());
+        sent.set_number(to.client.submit(message, delivery, to.is_durable));
+        if head.is_cancelled() {
+            self.on_cancel(&**call);
+        } else if head.is_withdrawn() {
+            self.on_withdrawn();
+        }
+    }
+
+    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    #[cold]
+    fn on_direct_failure(&self, call: &Arc<dyn AnyCall>, args: DirectArgs, error: TaskError) {
+        self.to.client.on_direct_failure(self.sent.number.load(Ordering::Relaxed), self.encoded(call, args), error);
+    }
+}
+
+impl HostRoute for ToHost {
+    fn is_durable(&self) -> bool {
+        self.to.is_durable
+    }
+
+    fn direct_host(&self) -> Option<ActorId> {
+        self.sent.is_direct.load(Ordering::Acquire).then(|| self.to.client.host_of(self.to.partition))?
+    }
+
+    fn send_ready(&self, caller: TaskId) {
+        let client = self.to.client.clone();
+        let key: QueueKey = (caller, self.to.id);
+        let send = move |node: &Arc<Engine>| {
+            client.send_stalled(key, node);
+            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        };
+        let _ = context::with_thread(|thread| thread.node.call_back("the calls to an entity", send));
+    }
+
+    fn export(&self, call: &dyn AnyCall, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        let Self { to, origin, sent } = self;
+        let generation = sent.is_direct.load(Ordering::Acquire).then(|| sent.generation.load(Ordering::Relaxed))?;
+        let method = call.envelope().method.own_name().as_bytes();
+        let header = DirectHeader { generation, origin: *origin, method, to: to.address.as_bytes() };
+        let export = |params: &[u8], args| header.export(call.head(), params, args);
+        let args = match &*sent.args.lock() {
+            // The loss of the host has taken the arguments.
+            _ if !sent.is_direct.load(Ordering::Acquire) => return None,
+            DirectArgs::Plain(params) => return Some(Ok(export(params, Vec::new()))),
+            DirectArgs::Full(args) => Encoded::clone(args),
+        };
+        // Without the lock, since the export of references can wait.
+        Some(exporter.value(WireForm::Inline(args.into())).map(|value| export(&[], vec![WireArg::Value(value)])))
+    }
+
+    fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
+        // The arguments are dropped once the outcomes are stored.
+        let mut args = self.take_direct();
+        if let Some(args) = args.take_if(|_| matches!(outcomes.first(), Some(Err(error)) if is_rejection(error))) {
+            return self.on_direct_failure(call, args, rejection());
+        }
+        if args.is_some() {
+            self.to.client.on_direct_answer(self.to.partition);
+        }
+        call.end(node, call.cell().fill_received(outcomes));
+    }
+
+    fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError) {
+        if let Some(args) = self.take_direct() {
+            self.on_direct_failure(call, args, error);
+        }
+    }
+
+    fn on_withdrawn(&self) {
+        if self.sent.takes_cancel.load(Ordering::SeqCst) {
+            self.to.client.withdraw(self.to.partition, self.sent.number.load(Ordering::Relaxed));
+        }
+    }
+
+    fn on_cancel(&self, call: &dyn AnyCall) -> bool {
+        let head = call.head();
+        // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
+        if self.sent.takes_cancel.fetch_and(head.state() != TaskState::Done, Ordering::SeqCst) {
+            match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), self.direct_host()) {
+                (Some(core), Some(host)) => core.cancel_forwarded(head, host),
+                // The results of a direct call are visible before its state is `Done`.
+                (Some(core), None) => core.children.cancel_children_of(head.id),
+                (None, _) => {}
+            }
+            // The host cancels a withdrawn call unless it is a change. A change gets here only by the program's own cancel.
+            let recall =
+                if head.is_withdrawn() && !call.outlasts_caller(true) { Client::withdraw } else { Client::cancel };
+            recall(&self.to.client, self.to.partition, self.sent.number.load(Ordering::Relaxed));
+        }
+        // The core worker cancels the children of a direct call that has ended.
+        head.state() != TaskState::Done
+    }
+}

@@ -1,0 +1,265 @@
+//! `Replica`: one process of a service without a cluster. It has one host, and finds the others through the storage.
+//!
+//! It uses the directory, the lease, the moves and the routes of a cluster. Two parts replace those of the nodes: [`presence`] keeps the
+//! host in the directory, and [`exchange`] carries the requests. In the directory, each replica counts as a job.
+
+pub(super) mod exchange;
+#[cfg_attr(not(feature = "tls"), path = "replica/no_network.rs")]
+mod network;
+mod presence;
+pub(crate) mod roster;
+mod waits;
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    net::{SocketAddr, TcpListener},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::{
+        component::Bell,
+        core::{directory::Directory, lease::LEASE},
+        links::{Network, OnLinkEvent},
+    },
+    net::Token,
+    runtime::{engine::Engine, shutdown::wait_until},
+};
+use actinic_gcs::JobId;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::Xxh3;
+
+use self::{exchange::Exchange, presence::Presence, roster::StoredRoster};
+use super::{client::Client, directory, member::Member, system::EntitySystem};
+use crate::{
+    entity::{pace, record::rows, store::schema},
+    error::{Error, Result},
+    storage::{Role, StorageError, StorageUrl},
+};
+
+/// The longest wait of a new replica for its entry in the directory.
+const JOIN_MAX: Duration = Duration::from_secs(15);
+const SECRET_LEN_MIN: usize = 16;
+
+/// How a process takes part in a service.
+#[derive(Clone, Debug)]
+pub(crate) struct ReplicaSettings {
+    pub(crate) listen: String,
+    pub(crate) advertise: Option<String>,
+    pub(crate) secret: Token,
+    pub(crate) release: Option<String>,
+}
+
+impl ReplicaSettings {
+    pub(crate) fn secret(secret: Option<&str>) -> Result<Token> {
+        let secret = secret.map(str::trim).filter(|secret| secret.len() >= SECRET_LEN_MIN);
+        secret.and_then(|secret| Token::new(secret).ok()).ok_or_else(|| Error::Setting {
+            name: "secret",
+            value: "missing or short".to_owned(),
+            hint: format!(
+                "give all replicas the same one of at least {SECRET_LEN_MIN} characters, as in `ACTINIC_SECRET`"
+            ),
+        })
+    }
+
+    /// Returns the listener, and the address for the other replicas.
+    fn bind(&self) -> Result<(TcpListener, String)> {
+        let invalid = |name, value: &str, hint| Error::Setting { name, value: value.to_owned(), hint };
+        let unusable = |error| {
+            invalid(
+                "listen",
+                &self.listen,
+                format!("cannot listen there ({error}); give each replica a free IP:PORT in ACTINIC_LISTEN"),
+            )
+        };
+        let listener = TcpListener::bind(&self.listen).map_err(unusable)?;
+        let mut bound = listener.local_addr().map_err(unusable)?;
+        let address = match self.advertise.as_deref().map(|given| (given, given.parse())) {
+            Some((_, Ok(ip))) => SocketAddr::new(ip, bound.port()).to_string(),
+            Some((host, _)) if !host.contains(':') => format!("{host}:{}", bound.port()),
+            Some((address, _)) if address.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok()) => {
+                address.to_owned()
+            }
+            Some((other, _)) => return Err(invalid("advertise", other, "use HOST or HOST:PORT".to_owned())),
+            None if bound.ip().is_unspecified() => {
+                let hint = "this machine has no default route; set `ACTINIC_ADVERTISE` to its address";
+                let own = actinic_actors::net::own_address::own_address();
+                bound.set_ip(own.ok_or_else(|| invalid("listen", &self.listen, hint.to_owned()))?);
+                bound.to_string()
+            }
+            None => bound.to_string(),
+        };
+        Ok((listener, address))
+    }
+}
+
+/// How far a replica has come with its end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    Serves,
+    /// It hands its partitions over, unless it is the last one.
+    Drains,
+    /// It leaves once no other draining replica needs it.
+    Leaves,
+    HasLeft,
+    Closed,
+}
+
+pub(crate) struct Replica {
+    pub(crate) job: JobId,
+    pub(crate) roster: Arc<StoredRoster>,
+    pub(super) exchange: Exchange,
+    questions: waits::Questions,
+    url: StorageUrl,
+    release: String,
+    member: Mutex<Option<Arc<Member>>>,
+    stage: Mutex<Stage>,
+    /// The current length of its lease.
+    lease: Mutex<Duration>,
+    /// That of its presence.
+    bell: Arc<Bell>,
+}
+
+/// Removes a replica that runs no entity any more, and frees its partitions.
+fn resign(directory: &mut Directory, replica: JobId) {
+    let host = directory.members.iter().find(|member| member.job == replica).map(|member| member.actor);
+    directory.owners.retain(|_, owner| Some(owner.actor) != host);
+    directory.evict(replica);
+}
+
+fn executable_hash() -> std::io::Result<u64> {
+    // The path may name a newer file by now.
+    let file = std::fs::File::open("/proc/self/exe").or_else(|_| std::fs::File::open(std::env::current_exe()?))?;
+    let mut file = std::io::BufReader::with_capacity(1 << 20, file);
+    let mut hash = Xxh3::new();
+    while let bytes @ [_, ..] = std::io::BufRead::fill_buf(&mut file)? {
+        hash.update(bytes);
+        let len = bytes.len();
+        std::io::BufRead::consume(&mut file, len);
+    }
+    Ok(hash.digest())
+}
+
+impl Replica {
+    /// Checks the storage and the secret, and waits until this process is a member.
+    pub(crate) fn join(node: &Arc<Engine>, url: &StorageUrl, settings: &ReplicaSettings) -> Result<()> {
+        let listener = settings.bind()?;
+        let release = match settings.release.clone() {
+            Some(release) => release,
+            None => directory::release_of(executable_hash().map_err(|error| Error::Setting {
+                name: "release",
+                value: "missing".to_owned(),
+                hint: format!("the executable cannot be read ({error}); name the build in `ACTINIC_RELEASE`"),
+            })?),
+        };
+        let roster = StoredRoster::open(url, &node.config.kv_namespace, Role::Driver)?;
+        let others = roster.read()?;
+        rows::check_format(&*roster.storage()?, url)?;
+        schema::check(&roster.storage()?, url, !others.members.is_empty())?;
+        crate::entity::class::table::prepare(&*roster.storage()?, url)?;
+        let listen = |on_event| network::start(node, url, (listener, settings), &others, on_event);
+        let job = JobId(RandomState::new().hash_one(std::process::id()) as u32).origin();
+        let replica = Self::start(node, (job, release), (url.clone(), roster), listen)?;
+        let began = Instant::now();
+        let mut has_lease = false;
+        // A slow storage lengthens the lease, and each step of the join.
+        wait_until(None, || {
+            has_lease = replica.has_lease();
+            has_lease || began.elapsed() > JOIN_MAX + 5 * (*replica.lease.lock() - LEASE)
+        });
+        if has_lease {
+            return Ok(());
+        }
+        let others = replica.roster.latest();
+        let others: Vec<_> =
+            others.members.iter().flat_map(|member| &member.endpoint).map(|other| &other.address).collect();
+        if others.is_empty() || replica.exchange.was_called() {
+            return Err(StorageError::new(
+                url,
+                format!("this replica could not join within {} s", began.elapsed().as_secs()),
+            )
+            .into());
+        }
+        let hint = format!("the replicas at {others:?} and this one cannot reach each other; check `ACTINIC_LISTEN`, `ACTINIC_ADVERTISE` and the firewall");
+        Err(Error::Setting { name: "advertise", value: replica.exchange.endpoint().address, hint })
+    }
+
+    /// Makes `node` a replica. It does not block.
+    pub(crate) fn start(
+        node: &Arc<Engine>,
+        (job, release): (JobId, String),
+        (url, roster): (StorageUrl, StoredRoster),
+        listen: impl FnOnce(OnLinkEvent) -> Result<Box<dyn Network>>,
+    ) -> Result<Arc<Self>> {
+        let replica = Arc::new(Self {
+            job,
+            roster: Arc::new(roster),
+            exchange: Exchange::new(listen)?,
+            questions: waits::Questions::default(),
+            url: url.clone(),
+            release,
+            member: Mutex::default(),
+            stage: Mutex::new(Stage::Serves),
+            lease: Mutex::new(LEASE),
+            bell: Arc::default(),
+        });
+        let client = Client::start(node, Some(replica.clone()))?;
+        EntitySystem::of(node).become_replica(url, client.clone());
+        exchange::start(node, &replica, &client)?;
+        pace::start(node, "presence", &replica.bell, Presence::new(replica.clone(), client))?;
+        Ok(replica)
+    }
+
+    fn member(&self) -> Option<Arc<Member>> {
+        self.member.lock().clone()
+    }
+
+    pub(crate) fn has_lease(&self) -> bool {
+        self.member().is_some_and(|member| member.host.has_lease())
+    }
+
+    /// As a crash does. No hook `stopping` runs afterwards.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn end_lease(&self) {
+        self.member().iter().flat_map(|member| &member.host.routed).for_each(|(_, lease)| lease.renew(Duration::ZERO));
+    }
+
+    fn stage(&self) -> Stage {
+        *self.stage.lock()
+    }
+
+    pub(crate) fn advance(&self, to: Stage) {
+        let mut stage = self.stage.lock();
+        *stage = to.max(*stage);
+        drop(stage);
+        self.bell.ring();
+    }
+
+    /// A step of a drain. Returns whether this replica has no active entity, and no message under way.
+    pub(crate) fn passivate_idle(&self) -> bool {
+        self.member().is_none_or(|member| member.host.passivate_idle())
+    }
+
+    /// The last step of a drain. Returns whether the other replicas have noticed the leave, and have all answers.
+    pub(crate) fn try_leave(&self) -> bool {
+        if self.stage() < Stage::Leaves && self.passivate_idle() {
+            self.advance(Stage::Leaves);
+        }
+        self.stage() >= Stage::HasLeft && !self.exchange.has_callers()
+    }
+
+    pub(crate) fn close(&self, reason: &str, until: Instant) {
+        // Taken first, since the end of the presence gives a host no time for its writes.
+        let member = self.member.lock().take();
+        self.advance(Stage::Closed);
+        member.iter().for_each(|member| member.end(reason, until));
+        self.exchange.close();
+        wait_until(Some(until), || !self.bell.is_served() && !member.iter().any(|member| member.has_mover()));
+        // Otherwise each failed start, as of a build in a crash loop, would stall calls until the others notice its silence.
+        if member.is_some_and(|member| member.host.has_lease()) {
+            wait_until(Some(until), || self.roster.update(|directory| resign(directory, self.job)).is_ok());
+        }
+        self.roster.close();
+    }
+}

@@ -1,0 +1,344 @@
+//! `Exchange`: carries requests and outcomes between the replicas of a service. Those for the own host take the same way, without a socket.
+//!
+//! Invariants:
+//! - Each request gets one outcome, on the thread of the exchange. It is `Lost` if its link closes first.
+//! - The requests of one link reach the host in their order.
+
+use std::{
+    sync::{
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+        Arc, Weak,
+    },
+    time::Duration,
+};
+
+use actinic_actors::{
+    entities::{
+        component::{Bell, Component, Next},
+        core::directory::{Directory, Member},
+        links::{Endpoint, LinkEvent, LinkId, Network, OnLinkEvent, PACKET_BYTES_MAX},
+    },
+    error::{TaskError, TaskErrorKind},
+    protocol::waits::{Awaited, WaitPoint, WaitVertex},
+    runtime::{cancel, engine::Engine, wait_chain::local_chains},
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_gcs::{ActorId, JobId};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::Replica;
+use crate::{
+    entity::{
+        pace,
+        record::wire::{from_stored, Delivery, Outcome},
+        route::{
+            client::Client,
+            member::{Request, RequestId},
+        },
+        warning::warn,
+    },
+    error::Result,
+};
+
+const LOOPBACK: LinkId = 0;
+/// The time between two attempts to reach a replica.
+const REDIAL: Duration = Duration::from_millis(200);
+/// How long the link to a former member stays open for its last answers.
+const LINGER: Duration = Duration::from_millis(400);
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Packet {
+    Call(Box<Request>),
+    Cancel(u16, RequestId),
+    Withdraw(u16, RequestId),
+    /// With the partition and the number of its request.
+    Outcome((u16, u64), Outcome),
+    /// A new replica asks for a link to this address.
+    CallBack(ActorId, Endpoint),
+    /// For the search for deadlocks: a numbered question, and its answer.
+    AskWaits(u64, Awaited),
+    Waits(u64, Vec<(WaitPoint, WaitVertex)>),
+}
+
+enum Event {
+    OfLink(LinkId, LinkEvent),
+    /// A request was not sent.
+    Unsent((u16, u64), Outcome),
+}
+
+#[derive(Default)]
+struct Inbox {
+    events: Mutex<Vec<Event>>,
+    bell: Arc<Bell>,
+}
+
+impl Inbox {
+    fn push(&self, event: Event) {
+        self.events.lock().push(event);
+        self.bell.ring();
+    }
+}
+
+/// The link to one host.
+struct Dialed {
+    link: LinkId,
+    address: String,
+    /// The earliest time for another link, once this one has closed.
+    redial_at: Option<Duration>,
+    /// When the directory has last had the host, or the link was last asked for.
+    needed_at: Duration,
+}
+
+#[derive(Default)]
+struct Links {
+    dialed: SortedMap<ActorId, Dialed>,
+    /// For each dialed link that is open: its requests without an outcome.
+    sent: SortedMap<LinkId, SortedSet<(u16, u64)>>,
+}
+
+pub(crate) struct Exchange {
+    network: Box<dyn Network>,
+    inbox: Arc<Inbox>,
+    links: Mutex<Links>,
+    /// The number of open links from other replicas.
+    callers: AtomicUsize,
+    /// Whether there has ever been one.
+    was_called: AtomicBool,
+}
+
+fn encode(packet: &Packet) -> Result<Bytes, TaskError> {
+    const WHY: &str = "between replicas, it cannot contain object references, or handles other than those to entities";
+    let bytes =
+        rmp_serde::to_vec_named(packet).map_err(|_| TaskErrorKind::codec("a call or its answer", WHY.to_owned()))?;
+    if bytes.len() > PACKET_BYTES_MAX {
+        let what = format!("a call between replicas, or its answer, has {} bytes", bytes.len());
+        return Err(TaskErrorKind::LimitExceeded { what, limit: PACKET_BYTES_MAX }.into());
+    }
+    Ok(bytes.into())
+}
+
+impl Exchange {
+    pub(super) fn new(listen: impl FnOnce(OnLinkEvent) -> Result<Box<dyn Network>>) -> Result<Self> {
+        let inbox = Arc::<Inbox>::default();
+        let own = inbox.clone();
+        let network = listen(Arc::new(move |link, event| own.push(Event::OfLink(link, event))))?;
+        let links = Links { sent: [(LOOPBACK, SortedSet::new())].into(), ..Links::default() };
+        Ok(Self {
+            network,
+            inbox,
+            links: Mutex::new(links),
+            callers: AtomicUsize::new(0),
+            was_called: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) fn endpoint(&self) -> Endpoint {
+        self.network.endpoint()
+    }
+
+    /// The link from the replica `own` to a host. `None` until it is open.
+    pub(crate) fn link_to(&self, own: JobId, host: &Member) -> Option<LinkId> {
+        if host.job == own {
+            return Some(LOOPBACK);
+        }
+        self.reach(host.actor, host.endpoint.as_ref()?)
+    }
+
+    fn reach(&self, host: ActorId, to: &Endpoint) -> Option<LinkId> {
+        let (Links { dialed, sent }, now) = (&mut *self.links.lock(), pace::lease_time());
+        if let Some(known) = dialed.get_mut(&host).filter(|known| known.redial_at.is_none_or(|at| now < at)) {
+            known.needed_at = now;
+            return sent.contains_key(&known.link).then_some(known.link);
+        }
+        let link = self.network.dial(to);
+        dialed.insert(host, Dialed { link, address: to.address.clone(), redial_at: None, needed_at: now });
+        None
+    }
+
+    /// Asks the members to call the new host `own`.
+    pub(super) fn ask_for_calls(&self, own: &Member, directory: &Directory) {
+        for link in directory
+            .members
+            .iter()
+            .filter(|member| member.job != own.job)
+            .filter_map(|member| self.link_to(own.job, member))
+        {
+            self.send(link, &Packet::CallBack(own.actor, self.endpoint()));
+        }
+    }
+
+    pub(super) fn was_called(&self) -> bool {
+        self.was_called.load(Ordering::Acquire)
+    }
+
+    /// Closes the links to former members.
+    pub(super) fn on_directory(&self, directory: &Directory) {
+        let now = pace::lease_time();
+        self.links.lock().dialed.retain(|host, dialed| {
+            if directory.member(*host).is_some() {
+                dialed.needed_at = now;
+            }
+            let stays = now - dialed.needed_at < LINGER;
+            if !stays {
+                self.network.close(dialed.link);
+            }
+            stays
+        });
+    }
+
+    pub(super) fn has_callers(&self) -> bool {
+        self.callers.load(Ordering::Acquire) > 0
+    }
+
+    /// Closes the links to all hosts.
+    pub(super) fn hang_up(&self) {
+        std::mem::take(&mut self.links.lock().dialed).values().for_each(|dialed| self.network.close(dialed.link));
+    }
+
+    pub(super) fn close(&self) {
+        self.hang_up();
+        self.inbox.bell.ring();
+    }
+
+    fn transmit(&self, link: LinkId, packet: Bytes) {
+        match link {
+            LOOPBACK => self.inbox.push(Event::OfLink(link, LinkEvent::Packet(packet))),
+            _ => self.network.send(link, packet),
+        }
+    }
+
+    pub(crate) fn call(&self, link: LinkId, request: Request) {
+        let key = (request.message.to.partition(), request.id.1);
+        let is_open = || self.links.lock().sent.get_mut(&link).map(|sent| sent.insert(key)).is_some();
+        match encode(&Packet::Call(Box::new(request))) {
+            Ok(packet) if is_open() => self.transmit(link, packet),
+            Ok(_) => self.inbox.push(Event::Unsent(key, Outcome::Rejected)),
+            Err(error) => self.inbox.push(Event::Unsent(key, Outcome::Failed(error))),
+        }
+    }
+
+    pub(crate) fn send(&self, link: LinkId, packet: &Packet) {
+        let encoded = encode(packet).or_else(|error| match packet {
+            Packet::Outcome(key, Outcome::Done(_)) => encode(&Packet::Outcome(*key, Outcome::Done(Err(error)))),
+            Packet::Outcome(key, _) => encode(&Packet::Outcome(*key, Outcome::Failed(error))),
+            _ => Err(error),
+        });
+        encoded.into_iter().for_each(|packet| self.transmit(link, packet));
+    }
+}
+
+pub(super) fn start(node: &Arc<Engine>, replica: &Arc<Replica>, client: &Arc<Client>) -> Result<(), TaskError> {
+    let dispatch = Dispatch { replica: replica.clone(), client: client.clone(), received: SortedMap::new() };
+    pace::start(node, "exchange", &replica.exchange.inbox.bell, dispatch)
+}
+
+/// Passes the events of the links to the client and the host.
+struct Dispatch {
+    replica: Arc<Replica>,
+    client: Arc<Client>,
+    /// For each link from another replica: its requests, with some that have ended.
+    received: SortedMap<LinkId, Vec<Weak<Delivery>>>,
+}
+
+impl Dispatch {
+    fn on_opened(&mut self, link: LinkId) {
+        let mut links = self.replica.exchange.links.lock();
+        match links.dialed.values().any(|dialed| dialed.link == link) {
+            true => _ = links.sent.insert(link, SortedSet::new()),
+            false => {
+                self.received.insert(link, Vec::new());
+                self.replica.exchange.was_called.store(true, Ordering::Release);
+            }
+        }
+    }
+
+    fn on_packet(&mut self, node: &Engine, link: LinkId, packet: Packet) {
+        let member = self.replica.member();
+        match packet {
+            Packet::Call(request) => {
+                let (replica, key) = (self.replica.clone(), (request.message.to.partition(), request.id.1));
+                let reply = move |outcome| replica.exchange.send(link, &Packet::Outcome(key, outcome));
+                let Some(member) = member else { return reply(Outcome::Rejected) };
+                let delivery = member.receive(*request, None, reply);
+                if let Some(received) = self.received.get_mut(&link) {
+                    if received.len() == received.capacity() {
+                        received.retain(|delivery| delivery.strong_count() > 0);
+                        received.reserve(received.len());
+                    }
+                    received.push(delivery);
+                }
+            }
+            Packet::CallBack(host, endpoint) => _ = self.replica.exchange.reach(host, &endpoint),
+            Packet::AskWaits(number, start) => {
+                let replica = self.replica.clone();
+                // The walk can drop the last reference to a call, which runs user code.
+                node.call_back("the search for deadlocks", move |node| {
+                    let waits = local_chains(node, start, None).into_iter().collect();
+                    replica.exchange.send(link, &Packet::Waits(number, waits));
+                });
+            }
+            Packet::Waits(number, waits) => self.replica.questions.on_answer(number, waits),
+            Packet::Cancel(partition, id) => member.iter().for_each(|member| member.cancel(partition, id)),
+            Packet::Withdraw(partition, id) => {
+                member.and_then(|member| member.recall(partition, id)).iter().for_each(cancel::on_caller_left);
+            }
+            Packet::Outcome(key, outcome) => {
+                let is_awaited =
+                    self.replica.exchange.links.lock().sent.get_mut(&link).is_some_and(|sent| sent.remove(&key));
+                if is_awaited {
+                    self.client.on_outcome(key.0, key.1, Ok(outcome));
+                }
+            }
+        }
+    }
+
+    fn on_closed(&mut self, link: LinkId, reason: &str) {
+        let mut links = self.replica.exchange.links.lock();
+        let lost = links.sent.remove(&link).unwrap_or_default();
+        let dialed = links.dialed.values_mut().find(|dialed| dialed.link == link);
+        let address = dialed.map(|dialed| {
+            dialed.redial_at = Some(pace::lease_time() + REDIAL);
+            dialed.address.clone()
+        });
+        drop(links);
+        address
+            .iter()
+            .for_each(|address| warn(false, || format!("the replica at {address} cannot be reached: {reason}")));
+        lost.into_iter().for_each(|(partition, number)| self.client.on_outcome(partition, number, Ok(Outcome::Lost)));
+        // The latest first, so that none starts without the earlier ones.
+        let left = self.received.remove(&link).unwrap_or_default().into_iter().rev();
+        left.filter_map(|delivery| delivery.upgrade()?.task.get()?.upgrade())
+            .for_each(|call| cancel::on_caller_left(&call));
+    }
+}
+
+impl Component for Dispatch {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        if self.replica.stage() == super::Stage::Closed || node.is_down() {
+            return Next::End;
+        }
+        let events = std::mem::take(&mut *self.replica.exchange.inbox.events.lock());
+        if events.is_empty() {
+            return Next::RING;
+        }
+        for event in events {
+            match event {
+                Event::OfLink(link, LinkEvent::Opened) => self.on_opened(link),
+                Event::OfLink(link, LinkEvent::Packet(bytes)) => match from_stored(&bytes) {
+                    Ok(packet) => self.on_packet(node, link, packet),
+                    Err(error) => {
+                        warn(false, || format!("a replica has sent a packet that this build cannot read: {error}"));
+                        self.replica.exchange.network.close(link);
+                    }
+                },
+                Event::OfLink(link, LinkEvent::Closed(reason)) => self.on_closed(link, &reason),
+                Event::Unsent((partition, number), outcome) => self.client.on_outcome(partition, number, Ok(outcome)),
+            }
+        }
+        self.replica.exchange.callers.store(self.received.len(), Ordering::Release);
+        node.rouse();
+        Next::Now
+    }
+}

@@ -1,0 +1,235 @@
+//! `Presence`: the component that keeps a host of its replica in the directory, renews its lease, and removes silent replicas. The
+//! shell of [`BeatCore`] and [`LeaseCore`].
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::{
+        component::{Component, Next},
+        core::{
+            beats::{host_id, BeatCore, ROUND, ROUND_OF_MOVES},
+            directory::{self as core, Build, Directory},
+            lease::{LeaseCore, LEASE},
+        },
+    },
+    runtime::engine::Engine,
+};
+use actinic_gcs::JobId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{roster::Counts, Replica, Stage};
+use crate::{
+    entity::{
+        pace,
+        route::{
+            client::Client,
+            directory::{self, Roster},
+            keeper::own_build,
+            member::Member,
+        },
+        warning::warn,
+    },
+    error::Result,
+};
+
+struct Round {
+    began: Duration,
+    ended: Duration,
+    directory: Arc<Directory>,
+    counts: Counts,
+}
+
+struct Hosted {
+    member: Arc<Member>,
+    lease: LeaseCore,
+    /// Its entry, until that is certainly in the directory.
+    joins_as: Option<core::Member>,
+}
+
+pub(super) struct Presence {
+    replica: Arc<Replica>,
+    client: Arc<Client>,
+    beats: BeatCore,
+    /// The number of rounds so far. It also numbers the hosts.
+    count: u64,
+    epoch: u64,
+    forgotten: Vec<JobId>,
+    /// It is read in one step, and judged in the next.
+    round: Option<Round>,
+    hosted: Option<Hosted>,
+    /// The latest directory in which no partition had to move.
+    settled: Option<Arc<Directory>>,
+}
+
+impl Presence {
+    pub(super) fn new(replica: Arc<Replica>, client: Arc<Client>) -> Self {
+        let beats = BeatCore::new(replica.job);
+        Self {
+            replica,
+            client,
+            beats,
+            count: 0,
+            epoch: 0,
+            forgotten: Vec::new(),
+            round: None,
+            hosted: None,
+            settled: None,
+        }
+    }
+
+    fn read(&mut self) -> Result<Round> {
+        let (roster, began) = (&self.replica.roster, pace::lease_time());
+        self.count += 1;
+        if let Some((_, lease)) = self.hosted.as_ref().and_then(|hosted| hosted.member.host.routed.as_ref()) {
+            lease.shorten(began + self.beats.lease());
+        }
+        roster.beat(self.epoch, (self.replica.job, self.beats.count(self.count)), &self.forgotten)?;
+        let (directory, counts) = roster.read_with_counts()?;
+        Ok(Round { began, ended: pace::lease_time(), directory, counts })
+    }
+
+    fn start_host(&self, node: &Arc<Engine>) -> Result<Hosted> {
+        let Replica { job, url, release, roster, exchange, .. } = &*self.replica;
+        let build = Build { class_count: 0, versions: 0, executable: xxh3_64(release.as_bytes()), ..own_build(node) };
+        let entry = core::Member {
+            node: node.id,
+            build,
+            endpoint: Some(exchange.endpoint()),
+            ..directory::entry(host_id(*job, self.count), *job, url, release.clone())
+        };
+        let member = Member::start(node, &self.client, url.clone(), (&entry, Roster::Stored(roster.clone())), 1)?;
+        member.host.open().inspect_err(|_| member.end("its storage cannot be opened", Instant::now()))?;
+        member.serve(node);
+        *self.replica.member.lock() = Some(member.clone());
+        Ok(Hosted { member, lease: LeaseCore::new(entry.actor), joins_as: Some(entry) })
+    }
+
+    fn renew(&mut self, round: &Round) {
+        let Some(Hosted { member, lease, joins_as: None }) = &mut self.hosted else { return };
+        match lease.on_read((round.began, round.ended), round.directory.clone(), self.beats.lease(), |host| {
+            self.beats.end_of_lease(host)
+        }) {
+            Some(view) => member.on_view(view),
+            None => {
+                if self.replica.stage() == Stage::Serves {
+                    warn(false, || {
+                        "this replica was removed from the service after a silence, and joins again".to_owned()
+                    });
+                }
+                member.end("its replica has left the service", Instant::now());
+            }
+        }
+    }
+
+    fn adapt(&mut self, taken: Duration) {
+        let is_slow = |beats: &BeatCore| beats.lease() > 2 * LEASE;
+        let was_slow = is_slow(&self.beats);
+        self.beats.adapt(taken);
+        *self.replica.lease.lock() = self.beats.lease();
+        if is_slow(&self.beats) && !was_slow {
+            warn(false, || {
+                format!("the storage is slow: the renewal of this replica's lease has taken {taken:.1?}, so calls and takeovers take longer")
+            });
+        }
+    }
+
+    fn judge(&mut self, node: &Arc<Engine>, round: Round) -> Result<Next> {
+        let (job, stage) = (self.replica.job, self.replica.stage());
+        let silent = self.beats.on_round(round.ended, &round.directory, &round.counts.of_replicas);
+        self.epoch = round.counts.epoch;
+        self.forgotten = round.counts.of_replicas.keys().copied().filter(|job| self.beats.is_forgotten(*job)).collect();
+        self.renew(&round);
+        self.adapt(pace::lease_time() - round.began);
+        self.replica.exchange.on_directory(&round.directory);
+        self.hosted.take_if(|hosted| hosted.member.has_ended());
+        // The calls of a draining replica need a host, too.
+        let needs_host =
+            stage == Stage::Serves || (stage == Stage::Drains && round.directory.successor_of(job).is_none());
+        if self.hosted.is_none() && needs_host {
+            self.hosted = Some(self.start_host(node)?);
+        }
+        let mut joins_as = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
+        // A host that the others cannot reach must get no partition.
+        let was_called = self.replica.exchange.was_called();
+        let may_join = |directory: &Directory| was_called || directory.successor_of(job).is_none();
+        if let Some(entry) = joins_as.take_if(|_| !may_join(&round.directory)) {
+            self.replica.exchange.ask_for_calls(&entry, &round.directory);
+            if silent.is_empty() && stage == Stage::Serves {
+                return Ok(Next::Sleep(ROUND_OF_MOVES));
+            }
+        }
+        if silent.is_empty() && joins_as.is_none() && stage == Stage::Serves {
+            return Ok(self.rest(round.directory));
+        }
+        let has_host = self.hosted.is_some();
+        let change = |directory: &mut Directory| {
+            silent.iter().for_each(|replica| directory.evict(*replica));
+            if let Some(entry) = joins_as.as_ref().filter(|_| may_join(directory)) {
+                directory.join_as_replica(entry.clone());
+            }
+            if stage >= Stage::Drains {
+                directory.drain_replica(job, has_host, stage >= Stage::Leaves);
+            }
+        };
+        let mut changed = Directory::clone(&round.directory);
+        change(&mut changed);
+        if changed == *round.directory && joins_as.is_none() {
+            if stage >= Stage::Leaves && changed.members.iter().all(|member| member.job != job) {
+                self.replica.advance(Stage::HasLeft);
+                self.replica.exchange.hang_up();
+                return Ok(Next::End);
+            }
+            return Ok(Next::Sleep(ROUND_OF_MOVES));
+        }
+        let Ok(changed) = self.replica.roster.update(change) else {
+            return Ok(Next::Sleep(pace::jitter(job.0.into(), ROUND_OF_MOVES)));
+        };
+        if let Some(hosted) = &mut self.hosted {
+            hosted.joins_as.take_if(|entry| changed.member(entry.actor).is_some());
+        }
+        for endpoint in round
+            .directory
+            .members
+            .iter()
+            .filter(|member| silent.contains(&member.job))
+            .flat_map(|member| &member.endpoint)
+        {
+            warn(false, || format!("the replica at {} is silent, and was removed from the service", endpoint.address));
+        }
+        Ok(Next::Now)
+    }
+
+    fn rest(&mut self, directory: Arc<Directory>) -> Next {
+        if self.settled.as_ref() == Some(&directory) || directory.is_settled() {
+            self.settled = Some(directory);
+            return Next::Wait { due: None, routine: Some(ROUND) };
+        }
+        Next::Sleep(ROUND_OF_MOVES)
+    }
+}
+
+impl Component for Presence {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        if self.replica.stage() == Stage::Closed || node.is_down() {
+            return Next::End;
+        }
+        let next = match self.round.take() {
+            Some(round) => self.judge(node, round),
+            None => self.read().map(|round| self.round = Some(round)).map(|()| Next::Now),
+        };
+        next.unwrap_or_else(|error| {
+            warn(false, || format!("this replica cannot renew its lease, so its entities wait: {error}"));
+            Next::Sleep(ROUND_OF_MOVES + pace::jitter(self.replica.job.0.into(), ROUND))
+        })
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        let member = self.replica.member.lock().take();
+        member.iter().for_each(|member| member.end("its replica has ended", Instant::now()));
+    }
+}

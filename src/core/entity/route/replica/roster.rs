@@ -1,0 +1,152 @@
+//! `StoredRoster`: the directory of a service and the counts of its replicas, in two further partitions of any [`Storage`].
+//!
+//! A storage has no compare-and-swap, but it has epochs. A change of the directory claims its partition, reads, and commits. The commit
+//! fails if another replica has claimed meanwhile. All replicas write their counts with one epoch, which a row of that partition names.
+
+use std::sync::Arc;
+
+use actinic_actors::{entities::core::directory::Directory, panics, sorted::SortedMap};
+use actinic_gcs::JobId;
+use parking_lot::Mutex;
+
+use crate::{
+    entity::record::{
+        rows::PARTITIONS,
+        wire::{from_stored, stored_record},
+    },
+    storage::{each_row_from, successor, Batch, Page, Role, Row, Scan, Storage, StorageError, StorageUrl},
+};
+
+pub(crate) const DIRECTORY: u16 = PARTITIONS;
+pub(crate) const COUNTS: u16 = PARTITIONS + 1;
+/// The key of the directory, and that of the epoch of the counts. The key of a count is the id of its replica.
+const KEY: &[u8] = &[0];
+
+pub(crate) struct Counts {
+    pub(super) epoch: u64,
+    pub(super) of_replicas: SortedMap<JobId, u64>,
+}
+
+pub(crate) struct StoredRoster {
+    /// `None` after its close.
+    storage: Mutex<Option<Arc<dyn Storage>>>,
+    url: StorageUrl,
+    /// The latest read, with its bytes.
+    latest: Mutex<(Vec<u8>, Arc<Directory>)>,
+    /// Held during a change, since two of one process would make each other fail.
+    changing: Mutex<()>,
+}
+
+impl StoredRoster {
+    pub(crate) fn open(url: &StorageUrl, namespace: &str, role: Role) -> Result<Self, StorageError> {
+        let storage = Mutex::new(Some(url.open_namespace(None, namespace, role)?.into()));
+        Ok(Self { storage, url: url.clone(), latest: Mutex::default(), changing: Mutex::default() })
+    }
+
+    fn error(&self, message: impl std::fmt::Display) -> StorageError {
+        StorageError::new(&self.url, message)
+    }
+
+    pub(super) fn storage(&self) -> Result<Arc<dyn Storage>, StorageError> {
+        self.storage.lock().clone().ok_or_else(|| self.error("the runtime was shut down"))
+    }
+
+    /// Handles to entities can keep the roster, and must not keep the storage open.
+    pub(super) fn close(&self) {
+        let storage = self.storage.lock().take();
+        panics::contain_drop(storage);
+    }
+
+    fn ask<T>(&self, request: impl FnOnce(&dyn Storage) -> Result<T, StorageError>) -> Result<T, StorageError> {
+        panics::catch(|| request(&*self.storage()?)).unwrap_or_else(|panic| Err(self.error(panic.message)))
+    }
+
+    fn claim(&self, partition: u16) -> Result<u64, StorageError> {
+        let epochs = self.ask(|storage| storage.claim(&[partition]))?;
+        epochs.first().copied().ok_or_else(|| self.error("a claim has given no epoch"))
+    }
+
+    fn commit(&self, batch: Batch) -> Result<bool, StorageError> {
+        Ok(self.ask(|storage| storage.commit(&[batch]))? == [true])
+    }
+
+    /// The directory as last read or written. It does not block.
+    pub(crate) fn latest(&self) -> Arc<Directory> {
+        self.latest.lock().1.clone()
+    }
+
+    pub(crate) fn read(&self) -> Result<Arc<Directory>, StorageError> {
+        self.on_read(self.ask(|storage| storage.scan(DIRECTORY, KEY..&successor(KEY), 1))?)
+    }
+
+    /// The counts are no older than the directory.
+    pub(super) fn read_with_counts(&self) -> Result<(Arc<Directory>, Counts), StorageError> {
+        let scans =
+            [DIRECTORY, COUNTS].map(|partition| Scan { partition, keys: KEY.to_vec()..vec![u8::MAX], limit: 1_024 });
+        let [directory, counts] = self
+            .ask(|storage| storage.scan_many(&scans))?
+            .try_into()
+            .map_err(|_| self.error("a scan has given no page"))?;
+        Ok((self.on_read(directory)?, self.counts_from(counts)?))
+    }
+
+    fn on_read(&self, mut page: Page) -> Result<Arc<Directory>, StorageError> {
+        let row = page.rows.pop();
+        let (bytes, mut latest) = (row.unwrap_or_default().1, self.latest.lock());
+        if bytes != latest.0 {
+            let directory = if bytes.is_empty() { Ok(Directory::default()) } else { from_stored(&bytes) };
+            *latest = (bytes, Arc::new(directory.map_err(|error| self.error(error))?));
+        }
+        Ok(latest.1.clone())
+    }
+
+    /// One attempt to apply `change` to the current directory. Returns the new one. After an error, the change may have taken effect.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Directory)) -> Result<Arc<Directory>, StorageError> {
+        let _alone = self.changing.lock();
+        // The claim also keeps an earlier attempt from taking effect later.
+        let epoch = self.claim(DIRECTORY)?;
+        let before = self.read()?;
+        let mut directory = Directory::clone(&before);
+        change(&mut directory);
+        if directory == *before {
+            return Ok(before);
+        }
+        let bytes: Vec<u8> = stored_record(&directory).map_err(|error| self.error(error))?.into();
+        let puts = vec![(KEY.to_vec(), bytes.clone())];
+        if !self.commit(Batch { partition: DIRECTORY, epoch, deletes: Vec::new(), puts })? {
+            return Err(self.error("another replica has changed the directory at the same time"));
+        }
+        let directory = Arc::new(directory);
+        *self.latest.lock() = (bytes, directory.clone());
+        Ok(directory)
+    }
+
+    fn counts_from(&self, first: Page) -> Result<Counts, StorageError> {
+        let mut counts = Counts { epoch: 0, of_replicas: SortedMap::new() };
+        let add = |(key, value): Row| {
+            let value = u64::from_be_bytes(value.try_into().map_err(|_| self.error("a count is damaged"))?);
+            match key.try_into() {
+                Ok(replica) => _ = counts.of_replicas.insert(JobId(u32::from_be_bytes(replica)), value),
+                Err(_) => counts.epoch = value,
+            }
+            Ok(())
+        };
+        self.ask(|storage| each_row_from(first, storage, COUNTS, KEY.to_vec()..vec![u8::MAX], add))?;
+        Ok(counts)
+    }
+
+    /// Writes the count of a replica with the epoch of its last read, and deletes those of `forgotten`.
+    pub(super) fn beat(&self, epoch: u64, own: (JobId, u64), forgotten: &[JobId]) -> Result<(), StorageError> {
+        let key = |replica: JobId| replica.0.to_be_bytes().to_vec();
+        let write = |epoch: u64, is_new: bool| {
+            let mut puts = vec![(key(own.0), own.1.to_be_bytes().to_vec())];
+            puts.extend(is_new.then(|| (KEY.to_vec(), epoch.to_be_bytes().to_vec())));
+            let deletes = forgotten.iter().map(|replica| key(*replica)..successor(&key(*replica))).collect();
+            Ok::<_, StorageError>(epoch > 0 && self.commit(Batch { partition: COUNTS, epoch, deletes, puts })?)
+        };
+        let is_written = write(epoch, false)?
+            || write(self.read_with_counts()?.1.epoch, false)?
+            || write(self.claim(COUNTS)?, true)?;
+        is_written.then_some(()).ok_or_else(|| self.error("another replica has claimed the counts at the same time"))
+    }
+}

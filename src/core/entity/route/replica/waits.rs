@@ -1,0 +1,79 @@
+//! Lets the search for deadlocks follow calls from one replica to another.
+
+use std::{
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        Arc,
+    },
+    time::Duration,
+};
+
+use actinic_actors::{
+    protocol::{
+        waits::{Awaited, WaitPoint, WaitVertex},
+        ProcessId,
+    },
+    runtime::{
+        task::Task,
+        wait_chain::{core::Chains, Replicas},
+    },
+    sorted::SortedMap,
+};
+use actinic_gcs::TaskId;
+use parking_lot::Mutex;
+
+use super::exchange::Packet;
+use crate::entity::{
+    pace,
+    record::identity::hash,
+    route::{client::Client, member::RequestId},
+};
+
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// The questions of this replica that a search waits for.
+#[derive(Default)]
+pub(super) struct Questions {
+    latest: AtomicU64,
+    answers: Mutex<SortedMap<u64, Option<Chains>>>,
+}
+
+impl Questions {
+    pub(super) fn on_answer(&self, number: u64, waits: Vec<(WaitPoint, WaitVertex)>) {
+        self.answers.lock().entry(number).and_modify(|answer| *answer = Some(waits.into_iter().collect()));
+    }
+}
+
+fn id_of(partition: u16, (sender, number): RequestId) -> TaskId {
+    TaskId(hash(&[&partition.to_be_bytes(), &sender.to_be_bytes(), &number.to_be_bytes()]))
+}
+
+impl Replicas for Client {
+    fn request_of(&self, call: &dyn Task) -> Option<WaitPoint> {
+        let ((partition, request), directory) =
+            (Client::request_of(self, call)?, self.replica.as_ref()?.roster.latest());
+        let node = directory.member(directory.owners.get(&partition)?.actor)?.node;
+        Some((Awaited::Task(id_of(partition, request)), ProcessId { node, ..self.node.upgrade()?.process() }))
+    }
+
+    fn call_of(&self, request: TaskId) -> Option<Arc<dyn Task>> {
+        self.replica.as_ref()?.member()?.find_call(|partition, id| id_of(partition, id) == request)
+    }
+
+    fn chains_at(&self, (start, process): WaitPoint) -> Option<Chains> {
+        let (replica, node) = (self.replica.as_ref()?, self.node.upgrade()?);
+        let (directory, Questions { latest, answers }) = (replica.roster.latest(), &replica.questions);
+        let host = directory.members.iter().find(|member| member.node == process.node)?;
+        let (number, until) = (latest.fetch_add(1, Ordering::Relaxed), pace::instant() + ANSWER_MAX);
+        let mut link = None;
+        answers.lock().insert(number, None);
+        pace::poll_until(&node, || {
+            if link.is_none() {
+                link = replica.exchange.link_to(replica.job, host);
+                link.iter().for_each(|link| replica.exchange.send(*link, &Packet::AskWaits(number, start)));
+            }
+            answers.lock().get(&number).is_some_and(Option::is_some) || pace::instant() >= until
+        });
+        answers.lock().remove(&number).flatten()
+    }
+}

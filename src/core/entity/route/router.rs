@@ -1,0 +1,98 @@
+//! `Router`: the component that finds the hosts for the waiting requests of a [client](super::client).
+
+use std::{sync::Arc, time::Duration};
+
+use actinic_actors::{
+    entities::{
+        component::{Component, Next},
+        core::directory::Directory,
+    },
+    runtime::engine::Engine,
+    sorted::SortedMap,
+};
+use actinic_gcs::ActorId;
+
+use super::{
+    client::{Client, Peer},
+    directory,
+    system::EntitySystem,
+};
+use crate::entity::{host_actor::EntityHostHandle, pace};
+
+/// The time between two looks at the directory while requests wait.
+const TICK: Duration = Duration::from_millis(10);
+/// How long a process avoids the hosts of an older build. Their moves may wait for its calls.
+const UPGRADE_WAIT: Duration = Duration::from_secs(5);
+/// How long a worker waits for the driver to start hosts.
+const KEEPER_WAIT: Duration = Duration::from_secs(1);
+/// The time between two searches for requests that have waited too long.
+const EXPIRE_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) struct Router {
+    client: Arc<Client>,
+    /// On a cluster. `None` if a host cannot be reached.
+    hosts: SortedMap<ActorId, Option<EntityHostHandle>>,
+    waits_since: Option<Duration>,
+    avoids_since: Option<Duration>,
+    expired_at: Duration,
+}
+
+impl Router {
+    pub(crate) fn new(client: Arc<Client>) -> Self {
+        Self { client, hosts: SortedMap::new(), waits_since: None, avoids_since: None, expired_at: pace::lease_time() }
+    }
+
+    fn peer(&mut self, node: &Arc<Engine>, directory: &Directory, host: ActorId) -> Option<Peer> {
+        match &self.client.replica {
+            Some(replica) => replica.exchange.link_to(replica.job, directory.member(host)?).map(Peer::Replica),
+            None => self.hosts.entry(host).or_insert_with(|| directory::handle_of(node, host)).clone().map(Peer::Actor),
+        }
+    }
+
+    fn route(&mut self, node: &Arc<Engine>, partitions: &[u16], now: Duration) -> Option<()> {
+        let (job, directory) = match &self.client.replica {
+            Some(replica) => (replica.job, replica.roster.latest()),
+            None => (node.config.job, Arc::new(directory::read(node).ok()?)),
+        };
+        self.hosts.retain(|actor, host| {
+            directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
+        });
+        for partition in partitions {
+            let Some(owner) = directory.route(job.origin(), *partition) else { continue };
+            if directory.is_outdated_for(job, owner.actor) && now - *self.avoids_since.get_or_insert(now) < UPGRADE_WAIT
+            {
+                continue;
+            }
+            if let Some(peer) = self.peer(node, &directory, owner.actor) {
+                self.client.on_route(*partition, &(peer, owner.generation));
+            }
+        }
+        node.config.cluster.as_ref()?.flush();
+        // Only a worker of this job uses entities, as with a topic that it has named itself.
+        if now - *self.waits_since.get_or_insert(now) > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
+            let _ = EntitySystem::of(node).keeper(node);
+        }
+        Some(())
+    }
+}
+
+impl Component for Router {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        if self.client.is_closed() || node.is_down() {
+            return Next::End;
+        }
+        let Some(partitions) = self.client.without_route() else {
+            self.waits_since = None;
+            return Next::RING;
+        };
+        let now = pace::lease_time();
+        if !partitions.is_empty() {
+            self.route(node, &partitions, now);
+        }
+        if now - self.expired_at > EXPIRE_EVERY {
+            self.expired_at = now;
+            self.client.expire(now);
+        }
+        Next::Sleep(TICK)
+    }
+}

@@ -1,0 +1,413 @@
+//! `EntitySystem`: the parts for entities that one process has, each started when it is first needed.
+
+use std::{
+    any::Any,
+    path::Path,
+    sync::{Arc, OnceLock, Weak},
+    time::Instant,
+};
+
+use actinic_actors::{
+    error::TaskError,
+    gcs::FOLDER_LABEL,
+    protocol::DrainStep,
+    runtime::{
+        actor::{dropping_here, AnyActor},
+        context,
+        drain::let_all_end,
+        engine::Engine,
+        services::refusal_of,
+        shutdown::wait_until,
+        slot::Stored,
+    },
+    state::rows::EntityRow,
+};
+use parking_lot::Mutex;
+
+#[cfg(feature = "web")]
+use super::probe::StorageProbe;
+use super::{
+    client::Client,
+    keeper::Keeper,
+    member::Member,
+    remote_call::{submit_in_order, Origin},
+    replica::{Replica, ReplicaSettings, Stage},
+};
+use crate::{
+    data::Data,
+    entity::{
+        class,
+        host::{activation::Activation, erasure, tenure::Tenure, Host, Partition},
+        record::{
+            address::Address,
+            wire::{Action, Delivery, Message, Outcome, Urgency},
+        },
+        warning::warn,
+    },
+    error::Result,
+    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
+    runtime::services::{Entities, Services},
+    storage::{StorageUrl, DEFAULT_FOLDER},
+};
+
+/// How this process reaches entities.
+pub(crate) enum Access {
+    Embedded(Arc<Host>),
+    /// On a cluster, or as a replica.
+    Routed(Arc<Client>),
+}
+
+#[derive(Default)]
+pub(crate) struct EntitySystem {
+    url: OnceLock<StorageUrl>,
+    #[cfg(feature = "web")]
+    probe: OnceLock<StorageProbe>,
+    access: OnceLock<Result<Access, TaskError>>,
+    /// On a cluster: keeps a host of this job on each node.
+    keeper: OnceLock<Result<Arc<Keeper>, TaskError>>,
+    /// The host of this worker or replica.
+    pub(crate) hosted: Mutex<Option<Arc<Host>>>,
+    /// Admits the direct calls for that host.
+    pub(crate) member: Mutex<Weak<Member>>,
+    /// Few workers ever have a second member. This one is found without a lock.
+    pub(crate) first_member: OnceLock<Arc<Member>>,
+}
+
+#[inline]
+pub(crate) fn access(node: &Arc<Engine>) -> Result<&Access, TaskError> {
+    let system = EntitySystem::of(node);
+    let start = || match &node.config.cluster {
+        None => Host::start(node, system.url(node), None).map(Access::Embedded),
+        Some(cluster) => {
+            if cluster.is_driver() {
+                system.keeper(node)?;
+            }
+            Client::start(node, None).map(Access::Routed)
+        }
+    };
+    system.access.get_or_init(start).as_ref().map_err(Clone::clone)
+}
+
+/// Whether calls find their host through a directory.
+pub(crate) fn is_routed(node: &Arc<Engine>) -> bool {
+    node.config.cluster.is_some() || EntitySystem::of(node).replica().is_some()
+}
+
+/// Starts the hosts of a cluster now, so that they belong to the driver even if only its workers call them.
+#[cfg(feature = "topics")]
+pub(crate) fn prepare() {
+    let _ = context::with_thread(|thread| thread.node.config.cluster.is_some().then(|| access(&thread.node).is_ok()));
+}
+
+/// The host in this process, if there is one.
+pub(crate) fn local_host(node: &Arc<Engine>) -> Option<Arc<Host>> {
+    let system = EntitySystem::of(node);
+    match system.access.get() {
+        Some(Ok(Access::Embedded(host))) => Some(host.clone()),
+        _ => system.hosted.lock().clone(),
+    }
+}
+
+/// The entity of which the hook `stopping` runs on this thread.
+pub(super) fn stopping_entity(node: &Arc<Engine>) -> Option<Address> {
+    let actor = dropping_here()?;
+    local_host(node)?.passivations.lock().entity_of(actor).cloned()
+}
+
+/// The entity of the innermost code on this thread, if that is a method, a constructor or a hook.
+pub(crate) fn running_entity(node: &Arc<Engine>) -> Option<Address> {
+    match context::current_task() {
+        Some(task) => Some(Activation::of_task(&*task)?.address.clone()),
+        None => stopping_entity(node),
+    }
+}
+
+/// The tenure of the running entity, if `message` must be stored there to keep its order.
+///
+/// The methods of a durable entity store their messages in its own ledger, so its constructor and hooks must do so, too.
+/// Any entity changes its own reminders there, before the answer of its call can cause a later change.
+fn sender_tenure(node: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Arc<Tenure>)> {
+    let sender = running_entity(node).filter(|sender| match message.action {
+        Action::Post(_) => sender.is_durable(),
+        Action::Remind { .. } | Action::CancelReminder { .. } => *sender == message.to || sender.is_durable(),
+        Action::Call { .. } | Action::Passivate | Action::Resolve { .. } => false,
+    })?;
+    let host = local_host(node).filter(|host| !host.is_closed())?;
+    let tenure = host.partitions[usize::from(sender.partition())].tenure()?;
+    Some((host, tenure))
+}
+
+/// Visits the activations of this process.
+pub(crate) fn each_entity(node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
+    let (Some(host), worker) = (local_host(node), node.process()) else { return };
+    for activation in host.partitions.iter().flat_map(Partition::activations) {
+        let (waiting, running) = activation.cell.load();
+        visit(EntityRow {
+            class: activation.class.name.to_owned(),
+            key: activation.address.key_text(),
+            is_durable: activation.class.is_durable(),
+            actor: activation.cell.id(),
+            job: node.config.job.origin(),
+            node: worker.node,
+            worker,
+            waiting: waiting as u64,
+            running: running as u64,
+        });
+    }
+}
+
+/// Sends a message without results. The object gets `value` when the message has taken effect.
+pub(crate) fn request<T: Data>(message: Message, name: &'static str, value: T) -> ObjectRef<T> {
+    request_with(message, name, |_| value)
+}
+
+/// As [`request`]. `value` gets the results, and must not run user code.
+pub(crate) fn request_with<T: Data>(
+    message: Message,
+    name: &'static str,
+    value: impl FnOnce(Vec<Opaque>) -> T + Send + 'static,
+) -> ObjectRef<T> {
+    let requested = context::with_thread(|thread| {
+        if crate::entity::class::offline::is_active() {
+            return Err(crate::entity::class::offline::refusal());
+        }
+        let (parent, id) = context::next_put(&thread.node);
+        if thread.is_refused_by_drain(parent) {
+            return Err(refusal_of(name));
+        }
+        let (object, to) = (ObjectCell::pending(id), message.to.clone());
+        let filled = object.clone();
+        let on_outcome =
+            move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(value).map(Stored::Live));
+        let access = access(&thread.node)?;
+        // A hook may wait for its request, so neither the limit of hooks nor a move must delay that.
+        let origin =
+            matches!(access, Access::Routed(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
+        let urgency = Urgency { is_essential: dropping_here().is_some(), origin, is_suspect: false };
+        let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
+        if let Some((host, tenure)) = sender_tenure(&thread.node, &message) {
+            host.wait_for_room();
+            return host.store_message(&thread.node, tenure, message, delivery).map(|()| ObjectRef::of(object));
+        }
+        match access {
+            Access::Embedded(host) => {
+                host.wait_for_room();
+                host.accept(message, delivery);
+            }
+            Access::Routed(client) if matches!(message.action, Action::Passivate | Action::Call { .. }) => {
+                submit_in_order(client, thread.caller(parent), message, delivery);
+            }
+            Access::Routed(client) => drop(client.submit(message, delivery, true)),
+        }
+        Ok(ObjectRef::of(object))
+    });
+    requested.and_then(|requested| requested).unwrap_or_else(ObjectRef::failed)
+}
+
+/// See [`Entity::erase`](crate::entity::Entity::erase).
+pub(crate) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
+    context::with_thread(|thread| {
+        if crate::entity::class::offline::is_active() {
+            return Err(crate::entity::class::offline::refusal());
+        }
+        let (parent, id) = context::next_put(&thread.node);
+        if thread.is_refused_by_drain(parent) {
+            return Err(refusal_of(erasure::NAME));
+        }
+        if running_entity(&thread.node).as_ref() == Some(entity) {
+            let why =
+                "an erasure waits for the calls of its entity, so let a handler or the step of a workflow request it";
+            return Err(entity.not_run(erasure::NAME, why));
+        }
+        let object = ObjectCell::pending(id);
+        if crate::is_replaying() {
+            object.fill(Ok(Stored::Live(())));
+        } else {
+            let filled = object.clone();
+            let node = thread.node.clone();
+            let to_hosts: erasure::SendRequest = Arc::new(move |message, delivery| send(&node, message, delivery));
+            erasure::begin(
+                &thread.node,
+                &to_hosts,
+                entity,
+                Box::new(move |erased| filled.fill(erased.map(Stored::Live))),
+            );
+        }
+        Ok(ObjectRef::of(object))
+    })?
+}
+
+/// Passes a message to the host of its entity, without regard to the calls of this thread.
+pub(crate) fn send(node: &Arc<Engine>, message: Message, delivery: Arc<Delivery>) {
+    match access(node) {
+        Ok(Access::Embedded(host)) => host.accept(message, delivery),
+        Ok(Access::Routed(client)) => drop(client.submit(message, delivery, true)),
+        Err(error) => delivery.end(Outcome::Failed(error)),
+    }
+}
+
+/// Warns if no node of the cluster keeps the control store on a disk.
+fn warn_if_in_memory(node: &Engine) {
+    let Ok(nodes) = node.gcs.nodes() else { return };
+    if !nodes.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL)) {
+        warn(true, || {
+            "the state of durable entities is only in memory, and is lost when the cluster stops; start the nodes \
+             with `--gcs-folder`, or set `ACTINIC_STORAGE` or `RuntimeBuilder::storage`"
+                .to_owned()
+        });
+    }
+}
+
+impl EntitySystem {
+    #[inline]
+    pub(crate) fn of(node: &Arc<Engine>) -> &Self {
+        let own: &dyn Any = &**Services::of(node).entities.get_or_init(|| Box::<Self>::default());
+        own.downcast_ref().expect("invariant: only this function sets that service")
+    }
+
+    /// Whether the storage answers, if the program uses one.
+    #[cfg(feature = "web")]
+    pub(crate) async fn is_storage_ready(&self, node: &Arc<Engine>) -> bool {
+        let Some(probe) = self.probe.get() else { return true };
+        let tested = probe.test(node.clone()).await;
+        tested.inspect_err(|error| warn(false, || format!("the service is not ready: {error}"))).is_ok()
+    }
+
+    pub(crate) fn url(&self, node: &Engine) -> StorageUrl {
+        self.url.get_or_init(|| StorageUrl::resolved(None, node.config.cluster.is_some())).clone()
+    }
+
+    pub(crate) fn replica(&self) -> Option<&Arc<Replica>> {
+        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
+        client.replica.as_ref()
+    }
+
+    pub(super) fn become_replica(&self, url: StorageUrl, client: Arc<Client>) {
+        self.url.get_or_init(|| url);
+        self.access.get_or_init(|| Ok(Access::Routed(client)));
+    }
+
+    /// Starts what must run before the first call, so that stored reminders fire and a bad setting shows at once.
+    pub(crate) fn start(
+        &self,
+        node: &Arc<Engine>,
+        url: Option<StorageUrl>,
+        has_hosts: bool,
+        replica: Option<&ReplicaSettings>,
+    ) -> Result<()> {
+        class::check()?;
+        let (is_set, has_classes) = (url.is_some(), class::of_program().next().is_some());
+        let url = self.url.get_or_init(|| StorageUrl::resolved(url, node.config.cluster.is_some()));
+        let has_durable = class::of_program().any(|class| class.is_durable());
+        #[cfg(feature = "web")]
+        if (is_set || has_durable) && (has_hosts || node.config.cluster.is_none()) {
+            self.probe.get_or_init(|| StorageProbe::new(url.clone()));
+        }
+        if let Some(settings) = replica {
+            Replica::join(node, url, settings)?;
+        } else if node.config.cluster.is_some() {
+            if !has_hosts {
+                self.keeper.get_or_init(|| Keeper::start(node, None)).clone()?;
+            } else if is_set || has_classes {
+                Keeper::check(node, url)?;
+                if has_durable && !is_set {
+                    warn_if_in_memory(node);
+                }
+                self.keeper(node)?;
+                Keeper::wait_for_takeover(node);
+            }
+        } else if is_set || has_durable || (has_classes && Path::new(DEFAULT_FOLDER).is_dir()) {
+            if let Access::Embedded(host) = access(node)? {
+                host.open()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the keeper of this process, if it has none.
+    pub(crate) fn keeper(&self, node: &Arc<Engine>) -> Result<(), TaskError> {
+        self.keeper.get_or_init(|| Keeper::start(node, Some(self.url(node)))).as_ref().map(drop).map_err(Clone::clone)
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if client.has_requests())
+    }
+}
+
+impl Entities for EntitySystem {
+    fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
+        if let Some(Ok(keeper)) = self.keeper.get() {
+            keeper.begin_drain(node, until);
+        }
+        self.replica().iter().for_each(|replica| replica.advance(Stage::Drains));
+    }
+
+    fn on_drain_step(&self, step: DrainStep) -> bool {
+        let host = self.hosted.lock().clone().filter(|host| !host.is_closed());
+        let is_busy =
+            |host: Arc<Host>| if step == DrainStep::Passivate { !host.passivate_idle() } else { host.drain_outboxes() };
+        host.is_some_and(is_busy) || self.has_requests()
+    }
+
+    fn has_calls(&self) -> bool {
+        // In this order, since a call leaves its queue after it has become a request.
+        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if !client.stalled.lock().is_empty())
+            || self.has_requests()
+    }
+
+    fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool {
+        if let Some(replica) = self.replica() {
+            return wait_until(until, || replica.passivate_idle()) && let_all_end(node, until);
+        }
+        match (self.access.get(), self.keeper.get()) {
+            (Some(Ok(Access::Embedded(host))), _) => host.drain(until) && let_all_end(node, until),
+            (_, Some(Ok(_))) => let_all_end(node, until),
+            _ => true,
+        }
+    }
+
+    fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+        if let Some(replica) = self.replica() {
+            return wait_until(until, || replica.try_leave());
+        }
+        match (self.access.get(), self.keeper.get()) {
+            (Some(Ok(Access::Embedded(host))), _) => host.drain(until),
+            (_, Some(Ok(keeper))) => keeper.drain(node, until),
+            _ => true,
+        }
+    }
+
+    fn on_drain_timeout(&self) {
+        let member = self.member.lock().upgrade();
+        member.inspect(|member| member.carry_idle_states());
+    }
+
+    fn shut_down(&self, services: &Services, until: Instant) {
+        #[cfg(feature = "web")]
+        self.probe.get().into_iter().for_each(StorageProbe::close);
+        if let Some(Ok(keeper)) = self.keeper.get() {
+            keeper.close();
+        }
+        const REASON: &str = "the runtime was shut down";
+        self.replica().iter().for_each(|replica| replica.close(REASON, until));
+        let host = self.hosted.lock().take();
+        host.iter().for_each(|host| host.close(REASON, until));
+        match self.access.get() {
+            Some(Ok(Access::Embedded(host))) => host.close(REASON, until),
+            Some(Ok(Access::Routed(client))) => client.close(),
+            _ => {}
+        }
+        if let Some(Ok(components)) = services.components.get() {
+            components.stop();
+        }
+    }
+
+    fn as_replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {
+        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
+        client.replica.is_some().then_some(&**client)
+    }
+
+    fn each(&self, node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
+        each_entity(node, visit);
+    }
+}

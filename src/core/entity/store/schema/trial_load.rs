@@ -1,0 +1,149 @@
+//! Before a new executable takes entities, it decodes what is stored. So the check covers each type, however it is nested or parsed.
+//!
+//! Invariant: rows that no build can read, and those of a later `version`, keep no service from its start.
+
+use std::{
+    any::Any,
+    io::Read,
+    sync::LazyLock,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{entities::core::ledger::reminders, environment::variable, panics};
+use serde::de::IgnoredAny;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::entity::{
+    class::{self, offline::EntityRows, EntityType},
+    record::{
+        rows::{self, PARTITIONS, REMINDER, STATE},
+        wire::{from_stored, Action, Input, Message},
+    },
+    store::Store,
+    warning::warn,
+};
+
+/// The variable with the time for the check. Zero skips it.
+const SECONDS_VARIABLE: &str = "ACTINIC_CHECK_SECONDS";
+const SECONDS_DEFAULT: u32 = 20;
+
+/// The check for the states of a built-in class that contain values of the program, with the name of that class.
+pub(crate) struct StateCheck(pub(crate) &'static str, pub(crate) fn(&dyn Any) -> Result<(), String>);
+
+inventory::collect!(StateCheck);
+
+/// The outer error is that of the storage.
+type Loads<'a> = Box<dyn Iterator<Item = crate::Result<Result<(), String>>> + 'a>;
+
+fn classes() -> impl Iterator<Item = &'static EntityType> {
+    class::of_program().filter(|class| class.is_durable())
+}
+
+/// Tells executables apart. Zero if this one cannot be read.
+pub(crate) fn file_hash() -> u64 {
+    /// It contains the linker's hash of the whole file, and the sizes of its segments.
+    const HEAD_BYTES: u64 = 64 << 10;
+    static OF_FILE: LazyLock<std::io::Result<u64>> = LazyLock::new(|| {
+        let file = std::fs::File::open("/proc/self/exe").or_else(|_| std::fs::File::open(std::env::current_exe()?))?;
+        let mut head = Vec::new();
+        (&file).take(HEAD_BYTES).read_to_end(&mut head)?;
+        Ok(xxh3_64_with_seed(&head, file.metadata()?.len()))
+    });
+    *OF_FILE.as_ref().unwrap_or(&0)
+}
+
+/// Tells builds apart. `None` if this one has no durable class.
+pub(super) fn executable() -> Option<u64> {
+    let seed = file_hash();
+    classes()
+        .map(|class| xxh3_64_with_seed([class.name, class.type_name()].concat().as_bytes(), seed))
+        .reduce(u64::wrapping_add)
+}
+
+fn is_damaged(value: &[u8]) -> bool {
+    from_stored::<IgnoredAny>(value).is_err()
+}
+
+/// The comparison of the schemas covers methods that are gone, and `upcast_event` earlier versions.
+fn load_call(class: &EntityType, version: u32, method: &str, arguments: &[u8]) -> Result<(), String> {
+    let Some(found) = class.method(method).filter(|_| version == class.version()) else { return Ok(()) };
+    match panics::catch(|| found.codec().load(arguments).map(drop)) {
+        Ok(Err(error)) if !is_damaged(arguments) => {
+            Err(format!("the arguments of `{method}`: {error}; raise `version`, and give `upcast_event`"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn load_entity(class: &EntityType, entity: &EntityRows) -> Result<(), String> {
+    let Some(((version, state), durability)) =
+        entity.snapshot.split_first_chunk().zip(class.settings().durability.as_ref())
+    else {
+        return Ok(());
+    };
+    let loaded = entity.run(|| {
+        if let Some(StateCheck(_, check)) =
+            inventory::iter::<StateCheck>.into_iter().find(|check| check.0 == class.name)
+        {
+            return check(&*entity.state(class)?);
+        }
+        class.params_of(entity.address.key()).map_err(|error| format!("its key: {error}"))?;
+        class.load_snapshot(durability, &entity.snapshot)?;
+        let mut events = entity.events.iter().filter_map(|event| rows::split_event(event));
+        events.try_for_each(|(version, method, arguments)| {
+            load_call(class, version, &String::from_utf8_lossy(method), arguments)
+        })
+    });
+    let error = loaded.err().filter(|_| u32::from_be_bytes(*version) <= class.version() && !is_damaged(state));
+    error.map_or(Ok(()), |why| Err(format!("{}: {why}", entity.address)))
+}
+
+fn load_reminder(row: &[u8]) -> Result<(), String> {
+    let message = reminders::split_row(row).and_then(|(_, message)| from_stored(message).ok());
+    let Some(Message { to, action: Action::Call { method, input: Input::Stored(arguments), version, .. } }) = message
+    else {
+        return Ok(());
+    };
+    let loaded = class::named(to.class_name()).map_or(Ok(()), |class| load_call(class, version, &method, &arguments));
+    loaded.map_err(|why| format!("a reminder of {to}: {why}"))
+}
+
+/// Runs user code.
+pub(super) fn check(store: &Store) -> Result<(), String> {
+    let seconds = variable(SECONDS_VARIABLE).map_or(Some(SECONDS_DEFAULT), |seconds| seconds.to_str()?.parse().ok());
+    let limit = Duration::from_secs(seconds.ok_or(format!("`{SECONDS_VARIABLE}` must be a whole number"))?.into());
+    // Each class costs one scan for each partition, also if it has no entities.
+    let occupied = store.partitions_with(&rows::starting_with(STATE)).map_err(|error| error.to_string())?;
+    let mut lists: Vec<Loads<'_>> = Vec::new();
+    for class in classes() {
+        lists.push(Box::new(
+            store.entity_rows(class.name, occupied.clone()).map(move |entity| Ok(load_entity(class, &entity?))),
+        ));
+    }
+    lists.push(Box::new(
+        store
+            .rows(0..PARTITIONS, rows::starting_with(REMINDER))
+            .map(|row| row.map(|(_, (_, row))| load_reminder(&row))),
+    ));
+    let began = Instant::now();
+    let mut count = 0;
+    // The lists take turns, so that a large class leaves time for the others.
+    while !lists.is_empty() && began.elapsed() < limit {
+        let at = count % lists.len();
+        match lists[at].next().transpose().map_err(|error| error.to_string())? {
+            Some(Ok(())) => count += 1,
+            Some(Err(why)) => {
+                return Err(format!(
+                    "this build cannot load {why}. `{SECONDS_VARIABLE}=0` starts it without this check"
+                ))
+            }
+            None => drop(lists.swap_remove(at)),
+        }
+    }
+    if !lists.is_empty() {
+        warn(false, || {
+            format!("this build was checked against only {count} stored states and reminders; `{SECONDS_VARIABLE}` gives it more time")
+        });
+    }
+    Ok(())
+}
