@@ -213,7 +213,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
 
     /// Cancels the timer with this name, and its call if that still waits in this process. Returns whether there was either.
     fn cancel_timer(&self, name: &str) -> bool {
-        let cancel = |actor| self.raw().engine().map(|node| node.actors.timers.cancel(actor, name));
+        let cancel = |actor| self.raw().engine().map(|engine| engine.actors.timers.cancel(actor, name));
         self.raw().id().and_then(cancel).unwrap_or(false)
     }
 }
@@ -288,7 +288,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let kind = task.head().kind();
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
         let cell =
-            task.local_actor().or_else(|| context::with_thread(|thread| thread.node.actors.get(actor)).ok()?)?;
+            task.local_actor().or_else(|| context::with_thread(|thread| thread.engine().actors.get(actor)).ok()?)?;
         let cell = Some(cell.into_cell()).filter(|cell| cell.class() == class)?;
         if let Some(entity) = (entities().of_cell)(&*cell) {
             return Some(Self::of_entity(entity));
@@ -296,7 +296,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         // A killed actor counts no further handles, but its code that still runs expects one.
         let Some(handle) = Self::to(&cell, true) else { return Some(Self::here(cell)) };
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
-        let core = CoreWorker::of(cell.node()).filter(|_| matches!(kind, TaskKind::Creation(_)));
+        let core = CoreWorker::of(cell.engine()).filter(|_| matches!(kind, TaskKind::Creation(_)));
         if let Some(Ok(counted)) = core.and_then(|core| core.host.share_hosted(actor)) {
             let _ = handle.rare().map(|rare| rare.counted.set(counted));
         }
@@ -322,17 +322,17 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let core = match (self.place()?, other.place()?) {
             (Place::Entity(entity), _) | (_, Place::Entity(entity)) => return Err(unlinkable(entity)),
             (Place::Here(cell), Place::Here(_))
-                if [ids.0, ids.1].iter().all(|id| cell.node().managing_worker(*id).is_none()) =>
+                if [ids.0, ids.1].iter().all(|id| cell.engine().managing_worker(*id).is_none()) =>
             {
-                Err(cell.node())
+                Err(cell.engine())
             }
-            (Place::Here(cell), _) => CoreWorker::of(cell.node()).ok_or(cell.node()),
+            (Place::Here(cell), _) => CoreWorker::of(cell.engine()).ok_or(cell.engine()),
             (Place::There(remote), _) => {
                 Ok(remote.engine().and_then(|engine| CoreWorker::of(&engine)).ok_or_else(disconnected)?)
             }
         };
         match core {
-            Err(node) => node.supervisor.link(ids.0, ids.1, is_linked),
+            Err(engine) => engine.supervisor.link(ids.0, ids.1, is_linked),
             Ok(core) if ids.0 != ids.1 => {
                 let ends = [self.linked(&core)?, other.linked(&core)?];
                 core.actors.link_actors(ends, is_linked).map_err(|NoAnswer| disconnected())?;
@@ -356,7 +356,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     #[must_use]
     pub fn is_dead(&self) -> bool {
         match self.place() {
-            Ok(Place::Here(cell)) => cell.node().has_ended(&**cell),
+            Ok(Place::Here(cell)) => cell.engine().has_ended(&**cell),
             Ok(Place::There(remote)) => remote.is_ended() || remote.is_stopping(),
             Ok(Place::Entity(_)) => false,
             Err(_) => true,
@@ -413,7 +413,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let stop = Arc::new(stop::StopOnDrop(self.clone().cast()));
         let _ = self
             .engine()
-            .map(|node| Services::of(&node).messages.get().map(|messages| messages.flush(self.id().ok(), stop)));
+            .map(|engine| Services::of(&engine).messages.get().map(|messages| messages.flush(self.id().ok(), stop)));
         exit
     }
 
@@ -433,10 +433,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// As [`ActorHandle::watch`], but ready only once the state is dropped.
     pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell>) -> ObjectRef<Exit> {
-        let object = ObjectCell::<Exit>::pending(context::next_put(cell.node()).1);
+        let object = ObjectCell::<Exit>::pending(context::next_put(cell.engine()).1);
         let (watcher, own) = (Watcher(object.clone()), cell.clone());
         let on_death = move |exit| own.after_drop(Box::new(move || watcher.fill(exit)));
-        cell.node().supervisor.watch(cell.id(), Box::new(on_death));
+        cell.engine().supervisor.watch(cell.id(), Box::new(on_death));
         ObjectRef::of(object)
     }
 
@@ -496,16 +496,16 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             if let Place::Entity(entity) = self.place()? {
                 return entity.watch();
             }
-            let (node, actor) = (self.engine()?, self.id()?);
-            let object = ObjectCell::<Exit>::pending(context::next_put(&node).1);
+            let (engine, actor) = (self.engine()?, self.id()?);
+            let object = ObjectCell::<Exit>::pending(context::next_put(&engine).1);
             // A callback cannot be removed, so all handles of this process share one.
-            match Services::of(&node).watches.lock().entry(actor) {
+            match Services::of(&engine).watches.lock().entry(actor) {
                 Entry::Occupied(shared) => return Ok(shared.get().clone()),
                 Entry::Vacant(place) => place.insert(ObjectRef::of(object.clone())),
             };
-            let (watcher, node) = (Watcher(object.clone()), Arc::downgrade(&node));
+            let (watcher, engine) = (Watcher(object.clone()), Arc::downgrade(&engine));
             self.after_death(move |exit| {
-                node.upgrade().map(|node| Services::of(&node).watches.lock().remove(&actor));
+                engine.upgrade().map(|engine| Services::of(&engine).watches.lock().remove(&actor));
                 watcher.fill(exit);
             });
             Ok(ObjectRef::of(object))
@@ -532,7 +532,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => {
                 let weak: Weak<dyn AnyActor> = Arc::<ActorCell>::downgrade(cell);
-                cell.node().supervisor.watch(cell.id(), after_orderly_end(cell.node(), weak, Box::new(on_death)));
+                cell.engine().supervisor.watch(cell.id(), after_orderly_end(cell.engine(), weak, Box::new(on_death)));
             }
             Ok(Place::There(remote)) => remote.on_death(Box::new(on_death)),
             // An entity never dies.
@@ -540,7 +540,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Err(error) => {
                 let exit = Exit::Failed(error.to_string());
                 // Without a runtime there is no worker thread.
-                let _ = context::with_thread(|thread| thread.node.call_program("on_death", move |_| on_death(exit)));
+                let _ =
+                    context::with_thread(|thread| thread.engine().call_program("on_death", move |_| on_death(exit)));
             }
         }
     }
@@ -575,7 +576,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         Ok(match self.place()? {
             Place::Here(cell) => {
                 let (waiting, running) = cell.load();
-                let messages = Services::of(cell.node()).messages.get();
+                let messages = Services::of(cell.engine()).messages.get();
                 (waiting + messages.map_or(0, |messages| messages.waiting(cell.id())), running)
             }
             Place::There(remote) => remote.load(),
@@ -650,7 +651,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             }
             true
         });
-        let _ = self.engine().map(|node| node.actors.timers.name(actor, name, timer, latest));
+        let _ = self.engine().map(|engine| engine.actors.timers.name(actor, name, timer, latest));
     }
 }
 
@@ -664,7 +665,7 @@ fn start_own_timer<A: Send + Sync + 'static>(
     let weak = Arc::downgrade(cell);
     let own_tick = move || {
         let Some(cell) = weak.upgrade() else { return false };
-        let is_skipped = cell.is_taken_down() && cell.node().has_ended(&*cell);
+        let is_skipped = cell.is_taken_down() && cell.engine().has_ended(&*cell);
         is_skipped || cell.run_own_tick(false, &|| ActorHandle::to(&cell, true).is_some_and(|own| tick(&own) && repeat))
     };
     cell.clone().start_timer(period, repeat, Box::new(own_tick))
@@ -689,10 +690,12 @@ impl Drop for Watcher {
 type OnExit = Box<dyn FnOnce(Exit) + Send>;
 
 /// Delays the report of an end in order until the state is dropped, as the host of a remote actor does.
-fn after_orderly_end(node: &Arc<Engine>, cell: Weak<dyn AnyActor>, on_death: OnExit) -> OnExit {
-    let node = Arc::downgrade(node);
-    Box::new(move |exit| match cell.upgrade().zip(node.upgrade()).filter(|_| exit == Exit::Normal) {
-        Some((cell, node)) => cell.after_drop(Box::new(move || node.call_program("on_death", move |_| on_death(exit)))),
+fn after_orderly_end(engine: &Arc<Engine>, cell: Weak<dyn AnyActor>, on_death: OnExit) -> OnExit {
+    let engine = Arc::downgrade(engine);
+    Box::new(move |exit| match cell.upgrade().zip(engine.upgrade()).filter(|_| exit == Exit::Normal) {
+        Some((cell, engine)) => {
+            cell.after_drop(Box::new(move || engine.call_program("on_death", move |_| on_death(exit))))
+        }
         None => on_death(exit),
     })
 }
@@ -740,7 +743,7 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
             Ok(Place::There(remote)) => remote.clone().into_ref(),
             Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.encoded()).serialize(serializer),
             Ok(Place::Here(cell)) => {
-                match CoreWorker::of(cell.node()).and_then(|core| core.host.share_hosted(cell.id())) {
+                match CoreWorker::of(cell.engine()).and_then(|core| core.host.share_hosted(cell.id())) {
                     Some(Ok(remote)) => remote.into_ref(),
                     Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),
                     None => Arc::new(self.clone()),

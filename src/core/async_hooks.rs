@@ -30,7 +30,7 @@ pub fn finish_hook<F: Future>(hook: F) -> F::Output {
 }
 
 fn poll_until_ready(poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) {
-    let io = context::with_thread(|thread| thread.node.io.clone());
+    let io = context::with_thread(|thread| thread.engine().io.clone());
     let _entered = io.as_ref().map(|io| io.enter());
     let (signal, woken) = mpsc::sync_channel(1);
     let waker = Waker::from(Arc::new(Signal(signal)));

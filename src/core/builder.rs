@@ -379,7 +379,7 @@ impl RuntimeBuilder {
         #[cfg(feature = "chaos")]
         if let Some(plan) = self.chaos.clone() {
             plan.check(address.is_some())?;
-            return self.start(address).inspect(|rt| crate::chaos::inject::start_in_driver(&rt.node, plan));
+            return self.start(address).inspect(|rt| crate::chaos::inject::start_in_driver(&rt.engine, plan));
         }
         self.start(address)
     }
@@ -397,7 +397,7 @@ impl RuntimeBuilder {
             Some(address) => self.connect(&address)?,
             None => self.embed()?,
         };
-        *Services::of(&runtime.node).dependencies.lock() = dependencies;
+        *Services::of(&runtime.engine).dependencies.lock() = dependencies;
         start_entities(&runtime)?;
         #[cfg(feature = "dashboard")]
         dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
@@ -414,11 +414,11 @@ impl RuntimeBuilder {
         let folder = self.observation.history_folder.clone();
         let runtime = Runtime::own(RunningEngine::start(self.config()?)?);
         if let Some(folder) = folder {
-            let archive = ArchiveWriter::create(&folder, runtime.node.id, runtime.node.id).map_err(|error| {
+            let archive = ArchiveWriter::create(&folder, runtime.engine.id, runtime.engine.id).map_err(|error| {
                 let (value, hint) = (folder.display().to_string(), format!("cannot write there: {error}"));
                 Error::Setting { name: "history_folder", value, hint }
             })?;
-            runtime.node.observer.write_to(archive);
+            runtime.engine.observer.write_to(archive);
         }
         Ok(runtime)
     }

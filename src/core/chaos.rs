@@ -165,7 +165,7 @@ impl Chaos {
     /// # Errors
     /// If the control store cannot be reached.
     pub fn injected(&self, rt: &Runtime) -> Result<Vec<Injection>> {
-        inject::injected(self, &rt.node)
+        inject::injected(self, &rt.engine)
     }
 
     /// The names of the rules that have matched no call so far, such as misspelt ones. An embedded runtime also warns of them when it
@@ -174,7 +174,7 @@ impl Chaos {
     /// # Errors
     /// If the control store cannot be reached.
     pub fn unmatched(&self, rt: &Runtime) -> Result<Vec<String>> {
-        inject::unmatched(self, &rt.node)
+        inject::unmatched(self, &rt.engine)
     }
 
     /// Whether the call with this number meets the fault of the rule with this index.

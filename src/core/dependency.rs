@@ -29,7 +29,7 @@ pub fn dependency_or_else<T: ?Sized + Send + Sync + 'static>(create: impl FnOnce
     let rt = Runtime::current()?;
     Ok(find(&rt).unwrap_or_else(|| {
         let own = create();
-        Services::of(&rt.node)
+        Services::of(&rt.engine)
             .dependencies
             .lock()
             .entry(TypeId::of::<Arc<T>>())
@@ -40,7 +40,7 @@ pub fn dependency_or_else<T: ?Sized + Send + Sync + 'static>(create: impl FnOnce
 
 fn find<T: ?Sized + 'static>(rt: &Runtime) -> Option<Arc<T>> {
     let key = TypeId::of::<Arc<T>>();
-    let found = Services::of(&rt.node).dependencies.lock().get(&key).cloned();
+    let found = Services::of(&rt.engine).dependencies.lock().get(&key).cloned();
     #[cfg(feature = "simulation")]
     let found = found.or_else(|| crate::simulation::provided(key));
     found?.downcast_ref().cloned()

@@ -312,7 +312,7 @@ pub fn gpu_ids() -> Vec<u32> {
 /// # Ok::<(), actinic::Error>(())
 /// ```
 pub fn block_in_place<R>(f: impl FnOnce() -> R) -> R {
-    match context::with_thread(|thread| thread.node.clone()) {
+    match context::with_thread(|thread| thread.engine().clone()) {
         Ok(engine) => blocking::blocked(&engine, f),
         Err(_) => f(),
     }

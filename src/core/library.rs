@@ -54,7 +54,7 @@ pub fn call_of<T: Data>(object: &ObjectRef<T>) -> Option<Call> {
 /// # Errors
 /// If the control store cannot be reached.
 pub fn node_records(runtime: &Runtime) -> Result<Vec<NodeInfo>> {
-    runtime.ask(|| runtime.node.gcs.nodes())
+    runtime.ask(|| runtime.engine.gcs.nodes())
 }
 
 /// As [`node_records`], for placement groups.
@@ -62,5 +62,5 @@ pub fn node_records(runtime: &Runtime) -> Result<Vec<NodeInfo>> {
 /// # Errors
 /// If the control store cannot be reached.
 pub fn group_records(runtime: &Runtime) -> Result<Vec<PlacementGroupInfo>> {
-    runtime.ask(|| runtime.node.gcs.groups())
+    runtime.ask(|| runtime.engine.gcs.groups())
 }

@@ -57,7 +57,7 @@ use crate::{
 /// keep it running.
 #[derive(Clone)]
 pub struct Runtime {
-    pub(crate) node: Arc<Engine>,
+    pub(crate) engine: Arc<Engine>,
     _owner: Option<Arc<Owner>>,
 }
 
@@ -81,8 +81,8 @@ struct Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        last_calls::on_return(self.running.node());
-        Services::before_end(self.running.node());
+        last_calls::on_return(self.running.engine());
+        Services::before_end(self.running.engine());
         self.running.shut_down();
     }
 }
@@ -90,8 +90,8 @@ impl Drop for Owner {
 /// The engines that run in this process, with their threads.
 static RUNNING: RwLock<Vec<std::sync::Weak<RunningEngine>>> = RwLock::new(Vec::new());
 
-pub(crate) fn running(node: &Engine) -> Option<Arc<RunningEngine>> {
-    RUNNING.read().iter().filter_map(std::sync::Weak::upgrade).find(|running| running.node().tag == node.tag)
+pub(crate) fn running(engine: &Engine) -> Option<Arc<RunningEngine>> {
+    RUNNING.read().iter().filter_map(std::sync::Weak::upgrade).find(|running| running.engine().tag == engine.tag)
 }
 
 /// The free resources of one node.
@@ -120,15 +120,15 @@ impl Runtime {
 
     pub(crate) fn own(running: Arc<RunningEngine>) -> Self {
         let mut all = RUNNING.write();
-        all.retain(|node| node.strong_count() > 0);
+        all.retain(|engine| engine.strong_count() > 0);
         all.push(Arc::downgrade(&running));
-        let node = running.node().clone();
+        let engine = running.engine().clone();
         let owner = Owner {
             running,
             #[cfg(feature = "dashboard")]
             server: ServerSlot::new(),
         };
-        Self { node, _owner: Some(Arc::new(owner)) }
+        Self { engine, _owner: Some(Arc::new(owner)) }
     }
 
     /// The runtime of this thread: the one of the current task, the one that the thread has started or [entered](Self::enter), or
@@ -138,7 +138,7 @@ impl Runtime {
     /// # Errors
     /// `NoRuntime` if no runtime is running.
     pub fn current() -> Result<Self, TaskError> {
-        context::with_thread(|thread| Self { node: thread.node.clone(), _owner: None })
+        context::with_thread(|thread| Self { engine: thread.engine().clone(), _owner: None })
     }
 
     /// Makes this the runtime of the current thread until the result is dropped. Tasks and actors that the thread creates belong to
@@ -162,7 +162,7 @@ impl Runtime {
     /// # Ok::<(), actinic::Error>(())
     /// ```
     pub fn enter(&self) -> EnterGuard<'_> {
-        EnterGuard { _entered: context::enter(&self.node), _runtime: PhantomData }
+        EnterGuard { _entered: context::enter(&self.engine), _runtime: PhantomData }
     }
 
     /// Waits for one or several values. The caller may run tasks that have not started.
@@ -240,7 +240,7 @@ impl Runtime {
         let count = count.min(refs.len());
         if refs.iter().filter(|object| object.has_come()).take(count).count() < count {
             let objects: Vec<Arc<dyn Object>> = refs.iter().map(ObjectRef::as_object).collect();
-            blocking::sleep_for(&self.node, WaitKind::Some, &objects, count, deadline)?;
+            blocking::sleep_for(&self.engine, WaitKind::Some, &objects, count, deadline)?;
             // With a short timeout the state of other processes' objects may still be unknown.
             borrowed::catch_up(&objects);
         }
@@ -272,7 +272,7 @@ impl Runtime {
         let open: Vec<_> = all.iter().flatten().cloned().collect();
         let count = count.min(all.len()).saturating_sub(all.len() - open.len());
         blocking::sleep_for(
-            &self.node,
+            &self.engine,
             WaitKind::Some,
             &open,
             count,
@@ -314,15 +314,15 @@ impl Runtime {
     #[track_caller]
     pub fn put<T: Data>(&self, value: T) -> Result<ObjectRef<T>, TaskError> {
         let place = std::panic::Location::caller();
-        if self.node.is_down() {
+        if self.engine.is_down() {
             return Err(crate::TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }.into());
         }
-        let _entered = context::enter_if_other(&self.node);
+        let _entered = context::enter_if_other(&self.engine);
         context::with_thread(|thread| {
-            let (_, id) = context::next_put(&thread.node);
-            let stored = seal(&thread.node, id, value)?;
+            let (_, id) = context::next_put(thread.engine());
+            let stored = seal(thread.engine(), id, value)?;
             if !matches!(stored, Stored::Live(_)) {
-                thread.node.observer.on_object_made(id, format!("put at {}:{}", place.file(), place.line()));
+                thread.engine().observer.on_object_made(id, format!("put at {}:{}", place.file(), place.line()));
             }
             Ok(ObjectRef::of(ObjectCell::filled(id, Ok(stored))))
         })?
@@ -378,48 +378,48 @@ impl Runtime {
     /// [`record_graph`](crate::RuntimeBuilder::record_graph) is set.
     #[must_use]
     pub fn graph(&self) -> TaskGraph {
-        graph_of(&self.node)
+        graph_of(&self.engine)
     }
 
     /// Explains in one sentence why `object` has no value yet.
     #[must_use]
     pub fn explain<T: Data>(&self, object: &ObjectRef<T>) -> String {
         let object = object.as_object();
-        borrowed::explain(&object).unwrap_or_else(|| explain(&self.node, &object))
+        borrowed::explain(&object).unwrap_or_else(|| explain(&self.engine, &object))
     }
 
     /// The namespace for names of this program's actors: that of [`RuntimeBuilder::namespace`](crate::RuntimeBuilder::namespace),
     /// or its default.
     #[must_use]
     pub fn namespace(&self) -> &str {
-        &self.node.config.namespace
+        &self.engine.config.namespace
     }
 
     /// Counters of the tasks, calls and objects of this process since the start.
     #[must_use]
     pub fn stats(&self) -> RuntimeStats {
-        let lineage_bytes = CoreWorker::of(&self.node).map_or(0, |core| core.lineage.bytes());
-        RuntimeStats { lineage_bytes, ..self.node.stats() }
+        let lineage_bytes = CoreWorker::of(&self.engine).map_or(0, |core| core.lineage.bytes());
+        RuntimeStats { lineage_bytes, ..self.engine.stats() }
     }
 
     /// Statistics of the embedded object store. `None` before its first use, and on a cluster, where each node has a store:
     /// `actinic status` shows them.
     #[must_use]
     pub fn store_stats(&self) -> Option<StoreStats> {
-        self.node.store_if_open().map(|store| store.stats())
+        self.engine.store_if_open().map(|store| store.stats())
     }
 
     /// The id of this process's node: that of the cluster, or of the embedded runtime.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.node.config.cluster.as_ref().map_or(self.node.id, |cluster| cluster.me().node)
+        self.engine.config.cluster.as_ref().map_or(self.engine.id, |cluster| cluster.me().node)
     }
 
     /// The total resources of all living nodes, or of the embedded runtime. Empty if the node of the cluster does not answer.
     #[must_use]
     pub fn cluster_resources(&self) -> ResourceSet {
-        match CoreWorker::of(&self.node) {
-            None => self.node.config.resources.clone(),
+        match CoreWorker::of(&self.engine) {
+            None => self.engine.config.resources.clone(),
             Some(cluster) => self.sum(&cluster, |node| Some(&node.spec.resources)),
         }
     }
@@ -428,8 +428,8 @@ impl Runtime {
     /// In an embedded runtime, the CPUs of ordinary tasks count as free.
     #[must_use]
     pub fn available_resources(&self) -> ResourceSet {
-        match CoreWorker::of(&self.node) {
-            None => self.node.scheduler.free().unwrap_or_default(),
+        match CoreWorker::of(&self.engine) {
+            None => self.engine.scheduler.free().unwrap_or_default(),
             Some(cluster) => self.sum(&cluster, |node| node.load.draining.is_none().then_some(&node.load.free)),
         }
     }
@@ -437,10 +437,10 @@ impl Runtime {
     /// As [`Runtime::available_resources`], for each node.
     #[must_use]
     pub fn available_resources_per_node(&self) -> BTreeMap<NodeId, FreeResources> {
-        let Some(cluster) = CoreWorker::of(&self.node) else {
-            let both = self.node.scheduler.free().zip(self.node.scheduler.room());
+        let Some(cluster) = CoreWorker::of(&self.engine) else {
+            let both = self.engine.scheduler.free().zip(self.engine.scheduler.room());
             return both
-                .map(|(sum, largest_demand)| (self.node.id, FreeResources { sum, largest_demand }))
+                .map(|(sum, largest_demand)| (self.engine.id, FreeResources { sum, largest_demand }))
                 .into_iter()
                 .collect();
         };
@@ -449,12 +449,12 @@ impl Runtime {
             load.gpus_max.into_iter().for_each(|largest| largest_demand.set(GPU, largest));
             load.draining.is_none().then_some((spec.id, FreeResources { sum: load.free, largest_demand }))
         };
-        let status = blocking::briefly_blocked(&self.node, || cluster.link.status());
+        let status = blocking::briefly_blocked(&self.engine, || cluster.link.status());
         status.unwrap_or_default().nodes.into_iter().filter_map(room).collect()
     }
 
     fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> Option<&ResourceSet>) -> ResourceSet {
-        let status = blocking::briefly_blocked(&self.node, || cluster.link.status());
+        let status = blocking::briefly_blocked(&self.engine, || cluster.link.status());
         let mut sum = ResourceSet::new();
         status.unwrap_or_default().nodes.iter().filter_map(of).for_each(|resources| sum.add(resources));
         sum
@@ -465,18 +465,18 @@ impl Runtime {
     /// On a cluster, a call that fails in another process is not among the dead letters of its caller.
     #[must_use]
     pub fn dead_letters(&self) -> (Vec<DeadLetter>, u64) {
-        self.node.supervisor.dead_letters()
+        self.engine.supervisor.dead_letters()
     }
 
     /// The number of restarts of actors. On a cluster: of the actors that end with this job, as far as the control store knows them.
     #[must_use]
     pub fn actor_restarts(&self) -> u64 {
-        if self.node.config.cluster.is_none() {
-            return self.node.supervisor.restarts();
+        if self.engine.config.cluster.is_none() {
+            return self.engine.supervisor.restarts();
         }
-        let lifetime = Lifetime::Job(self.node.config.job);
+        let lifetime = Lifetime::Job(self.engine.config.job);
         let actors = self
-            .ask(|| self.node.gcs.actors())
+            .ask(|| self.engine.gcs.actors())
             .unwrap_or_default()
             .into_iter()
             .filter(|actor| actor.spec.lifetime == lifetime);
@@ -486,13 +486,13 @@ impl Runtime {
     /// Whether [`Runtime::drain`] or a shutdown has begun.
     #[must_use]
     pub fn is_draining(&self) -> bool {
-        self.node.actors.port.is_draining() || self.node.actors.port.is_ending() || self.node.is_down()
+        self.engine.actors.port.is_draining() || self.engine.actors.port.is_ending() || self.engine.is_down()
     }
 
     /// Whether the runtime was shut down, or has lost its cluster for good.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.node.is_down() || CoreWorker::of(&self.node).is_some_and(|core| core.link.is_gone())
+        self.engine.is_down() || CoreWorker::of(&self.engine).is_some_and(|core| core.link.is_gone())
     }
 
     /// Ends the runtime now. Dropping the last clone does the same, but it first waits up to ten seconds for the calls to durable
@@ -507,9 +507,9 @@ impl Runtime {
     ///
     /// On a cluster, values over 100 KiB end with the job. Read them before the shutdown.
     pub fn shutdown(self) {
-        if let Some(running) = running(&self.node) {
-            last_calls::on_shutdown(&self.node);
-            Services::before_end(&self.node);
+        if let Some(running) = running(&self.engine) {
+            last_calls::on_shutdown(&self.engine);
+            Services::before_end(&self.engine);
             running.shut_down();
         }
     }
@@ -540,8 +540,8 @@ impl Runtime {
     ///
     /// It blocks the calling thread, and so the timers and sockets of that thread. In `async` code, use [`Runtime::drain_async`].
     pub fn drain(self, timeout: Duration) -> bool {
-        let is_drained = running(&self.node).is_none_or(|running| running.drain(timeout))
-            && !Services::of(&self.node).has_cut_off.load(Ordering::Relaxed);
+        let is_drained = running(&self.engine).is_none_or(|running| running.drain(timeout))
+            && !Services::of(&self.engine).has_cut_off.load(Ordering::Relaxed);
         if !is_drained && is_only_thread_of_executor() {
             report::warn(
                 "a drain has timed out while it blocked the timers and sockets of its thread; \

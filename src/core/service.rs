@@ -94,8 +94,8 @@ impl ReplicaId {
     /// The id of this runtime.
     #[must_use]
     pub fn of(rt: &Runtime) -> Self {
-        let node = rt.node.config.cluster.as_ref().map_or(rt.node.id, |cluster| cluster.me().node);
-        Self { node, job: rt.node.config.job.origin() }
+        let node = rt.engine.config.cluster.as_ref().map_or(rt.engine.id, |cluster| cluster.me().node);
+        Self { node, job: rt.engine.config.job.origin() }
     }
 
     /// Whether it is a part of the current runtime's service. A killed or frozen replica is removed after about two seconds; a frozen one
@@ -106,13 +106,13 @@ impl ReplicaId {
     pub fn is_running(self) -> Result<bool> {
         let rt = Runtime::current()?;
         let is_listed = |directory: Arc<Directory>| directory.members.iter().any(|member| member.node == self.node);
-        Ok(match EntitySystem::of(&rt.node).replica() {
+        Ok(match EntitySystem::of(&rt.engine).replica() {
             _ if self == Self::of(&rt) => true,
             Some(replica) => is_listed(replica.roster.latest()) || is_listed(replica.roster.read()?),
-            None if rt.node.config.cluster.is_none() => false,
+            None if rt.engine.config.cluster.is_none() => false,
             None => {
-                rt.node.gcs.nodes()?.iter().any(|node| node.spec.id == self.node && node.is_alive())
-                    && !directory::has_ended(&rt.node, self.job)?
+                rt.engine.gcs.nodes()?.iter().any(|node| node.spec.id == self.node && node.is_alive())
+                    && !directory::has_ended(&rt.engine, self.job)?
             }
         })
     }
@@ -145,16 +145,18 @@ impl Service {
     /// The service of a replica, or the hosts of a job's namespace on a cluster.
     #[must_use]
     pub fn of(rt: &Runtime) -> Self {
-        Self(match rt.node.config.cluster {
-            Some(_) => Source::Cluster(rt.node.clone()),
-            None => Source::Storage(EntitySystem::of(&rt.node).url(&rt.node), rt.node.config.kv_namespace.clone()),
+        Self(match rt.engine.config.cluster {
+            Some(_) => Source::Cluster(rt.engine.clone()),
+            None => {
+                Source::Storage(EntitySystem::of(&rt.engine).url(&rt.engine), rt.engine.config.kv_namespace.clone())
+            }
         })
     }
 
     fn read(&self) -> Result<Arc<Directory>> {
         match &self.0 {
             Source::Storage(url, namespace) => Ok(StoredRoster::open(url, namespace, Role::Reader)?.read()?),
-            Source::Cluster(node) => directory::read(node).map(Arc::new),
+            Source::Cluster(engine) => directory::read(engine).map(Arc::new),
         }
     }
 
@@ -162,7 +164,7 @@ impl Service {
         let change = |directory: &mut Directory| directory.selection.clone_from(&selection);
         let roster = match &self.0 {
             Source::Storage(url, namespace) => StoredRoster::open(url, namespace, Role::Driver)?,
-            Source::Cluster(node) => return directory::update(node, change).map(drop),
+            Source::Cluster(engine) => return directory::update(engine, change).map(drop),
         };
         wait_until(Some(Instant::now() + CHANGE_MAX), || roster.update(change).is_ok());
         if roster.read()?.selection != selection {

@@ -89,9 +89,9 @@ impl Runtime {
     /// The state of this runtime, or of its whole cluster.
     #[must_use]
     pub fn state(&self) -> State {
-        State(match Nodes::of(&self.node) {
+        State(match Nodes::of(&self.engine) {
             Some(nodes) => StateSource::Cluster(nodes),
-            None => StateSource::Embedded(Arc::downgrade(&self.node)),
+            None => StateSource::Embedded(Arc::downgrade(&self.engine)),
         })
     }
 }

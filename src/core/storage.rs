@@ -202,13 +202,13 @@ impl StorageUrl {
         Self(folder.map_or(url, |folder| format!("folder:{}", folder.display())))
     }
 
-    pub(crate) fn open(&self, node: &Arc<Engine>, role: Role) -> Result<Box<dyn Storage>, StorageError> {
-        self.open_namespace(Some(node), &node.config.kv_namespace, role)
+    pub(crate) fn open(&self, engine: &Arc<Engine>, role: Role) -> Result<Box<dyn Storage>, StorageError> {
+        self.open_namespace(Some(engine), &engine.config.kv_namespace, role)
     }
 
     pub(crate) fn open_namespace(
         &self,
-        node: Option<&Arc<Engine>>,
+        engine: Option<&Arc<Engine>>,
         namespace: &str,
         role: Role,
     ) -> Result<Box<dyn Storage>, StorageError> {
@@ -226,13 +226,13 @@ impl StorageUrl {
             ))
         };
         #[allow(unused_variables)]
-        let cluster = (node.and_then(|node| node.config.cluster.as_ref()).map(|cluster| cluster.cluster_id()))
+        let cluster = (engine.and_then(|engine| engine.config.cluster.as_ref()).map(|cluster| cluster.cluster_id()))
             .or((role != Role::Embedded).then_some(REPLICAS));
         match scheme {
             "control-store" => {
-                let node =
-                    node.ok_or_else(|| StorageError::new(self, "only a runtime can open it; use `Store::of`"))?;
-                Ok(Box::new(control_store::ControlStore::new(node)))
+                let engine =
+                    engine.ok_or_else(|| StorageError::new(self, "only a runtime can open it; use `Store::of`"))?;
+                Ok(Box::new(control_store::ControlStore::new(engine)))
             }
             #[cfg(feature = "sqlite")]
             "folder" => Ok(Box::new(folder::Folder::open(location, cluster)?)),

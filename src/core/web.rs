@@ -166,7 +166,7 @@ impl<T: Data> Future for JsonFuture<T> {
 /// # Errors
 /// If the runtime is not ready.
 pub async fn ready(rt: Runtime) -> Result<&'static str> {
-    match rt.is_draining() || rt.has_ended() || !EntitySystem::of(&rt.node).is_storage_ready(&rt.node).await {
+    match rt.is_draining() || rt.has_ended() || !EntitySystem::of(&rt.engine).is_storage_ready(&rt.engine).await {
         true => Err(actinic_actors::runtime::services::refused_by_drain().into()),
         false => Ok("ready\n"),
     }
@@ -224,7 +224,7 @@ pub async fn serve(
 
 /// Completes when the runtime has lost its node. It never connects again.
 async fn node_lost(rt: &Runtime) -> std::io::Error {
-    let Some(core) = CoreWorker::of(&rt.node) else { return future::pending().await };
+    let Some(core) = CoreWorker::of(&rt.engine) else { return future::pending().await };
     let message = format!("the node of this service has ended ({}); start both again", core.link.node_lost().await);
     std::io::Error::new(std::io::ErrorKind::NotConnected, message)
 }

@@ -113,7 +113,7 @@ impl Envelope {
 
     fn unlinked_caller(&self) -> Option<Arc<dyn AnyActor>> {
         let (Route::Mailbox { actor, .. }, ParentLink::OnWait) = (&self.route, self.link) else { return None };
-        actor.node().actors.get(ActorId(self.caller.0))
+        actor.engine().actors.get(ActorId(self.caller.0))
     }
 
     fn can_leave(&self) -> bool {
@@ -202,7 +202,7 @@ impl dyn AnyCall {
             false => match self.params(envelope) {
                 Some(Ok(params)) => params,
                 failed => {
-                    failed.into_iter().for_each(|error| self.end(actor.node(), error.map(drop)));
+                    failed.into_iter().for_each(|error| self.end(actor.engine(), error.map(drop)));
                     return Ran::Done;
                 }
             },
@@ -215,7 +215,7 @@ impl dyn AnyCall {
             || self.cell().observed(|| envelope.method.run(state, params)),
         ) {
             Ok(Body::Now(Ok(value))) if value.is::<()>() && actor.end_if_unread(this, head) => Ran::Done,
-            Ok(body) => self.end_with(actor.node(), this, body),
+            Ok(body) => self.end_with(actor.engine(), this, body),
             Err(panic) => Ran::Crashed(panic.into()),
         }
     }
@@ -236,23 +236,23 @@ impl dyn AnyCall {
         };
         let Err(error) = actor.prepare_save(self.head(), self.envelope().method.info.exclusive, Some(state.shared()))
         else {
-            return self.end_with(actor.node(), this, body);
+            return self.end_with(actor.engine(), this, body);
         };
         panics::contain_drop(body);
-        self.end(actor.node(), Err(error));
+        self.end(actor.engine(), Err(error));
         Ran::Done
     }
 
     /// Ends the call of a synchronous method, unless it has a `Reply`. After a crash, the results are still empty.
     #[inline(never)]
-    fn end_with(&self, node: &Arc<Engine>, this: &Arc<dyn Call>, body: Body<AnyValue>) -> Ran {
+    fn end_with(&self, engine: &Arc<Engine>, this: &Arc<dyn Call>, body: Body<AnyValue>) -> Ran {
         match body {
-            Body::Now(given) => match panics::catch(|| self.cell().fill(node, given)) {
-                Ok(filled) => self.end(node, filled),
+            Body::Now(given) => match panics::catch(|| self.cell().fill(engine, given)) {
+                Ok(filled) => self.end(engine, filled),
                 Err(panic) => return Ran::Crashed(panic.into()),
             },
-            Body::Deferred(deferred) => self.shared(this).defer(node, deferred),
-            Body::Later(_) => self.end(node, Err(errors::dropped_reply(self.head()))),
+            Body::Deferred(deferred) => self.shared(this).defer(engine, deferred),
+            Body::Later(_) => self.end(engine, Err(errors::dropped_reply(self.head()))),
         }
         Ran::Done
     }
@@ -263,7 +263,7 @@ impl dyn AnyCall {
         let Route::Mailbox { actor, .. } = &envelope.route else {
             return envelope.route.attempt().start(self.clone(), state);
         };
-        let node = actor.node().clone();
+        let engine = actor.engine().clone();
         let params = match self.head().is_withdrawn() {
             true => Some(Err(self.head().cancelled_error())),
             false => self.params(envelope),
@@ -278,10 +278,10 @@ impl dyn AnyCall {
                     let saved = saving.map_or(Ok(()), |actor| {
                         actor.prepare_save(self.head(), self.envelope().method.info.exclusive, None)
                     });
-                    self.end(&node, saved.and_then(|()| self.cell().fill(&node, given)));
+                    self.end(&engine, saved.and_then(|()| self.cell().fill(&engine, given)));
                 }
-                Some(Ok(future)) => self.end(&node, self.cell().fill_later(&node, future).await),
-                Some(Err(error)) => self.end(&node, Err(error)),
+                Some(Ok(future)) => self.end(&engine, self.cell().fill_later(&engine, future).await),
+                Some(Err(error)) => self.end(&engine, Err(error)),
                 None => let_go_of_future(self.head()),
             }
         })
@@ -289,26 +289,26 @@ impl dyn AnyCall {
 
     /// Only a crash or a loss makes a call run again. Its actor or its sender decides that.
     #[inline]
-    pub(crate) fn end(&self, node: &Engine, result: Result<(), TaskError>) {
+    pub(crate) fn end(&self, engine: &Engine, result: Result<(), TaskError>) {
         match result {
-            Ok(()) => self.cell().succeed(node),
-            Err(error) => self.cell().end_without_retry(node, shutdown::after_run(self.head(), node, error)),
+            Ok(()) => self.cell().succeed(engine),
+            Err(error) => self.cell().end_without_retry(engine, shutdown::after_run(self.head(), engine, error)),
         }
     }
 
     /// Stores the result of a method that has returned earlier, and ends the call.
-    pub(crate) fn finish(&self, node: &Arc<Engine>, given: Given<AnyValue>) {
-        let filled = panics::catch(|| self.cell().fill(node, given));
-        self.end(node, filled.unwrap_or_else(|panic| Err(self.cell().panicked(panic))));
+    pub(crate) fn finish(&self, engine: &Arc<Engine>, given: Given<AnyValue>) {
+        let filled = panics::catch(|| self.cell().fill(engine, given));
+        self.end(engine, filled.unwrap_or_else(|panic| Err(self.cell().panicked(panic))));
     }
 
     /// The method has returned, and its reply ends the call. From now on a cancel ends it at once.
     #[cold]
-    pub(crate) fn defer(self: Arc<Self>, node: &Arc<Engine>, deferred: Deferred<AnyValue>) {
+    pub(crate) fn defer(self: Arc<Self>, engine: &Arc<Engine>, deferred: Deferred<AnyValue>) {
         self.envelope().on_deferred(true);
-        let _ = context::with_thread(|thread| thread.node.actors.port.on_deferred(Arc::<Self>::downgrade(&self)));
+        let _ = context::with_thread(|thread| thread.engine().actors.port.on_deferred(Arc::<Self>::downgrade(&self)));
         let _ = self.head().suspend();
-        deferred.bind(Arc::new(Unanswered(self.clone(), node.clone())));
+        deferred.bind(Arc::new(Unanswered(self.clone(), engine.clone())));
         // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the state.
         fence(Ordering::SeqCst);
         self.end_if_deferred_and_cancelled();
@@ -345,7 +345,7 @@ impl dyn AnyCall {
             }
             Route::Mailbox { .. } | Route::Attempt(_) | Route::Parked(_) => None,
         };
-        if let Some((actor, core)) = receiver.zip(context::engine_of(head).and_then(|node| CoreWorker::of(&node))) {
+        if let Some((actor, core)) = receiver.zip(context::engine_of(head).and_then(|engine| CoreWorker::of(&engine))) {
             core.actors.withdraw_call(head, actor);
         }
     }
@@ -385,7 +385,7 @@ impl dyn AnyCall {
             _ => envelope.actor().iter().for_each(|actor| actor.on_cancelled_call(self)),
         }
         let has_engine =
-            || envelope.actor().map_or_else(|| context::running_state().is_ok(), |actor| !actor.node().is_down());
+            || envelope.actor().map_or_else(|| context::running_state().is_ok(), |actor| !actor.engine().is_down());
         if self.head().dependencies().is_some() && has_engine() {
             self.on_arguments_ready();
         }
@@ -412,7 +412,7 @@ impl dyn AnyCall {
     }
 
     /// Another process has sent these outcomes.
-    fn on_answer(self: Arc<Self>, node: &Arc<Engine>, mut outcomes: Vec<Result<WireForm, TaskError>>) {
+    fn on_answer(self: Arc<Self>, engine: &Arc<Engine>, mut outcomes: Vec<Result<WireForm, TaskError>>) {
         let refusal = match &self.envelope().route {
             Route::Process { actor, .. } if self.head().is_essential() => {
                 actor.upgrade().and_then(|actor| actor.take_refusal(self.head()))
@@ -427,8 +427,8 @@ impl dyn AnyCall {
                 .for_each(|error| *error = reason.clone());
         }
         match &self.envelope().route {
-            Route::Host(to) => to.on_answer(&self, node, outcomes),
-            _ => self.end(node, self.cell().fill_received(outcomes)),
+            Route::Host(to) => to.on_answer(&self, engine, outcomes),
+            _ => self.end(engine, self.cell().fill_received(outcomes)),
         }
     }
 
@@ -445,14 +445,14 @@ struct Unanswered(Arc<dyn AnyCall>, Arc<Engine>);
 
 impl DeferredCall for Unanswered {
     fn answer(self: Arc<Self>, given: Option<Given<AnyValue>>) {
-        let Self(call, node) = &*self;
+        let Self(call, engine) = &*self;
         // First, so that a caller with the answer can drop the last handle and reuse the actor's name.
         call.envelope().on_deferred(false);
         match (given, &call.envelope().route) {
             _ if call.head().state() == TaskState::Done => {}
-            (Some(given), Route::Attempt(hosted)) => hosted.on_reply(call.clone(), node, given),
-            (Some(given), _) => call.finish(node, given),
-            (None, _) => call.cell().end_without_retry(node, errors::dropped_reply(call.head())),
+            (Some(given), Route::Attempt(hosted)) => hosted.on_reply(call.clone(), engine, given),
+            (Some(given), _) => call.finish(engine, given),
+            (None, _) => call.cell().end_without_retry(engine, errors::dropped_reply(call.head())),
         }
     }
 

@@ -80,7 +80,7 @@ impl ClassEntry {
 
     /// Runs the constructor.
     pub(crate) fn build(&self, params: AnyValue) -> Result<Box<dyn Any>, TaskError> {
-        let node = || context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
+        let node = || context::with_thread(|thread| thread.engine().name.clone()).unwrap_or_default();
         (self.build)(params).map_err(|error| TaskError::failed(self.name, &node(), error))
     }
 }

@@ -113,16 +113,16 @@ pub(super) struct AnyCreation {
 fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: AnyCreation) -> Result<AnyHandle> {
     check(class, &creation)?;
     context::with_thread(|thread| {
-        let node = &thread.node;
+        let engine = thread.engine();
         if let Some(id) =
-            creation.options.supervisor.filter(|id| !SupervisorId(*id).is_in_range(node.supervisor_range()))
+            creation.options.supervisor.filter(|id| !SupervisorId(*id).is_in_range(engine.supervisor_range()))
         {
             let hint = "it belongs to another runtime; call `enter` on that runtime first".to_owned();
             return Err(Error::Setting { name: "supervisor", value: id.to_string(), hint });
         }
         let is_local = creation.is_in_process || class.is_in_process;
         let ActorOptions { strategy, labels, name, lifetime, .. } = &mut creation.options;
-        if let Some(hint) = RunSettings::of(labels).refusal(node.config.cluster.is_some() && !is_local) {
+        if let Some(hint) = RunSettings::of(labels).refusal(engine.config.cluster.is_some() && !is_local) {
             return Err(Error::Setting { name: "env_var", value: class.name.to_owned(), hint });
         }
         if let Some(own) =
@@ -132,24 +132,24 @@ fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: A
         }
         // An actor of this process is found without the control store.
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
-            let namespace = creation.options.namespace.as_ref().unwrap_or(&node.config.namespace);
-            if let Some(cell) = node.actors.find(namespace, name) {
-                if let Some(found) = typed(class, node, cell, name)? {
+            let namespace = creation.options.namespace.as_ref().unwrap_or(&engine.config.namespace);
+            if let Some(cell) = engine.actors.find(namespace, name) {
+                if let Some(found) = typed(class, engine, cell, name)? {
                     return Ok(found);
                 }
             }
         }
         let is_supervised = creation.options.supervisor.is_some();
-        let ends_with_job = creation.options.lifetime == Lifetime::Job || node.config.cluster.is_none();
+        let ends_with_job = creation.options.lifetime == Lifetime::Job || engine.config.cluster.is_none();
         let stops_in_order = ends_with_job && (is_supervised || class.hooks.stopping.is_some());
-        let (parent, task) = context::next_child(node);
-        let handle = match CoreWorker::of(node).filter(|_| !is_local) {
+        let (parent, task) = context::next_child(engine);
+        let handle = match CoreWorker::of(engine).filter(|_| !is_local) {
             Some(core) => remote::create(class, &core, thread, (parent, task), args, &creation)?,
             None => create_here(class, thread, (parent, task), args, creation)?,
         };
         let id = ActorId::of_creation(task);
-        if (stops_in_order || parent != node.driver.id()) && handle.id() == Ok(id) {
-            on_created(node, id, &handle, stops_in_order, is_supervised);
+        if (stops_in_order || parent != engine.driver.id()) && handle.id() == Ok(id) {
+            on_created(engine, id, &handle, stops_in_order, is_supervised);
         }
         Ok(handle)
     })?
@@ -194,17 +194,17 @@ fn warn_of_idle_options(class: &str, options: &ActorOptions) {
 }
 
 /// Connects a new actor to the hook of its parent, and to the drain.
-fn on_created(node: &Arc<Engine>, id: ActorId, handle: &AnyHandle, stops_in_order: bool, is_supervised: bool) {
+fn on_created(engine: &Arc<Engine>, id: ActorId, handle: &AnyHandle, stops_in_order: bool, is_supervised: bool) {
     let kind = context::current_task().map(|task| task.head().kind());
     if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind {
-        if let Some(on_child_death) = node.actors.get(parent).and_then(AnyActor::child_watcher) {
+        if let Some(on_child_death) = engine.actors.get(parent).and_then(AnyActor::child_watcher) {
             handle.on_death(move |exit| on_child_death(id, exit));
         }
     }
     if stops_in_order {
         let weak = handle.downgrade();
         handle.after_death(Services::stop_in_order(
-            node,
+            engine,
             id,
             is_supervised,
             StopBy::Itself(Arc::new(move || Some(weak.upgrade()?.stop_for_drain()))),
@@ -229,15 +229,15 @@ fn create_here(
     args: Box<dyn AnyArgs>,
     AnyCreation { mut options, checkpoints, .. }: AnyCreation,
 ) -> Result<AnyHandle> {
-    let node = &thread.node;
-    let namespace = options.namespace.clone().unwrap_or_else(|| node.config.namespace.clone());
+    let engine = thread.engine();
+    let namespace = options.namespace.clone().unwrap_or_else(|| engine.config.namespace.clone());
     let name = options.name.clone();
-    let is_on_cluster = node.config.cluster.is_some();
+    let is_on_cluster = engine.config.cluster.is_some();
     if is_on_cluster && (demand_options(&options).is_some() || !RunSettings::conditions(&options.labels).is_empty()) {
         let why = "it lives in the process that creates it, so on a cluster it can have no resources and no placement";
         return Err(Error::Unsupported(format!("{} is an in-process actor: {why}", class.name)));
     }
-    if let Some(error) = node.scheduler.actor_refusal(class.name, &options) {
+    if let Some(error) = engine.scheduler.actor_refusal(class.name, &options) {
         return Err(error.into());
     }
     let id = ActorId::of_creation(task);
@@ -247,11 +247,11 @@ fn create_here(
     group::enter(&head, GroupContext::of_actor(&options));
     options.namespace = Some(namespace.clone());
     // On a cluster, the name of an in-process actor is known only in its process.
-    let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(node).local_names.lock());
+    let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(engine).local_names.lock());
     let found = match &name {
-        Some(name) if is_on_cluster => holder_of(class, node, &namespace, name, options.get_if_exists)?,
+        Some(name) if is_on_cluster => holder_of(class, engine, &namespace, name, options.get_if_exists)?,
         None if is_on_cluster => None,
-        _ => register(class, node, id, task, &options, checkpoints.as_ref().map(|fns| fns.every()))?,
+        _ => register(class, engine, id, task, &options, checkpoints.as_ref().map(|fns| fns.every()))?,
     };
     if let Some(found) = found {
         return Ok(found);
@@ -269,13 +269,13 @@ fn create_here(
         has_async_readers,
         extras,
     };
-    let cell = ActorCell::new(node, parts);
+    let cell = ActorCell::new(engine, parts);
     let handle = ActorHandle::here(cell.clone());
     if let Some(name) = &name {
-        node.actors.name(&namespace, name, id);
+        engine.actors.name(&namespace, name, id);
     }
     thread.counters.add(Count::ActorsCreated, 1);
-    let Some(running) = running(node) else {
+    let Some(running) = running(engine) else {
         return Err(TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }).into());
     };
     running.start_actor(cell, thread);
@@ -286,14 +286,14 @@ fn create_here(
 /// The in-process actor with this name, if it may be shared. `None` if the name is free.
 fn holder_of(
     class: &'static ClassEntry,
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     namespace: &str,
     name: &str,
     shares: bool,
 ) -> Result<Option<AnyHandle>> {
-    let Some(cell) = node.actors.find(namespace, name) else { return Ok(None) };
-    match shares.then(|| typed(class, node, cell.clone(), name)).transpose()?.flatten() {
-        None if !node.wait_for_end(&*cell) => {
+    let Some(cell) = engine.actors.find(namespace, name) else { return Ok(None) };
+    match shares.then(|| typed(class, engine, cell.clone(), name)).transpose()?.flatten() {
+        None if !engine.wait_for_end(&*cell) => {
             Err(Error::NameTaken { name: name.to_owned(), namespace: namespace.to_owned() })
         }
         found => Ok(found),
@@ -346,7 +346,7 @@ const DEATH_PATIENCE: Duration = Duration::from_secs(10);
 /// The specification for the control store.
 pub(super) fn spec_of(
     class: &'static ClassEntry,
-    node: &Engine,
+    engine: &Engine,
     id: ActorId,
     creation_task: TaskId,
     options: &ActorOptions,
@@ -360,7 +360,7 @@ pub(super) fn spec_of(
         name: options.name.as_deref().map(Into::into),
         namespace: options.namespace.as_deref().unwrap_or_default().into(),
         lifetime: match options.lifetime {
-            Lifetime::Job => spec::Lifetime::Job(node.config.job),
+            Lifetime::Job => spec::Lifetime::Job(engine.config.job),
             Lifetime::Detached => spec::Lifetime::Detached,
         },
         max_restarts: match (options.restarts.max, options.restarts.window) {
@@ -388,39 +388,39 @@ pub(super) fn spec_of(
 /// it.
 fn register(
     class: &'static ClassEntry,
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     id: ActorId,
     creation_task: TaskId,
     options: &ActorOptions,
     checkpoint_every: Option<u64>,
 ) -> Result<Option<AnyHandle>> {
-    let spec = spec_of(class, node, id, creation_task, options, checkpoint_every);
+    let spec = spec_of(class, engine, id, creation_task, options, checkpoint_every);
     if spec.name.is_none() {
-        node.gcs.actor_created(spec, node.urgency_of(options, false));
+        engine.gcs.actor_created(spec, engine.urgency_of(options, false));
         return Ok(None);
     }
     let namespace = options.namespace.clone().unwrap_or_default();
     let mut until = Instant::now() + DEATH_PATIENCE;
     loop {
-        let (name, holder) = match node.gcs.register_actor(spec.clone(), IfExists::Fail) {
+        let (name, holder) = match engine.gcs.register_actor(spec.clone(), IfExists::Fail) {
             Ok(_) => return Ok(None),
             Err(GcsError::Refused(TableError::NameTaken { name, holder, .. })) => (name, holder),
             Err(error) => return Err(Error::Gcs(error)),
         };
-        let is_taken = match node.actors.get(holder) {
+        let is_taken = match engine.actors.get(holder) {
             Some(cell) => {
                 if let Some(found) =
-                    options.get_if_exists.then(|| typed(class, node, cell.clone(), &name)).transpose()?.flatten()
+                    options.get_if_exists.then(|| typed(class, engine, cell.clone(), &name)).transpose()?.flatten()
                 {
                     return Ok(Some(found));
                 }
-                let has_ended = node.wait_for_end(&*cell);
+                let has_ended = engine.wait_for_end(&*cell);
                 until = Instant::now() + DEATH_PATIENCE;
                 !has_ended
             }
             // It has just ended, or another thread is creating it.
             None => {
-                let _ = node.actors.wait_until(holder, true, Duration::from_millis(1));
+                let _ = engine.actors.wait_until(holder, true, Duration::from_millis(1));
                 Instant::now() >= until
             }
         };
@@ -433,11 +433,11 @@ fn register(
 /// A handle to an actor of this process that was found by name. `None` if it is ending.
 pub(super) fn typed(
     class: &'static ClassEntry,
-    node: &Engine,
+    engine: &Engine,
     cell: Arc<dyn AnyActor>,
     name: &str,
 ) -> Result<Option<AnyHandle>> {
-    if node.has_ended(&*cell) {
+    if engine.has_ended(&*cell) {
         return Ok(None);
     }
     let cell = cell.into_cell();

@@ -15,7 +15,7 @@ impl Runtime {
     /// # Errors
     /// If there is none, or it has another class.
     pub fn get_actor<H: Handle>(&self, name: &str) -> Result<H> {
-        self.get_actor_in(&self.node.config.namespace.clone(), name)
+        self.get_actor_in(&self.engine.config.namespace.clone(), name)
     }
 
     /// Finds the actor with this name in `namespace`.
@@ -28,15 +28,15 @@ impl Runtime {
 
     fn find_actor(&self, class: &'static ClassEntry, namespace: &str, name: &str) -> Result<AnyHandle> {
         let no_such_actor = || Error::NoSuchActor { name: name.to_owned(), namespace: namespace.to_owned() };
-        let here = match self.node.actors.find(namespace, name) {
-            Some(cell) => typed(class, &self.node, cell, name)?,
+        let here = match self.engine.actors.find(namespace, name) {
+            Some(cell) => typed(class, &self.engine, cell, name)?,
             None => None,
         };
-        let handle = match (here, CoreWorker::of(&self.node)) {
+        let handle = match (here, CoreWorker::of(&self.engine)) {
             (Some(handle), _) => handle,
             (None, Some(core)) => {
-                let search = || remote::find(class, &core, &self.node.gcs, namespace, name);
-                blocking::briefly_blocked(&self.node, search)?.ok_or_else(no_such_actor)?
+                let search = || remote::find(class, &core, &self.engine.gcs, namespace, name);
+                blocking::briefly_blocked(&self.engine, search)?.ok_or_else(no_such_actor)?
             }
             (None, None) => return Err(no_such_actor()),
         };
@@ -46,7 +46,7 @@ impl Runtime {
     /// The names of living actors in `namespace`. If the control store of a cluster cannot be reached, it has only in-process ones.
     #[must_use]
     pub fn actor_names(&self, namespace: &str) -> Vec<String> {
-        let Some(core) = CoreWorker::of(&self.node) else { return self.node.actors.names(namespace) };
+        let Some(core) = CoreWorker::of(&self.engine) else { return self.engine.actors.names(namespace) };
         let named = |info: spec::ActorInfo| {
             // The managing node may not have recorded the death yet.
             let lives = info.state != spec::ActorState::Dead && !core.actors.has_ended(info.spec.id);
@@ -54,11 +54,14 @@ impl Runtime {
             info.spec.name.filter(|_| is_here).map(|name| name.to_string())
         };
         let is_in_process = |name: &String| {
-            self.node.actors.find(namespace, name).is_some_and(|actor| self.node.managing_worker(actor.id()).is_none())
+            self.engine
+                .actors
+                .find(namespace, name)
+                .is_some_and(|actor| self.engine.managing_worker(actor.id()).is_none())
         };
-        let in_process = self.node.actors.names(namespace).into_iter().filter(is_in_process);
+        let in_process = self.engine.actors.names(namespace).into_iter().filter(is_in_process);
         let all: SortedSet<_> = self
-            .ask(|| self.node.gcs.actors())
+            .ask(|| self.engine.gcs.actors())
             .unwrap_or_default()
             .into_iter()
             .filter_map(named)
@@ -70,6 +73,6 @@ impl Runtime {
     /// The number of living actors in this process.
     #[must_use]
     pub fn actor_count(&self) -> usize {
-        self.node.actors.len()
+        self.engine.actors.len()
     }
 }

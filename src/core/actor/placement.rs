@@ -11,11 +11,12 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// The engine of the actor if that runs, and otherwise that of this thread.
     pub(crate) fn engine(&self) -> Result<Arc<Engine>, TaskError> {
         let own = match self.place() {
-            Ok(Place::Here(cell)) => Some(cell.node().clone()),
+            Ok(Place::Here(cell)) => Some(cell.engine().clone()),
             Ok(Place::There(remote)) => remote.engine(),
             Ok(Place::Entity(_)) | Err(_) => None,
         };
-        own.filter(|engine| !engine.is_down()).map_or_else(|| context::with_thread(|thread| thread.node.clone()), Ok)
+        own.filter(|engine| !engine.is_down())
+            .map_or_else(|| context::with_thread(|thread| thread.engine().clone()), Ok)
     }
 
     /// Runs `f` in the runtime of the actor.
@@ -39,7 +40,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     pub fn node_id(&self) -> Option<NodeId> {
         match self.place().ok()? {
             Place::Here(cell) => {
-                Some(cell.node().config.cluster.as_ref().map_or(cell.node().id, |cluster| cluster.me().node))
+                Some(cell.engine().config.cluster.as_ref().map_or(cell.engine().id, |cluster| cluster.me().node))
             }
             Place::There(remote) => remote.node(),
             Place::Entity(_) => None,

@@ -34,7 +34,7 @@ impl Drop for StopOnDrop {
     fn drop(&mut self) {
         match self.0.place() {
             Ok(Place::Here(cell)) => {
-                if !Services::of(cell.node()).messages.get().is_some_and(|messages| messages.close(cell.id())) {
+                if !Services::of(cell.engine()).messages.get().is_some_and(|messages| messages.close(cell.id())) {
                     cell.clone().stop();
                 }
             }

@@ -81,11 +81,11 @@ impl Supervisor {
     /// Ends the supervisor with all its actors. No call starts that this process makes afterwards. This does not wait for running
     /// calls.
     pub fn stop(&self) {
-        let node = &self.runtime.node;
-        for actor in node.supervisor.stop_supervisor(self.id) {
-            match CoreWorker::of(node) {
+        let engine = &self.runtime.engine;
+        for actor in engine.supervisor.stop_supervisor(self.id) {
+            match CoreWorker::of(engine) {
                 Some(core) => core.actors.on_supervisor_stopped(actor),
-                None => node.actors.get(actor).iter().for_each(|cell| cell.refuse_calls()),
+                None => engine.actors.get(actor).iter().for_each(|cell| cell.refuse_calls()),
             }
         }
     }
@@ -128,7 +128,7 @@ impl SupervisorBuilder {
     /// # Errors
     /// If the parent has ended, or the tree is too deep.
     pub fn start(self) -> Result<Supervisor> {
-        let id = self.runtime.node.supervisor.add_supervisor(self.parent, self.spec, self.on_failure)?;
+        let id = self.runtime.engine.supervisor.add_supervisor(self.parent, self.spec, self.on_failure)?;
         Ok(Supervisor { id, runtime: self.runtime })
     }
 }

@@ -36,7 +36,7 @@ impl ServiceSettings {
         let storage = self.storage();
         let replica = self.replica(is_on_cluster)?;
         let has_hosts = !self.is_client;
-        Ok(move |rt: &Runtime| EntitySystem::of(&rt.node).start(&rt.node, storage, has_hosts, replica.as_ref()))
+        Ok(move |rt: &Runtime| EntitySystem::of(&rt.engine).start(&rt.engine, storage, has_hosts, replica.as_ref()))
     }
 
     /// The environment variable that gives these settings to the workers of a cluster.

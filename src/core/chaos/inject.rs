@@ -110,7 +110,7 @@ fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>
 
 /// Whether the plan of this thread's runtime has a rule for calls with this name.
 pub(crate) fn has_rule_for(call: &str) -> bool {
-    let plan = || plan_of(&context::with_thread(|thread| thread.node.clone()).ok()?);
+    let plan = || plan_of(&context::with_thread(|thread| thread.engine().clone()).ok()?);
     is_active() && plan().is_some_and(|plan| plan.rules.iter().any(|rule| rule.matches(call)))
 }
 
@@ -169,7 +169,7 @@ impl CallFaults {
 
     #[cold]
     fn by_plan(call: &str, kind: CallKind) -> Option<Self> {
-        let engine = context::with_thread(|thread| thread.node.clone()).ok()?;
+        let engine = context::with_thread(|thread| thread.engine().clone()).ok()?;
         let plan = plan_of(&engine)?;
         let faults = record_faults(&engine, &plan, call, kind);
         faults.inspect_err(|error| log!(warn, call, %error, "cannot inject faults into a call")).map(Self).ok()
@@ -193,8 +193,9 @@ impl CallFaults {
 
     fn after_delay(&self) {
         if self.contains(Fault::LoseConnections) {
-            let _ =
-                context::with_thread(|thread| CoreWorker::of(&thread.node).map(|core| core.peers.break_connections()));
+            let _ = context::with_thread(|thread| {
+                CoreWorker::of(thread.engine()).map(|core| core.peers.break_connections())
+            });
         }
         if let Some((_, node)) = OF_WORKER.get().filter(|_| self.contains(Fault::LoseNode)) {
             node.kill();

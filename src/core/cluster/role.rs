@@ -103,7 +103,7 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     }
     #[cfg(feature = "opentelemetry")]
     if let Ok(Some(export)) = &export {
-        let _ = runtime.node.observer.on_job_end.set(Box::new(export.flusher()));
+        let _ = runtime.engine.observer.on_job_end.set(Box::new(export.flusher()));
     }
     core.peers.ready();
     // The node has the other end of this pipe.
@@ -111,7 +111,7 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     #[cfg(feature = "opentelemetry")]
     drop(export);
     // Running tasks are not awaited, since their results are no longer needed. But shared memory must be removed.
-    if let Some(store) = runtime.node.store_if_open() {
+    if let Some(store) = runtime.engine.store_if_open() {
         store.close();
     }
     // A node that was killed leaves its shared memory behind.

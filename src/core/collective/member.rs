@@ -67,8 +67,8 @@ pub(super) fn spin(poll: &mut dyn FnMut() -> Outcome<bool>) -> Outcome<bool> {
     if poll_for(POLL_WITH_CPU)? {
         return Ok(true);
     }
-    let node = context::with_thread(|thread| thread.node.clone())?;
-    Ok(yields && blocking::blocked(&node, || poll_for(POLL_MAX))?)
+    let engine = context::with_thread(|thread| thread.engine().clone())?;
+    Ok(yields && blocking::blocked(&engine, || poll_for(POLL_MAX))?)
 }
 
 pub(super) struct Member {
@@ -119,8 +119,8 @@ impl Member {
         let call = || self.group.exchange.step(self.rank, self.step, &operation.text, None);
         let answer = self.sleeping.get_or_insert_with(call).clone();
         let objects: Vec<_> = signal.iter().map(ObjectRef::as_object).chain([answer.as_object()]).collect();
-        let node = context::with_thread(|thread| thread.node.clone())?;
-        if !blocking::sleep_for(&node, WaitKind::Some, &objects, 1, blocking::deadline_after(self.group.timeout))? {
+        let engine = context::with_thread(|thread| thread.engine().clone())?;
+        if !blocking::sleep_for(&engine, WaitKind::Some, &objects, 1, blocking::deadline_after(self.group.timeout))? {
             self.time_out(&answer)?;
         } else if answer.has_come() {
             self.sleeping = None;

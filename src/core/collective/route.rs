@@ -66,7 +66,7 @@ fn map_window(member: &mut Member, operation: &str) -> Outcome<Option<Window>> {
 }
 
 fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> {
-    let listener = context::with_thread(|thread| CoreWorker::of(&thread.node))?
+    let listener = context::with_thread(|thread| CoreWorker::of(thread.engine()))?
         .and_then(|core| RingListener::bind(&core.link, &core.peers));
     let addresses =
         member.gather::<u8>(operation, &listener.iter().flat_map(|listener| listener.address.bytes()).collect())?;
@@ -98,6 +98,6 @@ fn connect(member: &mut Member, operation: &str) -> Outcome<Option<Neighbours>> 
 /// A number that is equal in processes that share the memory of their object stores.
 fn shared_memory_id() -> Result<u64, TaskError> {
     let runtime = Runtime::current()?;
-    let (node, nodes) = (runtime.node_id(), runtime.ask(|| runtime.node.gcs.nodes()).unwrap_or_default());
+    let (node, nodes) = (runtime.node_id(), runtime.ask(|| runtime.engine.gcs.nodes()).unwrap_or_default());
     Ok(nodes.iter().find(|info| info.spec.id == node).and_then(|info| info.spec.shared_memory).unwrap_or(node.0 as u64))
 }

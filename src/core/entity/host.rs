@@ -210,7 +210,7 @@ impl Lease {
 }
 
 pub(crate) struct Host {
-    node: Weak<Engine>,
+    engine: Weak<Engine>,
     pub(super) partitions: Box<[Partition]>,
     store: Mutex<Store>,
     /// Whether the storage is open. Owned partitions then have a tenure, or get one again.
@@ -234,7 +234,7 @@ pub(crate) struct Host {
 }
 
 actinic_actors::thread_safe!(Host {
-    node,
+    engine,
     partitions,
     store,
     is_stored,
@@ -264,13 +264,13 @@ impl Dependent for Passivation {
 impl Host {
     /// Starts a host. With `peers`, it owns no partition and has no lease.
     pub(super) fn start(
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         url: StorageUrl,
         peers: Option<Arc<dyn Peers>>,
     ) -> Result<Arc<Self>, TaskError> {
         let partition = |_| Partition { is_owned: AtomicBool::new(peers.is_none()), ..Partition::default() };
         let host = Arc::new(Self {
-            node: Arc::downgrade(node),
+            engine: Arc::downgrade(engine),
             partitions: (0..PARTITIONS).map(partition).collect(),
             store: Mutex::new(Store { url, storage: None, failure: None }),
             is_stored: AtomicBool::new(false),
@@ -282,13 +282,13 @@ impl Host {
             slowness: Slowness::default(),
             tables: Default::default(),
             routed: peers.map(|peers| (peers, Lease::default())),
-            passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
+            passivations: Mutex::new(PassivationCore::new(engine.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
             directory: Mutex::default(),
             is_closed: AtomicBool::new(false),
         });
         pace::start(
-            node,
+            engine,
             "clock",
             &host.clock.bell,
             Ticks { host: host.clone(), latest: pace::instant(), latest_ms: now_ms() },
@@ -297,11 +297,11 @@ impl Host {
     }
 
     pub(super) fn engine(&self) -> Option<Arc<Engine>> {
-        self.node.upgrade()
+        self.engine.upgrade()
     }
 
     pub(super) fn name(&self) -> String {
-        self.engine().map(|node| node.name.clone()).unwrap_or_default()
+        self.engine().map(|engine| engine.name.clone()).unwrap_or_default()
     }
 
     pub(super) fn is_routed(&self) -> bool {
@@ -342,9 +342,9 @@ impl Host {
     /// Returns whether the host has its lease.
     #[cold]
     fn wait_for_lease_or(&self, gives_up: impl Fn() -> bool) -> bool {
-        let Some(node) = self.engine() else { return false };
+        let Some(engine) = self.engine() else { return false };
         let mut has_lease = false;
-        pace::poll_until(&node, || {
+        pace::poll_until(&engine, || {
             has_lease = self.has_lease();
             has_lease || gives_up()
         });
@@ -353,7 +353,7 @@ impl Host {
 
     /// As [`Host::wait_for_lease`], for the hook `stopping`. That also runs while the host ends, unless its entities may have successors.
     pub(super) fn has_lease_for_hook(&self) -> bool {
-        let is_ending = || self.is_closed() || self.engine().is_none_or(|node| node.actors.port.is_ending());
+        let is_ending = || self.is_closed() || self.engine().is_none_or(|engine| engine.actors.port.is_ending());
         self.has_lease() || self.wait_for_lease_or(is_ending)
     }
 
@@ -361,15 +361,15 @@ impl Host {
     #[inline]
     pub(super) fn wait_for_room(&self) {
         if self.journal.is_full() {
-            let wait = || _ = self.engine().map(|node| blocking::blocked(&node, || self.journal.wait_for_room()));
+            let wait = || _ = self.engine().map(|engine| blocking::blocked(&engine, || self.journal.wait_for_room()));
             pace::block(|| !self.journal.is_full() || self.is_closed(), wait);
         }
     }
 
     /// Starts the calls that this thread has made. For threads that run no turns themselves.
-    pub(super) fn flush(&self, node: &Engine) {
-        node.rouse();
-        node.config.cluster.iter().for_each(|cluster| cluster.flush());
+    pub(super) fn flush(&self, engine: &Engine) {
+        engine.rouse();
+        engine.config.cluster.iter().for_each(|cluster| cluster.flush());
     }
 
     // --- activations -----------------------------------------------------------------------------------------------
@@ -407,7 +407,7 @@ impl Host {
                 return Ok(add_call(activation));
             }
             let ended = || TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() };
-            let running = running(&thread.node).filter(|_| !self.is_closed()).ok_or_else(ended)?;
+            let running = running(thread.engine()).filter(|_| !self.is_closed()).ok_or_else(ended)?;
             let mut all = partition.activations.write();
             let former = all.get(address).map(|listed| &listed.activation);
             if former.is_some_and(|former| !former.is_closed()) {
@@ -465,7 +465,7 @@ impl Host {
                 Ok(())
             }
             Action::Call { method, input, .. } if erasure::is_request(&method) => {
-                erasure::accept(self, &thread.node, message.to, &method, &input, delivery.clone())
+                erasure::accept(self, thread.engine(), message.to, &method, &input, delivery.clone())
             }
             Action::Call { method, input, version, trace, key, request, first_key, rules, .. } => {
                 let key = key.map(|hash| CallKey { hash, request, first: first_key, rules });
@@ -512,7 +512,7 @@ impl Host {
                     self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
                 let ((is_found, ticket), delivery) = (tenure.resolve(self, number, retries), delivery.clone());
                 let answer = Opaque::of(&is_found)?;
-                self.when_stored(&thread.node, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
+                self.when_stored(thread.engine(), Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
                     delivery.end(Outcome::Done(
                         stored.map(|()| vec![answer]).map_err(|why| why.into_error(&message.to, "a message")),
                     ));
@@ -522,7 +522,7 @@ impl Host {
             Action::Post(_) | Action::Remind { .. } | Action::CancelReminder { .. } => {
                 let tenure =
                     self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
-                self.store_message(&thread.node, tenure, message, delivery.clone())
+                self.store_message(thread.engine(), tenure, message, delivery.clone())
             }
         });
         if let Err(error) = accepted.and_then(|accepted| accepted) {
@@ -533,7 +533,7 @@ impl Host {
     /// Carries out a message that changes only the ledger of `tenure`.
     pub(super) fn store_message(
         &self,
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         tenure: Arc<Tenure>,
         message: Message,
         delivery: Arc<Delivery>,
@@ -553,7 +553,7 @@ impl Host {
                 delivery.receipt.iter().for_each(|receipt| tenure.forget(receipt, Failure::OfMessage))
             })?
         };
-        self.when_stored(node, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
+        self.when_stored(engine, Some(Written::of_ledger(tenure, ticket)), move |_, stored| {
             delivery.end(stored.map_or_else(
                 |why| Outcome::Failed(why.into_error(&to, "a message")),
                 |()| Outcome::Done(Ok(Vec::new())),
@@ -565,13 +565,13 @@ impl Host {
     /// Calls `then` once the writes are decided.
     fn when_stored(
         &self,
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         written: Option<Written>,
         then: impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static,
     ) {
         match written {
-            Some(written) => self.journal.after(node, written.ticket, move |node| then(node, written.check())),
-            None => then(node, Ok(())),
+            Some(written) => self.journal.after(engine, written.ticket, move |engine| then(engine, written.check())),
+            None => then(engine, Ok(())),
         }
     }
 
@@ -641,13 +641,13 @@ impl Host {
 
     fn open_tenures(self: &Arc<Self>, store: &mut Store) -> Result<(), StorageError> {
         let ended = || StorageError::new(&store.url, "the runtime was shut down");
-        let node = self.engine().filter(|_| !self.is_closed()).ok_or_else(ended)?;
+        let engine = self.engine().filter(|_| !self.is_closed()).ok_or_else(ended)?;
         let storage = match &store.storage {
             Some(storage) => storage.clone(),
             None => {
                 let storage: Arc<dyn Storage> =
-                    store.url.open(&node, if self.is_routed() { Role::Host } else { Role::Embedded })?.into();
-                self.start_components(&node, &storage).map_err(|error| StorageError::new(&store.url, error))?;
+                    store.url.open(&engine, if self.is_routed() { Role::Host } else { Role::Embedded })?.into();
+                self.start_components(&engine, &storage).map_err(|error| StorageError::new(&store.url, error))?;
                 self.is_stored.store(true, Ordering::Release);
                 store.storage.insert(storage).clone()
             }
@@ -677,14 +677,14 @@ impl Host {
     }
 
     /// Starts those that need the storage.
-    fn start_components(self: &Arc<Self>, node: &Arc<Engine>, storage: &Arc<dyn Storage>) -> Result<(), TaskError> {
+    fn start_components(self: &Arc<Self>, engine: &Arc<Engine>, storage: &Arc<dyn Storage>) -> Result<(), TaskError> {
         if storage.inbox().is_some() && !self.orders.is_served() {
-            pace::start(node, "orders", &self.orders, Orders::new(self.clone()))?;
+            pace::start(engine, "orders", &self.orders, Orders::new(self.clone()))?;
         }
         if let Some(sweeper) = Sweeper::new(self.clone()).filter(|_| !self.sweeper.is_served()) {
-            pace::start(node, "retention", &self.sweeper, sweeper)?;
+            pace::start(engine, "retention", &self.sweeper, sweeper)?;
         }
-        pace::start(node, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()))
+        pace::start(engine, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()))
     }
 
     fn prepare(&self, storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {

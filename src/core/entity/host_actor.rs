@@ -53,24 +53,27 @@ pub(crate) struct EntityHost {
 impl EntityHost {
     /// `peers` is the number of hosts that the job starts together, including this one.
     fn new(url: StorageUrl, peers: usize) -> Result<Self> {
-        let node = context::with_thread(|thread| thread.node.clone())?;
+        let engine = context::with_thread(|thread| thread.engine().clone())?;
         let (Some(TaskKind::Creation(actor)), Access::Routed(client), Some(cluster)) =
-            (context::current_task().map(|task| task.head().kind()), system::access(&node)?, &node.config.cluster)
+            (context::current_task().map(|task| task.head().kind()), system::access(&engine)?, &engine.config.cluster)
         else {
             return Err(Error::Unsupported("a host of entities needs a cluster".to_owned()));
         };
-        let build = own_build(&node);
+        let build = own_build(&engine);
         let release = directory::release_of_environment().unwrap_or_else(|| directory::release_of(build.executable));
-        let entry =
-            core::Member { node: cluster.me().node, build, ..directory::entry(actor, node.config.job, &url, release) };
+        let entry = core::Member {
+            node: cluster.me().node,
+            build,
+            ..directory::entry(actor, engine.config.job, &url, release)
+        };
         // Its drop closes the host if the start fails.
-        let state = Self { member: Member::start(&node, client, url, (&entry, Roster::ControlStore), peers)? };
+        let state = Self { member: Member::start(&engine, client, url, (&entry, Roster::ControlStore), peers)? };
         let member = state.member.clone();
         member.host.open()?;
-        directory::update(&node, |directory| directory.join(entry.clone()))?;
-        member.serve(&node);
-        EntitySystem::of(&node).first_member.get_or_init(|| member.clone());
-        pace::start(&node, "lease", &Arc::default(), Renewal { member, core: LeaseCore::new(actor) })?;
+        directory::update(&engine, |directory| directory.join(entry.clone()))?;
+        member.serve(&engine);
+        EntitySystem::of(&engine).first_member.get_or_init(|| member.clone());
+        pace::start(&engine, "lease", &Arc::default(), Renewal { member, core: LeaseCore::new(actor) })?;
         Ok(state)
     }
 
@@ -105,13 +108,13 @@ impl Drop for EntityHost {
     fn drop(&mut self) {
         const REASON: &str = "its host has ended";
         // The calls have not failed: their job ends, or their senders repeat them.
-        if let Some(node) = self.member.host.engine() {
+        if let Some(engine) = self.member.host.engine() {
             let is_of_entity = |call: &&Arc<dyn Task>| match call.head().kind() {
-                TaskKind::Method(actor) => node.actors.get(actor).is_some_and(|cell| cell.companion().is_some()),
+                TaskKind::Method(actor) => engine.actors.get(actor).is_some_and(|cell| cell.companion().is_some()),
                 _ => false,
             };
-            for call in task_registry::snapshot(node.tag).iter().filter(is_of_entity) {
-                node.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON));
+            for call in task_registry::snapshot(engine.tag).iter().filter(is_of_entity) {
+                engine.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON));
             }
         }
         self.member.end(REASON, Instant::now() + LEASE);
@@ -125,22 +128,22 @@ struct Renewal {
 }
 
 impl Component for Renewal {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
         let Self { member, core } = self;
-        if member.has_ended() || node.is_down() {
-            node.actors.get(member.actor).into_iter().for_each(|cell| cell.stop());
+        if member.has_ended() || engine.is_down() {
+            engine.actors.get(member.actor).into_iter().for_each(|cell| cell.stop());
             return Next::End;
         }
         let began = pace::lease_time();
-        let Ok(directory) = directory::read(node).map(Arc::<Directory>::new) else { return Next::Sleep(TICK) };
+        let Ok(directory) = directory::read(engine).map(Arc::<Directory>::new) else { return Next::Sleep(TICK) };
         let now = pace::lease_time();
         let Some(view) = core.on_read((began, now), directory.clone(), LEASE, |_| now + with_margin(LEASE)) else {
             member.host.close("its host has left the cluster", Instant::now());
             return Next::Now;
         };
         member.on_view(view);
-        let dead = directory.successor(member.actor).filter(|next| directory::is_dead(node, next).unwrap_or(false));
-        match dead.map(|dead| directory::update(node, |directory| directory.remove(dead.actor))) {
+        let dead = directory.successor(member.actor).filter(|next| directory::is_dead(engine, next).unwrap_or(false));
+        match dead.map(|dead| directory::update(engine, |directory| directory.remove(dead.actor))) {
             Some(Ok(_)) => Next::Now,
             _ => Next::Sleep(TICK),
         }

@@ -73,10 +73,10 @@ pub(super) fn block(mut holds: impl FnMut() -> bool, wait: impl FnOnce()) {
 }
 
 /// Blocks until `holds`, and lends the CPU meanwhile.
-pub(super) fn poll_until(node: &Arc<Engine>, mut holds: impl FnMut() -> bool) {
+pub(super) fn poll_until(engine: &Arc<Engine>, mut holds: impl FnMut() -> bool) {
     match simulator() {
         Some(simulator) => _ = simulator.block(Some(Duration::from_millis(100)), &mut holds),
-        None => _ = blocking::blocked(node, || shutdown::wait_until(None, holds)),
+        None => _ = blocking::blocked(engine, || shutdown::wait_until(None, holds)),
     }
 }
 
@@ -89,16 +89,16 @@ pub(super) fn pause(time: Duration) -> bool {
     }
 }
 
-pub(super) fn start(node: &Arc<Engine>, name: &str, bell: &Arc<Bell>, part: impl Component) -> Result<(), TaskError> {
+pub(super) fn start(engine: &Arc<Engine>, name: &str, bell: &Arc<Bell>, part: impl Component) -> Result<(), TaskError> {
     match simulator() {
-        Some(simulator) => simulator.start(node, bell.clone(), Box::new(part)),
-        None => components(node)?.add(node, name, bell.clone(), Box::new(part)).map_err(no_thread)?,
+        Some(simulator) => simulator.start(engine, bell.clone(), Box::new(part)),
+        None => components(engine)?.add(engine, name, bell.clone(), Box::new(part)).map_err(no_thread)?,
     }
     Ok(())
 }
 
-pub(super) fn components(node: &Arc<Engine>) -> Result<&Components, TaskError> {
-    Services::of(node).components.get_or_init(Components::start).as_ref().map_err(no_thread)
+pub(super) fn components(engine: &Arc<Engine>) -> Result<&Components, TaskError> {
+    Services::of(engine).components.get_or_init(Components::start).as_ref().map_err(no_thread)
 }
 
 pub(super) fn no_thread(error: impl std::fmt::Display) -> TaskError {

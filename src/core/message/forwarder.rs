@@ -92,12 +92,12 @@ where
     E: ToString + 'static,
     S: Fn(&A::Handle, M) -> F + Send + 'static,
 {
-    let node = actor.engine()?;
+    let engine = actor.engine()?;
     let id = actor.id()?;
-    let place = Place::new(&node, false, None)?;
-    let key = (id, context::next_child(&node).1);
+    let place = Place::new(&engine, false, None)?;
+    let key = (id, context::next_child(&engine).1);
     let shared_as = (size_of::<S>() == 0).then(|| (id, TypeId::of::<S>()));
-    let forwarders = &MessageSystem::of(&node).forwarders;
+    let forwarders = &MessageSystem::of(&engine).forwarders;
     let mut shared = forwarders.shared.lock();
     let found = shared_as.and_then(|key| shared.get(&key)?.downcast_ref::<Shared<A, M>>());
     if let Some((address, holds)) = found.and_then(|found| found.address.upgrade().zip(found.holds.upgrade())) {
@@ -115,7 +115,7 @@ where
         key,
         shared_as,
         holds: Arc::default(),
-        node: Arc::downgrade(&node),
+        engine: Arc::downgrade(&engine),
         last_flush: None,
         answered: Arc::default(),
         watch,
@@ -205,7 +205,7 @@ struct Forwarder<A: ActorClass, M: Message> {
     shared_as: Option<SharedKey>,
     /// Each waiting [`Hold`] has a clone.
     holds: Arc<()>,
-    node: Weak<Engine>,
+    engine: Weak<Engine>,
     /// The guard of the [`Flush`] that follows the messages of the last recipient.
     last_flush: Option<Weak<()>>,
     answered: Arc<Notify>,
@@ -216,7 +216,7 @@ struct Forwarder<A: ActorClass, M: Message> {
 impl<A: ActorClass, M: Message> Drop for Forwarder<A, M> {
     fn drop(&mut self) {
         self.watch.abort();
-        self.node.upgrade().map(|node| MessageSystem::of(&node).forwarders.all.lock().remove(&self.key));
+        self.engine.upgrade().map(|engine| MessageSystem::of(&engine).forwarders.all.lock().remove(&self.key));
     }
 }
 
@@ -238,12 +238,12 @@ impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
         if has_no_recipient && !is_flushed {
             return Running::Continue;
         }
-        let (Some(key), Some(node)) = (self.shared_as, self.node.upgrade()) else { return Running::Stop };
+        let (Some(key), Some(engine)) = (self.shared_as, self.engine.upgrade()) else { return Running::Stop };
         if has_no_recipient && !A::IS_ENTITY {
             self.actor = None;
             return Running::Continue;
         }
-        let mut shared = MessageSystem::of(&node).forwarders.shared.lock();
+        let mut shared = MessageSystem::of(&engine).forwarders.shared.lock();
         // A recipient may have come, or come and gone, since Actix has looked.
         if has_no_recipient && (ctx.connected() || Arc::strong_count(&self.holds) > 1) {
             return Running::Continue;
@@ -291,7 +291,7 @@ where
             return Forwarded(Box::pin(future::err("the actor has ended".to_owned())));
         };
         let send = || panics::catch(|| (self.send)(actor, message));
-        let answer = match self.node.upgrade().and_then(|node| node.actors.port.unless_ending(send)) {
+        let answer = match self.engine.upgrade().and_then(|engine| engine.actors.port.unless_ending(send)) {
             Some(Ok(Forwarded(answer))) => answer,
             Some(Err(panic)) => Box::pin(future::err(format!("a panic at {}: {}", panic.location, panic.message))),
             None => {

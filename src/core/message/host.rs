@@ -35,10 +35,10 @@ pub(super) struct Hosting<A> {
 }
 
 impl<A: Actor> Hosting<A> {
-    pub(super) fn new(node: Weak<Engine>, mailbox: &Mailbox<A>, thread: Weak<OwnThread>) -> Arc<Self> {
+    pub(super) fn new(engine: Weak<Engine>, mailbox: &Mailbox<A>, thread: Weak<OwnThread>) -> Arc<Self> {
         let waiting = Arc::new(());
         let record = Record::new(type_name::<A>());
-        let lives = Lives::new(record, node, Arc::downgrade(&waiting), mailbox.address_check());
+        let lives = Lives::new(record, engine, Arc::downgrade(&waiting), mailbox.address_check());
         Arc::new(Self { actor: PhantomData, waiting, lives, thread })
     }
 }
@@ -68,7 +68,7 @@ impl Drop for OwnThread {
 
 /// An arbiter of the runtime for an actor, and the options of its host.
 pub(super) struct Place {
-    pub(super) node: Weak<Engine>,
+    pub(super) engine: Weak<Engine>,
     pub(super) arbiter: ArbiterHandle,
     /// Whether the arbiter belongs to this actor alone.
     pub(super) own: bool,
@@ -78,11 +78,12 @@ pub(super) struct Place {
 }
 
 impl Place {
-    pub(super) fn new(node: &Arc<Engine>, own: bool, mailbox: Option<usize>) -> Result<Self> {
+    pub(super) fn new(engine: &Arc<Engine>, own: bool, mailbox: Option<usize>) -> Result<Self> {
         simulator::on_escape("an actor of `spawn_actor` or `spawn_remote_actor`");
-        let running = running(node).ok_or_else(|| TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() })?;
+        let running =
+            running(engine).ok_or_else(|| TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() })?;
         let arbiter = running.message_arbiter(own)?;
-        Ok(Self { node: Arc::downgrade(node), arbiter, own, mailbox, is_from_value: false })
+        Ok(Self { engine: Arc::downgrade(engine), arbiter, own, mailbox, is_from_value: false })
     }
 }
 
@@ -94,7 +95,7 @@ where
     let thread = place.own.then(|| Arc::new(OwnThread(place.arbiter.clone())));
     let mailbox = Mailbox::new(place.mailbox);
     let address = mailbox.address();
-    let hosting = Hosting::new(place.node, &mailbox, thread.as_ref().map(Arc::downgrade).unwrap_or_default());
+    let hosting = Hosting::new(place.engine, &mailbox, thread.as_ref().map(Arc::downgrade).unwrap_or_default());
     let end = End::of(&hosting);
     // As for a class, no hook runs on a crashed state. An `ActorRef` withdraws its own sends after a failed start.
     let rules = Rules {

@@ -71,7 +71,7 @@ impl ProxyKeeper {
     fn draining_engine(&self) -> Option<Arc<Engine>> {
         match &self.program {
             Some(engine) => engine.actors.port.is_draining().then(|| engine.clone()),
-            None => self.lives.node.upgrade().filter(|engine| engine.actors.port.is_draining()),
+            None => self.lives.engine.upgrade().filter(|engine| engine.actors.port.is_draining()),
         }
     }
 }

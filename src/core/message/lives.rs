@@ -93,7 +93,7 @@ pub struct Lives {
     pub(super) record: Arc<Record>,
     /// The number of messages from an `ActorRef` that were taken and have no answer yet.
     unanswered: AtomicUsize,
-    pub(super) node: Weak<Engine>,
+    pub(super) engine: Weak<Engine>,
     state: Mutex<State>,
     /// Locked while the crash is reported.
     crash: Mutex<Option<Crash>>,
@@ -125,7 +125,7 @@ pub struct Lives {
 impl Lives {
     pub(super) fn new(
         record: Arc<Record>,
-        node: Weak<Engine>,
+        engine: Weak<Engine>,
         waiting: Weak<()>,
         has_address: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
@@ -133,7 +133,7 @@ impl Lives {
             type_name: record.actor(),
             record,
             unanswered: AtomicUsize::new(0),
-            node,
+            engine,
             state: Mutex::new(State { waiting, ..State::default() }),
             crash: Mutex::default(),
             is_closing: AtomicBool::new(false),
@@ -226,17 +226,17 @@ impl Lives {
 
     /// Whether the thread of the host is this one, or may be waiting for the end of the runtime.
     pub(super) fn may_be_blocked(&self) -> bool {
-        let is_ending = |node: Arc<Engine>| node.actors.port.is_ending() || node.actors.port.is_draining();
-        self.is_in_program() && (self.is_on_this_thread() || self.node.upgrade().is_none_or(is_ending))
+        let is_ending = |engine: Arc<Engine>| engine.actors.port.is_ending() || engine.actors.port.is_draining();
+        self.is_in_program() && (self.is_on_this_thread() || self.engine.upgrade().is_none_or(is_ending))
     }
 
     /// The host has dropped so many messages.
     pub(super) fn on_dead_letters(&self, count: usize) {
-        let Some((node, proxy)) = self.node.upgrade().zip(self.proxy()) else { return };
+        let Some((engine, proxy)) = self.engine.upgrade().zip(self.proxy()) else { return };
         let message = format!("a message to `{}`", self.type_name);
         let letter =
             DeadLetter { actor: proxy.id(), message, caller: String::new(), reason: DeadLetterReason::ActorDead };
-        (0..count).for_each(|_| node.supervisor.keep_dead_letter(letter.clone()));
+        (0..count).for_each(|_| engine.supervisor.keep_dead_letter(letter.clone()));
     }
 
     /// A life of the proxy begins.
@@ -269,7 +269,8 @@ impl Lives {
 
     /// Whether the actor accepts a message from this thread.
     pub(super) fn is_open(&self) -> bool {
-        let is_refused = |thread: &context::ThreadState| thread.is_refused_by_drain(context::current_id(&thread.node));
+        let is_refused =
+            |thread: &context::ThreadState| thread.is_refused_by_drain(context::current_id(thread.engine()));
         let is_drained = self.is_draining.load(Ordering::Relaxed) && context::with_thread(is_refused).unwrap_or(true);
         !is_drained && !self.is_closing()
     }
@@ -442,17 +443,17 @@ impl Lives {
         *crash = Some(Crash { life, reason, has_served });
         drop(crash);
         self.untaken().iter().for_each(|delivery| delivery.on_crash(failed_start.as_deref()));
-        if let Some(node) = self.node.upgrade() {
+        if let Some(engine) = self.engine.upgrade() {
             let lives = self.clone();
-            node.call_back("the crash of an actor", move |_| lives.report_crash());
+            engine.call_back("the crash of an actor", move |_| lives.report_crash());
         }
     }
 
     /// No life follows the crashed one. Ends the proxy with that failure.
     pub(super) fn fail_proxy(&self) {
-        if let Some((node, proxy)) = self.node.upgrade().zip(self.proxy()) {
+        if let Some((engine, proxy)) = self.engine.upgrade().zip(self.proxy()) {
             let failure = self.state.lock().failure.clone();
-            node.supervisor.cannot_start(proxy.id(), failure);
+            engine.supervisor.cannot_start(proxy.id(), failure);
         }
     }
 

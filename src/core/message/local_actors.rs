@@ -70,10 +70,10 @@ impl LocalActors {
     }
 
     /// Waits until these actors, the forwarders and all tasks are idle at the same time. Returns whether they are by `until`.
-    pub(super) fn settle(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) -> bool {
+    pub(super) fn settle(&self, engine: &Engine, forwarders: &Forwarders, until: Option<Instant>) -> bool {
         // A probe can continue a future of a context, which submits its next task.
         let progress = |all: &[Arc<Lives>]| {
-            let submitted = (!all.is_empty()).then(|| node.stats()).map(|stats| stats.tasks_submitted);
+            let submitted = (!all.is_empty()).then(|| engine.stats()).map(|stats| stats.tasks_submitted);
             (all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>(), submitted)
         };
         wait_until(until, || {
@@ -82,21 +82,21 @@ impl LocalActors {
             // The second probe makes each actor take the messages that were sent after its first one.
             probe(&all, until)
                 && forwarders.wait_for_all(until)
-                && let_all_end(node, until)
+                && let_all_end(engine, until)
                 && probe(&self.all(), until)
                 && progress(&self.all()) == before
         })
     }
 
     /// Step 2 of this module's list.
-    pub(super) fn close_restless(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
+    pub(super) fn close_restless(&self, engine: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
         let half = half_of(until);
-        if self.stopping_with_type().is_empty() || self.settle(node, forwarders, half_of(half)) {
+        if self.stopping_with_type().is_empty() || self.settle(engine, forwarders, half_of(half)) {
             return;
         }
         let actors = self.stopping_with_type();
         let before: Vec<u64> = actors.iter().map(|lives| lives.polls_with_work.load(Ordering::Relaxed)).collect();
-        if self.settle(node, forwarders, half) {
+        if self.settle(engine, forwarders, half) {
             return;
         }
         for (lives, before) in actors.iter().zip(before) {

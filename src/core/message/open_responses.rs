@@ -66,7 +66,7 @@ impl OpenResponses {
             return;
         }
         let (this, side_work) =
-            (self.clone(), self.lives.node.upgrade().map(|node| node.actors.port.begin_side_work()));
+            (self.clone(), self.lives.engine.upgrade().map(|engine| engine.actors.port.begin_side_work()));
         actix::spawn(async move {
             let all_ended = async {
                 while !this.are_over() {

@@ -82,11 +82,11 @@ pub(crate) struct ValueHosts(Mutex<HashMap<ActorId, Started>>);
 impl ValueHosts {
     /// The first life of `proxy` in this process starts the host, and its death ends it.
     fn find_or_start(
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         proxy: &Arc<dyn AnyActor>,
         start: impl FnOnce() -> crate::Result<Started>,
     ) -> crate::Result<Started> {
-        let hosts = &MessageSystem::of(node).value_hosts.0;
+        let hosts = &MessageSystem::of(engine).value_hosts.0;
         let id = proxy.id();
         if let Some(started) = hosts.lock().get(&id) {
             return Ok(started.clone());
@@ -100,9 +100,9 @@ impl ValueHosts {
                 lives.killed.close();
             }
             lives.end();
-            let Some(node) = lives.node.upgrade() else { return };
-            let host = MessageSystem::of(&node).value_hosts.0.lock().remove(&id);
-            node.call_back("the drop of a mailbox", move |_| drop(host));
+            let Some(engine) = lives.engine.upgrade() else { return };
+            let host = MessageSystem::of(&engine).value_hosts.0.lock().remove(&id);
+            engine.call_back("the drop of a mailbox", move |_| drop(host));
         }));
         Ok(started)
     }
@@ -253,15 +253,15 @@ pub struct ActixActor {
 #[remote(built_in = true)]
 impl ActixActor {
     fn new(source: Source) -> crate::Result<Self> {
-        let node = context::with_thread(|thread| thread.node.clone())?;
+        let engine = context::with_thread(|thread| thread.engine().clone())?;
         let cell = context::current_task().and_then(|task| task.local_actor());
         let cell = cell.ok_or_else(|| crate::Error::Unsupported("a proxy exists only as an actor".to_owned()))?;
         let (lives, own) = match source {
             Source::Here(lives) => (lives.into_arc(), None),
             Source::Value { actor, state, own_thread } => {
-                let (address, lives) = ValueHosts::find_or_start(&node, &cell, || {
+                let (address, lives) = ValueHosts::find_or_start(&engine, &cell, || {
                     let start = actor_codec(&actor)?;
-                    Ok(start.0(&state, Place { is_from_value: true, ..Place::new(&node, own_thread, None)? })?)
+                    Ok(start.0(&state, Place { is_from_value: true, ..Place::new(&engine, own_thread, None)? })?)
                 })?;
                 (lives, Some((actor, address)))
             }
@@ -388,7 +388,7 @@ impl Drop for ActixActor {
             wait(ANSWERS_WAIT_MAX);
         }
         if let Some(message) = lives.start_failure() {
-            let node = proxy.node().name.clone();
+            let node = proxy.engine().name.clone();
             let error = TaskErrorKind::Failed { task: ASK.to_owned(), node, message, causes: Vec::new() };
             proxy.refuse_until_restart(ASK, &error.into());
         }

@@ -106,9 +106,9 @@ impl SpawnOptions {
         self
     }
 
-    fn full_name<'a>(&'a self, node: &'a Engine) -> Option<(&'a str, &'a str)> {
+    fn full_name<'a>(&'a self, engine: &'a Engine) -> Option<(&'a str, &'a str)> {
         let options = &self.creation.options;
-        Some((options.namespace.as_deref().unwrap_or(&node.config.namespace), options.name.as_deref()?))
+        Some((options.namespace.as_deref().unwrap_or(&engine.config.namespace), options.name.as_deref()?))
     }
 }
 
@@ -144,14 +144,14 @@ pub fn spawn_actor_with<A>(
 where
     A: Actor<Context = Context<A>> + Supervised,
 {
-    let node = context::with_thread(|thread| thread.node.clone())?;
-    let (address, hosting) = host::start(Place::new(&node, options.own_thread, options.mailbox)?, Box::new(factory));
-    register(node, &options, address, hosting)
+    let engine = context::with_thread(|thread| thread.engine().clone())?;
+    let (address, hosting) = host::start(Place::new(&engine, options.own_thread, options.mailbox)?, Box::new(factory));
+    register(engine, &options, address, hosting)
 }
 
 /// Gives a host its proxy.
 pub(super) fn register<A>(
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     options: &SpawnOptions,
     address: Addr<A>,
     hosting: Arc<Hosting<A>>,
@@ -168,14 +168,15 @@ where
     }) as Lookup<A>));
     let is_detached = options.creation.options.lifetime == Lifetime::Detached;
     let is_supervised = options.creation.options.supervisor.is_some();
-    let found = find_or_create::<A>(&node, options, &lives).inspect_err(|_| lives.end())?;
+    let found = find_or_create::<A>(&engine, options, &lives).inspect_err(|_| lives.end())?;
     if options.creation.options.get_if_exists && found.address() != Some(&address) {
         lives.end();
         return Ok(found);
     }
     let proxy = found.proxy;
     if let ActorPlace::Here(cell) = proxy.place()? {
-        let waits = options.full_name(&node).is_some_and(|(namespace, name)| node.actors.is_dropping(namespace, name));
+        let waits =
+            options.full_name(&engine).is_some_and(|(namespace, name)| engine.actors.is_dropping(namespace, name));
         lives.begin(&(cell.clone() as _), proxy.clone(), waits);
     }
     let (weak, closed) = (proxy.downgrade(), lives.clone());
@@ -192,16 +193,16 @@ where
     });
     let (id, kept) = (proxy.id()?, is_detached.then(|| address.clone()));
     let by = if lives.stops_with_type() { StopBy::Type(lives.type_name) } else { StopBy::Itself(stopper) };
-    let on_death = Services::stop_in_order(&node, id, is_supervised, by);
-    let weak_node = Arc::downgrade(&node);
-    MessageSystem::of(&node).local_actors.0.lock().insert(id, lives.clone());
+    let on_death = Services::stop_in_order(&engine, id, is_supervised, by);
+    let weak_engine = Arc::downgrade(&engine);
+    MessageSystem::of(&engine).local_actors.0.lock().insert(id, lives.clone());
     proxy.after_death(move |exit| {
         // Before its first life and between two, the proxy has no state that could do this in its `Drop`.
         if exit == Exit::Killed || lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
             lives.killed.close();
         }
         lives.end();
-        weak_node.upgrade().map(|node| MessageSystem::of(&node).local_actors.0.lock().remove(&id));
+        weak_engine.upgrade().map(|engine| MessageSystem::of(&engine).local_actors.0.lock().remove(&id));
         drop(kept);
         on_death(exit);
     });
@@ -210,14 +211,14 @@ where
 
 /// Creates the proxy of `lives`. With `get_if_exists`, the result has an address, and may refer to another actor.
 fn find_or_create<A: Actor<Context = Context<A>>>(
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     options: &SpawnOptions,
     lives: &Arc<Lives>,
 ) -> Result<ActorRef<A>> {
     let may_exist = options.creation.options.get_if_exists;
     let attempt = || {
-        let holder = options.full_name(node).and_then(|(namespace, name)| node.actors.find(namespace, name));
-        match holder.and_then(|proxy| MessageSystem::of(node).local_actors.0.lock().get(&proxy.id()).cloned()) {
+        let holder = options.full_name(engine).and_then(|(namespace, name)| engine.actors.find(namespace, name));
+        match holder.and_then(|proxy| MessageSystem::of(engine).local_actors.0.lock().get(&proxy.id()).cloned()) {
             Some(former) if former.is_closing() => former.wait_for_end_or(|| false),
             Some(former) if !may_exist => former.wait_if_unreferenced(),
             _ => {}
@@ -305,9 +306,9 @@ where
         return reference_to(proxy);
     }
     if ends_with_job {
-        let (node, weak) = (context::with_thread(|thread| thread.node.clone())?, proxy.downgrade());
+        let (engine, weak) = (context::with_thread(|thread| thread.engine().clone())?, proxy.downgrade());
         proxy.after_death(Services::stop_in_order(
-            &node,
+            &engine,
             proxy.id()?,
             is_supervised,
             StopBy::Itself(Arc::new(move || Some(weak.upgrade()?.stop()))),
@@ -340,8 +341,9 @@ fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Resu
 /// The type of the plain actor of `proxy`, and its link if it is from a factory.
 fn describe(proxy: &ActixActorHandle) -> Result<(String, Option<crate::Local<Lives>>), crate::TaskError> {
     // A simulation cannot wait for an answer.
-    let simulated = context::with_thread(|thread| thread.node.clone()).ok().filter(|node| node.threads.are_simulated);
-    let find = |node: Arc<Engine>| MessageSystem::of(&node).local_actors.0.lock().get(&proxy.id().ok()?).cloned();
+    let simulated =
+        context::with_thread(|thread| thread.engine().clone()).ok().filter(|engine| engine.threads.are_simulated);
+    let find = |engine: Arc<Engine>| MessageSystem::of(&engine).local_actors.0.lock().get(&proxy.id().ok()?).cloned();
     match simulated.and_then(find) {
         Some(lives) => Ok((lives.type_name.to_owned(), Some(lives.into()))),
         None => proxy.__describe().get(),
@@ -357,7 +359,7 @@ impl Runtime {
         reference_to(self.get_actor(name)?).map_err(|error| match error {
             Error::WrongClass { .. } => Error::WrongClass { name: name.to_owned(), class: type_name::<A>() },
             Error::Ask(AskError::Gone { .. }) => {
-                Error::NoSuchActor { name: name.to_owned(), namespace: self.node.config.namespace.clone() }
+                Error::NoSuchActor { name: name.to_owned(), namespace: self.engine.config.namespace.clone() }
             }
             other => other,
         })

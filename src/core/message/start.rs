@@ -207,7 +207,7 @@ impl SpawnOptions {
     /// The runtime of this thread. `None` if there is none, and no option needs one.
     fn engine(&self) -> Result<Option<Arc<Engine>>> {
         let options = &self.creation.options;
-        match context::with_thread(|thread| thread.node.clone()) {
+        match context::with_thread(|thread| thread.engine().clone()) {
             Ok(engine) => Ok(Some(engine)),
             Err(_) if options.name.is_none() && options.supervisor.is_none() => Ok(None),
             Err(error) => Err(error.into()),

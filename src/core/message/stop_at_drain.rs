@@ -47,7 +47,7 @@ where
     A: Actor<Context = C>,
     C: AsyncContext<A>,
 {
-    let Ok(engine) = context::with_thread(|thread| thread.node.clone()) else { return };
+    let Ok(engine) = context::with_thread(|thread| thread.engine().clone()) else { return };
     let watcher = DrainWatcher::of_this_task(&engine, Watching::Actor(type_name::<A>()));
     let mut is_closing = Services::of(&engine).is_closing.subscribe();
     let drain_begins = async move { drop(is_closing.wait_for(|is_closing| *is_closing).await) };

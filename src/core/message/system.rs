@@ -17,8 +17,8 @@ pub(crate) struct MessageSystem {
 
 impl MessageSystem {
     #[inline]
-    pub(crate) fn of(node: &Arc<Engine>) -> &Self {
-        let own: &dyn Any = &**Services::of(node).messages.get_or_init(|| Box::<Self>::default());
+    pub(crate) fn of(engine: &Arc<Engine>) -> &Self {
+        let own: &dyn Any = &**Services::of(engine).messages.get_or_init(|| Box::<Self>::default());
         own.downcast_ref().expect("invariant: only this function sets that service")
     }
 
@@ -48,12 +48,12 @@ impl Messages for MessageSystem {
         self.forwarders.flush(actor, guard);
     }
 
-    fn settle(&self, node: &Engine, until: Option<Instant>) {
-        self.local_actors.settle(node, &self.forwarders, until);
+    fn settle(&self, engine: &Engine, until: Option<Instant>) {
+        self.local_actors.settle(engine, &self.forwarders, until);
     }
 
-    fn close_restless(&self, node: &Engine, until: Option<Instant>) {
-        self.local_actors.close_restless(node, &self.forwarders, until);
+    fn close_restless(&self, engine: &Engine, until: Option<Instant>) {
+        self.local_actors.close_restless(engine, &self.forwarders, until);
     }
 
     fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool {

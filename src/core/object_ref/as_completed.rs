@@ -127,7 +127,7 @@ impl<T: Data, W> Completions<T, W> {
         drop(ready);
         // A list of all would make a loop over them quadratic. So the wait has one, and is left out of the search for deadlocks.
         let sample = || self.refs.iter().next_back().map(|(_, (object, ..))| object.as_object()).into_iter().collect();
-        match context::with_thread(|thread| wait::sleep(&thread.node, WaitKind::Next, sample, &signal, deadline)) {
+        match context::with_thread(|thread| wait::sleep(thread.engine(), WaitKind::Next, sample, &signal, deadline)) {
             Ok(Ok(_)) => {}
             Ok(Err(_interrupted)) => return true,
             // Without a runtime every reference is ready, or gets an error when another process ends.

@@ -181,13 +181,13 @@ pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
     let original = BorrowedObject::<()>::new(borrowed);
     until_ready(&original).await;
     let mut value = original.encoded()?.ok()?;
-    let node = context::with_thread(|thread| thread.node.clone()).ok()?;
-    let (_, id) = context::next_put(&node);
+    let engine = context::with_thread(|thread| thread.engine().clone()).ok()?;
+    let (_, id) = context::next_put(&engine);
     if let WireForm::Remote(large) = &value {
         let fetching = large.fetch();
         until_ready(&*fetching).await;
         let Parts { meta, buffers, refs } = fetching.parts()?.ok()?;
-        value = core.values.put(&node, id, Encoded { meta: meta.into(), buffers, refs: refs.to_vec() }).ok()?.into();
+        value = core.values.put(&engine, id, Encoded { meta: meta.into(), buffers, refs: refs.to_vec() }).ok()?.into();
     }
     core.lineage.inherit(&value);
     Some(ObjectRef::<()>::of(ObjectCell::filled(id, Ok(came(value)))).to_any())

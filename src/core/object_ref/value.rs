@@ -51,7 +51,7 @@ impl Untyped<'_> {
         match self {
             Self::InStore(object) => object.parts().map_err(|error| store_error(sentence(&error))),
             Self::Encoded(parts) => Ok(parts.clone()),
-            Self::Remote(remote) => context::with_thread(|thread| remote.parts(&thread.node, deadline)).unwrap_or_else(|_| {
+            Self::Remote(remote) => context::with_thread(|thread| remote.parts(thread.engine(), deadline)).unwrap_or_else(|_| {
                 Err(store_error("the value was in the memory of the cluster, and the runtime was shut down; read it before that"))
             }),
             Self::Error(error) => Err(error.read()),
@@ -126,8 +126,8 @@ fn count_object(size_bytes: usize) {
 
 /// Whether the size of the type shows that its values stay out of the store.
 #[inline]
-fn is_small<T>(node: &Engine) -> bool {
-    !std::mem::needs_drop::<T>() && size_of::<T>() <= node.config.inline_bytes_max
+fn is_small<T>(engine: &Engine) -> bool {
+    !std::mem::needs_drop::<T>() && size_of::<T>() <= engine.config.inline_bytes_max
 }
 
 fn typed<T>(large: Outcome<Infallible>) -> Outcome<T> {
@@ -140,54 +140,54 @@ fn typed<T>(large: Outcome<Infallible>) -> Outcome<T> {
 
 /// Creates an object of `value`: unencoded if it is small, otherwise in the store.
 #[inline]
-pub(crate) fn seal<T: Data>(node: &Arc<Engine>, id: ObjectId, mut value: T) -> Outcome<T> {
-    fn take_if_large(node: &Engine, id: ObjectId, value: &mut dyn Encodable) -> Result<Option<Encoded>, TaskError> {
-        let is_hashed = id.is_put() && actinic_actors::core_worker::FingerprintHasher::is_needed(node);
-        match codec::in_key_order(is_hashed, || codec::take_if_larger(value, node.config.inline_bytes_max)) {
+pub(crate) fn seal<T: Data>(engine: &Arc<Engine>, id: ObjectId, mut value: T) -> Outcome<T> {
+    fn take_if_large(engine: &Engine, id: ObjectId, value: &mut dyn Encodable) -> Result<Option<Encoded>, TaskError> {
+        let is_hashed = id.is_put() && actinic_actors::core_worker::FingerprintHasher::is_needed(engine);
+        match codec::in_key_order(is_hashed, || codec::take_if_larger(value, engine.config.inline_bytes_max)) {
             Ok(Measured::Large(encoded)) => return Ok(Some(encoded)),
             Ok(Measured::Small(size_bytes)) => count_object(size_bytes),
             Err(error) => return Err(TaskErrorKind::codec((*value).name_of_type(), sentence(&error))),
         }
         Ok(None)
     }
-    if is_small::<T>(node) {
+    if is_small::<T>(engine) {
         count_object(size_of::<T>());
-    } else if let Some(encoded) = take_if_large(node, id, &mut value)? {
+    } else if let Some(encoded) = take_if_large(engine, id, &mut value)? {
         // It may be a view of an object, which the store must be able to evict.
         drop(value);
-        return typed(store(node, id, encoded));
+        return typed(store(engine, id, encoded));
     }
     Ok(Stored::Live(value))
 }
 
 /// Creates an object of `value` if it is large. `None` if it is small or cannot be encoded.
-pub(crate) fn seal_if_large<T: Data>(node: &Arc<Engine>, value: &T) -> Option<ObjectRef<T>> {
-    fn store_if_large(node: &Arc<Engine>, value: &dyn Encodable) -> Option<(ObjectId, Outcome<Infallible>)> {
+pub(crate) fn seal_if_large<T: Data>(engine: &Arc<Engine>, value: &T) -> Option<ObjectRef<T>> {
+    fn store_if_large(engine: &Arc<Engine>, value: &dyn Encodable) -> Option<(ObjectId, Outcome<Infallible>)> {
         // If the encoding fails or panics, the task gets the error when it is sent.
-        let measured = panics::catch(|| codec::encode_if_larger(value, node.config.inline_bytes_max));
+        let measured = panics::catch(|| codec::encode_if_larger(value, engine.config.inline_bytes_max));
         let Ok(Ok(Measured::Large(encoded))) = measured else { return None };
-        let (_, id) = context::next_put(node);
-        Some((id, store(node, id, encoded)))
+        let (_, id) = context::next_put(engine);
+        Some((id, store(engine, id, encoded)))
     }
-    if is_small::<T>(node) {
+    if is_small::<T>(engine) {
         return None;
     }
-    let (id, large) = store_if_large(node, value)?;
+    let (id, large) = store_if_large(engine, value)?;
     Some(ObjectRef::of(ObjectCell::filled(id, typed(large))))
 }
 
 /// Stores an encoded value in shared memory: that of the node in a cluster, otherwise that of this process.
-fn store(node: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<Infallible> {
+fn store(engine: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<Infallible> {
     count_object(encoded.size_bytes());
-    let stored = if let Some(cluster) = CoreWorker::of(node) {
-        Stored::Remote(cluster.values.put(node, id, encoded)?)
+    let stored = if let Some(cluster) = CoreWorker::of(engine) {
+        Stored::Remote(cluster.values.put(engine, id, encoded)?)
     } else {
         let object =
-            node.store().and_then(|store| store.put(id, encoded)).map_err(|error| store_error(sentence(&error)))?;
-        node.observer.on_object(&object, (id, object.size_bytes() as u64, node.id), true);
+            engine.store().and_then(|store| store.put(id, encoded)).map_err(|error| store_error(sentence(&error)))?;
+        engine.observer.on_object(&object, (id, object.size_bytes() as u64, engine.id), true);
         Stored::InStore(object)
     };
     let maker = context::current_task().map_or("the driver".to_owned(), |task| task.head().name().to_owned());
-    node.observer.on_object_made(id, if id.is_put() { format!("an argument in {maker}") } else { maker });
+    engine.observer.on_object_made(id, if id.is_put() { format!("an argument in {maker}") } else { maker });
     Ok(stored)
 }

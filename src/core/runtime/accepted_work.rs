@@ -41,29 +41,29 @@ impl Runtime {
     /// # Errors
     /// `NoRuntime` if a drain would refuse a task of this thread.
     pub fn accept_work(&self) -> Result<AcceptedWork, TaskError> {
-        accept_work(&self.node)
+        accept_work(&self.engine)
     }
 
     /// Whether any [accepted work](Runtime::accept_work) or web request has not ended.
     #[must_use]
     pub fn has_accepted_work(&self) -> bool {
-        !Services::of(&self.node).accepted.are_zero()
+        !Services::of(&self.engine).accepted.are_zero()
     }
 
     /// Runs `submit` in this runtime. A drain does not refuse its tasks and calls, so they must belong to [accepted work](Runtime::accept_work).
     pub fn continue_work<R>(&self, submit: impl FnOnce() -> R) -> R {
-        continue_work(&self.node, submit)
+        continue_work(&self.engine, submit)
     }
 }
 
 /// See [`Runtime::accept_work`].
-pub(crate) fn accept_work(node: &Arc<Engine>) -> Result<AcceptedWork, TaskError> {
-    let work = AcceptedWork(Services::of(node).accepted.work.clone());
+pub(crate) fn accept_work(engine: &Arc<Engine>) -> Result<AcceptedWork, TaskError> {
+    let work = AcceptedWork(Services::of(engine).accepted.work.clone());
     // Counted first: either the drain sees the work, or the work sees the drain.
     work.0.fetch_add(1, Ordering::SeqCst);
-    if node.actors.port.is_draining() {
-        let _entered = context::enter(node);
-        let (parent, _) = context::next_child(node);
+    if engine.actors.port.is_draining() {
+        let _entered = context::enter(engine);
+        let (parent, _) = context::next_child(engine);
         if context::with_thread(|thread| thread.is_refused_by_drain(parent))? {
             return Err(refused_by_drain());
         }
@@ -72,14 +72,14 @@ pub(crate) fn accept_work(node: &Arc<Engine>) -> Result<AcceptedWork, TaskError>
 }
 
 /// See [`Runtime::continue_work`].
-pub(crate) fn continue_work<R>(node: &Arc<Engine>, submit: impl FnOnce() -> R) -> R {
+pub(crate) fn continue_work<R>(engine: &Arc<Engine>, submit: impl FnOnce() -> R) -> R {
     struct Restore(bool);
     impl Drop for Restore {
         fn drop(&mut self) {
             let _ = context::with_thread(|thread| thread.set_of_program(self.0));
         }
     }
-    let _entered = context::enter_if_other(node);
+    let _entered = context::enter_if_other(engine);
     let _restore = context::with_thread(|thread| thread.set_of_program(false)).map(Restore);
     submit()
 }

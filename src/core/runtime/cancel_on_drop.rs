@@ -48,7 +48,7 @@ impl<T: Data> Future for CancelOnDrop<T> {
         let timer = match &mut this.timer {
             Some(timer) => timer,
             none => none.insert(context::with_thread(|thread| {
-                let _io = thread.node.io.enter();
+                let _io = thread.engine().io.enter();
                 Box::pin(sleep(waited))
             })?),
         };

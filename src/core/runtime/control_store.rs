@@ -7,7 +7,7 @@ use crate::{data::Bytes, error::Result, runtime::Runtime};
 
 impl Runtime {
     pub(crate) fn ask<R>(&self, ask: impl FnOnce() -> Result<R, GcsError>) -> Result<R> {
-        Ok(blocking::briefly_blocked(&self.node, ask)?)
+        Ok(blocking::briefly_blocked(&self.engine, ask)?)
     }
 
     /// Stores a value under a key in the namespace of the runtime. Returns whether it was stored, which is always the case with
@@ -17,7 +17,7 @@ impl Runtime {
     /// If key or value exceed their maximum size, or the control store cannot be reached.
     pub fn kv_put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, overwrite: bool) -> Result<bool> {
         let (key, value) = (key.into(), value.into());
-        self.ask(|| self.node.gcs.kv_put(&self.node.config.kv_namespace, key, value, overwrite))
+        self.ask(|| self.engine.gcs.kv_put(&self.engine.config.kv_namespace, key, value, overwrite))
     }
 
     /// The value of a key.
@@ -26,7 +26,7 @@ impl Runtime {
     /// If the control store cannot be reached.
     pub fn kv_get(&self, key: impl Into<Vec<u8>>) -> Result<Option<Bytes>> {
         let key = key.into();
-        let value = self.ask(|| self.node.gcs.kv_get(&self.node.config.kv_namespace, key))?;
+        let value = self.ask(|| self.engine.gcs.kv_get(&self.engine.config.kv_namespace, key))?;
         Ok(value.map(Bytes::from))
     }
 
@@ -36,7 +36,7 @@ impl Runtime {
     /// If the control store cannot be reached.
     pub fn kv_delete(&self, key: impl Into<Vec<u8>>) -> Result<bool> {
         let key = key.into();
-        self.ask(|| self.node.gcs.kv_delete(&self.node.config.kv_namespace, key))
+        self.ask(|| self.engine.gcs.kv_delete(&self.engine.config.kv_namespace, key))
     }
 
     /// Stores `new` under a key if its current value equals `expected`. `None` means that the key does not exist. Returns whether
@@ -52,7 +52,7 @@ impl Runtime {
     ) -> Result<bool> {
         let key = key.into();
         let (expected, new) = (expected.map(Into::into), new.map(Into::into));
-        self.ask(|| self.node.gcs.kv_compare_and_swap(&self.node.config.kv_namespace, key, expected, new))
+        self.ask(|| self.engine.gcs.kv_compare_and_swap(&self.engine.config.kv_namespace, key, expected, new))
     }
 
     /// The keys that start with `prefix`.
@@ -61,7 +61,7 @@ impl Runtime {
     /// If the control store cannot be reached.
     pub fn kv_keys(&self, prefix: impl Into<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
         let prefix = prefix.into();
-        let keys = self.ask(|| self.node.gcs.kv_keys(&self.node.config.kv_namespace, prefix))?;
+        let keys = self.ask(|| self.engine.gcs.kv_keys(&self.engine.config.kv_namespace, prefix))?;
         Ok(keys.into_iter().map(|key| key.to_vec()).collect())
     }
 
@@ -71,7 +71,7 @@ impl Runtime {
     /// If the control store cannot be reached.
     #[deprecated(note = "use `state().list::<NodeRow>`")]
     pub fn list_nodes(&self) -> Result<Vec<NodeInfo>> {
-        self.ask(|| self.node.gcs.nodes())
+        self.ask(|| self.engine.gcs.nodes())
     }
 
     /// The jobs in the control store.
@@ -80,7 +80,7 @@ impl Runtime {
     /// If the control store cannot be reached.
     #[deprecated(note = "use `state().list::<JobRow>`")]
     pub fn list_jobs(&self) -> Result<Vec<JobInfo>> {
-        self.ask(|| self.node.gcs.jobs())
+        self.ask(|| self.engine.gcs.jobs())
     }
 
     /// The actors in the control store, including the latest dead ones.
@@ -89,7 +89,7 @@ impl Runtime {
     /// If the control store cannot be reached.
     #[deprecated(note = "use `state().list::<ActorRow>`")]
     pub fn list_actors(&self) -> Result<Vec<ActorInfo>> {
-        self.ask(|| self.node.gcs.actors())
+        self.ask(|| self.engine.gcs.actors())
     }
 
     /// The placement groups in the control store.
@@ -98,6 +98,6 @@ impl Runtime {
     /// If the control store cannot be reached.
     #[deprecated(note = "use `state().list::<PlacementGroupRow>`")]
     pub fn list_placement_groups(&self) -> Result<Vec<PlacementGroupInfo>> {
-        self.ask(|| self.node.gcs.groups())
+        self.ask(|| self.engine.gcs.groups())
     }
 }

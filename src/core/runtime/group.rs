@@ -160,7 +160,7 @@ impl Runtime {
     /// # Errors
     /// If the request is invalid. For an embedded runtime also if its node can never satisfy it; a cluster waits for further nodes.
     pub fn placement_group(&self, bundles: Vec<ResourceSet>, strategy: PlacementStrategy) -> Result<PlacementGroup> {
-        self.create_group(None, spec::Lifetime::Job(self.node.config.job), bundles, strategy)
+        self.create_group(None, spec::Lifetime::Job(self.engine.config.job), bundles, strategy)
     }
 
     /// The placement group in which the current task or actor runs.
@@ -176,68 +176,68 @@ impl Runtime {
         bundles: Vec<ResourceSet>,
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
-        let id = context::next_group(&self.node);
-        let (_, object) = context::next_put(&self.node);
+        let id = context::next_group(&self.engine);
+        let (_, object) = context::next_put(&self.engine);
         let ready = ObjectCell::<()>::pending(object);
         let ours = Placed(ready.clone());
 
         let recorded = spec::PlacementGroupSpec { id, name, strategy, bundles: bundles.clone(), lifetime };
-        if let Some(cluster) = CoreWorker::of(&self.node) {
+        if let Some(cluster) = CoreWorker::of(&self.engine) {
             let request = GroupRequest { id, bundles: bundles.clone(), strategy, wait_for_nodes: true };
             request.check()?;
-            Services::of(&self.node).groups.forget_ended(&cluster);
-            let creator = enter(&self.node, id, &ready);
+            Services::of(&self.engine).groups.forget_ended(&cluster);
+            let creator = enter(&self.engine, id, &ready);
             let on_placed = move |placed| ours.set(placed);
             cluster.groups.create(recorded, request, Box::new(on_placed));
-            return Ok(created(&self.node, id, creator, ready, bundles));
+            return Ok(created(&self.engine, id, creator, ready, bundles));
         }
-        let node = self.node.clone();
-        let nodes = vec![node.id; bundles.len()];
+        let engine = self.engine.clone();
+        let nodes = vec![engine.id; bundles.len()];
         let request = GroupRequest { id, bundles: bundles.clone(), strategy, wait_for_nodes: false };
         let on_placed = move |placed: Result<(), TaskError>| {
             if placed.is_ok() {
-                node.gcs.group_placed(id, nodes);
+                engine.gcs.group_placed(id, nodes);
             }
             ours.set(placed);
         };
-        let creator = enter(&self.node, id, &ready);
-        self.node.gcs.group_created(recorded);
-        if let Err(error) = self.node.scheduler.create_group(request, Box::new(on_placed)) {
-            Services::of(&self.node).groups.all.lock().remove(&(creator, id));
-            self.node.gcs.group_removed(id);
+        let creator = enter(&self.engine, id, &ready);
+        self.engine.gcs.group_created(recorded);
+        if let Err(error) = self.engine.scheduler.create_group(request, Box::new(on_placed)) {
+            Services::of(&self.engine).groups.all.lock().remove(&(creator, id));
+            self.engine.gcs.group_removed(id);
             return Err(error.into());
         }
-        Ok(created(&self.node, id, creator, ready, bundles))
+        Ok(created(&self.engine, id, creator, ready, bundles))
     }
 
     /// Removes a group. Its actors end, and its resources are free once its tasks have ended. On a cluster, its running tasks are
     /// ended after 100 ms.
     pub fn remove_placement_group(&self, group: &PlacementGroup) {
-        remove(&self.node, group.id);
+        remove(&self.engine, group.id);
     }
 }
 
 /// Whether this process has created the group, and knows of no removal.
-fn is_own(node: &Arc<Engine>, group: PlacementGroupId) -> bool {
-    match CoreWorker::of(node) {
+fn is_own(engine: &Arc<Engine>, group: PlacementGroupId) -> bool {
+    match CoreWorker::of(engine) {
         Some(cluster) => cluster.groups.owns_group(group),
-        None => Services::of(node).groups.all.lock().contains_key(&(context::current_id(node), group)),
+        None => Services::of(engine).groups.all.lock().contains_key(&(context::current_id(engine), group)),
     }
 }
 
-fn detach(node: &Arc<Engine>, group: PlacementGroupId) {
-    Services::of(node).groups.all.lock().retain(|(_, own), _| *own != group);
-    CoreWorker::of(node).inspect(|core| core.groups.detach(group));
+fn detach(engine: &Arc<Engine>, group: PlacementGroupId) {
+    Services::of(engine).groups.all.lock().retain(|(_, own), _| *own != group);
+    CoreWorker::of(engine).inspect(|core| core.groups.detach(group));
 }
 
-fn remove(node: &Arc<Engine>, group: PlacementGroupId) {
-    Services::of(node).groups.all.lock().retain(|(_, own), _| *own != group);
-    if let Some(cluster) = CoreWorker::of(node) {
+fn remove(engine: &Arc<Engine>, group: PlacementGroupId) {
+    Services::of(engine).groups.all.lock().retain(|(_, own), _| *own != group);
+    if let Some(cluster) = CoreWorker::of(engine) {
         return cluster.remove_group(group);
     }
-    node.scheduler.remove_group(group);
-    node.gcs.group_removed(group);
-    node.actors.in_group(group).iter().for_each(|actor| actor.kill(GROUP_REMOVED));
+    engine.scheduler.remove_group(group);
+    engine.gcs.group_removed(group);
+    engine.actors.in_group(group).iter().for_each(|actor| actor.kill(GROUP_REMOVED));
 }
 
 /// The groups that the tasks of this process have created and not removed, each with the [life](life_of) of its creator.
@@ -275,26 +275,26 @@ impl GroupsOfTasks {
 
 /// Removes the groups of a task that has failed. Its next attempt would wait for their resources.
 #[cold]
-pub(crate) fn remove_of_failed(node: &Arc<Engine>, task: TaskId) {
-    for group in Services::of(node).groups.of(task) {
-        remove(node, group);
+pub(crate) fn remove_of_failed(engine: &Arc<Engine>, task: TaskId) {
+    for group in Services::of(engine).groups.of(task) {
+        remove(engine, group);
     }
 }
 
 /// Removes the groups of the current function, which the drop of its stream ends before it can remove them.
 #[cold]
-pub(crate) fn remove_of_interrupted(node: &Arc<Engine>) {
+pub(crate) fn remove_of_interrupted(engine: &Arc<Engine>) {
     if let Some(task) = context::current_task().filter(|task| task.head().kind() == TaskKind::Function) {
-        remove_of_failed(node, task.head().id);
+        remove_of_failed(engine, task.head().id);
     }
 }
 
 /// Enters a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
-fn enter(node: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
-    let Some(task) = context::current_task() else { return context::current_id(node) };
-    let (groups, creator, life) = (&Services::of(node).groups, task.head().id, life_of(task.head()));
+fn enter(engine: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
+    let Some(task) = context::current_task() else { return context::current_id(engine) };
+    let (groups, creator, life) = (&Services::of(engine).groups, task.head().id, life_of(task.head()));
     if groups.are_stale(creator, life) {
-        remove_of_failed(node, creator);
+        remove_of_failed(engine, creator);
     }
     let actor = match task.head().kind() {
         TaskKind::Method(actor) | TaskKind::Creation(actor) => Some(actor),
@@ -305,38 +305,38 @@ fn enter(node: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>
 }
 
 /// Removes the groups of an actor once it is killed or has failed for good.
-fn remove_at_failure(node: &Arc<Engine>, actor: ActorId) {
-    if !Services::of(node).groups.watched.lock().insert(actor) {
+fn remove_at_failure(engine: &Arc<Engine>, actor: ActorId) {
+    if !Services::of(engine).groups.watched.lock().insert(actor) {
         return;
     }
-    let engine = Arc::downgrade(node);
+    let weak_engine = Arc::downgrade(engine);
     let on_death = move |exit: Exit| {
-        let Some(node) = engine.upgrade() else { return };
-        let groups = &Services::of(&node).groups;
+        let Some(engine) = weak_engine.upgrade() else { return };
+        let groups = &Services::of(&engine).groups;
         groups.watched.lock().remove(&actor);
         if exit.is_abnormal() {
             let own: Vec<_> =
                 groups.all.lock().iter().filter(|(_, own)| own.actor == Some(actor)).map(|(key, _)| *key).collect();
-            own.into_iter().for_each(|(_, group)| remove(&node, group));
+            own.into_iter().for_each(|(_, group)| remove(&engine, group));
         }
     };
-    node.supervisor.watch(actor, Box::new(on_death));
+    engine.supervisor.watch(actor, Box::new(on_death));
 }
 
 fn created(
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     id: PlacementGroupId,
     creator: TaskId,
     ready: Arc<ObjectCell<()>>,
     bundles: Vec<ResourceSet>,
 ) -> PlacementGroup {
-    let actor = Services::of(node).groups.all.lock().get(&(creator, id)).and_then(|own| own.actor);
-    actor.into_iter().for_each(|actor| remove_at_failure(node, actor));
+    let actor = Services::of(engine).groups.all.lock().get(&(creator, id)).and_then(|own| own.actor);
+    actor.into_iter().for_each(|actor| remove_at_failure(engine, actor));
     // The cancel may have come before the group.
     context::current_task().iter().for_each(|task| cancel_unplaced(task.head()));
     if context::is_cancelled() && ready.error().is_some() {
         // The removal by the cancelling thread may have preceded the creation.
-        remove(node, id);
+        remove(engine, id);
     }
     PlacementGroup { id, ready: OnceLock::from(ObjectRef::<()>::of(ready)), bundles: Arc::<[_]>::from(bundles).into() }
 }
@@ -346,13 +346,13 @@ pub(crate) fn cancel_unplaced(task: &TaskHead) {
     if task.kind() != TaskKind::Function || !task.is_cancelled() {
         return;
     }
-    let Some(node) = context::engine_of(task) else { return };
-    let groups = &Services::of(&node).groups;
+    let Some(engine) = context::engine_of(task) else { return };
+    let groups = &Services::of(&engine).groups;
     for group in groups.of(task.id) {
         let ready = groups.all.lock().get(&(task.id, group)).map(|own| own.ready.clone());
         if let Some(ready) = ready.filter(|ready| !ready.is_ready()) {
             ready.fill(Err(task.cancelled_error()));
-            remove(&node, group);
+            remove(&engine, group);
         }
     }
 }

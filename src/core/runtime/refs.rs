@@ -41,7 +41,7 @@ fn wait_all(refs: &impl Get, deadline: Option<Instant>) -> Result<(), TaskError>
     if open.len() < 2 {
         return Ok(());
     }
-    match context::with_thread(|thread| blocking::wait_all(&thread.node, &open, deadline)) {
+    match context::with_thread(|thread| blocking::wait_all(thread.engine(), &open, deadline)) {
         Ok(Err(error)) if deadline.is_none() || !matches!(error.kind(), TaskErrorKind::TimedOut { .. }) => Err(error),
         _ => Ok(()),
     }
@@ -180,7 +180,7 @@ fn cancel_object(object: &Arc<dyn Object>, mode: CancelMode) -> bool {
     // One of several results leaves its task at the first cancel.
     if mode == CancelMode::Force && object.error().is_some() {
         let _ = context::with_thread(|thread| {
-            CoreWorker::of(&thread.node).map(|core| core.submitter.force_at_worker(object.id().task))
+            CoreWorker::of(thread.engine()).map(|core| core.submitter.force_at_worker(object.id().task))
         });
     }
     object.cancel_children();

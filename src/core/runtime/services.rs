@@ -90,19 +90,19 @@ impl Stop {
 
 /// The entities of a runtime.
 pub(crate) trait Entities: Any + Send + Sync {
-    fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>);
+    fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>);
     /// Returns whether messages are under way, or entities are left that the step must passivate.
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Whether a call has no answer, including those that wait for their arguments.
     fn has_calls(&self) -> bool;
     /// Passivates the entities, and waits for the calls of their hooks. Returns whether that is done by `until`.
-    fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool;
+    fn passivate(&self, engine: &Engine, until: Option<Instant>) -> bool;
     /// Passivates the entities, and ends their hosts on a cluster. Returns whether that is done by `until`.
-    fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool;
+    fn drain(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool;
     fn on_drain_timeout(&self);
     fn shut_down(&self, services: &Services, until: Instant);
     fn as_replicas(&self) -> Option<&dyn Replicas>;
-    fn each(&self, node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow));
+    fn each(&self, engine: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow));
 }
 
 /// The plain Actix actors and the recipients of a runtime. The engine does not see their messages.
@@ -114,9 +114,9 @@ pub(crate) trait Messages: Any + Send + Sync {
     /// Drops `guard` when the present messages of the recipients of `actor` have become calls.
     fn flush(&self, actor: Option<ActorId>, guard: Arc<dyn Send + Sync>);
     /// Waits until the plain actors, the recipients and all tasks are idle at the same time, but not after `until`.
-    fn settle(&self, node: &Engine, until: Option<Instant>);
+    fn settle(&self, engine: &Engine, until: Option<Instant>);
     /// Waits up to half of the time for an idle runtime. Then it closes the sessions that keep it busy.
-    fn close_restless(&self, node: &Engine, until: Option<Instant>);
+    fn close_restless(&self, engine: &Engine, until: Option<Instant>);
     /// Stops the actors that stop with this type. Returns whether none was cut off.
     fn stop_type(&self, type_name: &str, until: Option<Instant>) -> bool;
     /// A type with actors that are left to stop.
@@ -131,7 +131,7 @@ pub(crate) trait Messages: Any + Send + Sync {
 pub(crate) type Dependencies = SortedMap<TypeId, Arc<dyn Any + Send + Sync>>;
 
 pub(crate) struct Services {
-    node: Weak<Engine>,
+    engine: Weak<Engine>,
     /// Each of these two is set by its first use.
     pub(crate) entities: OnceLock<Box<dyn Entities>>,
     pub(crate) messages: OnceLock<Box<dyn Messages>>,
@@ -164,10 +164,10 @@ pub(crate) struct Services {
 impl Services {
     /// The services of an engine. The first call creates them.
     #[inline]
-    pub(crate) fn of(node: &Arc<Engine>) -> &Self {
-        let services = node.actors.port.services.get_or_init(|| {
+    pub(crate) fn of(engine: &Arc<Engine>) -> &Self {
+        let services = engine.actors.port.services.get_or_init(|| {
             Arc::new(Self {
-                node: Arc::downgrade(node),
+                engine: Arc::downgrade(engine),
                 entities: OnceLock::new(),
                 messages: OnceLock::new(),
                 #[cfg(feature = "entities")]
@@ -190,20 +190,20 @@ impl Services {
         (&**services as &dyn Any).downcast_ref().expect("invariant: only this function sets the services")
     }
 
-    pub(super) fn before_end(node: &Arc<Engine>) {
-        if let Some(report) = Self::of(node).last_report.get() {
-            report(node);
+    pub(super) fn before_end(engine: &Arc<Engine>) {
+        if let Some(report) = Self::of(engine).last_report.get() {
+            report(engine);
         }
     }
 
     /// A drain stops this actor in its turn. Returns the callback for its death.
     pub(crate) fn stop_in_order(
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         actor: ActorId,
         is_supervised: bool,
         by: StopBy,
     ) -> impl FnOnce(Exit) + Send {
-        let services = Self::of(node);
+        let services = Self::of(engine);
         let number = services.next_stopper.fetch_add(1, Ordering::Relaxed);
         let parent = context::current_task().and_then(|task| match task.head().kind() {
             TaskKind::Method(parent) | TaskKind::Creation(parent) => Some(parent),
@@ -212,9 +212,9 @@ impl Services {
         let life = Arc::new(());
         let stop = Stop { number, parent, is_supervised, by, life: Arc::downgrade(&life) };
         services.stoppers.lock().insert(actor, stop);
-        let node = Arc::downgrade(node);
+        let engine = Arc::downgrade(engine);
         move |_| {
-            let stopper = node.upgrade().and_then(|node| Self::of(&node).stoppers.lock().remove(&actor));
+            let stopper = engine.upgrade().and_then(|engine| Self::of(&engine).stoppers.lock().remove(&actor));
             drop((stopper, life));
         }
     }
@@ -227,24 +227,24 @@ impl Services {
     }
 
     /// Ends the sources of new work, and waits for what they have accepted.
-    fn end_requests(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+    fn end_requests(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
         self.is_closing.send_replace(true);
         self.messages.get().inspect(|messages| messages.begin_drain());
         self.end_polls();
-        self.entities.get().inspect(|entities| entities.begin_drain(node, until));
+        self.entities.get().inspect(|entities| entities.begin_drain(engine, until));
         self.has_cut_off.fetch_or(!self.drain_watchers.wait(until), Ordering::Relaxed);
         let have_ended = self.messages.get().is_none_or(|messages| messages.wait_for_recipients(until))
             && wait_until(until, || self.accepted.are_zero());
         if let Some(messages) = self.messages.get().filter(|_| have_ended) {
-            let _entered = context::enter(node);
-            messages.close_restless(node, until);
+            let _entered = context::enter(engine);
+            messages.close_restless(engine, until);
         }
         have_ended
     }
 
-    fn stop_actors(&self, node: &Engine, until: Option<Instant>) -> bool {
+    fn stop_actors(&self, engine: &Engine, until: Option<Instant>) -> bool {
         let mut stopped_types = SortedSet::new();
-        for stop in self.stop_order(node) {
+        for stop in self.stop_order(engine) {
             match &stop.by {
                 StopBy::Itself(stopper) if !stop.run(stopper, until) => return false,
                 StopBy::Type(type_name) if stopped_types.insert(*type_name) => self.stop_type(type_name, until),
@@ -264,10 +264,10 @@ impl Services {
     }
 
     /// The stops of supervised actors in reverse order of the tree. The others take their places by the time of their creation.
-    fn stop_order(&self, node: &Engine) -> Vec<Stop> {
+    fn stop_order(&self, engine: &Engine) -> Vec<Stop> {
         let mut stops = std::mem::take(&mut *self.stoppers.lock());
         number_by_families(&mut stops);
-        let mut tree = node.supervisor.start_order();
+        let mut tree = engine.supervisor.start_order();
         tree.retain(|id| stops.get(id).is_some_and(|stop| stop.is_supervised));
         let mut order: Vec<_> = tree.iter().filter_map(|id| stops.remove(id)).collect();
         let mut others: Vec<_> = stops.into_values().collect();
@@ -283,24 +283,24 @@ impl Services {
 
 impl services::Services for Services {
     fn drain(&self, phase: DrainPhase, until: Option<Instant>) -> bool {
-        let Some(node) = self.node.upgrade() else { return true };
-        let _entered = (phase != DrainPhase::Requests).then(|| context::enter(&node));
+        let Some(engine) = self.engine.upgrade() else { return true };
+        let _entered = (phase != DrainPhase::Requests).then(|| context::enter(&engine));
         match phase {
-            DrainPhase::Requests => self.end_requests(&node, until),
+            DrainPhase::Requests => self.end_requests(&engine, until),
             DrainPhase::Messages => {
-                self.messages.get().inspect(|messages| messages.settle(&node, until));
+                self.messages.get().inspect(|messages| messages.settle(&engine, until));
                 true
             }
-            DrainPhase::Entities => self.entities.get().is_none_or(|entities| entities.passivate(&node, until)),
-            DrainPhase::Actors => self.stop_actors(&node, until),
-            DrainPhase::Hosts => self.entities.get().is_none_or(|entities| entities.drain(&node, until)),
+            DrainPhase::Entities => self.entities.get().is_none_or(|entities| entities.passivate(&engine, until)),
+            DrainPhase::Actors => self.stop_actors(&engine, until),
+            DrainPhase::Hosts => self.entities.get().is_none_or(|entities| entities.drain(&engine, until)),
             DrainPhase::Tasks | DrainPhase::LastTasks => true,
         }
     }
 
     fn on_drain_step(&self, step: DrainStep) -> bool {
-        if let Some(node) = self.node.upgrade().filter(|_| !self.polls.lock().is_empty()) {
-            node.call_back("the end of subscriptions", |node| Self::of(node).end_polls());
+        if let Some(engine) = self.engine.upgrade().filter(|_| !self.polls.lock().is_empty()) {
+            engine.call_back("the end of subscriptions", |engine| Self::of(engine).end_polls());
         }
         self.entities.get().is_some_and(|entities| entities.on_drain_step(step))
     }
@@ -318,13 +318,15 @@ impl services::Services for Services {
     }
 
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow)) {
-        if let Some((entities, node)) = self.entities.get().zip(self.node.upgrade()) {
-            entities.each(&node, visit);
+        if let Some((entities, engine)) = self.entities.get().zip(self.engine.upgrade()) {
+            entities.each(&engine, visit);
         }
     }
 
     fn unheld_watches(&self) -> SortedSet<ObjectId> {
-        let Some(core) = self.node.upgrade().and_then(|node| CoreWorker::of(&node)) else { return SortedSet::new() };
+        let Some(core) = self.engine.upgrade().and_then(|engine| CoreWorker::of(&engine)) else {
+            return SortedSet::new();
+        };
         let watches = Vec::from_iter(self.watches.lock().iter().map(|(actor, watch)| (*actor, watch.id())));
         watches.into_iter().filter(|(actor, _)| core.actors.is_watched_unheld(*actor)).map(|(_, watch)| watch).collect()
     }

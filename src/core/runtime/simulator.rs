@@ -17,7 +17,7 @@ pub(crate) trait Simulator {
     fn lease_time(&self) -> Duration;
     fn random_bits(&self) -> u64;
     #[cfg(feature = "entities")]
-    fn start(&self, node: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
+    fn start(&self, engine: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
     /// Runs the rest of the simulation until `holds`, which is checked again after `recheck`. Returns `false` if the caller cannot wait.
     fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool;
     /// The program uses something that the simulation does not control.

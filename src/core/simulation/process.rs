@@ -122,7 +122,7 @@ impl Process {
         let process = Rc::new(Self {
             number,
             runtime: Runtime::own(running.clone()),
-            seat: Seat::new(running.node()),
+            seat: Seat::new(running.engine()),
             running,
             parts: RefCell::default(),
             spawned: Spawned::new(),
@@ -139,10 +139,10 @@ impl Process {
         process.within(world, || {
             world.note(format!("starts as release {release}"));
             crate::entity::class::check()?;
-            let (node, url) = (&process.runtime.node, database::url());
-            let roster = StoredRoster::open(&url, &node.config.kv_namespace, Role::Driver)?;
+            let (engine, url) = (&process.runtime.engine, database::url());
+            let roster = StoredRoster::open(&url, &engine.config.kv_namespace, Role::Driver)?;
             let job = JobId((world.random(0..1 << 15) as u32) << 16 | number);
-            Replica::start(node, (job, release), (url, roster), |on_event| Ok(links::listen(world, number, on_event)))
+            Replica::start(engine, (job, release), (url, roster), |on_event| Ok(links::listen(world, number, on_event)))
                 .map(drop)
         })?;
         for launch in world.programs.borrow().clone() {
@@ -219,7 +219,7 @@ impl Process {
         let bell = self.parts.borrow()[index].bell.clone();
         bell.reset();
         self.troubles.answers_at.set(now);
-        let next = self.within(world, || component.step(&self.runtime.node));
+        let next = self.within(world, || component.step(&self.runtime.engine));
         if next == Next::End {
             self.within(world, || drop(component));
             return bell.serve(None);
@@ -266,9 +266,9 @@ impl Process {
 
     fn close(self: Rc<Self>, world: &Rc<World>) {
         self.within(world, || {
-            let entities = EntitySystem::of(&self.runtime.node);
+            let entities = EntitySystem::of(&self.runtime.engine);
             entities.replica().iter().for_each(|replica| replica.end_lease());
-            entities.shut_down(Services::of(&self.runtime.node), Instant::now());
+            entities.shut_down(Services::of(&self.runtime.engine), Instant::now());
             for part in self.parts.take() {
                 drop(part.component);
                 part.bell.serve(None);
@@ -300,24 +300,24 @@ impl Process {
         self.running.begin_simulated_drain();
         // Without a program, a subscription lasts as long as its request.
         if !world.programs.borrow().is_empty() {
-            Services::of(&self.runtime.node).is_closing.send_replace(true);
+            Services::of(&self.runtime.engine).is_closing.send_replace(true);
         }
-        EntitySystem::of(&self.runtime.node).replica().iter().for_each(|replica| replica.advance(Stage::Drains));
+        EntitySystem::of(&self.runtime.engine).replica().iter().for_each(|replica| replica.advance(Stage::Drains));
         self.clone().go_on_draining(world, world.now() + DRAIN_MAX, Box::new(then));
     }
 
     /// A step of a drain. Returns whether the plain actors have ended.
     fn stop_actors(&self, is_overdue: bool) -> bool {
-        let node = &self.runtime.node;
-        let may_stop = is_overdue || !(self.has_requests() || Services::of(node).drain_watchers.have_actors());
-        may_stop && MessageSystem::of(node).close_all()
+        let engine = &self.runtime.engine;
+        let may_stop = is_overdue || !(self.has_requests() || Services::of(engine).drain_watchers.have_actors());
+        may_stop && MessageSystem::of(engine).close_all()
     }
 
     fn go_on_draining(self: Rc<Self>, world: &Rc<World>, until: Time, then: Event) {
         let now = world.now();
         world.disturb(DRAIN_TICK);
         world.at(now + DRAIN_TICK, move |world| {
-            let entities = EntitySystem::of(&self.runtime.node);
+            let entities = EntitySystem::of(&self.runtime.engine);
             let try_leave = || !entities.has_calls() && entities.replica().is_some_and(|replica| replica.try_leave());
             let is_overdue = now + DRAIN_MAX / 2 >= until;
             let is_idle = self.runs(world.now()) && self.stop_actors(is_overdue) && !self.has_requests();

@@ -469,7 +469,7 @@ impl Simulator for Rc<World> {
         Duration::from_millis(base + self.now().min(until) - since)
     }
 
-    fn start(&self, _node: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>) {
+    fn start(&self, _engine: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>) {
         let process = self.current.borrow().clone();
         process.into_iter().zip([(bell, component)]).for_each(|(process, (bell, part))| process.add(self, bell, part));
     }

@@ -24,7 +24,7 @@ const CLAIMS_MAX: usize = 8;
 const SCANS_AT_ONCE: usize = 32;
 
 pub(super) struct ControlStore {
-    node: Weak<Engine>,
+    engine: Weak<Engine>,
     namespace: String,
 }
 
@@ -47,8 +47,8 @@ fn page_of(reply: Reply, limit: usize) -> Result<Page, StorageError> {
 }
 
 impl ControlStore {
-    pub(super) fn new(node: &Arc<Engine>) -> Self {
-        Self { node: Arc::downgrade(node), namespace: node.config.kv_namespace.clone() }
+    pub(super) fn new(engine: &Arc<Engine>) -> Self {
+        Self { engine: Arc::downgrade(engine), namespace: engine.config.kv_namespace.clone() }
     }
 
     fn namespace(&self, partition: u16) -> Arc<str> {
@@ -57,8 +57,8 @@ impl ControlStore {
 
     /// Sends all requests before it waits for the first answer, so that they share the writes of the Raft log.
     fn ask(&self, requests: impl Iterator<Item = Request>) -> Result<Vec<Reply>, StorageError> {
-        let node = self.node.upgrade().ok_or_else(|| failed(GcsError::Closed))?;
-        let pending: Vec<_> = requests.map(|request| node.gcs.submit(request)).collect();
+        let engine = self.engine.upgrade().ok_or_else(|| failed(GcsError::Closed))?;
+        let pending: Vec<_> = requests.map(|request| engine.gcs.submit(request)).collect();
         let replies: Vec<_> = pending.into_iter().map(|pending| pending.wait().map_err(failed)).collect();
         replies.into_iter().collect()
     }

@@ -34,7 +34,7 @@ impl Repeated {
     }
 
     /// Whether the next item must be skipped. Fails if a repeatable stream has yielded other items before.
-    pub(super) fn skips<T: Data>(&mut self, node: &Engine, item: &T) -> Result<bool, TaskError> {
+    pub(super) fn skips<T: Data>(&mut self, engine: &Engine, item: &T) -> Result<bool, TaskError> {
         self.digest = self.digest.map(|digest| digest_after(digest, item)).transpose()?;
         if self.seen == self.delivered {
             return Ok(false);
@@ -43,17 +43,17 @@ impl Repeated {
         if self.seen == self.delivered && self.digest != self.expected {
             let message =
                 format!("it is repeatable, but its first {} items differ from those of an earlier attempt", self.seen);
-            return Err(failed_here(node, message));
+            return Err(failed_here(engine, message));
         }
         Ok(true)
     }
 
     /// Fails if the attempt has ended before it yielded the items of earlier ones.
-    pub(super) fn check_count(&self, node: &Engine) -> Result<(), TaskError> {
+    pub(super) fn check_count(&self, engine: &Engine) -> Result<(), TaskError> {
         let Self { delivered, seen, .. } = *self;
         if seen < delivered {
             let message = format!("it ran again and yielded {seen} items, after {delivered} in an earlier attempt");
-            return Err(failed_here(node, message));
+            return Err(failed_here(engine, message));
         }
         Ok(())
     }

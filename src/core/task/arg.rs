@@ -180,7 +180,7 @@ impl<T: Data> Arg<T> {
     /// Moves a large value into the node's shared memory, so that it is not copied with the call.
     fn promoted(self, thread: &ThreadState) -> Self {
         match self {
-            Self::Value(value) => match seal_if_large(&thread.node, &value) {
+            Self::Value(value) => match seal_if_large(thread.engine(), &value) {
                 Some(object) => {
                     panics::contain_drop(value);
                     Self::Ref(object)

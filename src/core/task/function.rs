@@ -149,13 +149,13 @@ pub(super) fn surroundings(task: &TaskHead) -> Surroundings {
 }
 
 /// The error of a task that can never run with these options.
-fn refusal(node: &Engine, function: &str, options: &TaskOptions) -> Option<TaskError> {
+fn refusal(engine: &Engine, function: &str, options: &TaskOptions) -> Option<TaskError> {
     let name = options.name.as_deref().unwrap_or(function);
-    match (RunSettings::of(&options.labels).refusal(node.config.cluster.is_some()), &node.config.cluster) {
+    match (RunSettings::of(&options.labels).refusal(engine.config.cluster.is_some()), &engine.config.cluster) {
         (Some(reason), _) => {
             Some(TaskErrorKind::Infeasible { task: name.to_owned(), demand: "variables".to_owned(), reason }.into())
         }
-        (None, None) => node.scheduler.refusal(name, options),
+        (None, None) => engine.scheduler.refusal(name, options),
         (None, Some(_)) => invalid_demand(name, &options.resources()),
     }
 }
@@ -189,14 +189,14 @@ fn new_head(thread: &ThreadState, function: &'static FunctionEntry, mut options:
         let TaskOptions { strategy, labels, .. } = Arc::make_mut(options.get_or_insert_default());
         group::adopt(own, strategy, labels);
     }
-    let (parent, id) = context::next_child(&thread.node);
+    let (parent, id) = context::next_child(thread.engine());
     TaskHead::new(id, parent, &function.name, TaskKind::Function, None, options)
 }
 
 /// Completes a task before other threads can reach it.
 fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, has_refs: bool) {
-    let is_on_cluster = thread.node.config.cluster.is_some();
-    let is_hashed = FingerprintHasher::is_needed(&thread.node);
+    let is_on_cluster = thread.engine().config.cluster.is_some();
+    let is_hashed = FingerprintHasher::is_needed(thread.engine());
     if is_on_cluster {
         in_key_order(is_hashed, || cell.args().promote(thread));
     }
@@ -216,12 +216,12 @@ fn prepare(cell: &dyn AnyCell, thread: &ThreadState, function: &FunctionEntry, h
 fn start(task: Arc<dyn Task>, thread: Rc<ThreadState>) {
     let head = task.head();
     let options = head.options.as_deref().filter(|options| !options.is_plain());
-    match options.and_then(|options| refusal(&thread.node, head.function(), options)) {
+    match options.and_then(|options| refusal(thread.engine(), head.function(), options)) {
         // A cancelled task must not leave others behind.
         None if context::is_cancelled() => task.fail(head.cancelled_error()),
         None => {
             let child = (context::depth() > 0).then(|| task.clone());
-            thread.node.submit(task, &thread);
+            thread.engine().submit(task, &thread);
             // A cancellation may have listed the children just before this one was added.
             if let Some(task) = child.filter(|_| context::is_cancelled()) {
                 cancel::cancel(&task);

@@ -40,15 +40,15 @@ pub trait Output: Send + Sync + Sized + 'static {
     ///
     /// # Errors
     /// Why a value cannot be an object. All results are still empty then.
-    fn fill(&self, node: &Arc<Engine>, task: TaskId, value: Self::Value) -> Result<(), TaskError>;
+    fn fill(&self, engine: &Arc<Engine>, task: TaskId, value: Self::Value) -> Result<(), TaskError>;
     /// As [`Output::fill`], for an `async` task.
     fn fill_async<'a>(
         &'a self,
-        node: &'a Arc<Engine>,
+        engine: &'a Arc<Engine>,
         task: TaskId,
         value: Self::Value,
     ) -> BoxFuture<'a, Result<(), TaskError>> {
-        future::ready(self.fill(node, task, value)).boxed()
+        future::ready(self.fill(engine, task, value)).boxed()
     }
     /// Encodes the results of a method for [`Output::fill_encoded`].
     ///
@@ -100,7 +100,7 @@ pub trait Output: Send + Sync + Sized + 'static {
 
 /// An [`Output`] of any type.
 pub(crate) trait AnyOutput: Send + Sync {
-    fn store(&self, node: &Arc<Engine>, task: TaskId, value: AnyValue) -> Result<(), TaskError>;
+    fn store(&self, engine: &Arc<Engine>, task: TaskId, value: AnyValue) -> Result<(), TaskError>;
     fn store_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError>;
     fn store_error(&self, error: TaskError);
     fn close(&self);
@@ -108,8 +108,8 @@ pub(crate) trait AnyOutput: Send + Sync {
 }
 
 impl<O: Output> AnyOutput for O {
-    fn store(&self, node: &Arc<Engine>, task: TaskId, value: AnyValue) -> Result<(), TaskError> {
-        self.fill(node, task, typed(value))
+    fn store(&self, engine: &Arc<Engine>, task: TaskId, value: AnyValue) -> Result<(), TaskError> {
+        self.fill(engine, task, typed(value))
     }
 
     fn store_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
@@ -138,7 +138,7 @@ impl<O: Output> AnyOutput for O {
 pub(crate) trait AnyStream: Send + Sync {
     fn store_items<'a>(
         &'a self,
-        node: &'a Arc<Engine>,
+        engine: &'a Arc<Engine>,
         task: TaskId,
         source: AnyValue,
     ) -> BoxFuture<'a, Result<(), TaskError>>;
@@ -149,11 +149,11 @@ pub(crate) trait AnyStream: Send + Sync {
 impl<O: Output> AnyStream for O {
     fn store_items<'a>(
         &'a self,
-        node: &'a Arc<Engine>,
+        engine: &'a Arc<Engine>,
         task: TaskId,
         source: AnyValue,
     ) -> BoxFuture<'a, Result<(), TaskError>> {
-        self.fill_async(node, task, typed(source))
+        self.fill_async(engine, task, typed(source))
     }
 
     fn poll_over(&self, cx: &Context<'_>) -> Poll<()> {
@@ -167,9 +167,9 @@ impl<O: Output> AnyStream for O {
 }
 
 /// The error of the current task for a failure that the runtime has found.
-pub(crate) fn failed_here(node: &Engine, message: String) -> TaskError {
+pub(crate) fn failed_here(engine: &Engine, message: String) -> TaskError {
     let task = context::current_task().map_or_else(String::new, |task| task.head().name().to_owned());
-    TaskErrorKind::Failed { task, node: node.name.clone(), message, causes: Vec::new() }.into()
+    TaskErrorKind::Failed { task, node: engine.name.clone(), message, causes: Vec::new() }.into()
 }
 
 /// Checks the number of results.
@@ -194,8 +194,8 @@ impl<T: Data> Output for Single<T> {
         Self(ResultSlot::default())
     }
 
-    fn fill(&self, node: &Arc<Engine>, task: TaskId, value: T) -> Result<(), TaskError> {
-        let stored = seal(node, ObjectId::of_return(task, 0), value)?;
+    fn fill(&self, engine: &Arc<Engine>, task: TaskId, value: T) -> Result<(), TaskError> {
+        let stored = seal(engine, ObjectId::of_return(task, 0), value)?;
         self.0.fill(Ok(stored));
         Ok(())
     }
@@ -320,13 +320,13 @@ impl<T: Data> Output for Many<T> {
         }
     }
 
-    fn fill(&self, node: &Arc<Engine>, _task: TaskId, value: Vec<T>) -> Result<(), TaskError> {
+    fn fill(&self, engine: &Arc<Engine>, _task: TaskId, value: Vec<T>) -> Result<(), TaskError> {
         if value.len() != self.objects.len() {
             let message = format!("num_returns is {} and the task gave {} values", self.objects.len(), value.len());
-            return Err(failed_here(node, message));
+            return Err(failed_here(engine, message));
         }
         let sealed: Result<Vec<_>, _> =
-            self.objects.iter().zip(value).map(|(cell, value)| seal(node, cell.id(), value)).collect();
+            self.objects.iter().zip(value).map(|(cell, value)| seal(engine, cell.id(), value)).collect();
         for (cell, stored) in self.objects.iter().zip(sealed?) {
             cell.fill(Ok(stored));
         }

@@ -20,7 +20,7 @@ pub(crate) struct Presence<T: Data + Default = ()> {
 impl<T: Data + Default> Presence<T> {
     /// It has no object if this thread has no runtime.
     pub(crate) fn new() -> Self {
-        let cell = context::with_thread(|thread| context::next_put(&thread.node).1).ok().map(ObjectCell::pending);
+        let cell = context::with_thread(|thread| context::next_put(thread.engine()).1).ok().map(ObjectCell::pending);
         Self { cell, last_words: T::default() }
     }
 

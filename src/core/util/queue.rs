@@ -64,7 +64,7 @@ impl Item {
 }
 
 fn is_on_cluster() -> bool {
-    context::with_thread(|thread| thread.node.config.cluster.is_some()).unwrap_or(false)
+    context::with_thread(|thread| thread.engine().config.cluster.is_some()).unwrap_or(false)
 }
 
 /// The presence of a caller that waits in the queue's actor. An embedded runtime ends together with its callers.

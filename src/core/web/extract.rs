@@ -145,7 +145,7 @@ impl<H: Handle> FromRequest for Named<H> {
 
     fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
         let name = name_in(request);
-        let class = match context::with_thread(|thread| thread.node.tag) {
+        let class = match context::with_thread(|thread| thread.engine().tag) {
             Ok(engine) => (TypeId::of::<H>(), engine),
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
@@ -156,7 +156,7 @@ impl<H: Handle> FromRequest for Named<H> {
         let name = name.into_owned();
         Either::Right(Box::pin(async move {
             let rt = Runtime::current()?;
-            let handle: H = match rt.node.config.cluster {
+            let handle: H = match rt.engine.config.cluster {
                 None => rt.get_actor(&name)?,
                 Some(_) => {
                     let name = name.clone();

@@ -68,7 +68,7 @@ const TIMERS_KEPT_MAX: usize = 256;
 /// A request ends here when its handler has returned. The body of a stream can follow later.
 #[derive(Clone)]
 pub struct Requests {
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     timeout: Option<Duration>,
     mode: Mode,
     user: Option<idempotency::UserOf>,
@@ -78,7 +78,7 @@ impl Requests {
     /// The middleware for this runtime, without a timeout. It does not keep the runtime running.
     #[must_use]
     pub fn new(rt: &Runtime) -> Self {
-        Self { node: rt.node.clone(), timeout: None, mode: Mode::Extractor, user: None }
+        Self { engine: rt.engine.clone(), timeout: None, mode: Mode::Extractor, user: None }
     }
 
     /// A request that repeats an `Idempotency-Key` gets the first response, and its handler does not run again.
@@ -167,11 +167,11 @@ where
 
     fn new_transform(&self, service: S) -> Self::Future {
         // This runs on the thread of the server that will handle the requests.
-        context::attach_driver(&self.node);
+        context::attach_driver(&self.engine);
         actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
-        Services::of(&self.node).accepted.requests.lock().push(open.clone());
-        let (latest_id, timers) = (Cell::new(context::next_child(&self.node).1), RefCell::default());
+        Services::of(&self.engine).accepted.requests.lock().push(open.clone());
+        let (latest_id, timers) = (Cell::new(context::next_child(&self.engine).1), RefCell::default());
         let thread = ServerThread { service, settings: self.clone(), latest_id, open, timers };
         future::ready(Ok(RequestsService(Rc::new(thread))))
     }
@@ -340,7 +340,7 @@ where
 
     #[inline]
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let (thread, node) = (&self.0, &self.0.settings.node);
+        let (thread, engine) = (&self.0, &self.0.settings.engine);
         // Counted first: either the drain sees the request, or the request sees the drain.
         thread.open.fetch_add(1, Ordering::SeqCst);
         let open = Some(OpenRequest {
@@ -354,7 +354,7 @@ where
         let (caller, requested_timeout) = (Callback::new(thread.latest_id.get()), requested_timeout(&request));
         let admission = match Callback::is_entered(FRAME_NAME) {
             true => Admission::Nested,
-            false if node.actors.port.is_draining() || node.is_down() => Admission::Refused,
+            false if engine.actors.port.is_draining() || engine.is_down() => Admission::Refused,
             false => Admission::Accepted,
         };
         RequestFuture { unstarted: Some(request), handler: None, open, admission, caller, requested_timeout }

@@ -126,14 +126,14 @@ impl Socket {
         let Self { on_open, on_text, on_close, patience } = self;
         let rt = Runtime::current().map_err(Error::from)?;
         let work = rt.accept_work().map_err(Error::from)?;
-        let mut is_closing = Services::of(&rt.node).is_closing.subscribe();
+        let mut is_closing = Services::of(&rt.engine).is_closing.subscribe();
         let (response, connection) = Connection::accept(request, payload, patience)?;
         let session = async move {
             let drain = is_closing.wait_for(|is_closing| *is_closing).map(drop);
             on_close(connection.serve(on_open, texts, on_text, drain).await).await;
             drop(work);
         };
-        let mut caller = Callback::new(context::next_child(&rt.node).1);
+        let mut caller = Callback::new(context::next_child(&rt.engine).1);
         actix_web::rt::spawn(async move {
             let mut session = pin!(session);
             poll_fn(|cx| {

@@ -30,7 +30,7 @@ pub fn values<T: Data>(stream: ObjectRefStream<T>) -> impl Stream<Item = Result<
 
 /// Ends a stream when it has no value, and the runtime of this thread has ended.
 pub(super) fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item> {
-    let has_ended = context::with_thread(|thread| Services::of(&thread.node).has_ended.subscribe());
+    let has_ended = context::with_thread(|thread| Services::of(thread.engine()).has_ended.subscribe());
     let mut shutdown = Box::pin(async move {
         match has_ended {
             Ok(mut has_ended) => drop(has_ended.wait_for(|has_ended| *has_ended).await),

@@ -41,9 +41,9 @@ impl Turn for Callback {
         false
     }
 
-    fn run(self: Arc<Self>, node: &Arc<Engine>) {
+    fn run(self: Arc<Self>, engine: &Arc<Engine>) {
         let body = self.body.lock().take();
-        if let Some(Err(panic)) = body.map(|body| panics::catch(|| body(node))) {
+        if let Some(Err(panic)) = body.map(|body| panics::catch(|| body(engine))) {
             crate::log!(error, callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
         }
     }
@@ -53,8 +53,8 @@ impl Engine {
     /// As [`Engine::call_back`], for a callback of the program. A drain waits for it.
     pub fn call_program(&self, name: &'static str, body: impl FnOnce(&Arc<Engine>) + Send + 'static) {
         let side_work = self.actors.port.begin_side_work();
-        self.call_back(name, move |node| {
-            run_marked(name, || body(node));
+        self.call_back(name, move |engine| {
+            run_marked(name, || body(engine));
             drop(side_work);
         });
     }

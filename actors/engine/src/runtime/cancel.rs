@@ -206,7 +206,7 @@ fn leave_queue(head: &TaskHead) {
     let needs_grant = head.options.as_ref().is_some_and(|options| !options.is_plain());
     // Without a runtime there are no queues.
     let _ = context::with_thread(|thread| match head.kind() {
-        TaskKind::Function if needs_grant => thread.node.scheduler.cancelled(),
+        TaskKind::Function if needs_grant => thread.engine().scheduler.cancelled(),
         TaskKind::Function => thread.count_helped(),
         TaskKind::Creation(_) | TaskKind::Method(_) => {}
     });

@@ -88,6 +88,7 @@ impl Frame {
 
 /// The state of a thread that uses an engine.
 pub struct ThreadState {
+    /// See [`ThreadState::engine`].
     pub node: Arc<Engine>,
     /// The slot for the task that this thread submitted last.
     pub lifo_slot: Arc<LifoSlot>,
@@ -111,11 +112,17 @@ pub struct ThreadState {
 const HELPED_BATCH: usize = 256;
 
 impl ThreadState {
-    fn new(node: &Arc<Engine>, is_of_task: bool) -> Self {
-        let caller = node.driver.id().child(NEXT_CALLER.fetch_sub(1, Ordering::Relaxed));
-        let (lifo_slot, counters) = (node.run_queue.add_lifo_slot(), node.add_counters());
+    /// The engine that the thread uses.
+    #[inline]
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.node
+    }
+
+    fn new(engine: &Arc<Engine>, is_of_task: bool) -> Self {
+        let caller = engine.driver.id().child(NEXT_CALLER.fetch_sub(1, Ordering::Relaxed));
+        let (lifo_slot, counters) = (engine.run_queue.add_lifo_slot(), engine.add_counters());
         Self {
-            node: node.clone(),
+            node: engine.clone(),
             deferred_start: RefCell::default(),
             lifo_slot,
             counters,
@@ -151,11 +158,11 @@ impl ThreadState {
         self.is_refused_by(&self.node, parent)
     }
 
-    /// As [`ThreadState::is_refused_by_drain`], for a call to an actor of `node`.
+    /// As [`ThreadState::is_refused_by_drain`], for a call to an actor of `engine`.
     #[must_use]
     #[inline]
-    pub fn is_refused_by(&self, node: &Engine, parent: TaskId) -> bool {
-        let port = &node.actors.port;
+    pub fn is_refused_by(&self, engine: &Engine, parent: TaskId) -> bool {
+        let port = &engine.actors.port;
         port.is_draining() && self.is_of_program.get() && parent == self.node.driver.id() && !port.admits_this_task()
     }
 
@@ -208,7 +215,7 @@ thread_local! {
 /// Runs `f` within the engine's I/O runtime, so user code can call `tokio::spawn` on any thread. If the thread is already inside,
 /// this costs one load.
 #[inline]
-pub fn with_io<R>(node: &Engine, f: impl FnOnce() -> R) -> R {
+pub fn with_io<R>(engine: &Engine, f: impl FnOnce() -> R) -> R {
     struct Restore(u32);
     impl Drop for Restore {
         #[inline]
@@ -216,18 +223,18 @@ pub fn with_io<R>(node: &Engine, f: impl FnOnce() -> R) -> R {
             IO.replace(self.0);
         }
     }
-    if IO.get() == node.tag {
+    if IO.get() == engine.tag {
         return f();
     }
-    let _io = node.io.enter();
-    let _restore = Restore(IO.replace(node.tag));
+    let _io = engine.io.enter();
+    let _restore = Restore(IO.replace(engine.tag));
     f()
 }
 
 /// Whether this thread runs async code of the program, or of the engine's I/O runtime. A task that starts an executor of its own
 /// would panic there.
-pub fn is_in_executor(node: &Engine) -> bool {
-    let is_in_tokio = || IO.get() != node.tag && tokio::runtime::Handle::try_current().is_ok();
+pub fn is_in_executor(engine: &Engine) -> bool {
+    let is_in_tokio = || IO.get() != engine.tag && tokio::runtime::Handle::try_current().is_ok();
     is_in_tokio() || futures::executor::enter().is_err()
 }
 
@@ -244,12 +251,12 @@ fn executor() -> Option<tokio::runtime::Id> {
     tokio::runtime::Handle::try_current().ok().map(|executor| executor.id())
 }
 
-/// Makes `node` the engine of all threads that have none.
-pub fn set_latest(node: &Arc<Engine>) {
+/// Makes `engine` the engine of all threads that have none.
+pub fn set_latest(engine: &Arc<Engine>) {
     let mut started = STARTED.write();
-    started.retain(|(node, _)| node.strong_count() > 0);
-    started.push((Arc::downgrade(node), executor()));
-    thread_origin::mark_program(node.tag);
+    started.retain(|(engine, _)| engine.strong_count() > 0);
+    started.push((Arc::downgrade(engine), executor()));
+    thread_origin::mark_program(engine.tag);
 }
 
 /// Marks this thread as one that the engine with this id has started. It joins no other engine by itself.
@@ -257,23 +264,23 @@ pub(super) fn set_home(engine: NodeId) {
     HOME.set(Some(engine));
 }
 
-/// Joins a thread that `node` has started to it.
-pub fn attach(node: &Arc<Engine>) {
-    set_home(node.id);
-    keep(Rc::new(ThreadState::new(node, false)));
+/// Joins a thread that `engine` has started to it.
+pub fn attach(engine: &Arc<Engine>) {
+    set_home(engine.id);
+    keep(Rc::new(ThreadState::new(engine, false)));
 }
 
-/// Joins any thread to `node`. Work in the LIFO slot of its former engine is moved to that engine's queue.
-fn join(node: &Arc<Engine>) {
-    let state = ThreadState::new(node, false);
+/// Joins any thread to `engine`. Work in the LIFO slot of its former engine is moved to that engine's queue.
+fn join(engine: &Arc<Engine>) {
+    let state = ThreadState::new(engine, false);
     state.check_origin();
     keep(Rc::new(state));
 }
 
 /// Joins this thread to the engine that was just started, unless a task runs on it: a task keeps its engine.
-pub fn attach_driver(node: &Arc<Engine>) {
+pub fn attach_driver(engine: &Arc<Engine>) {
     if depth() == 0 {
-        join(node);
+        join(engine);
     }
 }
 
@@ -284,26 +291,26 @@ pub struct Entered {
     cpu: Option<Suspended>,
 }
 
-/// Joins this thread to `node` until the result is dropped.
+/// Joins this thread to `engine` until the result is dropped.
 #[must_use]
-pub fn enter(node: &Arc<Engine>) -> Entered {
+pub fn enter(engine: &Arc<Engine>) -> Entered {
     let former = state();
     if let Some(former) = &former {
         former.node.run_queue.flush(&former.lifo_slot);
     }
-    let is_joined = former.as_ref().is_some_and(|former| Arc::ptr_eq(&former.node, node));
+    let is_joined = former.as_ref().is_some_and(|former| Arc::ptr_eq(&former.node, engine));
     if !is_joined {
-        join(node);
+        join(engine);
     }
     let cpu = if is_joined { None } else { Some(cpu::suspend()) };
     Entered { former, cpu }
 }
 
-/// As [`enter`], unless this thread uses `node` anyway.
+/// As [`enter`], unless this thread uses `engine` anyway.
 #[must_use]
 #[inline]
-pub fn enter_if_other(node: &Arc<Engine>) -> Option<Entered> {
-    with_thread(|thread| !Arc::ptr_eq(&thread.node, node)).unwrap_or(true).then(|| enter(node))
+pub fn enter_if_other(engine: &Arc<Engine>) -> Option<Entered> {
+    with_thread(|thread| !Arc::ptr_eq(thread.engine(), engine)).unwrap_or(true).then(|| enter(engine))
 }
 
 impl Drop for Entered {
@@ -351,10 +358,10 @@ pub fn detach() {
     drop(former);
 }
 
-/// Leaves `node`, which has ended, so that this thread does not keep its memory. A task keeps its engine.
-pub fn leave(node: &Arc<Engine>) {
+/// Leaves `engine`, which has ended, so that this thread does not keep its memory. A task keeps its engine.
+pub fn leave(engine: &Arc<Engine>) {
     if depth() == 0 {
-        let is_joined = |state: &mut Rc<ThreadState>| Arc::ptr_eq(&state.node, node);
+        let is_joined = |state: &mut Rc<ThreadState>| Arc::ptr_eq(&state.node, engine);
         let former = THREAD.try_with(|thread| thread.borrow_mut().take_if(is_joined));
         drop(former);
     }
@@ -387,28 +394,28 @@ pub fn engine_of(task: &TaskHead) -> Option<Arc<Engine>> {
     let tag = task.live().engine();
     let own = state().map(|state| state.node.clone()).filter(|own| tag.is_none_or(|tag| own.tag == tag));
     let other = || {
-        let all: Vec<_> = STARTED.read().iter().filter_map(|(node, _)| node.upgrade()).collect();
-        all.into_iter().find(|node| Some(node.tag) == tag)
+        let all: Vec<_> = STARTED.read().iter().filter_map(|(engine, _)| engine.upgrade()).collect();
+        all.into_iter().find(|engine| Some(engine.tag) == tag)
     };
-    own.or_else(other).filter(|node| !node.is_down())
+    own.or_else(other).filter(|engine| !engine.is_down())
 }
 
 #[cold]
 fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     let home = state().filter(|_| depth() > 0).map(|state| state.node.id).or(HOME.get());
     let mut running: Vec<_> =
-        STARTED.read().iter().rev().filter_map(|(node, within)| Some((node.upgrade()?, *within))).collect();
-    running.retain(|(node, _)| !node.is_down() && home.is_none_or(|home| node.id == home));
+        STARTED.read().iter().rev().filter_map(|(engine, within)| Some((engine.upgrade()?, *within))).collect();
+    running.retain(|(engine, _)| !engine.is_down() && home.is_none_or(|home| engine.id == home));
     let origin = Origin::current();
-    let of_task = running.iter().find(|(node, _)| depth() == 0 && origin.is_task_of(node.tag));
+    let of_task = running.iter().find(|(engine, _)| depth() == 0 && origin.is_task_of(engine.tag));
     let related = of_task.or_else(|| running.iter().find(|(_, within)| within.is_some() && *within == executor()));
-    let related = related.or_else(|| running.iter().find(|(node, _)| origin.is_program_of(node.tag)));
+    let related = related.or_else(|| running.iter().find(|(engine, _)| origin.is_program_of(engine.tag)));
     if related.is_none() && running.len() > 1 {
         actinic_actors_base::report::warn_once(
             "a thread uses the latest of several runtimes; call `rt.enter()` on it to choose one",
         );
     }
-    let Some((node, _)) = related.or(running.first()) else {
+    let Some((engine, _)) = related.or(running.first()) else {
         let hint = match home {
             None => "call actinic::Runtime::init() first and keep its value alive",
             Some(seat::NO_HOME) => seat::OUTSIDE_OF_SEATS,
@@ -417,7 +424,7 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
         let hint = hint.to_owned();
         return Err(TaskErrorKind::NoRuntime { hint }.into());
     };
-    let state = Rc::new(ThreadState::new(node, of_task.is_some()));
+    let state = Rc::new(ThreadState::new(engine, of_task.is_some()));
     state.check_origin();
     keep(state.clone());
     // The CPU that it held belonged to an engine that has ended.
@@ -582,8 +589,8 @@ pub(super) fn runs_cancelled(is_meant: impl Fn(TaskId) -> bool) -> bool {
 
 /// The id of the current task, or of the driver outside of tasks.
 #[must_use]
-pub fn current_id(node: &Engine) -> TaskId {
-    with_stack(|stack| stack.last().map(|frame| frame.id)).unwrap_or(node.driver.id())
+pub fn current_id(engine: &Engine) -> TaskId {
+    with_stack(|stack| stack.last().map(|frame| frame.id)).unwrap_or(engine.driver.id())
 }
 
 /// Runs a callback of the runtime. Its calls are [essential](super::task::TaskHead::mark_essential).
@@ -594,7 +601,7 @@ pub fn with_essential_calls<R>(callback: impl FnOnce() -> R) -> R {
             let _ = with_thread(|thread| thread.essential_parent.set(self.0));
         }
     }
-    let _restore = with_thread(|thread| Restore(thread.essential_parent.replace(Some(current_id(&thread.node)))));
+    let _restore = with_thread(|thread| Restore(thread.essential_parent.replace(Some(current_id(thread.engine())))));
     callback()
 }
 
@@ -621,14 +628,14 @@ pub fn with_gpus<R>(gpus: Option<Arc<[u32]>>, f: impl FnOnce() -> R) -> R {
 /// The ids of the current task and of its next child.
 #[must_use]
 #[inline]
-pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
+pub fn next_child(engine: &Engine) -> (TaskId, TaskId) {
     let of_task = with_stack(|stack| {
         stack.last_mut().map(|frame| {
             frame.children += 1;
             (frame.id, frame.seed.child(frame.children))
         })
     });
-    of_task.unwrap_or_else(|| (node.driver.id(), node.driver.next_child()))
+    of_task.unwrap_or_else(|| (engine.driver.id(), engine.driver.next_child()))
 }
 
 /// The identity of a new call to an actor.
@@ -653,7 +660,7 @@ pub enum ParentLink {
 /// As [`next_child`], for a call.
 #[must_use]
 pub fn next_call(thread: &ThreadState) -> NewCall {
-    let driver = &thread.node.driver;
+    let driver = &thread.engine().driver;
     let mut call = NewCall { id: TaskId(0), parent: driver.id(), caller: thread.caller, link: ParentLink::Never };
     let number = with_stack(|stack| {
         let frame = stack.last_mut()?;
@@ -691,26 +698,26 @@ pub fn add_child(child: &TaskHead) {
 
 /// The ids of the current task and of its next `put` object.
 #[must_use]
-pub fn next_put(node: &Engine) -> (TaskId, ObjectId) {
+pub fn next_put(engine: &Engine) -> (TaskId, ObjectId) {
     let of_task = with_stack(|stack| {
         stack.last_mut().map(|frame| {
             frame.puts += 1;
             (frame.id, ObjectId::of_put(frame.seed, frame.puts))
         })
     });
-    of_task.unwrap_or_else(|| (node.driver.id(), node.driver.next_put()))
+    of_task.unwrap_or_else(|| (engine.driver.id(), engine.driver.next_put()))
 }
 
 /// The id of the current task's next placement group.
 #[must_use]
-pub fn next_group(node: &Engine) -> PlacementGroupId {
+pub fn next_group(engine: &Engine) -> PlacementGroupId {
     let of_task = with_stack(|stack| {
         stack.last_mut().map(|frame| {
             frame.groups += 1;
             PlacementGroupId::of_task(frame.seed, frame.groups.into())
         })
     });
-    of_task.unwrap_or_else(|| node.driver.next_group())
+    of_task.unwrap_or_else(|| engine.driver.next_group())
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ impl MissingArgs {
 struct Edge {
     missing: MissingArgs,
     task: Arc<dyn Task>,
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
 }
 
 impl Edge {
@@ -64,19 +64,19 @@ impl Dependent for Edge {
     fn dependency_ready(self: Arc<Self>) {
         if self.missing.one_ready() {
             // The LIFO slot of this thread keeps a chain of tasks on one worker thread.
-            let thread = context::running_state().ok().filter(|thread| Arc::ptr_eq(&thread.node, &self.node));
-            self.node.ready(self.task.clone(), thread.as_deref());
+            let thread = context::running_state().ok().filter(|thread| Arc::ptr_eq(thread.engine(), &self.engine));
+            self.engine.ready(self.task.clone(), thread.as_deref());
         }
     }
 }
 
 /// Registers `task` with each missing argument. Returns `true` if none is missing.
 #[must_use]
-pub fn arm(node: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
+pub fn arm(engine: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
     if task.head().dependencies().is_none() {
         return true;
     }
-    let edge = Arc::new(Edge { missing: MissingArgs::default(), task: task.clone(), node: node.clone() });
+    let edge = Arc::new(Edge { missing: MissingArgs::default(), task: task.clone(), engine: engine.clone() });
     let mut failure = None;
     task.each_dependency(&mut |object| {
         if !object.is_ready() {

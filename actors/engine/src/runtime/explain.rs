@@ -14,11 +14,11 @@ const CHAIN_MAX: usize = 64;
 
 /// Explains why `object` has no value yet.
 #[must_use]
-pub fn explain(node: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
+pub fn explain(engine: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
     if let Some(error) = object.error() {
         return format!("it is ready, with an error: {error}");
     }
-    if let Some(remote) = object.remote().filter(|remote| is_elsewhere(node, remote)) {
+    if let Some(remote) = object.remote().filter(|remote| is_elsewhere(engine, remote)) {
         let (bytes, place) = (remote.size_bytes(), remote.locator().stored.node.short());
         return format!(
             "it is ready on node {place}; a read from another machine waits for {bytes} free bytes in the local store, \
@@ -29,33 +29,35 @@ pub fn explain(node: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
         return "it is ready".to_owned();
     }
     let Some(task) = object.clone().producer() else { return without_task(object) };
-    let chain = wait_chain::describe(node, object);
-    match runner_of(node, &*task) {
+    let chain = wait_chain::describe(engine, object);
+    match runner_of(engine, &*task) {
         Some(runner) if !chain.is_empty() => format!("in worker {runner}, {}", chain.join(" -> ")),
-        _ if chain.len() > 1 => format!("{}; the chain of waits: {}", explain_task(node, &task, 0), chain.join(" -> ")),
-        _ => explain_task(node, &task, 0),
+        _ if chain.len() > 1 => {
+            format!("{}; the chain of waits: {}", explain_task(engine, &task, 0), chain.join(" -> "))
+        }
+        _ => explain_task(engine, &task, 0),
     }
 }
 
-fn runner_of(node: &Engine, task: &dyn Task) -> Option<crate::protocol::ProcessId> {
-    node.config.cluster.as_ref()?.runner_of(task)
+fn runner_of(engine: &Engine, task: &dyn Task) -> Option<crate::protocol::ProcessId> {
+    engine.config.cluster.as_ref()?.runner_of(task)
 }
 
-fn is_elsewhere(node: &Engine, object: &super::RemoteObject) -> bool {
-    node.config.cluster.as_ref().is_some_and(|cluster| !object.places().contains(&cluster.me().node))
+fn is_elsewhere(engine: &Engine, object: &super::RemoteObject) -> bool {
+    engine.config.cluster.as_ref().is_some_and(|cluster| !object.places().contains(&cluster.me().node))
 }
 
-pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
+pub(super) fn explain_task(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     let head = task.head();
     let name = head.name();
     match head.state() {
         TaskState::Done => format!("`{name}` has just ended"),
-        TaskState::Running if head.run_mark() == RunMark::Elsewhere || runner_of(node, &**task).is_some() => {
+        TaskState::Running if head.run_mark() == RunMark::Elsewhere || runner_of(engine, &**task).is_some() => {
             format!("`{name}` was sent to another process, and waits or runs there")
         }
         TaskState::Running | TaskState::Notified => {
             // A separate statement, so that the lock is released before the object is examined and dropped.
-            let waits_for = node.waits.lock().waits_for(head.id).next();
+            let waits_for = engine.waits.lock().waits_for(head.id).next();
             match waits_for {
                 Some(object) => format!("`{name}` runs, and waits in a get for {}", what(&object)),
                 None => format!("`{name}` runs"),
@@ -73,47 +75,47 @@ pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usiz
                 return format!("`{name}` is about to be queued, or waits for the recovery of a lost argument");
             };
             let why = match first.clone().producer().filter(|_| depth < CHAIN_MAX) {
-                Some(producer) => explain_task(node, &producer, depth + 1),
+                Some(producer) => explain_task(engine, &producer, depth + 1),
                 None => without_task(first),
             };
             let more = missing.len() - 1;
             let others = if more > 0 { format!(" and {more} more") } else { String::new() };
             format!("`{name}` waits for its argument {}{others}: {why}", what(first))
         }
-        TaskState::Queued => queued(node, task, depth),
+        TaskState::Queued => queued(engine, task, depth),
     }
 }
 
-fn queued(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
+fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     let head = task.head();
     let name = head.name();
     let here = match head.kind() {
-        TaskKind::Method(actor) => node.actors.get(actor).is_some(),
+        TaskKind::Method(actor) => engine.actors.get(actor).is_some(),
         _ => head.is_kept_here(),
     };
     // The owner knows why a task for other processes has not started.
-    if let Some(why) = node.config.cluster.as_ref().filter(|_| !here).and_then(|core| core.explain(&**task)) {
+    if let Some(why) = engine.config.cluster.as_ref().filter(|_| !here).and_then(|core| core.explain(&**task)) {
         return format!("`{name}` has its arguments; {why}");
     }
     match head.kind() {
-        TaskKind::Method(actor) => match node.actors.get(actor) {
-            Some(actor) => format!("`{name}` waits in the mailbox of {}", mailbox(node, actor, depth)),
+        TaskKind::Method(actor) => match engine.actors.get(actor) {
+            Some(actor) => format!("`{name}` waits in the mailbox of {}", mailbox(engine, actor, depth)),
             None => format!("`{name}` waits for an actor that has ended"),
         },
-        _ => match node.scheduler.explain(head.id) {
+        _ => match engine.scheduler.explain(head.id) {
             Some(why) => format!("`{name}` has its arguments; {why}"),
             None => format!(
                 "`{name}` has its arguments and waits for a CPU: {} of {} are free, {} tasks are queued",
-                node.run_queue.free_permits().max(0),
-                node.cpus_whole(),
-                node.run_queue.queued()
+                engine.run_queue.free_permits().max(0),
+                engine.cpus_whole(),
+                engine.run_queue.queued()
             ),
         },
     }
 }
 
 /// Describes an actor, and why it has not started.
-fn mailbox(node: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String {
+fn mailbox(engine: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String {
     let ((waiting, running), phase) = (actor.load(), actor.phase());
     let mut text = format!("{} ({phase:?}; {running} calls run, {waiting} wait)", actor.label());
     if let Some(blocked) = actor.blocked_write() {
@@ -126,7 +128,7 @@ fn mailbox(node: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String
         return format!("{text}; its restart waits until the running calls have ended");
     }
     if matches!(phase, ActorPhase::Pending | ActorPhase::Creating) && depth < CHAIN_MAX {
-        text = format!("{text}; its constructor: {}", explain_task(node, &actor.creation(), depth + 1));
+        text = format!("{text}; its constructor: {}", explain_task(engine, &actor.creation(), depth + 1));
     }
     text
 }

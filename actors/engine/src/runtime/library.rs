@@ -61,7 +61,7 @@ pub fn num_cpus() -> Option<u32> {
 #[must_use]
 pub fn visible_gpus() -> Option<String> {
     let ids = Some(context::current_gpus()).filter(|ids| !ids.is_empty())?;
-    match context::with_thread(|thread| thread.node.config.cluster.is_some()).ok()? {
+    match context::with_thread(|thread| thread.engine().config.cluster.is_some()).ok()? {
         true => std::env::var(gpus::VISIBLE_DEVICES).ok(),
         false => gpus::visible(&ids, &gpus::DEVICES),
     }

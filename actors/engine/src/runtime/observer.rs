@@ -187,7 +187,7 @@ impl Observer {
                 }
                 Ending::Retried(_) | Ending::Abandoned(_) => {}
             }
-            if std::ptr::eq(self, &thread.node.observer) {
+            if std::ptr::eq(self, &thread.engine().observer) {
                 self.record(&thread.counters.functions, head, ending);
             } else {
                 self.on_end_elsewhere(head, ending);
@@ -197,7 +197,7 @@ impl Observer {
 
     /// Counts a successful call without an event, and its empty result. Returns `false` if this thread belongs to another engine.
     pub(super) fn count_unread(&self, head: &TaskHead) -> bool {
-        let Some(thread) = context::state().filter(|thread| std::ptr::eq(self, &thread.node.observer)) else {
+        let Some(thread) = context::state().filter(|thread| std::ptr::eq(self, &thread.engine().observer)) else {
             return false;
         };
         thread.counters.add(Count::TasksFinished, 1);

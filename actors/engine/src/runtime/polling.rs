@@ -117,7 +117,7 @@ fn replace_loan(registered: Registrations, attempts: Option<PendingAwait>) {
 fn lend() -> PendingAwait {
     let mut pending = PendingAwait::default();
     let _ = context::with_thread(|thread| {
-        if context::lend_cpu(&thread.node) {
+        if context::lend_cpu(thread.engine()) {
             blocking::start_submitted(thread);
         }
         // If the former loan has just ended, the next window lends the CPU again.

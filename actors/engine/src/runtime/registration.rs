@@ -26,25 +26,25 @@ impl ClientHost for Engine {
 const EMBEDDED: &str = "embedded";
 
 /// The specification of an embedded node.
-fn node_spec(node: &Engine) -> NodeSpec {
+fn node_spec(engine: &Engine) -> NodeSpec {
     NodeSpec {
-        id: node.id,
+        id: engine.id,
         address: EMBEDDED.to_owned(),
         hostname: hostname(),
         head: true,
-        resources: node.config.resources.clone(),
+        resources: engine.config.resources.clone(),
         labels: Default::default(),
-        object_store_bytes: node.config.store.capacity_bytes as u64,
+        object_store_bytes: engine.config.store.capacity_bytes as u64,
         shared_memory: None,
     }
 }
 
 /// The specification of an embedded runtime's job.
-fn job_spec(node: &Engine) -> JobSpec {
+fn job_spec(engine: &Engine) -> JobSpec {
     JobSpec {
-        id: node.config.job,
-        driver_node: node.id,
-        namespace: node.config.namespace.as_str().into(),
+        id: engine.config.job,
+        driver_node: engine.id,
+        namespace: engine.config.namespace.as_str().into(),
         entrypoint: std::env::args().collect::<Vec<_>>().join(" "),
         executable: None,
         metadata: Default::default(),

@@ -274,13 +274,13 @@ impl RemoteObject {
     ///
     /// # Errors
     /// Why the object is not available, or `TimedOut`.
-    pub fn parts(self: &Arc<Self>, node: &Arc<Engine>, deadline: Option<Instant>) -> Result<Parts, TaskError> {
+    pub fn parts(self: &Arc<Self>, engine: &Arc<Engine>, deadline: Option<Instant>) -> Result<Parts, TaskError> {
         if let Some(parts) = self.parts_now() {
             return Ok(parts);
         }
         let fetching = self.fetch();
         let object: Arc<dyn Object> = fetching.clone();
-        blocking::wait_ready(node, &object, deadline.map(|deadline| deadline.max(Instant::now() + PIN_WAIT_MIN)))?;
+        blocking::wait_ready(engine, &object, deadline.map(|deadline| deadline.max(Instant::now() + PIN_WAIT_MIN)))?;
         fetching.parts().unwrap_or_else(|| Err(super::cluster_port::disconnected()))
     }
 }

@@ -296,25 +296,25 @@ impl GrantedTurn {
 }
 
 impl Turn for GrantedTurn {
-    fn run(self: Arc<Self>, node: &Arc<Engine>) {
+    fn run(self: Arc<Self>, engine: &Arc<Engine>) {
         if self.task.head().claim() {
             let is_elsewhere = self.grant == Grant::ELSEWHERE;
             if is_elsewhere {
-                node.scheduler.unblocked(self.grant);
+                engine.scheduler.unblocked(self.grant);
             }
-            context::with_cpu(Cpu::Granted(self.grant), || self.task.clone().execute(node));
+            context::with_cpu(Cpu::Granted(self.grant), || self.task.clone().execute(engine));
             if is_elsewhere {
-                node.scheduler.blocked(self.grant);
+                engine.scheduler.blocked(self.grant);
             }
         } else if self.task.head().is_cancelled() {
             // The task was cancelled between grant and start.
-            node.scheduler.finished(self.grant);
+            engine.scheduler.finished(self.grant);
         }
     }
 }
 
 pub struct ResourceScheduler {
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     core: SchedulerCore<Arc<dyn Task>>,
     placed: SortedMap<PlacementGroupId, OnPlaced>,
     effects: Vec<SchedulerEffect<Arc<dyn Task>>>,
@@ -326,15 +326,15 @@ pub struct ResourceScheduler {
 const TICK: Duration = Duration::from_millis(40);
 
 impl ResourceScheduler {
-    /// Creates the scheduler of `node`. The run queue has all whole CPUs at first.
+    /// Creates the scheduler of `engine`. The run queue has all whole CPUs at first.
     #[must_use]
-    pub fn new(node: Arc<Engine>) -> Self {
-        let resources = NodeResources::new(node.config.resources.clone());
-        let _ = node.scheduler.total.set(resources.clone());
+    pub fn new(engine: Arc<Engine>) -> Self {
+        let resources = NodeResources::new(engine.config.resources.clone());
+        let _ = engine.scheduler.total.set(resources.clone());
         // On a cluster, options name the node of the process and not its engine.
-        let id = node.config.cluster.as_ref().map_or(node.id, |cluster| cluster.me().node);
+        let id = engine.config.cluster.as_ref().map_or(engine.id, |cluster| cluster.me().node);
         let core = SchedulerCore::new(id, resources);
-        Self { node, core, placed: SortedMap::new(), effects: Vec::new(), began: Instant::now(), is_tick_due: false }
+        Self { engine, core, placed: SortedMap::new(), effects: Vec::new(), began: Instant::now(), is_tick_due: false }
     }
 
     fn on_event(&mut self, event: SchedulerEvent) {
@@ -358,7 +358,7 @@ impl ResourceScheduler {
             SchedulerEvent::Cancelled => {
                 self.core.on_cancelled(|task| task.head().state() == TaskState::Done, effects);
             }
-            SchedulerEvent::Finished(grant) => self.core.on_finished(grant, self.node.run_queue.has_tasks(), effects),
+            SchedulerEvent::Finished(grant) => self.core.on_finished(grant, self.engine.run_queue.has_tasks(), effects),
             SchedulerEvent::Blocked(grant) => self.core.on_blocked(grant, effects),
             SchedulerEvent::Unblocked(grant) => self.core.on_unblocked(grant),
             SchedulerEvent::PermitsReturned(count) => self.core.on_permits_returned(count, effects),
@@ -405,7 +405,7 @@ impl ResourceScheduler {
                 SchedulerEffect::Start { task, grant, gpus } => {
                     let grant = Arc::new(Grant { id: grant, gpus: gpus.into() });
                     task.head().set_grant(grant.clone());
-                    self.node.run_queue.push_turn(GrantedTurn::of(task, &grant));
+                    self.engine.run_queue.push_turn(GrantedTurn::of(task, &grant));
                 }
                 SchedulerEffect::Fail { task, reason } => {
                     let head = task.head();
@@ -413,15 +413,15 @@ impl ResourceScheduler {
                     let (name, demand) = (head.name().to_owned(), demand.unwrap_or_default());
                     let error = TaskErrorKind::Infeasible { task: name, demand, reason }.into();
                     // Drops the arguments, which runs user code.
-                    self.node.call_back("a task's end", move |_| task.fail(error));
+                    self.engine.call_back("a task's end", move |_| task.fail(error));
                 }
                 SchedulerEffect::Discard(tasks) => {
-                    self.node.call_back("the drop of cancelled tasks", move |_| drop(tasks))
+                    self.engine.call_back("the drop of cancelled tasks", move |_| drop(tasks))
                 }
-                SchedulerEffect::Lend(count) => self.node.run_queue.lend(count),
+                SchedulerEffect::Lend(count) => self.engine.run_queue.lend(count),
                 SchedulerEffect::Reclaim(count) => {
-                    self.node.run_queue.reclaim(count);
-                    self.node.settle_permits();
+                    self.engine.run_queue.reclaim(count);
+                    self.engine.settle_permits();
                 }
                 SchedulerEffect::Placed(group) => {
                     if let Some(on_placed) = self.placed.remove(&group) {
@@ -437,7 +437,7 @@ impl Actor for ResourceScheduler {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        self.node.scheduler.events.connect(ctx.address().recipient());
+        self.engine.scheduler.events.connect(ctx.address().recipient());
     }
 }
 
@@ -445,8 +445,8 @@ impl Handler<Doorbell> for ResourceScheduler {
     type Result = ();
 
     fn handle(&mut self, _: Doorbell, ctx: &mut Context<Self>) {
-        let node = self.node.clone();
-        node.scheduler.events.drain(|event| self.on_event(event));
+        let engine = self.engine.clone();
+        engine.scheduler.events.drain(|event| self.on_event(event));
         // One pass for the whole batch.
         self.pass(ctx);
     }

@@ -41,7 +41,7 @@ use crate::runtime::{
 /// Work that needs no CPU permit: a turn of an actor, or a task with granted resources.
 pub trait Turn: Send + Sync {
     /// Does a bounded amount of work.
-    fn run(self: Arc<Self>, node: &Arc<Engine>);
+    fn run(self: Arc<Self>, engine: &Arc<Engine>);
 
     /// Whether it continues a task or an actor. A timer, for example, may tick while all of them wait.
     fn is_progress(&self) -> bool {

@@ -64,18 +64,18 @@ fn running_of(tasks: &[Unfinished], own: &SortedSet<TaskId>) -> SortedSet<TaskId
     tasks.iter().filter(runs).map(|task| task.id).collect()
 }
 
-pub(super) fn unfinished(node: &Engine) -> Vec<Arc<dyn Task>> {
-    let mut all = task_registry::snapshot(node.tag);
+pub(super) fn unfinished(engine: &Engine) -> Vec<Arc<dyn Task>> {
+    let mut all = task_registry::snapshot(engine.tag);
     all.retain(|task| task.head().state() != TaskState::Done);
     all
 }
 
-fn look(node: &Engine, task: &Arc<dyn Task>) -> Unfinished {
+fn look(engine: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     let head = task.head();
     let (begun, mut needs) = (head.has_begun(), Vec::new());
     let mut need = |object: Arc<dyn Object>| needs.extend(object.producer().map(|task| task.head().id));
     if begun {
-        let awaited: Vec<_> = node.waits.lock().waits_for(head.id).collect();
+        let awaited: Vec<_> = engine.waits.lock().waits_for(head.id).collect();
         awaited.into_iter().for_each(&mut need);
     } else if head.dependencies().is_some() {
         task.each_dependency(&mut need);
@@ -84,16 +84,16 @@ fn look(node: &Engine, task: &Arc<dyn Task>) -> Unfinished {
 }
 
 /// Waits until the running tasks have ended, but not after `until`. Tasks that have not started and are not needed fail.
-pub(crate) fn let_running_end(node: &Engine, until: Instant) {
+pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
     // A task that calls this function cannot end meanwhile.
     let own: SortedSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let mut running: Option<SortedSet<TaskId>> = None;
     wait_until(Some(until), || {
-        let mut tasks = unfinished(node);
+        let mut tasks = unfinished(engine);
         // Actors end later, with their remaining calls.
         tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind(), TaskKind::Creation(_)));
         sort_latest_first(&mut tasks);
-        let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
+        let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(engine, task)).collect();
         let needless = needless(&views);
         // All end before the first gets its error. That error can fail the argument of a call, which would let the later calls start.
         let (unstarted, others): (Vec<_>, Vec<_>) = tasks
@@ -101,10 +101,10 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
             .filter(|task| needless.contains(&task.head().id))
             .partition(|task| task.head().end_unstarted());
         unstarted.into_iter().for_each(|task| task.fail(not_run()));
-        others.into_iter().for_each(|task| end_if_unstarted(&**task, Some(node)));
+        others.into_iter().for_each(|task| end_if_unstarted(&**task, Some(engine)));
         if running.is_none() {
             // The unsent calls have ended, so none can follow the withdrawal.
-            node.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
+            engine.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
         }
         // A task may have started since the look, so that it could not be ended. It gets its time like the others.
         for (view, task) in views.iter_mut().zip(&tasks) {
@@ -122,13 +122,13 @@ pub fn sort_latest_first(calls: &mut [Arc<dyn Task>]) {
     calls.sort_by_cached_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed).wrapping_sub(1)));
 }
 
-/// Ends a task that has not started. `node` is its engine, if that is known.
-pub fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
+/// Ends a task that has not started. `engine` is its engine, if that is known.
+pub fn end_if_unstarted(task: &dyn Task, engine: Option<&Engine>) {
     if task.head().end_unstarted() {
         task.fail(not_run());
     } else if task.head().state() == TaskState::Done {
         // No effect on a task that has its results. It may have been suspended when it was ended.
-        task.fail(interrupted(task.head(), node, SHUT_DOWN));
+        task.fail(interrupted(task.head(), engine, SHUT_DOWN));
     }
 }
 
@@ -154,26 +154,26 @@ pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bo
 }
 
 /// Ends a task because the runtime has ended.
-pub fn end(task: &dyn Task, node: &Engine, reason: &str, unstarted: &TaskError) {
+pub fn end(task: &dyn Task, engine: &Engine, reason: &str, unstarted: &TaskError) {
     let head = task.head();
     // A task that is done has its results, or ended before it started.
     let never_ran = head.state() == TaskState::Done || head.end_unstarted();
-    task.fail(if never_ran { unstarted.clone() } else { interrupted(head, Some(node), reason) });
+    task.fail(if never_ran { unstarted.clone() } else { interrupted(head, Some(engine), reason) });
 }
 
-/// Ends the wait for an object because the runtime has ended. `node` is the engine of its task, if that still exists.
+/// Ends the wait for an object because the runtime has ended. `engine` is the engine of its task, if that still exists.
 ///
 /// # Errors
 /// Unless the object is ready. The error is `without_task` if no task computes it.
 pub(crate) fn end_wait(
     object: &Arc<dyn Object>,
-    node: Option<&Engine>,
+    engine: Option<&Engine>,
     without_task: TaskError,
 ) -> Result<(), TaskError> {
     // Read first, since an object that becomes ready can release its task.
     match object.clone().producer() {
         _ if object.is_ready() => Ok(()),
-        Some(task) if task.head().has_begun() => Err(interrupted(task.head(), node, SHUT_DOWN)),
+        Some(task) if task.head().has_begun() => Err(interrupted(task.head(), engine, SHUT_DOWN)),
         Some(_) => Err(not_run()),
         None => Err(without_task),
     }
@@ -181,9 +181,9 @@ pub(crate) fn end_wait(
 
 /// The error of a task that has run. One that the shutdown has caused must not say that a retry is safe.
 #[must_use]
-pub fn after_run(head: &TaskHead, node: &Engine, error: TaskError) -> TaskError {
+pub fn after_run(head: &TaskHead, engine: &Engine, error: TaskError) -> TaskError {
     match error.kind() {
-        TaskErrorKind::NoRuntime { .. } if node.is_down() => interrupted(head, Some(node), SHUT_DOWN),
+        TaskErrorKind::NoRuntime { .. } if engine.is_down() => interrupted(head, Some(engine), SHUT_DOWN),
         _ => error,
     }
 }
@@ -194,18 +194,18 @@ pub(crate) fn not_run() -> TaskError {
     TaskErrorKind::NoRuntime { hint }.into()
 }
 
-/// The error of a task that had started, and has no known result. `node` is its engine, if that still exists.
-pub(crate) fn interrupted(head: &TaskHead, node: Option<&Engine>, reason: &str) -> TaskError {
+/// The error of a task that had started, and has no known result. `engine` is its engine, if that still exists.
+pub(crate) fn interrupted(head: &TaskHead, engine: Option<&Engine>, reason: &str) -> TaskError {
     let (name, reason) = (head.name().to_owned(), reason.to_owned());
     match head.kind() {
         TaskKind::Method(id) => {
-            let actor = node.and_then(|node| node.actors.get(id));
+            let actor = engine.and_then(|engine| engine.actors.get(id));
             let actor = actor.map_or_else(|| id.to_string(), |actor| actor.label().to_owned());
             TaskErrorKind::ActorUnavailable { actor, method: name, reason }
         }
         _ => TaskErrorKind::WorkerLost {
             task: name,
-            node: node.map_or_else(|| "(ended)".to_owned(), |node| node.name.clone()),
+            node: engine.map_or_else(|| "(ended)".to_owned(), |engine| engine.name.clone()),
             reason,
         },
     }

@@ -77,7 +77,7 @@ pub type StartShards = Box<dyn FnOnce(&ArbiterHandle, ClientId) -> Vec<Recipient
 
 /// An engine that runs in this process. Dropping it shuts it down.
 pub struct RunningEngine {
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     system: Mutex<Option<(System, JoinHandle<()>)>>,
     io: Mutex<Option<tokio::runtime::Runtime>>,
     pace: pace::CreationPace,
@@ -130,23 +130,23 @@ impl RunningEngine {
             .enable_all()
             .build()?;
         let pool = config.pool;
-        let node = Engine::new(config, id, io.handle().clone());
+        let engine = Engine::new(config, id, io.handle().clone());
         let (ready, started) = reply::channel();
-        let ours = node.clone();
+        let ours = engine.clone();
         let thread =
             thread::Builder::new().name("actinic-system".into()).spawn(move || run_system(&ours, shards, &ready))?;
         let Ok(Started { system, user_actors, control }) = started.recv() else { return Err(StartError::System) };
-        if let Err(error) = worker::spawn_worker(&node).and_then(|()| worker::spawn_monitor(&node, pool)) {
-            node.shut_down();
+        if let Err(error) = worker::spawn_worker(&engine).and_then(|()| worker::spawn_monitor(&engine, pool)) {
+            engine.shut_down();
             system.stop();
             return Err(error.into());
         }
-        let _ = node.actors.arbiter.set(user_actors);
-        context::attach_driver(&node);
-        context::set_latest(&node);
-        super::long_waits::watch(&node);
+        let _ = engine.actors.arbiter.set(user_actors);
+        context::attach_driver(&engine);
+        context::set_latest(&engine);
+        super::long_waits::watch(&engine);
         Ok(Arc::new(Self {
-            node,
+            engine,
             system: Mutex::new(Some((system, thread))),
             io: Mutex::new(Some(io)),
             pace: pace::CreationPace::default(),
@@ -169,14 +169,14 @@ impl RunningEngine {
         control: &ArbiterHandle,
     ) -> Arc<Self> {
         panics::install_hook();
-        let node = Engine::numbered(config, id, io, Some(number));
-        ResourceScheduler::new(node.clone()).start();
-        NodeSupervisor::new(node.clone()).start();
+        let engine = Engine::numbered(config, id, io, Some(number));
+        ResourceScheduler::new(engine.clone()).start();
+        NodeSupervisor::new(engine.clone()).start();
         let shard = start_on(control, MemoryShard::default);
-        start_on(control, || GcsClient::new(node.clone(), vec![shard.recipient()]));
-        let _ = node.actors.arbiter.set(Arbiter::current());
+        start_on(control, || GcsClient::new(engine.clone(), vec![shard.recipient()]));
+        let _ = engine.actors.arbiter.set(Arbiter::current());
         Arc::new(Self {
-            node,
+            engine,
             system: Mutex::new(None),
             io: Mutex::new(None),
             pace: pace::CreationPace::default(),
@@ -189,27 +189,27 @@ impl RunningEngine {
 
     /// The first step of a drain, for a simulated engine.
     pub fn begin_simulated_drain(&self) {
-        self.node.actors.port.begin_drain();
+        self.engine.actors.port.begin_drain();
     }
 
     /// Frees a simulated engine, as the end of its process would.
     pub fn end_simulated(&self) {
         self.end_actors();
-        self.node.shut_down();
+        self.engine.shut_down();
         self.end_actors();
-        self.node.actors.timers.end_all();
-        drop_turns(&self.node.run_queue);
-        self.node.scheduler.disconnect();
-        self.node.supervisor.disconnect();
-        self.node.gcs.disconnect();
-        self.node.store_if_open().into_iter().for_each(|store| store.close());
+        self.engine.actors.timers.end_all();
+        drop_turns(&self.engine.run_queue);
+        self.engine.scheduler.disconnect();
+        self.engine.supervisor.disconnect();
+        self.engine.gcs.disconnect();
+        self.engine.store_if_open().into_iter().for_each(|store| store.close());
         crate::runtime::task_registry::release_spent();
     }
 
     /// The engine.
     #[must_use]
-    pub fn node(&self) -> &Arc<Engine> {
-        &self.node
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
     }
 
     /// The arbiter for a message-style actor: a shared one, or with `is_own` a new one.
@@ -217,39 +217,39 @@ impl RunningEngine {
     /// # Errors
     /// If its thread cannot be started, or the engine has ended.
     pub fn message_arbiter(&self, is_own: bool) -> Result<ArbiterHandle, StartError> {
-        self.messages.arbiter(&self.node, is_own)
+        self.messages.arbiter(&self.engine, is_own)
     }
 
     /// Starts a class actor: its Actix actor, its supervision and its constructor.
     pub fn start_actor(&self, cell: Arc<dyn AnyActor>, thread: &context::ThreadState) {
-        let due = self.node.urgency_of(cell.options(), false);
-        self.node.actors.insert(cell.clone(), due);
-        self.node.supervisor.added(cell.id(), cell.options(), self.node.managing_worker(cell.id()).is_some(), due);
-        self.node.run_queue.announce();
+        let due = self.engine.urgency_of(cell.options(), false);
+        self.engine.actors.insert(cell.clone(), due);
+        self.engine.supervisor.added(cell.id(), cell.options(), self.engine.managing_worker(cell.id()).is_some(), due);
+        self.engine.run_queue.announce();
         let creation = cell.creation();
-        self.node.register(&creation, thread);
-        if crate::runtime::dependencies::arm(&self.node, &creation) {
-            self.node.ready(creation, Some(thread));
+        self.engine.register(&creation, thread);
+        if crate::runtime::dependencies::arm(&self.engine, &creation) {
+            self.engine.ready(creation, Some(thread));
         }
         // The shutdown may have passed the directory before the insertion.
-        if self.node.is_down() {
+        if self.engine.is_down() {
             self.end_actors();
         }
     }
 
     /// A program has created this actor. Waits if it creates them faster than the runtime starts and ends them.
     pub fn pace_creator(&self, actor: actinic_gcs::ActorId) {
-        if !self.node.threads.are_simulated {
-            self.pace.on_created(|| self.node.actors.address(actor));
+        if !self.engine.threads.are_simulated {
+            self.pace.on_created(|| self.engine.actors.address(actor));
         }
     }
 
     /// An actor in the directory would keep the engine for ever.
     fn end_actors(&self) {
-        for actor in self.node.actors.all() {
+        for actor in self.engine.actors.all() {
             let name = actor.options().name.clone();
-            let namespace = actor.options().namespace.clone().unwrap_or_else(|| self.node.config.namespace.clone());
-            self.node.actors.remove(actor.id(), name.as_deref().map(|name| (namespace.as_str(), name)));
+            let namespace = actor.options().namespace.clone().unwrap_or_else(|| self.engine.config.namespace.clone());
+            self.engine.actors.remove(actor.id(), name.as_deref().map(|name| (namespace.as_str(), name)));
             actor.clone().die("the runtime was shut down");
             actor.clear(true);
         }
@@ -258,8 +258,8 @@ impl RunningEngine {
     /// Refuses new work of the program, waits for all tasks, stops actors in order, and then shuts down. Returns whether all of that
     /// took less than `timeout`.
     pub fn drain(&self, timeout: Duration) -> bool {
-        self.node.actors.port.begin_drain();
-        let ended = self.node.is_down() || drain::run(&self.node, timeout);
+        self.engine.actors.port.begin_drain();
+        let ended = self.engine.is_down() || drain::run(&self.engine, timeout);
         self.shut_down();
         ended
     }
@@ -271,40 +271,40 @@ impl RunningEngine {
             return;
         }
         let until = Instant::now() + GRACE;
-        self.node.actors.port.begin_shutdown(until);
-        shutdown::let_running_end(&self.node, until);
-        self.node.actors.port.end_grace();
+        self.engine.actors.port.begin_shutdown(until);
+        shutdown::let_running_end(&self.engine, until);
+        self.engine.actors.port.end_grace();
         // In a cluster, the job ends when its driver disconnects.
-        if let Some(cluster) = &self.node.config.cluster {
+        if let Some(cluster) = &self.engine.config.cluster {
             cluster.finish_job(until.max(Instant::now() + THREADS_GRACE));
         } else {
-            self.node.gcs.job_finished(self.node.config.job, JobOutcome::Succeeded);
-            self.node.observer.save();
+            self.engine.gcs.job_finished(self.engine.config.job, JobOutcome::Succeeded);
+            self.engine.observer.save();
         }
         self.end_actors();
-        let have_arbiters_ended = || Arc::strong_count(&self.node.actors.port.arbiters) == 1;
+        let have_arbiters_ended = || Arc::strong_count(&self.engine.actors.port.arbiters) == 1;
         shutdown::wait_until(Some(until.max(Instant::now() + THREADS_GRACE)), have_arbiters_ended);
-        if let Some(services) = self.node.actors.port.services.get() {
+        if let Some(services) = self.engine.actors.port.services.get() {
             services.shut_down(until.max(Instant::now() + THREADS_GRACE));
         }
-        self.node.shut_down();
+        self.engine.shut_down();
         // Drops and callbacks may have created further ones.
         self.end_actors();
-        self.node.actors.timers.end_all();
+        self.engine.actors.timers.end_all();
         let until = until.max(Instant::now() + THREADS_GRACE);
-        while self.node.threads.alive() > 0 && Instant::now() < until {
-            while self.node.run_queue.wake_one() {}
+        while self.engine.threads.alive() > 0 && Instant::now() < until {
+            while self.engine.run_queue.wake_one() {}
             thread::park_timeout(Duration::from_micros(200));
         }
         self.messages.stop(until.max(Instant::now() + THREADS_GRACE));
-        drop_turns(&self.node.run_queue);
+        drop_turns(&self.engine.run_queue);
         if let Some(on_disk) = &*self.on_disk.lock() {
-            on_disk.keep_all(&self.node);
+            on_disk.keep_all(&self.engine);
         }
-        self.node.scheduler.disconnect();
-        self.node.supervisor.disconnect();
-        context::leave(&self.node);
-        self.node.gcs.disconnect();
+        self.engine.scheduler.disconnect();
+        self.engine.supervisor.disconnect();
+        context::leave(&self.engine);
+        self.engine.gcs.disconnect();
         let started = self.system.lock().take();
         if let Some((system, thread)) = started {
             system.stop();
@@ -312,14 +312,14 @@ impl RunningEngine {
                 let _ = thread.join();
                 // The folder can be used again when this function returns.
                 if let Some(on_disk) = self.on_disk.lock().take() {
-                    on_disk.end(&self.node);
+                    on_disk.end(&self.engine);
                 }
             }
         }
         if let Some(io) = self.io.lock().take() {
             io.shutdown_background();
         }
-        if let Some(store) = self.node.store_if_open() {
+        if let Some(store) = self.engine.store_if_open() {
             store.close();
         }
     }
@@ -338,36 +338,36 @@ impl Drop for RunningEngine {
     }
 }
 
-fn run_system(node: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Started>) {
+fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Started>) {
     let system = System::new();
     system.block_on(async {
         // Each has its own arbiter, so none waits for another.
-        start_on(&Arbiter::new().handle(), || ResourceScheduler::new(node.clone()));
+        start_on(&Arbiter::new().handle(), || ResourceScheduler::new(engine.clone()));
         let supervisor = Arbiter::new().handle();
-        join(&supervisor, node);
-        start_on(&supervisor, || NodeSupervisor::new(node.clone()));
+        join(&supervisor, engine);
+        start_on(&supervisor, || NodeSupervisor::new(engine.clone()));
         // On a cluster, the node has the store.
-        if node.config.cluster.is_none() {
-            let engine = node.clone();
+        if engine.config.cluster.is_none() {
+            let engine = engine.clone();
             let store = move || engine.store_if_open().filter(|_| !engine.is_down()).cloned();
             start_on(&Arbiter::new().handle(), || StoreMaintenance::new(store));
         }
         // A request alternates between the two, so they share a thread and need no wake-ups.
         let control = Arbiter::new();
-        let shards = shards(&control.handle(), ClientId(node.id.0));
-        start_on(&control.handle(), || GcsClient::new(node.clone(), shards));
-        if let Some(cluster) = node.config.cluster.clone() {
-            let (node, (done, is_done)) = (node.clone(), oneshot::channel());
+        let shards = shards(&control.handle(), ClientId(engine.id.0));
+        start_on(&control.handle(), || GcsClient::new(engine.clone(), shards));
+        if let Some(cluster) = engine.config.cluster.clone() {
+            let (engine, (done, is_done)) = (engine.clone(), oneshot::channel());
             let _ = Arbiter::new().handle().spawn_fn(move || {
-                context::attach(&node);
-                cluster.attach(&node);
+                context::attach(&engine);
+                cluster.attach(&engine);
                 let _ = done.send(());
             });
             // What the program does next may need the engine of the core worker.
             let _ = is_done.await;
         }
         let user_actors = Arbiter::new().handle();
-        join(&user_actors, node);
+        join(&user_actors, engine);
         let _ = ready.send(Started { system: System::current(), user_actors, control });
     });
     if let Err(error) = system.run() {
@@ -375,10 +375,10 @@ fn run_system(node: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Start
     }
 }
 
-/// Joins the thread of an arbiter to `node`, because users' timers and callbacks that run there may call actors.
-fn join(arbiter: &ArbiterHandle, node: &Arc<Engine>) {
-    let node = node.clone();
-    arbiter.spawn_fn(move || context::attach(&node));
+/// Joins the thread of an arbiter to `engine`, because users' timers and callbacks that run there may call actors.
+fn join(arbiter: &ArbiterHandle, engine: &Arc<Engine>) {
+    let engine = engine.clone();
+    arbiter.spawn_fn(move || context::attach(&engine));
 }
 
 fn start_on<A>(arbiter: &ArbiterHandle, make: impl FnOnce() -> A) -> Addr<A>
@@ -397,7 +397,7 @@ mod tests {
     struct PanicsInDrop;
 
     impl Turn for PanicsInDrop {
-        fn run(self: Arc<Self>, _node: &Arc<Engine>) {}
+        fn run(self: Arc<Self>, _engine: &Arc<Engine>) {}
     }
 
     impl Drop for PanicsInDrop {
@@ -410,7 +410,7 @@ mod tests {
     fn a_shutdown_continues_if_a_dropped_callback_panics() {
         let running = RunningEngine::start(EngineConfig::for_tests()).unwrap();
         running.shut_down();
-        let run_queue = &running.node().run_queue;
+        let run_queue = &running.engine().run_queue;
         run_queue.push_turn(Arc::new(PanicsInDrop));
         run_queue.push_turn(Arc::new(PanicsInDrop));
         drop_turns(run_queue);

@@ -260,7 +260,7 @@ impl SupervisorPort {
 }
 
 pub struct NodeSupervisor {
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     core: SupervisionCore,
     began: tokio::time::Instant,
     watchers: SortedMap<MemberId, OnDeath>,
@@ -276,13 +276,13 @@ pub struct NodeSupervisor {
 }
 
 impl NodeSupervisor {
-    /// Creates the supervisor for the actors of `node`.
+    /// Creates the supervisor for the actors of `engine`.
     #[must_use]
-    pub fn new(node: Arc<Engine>) -> Self {
-        let core =
-            SupervisionCore::new(SupervisorSpec::default(), node.config.seed).with_id_range(node.supervisor_range());
+    pub fn new(engine: Arc<Engine>) -> Self {
+        let core = SupervisionCore::new(SupervisorSpec::default(), engine.config.seed)
+            .with_id_range(engine.supervisor_range());
         Self {
-            node,
+            engine,
             core,
             began: tokio::time::Instant::now(),
             watchers: SortedMap::new(),
@@ -319,7 +319,7 @@ impl NodeSupervisor {
             SupervisorEvent::Exited(actor, exit) => self.core.on_exit(now, member_of(actor), exit, effects),
             SupervisorEvent::CannotStart(actor, reason) => {
                 if self.core.on_cannot_start(now, member_of(actor), reason, effects) {
-                    let is_entity = self.node.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
+                    let is_entity = self.engine.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
                     let why_now =
                         || if is_entity { "the next call tries again" } else { "it does not start again" }.to_owned();
                     self.kill_reasons.entry(actor).or_insert_with(why_now);
@@ -382,7 +382,7 @@ impl NodeSupervisor {
 
     fn add(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Arc<ActorSpec>) {
         // An actor of the cluster can return to a process in which it has ended.
-        if self.node.config.cluster.is_some() {
+        if self.engine.config.cluster.is_some() {
             let _ = self.core.remove(member_of(actor));
         }
         if let Err(error) = self.core.add_child(member_of(actor), supervisor, spec).map_err(SupervisionError::from) {
@@ -427,14 +427,14 @@ impl NodeSupervisor {
                 }
                 self.core.on_exit(now, proxy_of(actor), exit, effects);
             }
-            ActorNotice::EndsNormally => self.normal_ends.extend(self.node.actors.get(actor).map(|_| actor)),
+            ActorNotice::EndsNormally => self.normal_ends.extend(self.engine.actors.get(actor).map(|_| actor)),
             ActorNotice::Up => self.core.on_restarted(proxy_of(actor)),
             _ => {}
         }
     }
 
     fn command(&self, proxy: MemberId, command: SupervisorCommand) {
-        if let Some(cluster) = &self.node.config.cluster {
+        if let Some(cluster) = &self.engine.config.cluster {
             cluster.supervise(child_of(proxy), command);
         }
     }
@@ -451,13 +451,13 @@ impl NodeSupervisor {
 
     fn notify(&mut self, watcher: MemberId, exit: Exit) {
         if let Some(on_death) = self.watchers.remove(&watcher) {
-            self.node.call_program("on_death", move |_| on_death(exit));
+            self.engine.call_program("on_death", move |_| on_death(exit));
         }
     }
 
     fn tell_of_failure(&self, supervisor: SupervisorId, failure: SupervisorFailure) {
         if let Some(on_failure) = self.on_failure.get(&supervisor).cloned() {
-            self.node.call_program("on_failure", move |_| on_failure(failure));
+            self.engine.call_program("on_failure", move |_| on_failure(failure));
         }
     }
 
@@ -470,12 +470,12 @@ impl NodeSupervisor {
     }
 
     fn restart(&mut self, actor: ActorId) {
-        self.node.supervisor.restarts.fetch_add(1, Ordering::Relaxed);
-        match self.node.managing_worker(actor) {
+        self.engine.supervisor.restarts.fetch_add(1, Ordering::Relaxed);
+        match self.engine.managing_worker(actor) {
             Some(cluster) => cluster.hosted_restarting(actor),
-            None => self.node.gcs.actor_restarting(actor),
+            None => self.engine.gcs.actor_restarting(actor),
         }
-        match self.node.actors.address(actor) {
+        match self.engine.actors.address(actor) {
             Some(address) => address.do_send(Restart),
             None => {
                 let now = self.now();
@@ -494,12 +494,12 @@ impl NodeSupervisor {
             Effect::Report { actor, exit, is_requested } => {
                 let actor = actor_of(actor);
                 let has_served = self.served.take() == Some(actor);
-                if let Some(cluster) = self.node.managing_worker(actor) {
+                if let Some(cluster) = self.engine.managing_worker(actor) {
                     cluster.hosted_exited(actor, ExitReport { exit, has_served, is_requested });
                 }
             }
             Effect::Stop { actor } => {
-                match self.node.actors.address(actor_of(actor)) {
+                match self.engine.actors.address(actor_of(actor)) {
                     // The `UserActor` reports the exit.
                     Some(address) => address.do_send(Stop),
                     None => {
@@ -519,8 +519,8 @@ impl NodeSupervisor {
                 };
                 if self.proxies.remove(&member) {
                     self.command(member, SupervisorCommand::End { reason, exit });
-                } else if let Some(cell) = self.node.actors.get(actor) {
-                    bury(&self.node, cell, reason, exit);
+                } else if let Some(cell) = self.engine.actors.get(actor) {
+                    bury(&self.engine, cell, reason, exit);
                 }
             }
             Effect::Notify { watcher, exit, .. } => self.notify(watcher, exit),
@@ -542,7 +542,7 @@ impl NodeSupervisor {
             }
             Effect::SupervisorGone { supervisor } => {
                 if let Some(on_failure) = self.on_failure.remove(&supervisor) {
-                    self.node.call_back("on_failure", move |_| drop(on_failure));
+                    self.engine.call_back("on_failure", move |_| drop(on_failure));
                 }
             }
             Effect::LinkFailed { .. } => {}
@@ -550,33 +550,33 @@ impl NodeSupervisor {
     }
 }
 
-fn bury(node: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit) {
+fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit) {
     let options = cell.options();
-    let namespace = options.namespace.as_deref().unwrap_or(&node.config.namespace);
+    let namespace = options.namespace.as_deref().unwrap_or(&engine.config.namespace);
     let name = options.name.as_deref().map(|name| (namespace, name));
     let dropping = name.map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
-    node.actors.on_dropping(dropping.clone());
+    engine.actors.on_dropping(dropping.clone());
     // The control store first: a caller that finds the name free in this process must find it free there, too.
-    let hosted = match node.managing_worker(cell.id()) {
+    let hosted = match engine.managing_worker(cell.id()) {
         Some(cluster) => cluster.hosted_ends(cell.id(), &reason).map(|lease| (cluster.clone(), lease)),
         None => {
-            node.gcs.actor_dead(cell.id(), &reason);
+            engine.gcs.actor_dead(cell.id(), &reason);
             None
         }
     };
-    node.actors.remove(cell.id(), name);
+    engine.actors.remove(cell.id(), name);
     if let Some((cluster, _)) = hosted.as_ref().filter(|_| exit == Exit::Killed) {
         cluster.end_if_stuck(&cell);
     }
     // Drops the state and the arguments of waiting calls, which is user code.
-    node.call_back("drop", move |node| {
+    engine.call_back("drop", move |engine| {
         cell.clone().die(&reason);
-        let (node, id) = (node.clone(), cell.id());
-        let state = node.actors.port.begin_side_work();
+        let (engine, id) = (engine.clone(), cell.id());
+        let state = engine.actors.port.begin_side_work();
         cell.after_drop(Box::new(move || drop(state)));
         let waits_for_drop = hosted.is_some() && exit == Exit::Normal;
         let report = Box::new(move || {
-            node.actors.on_dropped(dropping);
+            engine.actors.on_dropped(dropping);
             if let Some((cluster, lease)) = hosted {
                 // All calls are answered by now. Callers that learned of the end earlier would report them as lost. After the
                 // report, the worker can end.
@@ -605,7 +605,7 @@ impl Actor for NodeSupervisor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        self.node.supervisor.events.connect(ctx.address().recipient());
+        self.engine.supervisor.events.connect(ctx.address().recipient());
     }
 }
 
@@ -613,8 +613,8 @@ impl Handler<Doorbell> for NodeSupervisor {
     type Result = ();
 
     fn handle(&mut self, _: Doorbell, ctx: &mut Context<Self>) {
-        let node = self.node.clone();
-        node.supervisor.events.drain(|event| {
+        let engine = self.engine.clone();
+        engine.supervisor.events.drain(|event| {
             self.on_event(event);
             self.carry_out(ctx);
         });

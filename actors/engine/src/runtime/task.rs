@@ -93,7 +93,7 @@ pub trait Task: std::any::Any + Send + Sync {
     fn head(&self) -> &TaskHead;
 
     /// Executes the task. The caller has claimed it.
-    fn execute(self: Arc<Self>, node: &Arc<Engine>);
+    fn execute(self: Arc<Self>, engine: &Arc<Engine>);
 
     /// Ends the task with `error` as the value of all its results.
     fn fail(&self, error: TaskError);
@@ -139,7 +139,7 @@ pub trait Task: std::any::Any + Send + Sync {
     fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>));
 
     /// Runs the task on this thread if it has not started and may run here. Returns `false` if the caller must wait.
-    fn help(self: Arc<Self>, node: &Arc<Engine>) -> bool;
+    fn help(self: Arc<Self>, engine: &Arc<Engine>) -> bool;
 
     /// The running calls that this one waits for, if it is a call of an actor.
     fn calls_before(&self) -> CallsBefore {
@@ -230,7 +230,7 @@ pub trait Task: std::any::Any + Send + Sync {
     }
 
     /// The task has run in another process. `_outcomes` has its results in order, or one error for all.
-    fn settle(self: Arc<Self>, _node: &Arc<Engine>, _outcomes: Vec<Result<WireForm, TaskError>>) {}
+    fn settle(self: Arc<Self>, _engine: &Arc<Engine>, _outcomes: Vec<Result<WireForm, TaskError>>) {}
 }
 
 /// An object of any type.

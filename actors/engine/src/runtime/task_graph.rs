@@ -92,11 +92,12 @@ impl Recorder {
 
 /// The graph of all living tasks, and of the whole run if it was recorded.
 #[must_use]
-pub fn graph_of(node: &Engine) -> TaskGraph {
-    let mut graph = TaskGraph { driver: node.driver.id().to_string(), ..TaskGraph::default() };
-    let mut alive: Vec<TaskNode> = task_registry::snapshot(node.tag).iter().map(|task| describe(task.head())).collect();
+pub fn graph_of(engine: &Engine) -> TaskGraph {
+    let mut graph = TaskGraph { driver: engine.driver.id().to_string(), ..TaskGraph::default() };
+    let mut alive: Vec<TaskNode> =
+        task_registry::snapshot(engine.tag).iter().map(|task| describe(task.head())).collect();
     alive.order_by(|a, b| a.id.cmp(&b.id));
-    if let Some(recorder) = node.observer.statistics.recorder() {
+    if let Some(recorder) = engine.observer.statistics.recorder() {
         let record = recorder.record.lock();
         graph.left_out = record.left_out;
         let mut calls = SortedMap::<ActorId, u64>::new();

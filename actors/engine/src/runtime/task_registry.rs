@@ -50,7 +50,7 @@ const PLACE_MASK: u64 = (1 << ENGINE_SHIFT) - 1;
 pub(super) const ENGINE_MAX: u32 = (NONE >> ENGINE_SHIFT) as u32 - 1;
 
 struct Entry {
-    node: u32,
+    engine: u32,
     task: Weak<dyn Task>,
 }
 
@@ -101,21 +101,21 @@ fn remove(packed: u64) {
 }
 
 impl LiveKey {
-    /// The call belongs to the engine with the number `node`, and has no entry.
+    /// The call belongs to the engine with the number `engine`, and has no entry.
     #[inline]
-    pub(crate) fn set_unlisted(&self, node: u32) {
-        self.0.store(u64::from(node) << ENGINE_SHIFT | PLACE_MASK, Ordering::Relaxed);
+    pub(crate) fn set_unlisted(&self, engine: u32) {
+        self.0.store(u64::from(engine) << ENGINE_SHIFT | PLACE_MASK, Ordering::Relaxed);
     }
 
     pub(super) fn is_unlisted(&self) -> bool {
         self.0.load(Ordering::Acquire) & PLACE_MASK == PLACE_MASK
     }
 
-    /// Whether the task is registered with another engine than the one with the number `node`. It takes no lock.
+    /// Whether the task is registered with another engine than the one with the number `engine`. It takes no lock.
     #[inline]
-    pub(super) fn is_foreign_to(&self, node: u32) -> bool {
+    pub(super) fn is_foreign_to(&self, engine: u32) -> bool {
         let packed = self.0.load(Ordering::Relaxed);
-        packed & !PLACE_MASK != u64::from(node) << ENGINE_SHIFT && packed != NONE
+        packed & !PLACE_MASK != u64::from(engine) << ENGINE_SHIFT && packed != NONE
     }
 
     /// The number of the engine with which the task is registered.
@@ -191,17 +191,17 @@ fn task_at(place: u64) -> Option<Weak<dyn Task>> {
     LIVE.get(shard)?.lock().entries.get(key).map(|entry| entry.task.clone())
 }
 
-fn pack(node: u32, shard: usize, key: usize) -> u64 {
-    (u64::from(node) << ENGINE_SHIFT) | ((shard as u64) << SHARD_SHIFT) | key as u64
+fn pack(engine: u32, shard: usize, key: usize) -> u64 {
+    (u64::from(engine) << ENGINE_SHIFT) | ((shard as u64) << SHARD_SHIFT) | key as u64
 }
 
 fn unpack(place: u64) -> (usize, usize) {
     (((place & PLACE_MASK) >> SHARD_SHIFT) as usize, (place & ((1 << SHARD_SHIFT) - 1)) as usize)
 }
 
-/// Registers `task`, which belongs to the engine with the number `node`. `live` is its key.
-pub fn enter(node: u32, live: &LiveKey, task: Weak<dyn Task>) {
-    insert(node, task, |packed| {
+/// Registers `task`, which belongs to the engine with the number `engine`. `live` is its key.
+pub fn enter(engine: u32, live: &LiveKey, task: Weak<dyn Task>) {
+    insert(engine, task, |packed| {
         live.0.store(packed, Ordering::Relaxed);
         true
     });
@@ -218,13 +218,13 @@ pub(super) fn list(live: &LiveKey, call: impl FnOnce() -> Weak<dyn Task>) {
 }
 
 /// Adds an entry if `set_key` accepts its key.
-fn insert(node: u32, task: Weak<dyn Task>, set_key: impl FnOnce(u64) -> bool) {
+fn insert(engine: u32, task: Weak<dyn Task>, set_key: impl FnOnce(u64) -> bool) {
     let made = MADE.get();
     MADE.set(made.wrapping_add(1));
     let index = FIRST.with(|first| (first + made / STAY % ROUND) % SHARDS);
     let mut shard = LIVE[index].lock();
-    if set_key(pack(node, index, shard.entries.vacant_key())) {
-        shard.entries.insert(Entry { node, task });
+    if set_key(pack(engine, index, shard.entries.vacant_key())) {
+        shard.entries.insert(Entry { engine, task });
     }
     let _freed_after_the_lock = shard.spent.get_or_insert_default().pop();
     drop(shard);
@@ -241,16 +241,16 @@ pub(crate) fn release_spent() {
     }
 }
 
-/// All living tasks of the engine with the number `node`.
+/// All living tasks of the engine with the number `engine`.
 #[must_use]
-pub fn snapshot(node: u32) -> Vec<Arc<dyn Task>> {
+pub fn snapshot(engine: u32) -> Vec<Arc<dyn Task>> {
     // Each actor is listed, as its constructor.
-    listed(node).into_iter().for_each(|task| task.list_calls());
-    listed(node)
+    listed(engine).into_iter().for_each(|task| task.list_calls());
+    listed(engine)
 }
 
 /// As [`snapshot`], without the unlisted calls.
-pub(super) fn listed(node: u32) -> Vec<Arc<dyn Task>> {
+pub(super) fn listed(engine: u32) -> Vec<Arc<dyn Task>> {
     let mut all = Vec::new();
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.
@@ -260,7 +260,7 @@ pub(super) fn listed(node: u32) -> Vec<Arc<dyn Task>> {
                 .entries
                 .iter()
                 .map(|(_, entry)| entry)
-                .filter(|entry| entry.node == node)
+                .filter(|entry| entry.engine == engine)
                 .filter_map(|entry| entry.task.upgrade()),
         );
     }
@@ -268,9 +268,9 @@ pub(super) fn listed(node: u32) -> Vec<Arc<dyn Task>> {
 }
 
 /// Whether the engine has an unfinished task that is neither among `tasks` nor one of their descendants.
-pub fn has_work_beside(node: u32, tasks: &[Arc<dyn Task>]) -> bool {
+pub fn has_work_beside(engine: u32, tasks: &[Arc<dyn Task>]) -> bool {
     // Listed first, so that a later child does not count as other work.
-    let all = snapshot(node);
+    let all = snapshot(engine);
     let (mut family, mut parents) = (SortedSet::new(), tasks.to_vec());
     while let Some(task) = parents.pop() {
         if family.insert(task.head().id) {

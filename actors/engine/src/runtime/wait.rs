@@ -204,9 +204,11 @@ impl OpenWait {
             return None;
         }
         let sleeper = Sleeper::Future(waker.clone());
-        context::with_thread(|thread| Self::enter(&thread.node, WaitKind::Await, vec![object.clone()], sleeper, false))
-            .ok()?
-            .ok()
+        context::with_thread(|thread| {
+            Self::enter(thread.engine(), WaitKind::Await, vec![object.clone()], sleeper, false)
+        })
+        .ok()?
+        .ok()
     }
 
     /// The error that has ended the wait.

@@ -275,7 +275,7 @@ mod tests {
             &self.head
         }
 
-        fn execute(self: Arc<Self>, _node: &Arc<Engine>) {}
+        fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {}
 
         fn fail(&self, _error: TaskError) {}
 
@@ -284,7 +284,7 @@ mod tests {
             self.arguments.iter().cloned().for_each(visit);
         }
 
-        fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+        fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
             false
         }
     }

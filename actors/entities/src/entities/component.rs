@@ -54,7 +54,7 @@ impl Next {
 
 /// Work that proceeds in steps. A step waits for nothing but its storage.
 pub trait Component: Send + 'static {
-    fn step(&mut self, node: &Arc<Engine>) -> Next;
+    fn step(&mut self, engine: &Arc<Engine>) -> Next;
 }
 
 type Wake = Box<dyn Fn() + Send>;
@@ -99,7 +99,7 @@ impl Bell {
 struct Step;
 
 struct Driver {
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     /// `None` after its end.
     component: Option<Box<dyn Component>>,
     bell: Arc<Bell>,
@@ -129,7 +129,7 @@ impl Actor for Driver {
     type Context = SyncContext<Self>;
 
     fn started(&mut self, _ctx: &mut Self::Context) {
-        context::attach(&self.node);
+        context::attach(&self.engine);
     }
 }
 
@@ -150,7 +150,7 @@ impl Handler<Step> for Driver {
         self.timer.take().into_iter().for_each(|timer| timer.abort());
         while let Some(component) = &mut self.component {
             self.bell.reset();
-            match component.step(&self.node) {
+            match component.step(&self.engine) {
                 Next::Now => {}
                 Next::Sleep(delay) => {
                     self.sleeps_until = Some(Instant::now() + delay);
@@ -196,14 +196,14 @@ impl Components {
     /// If its thread cannot be started, or the arbiter has stopped.
     pub fn add(
         &self,
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         name: &str,
         bell: Arc<Bell>,
         component: Box<dyn Component>,
     ) -> io::Result<()> {
-        let (node, timers) = (node.clone(), self.timers.clone());
+        let (engine, timers) = (engine.clone(), self.timers.clone());
         let component = Some(component);
-        let driver = Driver { node, component, bell: bell.clone(), timers, timer: None, sleeps_until: None };
+        let driver = Driver { engine, component, bell: bell.clone(), timers, timer: None, sleeps_until: None };
         let (driver, name) = (Mutex::new(Some(driver)), format!("actinic-{name}"));
         let (ready, started) = reply::channel();
         self.arbiter().spawn(async move {

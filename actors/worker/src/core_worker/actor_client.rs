@@ -384,8 +384,8 @@ impl RemoteActor {
         let Some(client) = self.client.upgrade().filter(|client| self.wire.is_named && !client.link.is_gone()) else {
             return;
         };
-        let Some(node) = client.link.engine() else { return };
-        if let Err(error) = blocking::briefly_blocked(&node, || client.free_name(&node.gcs, self.id())) {
+        let Some(engine) = client.link.engine() else { return };
+        if let Err(error) = blocking::briefly_blocked(&engine, || client.free_name(&engine.gcs, self.id())) {
             crate::log!(info, actor = self.wire.label, %error, "the name of a killed actor is not free yet");
         }
     }
@@ -417,7 +417,7 @@ impl RemoteActor {
         // Checked after the insertion, since the actor's death calls only the callbacks that it finds, and so does a shutdown.
         if let ActorStatus::Dead { exit, .. } = self.place() {
             client.notify_of_death(self.id(), &exit);
-        } else if client.link.engine().is_none_or(|node| node.is_down()) {
+        } else if client.link.engine().is_none_or(|engine| engine.is_down()) {
             client.drop_watches();
         }
     }
@@ -713,10 +713,10 @@ impl ActorClient {
     /// Runs the callbacks for an actor's death on worker threads. Without an engine they are dropped.
     pub(super) fn notify_of_death(&self, actor: ActorId, exit: &Exit) {
         let callbacks = self.on_dead(actor);
-        let Some(node) = self.link.engine() else { return };
+        let Some(engine) = self.link.engine() else { return };
         for on_death in callbacks {
             let exit = exit.clone();
-            node.call_program("on_death", move |_| on_death(exit));
+            engine.call_program("on_death", move |_| on_death(exit));
         }
     }
 }

@@ -272,8 +272,8 @@ impl ActorClient {
         if self.find(actor).is_some() || self.timers_for(actor).is_some() {
             return Ok(true);
         }
-        let Some(node) = self.link.engine().filter(|_| !self.link.is_gone()) else { return Ok(false) };
-        let info = blocking::blocked(&node, || node.gcs.actor(actor)).map_err(|_| NoAnswer)?;
+        let Some(engine) = self.link.engine().filter(|_| !self.link.is_gone()) else { return Ok(false) };
+        let info = blocking::blocked(&engine, || engine.gcs.actor(actor)).map_err(|_| NoAnswer)?;
         Ok(info.is_some_and(|info| info.state != ActorState::Dead))
     }
 
@@ -447,7 +447,7 @@ impl ActorClient {
     /// Whether any call of this process to an actor or an entity has no answer.
     pub(super) fn has_any_calls(&self) -> bool {
         let calls_entities =
-            |node: Arc<Engine>| node.actors.port.services.get().is_some_and(|services| services.has_entity_calls());
+            |engine: Arc<Engine>| engine.actors.port.services.get().is_some_and(|services| services.has_entity_calls());
         self.has_calls() || self.link.engine().is_some_and(calls_entities)
     }
 

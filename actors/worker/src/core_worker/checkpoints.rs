@@ -141,9 +141,9 @@ impl ActorHost {
     /// Saves the state of a hosted actor that is about to move.
     pub(super) fn save_for_move(self: &Arc<Self>, actor: ActorId, round: u32) {
         self.on_worker_thread(move |host| {
-            let Some(node) = host.link.engine() else { return };
+            let Some(engine) = host.link.engine() else { return };
             let (Some(cell), Some(save), Some((managing_node, _))) =
-                (node.actors.get(actor), host.hosted.saver_of(actor), host.hosted.lease_of(actor))
+                (engine.actors.get(actor), host.hosted.saver_of(actor), host.hosted.lease_of(actor))
             else {
                 return;
             };
@@ -153,7 +153,7 @@ impl ActorHost {
             let is_quiet =
                 || !timers.iter().any(TimerHandle::is_ticking) && cell.load() == (0, 0) && !host.actors.has_any_calls();
             if !is_quiet() {
-                blocking::blocked(&node, || shutdown::wait_until(blocking::deadline_after(OWN_CALLS_MAX), is_quiet));
+                blocking::blocked(&engine, || shutdown::wait_until(blocking::deadline_after(OWN_CALLS_MAX), is_quiet));
             }
             let state = match host.actors.timers_for(actor).is_some() {
                 true => Err("its process has set timers for it, which end with that process".to_owned()),
@@ -200,7 +200,7 @@ impl ActorHost {
     pub(super) fn stay(self: &Arc<Self>, actor: ActorId, round: u32) {
         // The last reference to a timer drops its callback, which is user code.
         self.on_worker_thread(move |host| {
-            let cell = host.link.engine().and_then(|node| node.actors.get(actor));
+            let cell = host.link.engine().and_then(|engine| engine.actors.get(actor));
             cell.iter().flat_map(|cell| cell.timers_of_life()).for_each(|timer| timer.resume(round));
             drop(host.actors.take_kept_for_move(actor));
         });

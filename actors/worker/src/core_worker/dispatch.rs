@@ -41,11 +41,11 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
 impl CoreWorker {
     /// Connects this process to its engine and starts to send and receive. Must run on the arbiter that is to read from the node.
-    pub fn attach(self: &Arc<Self>, node: &Arc<Engine>) {
-        mark_node_reader(node);
-        let _ = self.link.engine.set(Arc::downgrade(node));
+    pub fn attach(self: &Arc<Self>, engine: &Arc<Engine>) {
+        mark_node_reader(engine);
+        let _ = self.link.engine.set(Arc::downgrade(engine));
         self.peers.attach();
-        self.peers.poller().serve(node);
+        self.peers.poller().serve(engine);
         match self.link.open(NodeHandler { core: self.clone() }) {
             Ok(true) => {}
             Ok(false) => return,
@@ -58,7 +58,7 @@ impl CoreWorker {
             Err(error) => crate::log!(warn, %error, "cannot open the socket for other processes"),
         }
         self.peers.open_listener();
-        node.observer.start_timer();
+        engine.observer.start_timer();
         spawn::local(tick(self.clone()));
     }
 
@@ -353,8 +353,8 @@ impl FrameHandler for NodeHandler {
             }
         }
         core.peers.poller().flush();
-        if let Some(node) = core.link.engine() {
-            node.rouse();
+        if let Some(engine) = core.link.engine() {
+            engine.rouse();
         }
         Ok(())
     }
@@ -398,7 +398,7 @@ async fn tick(core: Arc<CoreWorker>) {
             let (effects, pause) = core.submitter.on_tick();
             core.submitter.carry_out(effects);
             let runs_child = !core.submitter.has_tasks() && !core.children.on_none_submitted();
-            let next_check = core.link.engine().and_then(|node| core.idle.check_blocked(&node));
+            let next_check = core.link.engine().and_then(|engine| core.idle.check_blocked(&engine));
             let Some(pause) = pause.into_iter().chain(next_check).chain(runs_child.then_some(REST_TICK)).min() else {
                 break;
             };

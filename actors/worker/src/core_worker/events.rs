@@ -111,8 +111,8 @@ impl CoreWorker {
         // The nodes end them, too, but a call that follows could arrive earlier.
         self.actors.in_group(group).iter().for_each(|actor| actor.end(GROUP_REMOVED, false));
         let waiting = self.groups.remove(group);
-        if let Some(node) = self.link.engine() {
-            node.gcs.group_removed(group);
+        if let Some(engine) = self.link.engine() {
+            engine.gcs.group_removed(group);
         }
         if let Some(on_placed) = waiting {
             on_placed(Err(group_refused(group, "it was removed before it was placed")));

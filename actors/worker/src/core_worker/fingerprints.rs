@@ -62,8 +62,8 @@ impl FingerprintHasher {
     /// Whether the running code creates objects that can be recovered. Those of drivers and actors cannot.
     #[inline]
     #[must_use]
-    pub fn is_needed(node: &Engine) -> bool {
-        node.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver())
+    pub fn is_needed(engine: &Engine) -> bool {
+        engine.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver())
             && context::current_task().is_none_or(|task| task.head().kind() == TaskKind::Function)
     }
 

@@ -106,16 +106,16 @@ impl IdleMonitor {
     ///
     /// The task runs under the worker's lease and takes no CPU permit. So a received task that continues meanwhile does not wait for
     /// it.
-    pub(super) fn help(&self, node: &Arc<Engine>) -> bool {
-        if !self.submitter.has_queued_plain() || !self.runner.receiver.has_free_cpu(node) {
+    pub(super) fn help(&self, engine: &Arc<Engine>) -> bool {
+        if !self.submitter.has_queued_plain() || !self.runner.receiver.has_free_cpu(engine) {
             return false;
         }
         let Some(task) = self.submitter.help() else { return false };
         task.head().set_grant(Grant::beside_others());
         if task.head().put_back() {
-            node.enqueue(task, None);
+            engine.enqueue(task, None);
         } else {
-            node.call_back("the end of a task", move |_| task.fail(task.head().cancelled_error()));
+            engine.call_back("the end of a task", move |_| task.fail(task.head().cancelled_error()));
         }
         true
     }
@@ -153,8 +153,8 @@ impl IdleMonitor {
         if self.is_owner() || self.actors.has_timers() || self.actors.has_any_calls() {
             return true;
         }
-        let Some(node) = self.link.engine() else { return false };
-        crate::runtime::task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
+        let Some(engine) = self.link.engine() else { return false };
+        crate::runtime::task_registry::snapshot(engine.tag).iter().any(|task| task.head().state() != TaskState::Done)
     }
 
     /// Whether this process may exit. `retired` means that its actor has ended, or that the owner of its task was lost: then received
@@ -191,8 +191,8 @@ impl IdleMonitor {
     /// Sends `Vacated` to the node if the user code of this retired worker has ended. Returns whether it has.
     fn report_if_vacated(&self, process: &RetiredProcess) -> bool {
         // In the order in which a state passes through them.
-        let builds_or_drops =
-            !self.runner.hosted.is_empty() || self.link.engine().is_some_and(|node| node.actors.port.has_side_work());
+        let builds_or_drops = !self.runner.hosted.is_empty()
+            || self.link.engine().is_some_and(|engine| engine.actors.port.has_side_work());
         let has_vacated = process.has_vacated(builds_or_drops);
         if has_vacated {
             self.runner.hosted.on_vacated();
@@ -203,14 +203,14 @@ impl IdleMonitor {
 
     /// Checks whether all received tasks and actors wait, and tells the node and their owner about a change. Returns the time
     /// until the next check, if there is one.
-    pub(super) fn check_blocked(&self, node: &Arc<Engine>) -> Option<Duration> {
+    pub(super) fn check_blocked(&self, engine: &Arc<Engine>) -> Option<Duration> {
         // For tasks that have become ready while all threads slept.
-        self.help(node);
+        self.help(engine);
         let can_take_more = !self.submitter.has_queued_plain();
         let starts_or_ends =
-            self.runner.hosted.is_starting_any() || node.actors.drops_with_cpus.load(Ordering::SeqCst) > 0;
+            self.runner.hosted.is_starting_any() || engine.actors.drops_with_cpus.load(Ordering::SeqCst) > 0;
         let checked =
-            self.runner.receiver.check_blocked(starts_or_ends, can_take_more, node, |change| self.link.send(change));
+            self.runner.receiver.check_blocked(starts_or_ends, can_take_more, engine, |change| self.link.send(change));
         if checked.is_idle {
             self.submitter.carry_out(self.submitter.on_parents_ended());
         }
@@ -229,7 +229,9 @@ impl IdleMonitor {
     /// The tasks of a lease must end. Objects and children of earlier tasks must not be lost with this worker.
     pub(super) fn revoked(&self, lease: LeaseId) {
         let tasks = self.runner.receiver.tasks_under(lease);
-        if self.is_owner() || self.link.engine().is_some_and(|node| task_registry::has_work_beside(node.tag, &tasks)) {
+        if self.is_owner()
+            || self.link.engine().is_some_and(|engine| task_registry::has_work_beside(engine.tag, &tasks))
+        {
             tasks.iter().for_each(|task| _ = cancel::cancel(task));
         } else if !tasks.is_empty() {
             self.link.send(&WorkerToNode::Expendable(lease));

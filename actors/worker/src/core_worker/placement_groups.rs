@@ -75,8 +75,8 @@ impl PlacementGroups {
 impl PlacementGroups {
     /// Requests a placement group. The caller has validated the request.
     pub fn create(&self, spec: PlacementGroupSpec, request: GroupRequest, on_placed: OnPlaced) {
-        if let Some(node) = self.link.engine() {
-            node.gcs.group_created(spec);
+        if let Some(engine) = self.link.engine() {
+            engine.gcs.group_created(spec);
         }
         self.insert(request.id, on_placed);
         if self.link.is_gone() {
@@ -103,26 +103,26 @@ impl PlacementGroups {
 
     /// The status of a group has changed.
     pub(super) fn on_group(&self, group: PlacementGroupId, news: PlacementGroupUpdate) {
-        let Some(node) = self.link.engine() else { return };
+        let Some(engine) = self.link.engine() else { return };
         if !self.contains(group) {
             return;
         }
         let over = matches!(news, PlacementGroupUpdate::Refused(_));
         let given = match news {
             PlacementGroupUpdate::Placed(nodes) => {
-                node.gcs.group_placed(group, nodes);
+                engine.gcs.group_placed(group, nodes);
                 Ok(())
             }
             PlacementGroupUpdate::Lost(lost) => {
                 crate::log!(warn, %group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
-                return node.gcs.group_lost_node(group, lost);
+                return engine.gcs.group_lost_node(group, lost);
             }
             PlacementGroupUpdate::Unplaceable(why) => {
                 crate::log!(warn, "{why}");
                 return self.link.log_output.say(format!("(actinic) {why}\n"));
             }
             PlacementGroupUpdate::Refused(why) => {
-                node.gcs.group_removed(group);
+                engine.gcs.group_removed(group);
                 Err(group_refused(group, &why))
             }
         };

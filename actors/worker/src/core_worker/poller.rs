@@ -146,7 +146,7 @@ pub struct Poller {
     has_listed: AtomicBool,
     /// Whether the other end of a connection may read too slowly.
     is_crowded: Arc<AtomicBool>,
-    node: Mutex<Weak<Engine>>,
+    engine: Mutex<Weak<Engine>>,
 }
 
 impl Poller {
@@ -165,13 +165,13 @@ impl Poller {
             listed: Mutex::default(),
             has_listed: AtomicBool::new(false),
             is_crowded: Arc::default(),
-            node: Mutex::default(),
+            engine: Mutex::default(),
         }))
     }
 
     /// Sets the engine that provides the polling threads.
-    pub fn serve(&self, node: &Arc<Engine>) {
-        *self.node.lock() = Arc::downgrade(node);
+    pub fn serve(&self, engine: &Arc<Engine>) {
+        *self.engine.lock() = Arc::downgrade(engine);
     }
 
     /// Adds a connection. `handler` makes its handler.
@@ -245,7 +245,7 @@ impl Poller {
     }
 
     fn engine(&self) -> Option<Arc<Engine>> {
-        self.node.lock().upgrade()
+        self.engine.lock().upgrade()
     }
 
     // --- receiving ---------------------------------------------------------------------------------------------------

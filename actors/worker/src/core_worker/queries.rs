@@ -105,7 +105,7 @@ impl Queries {
     /// Sends requests to other processes at the same time and waits for the answers. An answer is `None` if it does not arrive in
     /// time. The thread returns its CPU permit while it waits.
     pub fn query(&self, queries: &[(ProcessId, Query)]) -> Vec<Option<QueryResult>> {
-        let Some(node) = self.link.engine() else { return vec![None; queries.len()] };
+        let Some(engine) = self.link.engine() else { return vec![None; queries.len()] };
         let asker = Latch::after(queries.len());
         let first = self.open(queries, &asker);
         for (number, (to, query)) in (first..).zip(queries) {
@@ -116,7 +116,7 @@ impl Queries {
             }
         }
         if let Some(limit) = queries.iter().map(|(_, query)| time_limit(*query)).max() {
-            blocking::sleep_on(&node, &asker, Some(Instant::now() + limit));
+            blocking::sleep_on(&engine, &asker, Some(Instant::now() + limit));
         }
         self.close(first, queries.len())
     }
@@ -131,12 +131,12 @@ impl Queries {
     /// Sends one request to each of these actor managers, and waits for their answers. `send` gets the index and the number of a
     /// request. The loss of a node counts as an answer.
     pub(super) fn await_managers(&self, managers: &[ProcessId], send: impl Fn(usize, u64)) -> Result<(), NoAnswer> {
-        let node = self.link.engine().filter(|_| !self.link.is_gone()).ok_or(NoAnswer)?;
+        let engine = self.link.engine().filter(|_| !self.link.is_gone()).ok_or(NoAnswer)?;
         let (asker, until) = (Latch::after(managers.len()), Instant::now() + Duration::from_millis(DELAY_MS_MAX));
         let queries: Vec<_> = managers.iter().map(|manager| (*manager, Query::Ready)).collect();
         let first = self.open(&queries, &asker);
         (first..).take(managers.len()).enumerate().for_each(|(index, number)| send(index, number));
-        blocking::sleep_on(&node, &asker, Some(until));
+        blocking::sleep_on(&engine, &asker, Some(until));
         self.close(first, managers.len());
         (Instant::now() < until).then_some(()).ok_or(NoAnswer)
     }

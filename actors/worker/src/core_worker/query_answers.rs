@@ -68,15 +68,15 @@ impl CoreWorker {
     }
 
     fn work_for(&self, asker: ProcessId, job: JobId, step: Option<DrainStep>) -> WorkReport {
-        let Some(node) = self.link.engine().filter(|node| node.config.job == job) else {
+        let Some(engine) = self.link.engine().filter(|engine| engine.config.job == job) else {
             return WorkReport { known: vec![self.link.me()], ..WorkReport::default() };
         };
-        let (stats, port) = (node.stats(), &node.actors.port);
+        let (stats, port) = (engine.stats(), &engine.actors.port);
         step.iter().for_each(|_| port.begin_drain());
         let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
-            || task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
+            || task_registry::snapshot(engine.tag).iter().any(|task| task.head().state() != TaskState::Done)
             || self.actors.has_ending()
-            || node.actors.has_ending()
+            || engine.actors.has_ending()
             || port.has_side_work();
         let known = [self.known_processes(), vec![asker]].concat();
         WorkReport { is_busy, submitted: stats.tasks_submitted, known }
@@ -147,8 +147,8 @@ impl CoreWorker {
                 return self.answer_later(from, number, left);
             }
             Query::Explain(id) => {
-                let (Some(node), Some(object)) = (self.link.engine(), object(id)) else { return };
-                return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&node, &object)));
+                let (Some(engine), Some(object)) = (self.link.engine(), object(id)) else { return };
+                return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&engine, &object)));
             }
             Query::Waits(start) => {
                 return self.answer_later(from, number, move |core| {

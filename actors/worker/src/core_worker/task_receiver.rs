@@ -257,13 +257,13 @@ mod tests {
             &self.0
         }
 
-        fn execute(self: Arc<Self>, _node: &Arc<Engine>) {}
+        fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {}
 
         fn fail(&self, _error: TaskError) {}
 
         fn each_dependency(&self, _visit: &mut dyn FnMut(Arc<dyn Object>)) {}
 
-        fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+        fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
             false
         }
     }

@@ -52,7 +52,7 @@ impl TaskRunner {
     pub(super) fn run(self: &Arc<Self>, from: ProcessId, lease: LeaseId, mut run: RunTask) {
         let inputs = run.large_inputs();
         let args = ReceivedArgs::of(&*self.values, from, std::mem::take(&mut run.args));
-        let Some(node) = self.link.engine() else { return };
+        let Some(engine) = self.link.engine() else { return };
         let (id, function, has_cpu, is_additional) = (run.id, run.function, run.has_cpu, run.is_additional);
         if !self.receiver.serve(lease, Some(from), has_cpu) {
             drop(args);
@@ -61,7 +61,7 @@ impl TaskRunner {
         }
         let imported = match self.receiver.importer(function) {
             Some(import) => import(args, run),
-            None => Err(unknown_function(&node)),
+            None => Err(unknown_function(&engine)),
         };
         match imported {
             Ok(imported) => {
@@ -70,7 +70,7 @@ impl TaskRunner {
                     imported.task.head().set_grant(Grant::beside_others());
                 }
                 self.values.objects.check_inputs(&imported.task, &inputs);
-                let _ = context::with_thread(|thread| node.submit_here(&imported.task, thread));
+                let _ = context::with_thread(|thread| engine.submit_here(&imported.task, thread));
                 self.answer_when_done(from, ReplyTo::Task(lease), imported);
             }
             Err(error) => {
@@ -83,7 +83,7 @@ impl TaskRunner {
 
     /// The owner takes back tasks that have not started. Claiming a task decides whether it runs here or returns.
     pub(super) fn give_back(&self, to: ProcessId, lease: LeaseId, mut tasks: Vec<TaskId>) {
-        let Some(node) = self.link.engine() else { return };
+        let Some(engine) = self.link.engine() else { return };
         tasks.retain(|id| {
             let Some(task) = self.receiver.task(*id, ReplyTo::Task(lease)) else { return false };
             // Large arguments may still be on their way to this node.
@@ -94,7 +94,7 @@ impl TaskRunner {
             if task.head().is_inflight() {
                 // An async task that has started and was queued for its next poll.
                 task.head().unclaim();
-                node.enqueue(task, None);
+                engine.enqueue(task, None);
                 return false;
             }
             // The completion handler does not find the task and sends nothing.
@@ -117,10 +117,10 @@ impl TaskRunner {
     }
 }
 
-fn unknown_function(node: &Engine) -> TaskError {
+fn unknown_function(engine: &Engine) -> TaskError {
     TaskErrorKind::Failed {
         task: "a task".to_owned(),
-        node: node.name.clone(),
+        node: engine.name.clone(),
         message: "the worker's executable has no such remote function".to_owned(),
         causes: Vec::new(),
     }

@@ -169,11 +169,11 @@ impl<A: ArgSet, O: Output> Call for CallCell<A, O> {
 impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
     common_task_methods!();
 
-    fn execute(self: Arc<Self>, _node: &Arc<Engine>) {
+    fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {
         // A method runs in a turn of its actor, so a call is never in a queue of tasks.
     }
 
-    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+    fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
         <dyn AnyCall>::help_actor(&*self)
     }
 
@@ -193,8 +193,8 @@ impl<A: ArgSet, O: Output> Task for CallCell<A, O> {
         <dyn AnyCall>::to_wire(self, exporter)
     }
 
-    fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
-        <dyn AnyCall>::on_answer(self, node, outcomes);
+    fn settle(self: Arc<Self>, engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        <dyn AnyCall>::on_answer(self, engine, outcomes);
     }
 
     fn on_unanswered(self: Arc<Self>, error: TaskError) {

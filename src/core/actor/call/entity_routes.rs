@@ -29,7 +29,7 @@ pub(crate) trait AttemptRoute: Any + Send + Sync {
     fn run(&self, call: Arc<dyn AnyCall>, state: StateRef<'_>) -> Ran;
     fn start(&self, call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()>;
     /// The `Reply` of the call was sent.
-    fn on_reply(&self, call: Arc<dyn AnyCall>, node: &Arc<Engine>, given: Given<AnyValue>);
+    fn on_reply(&self, call: Arc<dyn AnyCall>, engine: &Arc<Engine>, given: Given<AnyValue>);
 }
 
 /// The call goes to the host of the entity.
@@ -41,7 +41,7 @@ pub(crate) trait HostRoute: Any + Send + Sync {
     fn send_ready(&self, caller: TaskId);
     /// Encodes a direct call.
     fn export(&self, call: &dyn AnyCall, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>>;
-    fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>);
+    fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>);
     fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError);
     fn on_withdrawn(&self);
     /// Returns whether this has dealt with the cancel.

@@ -53,7 +53,7 @@ pub(crate) fn create(
 ) -> (Arc<dyn AnyCall>, bool) {
     let ids = context::next_call(thread);
     let has_refs = draft.has_refs();
-    let promotes = matches!(route, Route::Process { .. }) && thread.node.config.cluster.is_some();
+    let promotes = matches!(route, Route::Process { .. }) && thread.engine().config.cluster.is_some();
     let runs_here = matches!(route, Route::Mailbox { .. } | Route::Attempt(_));
     let call = draft.create(&ids, actor, route);
     if promotes {
@@ -99,11 +99,11 @@ pub(crate) fn post(
 }
 
 /// Registers a new call. Returns `false` if a drain has refused it.
-pub(crate) fn register(thread: &ThreadState, node: &Engine, call: &Arc<dyn AnyCall>) -> bool {
+pub(crate) fn register(thread: &ThreadState, engine: &Engine, call: &Arc<dyn AnyCall>) -> bool {
     let head = call.head();
-    node.register_weak(head, Arc::<dyn AnyCall>::downgrade(call), thread);
+    engine.register_weak(head, Arc::<dyn AnyCall>::downgrade(call), thread);
     thread.counters.add(Count::ActorCalls, 1);
-    let is_refused = thread.is_refused_by(node, head.parent) && !call.envelope().method.is_stop;
+    let is_refused = thread.is_refused_by(engine, head.parent) && !call.envelope().method.is_stop;
     if is_refused {
         call.fail(refusal_of(head.function()));
     }
@@ -113,7 +113,7 @@ pub(crate) fn register(thread: &ThreadState, node: &Engine, call: &Arc<dyn AnyCa
 /// Registers a new call, and adds it to the mailbox of its actor.
 #[inline(never)]
 pub(crate) fn offer(thread: &ThreadState, actor: &Arc<ActorCell>, call: Arc<dyn AnyCall>) {
-    if !register(thread, actor.node(), &call) {
+    if !register(thread, actor.engine(), &call) {
         return;
     }
     let Envelope { method, route, .. } = call.envelope();
@@ -165,7 +165,7 @@ pub(crate) fn to_process(thread: &ThreadState, actor: &Arc<RemoteActor>, draft: 
         // Its answer is always an error. An embedded runtime has no such call, so the state API omits it.
         let _ = call.head().mark_counted();
     }
-    if register(thread, actor.engine_other_than(&thread.node).as_ref().unwrap_or(&thread.node), &call) {
+    if register(thread, actor.engine_other_than(thread.engine()).as_ref().unwrap_or(thread.engine()), &call) {
         let caller = call.caller();
         enqueue(call, |call, is_ready| actor.call(call, caller, is_ready));
     }
@@ -185,7 +185,7 @@ pub(crate) fn import(
     let call = receive(method, &run, actor.id(), Route::to_mailbox(actor));
     call.cell().import(&run, args)?;
     let received = ReceivedTask { objects: call.clone().objects(), task: call };
-    let _ = context::with_thread(|thread| thread.node.register(&received.task, thread));
+    let _ = context::with_thread(|thread| thread.engine().register(&received.task, thread));
     Ok(received)
 }
 

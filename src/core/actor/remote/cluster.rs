@@ -82,26 +82,26 @@ pub(in crate::actor) fn create(
     if core.link.is_gone() {
         return Err(disconnected().into());
     }
-    let node = &thread.node;
+    let engine = thread.engine();
     let mut options = creation.options.clone();
-    options.namespace.get_or_insert_with(|| node.config.namespace.clone());
+    options.namespace.get_or_insert_with(|| engine.config.namespace.clone());
     let every = creation.checkpoints.as_ref().map(|fns| fns.every());
     let id = ActorId::of_creation(task);
     // A child ends with the process of its supervisor.
     let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
     let owner = core.link.owner_of_new(is_detached);
-    let mut spec = spec_of(class, node, id, task, &options, every);
+    let mut spec = spec_of(class, engine, id, task, &options, every);
     if !is_detached {
-        spec.lifetime = spec::Lifetime::Job(node.config.job);
+        spec.lifetime = spec::Lifetime::Job(engine.config.job);
     }
     spec.owner = Some(ActorLocation { node: owner.node, worker: owner.worker });
     if options.name.is_some() {
-        let register = |patience| register(class, core, &node.gcs, &spec, options.get_if_exists, patience);
+        let register = |patience| register(class, core, &engine.gcs, &spec, options.get_if_exists, patience);
         // A task that waits briefly keeps its CPU. Otherwise many tasks that share a name would all start, and only one can go on.
         let registered = match register(BRIEF) {
             Err(Error::NameTaken { .. }) => {
                 let patience = if options.get_if_exists { ENDING_PATIENCE } else { NAME_PATIENCE };
-                actinic_actors::runtime::blocking::blocked(node, || register(patience))
+                actinic_actors::runtime::blocking::blocked(engine, || register(patience))
             }
             other => other,
         };
@@ -338,13 +338,13 @@ fn import_as(
         extras: Extras::of(&class.hooks, class.has_arbiter, None),
     };
     context::with_thread(|thread| {
-        let cell = ActorCell::new(&thread.node, parts);
+        let cell = ActorCell::new(thread.engine(), parts);
         cell.begin_with(checkpoint, log);
-        let Some(running) = running(&thread.node) else {
+        let Some(running) = running(thread.engine()) else {
             return Err(TaskErrorKind::NoRuntime { hint: "the worker is ending".to_owned() }.into());
         };
         running.start_actor(cell, thread);
-        thread.node.run_queue.flush(&thread.lifo_slot);
+        thread.engine().run_queue.flush(&thread.lifo_slot);
         Ok(())
     })?
 }

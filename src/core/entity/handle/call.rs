@@ -53,7 +53,7 @@ impl EntityRef {
                 return self.with_idempotency_key(super::request_key::HandleKey::Call(key))?.submit(thread, draft);
             }
         }
-        let Some(to) = self.target.get().filter(|to| to.client.calls_from_outside(&thread.node)) else {
+        let Some(to) = self.target.get().filter(|to| to.client.calls_from_outside(thread.engine())) else {
             return self.call_uncached(thread, draft);
         };
         remote_call::submit(thread, to.clone(), Origin::default(), draft);
@@ -62,12 +62,12 @@ impl EntityRef {
 
     fn call_uncached(&self, thread: &ThreadState, draft: &mut dyn Draft) -> Result<(), TaskError> {
         // A refused call must not activate its entity, which the drain would have to passivate again.
-        if thread.is_refused_by_drain(context::current_id(&thread.node)) {
+        if thread.is_refused_by_drain(context::current_id(thread.engine())) {
             return Err(refusal_of(draft.method().info.name));
         }
         let name = draft.method().info.name;
         let is_own =
-            |actor| system::local_host(&thread.node).is_some_and(|host| host.has_activation(&self.address, actor));
+            |actor| system::local_host(thread.engine()).is_some_and(|host| host.has_activation(&self.address, actor));
         if dropping_here().is_some_and(is_own) {
             // The next activation starts only after the hook.
             return Err(self.address.not_run(name, "its own hook `stopping` or its `Drop` cannot call it; use `tell`"));
@@ -87,7 +87,7 @@ impl EntityRef {
             self.call_activation(thread, &own, draft);
             return Ok(());
         }
-        match system::access(&thread.node)? {
+        match system::access(thread.engine())? {
             Access::Routed(client) => self.call_host(thread, client, draft),
             Access::Embedded(host) => {
                 match (!self.class.is_durable()).then(|| host.find_actor(&self.address)).flatten() {
@@ -102,7 +102,7 @@ impl EntityRef {
     }
 
     fn call_host(&self, thread: &ThreadState, client: &Arc<Client>, draft: &mut dyn Draft) {
-        let origin = (!client.calls_from_outside(&thread.node)).then(|| Origin::current(thread, &self.address));
+        let origin = (!client.calls_from_outside(thread.engine())).then(|| Origin::current(thread, &self.address));
         let new_target = || Target::new(client.clone(), self.address.clone(), self.class.is_durable(), self.call_key());
         let kept = self.target.get_or_init(new_target);
         let target = if Arc::ptr_eq(&kept.client, client) { kept.clone() } else { new_target() };
@@ -123,7 +123,7 @@ impl EntityRef {
 ///
 /// The usual call does not enter the activation, so it costs as much as one to any actor. A mailbox that closes meanwhile returns it.
 fn call_if_open(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Draft) -> bool {
-    if !Arc::ptr_eq(actor.node(), &thread.node) || !actor.is_in_service() {
+    if !Arc::ptr_eq(actor.engine(), thread.engine()) || !actor.is_in_service() {
         return false;
     }
     let Err(call) = submit::post(thread, actor, draft) else { return true };

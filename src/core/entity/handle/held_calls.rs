@@ -71,7 +71,7 @@ struct Queue {
 }
 
 pub(crate) struct HeldCalls {
-    node: Weak<Engine>,
+    engine: Weak<Engine>,
     urgency: Urgency,
     queue: Mutex<Queue>,
 }
@@ -91,7 +91,7 @@ impl FailedCall {
 impl HeldCalls {
     pub(crate) fn new(thread: &ThreadState, to: &Address) -> Arc<Self> {
         let urgency = Urgency { origin: Origin::current(thread, to).partition, ..Urgency::default() };
-        Arc::new(Self { node: Arc::downgrade(&thread.node), urgency, queue: Mutex::default() })
+        Arc::new(Self { engine: Arc::downgrade(thread.engine()), urgency, queue: Mutex::default() })
     }
 
     pub(super) fn add_failure(self: &Arc<Self>, failed: FailedCall) {
@@ -101,7 +101,7 @@ impl HeldCalls {
     pub(crate) fn add_call(self: &Arc<Self>, thread: &ThreadState, to: &Address, key: CallKey, draft: &mut dyn Draft) {
         let route = Route::Host(Box::new(HeldRoute { held: self.clone(), to: to.clone(), key }));
         let (call, _) = submit::create(thread, to.id(), route, draft);
-        if submit::register(thread, &thread.node, &call) {
+        if submit::register(thread, thread.engine(), &call) {
             self.queue.lock().waiting.push_back(Held::Call(call.clone()));
             submit::arm(&call);
         }
@@ -110,7 +110,7 @@ impl HeldCalls {
     /// The object is ready when the message is stored.
     pub(crate) fn add_message(self: &Arc<Self>, message: Message) -> ObjectRef<()> {
         let added = context::with_thread(|thread| {
-            let (object, to) = (ObjectCell::pending(context::next_put(&thread.node).1), message.to.clone());
+            let (object, to) = (ObjectCell::pending(context::next_put(thread.engine()).1), message.to.clone());
             let filled = object.clone();
             let on_outcome =
                 move |outcome: Outcome| filled.fill(outcome.into_answer(&to, "a message").map(|_| Stored::Live(())));
@@ -126,10 +126,10 @@ impl HeldCalls {
     }
 
     fn send_soon(self: &Arc<Self>) {
-        let (Some(node), this) = (self.node.upgrade(), self.clone()) else { return };
-        node.call_back("the held calls of a request", move |node| {
-            this.send_ready(node);
-            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        let (Some(engine), this) = (self.engine.upgrade(), self.clone()) else { return };
+        engine.call_back("the held calls of a request", move |engine| {
+            this.send_ready(engine);
+            engine.config.cluster.iter().for_each(|cluster| cluster.flush());
         });
     }
 
@@ -146,13 +146,13 @@ impl HeldCalls {
     }
 
     /// Runs user code.
-    fn send_ready(self: &Arc<Self>, node: &Arc<Engine>) {
+    fn send_ready(self: &Arc<Self>, engine: &Arc<Engine>) {
         while let Some(next) = self.claim_next() {
             match next {
-                (Held::Failure(failed), None) => return self.store(node, failed),
+                (Held::Failure(failed), None) => return self.store(engine, failed),
                 (Held::Failure(_), Some(_)) => {}
-                (Held::Call(call), refusal) => HeldRoute::of(&*call).send(&call, node, refusal),
-                (Held::Message(message, delivery), None) => system::send(node, message, delivery),
+                (Held::Call(call), refusal) => HeldRoute::of(&*call).send(&call, engine, refusal),
+                (Held::Message(message, delivery), None) => system::send(engine, message, delivery),
                 (Held::Message(message, delivery), Some(refusal)) => {
                     delivery.end(Outcome::Failed(message.to.not_run("a message", refusal)));
                 }
@@ -162,7 +162,7 @@ impl HeldCalls {
     }
 
     /// The queue stays busy until the entity has answered.
-    fn store(self: &Arc<Self>, node: &Arc<Engine>, failed: FailedCall) {
+    fn store(self: &Arc<Self>, engine: &Arc<Engine>, failed: FailedCall) {
         let (this, message) = (self.clone(), failed.message());
         let on_outcome = move |outcome: Outcome| {
             let FailedCall { to, method, .. } = failed;
@@ -181,7 +181,7 @@ impl HeldCalls {
         };
         let delivery = Delivery::of_call(None, self.urgency, Box::new(on_outcome));
         match message {
-            Ok(message) => system::send(node, message, delivery),
+            Ok(message) => system::send(engine, message, delivery),
             Err(error) => delivery.end(Outcome::Failed(error)),
         }
     }
@@ -203,7 +203,7 @@ impl HeldRoute {
     }
 
     /// Sends the call, unless it has ended. Runs user code.
-    fn send(&self, call: &Arc<dyn AnyCall>, node: &Arc<Engine>, refusal: Option<String>) {
+    fn send(&self, call: &Arc<dyn AnyCall>, engine: &Arc<Engine>, refusal: Option<String>) {
         let (head, method) = (call.head(), call.envelope().method.own_name());
         let Some(args) = head.claim().then(|| encode_args(&**call)).flatten() else { return };
         let args = match refusal {
@@ -213,15 +213,17 @@ impl HeldRoute {
         };
         let args = match args {
             Ok(args) => opaque_args(Encoded::from(args).into()),
-            Err(error) => return call.cell().end_without_retry(node, error),
+            Err(error) => return call.cell().end_without_retry(engine, error),
         };
         head.set_run_mark(RunMark::Elsewhere);
         let message = Message::of_call(self.to.clone(), method, args, head, Some(self.key));
-        let (task, engine, to) = (call.clone(), node.clone(), self.to.clone());
-        let on_outcome = move |outcome: Outcome| task.settle(&engine, outcome.into_results(&to, method));
+        let task = call.clone();
+        let own_engine = engine.clone();
+        let to = self.to.clone();
+        let on_outcome = move |outcome: Outcome| task.settle(&own_engine, outcome.into_results(&to, method));
         let delivery = Delivery::of_call(None, self.held.urgency, Box::new(on_outcome));
         delivery.set_waiter(Arc::<dyn AnyCall>::downgrade(call));
-        system::send(node, message, delivery);
+        system::send(engine, message, delivery);
     }
 }
 
@@ -242,8 +244,8 @@ impl HostRoute for HeldRoute {
         None
     }
 
-    fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
-        call.end(node, call.cell().fill_received(outcomes));
+    fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
+        call.end(engine, call.cell().fill_received(outcomes));
     }
 
     fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError) {

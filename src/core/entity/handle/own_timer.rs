@@ -29,7 +29,7 @@ pub(crate) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
     Box::new(move || {
         let begin = |thread: &ThreadState| {
             let Some(own) = activation.upgrade().filter(|own| !own.is_closed()) else { return false };
-            LATEST.set(Some((context::current_id(&thread.node), activation.clone(), own.address.clone())));
+            LATEST.set(Some((context::current_id(thread.engine()), activation.clone(), own.address.clone())));
             !own.host.is_parking(&own.address)
         };
         !context::with_thread(begin).unwrap_or(false) || tick()
@@ -39,7 +39,7 @@ pub(crate) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
 /// The activation of `entity`, if the caller is one of its timers.
 pub(super) fn activation_of_caller(thread: &ThreadState, entity: &Address) -> Option<Weak<Activation>> {
     let find = |latest: &RefCell<Option<BoundTimer>>| match &*latest.borrow() {
-        Some((timer, own, address)) if address == entity && *timer == context::current_id(&thread.node) => {
+        Some((timer, own, address)) if address == entity && *timer == context::current_id(thread.engine()) => {
             Some(own.clone())
         }
         _ => None,

@@ -67,7 +67,7 @@ struct HandleTimers(parking_lot::Mutex<Vec<Weak<Engine>>>);
 
 /// The activation of an entity, if it is in this process.
 fn local_activation(entity: &Address) -> Option<Arc<Activation>> {
-    context::with_thread(|thread| system::local_host(&thread.node)?.find(entity)).ok().flatten()
+    context::with_thread(|thread| system::local_host(thread.engine())?.find(entity)).ok().flatten()
 }
 
 impl HandleTimers {
@@ -194,7 +194,7 @@ impl AnyEntity for EntityRef {
             None => {
                 let timers = self.timers.get_or_init(Arc::default);
                 context::with_thread(|thread| {
-                    timer::start(&thread.node, timers.target(&thread.node, self), (period, repeat), tick)
+                    timer::start(thread.engine(), timers.target(thread.engine(), self), (period, repeat), tick)
                 })
                 .ok()
             }
@@ -216,7 +216,7 @@ impl AnyEntity for EntityRef {
 
     /// The host answers at once with a reference to the end of the activation. So a watch delays no move and no drain.
     fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
-        let node = context::with_thread(|thread| thread.node.clone())?;
+        let engine = context::with_thread(|thread| thread.engine().clone())?;
         let input = Input::Live(Opaque::of(&())?);
         let action = Action::Call {
             method: WATCH.to_owned(),
@@ -235,9 +235,9 @@ impl AnyEntity for EntityRef {
             let gone: ObjectRef<()> = gone.decode()?;
             Ok(gone.await.map_or_else(|error| Exit::Failed(format!("its host was lost: {error}")), |()| Exit::Normal))
         };
-        let object = ObjectCell::pending(context::next_put(&node).1);
+        let object = ObjectCell::pending(context::next_put(&engine).1);
         let watcher = Watcher(object.clone());
-        actinic_actors::runtime::own_tasks::spawn(&node.io, async move {
+        actinic_actors::runtime::own_tasks::spawn(&engine.io, async move {
             match exit.await {
                 Ok(exit) => watcher.fill(exit),
                 Err(error) => watcher.0.fill(Err(error)),

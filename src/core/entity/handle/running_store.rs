@@ -25,17 +25,17 @@ impl Store {
     /// # Errors
     /// If it cannot be opened.
     pub fn of(rt: &Runtime) -> Result<Self> {
-        Self::of_node(&rt.node)
+        Self::of_engine(&rt.engine)
     }
 
-    fn of_node(node: &Arc<Engine>) -> Result<Self> {
-        Ok(Self::reading(EntitySystem::of(node).url(node).open(node, Role::Reader)?.into()))
+    fn of_engine(engine: &Arc<Engine>) -> Result<Self> {
+        Ok(Self::reading(EntitySystem::of(engine).url(engine).open(engine, Role::Reader)?.into()))
     }
 
     /// As [`Store::of`]. `None` if a program without durable classes has not created a storage.
-    pub(crate) fn if_used(node: &Arc<Engine>) -> Result<Option<Self>> {
+    pub(crate) fn if_used(engine: &Arc<Engine>) -> Result<Option<Self>> {
         let is_needed = class::of_program().any(|class| class.is_durable());
-        Self::of_node(node).map(Some).or_else(|error| if is_needed { Err(error) } else { Ok(None) })
+        Self::of_engine(engine).map(Some).or_else(|error| if is_needed { Err(error) } else { Ok(None) })
     }
 }
 

@@ -215,7 +215,7 @@ impl Activation {
                 checked_call: AtomicU64::new(IN_USE),
                 must_stop: AtomicBool::new(false),
                 is_carried: AtomicBool::new(false),
-                gone: ObjectCell::pending(context::next_put(&thread.node).1),
+                gone: ObjectCell::pending(context::next_put(thread.engine()).1),
                 earlier: Mutex::new(earlier),
                 saved: Mutex::default(),
             }
@@ -230,7 +230,7 @@ impl Activation {
         dependencies: Vec<Arc<dyn Object>>,
     ) -> Arc<ActorCell> {
         let class = entity.actor;
-        let (parent, task) = context::next_child(&thread.node);
+        let (parent, task) = context::next_child(thread.engine());
         let owner = activation.clone();
         let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
         let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
@@ -244,7 +244,7 @@ impl Activation {
             has_async_readers: (class.methods)().has_async_readers,
             extras: Extras::of(&class.hooks, class.has_arbiter, Some(activation)),
         };
-        ActorCell::new(&thread.node, parts)
+        ActorCell::new(thread.engine(), parts)
     }
 
     /// The activation of which a method runs on this thread, with the id of the call.
@@ -584,7 +584,7 @@ impl Activation {
     /// Calls `then` when all changes of the entity so far are decided, including those of a call that still runs.
     pub(super) fn when_stored(
         &self,
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         then: impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static,
     ) {
         let mut saved = self.saved.lock();
@@ -593,7 +593,7 @@ impl Activation {
         }
         let written = saved.written();
         drop(saved);
-        self.host.when_stored(node, written, then);
+        self.host.when_stored(engine, written, then);
     }
 
     /// The actor must load its rows again.
@@ -650,8 +650,8 @@ impl Companion for Activation {
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         self.callers.fetch_or(CLOSED, Ordering::AcqRel);
         drop(partition);
-        let (Some(node), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
-        self.host.clone().journal.after(&node, ticket, move |_| {
+        let (Some(engine), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
+        self.host.clone().journal.after(&engine, ticket, move |_| {
             self.gone.fill(Ok(Stored::Live(())));
             let has_waiter = self.host.passivations.lock().on_gone(self.cell.id());
             if has_waiter {

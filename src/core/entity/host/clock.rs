@@ -126,7 +126,7 @@ impl Clock {
     }
 
     /// Does all that is due.
-    fn tick(&self, host: &Arc<Host>, node: &Arc<Engine>) {
+    fn tick(&self, host: &Arc<Host>, engine: &Arc<Engine>) {
         self.next.store(u64::MAX, Ordering::SeqCst);
         if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
             warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
@@ -137,7 +137,7 @@ impl Clock {
             .check_idle(host)
             .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
         // Reminders would keep a drain from ending, but a reply may need one.
-        let exempt = node.actors.port.is_draining().then(|| partitions_with_replies(node));
+        let exempt = engine.actors.port.is_draining().then(|| partitions_with_replies(engine));
         for tenure in host.partitions.iter().filter_map(Partition::tenure) {
             tenure.resume();
             let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
@@ -148,7 +148,7 @@ impl Clock {
             }
             tenure.send_queued(host);
         }
-        host.flush(node);
+        host.flush(engine);
         self.next.fetch_min(next, Ordering::SeqCst);
     }
 }
@@ -163,7 +163,7 @@ pub(super) struct Ticks {
 }
 
 impl Component for Ticks {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
         let (clock, now) = (&self.host.clock, pace::instant());
         if self.host.is_closed() {
             return Next::End;
@@ -183,19 +183,19 @@ impl Component for Ticks {
             self.latest = now;
             self.host.lose_revoked();
         }
-        clock.tick(&self.host, node);
+        clock.tick(&self.host, engine);
         Next::Now
     }
 }
 
 /// The partitions in which a call of an entity waits for its `Reply`.
-fn partitions_with_replies(node: &Arc<Engine>) -> SortedSet<u16> {
-    let calls = node.actors.port.deferred_calls();
+fn partitions_with_replies(engine: &Arc<Engine>) -> SortedSet<u16> {
+    let calls = engine.actors.port.deferred_calls();
     let waiting = calls.iter().filter(|call| call.head().state() != TaskState::Done);
     let partitions = waiting.filter_map(|call| Some(Activation::of_task(&**call)?.address.partition())).collect();
     // The drop of a call can run user code.
     if !calls.is_empty() {
-        node.call_back("the drop of a call", move |_| drop(calls));
+        engine.call_back("the drop of a call", move |_| drop(calls));
     }
     partitions
 }

@@ -94,33 +94,33 @@ impl Purges {
 }
 
 /// Begins an erasure, in any process of the service.
-pub(crate) fn begin(node: &Arc<Engine>, send: &SendRequest, entity: &Address, on_end: OnEnd) {
+pub(crate) fn begin(engine: &Arc<Engine>, send: &SendRequest, entity: &Address, on_end: OnEnd) {
     let purges = Arc::new(Mutex::new(Purges { left: PARTITIONS, dropped: Ok(Vec::new()), on_end: Some(on_end) }));
     for partition in 0..PARTITIONS {
         let to = Address::within(partition).expect("invariant: each partition has such an address");
         let input = Opaque::of(entity).expect("invariant: an address is plain data");
         let purges = purges.clone();
-        let engine = node.clone();
+        let engine = engine.clone();
         let entity = entity.clone();
         let send_next = send.clone();
         request(send, to, PURGE, input, move |answer| {
             let last = purges.lock().on_answer(partition, answer);
             match last {
-                Some((Ok(dropped), on_end)) => engine.call_back("an erasure", move |node| {
+                Some((Ok(dropped), on_end)) => engine.call_back("an erasure", move |engine| {
                     let input = Opaque::of(&dropped).expect("invariant: numbers are plain data");
                     request(&send_next, entity, ERASE, input, |answer| on_end(answer.map(drop)));
-                    flush(node);
+                    flush(engine);
                 }),
                 Some((Err(error), on_end)) => on_end(Err(error)),
                 None => {}
             }
         });
     }
-    flush(node);
+    flush(engine);
 }
 
-fn flush(node: &Engine) {
-    if let Some(cluster) = &node.config.cluster {
+fn flush(engine: &Engine) {
+    if let Some(cluster) = &engine.config.cluster {
         cluster.flush();
     }
 }
@@ -132,7 +132,7 @@ pub(super) fn is_request(method: &str) -> bool {
 /// Carries out a request at the host of its partition. It does not block.
 pub(crate) fn accept(
     host: &Arc<Host>,
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     to: Address,
     method: &str,
     input: &Input,
@@ -142,12 +142,12 @@ pub(crate) fn accept(
     let host = host.clone();
     if method == PURGE {
         let target = Target { host, tenure, entity: input.decode()?, delivery };
-        node.call_back("an erasure", move |node| target.purge(node));
+        engine.call_back("an erasure", move |engine| target.purge(engine));
         return Ok(());
     }
     let dropped = input.decode()?;
     let target = Target { host, tenure, entity: to, delivery };
-    let end = ObjectCell::pending(context::next_put(node).1);
+    let end = ObjectCell::pending(context::next_put(engine).1);
     let (activation, earlier) = target.partition().begin_erasure(&target.entity, end.clone());
     let mut awaited = Vec::from_iter(earlier);
     if let Some(activation) = activation {
@@ -203,21 +203,21 @@ impl Target {
         Ok(marks.into_iter().filter_map(CallId::erase_answer).flatten().collect())
     }
 
-    fn answer_after(&self, node: &Arc<Engine>, ticket: u64, answer: Answer) {
+    fn answer_after(&self, engine: &Arc<Engine>, ticket: u64, answer: Answer) {
         let entity = self.entity.clone();
         let delivery = self.delivery.clone();
-        self.host.when_stored(node, Some(Written::of_ledger(self.tenure.clone(), ticket)), move |_, stored| {
+        self.host.when_stored(engine, Some(Written::of_ledger(self.tenure.clone(), ticket)), move |_, stored| {
             delivery.end(
                 stored.map_or_else(|why| Outcome::Failed(why.into_error(&entity, NAME)), |()| Outcome::Done(answer)),
             );
         });
     }
 
-    fn purge(&self, node: &Arc<Engine>) {
+    fn purge(&self, engine: &Arc<Engine>) {
         match self.erased_answers(self.tenure.answer_days()) {
             Ok(changes) => {
                 let (numbers, ticket) = self.tenure.purge(&self.host, &self.entity, changes);
-                self.answer_after(node, ticket, Opaque::of(&numbers).map(|numbers| vec![numbers]));
+                self.answer_after(engine, ticket, Opaque::of(&numbers).map(|numbers| vec![numbers]));
             }
             Err(error) => self.fail(error),
         }
@@ -267,12 +267,12 @@ impl Dependent for Erasure {
                 return;
             }
         }
-        let Some(node) = self.target.host.engine() else { return };
-        node.call_back("an erasure", move |node| match self.target.erase(&self.dropped) {
+        let Some(engine) = self.target.host.engine() else { return };
+        engine.call_back("an erasure", move |engine| match self.target.erase(&self.dropped) {
             Ok(ticket) => {
-                self.target.answer_after(node, ticket, Ok(Vec::new()));
+                self.target.answer_after(engine, ticket, Ok(Vec::new()));
                 // The next activation reads the storage.
-                self.target.host.clone().journal.after(node, ticket, move |_| drop(self));
+                self.target.host.clone().journal.after(engine, ticket, move |_| drop(self));
             }
             Err(error) => self.target.fail(error),
         });

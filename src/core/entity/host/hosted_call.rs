@@ -112,7 +112,7 @@ pub(crate) fn deliver_direct(
     let call = submit::receive(method, run, activation.cell.id(), route);
     call.cell().on_imported(run);
     let received = ReceivedTask { objects: call.clone().objects(), task: call.clone() };
-    thread.node.register(&received.task, thread);
+    thread.engine().register(&received.task, thread);
     activation.cell.offer(call, true, None);
     received
 }
@@ -203,9 +203,9 @@ impl AttemptRoute for Hosted {
         ran.map_or_else(|panic| Ran::Crashed(panic.into()), |()| Ran::Done)
     }
 
-    fn on_reply(&self, call: Arc<dyn AnyCall>, node: &Arc<Engine>, given: Given<AnyValue>) {
+    fn on_reply(&self, call: Arc<dyn AnyCall>, engine: &Arc<Engine>, given: Given<AnyValue>) {
         let run = Run::of(&call);
-        run.hosted.activation.when_stored(node, run.answer_with(run.ended(given)));
+        run.hosted.activation.when_stored(engine, run.answer_with(run.ended(given)));
     }
 
     fn start(&self, call: Arc<dyn AnyCall>, state: Arc<dyn AnyState>) -> BoxFuture<'static, ()> {
@@ -227,7 +227,7 @@ struct Run<'a> {
     call: &'a Arc<dyn AnyCall>,
     method: &'static MethodEntry,
     hosted: &'a Hosted,
-    node: &'a Arc<Engine>,
+    engine: &'a Arc<Engine>,
 }
 
 impl<'a> Run<'a> {
@@ -236,11 +236,11 @@ impl<'a> Run<'a> {
             unreachable!("invariant: the route of the call leads here")
         };
         let hosted: &Hosted = (&**hosted as &dyn Any).downcast_ref().expect("invariant: this route has no other type");
-        Self { call, method, hosted, node: hosted.actor().node() }
+        Self { call, method, hosted, engine: hosted.actor().engine() }
     }
 
     fn fail(&self, error: TaskError) {
-        self.call.cell().end_without_retry(self.node, error);
+        self.call.cell().end_without_retry(self.engine, error);
     }
 
     /// The error of a call that may have taken effect.
@@ -271,7 +271,7 @@ impl<'a> Run<'a> {
         if let (Some(id), Source::Message(input, _)) = (hosted.id.filter(|id| id.is_of_failure()), &hosted.source) {
             let input = input.lock().take().ok_or_else(|| head.cancelled_error());
             let (_, failure): (String, Bytes) = input.and_then(|input| input.decode()).map_err(Skipped::Failed)?;
-            let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt)?;
+            let attempt = Attempt::begin(self.engine, &hosted.activation, (head.id, method), receipt)?;
             match attempt.store_failure(id, &failure)? {}
         }
         let prepared = self.guarded(|| {
@@ -284,7 +284,7 @@ impl<'a> Run<'a> {
         let (params, event, id) = prepared.map_err(Skipped::Failed)?;
         let is_suspect = hosted.delivery().is_some_and(|delivery| delivery.urgency.is_suspect);
         let name = method.info.name;
-        let attempt = Attempt::begin(self.node, &hosted.activation, (head.id, method), receipt);
+        let attempt = Attempt::begin(self.engine, &hosted.activation, (head.id, method), receipt);
         let has_set = || panics::catch(|| crate::entity::record::identity::has_set(method, &params)).unwrap_or(false);
         match attempt.and_then(|attempt| attempt.examine(is_suspect, name)?.identify(id, name, &has_set)) {
             Ok(attempt) => Ok((attempt, params, event)),
@@ -305,7 +305,7 @@ impl<'a> Run<'a> {
                 let lost = |_| Err(self.unavailable(LOST));
                 let answer =
                     if self.hosted.is_of_outbox() { Ok(Vec::new()) } else { from_stored(&answer).unwrap_or_else(lost) };
-                self.hosted.activation.host.when_stored(self.node, written, self.answer_with(Ended::Encoded(answer)));
+                self.hosted.activation.host.when_stored(self.engine, written, self.answer_with(Ended::Encoded(answer)));
             }
         }
         None
@@ -339,28 +339,28 @@ impl<'a> Run<'a> {
         Ended::Encoded(self.guarded(|| match given {
             Ok(value) if has_caller => (self.method.of_entity().encode_result)(&value),
             Ok(_) => Ok(Vec::new()),
-            Err(error) => Err(errors::failed(self.call.head(), self.node, error)),
+            Err(error) => Err(errors::failed(self.call.head(), self.engine, error)),
         }))
     }
 
     /// Ends the call once the changes before its answer are decided.
     fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static {
         let call = self.call.clone();
-        move |node, stored| {
+        move |engine, stored| {
             let run = Run::of(&call);
             match (stored, ended, run.hosted.delivery()) {
                 _ if call.head().state() == TaskState::Done => {}
                 (Err(why), ..) => run.fail(why.into_error(&run.hosted.activation.address, run.method.info.name)),
-                (Ok(()), Ended::Given(given), _) => call.finish(node, given),
+                (Ok(()), Ended::Given(given), _) => call.finish(engine, given),
                 (Ok(()), Ended::Encoded(answer), None) => {
                     let forms =
                         answer.map(|results| results.into_iter().map(|result| WireForm::Inline(result.0)).collect());
-                    call.end(node, forms.and_then(|forms| call.output().store_encoded(forms)));
+                    call.end(engine, forms.and_then(|forms| call.output().store_encoded(forms)));
                 }
                 (Ok(()), Ended::Encoded(answer), Some(delivery)) => {
                     let result = answer.as_ref().map(drop).map_err(Clone::clone);
                     delivery.end(Outcome::Done(answer));
-                    call.end(node, result);
+                    call.end(engine, result);
                 }
             }
         }
@@ -371,24 +371,25 @@ impl<'a> Run<'a> {
         const NO_RESULT: &str =
             "the call of an earlier version has taken effect by `upcast_event`, which gives no result";
         // An interrupted call does not use its result.
-        if (self.method.of_entity().returns_nothing)() || attempt.is_interrupted(self.node) {
+        if (self.method.of_entity().returns_nothing)() || attempt.is_interrupted(self.engine) {
             return self.commit(attempt, None, Some(state), Body::Now(Ok(Box::new(()))));
         }
         let answer = self.answer_with(Ended::Encoded(Err(self.unavailable(NO_RESULT))));
         match attempt.commit(Some(state), None, Bytes::new) {
-            Ok(written) => self.hosted.activation.host.when_stored(self.node, written, answer),
+            Ok(written) => self.hosted.activation.host.when_stored(self.engine, written, answer),
             Err(error) => self.fail(error),
         }
     }
 
     /// The method has returned. Queues its effects, and plans its answer. Runs user code.
     fn commit(&self, attempt: Attempt, event: Option<Vec<u8>>, state: Option<&dyn Any>, body: Body<AnyValue>) {
-        let Self { call, hosted, node, .. } = *self;
-        if attempt.is_interrupted(node) {
+        let Self { call, hosted, engine, .. } = *self;
+        if attempt.is_interrupted(engine) {
             drop(attempt);
             return self.fail(self.unavailable("the runtime was shut down while it ran"));
         }
-        let answer_after = |written, ended| hosted.activation.host.when_stored(node, written, self.answer_with(ended));
+        let answer_after =
+            |written, ended| hosted.activation.host.when_stored(engine, written, self.answer_with(ended));
         let is_sent_again = || {
             hosted.activation.class.settings().is_atomic || (self.method.of_entity().policy)().max_attempts.is_some()
         };
@@ -396,11 +397,11 @@ impl<'a> Run<'a> {
             Body::Now(Err(error)) if hosted.is_of_outbox() && is_sent_again() => {
                 attempt.undo();
                 // As a text, so that the error of an inner call counts as a failure of this message.
-                Err(errors::failed(call.head(), node, sentence(&*error).into()))
+                Err(errors::failed(call.head(), engine, sentence(&*error).into()))
             }
             // As for any actor, a panic while the result is stored is a crash. A direct call writes nothing, so its answer need not wait.
             Body::Now(given) if matches!(hosted.source, Source::Direct(_)) && !self.method.info.is_async => {
-                attempt.commit(state, event, Bytes::new).map(|_| call.end(node, call.cell().fill(node, given)))
+                attempt.commit(state, event, Bytes::new).map(|_| call.end(engine, call.cell().fill(engine, given)))
             }
             Body::Now(given) => {
                 let is_undone = given.is_err() && hosted.is_atomic();
@@ -417,7 +418,7 @@ impl<'a> Run<'a> {
                 attempt.commit(state, event, Bytes::new).map(|written| match hosted.is_of_outbox() {
                     // No caller waits for the reply.
                     true => answer_after(written, Ended::Encoded(Ok(Vec::new()))),
-                    false => call.clone().defer(node, deferred),
+                    false => call.clone().defer(engine, deferred),
                 })
             }
             Body::Later(_) => Err(errors::dropped_reply(call.head())),

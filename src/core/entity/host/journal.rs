@@ -196,7 +196,7 @@ impl Writer {
         journal.next_commit(self.parts.last().copied().unwrap_or(u64::MAX))
     }
 
-    fn on_written(&self, node: &Arc<Engine>, commit: &Commit, written: &Result<Vec<bool>, StorageError>) {
+    fn on_written(&self, engine: &Arc<Engine>, commit: &Commit, written: &Result<Vec<bool>, StorageError>) {
         let host = &self.host;
         for (at, part) in commit.parts.iter().enumerate() {
             match written {
@@ -214,13 +214,13 @@ impl Writer {
         for part in &commit.parts {
             part.tenure.send_stored(host, part.outbox_end);
         }
-        host.journal.decide(node, commit.ticket);
-        host.flush(node);
+        host.journal.decide(engine, commit.ticket);
+        host.flush(engine);
     }
 }
 
 impl Component for Writer {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
         // Read first, since no entry follows the close.
         let is_closed = self.host.journal.queue.lock().is_closed;
         let Some(mut commit) = self.commit.take().or_else(|| self.next_commit()) else {
@@ -228,9 +228,9 @@ impl Component for Writer {
         };
         match commit.written.take() {
             None => return self.write(commit),
-            Some(Ok(Ok(written))) => self.on_written(node, &commit, &Ok(written)),
+            Some(Ok(Ok(written))) => self.on_written(engine, &commit, &Ok(written)),
             Some(Ok(Err(refusal))) => self.on_refused(commit, &refusal),
-            Some(Err(error)) => self.on_written(node, &commit, &Err(error)),
+            Some(Err(error)) => self.on_written(engine, &commit, &Err(error)),
         }
         Next::Now
     }
@@ -241,7 +241,7 @@ impl Drop for Writer {
         self.host.journal.close();
         let unwritten = std::mem::take(&mut self.host.journal.queue.lock().entries);
         drop(unwritten);
-        self.host.engine().iter().for_each(|node| self.host.journal.decide(node, u64::MAX));
+        self.host.engine().iter().for_each(|engine| self.host.journal.decide(engine, u64::MAX));
     }
 }
 
@@ -266,14 +266,14 @@ impl Journal {
     }
 
     /// Calls `then` once the ticket is decided: on this thread if it is already.
-    pub(crate) fn after(&self, node: &Arc<Engine>, ticket: u64, then: impl FnOnce(&Arc<Engine>) + Send + 'static) {
+    pub(crate) fn after(&self, engine: &Arc<Engine>, ticket: u64, then: impl FnOnce(&Arc<Engine>) + Send + 'static) {
         if !self.is_decided(ticket) {
             let mut queue = self.queue.lock();
             if !self.is_decided(ticket) {
                 return queue.waiting.push((ticket, Box::new(then)));
             }
         }
-        then(node);
+        then(engine);
     }
 
     /// Blocks until the ticket is decided, or the journal has ended.
@@ -386,7 +386,7 @@ impl Journal {
         })
     }
 
-    fn decide(&self, node: &Arc<Engine>, ticket: u64) {
+    fn decide(&self, engine: &Arc<Engine>, ticket: u64) {
         let mut queue = self.queue.lock();
         self.decided.store(ticket, Ordering::Release);
         let ready: Vec<Then> = queue.waiting.extract_if(.., |(of, _)| *of <= ticket).map(|(_, then)| then).collect();
@@ -394,9 +394,9 @@ impl Journal {
         self.has_progress.notify_all();
         if !ready.is_empty() {
             let ready = panics::Contained::new(Mutex::new(ready));
-            node.call_back("the answers of entities", move |node| {
-                ready.lock().drain(..).for_each(|then| panics::contain("the answer of an entity", || then(node)));
-                node.config.cluster.iter().for_each(|cluster| cluster.flush());
+            engine.call_back("the answers of entities", move |engine| {
+                ready.lock().drain(..).for_each(|then| panics::contain("the answer of an entity", || then(engine)));
+                engine.config.cluster.iter().for_each(|cluster| cluster.flush());
             });
         }
     }

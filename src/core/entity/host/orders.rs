@@ -33,7 +33,7 @@ impl Orders {
         Self { host, begun: SortedMap::new() }
     }
 
-    fn begin(&mut self, node: &Arc<Engine>, key: Vec<u8>, order: Order) {
+    fn begin(&mut self, engine: &Arc<Engine>, key: Vec<u8>, order: Order) {
         let outcome = self.begun.entry(key).or_default().clone();
         let bell = self.host.orders.clone();
         let on_end = move |found: Found| {
@@ -44,7 +44,7 @@ impl Orders {
             Order::Erase(entity) => {
                 let host = self.host.clone();
                 let send: erasure::SendRequest = Arc::new(move |message, delivery| host.submit(message, delivery));
-                erasure::begin(node, &send, &entity, Box::new(move |erased| on_end(erased.map(|()| true))));
+                erasure::begin(engine, &send, &entity, Box::new(move |erased| on_end(erased.map(|()| true))));
             }
             Order::Resolve { to, number, retries } => {
                 let message = Message { to: to.clone(), action: Action::Resolve { number, retries } };
@@ -57,7 +57,7 @@ impl Orders {
         }
     }
 
-    fn serve(&mut self, node: &Arc<Engine>, storage: &dyn Storage) -> Result<(), StorageError> {
+    fn serve(&mut self, engine: &Arc<Engine>, storage: &dyn Storage) -> Result<(), StorageError> {
         let Some(inbox) = storage.inbox() else { return Ok(()) };
         let mut rows = Vec::new();
         each_row(storage, INBOX, Vec::new()..vec![u8::MAX; 17], |row| {
@@ -69,7 +69,7 @@ impl Orders {
             // A later build may know further orders.
             let Ok(InboxRow::Open(order)) = from_stored(&row) else { continue };
             match self.begun.get(&key).map(|outcome| outcome.lock().clone()) {
-                None => self.begin(node, key, order),
+                None => self.begin(engine, key, order),
                 Some(None) => {}
                 Some(Some(found)) => {
                     let done = stored_record(&InboxRow::Done(found))
@@ -78,19 +78,19 @@ impl Orders {
                 }
             }
         }
-        self.host.flush(node);
+        self.host.flush(engine);
         Ok(())
     }
 }
 
 impl Component for Orders {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
         if self.host.is_closed() {
             return Next::End;
         }
         let tenure =
-            self.host.partitions[0].tenure().filter(|_| self.host.has_lease() && !node.actors.port.is_draining());
-        if let Some(Err(error)) = tenure.map(|tenure| self.serve(node, &*tenure.storage()?)) {
+            self.host.partitions[0].tenure().filter(|_| self.host.has_lease() && !engine.actors.port.is_draining());
+        if let Some(Err(error)) = tenure.map(|tenure| self.serve(engine, &*tenure.storage()?)) {
             log!(debug, %error, "the orders for this service cannot be read or answered");
         }
         Next::Wait { due: None, routine: Some(HOST_PAUSE) }

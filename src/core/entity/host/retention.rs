@@ -106,8 +106,8 @@ impl Sweeper {
 }
 
 impl Component for Sweeper {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
-        if self.host.is_closed() || node.actors.port.is_draining() {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
+        if self.host.is_closed() || engine.actors.port.is_draining() {
             return Next::End;
         }
         if self.open.load(Ordering::Acquire) > 0 {
@@ -117,7 +117,7 @@ impl Component for Sweeper {
             for (run, retention_ms) in self.due.split_off(self.due.len().saturating_sub(OPEN_MAX)) {
                 self.expire(run, retention_ms);
             }
-            self.host.flush(node);
+            self.host.flush(engine);
             return Next::Now;
         }
         let elapsed = pace::instant() - self.began;

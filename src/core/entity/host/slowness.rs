@@ -38,7 +38,7 @@ impl Host {
         let is_real = pace::simulator().is_none();
         let lends = lenders.fetch_add(1, Relaxed) < LENDERS_MAX && is_slow.load(Relaxed) && is_real;
         let result = match lends.then(|| self.engine()).flatten() {
-            Some(node) => blocking::blocked(&node, timed),
+            Some(engine) => blocking::blocked(&engine, timed),
             None => timed(),
         };
         lenders.fetch_sub(1, Relaxed);

@@ -497,7 +497,7 @@ impl Tenure {
         host.clock.wake_at(next);
         let then = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
         match outcome {
-            _ if host.is_closed() || host.engine().is_none_or(|node| node.actors.port.is_ending()) => {}
+            _ if host.is_closed() || host.engine().is_none_or(|engine| engine.actors.port.is_ending()) => {}
             // The failure of the earlier message is reported.
             Outcome::Failed(error) if KnownCause::EarlyMessage.explains(error.kind()) => {}
             Outcome::Failed(error) => {

@@ -85,7 +85,7 @@ struct Lane {
 }
 
 pub(crate) struct Client {
-    pub(crate) node: Weak<Engine>,
+    pub(crate) engine: Weak<Engine>,
     /// The id of this process in receipts.
     session: u128,
     lanes: Box<[Lane]>,
@@ -105,7 +105,7 @@ pub(crate) struct Client {
 }
 
 actinic_actors::thread_safe!(Client {
-    node,
+    engine,
     session,
     lanes,
     stalled,
@@ -129,24 +129,24 @@ impl Dependent for Sent {
     fn dependency_ready(self: Arc<Self>) {
         let Some(outcome) = self.outcome.lock().take() else { return };
         let is_large = outcome.as_object().remote().is_some();
-        let node = self.client.node.upgrade();
+        let engine = self.client.engine.upgrade();
         let read = move |_: &Arc<Engine>| self.client.on_outcome(self.partition, self.number, outcome.get());
-        match node {
+        match engine {
             // This may be the thread that reads the connections, and a large value must be fetched.
-            Some(node) if is_large => node.call_back("the answer of an entity", read),
-            Some(node) => read(&node),
+            Some(engine) if is_large => engine.call_back("the answer of an entity", read),
+            Some(engine) => read(&engine),
             None => {}
         }
     }
 }
 
 impl Client {
-    pub(crate) fn start(node: &Arc<Engine>, replica: Option<Arc<Replica>>) -> Result<Arc<Self>, TaskError> {
+    pub(crate) fn start(engine: &Arc<Engine>, replica: Option<Arc<Replica>>) -> Result<Arc<Self>, TaskError> {
         let of_process = || RandomState::new().hash_one(std::process::id());
         let random = u128::from(replica.as_ref().map_or_else(of_process, |replica| replica.job.0.into()));
         let client = Arc::new(Self {
-            node: Arc::downgrade(node),
-            session: (node.id.0 ^ random) | 1 << 127,
+            engine: Arc::downgrade(engine),
+            session: (engine.id.0 ^ random) | 1 << 127,
             lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
             stalled: Mutex::default(),
             any_is_stalled: AtomicBool::new(false),
@@ -156,14 +156,14 @@ impl Client {
             has_host: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         });
-        pace::start(node, "router", &client.bell, Router::new(client.clone()))?;
+        pace::start(engine, "router", &client.bell, Router::new(client.clone()))?;
         Ok(client)
     }
 
-    /// Whether this is the client of `node`, and no entity can be the caller.
+    /// Whether this is the client of `engine`, and no entity can be the caller.
     #[inline]
-    pub(crate) fn calls_from_outside(&self, node: &Arc<Engine>) -> bool {
-        self.node.as_ptr() == Arc::as_ptr(node) && !self.has_host.load(Ordering::Acquire)
+    pub(crate) fn calls_from_outside(&self, engine: &Arc<Engine>) -> bool {
+        self.engine.as_ptr() == Arc::as_ptr(engine) && !self.has_host.load(Ordering::Acquire)
     }
 
     /// Whether an earlier call of this caller to this entity is not sent yet.
@@ -182,11 +182,11 @@ impl Client {
     }
 
     /// Sends the calls at the front of a queue that are ready. Runs user code.
-    pub(super) fn send_stalled(&self, key: QueueKey, node: &Arc<Engine>) {
+    pub(super) fn send_stalled(&self, key: QueueKey, engine: &Arc<Engine>) {
         let front = || self.stalled.lock().get(&key)?.front().filter(|call| call.claim_if_ready()).cloned();
         // A call stays in the queue while it is sent, so that no later one overtakes it.
         while let Some(call) = front() {
-            call.clone().send(node);
+            call.clone().send(engine);
             let mut stalled = self.stalled.lock();
             if let Entry::Occupied(mut queue) = stalled.entry(key) {
                 queue.get_mut().pop_front();
@@ -252,8 +252,8 @@ impl Client {
 
     /// Continues a direct call as a request, the first attempt of which has ended with `error`.
     pub(super) fn on_direct_failure(&self, number: u64, call: EncodedCall, error: TaskError) {
-        let Some(node) = self.node.upgrade() else { return };
-        let (partition, task, request) = (call.to.partition, call.task.clone(), Arc::new(call.into_request(node)));
+        let Some(engine) = self.engine.upgrade() else { return };
+        let (partition, task, request) = (call.to.partition, call.task.clone(), Arc::new(call.into_request(engine)));
         let mut core = self.lanes[usize::from(partition)].core.lock();
         // Read under the lock: a later cancel or close finds the request.
         let is_over = task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);
@@ -265,8 +265,8 @@ impl Client {
     /// `None` if the runtime has ended.
     fn in_frame<R>(&self, frame: &mut Option<Frame>, send: impl FnOnce() -> R) -> Option<R> {
         let new = || {
-            let node = self.node.upgrade()?;
-            Some(Frame::of_callback(context::next_child(&node).1, "entities"))
+            let engine = self.engine.upgrade()?;
+            Some(Frame::of_callback(context::next_child(&engine).1, "entities"))
         };
         context::push_frame(frame.take().or_else(new)?);
         let sent = send();
@@ -461,7 +461,7 @@ impl Peers for Client {
     }
 
     fn is_parking(&self, entity: &Address) -> bool {
-        let member = self.node.upgrade().and_then(|node| EntitySystem::of(&node).member.lock().upgrade());
+        let member = self.engine.upgrade().and_then(|engine| EntitySystem::of(&engine).member.lock().upgrade());
         member.is_some_and(|member| member.is_parking(entity))
     }
 }

@@ -187,7 +187,7 @@ pub(crate) fn import(mut args: ReceivedArgs<'_>, host: ActorId, run: &RunTask) -
     };
     let call = ReceivedCall { header, params, full, run };
     context::with_thread(|thread| {
-        let entities = EntitySystem::of(&thread.node);
+        let entities = EntitySystem::of(thread.engine());
         let later;
         let member = match entities.first_member.get().filter(|member| member.actor == host && !member.has_ended()) {
             Some(first) => first,
@@ -251,7 +251,7 @@ pub(crate) struct Parked {
 /// Returns the task of a direct call that is parked, and the delivery that ends this task.
 pub(super) fn park(
     method: &'static MethodEntry,
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     member: &Arc<Member>,
     to: Address,
     origin: Option<u16>,
@@ -267,12 +267,12 @@ pub(super) fn park(
     call.cell().on_imported(run);
     call.head().set_run_mark(RunMark::Elsewhere);
     let _ = call.head().mark_queued() && call.head().claim();
-    let (received, node) = (ReceivedTask { objects: call.clone().objects(), task: call.clone() }, node.clone());
+    let (received, engine) = (ReceivedTask { objects: call.clone().objects(), task: call.clone() }, engine.clone());
     let id = Member::id_of_direct(call.head().id);
     let urgency = Urgency { is_essential: call.head().is_essential(), origin, is_suspect: false };
     let delivery = member.open_request((partition, id), None, urgency, move |outcome| match outcome {
-        Outcome::Rejected => call.settle(&node, vec![Err(rejection())]),
-        outcome => call.settle(&node, outcome.into_results(&to, method.info.name)),
+        Outcome::Rejected => call.settle(&engine, vec![Err(rejection())]),
+        outcome => call.settle(&engine, outcome.into_results(&to, method.info.name)),
     });
     delivery.set_waiter(Arc::downgrade(&received.task));
     (received, delivery)

@@ -41,9 +41,9 @@ pub(crate) enum Roster {
 
 impl Roster {
     /// Applies `change` to the current directory. Returns the new one. After an error, the change may have taken effect.
-    pub(crate) fn update(&self, node: &Engine, change: impl FnMut(&mut Directory)) -> Result<Arc<Directory>> {
+    pub(crate) fn update(&self, engine: &Engine, change: impl FnMut(&mut Directory)) -> Result<Arc<Directory>> {
         match self {
-            Self::ControlStore => update(node, change).map(Arc::new),
+            Self::ControlStore => update(engine, change).map(Arc::new),
             Self::Stored(roster) => Ok(roster.update(change)?),
         }
     }
@@ -76,24 +76,24 @@ pub(crate) fn entry(actor: ActorId, job: JobId, url: &StorageUrl, release: Strin
     }
 }
 
-fn row(node: &Engine) -> Result<(Directory, Option<Bytes>)> {
-    let bytes = node.gcs.kv_get(NAMESPACE, node.config.kv_namespace.clone())?;
+fn row(engine: &Engine) -> Result<(Directory, Option<Bytes>)> {
+    let bytes = engine.gcs.kv_get(NAMESPACE, engine.config.kv_namespace.clone())?;
     let directory = bytes.as_deref().map(crate::entity::record::wire::from_stored).transpose()?;
     Ok((directory.unwrap_or_default(), bytes))
 }
 
-pub(crate) fn read(node: &Engine) -> Result<Directory> {
-    Ok(row(node)?.0)
+pub(crate) fn read(engine: &Engine) -> Result<Directory> {
+    Ok(row(engine)?.0)
 }
 
 /// Applies `change` to the current directory. Returns the new one.
-pub(crate) fn update(node: &Engine, mut change: impl FnMut(&mut Directory)) -> Result<Directory> {
+pub(crate) fn update(engine: &Engine, mut change: impl FnMut(&mut Directory)) -> Result<Directory> {
     for _ in 0..UPDATES_MAX {
-        let (before, expected) = row(node)?;
+        let (before, expected) = row(engine)?;
         let mut directory = before.clone();
         change(&mut directory);
-        let (key, new) = (node.config.kv_namespace.clone(), crate::entity::record::wire::stored_record(&directory)?);
-        if directory == before || node.gcs.kv_compare_and_swap(NAMESPACE, key, expected, Some(new))? {
+        let (key, new) = (engine.config.kv_namespace.clone(), crate::entity::record::wire::stored_record(&directory)?);
+        if directory == before || engine.gcs.kv_compare_and_swap(NAMESPACE, key, expected, Some(new))? {
             return Ok(directory);
         }
     }
@@ -101,20 +101,21 @@ pub(crate) fn update(node: &Engine, mut change: impl FnMut(&mut Directory)) -> R
 }
 
 /// Whether the control store has the end of a member's actor, node or job.
-pub(crate) fn is_dead(node: &Engine, member: &Member) -> Result<bool, GcsError> {
-    Ok(node.gcs.actor(member.actor)?.is_none_or(|actor| actor.state == ActorState::Dead)
-        || matches!(node.gcs.read(NodeRead::Get(member.node))?, Reply::Node(Some(node)) if !node.is_alive())
-        || has_ended(node, member.job)?)
+pub(crate) fn is_dead(engine: &Engine, member: &Member) -> Result<bool, GcsError> {
+    Ok(engine.gcs.actor(member.actor)?.is_none_or(|actor| actor.state == ActorState::Dead)
+        || matches!(engine.gcs.read(NodeRead::Get(member.node))?, Reply::Node(Some(engine)) if !engine.is_alive())
+        || has_ended(engine, member.job)?)
 }
 
-pub(crate) fn has_ended(node: &Engine, job: JobId) -> Result<bool, GcsError> {
-    let Reply::Job(row) = node.gcs.read(JobRead::Get(job))? else { return Ok(false) };
+pub(crate) fn has_ended(engine: &Engine, job: JobId) -> Result<bool, GcsError> {
+    let Reply::Job(row) = engine.gcs.read(JobRead::Get(job))? else { return Ok(false) };
     // The row of an ended job expires, and the job of detached actors never has one.
     Ok(row.map_or(job == job.origin(), |row| row.state != JobState::Running))
 }
 
 /// A handle to a host. `None` if it has ended or cannot be reached.
-pub(super) fn handle_of(node: &Arc<Engine>, actor: ActorId) -> Option<EntityHostHandle> {
-    let host = found(ClassEntry::of::<EntityHost>(), &CoreWorker::of(node)?, node.gcs.actor(actor).ok()??).ok()??;
+pub(super) fn handle_of(engine: &Arc<Engine>, actor: ActorId) -> Option<EntityHostHandle> {
+    let host =
+        found(ClassEntry::of::<EntityHost>(), &CoreWorker::of(engine)?, engine.gcs.actor(actor).ok()??).ok()??;
     Some(EntityHostHandle::from_raw(host.cast()))
 }

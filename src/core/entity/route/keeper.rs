@@ -76,17 +76,17 @@ struct Rounds {
 }
 
 impl Component for Rounds {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
         let Self { keeper, is_recorded } = self;
-        if keeper.is_closed.load(Ordering::Acquire) || node.is_down() {
+        if keeper.is_closed.load(Ordering::Acquire) || engine.is_down() {
             return Next::End;
         }
-        *is_recorded = *is_recorded || directory::update(node, |directory| directory.keep(node.config.job)).is_ok();
+        *is_recorded = *is_recorded || directory::update(engine, |directory| directory.keep(engine.config.job)).is_ok();
         // After a failure, such as an election in the control store, the next tick tries again.
-        let _ = keeper.tick(node);
+        let _ = keeper.tick(engine);
         // Another job can start during a drain.
-        if keeper.requests_until.get().is_some() && keeper.may_hand_over(node) {
-            keeper.hand_over(node);
+        if keeper.requests_until.get().is_some() && keeper.may_hand_over(engine) {
+            keeper.hand_over(engine);
         }
         Next::Sleep(TICK)
     }
@@ -97,9 +97,9 @@ pub(super) fn class_names() -> SortedSet<String> {
     class::of_program().map(|class| class.name.to_owned()).collect()
 }
 
-pub(crate) fn own_build(node: &Arc<Engine>) -> Build {
+pub(crate) fn own_build(engine: &Arc<Engine>) -> Build {
     let class_count = class::of_program().count();
-    let core = CoreWorker::of(node).filter(|_| class_count > 0);
+    let core = CoreWorker::of(engine).filter(|_| class_count > 0);
     Build {
         class_count,
         versions: class::of_program().map(|class| u64::from(class.version())).sum(),
@@ -110,10 +110,10 @@ pub(crate) fn own_build(node: &Arc<Engine>) -> Build {
 
 impl Keeper {
     /// Waits while an older build hosts entities, since that may lack methods of this one.
-    pub(super) fn wait_for_takeover(node: &Arc<Engine>) {
-        let build = own_build(node);
+    pub(super) fn wait_for_takeover(engine: &Arc<Engine>) {
+        let build = own_build(engine);
         let is_done = || {
-            directory::read(node)
+            directory::read(engine)
                 .is_ok_and(|directory| directory.selected().is_some() || !directory.has_older_owner(build))
         };
         if !wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done) {
@@ -125,13 +125,13 @@ impl Keeper {
     }
 
     /// Checks that the storage can be opened, and that the running jobs of the namespace belong to the same application.
-    pub(crate) fn check(node: &Arc<Engine>, url: &StorageUrl) -> Result<()> {
-        let storage: Arc<dyn Storage> = url.open(node, Role::Driver)?.into();
+    pub(crate) fn check(engine: &Arc<Engine>, url: &StorageUrl) -> Result<()> {
+        let storage: Arc<dyn Storage> = url.open(engine, Role::Driver)?.into();
         crate::entity::record::rows::check_format(&*storage, url)?;
-        crate::entity::store::schema::check(&storage, url, Self::successor(node).is_some())?;
+        crate::entity::store::schema::check(&storage, url, Self::successor(engine).is_some())?;
         crate::entity::class::table::prepare(&*storage, url)?;
         let classes = class_names();
-        for member in directory::read(node)?.members.iter().filter(|member| !member.is_leaving) {
+        for member in directory::read(engine)?.members.iter().filter(|member| !member.is_leaving) {
             let difference = if member.storage != url.to_string() {
                 format!("in the storage {}", member.storage)
             } else if !member.classes.is_subset(&classes) && !classes.is_subset(&member.classes) {
@@ -139,31 +139,31 @@ impl Keeper {
             } else {
                 continue;
             };
-            if !directory::is_dead(node, member)? {
+            if !directory::is_dead(engine, member)? {
                 let hint = format!(
                     "job {} has entities in this namespace {difference}; end that job, or set another namespace",
                     member.job
                 );
-                return Err(Error::Setting { name: "namespace", value: node.config.kv_namespace.clone(), hint });
+                return Err(Error::Setting { name: "namespace", value: engine.config.kv_namespace.clone(), hint });
             }
         }
         Ok(())
     }
 
-    pub(crate) fn start(node: &Arc<Engine>, url: Option<StorageUrl>) -> Result<Arc<Self>, TaskError> {
+    pub(crate) fn start(engine: &Arc<Engine>, url: Option<StorageUrl>) -> Result<Arc<Self>, TaskError> {
         let keeper = Arc::new(Self {
             url,
             hosts: Mutex::default(),
             requests_until: OnceLock::new(),
             is_closed: AtomicBool::new(false),
         });
-        let is_recorded = !node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
-        pace::start(node, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), is_recorded })?;
+        let is_recorded = !engine.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
+        pace::start(engine, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), is_recorded })?;
         Ok(keeper)
     }
 
-    fn tick(&self, node: &Arc<Engine>) -> Result<()> {
-        let (Some(core), Some(url)) = (CoreWorker::of(node), &self.url) else { return Ok(()) };
+    fn tick(&self, engine: &Arc<Engine>) -> Result<()> {
+        let (Some(core), Some(url)) = (CoreWorker::of(engine), &self.url) else { return Ok(()) };
         let (draining, staying): (Vec<_>, Vec<_>) =
             core.link.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
         let mut hosts = self.hosts.lock();
@@ -174,9 +174,13 @@ impl Keeper {
             let waiting = hosts
                 .values_mut()
                 .filter_map(|started| std::mem::take(&mut started.has_peers).then(|| started.host.clone()));
-            Self::call_hosts(node, waiting.filter(|host| !host.is_dead()).collect(), EntityHostHandle::expect_no_peers);
+            Self::call_hosts(
+                engine,
+                waiting.filter(|host| !host.is_dead()).collect(),
+                EntityHostHandle::expect_no_peers,
+            );
         }
-        if self.is_closed.load(Ordering::Acquire) || node.actors.port.is_ending() {
+        if self.is_closed.load(Ordering::Acquire) || engine.actors.port.is_ending() {
             return Ok(());
         }
         let (autoscaled, lasting): (Vec<_>, Vec<_>) =
@@ -194,26 +198,29 @@ impl Keeper {
             hosts.insert(
                 id,
                 Started {
-                    host: Self::start_host(node, url, id, peers),
+                    host: Self::start_host(engine, url, id, peers),
                     at: Instant::now(),
                     backoff,
                     has_peers: peers > 1,
                 },
             );
         }
-        node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        engine.config.cluster.iter().for_each(|cluster| cluster.flush());
         if !draining.is_empty() && !staying.is_empty() {
             let must_leave = |member: &&mut Member| draining.iter().any(|node| node.spec.id == member.node);
-            directory::update(node, |directory| {
+            directory::update(engine, |directory| {
                 directory.members.iter_mut().filter(must_leave).for_each(|member| member.is_leaving = true)
             })?;
         }
         Ok(())
     }
 
-    fn start_host(node: &Engine, url: &StorageUrl, on: NodeId, peers: usize) -> EntityHostHandle {
-        let options =
-            EntityHost::options().namespace(NAMESPACE).name(format!("job {} on node {}", node.config.job, on.short()));
+    fn start_host(engine: &Engine, url: &StorageUrl, on: NodeId, peers: usize) -> EntityHostHandle {
+        let options = EntityHost::options().namespace(NAMESPACE).name(format!(
+            "job {} on node {}",
+            engine.config.job,
+            on.short()
+        ));
         let options =
             options.get_if_exists(true).scheduling_strategy(SchedulingStrategy::NodeAffinity { node: on, soft: false });
         let host = options.remote(url.clone(), peers);
@@ -228,52 +235,52 @@ impl Keeper {
 
     /// If another job stays, the partitions move to its hosts: its calls would keep the hosts of this job busy. A move drops
     /// kept replies, so the requests of this process get half of the time first.
-    pub(crate) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
+    pub(crate) fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>) {
         let now = Instant::now();
         self.requests_until.get_or_init(|| until.map(|until| now + until.saturating_duration_since(now) / 2));
-        if Self::successor(node).is_some() {
-            wait_until(None, || self.may_hand_over(node));
+        if Self::successor(engine).is_some() {
+            wait_until(None, || self.may_hand_over(engine));
         }
-        self.hand_over(node);
+        self.hand_over(engine);
         // A drain reaches only the processes that have got a call, and a host may have had nothing but reminders.
-        Self::call_hosts(node, self.hosts(), EntityHostHandle::ping);
+        Self::call_hosts(engine, self.hosts(), EntityHostHandle::ping);
     }
 
     /// Another job of the namespace with a host that stays.
-    fn successor(node: &Engine) -> Option<JobId> {
+    fn successor(engine: &Engine) -> Option<JobId> {
         let stays = |member: &Member| {
-            member.job != node.config.job && !member.is_leaving && !directory::is_dead(node, member).unwrap_or(true)
+            member.job != engine.config.job && !member.is_leaving && !directory::is_dead(engine, member).unwrap_or(true)
         };
-        directory::read(node).ok()?.members.into_iter().find(stays).map(|member| member.job)
+        directory::read(engine).ok()?.members.into_iter().find(stays).map(|member| member.job)
     }
 
-    fn may_hand_over(&self, node: &Arc<Engine>) -> bool {
+    fn may_hand_over(&self, engine: &Arc<Engine>) -> bool {
         let is_late = self.requests_until.get().copied().flatten().is_some_and(|until| Instant::now() >= until);
-        is_late || self.url.is_none() || !EntitySystem::of(node).has_requests()
+        is_late || self.url.is_none() || !EntitySystem::of(engine).has_requests()
     }
 
     /// Passes the partitions to a successor. Without one, it closes the hosts to clients.
-    fn hand_over(&self, node: &Arc<Engine>) {
-        let (job, successor, mut has_closed) = (node.config.job, Self::successor(node), false);
-        let updated = directory::update(node, |directory| {
+    fn hand_over(&self, engine: &Arc<Engine>) {
+        let (job, successor, mut has_closed) = (engine.config.job, Self::successor(engine), false);
+        let updated = directory::update(engine, |directory| {
             successor.iter().for_each(|successor| directory.hand_over(job, *successor));
             has_closed = directory.close(job);
         });
         if updated.is_ok_and(|directory| directory.dependents.contains(&job)) {
             self.is_closed.store(true, Ordering::Release);
         } else if has_closed {
-            Self::call_hosts(node, self.hosts(), EntityHostHandle::close_to_clients);
+            Self::call_hosts(engine, self.hosts(), EntityHostHandle::close_to_clients);
         }
     }
 
     /// A drain refuses the calls of this thread, but not those of a callback.
-    fn call_hosts(node: &Arc<Engine>, hosts: Vec<EntityHostHandle>, call: fn(&EntityHostHandle) -> ObjectRef<()>) {
+    fn call_hosts(engine: &Arc<Engine>, hosts: Vec<EntityHostHandle>, call: fn(&EntityHostHandle) -> ObjectRef<()>) {
         if hosts.is_empty() {
             return;
         }
-        node.call_back("the keeper of entities", move |node| {
+        engine.call_back("the keeper of entities", move |engine| {
             hosts.iter().for_each(|host| drop(call(host)));
-            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+            engine.config.cluster.iter().for_each(|cluster| cluster.flush());
         });
     }
 
@@ -282,28 +289,28 @@ impl Keeper {
     }
 
     /// Returns whether the hosts of this job leave. They stay while the drain of another job needs them.
-    fn try_leave(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
-        let job = node.config.job;
+    fn try_leave(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
+        let job = engine.config.job;
         let is_free_after = |change: &dyn Fn(&mut Directory)| {
-            directory::update(node, change).is_ok_and(|directory| !directory.is_needed(job))
+            directory::update(engine, change).is_ok_and(|directory| !directory.is_needed(job))
         };
-        let runs = |job: &JobId| !directory::has_ended(node, *job).unwrap_or(false);
-        self.hand_over(node);
+        let runs = |job: &JobId| !directory::has_ended(engine, *job).unwrap_or(false);
+        self.hand_over(engine);
         let is_free = is_free_after(&|directory| directory.dependents.retain(runs));
         // The passivation follows that check, since the last calls of a dependent can activate entities.
-        let_all_end(node, until) && is_free && is_free_after(&|directory| directory.leave_unless_needed(job))
+        let_all_end(engine, until) && is_free && is_free_after(&|directory| directory.leave_unless_needed(job))
     }
 
     /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
-    pub(crate) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
-        if !wait_until(until, || self.try_leave(node, until)) {
+    pub(crate) fn drain(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
+        if !wait_until(until, || self.try_leave(engine, until)) {
             return false;
         }
         self.is_closed.store(true, Ordering::Release);
         let hosts = self.hosts();
         wait_until(until, || {
             // A host can join late.
-            let _ = directory::update(node, |directory| directory.leave(node.config.job));
+            let _ = directory::update(engine, |directory| directory.leave(engine.config.job));
             hosts.iter().all(|host| host.is_dead())
         })
     }

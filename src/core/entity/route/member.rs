@@ -109,7 +109,7 @@ pub(crate) struct Member {
 impl Member {
     /// Starts the host of `entry`. It takes partitions once a [view](Member::on_view) shows that entry.
     pub(crate) fn start(
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         client: &Arc<Client>,
         url: StorageUrl,
         (entry, roster): (&core::Member, Roster),
@@ -118,7 +118,7 @@ impl Member {
         client.has_host.store(true, Ordering::Release);
         let member = Arc::new(Self {
             actor: entry.actor,
-            host: Host::start(node, url, Some(client.clone()))?,
+            host: Host::start(engine, url, Some(client.clone()))?,
             gates: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             open: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             ended: Mutex::default(),
@@ -126,15 +126,15 @@ impl Member {
             bell: Arc::default(),
             peers: AtomicUsize::new(peers),
         });
-        let started = pace::start(node, "mover", &member.bell, Mover::new(member.clone(), entry.job, roster));
+        let started = pace::start(engine, "mover", &member.bell, Mover::new(member.clone(), entry.job, roster));
         started.inspect_err(|_| member.end("it cannot start", Instant::now()))?;
         Ok(member)
     }
 
     /// Makes it the host of this process.
-    pub(crate) fn serve(self: &Arc<Self>, node: &Arc<Engine>) {
-        *EntitySystem::of(node).hosted.lock() = Some(self.host.clone());
-        *EntitySystem::of(node).member.lock() = Arc::downgrade(self);
+    pub(crate) fn serve(self: &Arc<Self>, engine: &Arc<Engine>) {
+        *EntitySystem::of(engine).hosted.lock() = Some(self.host.clone());
+        *EntitySystem::of(engine).member.lock() = Arc::downgrade(self);
     }
 
     pub(crate) fn view(&self) -> View {
@@ -312,7 +312,7 @@ impl Member {
         let method = class.direct_method(method).ok_or_else(rejection)?;
         // The class may be durable in this build only.
         if gate.parked.is_some() || class.is_durable() {
-            let (received, delivery) = super::direct::park(method, &thread.node, self, to.clone(), origin, call.run);
+            let (received, delivery) = super::direct::park(method, thread.engine(), self, to.clone(), origin, call.run);
             let message =
                 Message::of_call(to, method.own_name(), opaque_args(call.args().into()), received.task.head(), None);
             self.admit(gate, Arrival { generation, message, delivery });

@@ -60,8 +60,8 @@ impl Mover {
         Next::Now
     }
 
-    fn publish(&mut self, node: &Engine, handover: Handover) -> Next {
-        let Ok(directory) = self.roster.update(node, |directory| handover.apply(directory)) else {
+    fn publish(&mut self, engine: &Engine, handover: Handover) -> Next {
+        let Ok(directory) = self.roster.update(engine, |directory| handover.apply(directory)) else {
             self.phase = Phase::Publish(handover);
             let is_repeated = std::mem::replace(&mut self.has_failed, true);
             // A change fails those of others that are under way. On a slow storage, these take as much longer as the lease does.
@@ -89,17 +89,17 @@ impl Mover {
 }
 
 impl Component for Mover {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
-        if self.member.has_ended() || node.is_down() {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
+        if self.member.has_ended() || engine.is_down() {
             self.member.close_gates();
             return Next::End;
         }
         let next = match std::mem::replace(&mut self.phase, Phase::Plan) {
             Phase::Plan => self.plan(),
-            Phase::Publish(handover) => self.publish(node, handover),
+            Phase::Publish(handover) => self.publish(engine, handover),
             Phase::Open(taken) => self.open(&taken),
         };
-        self.member.host.flush(node);
+        self.member.host.flush(engine);
         next
     }
 }

@@ -27,20 +27,20 @@ impl StorageProbe {
     }
 
     /// Reads a range without rows.
-    pub(crate) async fn test(&self, node: Arc<Engine>) -> Result<(), StorageError> {
-        if let Some(reason) = local_host(&node).and_then(|host| host.standstill(ANSWER_MAX)) {
+    pub(crate) async fn test(&self, engine: Arc<Engine>) -> Result<(), StorageError> {
+        if let Some(reason) = local_host(&engine).and_then(|host| host.standstill(ANSWER_MAX)) {
             return Err(StorageError::new(&self.url, reason));
         }
         let url = self.url.clone();
         let read = async {
             let mut opened = self.opened.clone().lock_owned().await;
             let read = move || {
-                let storage = match local_host(&node).and_then(|host| host.storage()).or_else(|| opened.clone()) {
+                let storage = match local_host(&engine).and_then(|host| host.storage()).or_else(|| opened.clone()) {
                     Some(storage) => storage,
-                    None => opened.insert(url.open(&node, Role::Driver)?.into()).clone(),
+                    None => opened.insert(url.open(&engine, Role::Driver)?.into()).clone(),
                 };
                 let page = storage.scan(0, STATE..&successor(STATE), 1);
-                opened.take_if(|_| node.is_down());
+                opened.take_if(|_| engine.is_down());
                 page.map(drop)
             };
             tokio::task::spawn_blocking(read).await.map_err(|error| StorageError::new(&self.url, error))?

@@ -53,7 +53,7 @@ pub(super) trait StalledCall: Send + Sync {
     /// Whether its arguments are ready, or it has ended. Returns `true` to one thread, which sends the call.
     fn claim_if_ready(&self) -> bool;
     /// Encodes the arguments, which runs user code, and sends the call.
-    fn send(self: Arc<Self>, node: &Arc<Engine>);
+    fn send(self: Arc<Self>, engine: &Arc<Engine>);
 }
 
 /// A request behind the stalled calls of its caller.
@@ -69,7 +69,7 @@ impl StalledCall for StalledRequest {
         !self.is_claimed.swap(true, Ordering::AcqRel)
     }
 
-    fn send(self: Arc<Self>, _node: &Arc<Engine>) {
+    fn send(self: Arc<Self>, _engine: &Arc<Engine>) {
         self.client.submit(self.message.clone(), self.delivery.clone(), true);
     }
 }
@@ -111,7 +111,7 @@ pub(super) struct EncodedCall {
 }
 
 impl EncodedCall {
-    pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
+    pub(super) fn into_request(self, engine: Arc<Engine>) -> (Message, Arc<Delivery>) {
         let Self { task, to, method, args, urgency } = self;
         let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()), task.head(), to.key);
         let waiter = Arc::downgrade(&task);
@@ -122,7 +122,7 @@ impl EncodedCall {
                 }
                 outcome => outcome.into_results(&to.address, task.head().function()),
             };
-            task.settle(&node, results);
+            task.settle(&engine, results);
         };
         let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
         delivery.set_waiter(waiter);
@@ -174,7 +174,7 @@ impl Origin {
     /// The origin of a call to `to` by the code that runs on this thread.
     pub(crate) fn current(thread: &ThreadState, to: &Address) -> Self {
         let own = context::current_task().and_then(|task| Activation::of_task(&*task));
-        let of_hook = system::stopping_entity(&thread.node).map(|entity| entity.partition());
+        let of_hook = system::stopping_entity(thread.engine()).map(|entity| entity.partition());
         let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
         Self { partition, own_actor: own.filter(|own| own.address == *to).map(|own| own.cell.id()) }
     }
@@ -187,12 +187,12 @@ pub(crate) fn submit(thread: &ThreadState, to: Arc<Target>, origin: Origin, draf
     let route = ToHost::of(&*call);
     let queue = (call.caller(), route.to.id);
     let is_plain = call.head().dependencies().is_none();
-    if !submit::register(thread, &thread.node, &call) {
+    if !submit::register(thread, thread.engine(), &call) {
         return;
     }
     let is_ready = is_plain && call.head().mark_queued();
     if is_plain && !route.to.client.has_stalled(&queue) {
-        return route.send(&call, &thread.node);
+        return route.send(&call, thread.engine());
     }
     let is_first =
         route.to.client.stall(queue, Arc::new(Stalled { call: call.clone(), is_claimed: AtomicBool::new(false) }));
@@ -215,8 +215,8 @@ impl StalledCall for Stalled {
         self.call.head().state() != TaskState::Waiting && !self.is_claimed.swap(true, Ordering::AcqRel)
     }
 
-    fn send(self: Arc<Self>, node: &Arc<Engine>) {
-        ToHost::of(&*self.call).send(&self.call, node);
+    fn send(self: Arc<Self>, engine: &Arc<Engine>) {
+        ToHost::of(&*self.call).send(&self.call, engine);
     }
 }
 
@@ -251,15 +251,15 @@ impl ToHost {
     }
 
     /// Sends the call, unless it has ended.
-    fn send(&self, call: &Arc<dyn AnyCall>, node: &Arc<Engine>) {
+    fn send(&self, call: &Arc<dyn AnyCall>, engine: &Arc<Engine>) {
         let head = call.head();
         if !head.claim() {
             return;
         }
         let args = match encode_args(&**call) {
-            _ if head.is_withdrawn() => return call.cell().end_without_retry(node, head.cancelled_error()),
+            _ if head.is_withdrawn() => return call.cell().end_without_retry(engine, head.cancelled_error()),
             Some(Ok(args)) => args,
-            Some(Err(error)) => return call.cell().end_without_retry(node, error),
+            Some(Err(error)) => return call.cell().end_without_retry(engine, error),
             None => return,
         };
         head.set_run_mark(RunMark::Elsewhere);
@@ -276,7 +276,7 @@ impl ToHost {
             // After an earlier cancel, the call is not sent.
             return host.forward(call.clone(), head.parent);
         }
-        let (message, delivery) = self.encoded(call, args).into_request(node.clone());
+        let (message, delivery) = self.encoded(call, args).into_request(engine.clone());
         sent.set_number(to.client.submit(message, delivery, to.is_durable));
         if head.is_cancelled() {
             self.on_cancel(&**call);
@@ -304,11 +304,11 @@ impl HostRoute for ToHost {
     fn send_ready(&self, caller: TaskId) {
         let client = self.to.client.clone();
         let key: QueueKey = (caller, self.to.id);
-        let send = move |node: &Arc<Engine>| {
-            client.send_stalled(key, node);
-            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        let send = move |engine: &Arc<Engine>| {
+            client.send_stalled(key, engine);
+            engine.config.cluster.iter().for_each(|cluster| cluster.flush());
         };
-        let _ = context::with_thread(|thread| thread.node.call_back("the calls to an entity", send));
+        let _ = context::with_thread(|thread| thread.engine().call_back("the calls to an entity", send));
     }
 
     fn export(&self, call: &dyn AnyCall, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
@@ -327,7 +327,7 @@ impl HostRoute for ToHost {
         Some(exporter.value(WireForm::Inline(args.into())).map(|value| export(&[], vec![WireArg::Value(value)])))
     }
 
-    fn on_answer(&self, call: &Arc<dyn AnyCall>, node: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
+    fn on_answer(&self, call: &Arc<dyn AnyCall>, engine: &Engine, outcomes: Vec<Result<WireForm, TaskError>>) {
         // The arguments are dropped once the outcomes are stored.
         let mut args = self.take_direct();
         if let Some(args) = args.take_if(|_| matches!(outcomes.first(), Some(Err(error)) if is_rejection(error))) {
@@ -336,7 +336,7 @@ impl HostRoute for ToHost {
         if args.is_some() {
             self.to.client.on_direct_answer(self.to.partition);
         }
-        call.end(node, call.cell().fill_received(outcomes));
+        call.end(engine, call.cell().fill_received(outcomes));
     }
 
     fn on_unanswered(&self, call: &Arc<dyn AnyCall>, error: TaskError) {
@@ -355,7 +355,7 @@ impl HostRoute for ToHost {
         let head = call.head();
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
         if self.sent.takes_cancel.fetch_and(head.state() != TaskState::Done, Ordering::SeqCst) {
-            match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), self.direct_host()) {
+            match (context::with_thread(|thread| CoreWorker::of(thread.engine())).ok().flatten(), self.direct_host()) {
                 (Some(core), Some(host)) => core.cancel_forwarded(head, host),
                 // The results of a direct call are visible before its state is `Done`.
                 (Some(core), None) => core.children.cancel_children_of(head.id),

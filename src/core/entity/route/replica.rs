@@ -143,7 +143,7 @@ fn executable_hash() -> std::io::Result<u64> {
 
 impl Replica {
     /// Checks the storage and the secret, and waits until this process is a member.
-    pub(crate) fn join(node: &Arc<Engine>, url: &StorageUrl, settings: &ReplicaSettings) -> Result<()> {
+    pub(crate) fn join(engine: &Arc<Engine>, url: &StorageUrl, settings: &ReplicaSettings) -> Result<()> {
         let listener = settings.bind()?;
         let release = match settings.release.clone() {
             Some(release) => release,
@@ -153,14 +153,14 @@ impl Replica {
                 hint: format!("the executable cannot be read ({error}); name the build in `ACTINIC_RELEASE`"),
             })?),
         };
-        let roster = StoredRoster::open(url, &node.config.kv_namespace, Role::Driver)?;
+        let roster = StoredRoster::open(url, &engine.config.kv_namespace, Role::Driver)?;
         let others = roster.read()?;
         rows::check_format(&*roster.storage()?, url)?;
         schema::check(&roster.storage()?, url, !others.members.is_empty())?;
         crate::entity::class::table::prepare(&*roster.storage()?, url)?;
-        let listen = |on_event| network::start(node, url, (listener, settings), &others, on_event);
+        let listen = |on_event| network::start(engine, url, (listener, settings), &others, on_event);
         let job = JobId(RandomState::new().hash_one(std::process::id()) as u32).origin();
-        let replica = Self::start(node, (job, release), (url.clone(), roster), listen)?;
+        let replica = Self::start(engine, (job, release), (url.clone(), roster), listen)?;
         let began = Instant::now();
         let mut has_lease = false;
         // A slow storage lengthens the lease, and each step of the join.
@@ -185,9 +185,9 @@ impl Replica {
         Err(Error::Setting { name: "advertise", value: replica.exchange.endpoint().address, hint })
     }
 
-    /// Makes `node` a replica. It does not block.
+    /// Makes `engine` a replica. It does not block.
     pub(crate) fn start(
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         (job, release): (JobId, String),
         (url, roster): (StorageUrl, StoredRoster),
         listen: impl FnOnce(OnLinkEvent) -> Result<Box<dyn Network>>,
@@ -204,10 +204,10 @@ impl Replica {
             lease: Mutex::new(LEASE),
             bell: Arc::default(),
         });
-        let client = Client::start(node, Some(replica.clone()))?;
-        EntitySystem::of(node).become_replica(url, client.clone());
-        exchange::start(node, &replica, &client)?;
-        pace::start(node, "presence", &replica.bell, Presence::new(replica.clone(), client))?;
+        let client = Client::start(engine, Some(replica.clone()))?;
+        EntitySystem::of(engine).become_replica(url, client.clone());
+        exchange::start(engine, &replica, &client)?;
+        pace::start(engine, "presence", &replica.bell, Presence::new(replica.clone(), client))?;
         Ok(replica)
     }
 

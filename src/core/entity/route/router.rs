@@ -42,17 +42,19 @@ impl Router {
         Self { client, hosts: SortedMap::new(), waits_since: None, avoids_since: None, expired_at: pace::lease_time() }
     }
 
-    fn peer(&mut self, node: &Arc<Engine>, directory: &Directory, host: ActorId) -> Option<Peer> {
+    fn peer(&mut self, engine: &Arc<Engine>, directory: &Directory, host: ActorId) -> Option<Peer> {
         match &self.client.replica {
             Some(replica) => replica.exchange.link_to(replica.job, directory.member(host)?).map(Peer::Replica),
-            None => self.hosts.entry(host).or_insert_with(|| directory::handle_of(node, host)).clone().map(Peer::Actor),
+            None => {
+                self.hosts.entry(host).or_insert_with(|| directory::handle_of(engine, host)).clone().map(Peer::Actor)
+            }
         }
     }
 
-    fn route(&mut self, node: &Arc<Engine>, partitions: &[u16], now: Duration) -> Option<()> {
+    fn route(&mut self, engine: &Arc<Engine>, partitions: &[u16], now: Duration) -> Option<()> {
         let (job, directory) = match &self.client.replica {
             Some(replica) => (replica.job, replica.roster.latest()),
-            None => (node.config.job, Arc::new(directory::read(node).ok()?)),
+            None => (engine.config.job, Arc::new(directory::read(engine).ok()?)),
         };
         self.hosts.retain(|actor, host| {
             directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
@@ -63,22 +65,22 @@ impl Router {
             {
                 continue;
             }
-            if let Some(peer) = self.peer(node, &directory, owner.actor) {
+            if let Some(peer) = self.peer(engine, &directory, owner.actor) {
                 self.client.on_route(*partition, &(peer, owner.generation));
             }
         }
-        node.config.cluster.as_ref()?.flush();
+        engine.config.cluster.as_ref()?.flush();
         // Only a worker of this job uses entities, as with a topic that it has named itself.
         if now - *self.waits_since.get_or_insert(now) > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
-            let _ = EntitySystem::of(node).keeper(node);
+            let _ = EntitySystem::of(engine).keeper(engine);
         }
         Some(())
     }
 }
 
 impl Component for Router {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
-        if self.client.is_closed() || node.is_down() {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
+        if self.client.is_closed() || engine.is_down() {
             return Next::End;
         }
         let Some(partitions) = self.client.without_route() else {
@@ -87,7 +89,7 @@ impl Component for Router {
         };
         let now = pace::lease_time();
         if !partitions.is_empty() {
-            self.route(node, &partitions, now);
+            self.route(engine, &partitions, now);
         }
         if now - self.expired_at > EXPIRE_EVERY {
             self.expired_at = now;

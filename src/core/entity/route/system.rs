@@ -74,34 +74,36 @@ pub(crate) struct EntitySystem {
 }
 
 #[inline]
-pub(crate) fn access(node: &Arc<Engine>) -> Result<&Access, TaskError> {
-    let system = EntitySystem::of(node);
-    let start = || match &node.config.cluster {
-        None => Host::start(node, system.url(node), None).map(Access::Embedded),
+pub(crate) fn access(engine: &Arc<Engine>) -> Result<&Access, TaskError> {
+    let system = EntitySystem::of(engine);
+    let start = || match &engine.config.cluster {
+        None => Host::start(engine, system.url(engine), None).map(Access::Embedded),
         Some(cluster) => {
             if cluster.is_driver() {
-                system.keeper(node)?;
+                system.keeper(engine)?;
             }
-            Client::start(node, None).map(Access::Routed)
+            Client::start(engine, None).map(Access::Routed)
         }
     };
     system.access.get_or_init(start).as_ref().map_err(Clone::clone)
 }
 
 /// Whether calls find their host through a directory.
-pub(crate) fn is_routed(node: &Arc<Engine>) -> bool {
-    node.config.cluster.is_some() || EntitySystem::of(node).replica().is_some()
+pub(crate) fn is_routed(engine: &Arc<Engine>) -> bool {
+    engine.config.cluster.is_some() || EntitySystem::of(engine).replica().is_some()
 }
 
 /// Starts the hosts of a cluster now, so that they belong to the driver even if only its workers call them.
 #[cfg(feature = "topics")]
 pub(crate) fn prepare() {
-    let _ = context::with_thread(|thread| thread.node.config.cluster.is_some().then(|| access(&thread.node).is_ok()));
+    let _ = context::with_thread(|thread| {
+        thread.engine().config.cluster.is_some().then(|| access(thread.engine()).is_ok())
+    });
 }
 
 /// The host in this process, if there is one.
-pub(crate) fn local_host(node: &Arc<Engine>) -> Option<Arc<Host>> {
-    let system = EntitySystem::of(node);
+pub(crate) fn local_host(engine: &Arc<Engine>) -> Option<Arc<Host>> {
+    let system = EntitySystem::of(engine);
     match system.access.get() {
         Some(Ok(Access::Embedded(host))) => Some(host.clone()),
         _ => system.hosted.lock().clone(),
@@ -109,16 +111,16 @@ pub(crate) fn local_host(node: &Arc<Engine>) -> Option<Arc<Host>> {
 }
 
 /// The entity of which the hook `stopping` runs on this thread.
-pub(super) fn stopping_entity(node: &Arc<Engine>) -> Option<Address> {
+pub(super) fn stopping_entity(engine: &Arc<Engine>) -> Option<Address> {
     let actor = dropping_here()?;
-    local_host(node)?.passivations.lock().entity_of(actor).cloned()
+    local_host(engine)?.passivations.lock().entity_of(actor).cloned()
 }
 
 /// The entity of the innermost code on this thread, if that is a method, a constructor or a hook.
-pub(crate) fn running_entity(node: &Arc<Engine>) -> Option<Address> {
+pub(crate) fn running_entity(engine: &Arc<Engine>) -> Option<Address> {
     match context::current_task() {
         Some(task) => Some(Activation::of_task(&*task)?.address.clone()),
-        None => stopping_entity(node),
+        None => stopping_entity(engine),
     }
 }
 
@@ -126,20 +128,20 @@ pub(crate) fn running_entity(node: &Arc<Engine>) -> Option<Address> {
 ///
 /// The methods of a durable entity store their messages in its own ledger, so its constructor and hooks must do so, too.
 /// Any entity changes its own reminders there, before the answer of its call can cause a later change.
-fn sender_tenure(node: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Arc<Tenure>)> {
-    let sender = running_entity(node).filter(|sender| match message.action {
+fn sender_tenure(engine: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Arc<Tenure>)> {
+    let sender = running_entity(engine).filter(|sender| match message.action {
         Action::Post(_) => sender.is_durable(),
         Action::Remind { .. } | Action::CancelReminder { .. } => *sender == message.to || sender.is_durable(),
         Action::Call { .. } | Action::Passivate | Action::Resolve { .. } => false,
     })?;
-    let host = local_host(node).filter(|host| !host.is_closed())?;
+    let host = local_host(engine).filter(|host| !host.is_closed())?;
     let tenure = host.partitions[usize::from(sender.partition())].tenure()?;
     Some((host, tenure))
 }
 
 /// Visits the activations of this process.
-pub(crate) fn each_entity(node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
-    let (Some(host), worker) = (local_host(node), node.process()) else { return };
+pub(crate) fn each_entity(engine: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
+    let (Some(host), worker) = (local_host(engine), engine.process()) else { return };
     for activation in host.partitions.iter().flat_map(Partition::activations) {
         let (waiting, running) = activation.cell.load();
         visit(EntityRow {
@@ -147,7 +149,7 @@ pub(crate) fn each_entity(node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) 
             key: activation.address.key_text(),
             is_durable: activation.class.is_durable(),
             actor: activation.cell.id(),
-            job: node.config.job.origin(),
+            job: engine.config.job.origin(),
             node: worker.node,
             worker,
             waiting: waiting as u64,
@@ -171,7 +173,7 @@ pub(crate) fn request_with<T: Data>(
         if crate::entity::class::offline::is_active() {
             return Err(crate::entity::class::offline::refusal());
         }
-        let (parent, id) = context::next_put(&thread.node);
+        let (parent, id) = context::next_put(thread.engine());
         if thread.is_refused_by_drain(parent) {
             return Err(refusal_of(name));
         }
@@ -179,15 +181,15 @@ pub(crate) fn request_with<T: Data>(
         let filled = object.clone();
         let on_outcome =
             move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(value).map(Stored::Live));
-        let access = access(&thread.node)?;
+        let access = access(thread.engine())?;
         // A hook may wait for its request, so neither the limit of hooks nor a move must delay that.
         let origin =
             matches!(access, Access::Routed(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
         let urgency = Urgency { is_essential: dropping_here().is_some(), origin, is_suspect: false };
         let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
-        if let Some((host, tenure)) = sender_tenure(&thread.node, &message) {
+        if let Some((host, tenure)) = sender_tenure(thread.engine(), &message) {
             host.wait_for_room();
-            return host.store_message(&thread.node, tenure, message, delivery).map(|()| ObjectRef::of(object));
+            return host.store_message(thread.engine(), tenure, message, delivery).map(|()| ObjectRef::of(object));
         }
         match access {
             Access::Embedded(host) => {
@@ -210,11 +212,11 @@ pub(crate) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
         if crate::entity::class::offline::is_active() {
             return Err(crate::entity::class::offline::refusal());
         }
-        let (parent, id) = context::next_put(&thread.node);
+        let (parent, id) = context::next_put(thread.engine());
         if thread.is_refused_by_drain(parent) {
             return Err(refusal_of(erasure::NAME));
         }
-        if running_entity(&thread.node).as_ref() == Some(entity) {
+        if running_entity(thread.engine()).as_ref() == Some(entity) {
             let why =
                 "an erasure waits for the calls of its entity, so let a handler or the step of a workflow request it";
             return Err(entity.not_run(erasure::NAME, why));
@@ -224,10 +226,10 @@ pub(crate) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
             object.fill(Ok(Stored::Live(())));
         } else {
             let filled = object.clone();
-            let node = thread.node.clone();
-            let to_hosts: erasure::SendRequest = Arc::new(move |message, delivery| send(&node, message, delivery));
+            let engine = thread.engine().clone();
+            let to_hosts: erasure::SendRequest = Arc::new(move |message, delivery| send(&engine, message, delivery));
             erasure::begin(
-                &thread.node,
+                thread.engine(),
                 &to_hosts,
                 entity,
                 Box::new(move |erased| filled.fill(erased.map(Stored::Live))),
@@ -238,8 +240,8 @@ pub(crate) fn erase(entity: &Address) -> Result<ObjectRef<()>, TaskError> {
 }
 
 /// Passes a message to the host of its entity, without regard to the calls of this thread.
-pub(crate) fn send(node: &Arc<Engine>, message: Message, delivery: Arc<Delivery>) {
-    match access(node) {
+pub(crate) fn send(engine: &Arc<Engine>, message: Message, delivery: Arc<Delivery>) {
+    match access(engine) {
         Ok(Access::Embedded(host)) => host.accept(message, delivery),
         Ok(Access::Routed(client)) => drop(client.submit(message, delivery, true)),
         Err(error) => delivery.end(Outcome::Failed(error)),
@@ -247,8 +249,8 @@ pub(crate) fn send(node: &Arc<Engine>, message: Message, delivery: Arc<Delivery>
 }
 
 /// Warns if no node of the cluster keeps the control store on a disk.
-fn warn_if_in_memory(node: &Engine) {
-    let Ok(nodes) = node.gcs.nodes() else { return };
+fn warn_if_in_memory(engine: &Engine) {
+    let Ok(nodes) = engine.gcs.nodes() else { return };
     if !nodes.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL)) {
         warn(true, || {
             "the state of durable entities is only in memory, and is lost when the cluster stops; start the nodes \
@@ -260,21 +262,21 @@ fn warn_if_in_memory(node: &Engine) {
 
 impl EntitySystem {
     #[inline]
-    pub(crate) fn of(node: &Arc<Engine>) -> &Self {
-        let own: &dyn Any = &**Services::of(node).entities.get_or_init(|| Box::<Self>::default());
+    pub(crate) fn of(engine: &Arc<Engine>) -> &Self {
+        let own: &dyn Any = &**Services::of(engine).entities.get_or_init(|| Box::<Self>::default());
         own.downcast_ref().expect("invariant: only this function sets that service")
     }
 
     /// Whether the storage answers, if the program uses one.
     #[cfg(feature = "web")]
-    pub(crate) async fn is_storage_ready(&self, node: &Arc<Engine>) -> bool {
+    pub(crate) async fn is_storage_ready(&self, engine: &Arc<Engine>) -> bool {
         let Some(probe) = self.probe.get() else { return true };
-        let tested = probe.test(node.clone()).await;
+        let tested = probe.test(engine.clone()).await;
         tested.inspect_err(|error| warn(false, || format!("the service is not ready: {error}"))).is_ok()
     }
 
-    pub(crate) fn url(&self, node: &Engine) -> StorageUrl {
-        self.url.get_or_init(|| StorageUrl::resolved(None, node.config.cluster.is_some())).clone()
+    pub(crate) fn url(&self, engine: &Engine) -> StorageUrl {
+        self.url.get_or_init(|| StorageUrl::resolved(None, engine.config.cluster.is_some())).clone()
     }
 
     pub(crate) fn replica(&self) -> Option<&Arc<Replica>> {
@@ -290,34 +292,34 @@ impl EntitySystem {
     /// Starts what must run before the first call, so that stored reminders fire and a bad setting shows at once.
     pub(crate) fn start(
         &self,
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         url: Option<StorageUrl>,
         has_hosts: bool,
         replica: Option<&ReplicaSettings>,
     ) -> Result<()> {
         class::check()?;
         let (is_set, has_classes) = (url.is_some(), class::of_program().next().is_some());
-        let url = self.url.get_or_init(|| StorageUrl::resolved(url, node.config.cluster.is_some()));
+        let url = self.url.get_or_init(|| StorageUrl::resolved(url, engine.config.cluster.is_some()));
         let has_durable = class::of_program().any(|class| class.is_durable());
         #[cfg(feature = "web")]
-        if (is_set || has_durable) && (has_hosts || node.config.cluster.is_none()) {
+        if (is_set || has_durable) && (has_hosts || engine.config.cluster.is_none()) {
             self.probe.get_or_init(|| StorageProbe::new(url.clone()));
         }
         if let Some(settings) = replica {
-            Replica::join(node, url, settings)?;
-        } else if node.config.cluster.is_some() {
+            Replica::join(engine, url, settings)?;
+        } else if engine.config.cluster.is_some() {
             if !has_hosts {
-                self.keeper.get_or_init(|| Keeper::start(node, None)).clone()?;
+                self.keeper.get_or_init(|| Keeper::start(engine, None)).clone()?;
             } else if is_set || has_classes {
-                Keeper::check(node, url)?;
+                Keeper::check(engine, url)?;
                 if has_durable && !is_set {
-                    warn_if_in_memory(node);
+                    warn_if_in_memory(engine);
                 }
-                self.keeper(node)?;
-                Keeper::wait_for_takeover(node);
+                self.keeper(engine)?;
+                Keeper::wait_for_takeover(engine);
             }
         } else if is_set || has_durable || (has_classes && Path::new(DEFAULT_FOLDER).is_dir()) {
-            if let Access::Embedded(host) = access(node)? {
+            if let Access::Embedded(host) = access(engine)? {
                 host.open()?;
             }
         }
@@ -325,8 +327,12 @@ impl EntitySystem {
     }
 
     /// Starts the keeper of this process, if it has none.
-    pub(crate) fn keeper(&self, node: &Arc<Engine>) -> Result<(), TaskError> {
-        self.keeper.get_or_init(|| Keeper::start(node, Some(self.url(node)))).as_ref().map(drop).map_err(Clone::clone)
+    pub(crate) fn keeper(&self, engine: &Arc<Engine>) -> Result<(), TaskError> {
+        self.keeper
+            .get_or_init(|| Keeper::start(engine, Some(self.url(engine))))
+            .as_ref()
+            .map(drop)
+            .map_err(Clone::clone)
     }
 
     pub(super) fn has_requests(&self) -> bool {
@@ -335,9 +341,9 @@ impl EntitySystem {
 }
 
 impl Entities for EntitySystem {
-    fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
+    fn begin_drain(&self, engine: &Arc<Engine>, until: Option<Instant>) {
         if let Some(Ok(keeper)) = self.keeper.get() {
-            keeper.begin_drain(node, until);
+            keeper.begin_drain(engine, until);
         }
         self.replica().iter().for_each(|replica| replica.advance(Stage::Drains));
     }
@@ -355,24 +361,24 @@ impl Entities for EntitySystem {
             || self.has_requests()
     }
 
-    fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool {
+    fn passivate(&self, engine: &Engine, until: Option<Instant>) -> bool {
         if let Some(replica) = self.replica() {
-            return wait_until(until, || replica.passivate_idle()) && let_all_end(node, until);
+            return wait_until(until, || replica.passivate_idle()) && let_all_end(engine, until);
         }
         match (self.access.get(), self.keeper.get()) {
-            (Some(Ok(Access::Embedded(host))), _) => host.drain(until) && let_all_end(node, until),
-            (_, Some(Ok(_))) => let_all_end(node, until),
+            (Some(Ok(Access::Embedded(host))), _) => host.drain(until) && let_all_end(engine, until),
+            (_, Some(Ok(_))) => let_all_end(engine, until),
             _ => true,
         }
     }
 
-    fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+    fn drain(&self, engine: &Arc<Engine>, until: Option<Instant>) -> bool {
         if let Some(replica) = self.replica() {
             return wait_until(until, || replica.try_leave());
         }
         match (self.access.get(), self.keeper.get()) {
             (Some(Ok(Access::Embedded(host))), _) => host.drain(until),
-            (_, Some(Ok(keeper))) => keeper.drain(node, until),
+            (_, Some(Ok(keeper))) => keeper.drain(engine, until),
             _ => true,
         }
     }
@@ -407,7 +413,7 @@ impl Entities for EntitySystem {
         client.replica.is_some().then_some(&**client)
     }
 
-    fn each(&self, node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
-        each_entity(node, visit);
+    fn each(&self, engine: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
+        each_entity(engine, visit);
     }
 }

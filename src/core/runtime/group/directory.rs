@@ -48,7 +48,7 @@ impl Runtime {
         bundles: Vec<ResourceSet>,
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
-        self.create_named(name, Lifetime::Job(self.node.config.job), bundles, strategy)
+        self.create_named(name, Lifetime::Job(self.engine.config.job), bundles, strategy)
     }
 
     /// As [`Runtime::named_placement_group`], for a group that outlives its creator and its job, as a detached actor does. It lasts until
@@ -64,7 +64,7 @@ impl Runtime {
     ) -> Result<PlacementGroup> {
         // Only with its name, since no later job could find it otherwise.
         self.create_named(name, Lifetime::Detached, bundles, strategy)
-            .inspect(|group| super::detach(&self.node, group.id))
+            .inspect(|group| super::detach(&self.engine, group.id))
     }
 
     fn create_named(
@@ -77,7 +77,7 @@ impl Runtime {
         let key = self.group_key(name)?;
         // The group comes first, so that its node ends it if this process dies after the claim.
         let group = self.create_group(Some(name.into()), lifetime, bundles, strategy)?;
-        let error = match briefly_blocked(&self.node, || claim(&self.node.gcs, &key, group.id, self.node_id())) {
+        let error = match briefly_blocked(&self.engine, || claim(&self.engine.gcs, &key, group.id, self.node_id())) {
             Ok(true) => return Ok(group),
             Ok(false) => GroupError::NameTaken { name: name.to_owned(), namespace: self.namespace().to_owned() }.into(),
             Err(error) => error.into(),
@@ -92,8 +92,8 @@ impl Runtime {
     /// If the name is invalid, or the control store cannot be reached.
     pub fn get_placement_group(&self, name: &str) -> Result<Option<PlacementGroup>> {
         let key = self.group_key(name)?;
-        let gcs = &self.node.gcs;
-        let spec = briefly_blocked(&self.node, || holder(gcs, gcs.kv_get(NAMESPACE, key)?.as_deref()))?;
+        let gcs = &self.engine.gcs;
+        let spec = briefly_blocked(&self.engine, || holder(gcs, gcs.kv_get(NAMESPACE, key)?.as_deref()))?;
         Ok(spec.map(|spec| PlacementGroup {
             bundles: Arc::<[_]>::from(spec.bundles).into(),
             ..PlacementGroup::of_id(spec.id)
@@ -122,11 +122,11 @@ fn holder(gcs: &GcsPort, claim: Option<&[u8]>) -> Result<Option<PlacementGroupSp
 
 /// The error for a group that the control store lists as removed.
 pub(super) fn check_not_removed(group: PlacementGroupId) -> Result<(), TaskError> {
-    let Ok(node) = context::with_thread(|thread| thread.node.clone()) else { return Ok(()) };
-    if super::is_own(&node, group) {
+    let Ok(engine) = context::with_thread(|thread| thread.engine().clone()) else { return Ok(()) };
+    if super::is_own(&engine, group) {
         return Ok(());
     }
-    match briefly_blocked(&node, || node.gcs.group(group)) {
+    match briefly_blocked(&engine, || engine.gcs.group(group)) {
         Ok(Some(info)) if info.state == PlacementGroupState::Removed => Err(group_refused(group, "it was removed")),
         _ => Ok(()),
     }
@@ -159,17 +159,17 @@ fn replace_void(gcs: &GcsPort, key: &[u8], new: Option<&[u8]>) -> Result<bool, G
 
 /// The bundles of a group. `None` if the control store does not list it, or cannot be reached.
 pub(super) fn bundles_of(group: PlacementGroupId) -> Option<Vec<ResourceSet>> {
-    let node = context::with_thread(|thread| thread.node.clone()).ok()?;
+    let engine = context::with_thread(|thread| thread.engine().clone()).ok()?;
     let (notify, changed) = mpsc::channel();
-    let subscription = node.gcs.subscribe(Filter::placement_group(group), move |_| {
+    let subscription = engine.gcs.subscribe(Filter::placement_group(group), move |_| {
         let _ = notify.send(());
     });
-    let info = briefly_blocked(&node, || {
-        node.gcs.group(group).ok()?.or_else(|| {
+    let info = briefly_blocked(&engine, || {
+        engine.gcs.group(group).ok()?.or_else(|| {
             let _ = changed.recv_timeout(ROW_TIMEOUT);
-            node.gcs.group(group).ok()?
+            engine.gcs.group(group).ok()?
         })
     });
-    node.gcs.unsubscribe(subscription);
+    engine.gcs.unsubscribe(subscription);
     Some(info?.spec.bundles)
 }

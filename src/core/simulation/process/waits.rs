@@ -27,7 +27,7 @@ impl Process {
                 waits.push(format!("{} requests wait, one since {}", all.len(), time_of_day(first)))
             }
         }
-        let mut actors = self.on_arbiter(world, || MessageSystem::of(&self.runtime.node).busy_types());
+        let mut actors = self.on_arbiter(world, || MessageSystem::of(&self.runtime.engine).busy_types());
         actors.sort_unstable();
         for same in actors.chunk_by(|one, other| one == other) {
             waits.push(match same {
@@ -40,7 +40,7 @@ impl Process {
     }
 
     fn describe_calls(&self) -> Vec<String> {
-        let tasks = task_registry::snapshot(self.runtime.node.tag);
+        let tasks = task_registry::snapshot(self.runtime.engine.tag);
         let open: Vec<_> =
             tasks.iter().map(|task| task.head()).filter(|call| call.state() != TaskState::Done).collect();
         // A call of an entity has two tasks with one name: that of its caller, and that of its host.

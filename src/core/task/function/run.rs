@@ -53,12 +53,12 @@ impl<A: ArgSet, O: Output> AnyCell for FunctionCell<A, O> {
 impl<A: ArgSet, O: Output> Task for FunctionCell<A, O> {
     common_task_methods!();
 
-    fn execute(self: Arc<Self>, node: &Arc<Engine>) {
-        execute(self.kind, self, node);
+    fn execute(self: Arc<Self>, engine: &Arc<Engine>) {
+        execute(self.kind, self, engine);
     }
 
-    fn help(self: Arc<Self>, node: &Arc<Engine>) -> bool {
-        help(self, node)
+    fn help(self: Arc<Self>, engine: &Arc<Engine>) -> bool {
+        help(self, engine)
     }
 
     fn is_abandoned(&self) -> bool {
@@ -77,8 +77,8 @@ impl<A: ArgSet, O: Output> Task for FunctionCell<A, O> {
         <dyn AnyCell>::to_wire(self, (self.kind.id)(), None, exporter)
     }
 
-    fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
-        settle(self, node, outcomes);
+    fn settle(self: Arc<Self>, engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        settle(self, engine, outcomes);
     }
 
     fn nudge(self: Arc<Self>) {
@@ -86,64 +86,64 @@ impl<A: ArgSet, O: Output> Task for FunctionCell<A, O> {
     }
 }
 
-fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, node: &Arc<Engine>) {
+fn execute(function: &FunctionEntry, cell: Arc<dyn AnyCell>, engine: &Arc<Engine>) {
     let head = cell.head();
     if let Some(inflight) = head.is_inflight().then(|| head.future()?.lock().clone()).flatten() {
         return inflight.poll_claimed();
     }
-    let may_lack_arguments = head.dependencies().is_some() && node.config.cluster.is_some();
-    if may_lack_arguments && !fetch_arguments(cell.clone(), node) {
+    let may_lack_arguments = head.dependencies().is_some() && engine.config.cluster.is_some();
+    if may_lack_arguments && !fetch_arguments(cell.clone(), engine) {
         cell.release_args();
-        return cell.end_without_retry(node, head.cancelled_error());
+        return cell.end_without_retry(engine, head.cancelled_error());
     }
     // A child that runs beside its parent may be returned meanwhile, and its heir needs the call.
     let may_be_returned = head.call_hash().is_some() && head.grant().is_some();
     let params = match cell.params(may_retry(head, None) || may_be_returned) {
         Some(Ok(params)) => params,
         // Another attempt would have the same arguments.
-        Some(Err(error)) => return cell.end_without_retry(node, error),
+        Some(Err(error)) => return cell.end_without_retry(engine, error),
         None => return,
     };
     let task: Arc<dyn Task> = cell.clone();
     if head.options.is_some() {
-        cancel::limit_time(node, &task);
+        cancel::limit_time(engine, &task);
     }
-    node.observer.on_start(head);
+    engine.observer.on_start(head);
     context::begin_task(task, head.grant().map(|grant| grant.gpus.clone()));
     let ran = panics::catch(|| match cell.observed(|| (function.run)(params)) {
-        Body::Now(given) => Ok(cell.fill(node, given)),
+        Body::Now(given) => Ok(cell.fill(engine, given)),
         Body::Later(future) => Err(future),
         Body::Deferred(_) => Ok(Err(errors::dropped_reply(head))),
     });
     match ran {
         Ok(Ok(filled)) => {
-            end(&cell, node, filled);
+            end(&cell, engine, filled);
             context::end_task();
         }
-        Ok(Err(future)) => fly(&cell, node, future),
+        Ok(Err(future)) => fly(&cell, engine, future),
         Err(panic) => {
             if !head.shares_args() {
                 // An injected panic comes before the code takes its arguments.
                 cell.release_args();
             }
             context::end_task();
-            end(&cell, node, Err(cell.panicked(panic)));
+            end(&cell, engine, Err(cell.panicked(panic)));
         }
     }
 }
 
 /// Moves the current frame into the running future of this task, and polls it for the first time.
-fn fly(cell: &Arc<dyn AnyCell>, node: &Arc<Engine>, future: AnyFuture) {
+fn fly(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, future: AnyFuture) {
     let Some(frame) = context::pop_frame() else { return };
-    let (running, on) = (cell.clone(), node.clone());
+    let (running, on) = (cell.clone(), engine.clone());
     let future = Box::pin(async move { end(&running, &on, running.fill_later(&on, future).await) });
-    let (ended, on) = (cell.clone(), node.clone());
+    let (ended, on) = (cell.clone(), engine.clone());
     let on_end = Box::new(move |how: End| match how {
         End::Completed => {}
         End::Panicked(panic) => end(&ended, &on, Err(ended.panicked(panic))),
         End::Cancelled | End::Abandoned(_) => end(&ended, &on, Err(ended.head().cancelled_error())),
     });
-    let inflight = Inflight::new(node.clone(), frame, future, on_end, None);
+    let inflight = Inflight::new(engine.clone(), frame, future, on_end, None);
     cell.head().keep_future(inflight.clone());
     inflight.poll_claimed();
 }
@@ -154,27 +154,27 @@ fn may_retry(head: &TaskHead, error: Option<&TaskError>) -> bool {
 }
 
 /// Ends the task, or runs it again.
-fn end(cell: &Arc<dyn AnyCell>, node: &Arc<Engine>, result: Result<(), TaskError>) {
-    let Err(error) = result else { return cell.succeed(node) };
+fn end(cell: &Arc<dyn AnyCell>, engine: &Arc<Engine>, result: Result<(), TaskError>) {
+    let Err(error) = result else { return cell.succeed(engine) };
     let head = cell.head();
     let_go_of_future(head);
-    group::remove_of_failed(node, head.id);
-    let error = match node
+    group::remove_of_failed(engine, head.id);
+    let error = match engine
         .after_attempt(head, || panics::catch(|| !cell.is_abandoned() && may_retry(head, Some(&error))))
     {
         Ok(true) if head.is_cancelled() => head.cancelled_error(),
-        Ok(true) if !node.is_down() => {
+        Ok(true) if !engine.is_down() => {
             log!(debug, task = head.name(), %error, "a task runs again");
-            node.observer.on_end(head, Ending::Retried(&error));
-            return node.retry(cell.clone());
+            engine.observer.on_end(head, Ending::Retried(&error));
+            return engine.retry(cell.clone());
         }
-        Ok(_) => shutdown::after_run(head, node, error),
+        Ok(_) => shutdown::after_run(head, engine, error),
         Err(panic) => {
             let message = format!("`retry_exceptions` panicked: {}; it was given the error: {error}", panic.message);
             cell.panicked(Panic { message, ..panic })
         }
     };
-    cell.end_without_retry(node, error);
+    cell.end_without_retry(engine, error);
 }
 
 /// A task that failed in another process. A worker thread decides whether it runs again.
@@ -184,16 +184,16 @@ struct Failed {
 }
 
 impl Turn for Failed {
-    fn run(self: Arc<Self>, node: &Arc<Engine>) {
-        end(&self.cell, node, Err(self.error.clone()));
+    fn run(self: Arc<Self>, engine: &Arc<Engine>) {
+        end(&self.cell, engine, Err(self.error.clone()));
     }
 }
 
-fn settle(cell: Arc<dyn AnyCell>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+fn settle(cell: Arc<dyn AnyCell>, engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
     match cell.fill_received(outcomes) {
         // This thread receives messages of other processes, and the user's `retry_exceptions` may take long.
-        Err(error) if may_retry(cell.head(), None) => node.run_queue.push_turn(Arc::new(Failed { cell, error })),
-        filled => end(&cell, node, filled),
+        Err(error) if may_retry(cell.head(), None) => engine.run_queue.push_turn(Arc::new(Failed { cell, error })),
+        filled => end(&cell, engine, filled),
     }
 }
 
@@ -203,49 +203,49 @@ fn can_leave(task: &dyn Task) -> bool {
         || task.head().options.as_ref().is_some_and(|options| !options.is_plain())
 }
 
-fn help(cell: Arc<dyn Task>, node: &Arc<Engine>) -> bool {
+fn help(cell: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     let head = cell.head();
     // A stream would fill its queue before the caller gets the first item.
     if head.is_suspect() || cell.stream().is_some() {
         return false;
     }
     // The driver of a cluster runs no tasks itself, so a task that kills its process cannot end the driver.
-    if node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver()) {
+    if engine.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver()) {
         return false;
     }
     // A crash here would end the parent, and its retry would run this task again.
     let runs_once = || head.options.as_ref().is_some_and(|options| options.max_retries == Some(0));
     let is_retry = || context::current_task().is_some_and(|parent| parent.head().attempts() > 0);
-    if node.config.cluster.is_some() && (runs_once() || is_retry()) {
+    if engine.config.cluster.is_some() && (runs_once() || is_retry()) {
         // A recursion without retries repeats nothing, and would need a process for each call that waits.
         let is_step = |task: &TaskHead| task.function() == head.function() && surroundings(task).runs_once;
         let is_recursion = is_step(head) && context::current_task().is_some_and(|parent| is_step(parent.head()));
-        return is_recursion && blocking::help_here(node, cell);
+        return is_recursion && blocking::help_here(engine, cell);
     }
     // An embedded runtime starts a task without a demand at once.
-    let needs_nothing = |options: &TaskOptions| node.config.cluster.is_some() && options.needs_nothing();
+    let needs_nothing = |options: &TaskOptions| engine.config.cluster.is_some() && options.needs_nothing();
     // The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
     let needs_lease = |core: Arc<CoreWorker>| match core.idle.hosts_actors() {
         true => !matches!(context::cpu(), context::Cpu::Permit),
         false => !core.idle.has_cpu() && !head.options.as_deref().is_some_and(needs_nothing),
     };
-    if node.config.cluster.is_some() && CoreWorker::of(node).is_some_and(needs_lease) {
+    if engine.config.cluster.is_some() && CoreWorker::of(engine).is_some_and(needs_lease) {
         return false;
     }
     match head.options.as_ref().is_none_or(|options| options.is_plain() || needs_nothing(options)) {
-        true => blocking::help_here(node, cell),
-        false => !cell.is_async() && blocking::help_with_grant(node, cell),
+        true => blocking::help_here(engine, cell),
+        false => !cell.is_async() && blocking::help_with_grant(engine, cell),
     }
 }
 
 /// Waits until the large arguments of a task that runs at its owner are on this machine. The recovery of a lost one can take any time.
 /// Returns `false` if the task is cancelled meanwhile.
-fn fetch_arguments(task: Arc<dyn Task>, node: &Arc<Engine>) -> bool {
+fn fetch_arguments(task: Arc<dyn Task>, engine: &Arc<Engine>) -> bool {
     let mut fetches: Vec<Arc<dyn Object>> = Vec::new();
     task.each_dependency(&mut |object| fetches.extend(object.remote().map(|remote| remote.fetch() as _)));
     // In the frame of the task, so that its cancel ends the wait. It finds other errors when it reads the arguments.
     context::begin_task(task.clone(), None);
-    let _ = blocking::wait_all(node, &fetches, None);
+    let _ = blocking::wait_all(engine, &fetches, None);
     context::end_task();
     !task.head().is_cancelled()
 }

@@ -60,7 +60,7 @@ impl Packed {
 
     /// The encoded value. `None` in an embedded runtime.
     pub(super) fn on_cluster<T: Data>(value: &T) -> Result<Option<Self>, TaskError> {
-        match context::with_thread(|thread| thread.node.config.cluster.is_some())? {
+        match context::with_thread(|thread| thread.engine().config.cluster.is_some())? {
             true => Self::encoded(value).map(Some),
             false => Ok(None),
         }
@@ -208,7 +208,7 @@ fn without_unencodable<O: Data>(values: Vec<O>, errors: &mut Errors) -> Result<P
 /// Records each failed input for the state API, as a failed child of its chunk.
 fn reported(errors: Errors) -> Result<Packed, TaskError> {
     if let Some(task) = errors.first().and_then(|_| context::current_task()) {
-        context::with_thread(|thread| thread.node.observer.on_failed_inputs(task.head(), &errors))?;
+        context::with_thread(|thread| thread.engine().observer.on_failed_inputs(task.head(), &errors))?;
     }
     Packed::of(errors)
 }
@@ -216,9 +216,9 @@ fn reported(errors: Errors) -> Result<Packed, TaskError> {
 /// The error that a task of its own would have.
 fn error_of(failure: Result<UserError, Panic>) -> Given<TaskError> {
     let task = context::current_task().ok_or("a chunk runs outside of a task")?;
-    let node = context::with_thread(|thread| thread.node.clone())?;
+    let engine = context::with_thread(|thread| thread.engine().clone())?;
     Ok(match failure {
-        Ok(error) => errors::failed(task.head(), &node, error),
+        Ok(error) => errors::failed(task.head(), &engine, error),
         Err(panic) => errors::panicked(task.head(), panic),
     })
 }

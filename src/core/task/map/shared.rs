@@ -23,8 +23,8 @@ pub(super) fn value_of(
     object: ObjectId,
     read: &dyn Fn() -> Result<AnyShared, TaskError>,
 ) -> Result<AnyShared, TaskError> {
-    let node = context::with_thread(|thread| thread.node.clone())?;
-    if node.config.cluster.is_none() {
+    let engine = context::with_thread(|thread| thread.engine().clone())?;
+    if engine.config.cluster.is_none() {
         return read();
     }
     let known = DECODED.lock().get_mut(&object).map(|(value, is_used)| {
@@ -37,18 +37,18 @@ pub(super) fn value_of(
     let value = read()?;
     let former = DECODED.lock().insert(object, (value.clone(), true));
     if former.is_none() {
-        check_later(&node, object);
+        check_later(&engine, object);
     }
     Ok(value)
 }
 
-fn check_later(node: &Arc<Engine>, object: ObjectId) {
-    node.call_back_after(CHECK_EVERY, "the shared argument of a map", move |node| {
+fn check_later(engine: &Arc<Engine>, object: ObjectId) {
+    engine.call_back_after(CHECK_EVERY, "the shared argument of a map", move |engine| {
         let mut decoded = DECODED.lock();
         let Some((value, is_used)) = decoded.get_mut(&object) else { return };
         let is_in_use = Arc::strong_count(value) > 1;
         if std::mem::replace(is_used, is_in_use) || is_in_use {
-            return check_later(node, object);
+            return check_later(engine, object);
         }
         let unused = decoded.remove(&object);
         // The drop of the value is user code.

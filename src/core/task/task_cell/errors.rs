@@ -14,9 +14,9 @@ use crate::error::{families::QueueError, Error};
 
 type UserError = Box<dyn std::error::Error + Send + Sync>;
 
-pub(crate) fn failed(head: &TaskHead, node: &Engine, error: UserError) -> TaskError {
-    let error = TaskError::failed(head.name(), &node.name, unwrapped(error));
-    if node.config.cluster.is_some() {
+pub(crate) fn failed(head: &TaskHead, engine: &Engine, error: UserError) -> TaskError {
+    let error = TaskError::failed(head.name(), &engine.name, unwrapped(error));
+    if engine.config.cluster.is_some() {
         error.encode_value();
     }
     error
@@ -35,7 +35,7 @@ fn unwrapped(error: UserError) -> UserError {
 }
 
 fn node_name() -> String {
-    context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default()
+    context::with_thread(|thread| thread.engine().name.clone()).unwrap_or_default()
 }
 
 pub(crate) fn panicked(head: &TaskHead, Panic { message, location, is_loss }: Panic) -> TaskError {

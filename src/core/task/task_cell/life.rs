@@ -141,18 +141,18 @@ impl dyn AnyCell {
 
     /// Stores the result of user code, which runs further user code. After an error, the results are still empty.
     #[inline]
-    pub(crate) fn fill(&self, node: &Arc<Engine>, given: Given<AnyValue>) -> Result<(), TaskError> {
+    pub(crate) fn fill(&self, engine: &Arc<Engine>, given: Given<AnyValue>) -> Result<(), TaskError> {
         let head = self.head();
         match given {
             Ok(_) if head.is_overruled() => Err(head.cancelled_error()),
-            Ok(value) => self.output().store(node, head.id, value),
-            Err(error) => Err(errors::failed(head, node, error)),
+            Ok(value) => self.output().store(engine, head.id, value),
+            Err(error) => Err(errors::failed(head, engine, error)),
         }
     }
 
     /// Awaits user code and stores its result. When this returns, the user's future or iterator has been dropped.
-    pub(crate) async fn fill_later(&self, node: &Arc<Engine>, future: AnyFuture) -> Result<(), TaskError> {
-        let Some(stream) = self.output().as_stream() else { return self.fill(node, future.await) };
+    pub(crate) async fn fill_later(&self, engine: &Arc<Engine>, future: AnyFuture) -> Result<(), TaskError> {
+        let Some(stream) = self.output().as_stream() else { return self.fill(engine, future.await) };
         let head = self.head();
         // A method runs even if its stream is dropped, since it may change the state of its actor.
         let future = match head.kind() {
@@ -161,14 +161,14 @@ impl dyn AnyCell {
         };
         let mut filled = pin!(async {
             match future.await {
-                Ok(source) if !head.is_overruled() => stream.store_items(node, head.id, source).await,
-                given => self.fill(node, given),
+                Ok(source) if !head.is_overruled() => stream.store_items(engine, head.id, source).await,
+                given => self.fill(engine, given),
             }
         });
         let until_over = poll_fn(|cx| {
             // Otherwise the task would stay until its `await` returns, perhaps for ever.
             if stream.poll_over(cx).is_ready() {
-                group::remove_of_interrupted(node);
+                group::remove_of_interrupted(engine);
                 return Poll::Ready(Ok(()));
             }
             filled.as_mut().poll(cx)
@@ -184,25 +184,25 @@ impl dyn AnyCell {
 
     /// Ends a call that has its results.
     #[inline]
-    pub(crate) fn succeed(&self, node: &Engine) {
+    pub(crate) fn succeed(&self, engine: &Engine) {
         let head = self.head();
         let_go_of_future(head);
-        node.observer.on_end(head, Ending::Finished);
-        self.close(head, node);
+        engine.observer.on_end(head, Ending::Finished);
+        self.close(head, engine);
     }
 
     /// Ends a running call with `error`, whatever its options say.
-    pub(crate) fn end_without_retry(&self, node: &Engine, error: TaskError) {
+    pub(crate) fn end_without_retry(&self, engine: &Engine, error: TaskError) {
         let head = self.head();
-        node.observer.on_end(head, Ending::Failed(&error));
+        engine.observer.on_end(head, Ending::Failed(&error));
         self.on_error(&error);
         let_go_of_future(head);
         self.store_error(error);
-        self.close(head, node);
+        self.close(head, engine);
     }
 
     #[inline]
-    fn close(&self, head: &TaskHead, node: &Engine) {
+    fn close(&self, head: &TaskHead, engine: &Engine) {
         self.output().close();
         head.finish();
         if head.shares_args() && !head.keeps_args() {
@@ -210,7 +210,7 @@ impl dyn AnyCell {
             self.args().clear();
         }
         if head.options.is_some() {
-            node.task_done(head);
+            engine.task_done(head);
         }
     }
 
@@ -293,7 +293,7 @@ pub(crate) fn let_go_of_future(head: &TaskHead) {
 /// Brings a cancel to the place where the call waits or runs. False if it has not ended, and has no future that would end it.
 pub(crate) fn pass_on_cancel(task: &Arc<dyn Task>) -> bool {
     let head = task.head();
-    let cluster = context::engine_of(head).and_then(|node| CoreWorker::of(&node));
+    let cluster = context::engine_of(head).and_then(|engine| CoreWorker::of(&engine));
     if let (Some(cluster), false) = (&cluster, head.is_kept_here()) {
         cluster.cancel(head);
     }

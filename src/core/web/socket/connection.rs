@@ -86,7 +86,8 @@ impl Connection {
             BodyStream::new(frames).boxed()
         });
         let watches = |services: &Services| (services.is_closing.subscribe(), services.has_ended.subscribe());
-        let (is_closing, has_ended) = context::with_thread(|thread| watches(Services::of(&thread.node))).ok().unzip();
+        let (is_closing, has_ended) =
+            context::with_thread(|thread| watches(Services::of(thread.engine()))).ok().unzip();
         let ends = request.peer_addr().map(|peer| (request.app_config().local_addr().port(), peer));
         Ok((
             response,

@@ -40,19 +40,19 @@ impl Task for Job {
         &self.0
     }
 
-    fn execute(self: Arc<Self>, _node: &Arc<Engine>) {}
+    fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {}
 
     fn fail(&self, _error: TaskError) {}
 
     fn each_dependency(&self, _visit: &mut dyn FnMut(Arc<dyn Object>)) {}
 
-    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+    fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
         false
     }
 }
 
 impl Turn for Job {
-    fn run(self: Arc<Self>, _node: &Arc<Engine>) {}
+    fn run(self: Arc<Self>, _engine: &Arc<Engine>) {}
 }
 
 /// A run queue, and the number of tasks and turns found. The count is no part of the model: it is always up to date.

@@ -54,17 +54,17 @@ pub struct OwnArbiter(Mutex<ArbiterThread>);
 
 impl OwnArbiter {
     /// Queues a turn. Without a thread a worker runs it: the actor has ended then, or its constructor fails.
-    pub(super) fn push_turn(&self, node: &Arc<Engine>, turn: Arc<dyn Turn>) {
+    pub(super) fn push_turn(&self, engine: &Arc<Engine>, turn: Arc<dyn Turn>) {
         let mut thread = self.0.lock();
         if matches!(*thread, ArbiterThread::Missing) {
-            *thread = start(node).unwrap_or_default();
+            *thread = start(engine).unwrap_or_default();
         }
         let unsent = match &*thread {
             ArbiterThread::Running(_, turns) => turns.send(turn).err().map(|error| error.0),
             _ => Some(turn),
         };
         if let Some(turn) = unsent {
-            node.run_queue.push_turn(turn);
+            engine.run_queue.push_turn(turn);
         }
     }
 
@@ -92,15 +92,15 @@ fn renew_spawned() {
 }
 
 /// `None` if the operating system refuses the thread or its event loop.
-fn start(node: &Arc<Engine>) -> Option<ArbiterThread> {
+fn start(engine: &Arc<Engine>) -> Option<ArbiterThread> {
     let (sender, turns) = unbounded_channel();
     let (ready, is_ready) = reply::channel();
-    let counted = node.actors.port.arbiters.clone();
-    let node = node.clone();
+    let counted = engine.actors.port.arbiters.clone();
+    let engine = engine.clone();
     let thread = thread::Builder::new().name("actinic-arbiter".into()).stack_size(STACK_BYTES).spawn(move || {
         let Ok(system) = panics::catch(System::new) else { return };
         let _ = ready.send(());
-        run_turns(&node, &system, turns);
+        run_turns(&engine, &system, turns);
         drop(counted);
         // Stops the further arbiters that the actor has started.
         System::current().stop();
@@ -110,24 +110,24 @@ fn start(node: &Arc<Engine>) -> Option<ArbiterThread> {
     is_ready.recv().ok().map(|()| ArbiterThread::Running(id, sender))
 }
 
-fn run_turns(node: &Arc<Engine>, system: &SystemRunner, mut turns: UnboundedReceiver<Arc<dyn Turn>>) {
-    thread_origin::mark_thread(node.tag);
-    context::attach(node);
+fn run_turns(engine: &Arc<Engine>, system: &SystemRunner, mut turns: UnboundedReceiver<Arc<dyn Turn>>) {
+    thread_origin::mark_thread(engine.tag);
+    context::attach(engine);
     renew_spawned();
     let mut next_turn = || {
         let spawned = SPAWNED.with_borrow(|spawned| spawned.as_ref().map(|(_, set)| set.clone()))?;
         system.block_on(spawned.run_until(async {
             // Otherwise a busy actor would starve what it has spawned.
             yield_now().await;
-            if node.is_down() {
+            if engine.is_down() {
                 turns.close();
             }
             turns.recv().await
         }))
     };
     while let Some(turn) = next_turn() {
-        node.run_queue.note_progress();
-        context::with_io(node, || turn.run(node));
+        engine.run_queue.note_progress();
+        context::with_io(engine, || turn.run(engine));
         let _ = context::with_thread(blocking::start_submitted);
     }
     panics::contain_drop((FUTURES.take(), SPAWNED.take()));

@@ -336,7 +336,7 @@ impl Inner {
 pub struct ActorCell {
     /// The constructor, as a task.
     head: TaskHead,
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     options: Arc<ActorOptions>,
     state: Arc<dyn AnyState>,
     /// `None` if the state is not saved.
@@ -396,14 +396,14 @@ fn shared(options: ActorOptions) -> Arc<ActorOptions> {
 impl ActorCell {
     /// Creates an actor without starting it.
     #[must_use]
-    pub fn new(node: &Arc<Engine>, parts: ActorParts) -> Arc<Self> {
+    pub fn new(engine: &Arc<Engine>, parts: ActorParts) -> Arc<Self> {
         let ActorParts { head, options, factory, dependencies, checkpoints, state, has_async_readers, extras } = parts;
         let limits = options.concurrency_limits(has_async_readers);
         Arc::new_cyclic(|myself| Self {
             label: options.name.as_ref().map(|name| Box::new(format!("{} '{name}'", head.function()))),
             head,
             rules: MethodRules::of(&options, has_async_readers),
-            node: node.clone(),
+            engine: engine.clone(),
             inner: BriefMutex::new(Inner {
                 core: MailboxCore::new(&limits, options.max_pending_calls, options.overflow),
                 first: None,
@@ -430,8 +430,8 @@ impl ActorCell {
     /// The engine that the actor belongs to.
     #[must_use]
     #[inline]
-    pub fn node(&self) -> &Arc<Engine> {
-        &self.node
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
     }
 
     /// Whether the actor has a handle, and its life goes on. Unlike [`AnyActor::is_ending`], it takes no lock, and may be a moment late.
@@ -484,13 +484,13 @@ impl ActorCell {
             let is_idle = inner.core.phase() == ActorPhase::Alive && inner.core.pending() + inner.core.running() == 0;
             is_idle.then(|| inner.core.next_sequence())
         };
-        if !self.node.actors.timers.are_paused(TimerOwner::Local(self.address())) {
+        if !self.engine.actors.timers.are_paused(TimerOwner::Local(self.address())) {
             return Err("it has set timers for itself, which end with its process; set them in `started`".to_owned());
         }
-        if self.node.actors.timers.has(TimerOwner::Constructor(self.address())) {
+        if self.engine.actors.timers.has(TimerOwner::Constructor(self.address())) {
             return Err("its constructor has set timers, which end with its process; set them in `started`".to_owned());
         }
-        if self.node.actors.open_watches.lock().contains_key(&self.id()) {
+        if self.engine.actors.open_watches.lock().contains_key(&self.id()) {
             return Err("it waits for `on_death` or `on_child_death`, which end with its process".to_owned());
         }
         let (before, state) = (idle_since().ok_or_else(busy)?, self.state.slot().try_read().ok_or_else(busy)?);
@@ -578,13 +578,13 @@ impl ActorCell {
         self.signals.on_cancelled();
         // The number is read under the lock, since a refused call has one for a moment.
         let (group, sequence) = (self.group_of(call.method()), || call.head().sequence.load(Ordering::Relaxed));
-        if !self.node.is_down() && self.inner.lock().core.on_cancelled(sequence(), call.caller(), group) {
+        if !self.engine.is_down() && self.inner.lock().core.on_cancelled(sequence(), call.caller(), group) {
             self.queue_turn(None);
         }
     }
 
     fn fail_dead(&self, call: &dyn Task, reason: &str) {
-        self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::ActorDead);
+        self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::ActorDead);
         let (actor, method, reason) = (self.label().to_owned(), call.head().function().to_string(), reason.to_owned());
         // A retried call has already run in part.
         let error = match call.head().attempts() {
@@ -617,12 +617,12 @@ impl ActorCell {
     #[inline(always)]
     fn queue_turn(self: &Arc<Self>, thread: Option<&context::ThreadState>) {
         if let Some(arbiter) = self.arbiter() {
-            return arbiter.push_turn(&self.node, self.clone());
+            return arbiter.push_turn(&self.engine, self.clone());
         }
         // A process can have several engines. The LIFO slot is only used if the thread belongs to this one.
-        match thread.filter(|thread| Arc::ptr_eq(&thread.node, &self.node)) {
-            Some(thread) => self.node.run_queue.submit(Work::Turn(self.clone()), &thread.lifo_slot),
-            None => self.node.run_queue.push_turn(self.clone()),
+        match thread.filter(|thread| Arc::ptr_eq(thread.engine(), &self.engine)) {
+            Some(thread) => self.engine.run_queue.submit(Work::Turn(self.clone()), &thread.lifo_slot),
+            None => self.engine.run_queue.push_turn(self.clone()),
         }
     }
 }

@@ -74,13 +74,13 @@ impl Directory {
     }
 
     /// Starts the `UserActor`s of the new actors, with one message to their arbiter.
-    pub(in crate::runtime) fn start_user_actors(&self, node: &Arc<Engine>) {
+    pub(in crate::runtime) fn start_user_actors(&self, engine: &Arc<Engine>) {
         let new = std::mem::take(&mut *self.new.lock());
         let Some(arbiter) = self.arbiter.get().filter(|_| !new.is_empty()) else { return };
-        let node = node.clone();
+        let engine = engine.clone();
         arbiter.spawn_fn(move || {
-            let started: Vec<_> = new.into_iter().map(|id| (id, UserActor::start_here(id, &node))).collect();
-            let mut tables = node.actors.tables.lock();
+            let started: Vec<_> = new.into_iter().map(|id| (id, UserActor::start_here(id, &engine))).collect();
+            let mut tables = engine.actors.tables.lock();
             for (id, address) in started {
                 // A `UserActor` that is not needed ends with its address.
                 if let Some(entry) = tables.by_id.get_mut(&id.into()) {
@@ -127,7 +127,7 @@ impl Directory {
         let arbiter = self.arbiter.get()?;
         let mut tables = self.tables.lock();
         let Entry { cell, address } = &mut **tables.by_id.get_mut(&id.into())?;
-        Some(address.get_or_insert_with(|| UserActor::start(id, cell.clone().into_cell().node(), arbiter)).clone())
+        Some(address.get_or_insert_with(|| UserActor::start(id, cell.clone().into_cell().engine(), arbiter)).clone())
     }
 
     /// Waits until the actor is in the directory or, if `added` is not set, until it is not. Returns `false` after `timeout`.

@@ -41,7 +41,7 @@ pub enum End {
 type OnEnd = Box<dyn FnOnce(End) + Send>;
 
 pub struct Inflight {
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
     task: Arc<dyn Task>,
     future: Mutex<Option<BoxFuture<'static, ()>>>,
     frame: Mutex<Option<Frame>>,
@@ -65,7 +65,7 @@ impl Inflight {
     /// If `frame` has no task.
     #[must_use]
     pub fn new(
-        node: Arc<Engine>,
+        engine: Arc<Engine>,
         frame: Frame,
         future: BoxFuture<'static, ()>,
         on_end: OnEnd,
@@ -74,7 +74,7 @@ impl Inflight {
         let task = frame.task.clone().expect("invariant: the frame of an async call names its task");
         task.head().mark_inflight();
         Arc::new(Self {
-            node,
+            engine,
             task,
             future: Mutex::new(Some(future)),
             frame: Mutex::new(Some(frame)),
@@ -112,13 +112,13 @@ impl Inflight {
     fn lend_cpus(&self) {
         if let Some(grant) = self.grant() {
             self.has_lent.store(true, Ordering::Relaxed);
-            self.node.scheduler.blocked(grant);
+            self.engine.scheduler.blocked(grant);
         }
     }
 
     fn take_cpus_back(&self) {
         if self.has_lent.swap(false, Ordering::Relaxed) {
-            self.grant().into_iter().for_each(|grant| self.node.scheduler.unblocked(grant));
+            self.grant().into_iter().for_each(|grant| self.engine.scheduler.unblocked(grant));
         }
     }
 
@@ -139,8 +139,8 @@ impl Inflight {
             context::push_frame(frame);
         }
         let cpu = self.of_actor.unwrap_or_else(context::cpu);
-        let poll = || self.node.scheduler.run_on(cpu, || context::poll_with(&waker, future.as_mut()));
-        let polled = panics::catch(|| context::with_io(&self.node, poll));
+        let poll = || self.engine.scheduler.run_on(cpu, || context::poll_with(&waker, future.as_mut()));
+        let polled = panics::catch(|| context::with_io(&self.engine, poll));
         *self.frame.lock() = context::pop_frame();
         match polled {
             Ok(Poll::Pending) => {
@@ -187,34 +187,34 @@ impl Inflight {
 
     fn requeue(self: &Arc<Self>) {
         if let Some(arbiter) = self.arbiter.get() {
-            return arbiter.push_turn(&self.node, self.clone());
+            return arbiter.push_turn(&self.engine, self.clone());
         }
         if self.of_actor.is_some() || self.is_plain_iterator() {
-            return self.node.run_queue.push_turn(self.clone());
+            return self.engine.run_queue.push_turn(self.clone());
         }
         if self.task.head().grant().is_none() {
-            *self.wake_up.lock() = Some(self.node.threads.resumed.on_woken(self));
+            *self.wake_up.lock() = Some(self.engine.threads.resumed.on_woken(self));
         }
-        self.node.enqueue(self.task.clone(), None);
+        self.engine.enqueue(self.task.clone(), None);
     }
 
     /// Polls a task that is still in the run queue, unless a worker thread is faster.
     pub(in crate::runtime) fn poll_without_free_cpu(&self) {
         if self.task.head().claim() {
-            self.with_forced_permit(|| self.task.clone().execute(&self.node));
+            self.with_forced_permit(|| self.task.clone().execute(&self.engine));
         }
     }
 
     fn with_forced_permit(&self, poll: impl FnOnce()) {
-        self.node.run_queue.force_permit();
+        self.engine.run_queue.force_permit();
         context::with_permit(poll);
-        self.node.put_permit();
+        self.engine.put_permit();
     }
 
     /// Drops the future of a call that a shutdown has ended. The future can own an object that holds its waker. Without this, the two
     /// would keep each other in memory.
     pub fn discard_after_shutdown(&self) {
-        if self.node.is_down() {
+        if self.engine.is_down() {
             let future = self.future.lock().take();
             panics::contain_drop(future);
         }
@@ -247,7 +247,7 @@ impl Wake for Inflight {
 }
 
 impl Turn for Inflight {
-    fn run(self: Arc<Self>, _node: &Arc<Engine>) {
+    fn run(self: Arc<Self>, _engine: &Arc<Engine>) {
         if !self.task.head().claim() {
             return;
         }

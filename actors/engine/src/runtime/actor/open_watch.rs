@@ -19,17 +19,17 @@ impl OpenWatch {
     pub fn of_current_actor() -> Option<Self> {
         let task = context::current_task().filter(|task| life_of(task.head()) == task.head().attempts())?;
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = task.head().kind() else { return None };
-        let node = context::with_thread(|thread| thread.node.clone()).ok()?;
-        node.managing_worker(actor)?;
-        *node.actors.open_watches.lock().entry(actor).or_default() += 1;
-        Some(Self(Arc::downgrade(&node), actor))
+        let engine = context::with_thread(|thread| thread.engine().clone()).ok()?;
+        engine.managing_worker(actor)?;
+        *engine.actors.open_watches.lock().entry(actor).or_default() += 1;
+        Some(Self(Arc::downgrade(&engine), actor))
     }
 }
 
 impl Drop for OpenWatch {
     fn drop(&mut self) {
-        let Some(node) = self.0.upgrade() else { return };
-        let mut counts = node.actors.open_watches.lock();
+        let Some(engine) = self.0.upgrade() else { return };
+        let mut counts = engine.actors.open_watches.lock();
         if let Entry::Occupied(mut count) = counts.entry(self.1) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {

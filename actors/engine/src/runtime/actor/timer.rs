@@ -146,8 +146,8 @@ impl TimerHandle {
     fn release(&self) {
         let Some(timer) = self.0.upgrade() else { return };
         let is_due = timer.calls.lock().hold.take() == Some(true);
-        if let Some(node) = timer.engine.upgrade().filter(|_| is_due) {
-            timer.queue_tick(&node);
+        if let Some(engine) = timer.engine.upgrade().filter(|_| is_due) {
+            timer.queue_tick(&engine);
         }
     }
 
@@ -165,8 +165,8 @@ impl TimerHandle {
 }
 
 /// Calls `tick` after `period`, and then at its multiples if `repeat` is set, until it returns `false` or an owner ends the timer.
-pub fn start(node: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
-    let (_, id) = context::next_child(node);
+pub fn start(engine: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
+    let (_, id) = context::next_child(engine);
     let creation = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
     let timer = Arc::new(Timer {
         flags: Arc::default(),
@@ -192,24 +192,24 @@ pub fn start(node: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duratio
         }),
         target,
         set_by: creation.and_then(|task| task.local_actor()).map(|creator| creator.running_start()),
-        engine: Arc::downgrade(node),
+        engine: Arc::downgrade(engine),
         keeps_time: OnceLock::new(),
     });
     let handle = TimerHandle(Arc::downgrade(&timer));
     if CallTimers::of_current_call(|timers| timers.held.push(handle.clone())).is_some() {
         timer.calls.lock().hold = Some(false);
     }
-    node.actors.timers.insert(&timer);
-    let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
-    let _ = timer.keeps_time.set(crate::runtime::own_tasks::spawn(&node.io, keep_time).abort_handle());
+    engine.actors.timers.insert(&timer);
+    let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(engine), period, repeat);
+    let _ = timer.keeps_time.set(crate::runtime::own_tasks::spawn(&engine.io, keep_time).abort_handle());
     // Checked after the insertion, since a shutdown ends only the timers that it finds.
-    if node.is_down() {
+    if engine.is_down() {
         timer.end();
     }
     handle
 }
 
-async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, node: Weak<Engine>, period: Duration, repeat: bool) {
+async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, engine: Weak<Engine>, period: Duration, repeat: bool) {
     let period = period.max(PERIOD_MIN);
     let first = Instant::now().checked_add(period);
     let Some(first) = first else { return std::future::pending().await };
@@ -221,9 +221,9 @@ async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, node: Weak<Engine>, pe
             return;
         }
         if !flags.busy.swap(true, Ordering::AcqRel) {
-            let (Some(timer), Some(node)) = (timer.upgrade(), node.upgrade()) else { return };
-            node.run_queue.push_turn(timer);
-            node.rouse();
+            let (Some(timer), Some(engine)) = (timer.upgrade(), engine.upgrade()) else { return };
+            engine.run_queue.push_turn(timer);
+            engine.rouse();
         }
         if !repeat {
             ticks.reset_after(REPEAT_AFTER);
@@ -238,10 +238,10 @@ impl Timer {
         self.engine.upgrade().inspect(|engine| engine.actors.timers.remove(self));
     }
 
-    fn queue_tick(self: Arc<Self>, node: &Engine) {
+    fn queue_tick(self: Arc<Self>, engine: &Engine) {
         if !self.flags.busy.swap(true, Ordering::AcqRel) {
-            node.run_queue.push_turn(self);
-            node.rouse();
+            engine.run_queue.push_turn(self);
+            engine.rouse();
         }
     }
 
@@ -282,9 +282,9 @@ impl Turn for Timer {
         false
     }
 
-    fn run(self: Arc<Self>, node: &Arc<Engine>) {
+    fn run(self: Arc<Self>, engine: &Arc<Engine>) {
         if !self.flags.ended.load(Ordering::Acquire) {
-            let port = &node.actors.port;
+            let port = &engine.actors.port;
             let count = || self.drain_ticks.fetch_add(1, Ordering::Relaxed);
             if !port.is_draining() || DrainCore::admits_tick(self.recurrence, port.has_deferred_calls(), count) {
                 let _side_work = port.begin_side_work();
@@ -312,8 +312,8 @@ mod tests {
         let ticks = Arc::new(AtomicUsize::new(0));
         let counted = ticks.clone();
         let tick = Box::new(move || counted.fetch_add(1, Ordering::Relaxed) < 2);
-        start(running.node(), target, (PERIOD_MIN, false), tick);
-        while running.node().actors.timers.has(owner) {
+        start(running.engine(), target, (PERIOD_MIN, false), tick);
+        while running.engine().actors.timers.has(owner) {
             std::thread::yield_now();
         }
         assert_eq!(ticks.load(Ordering::Relaxed), 3);

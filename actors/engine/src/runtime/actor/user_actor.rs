@@ -45,21 +45,21 @@ pub struct Sync(pub ReplySender<()>);
 
 pub struct UserActor {
     id: ActorId,
-    node: Arc<Engine>,
+    engine: Arc<Engine>,
 }
 
 impl UserActor {
     /// Starts a `UserActor` on `arbiter`, under an Actix `Supervisor`.
     #[must_use]
-    pub fn start(id: ActorId, node: &Arc<Engine>, arbiter: &ArbiterHandle) -> Addr<Self> {
-        let node = node.clone();
-        Supervisor::start_in_arbiter(arbiter, move |_| Self { id, node })
+    pub fn start(id: ActorId, engine: &Arc<Engine>, arbiter: &ArbiterHandle) -> Addr<Self> {
+        let engine = engine.clone();
+        Supervisor::start_in_arbiter(arbiter, move |_| Self { id, engine })
     }
 
     /// As [`UserActor::start`], on the current arbiter.
-    pub(super) fn start_here(id: ActorId, node: &Arc<Engine>) -> Addr<Self> {
-        let node = node.clone();
-        Supervisor::start(move |_| Self { id, node })
+    pub(super) fn start_here(id: ActorId, engine: &Arc<Engine>) -> Addr<Self> {
+        let engine = engine.clone();
+        Supervisor::start(move |_| Self { id, engine })
     }
 }
 
@@ -69,9 +69,9 @@ impl Actor for UserActor {
 
 impl Supervised for UserActor {
     fn restarting(&mut self, _ctx: &mut Context<Self>) {
-        if let Some(cell) = self.node.actors.get(self.id) {
+        if let Some(cell) = self.engine.actors.get(self.id) {
             cell.rebuild();
-            self.node.rouse();
+            self.engine.rouse();
         }
     }
 }
@@ -81,9 +81,9 @@ impl Handler<Crashed> for UserActor {
 
     fn handle(&mut self, crashed: Crashed, _ctx: &mut Context<Self>) {
         if crashed.has_served {
-            self.node.supervisor.served(self.id);
+            self.engine.supervisor.served(self.id);
         }
-        self.node.supervisor.exited(self.id, Exit::Failed(crashed.reason));
+        self.engine.supervisor.exited(self.id, Exit::Failed(crashed.reason));
     }
 }
 
@@ -91,14 +91,14 @@ impl Handler<Stop> for UserActor {
     type Result = ();
 
     fn handle(&mut self, _: Stop, _ctx: &mut Context<Self>) {
-        let cell = self.node.actors.get(self.id);
+        let cell = self.engine.actors.get(self.id);
         let has_served = cell.as_ref().is_some_and(|cell| cell.has_served());
         // If the life ended by a crash at the same time, the crash is reported instead.
         if cell.is_none_or(|cell| cell.take_down()) {
             if has_served {
-                self.node.supervisor.served(self.id);
+                self.engine.supervisor.served(self.id);
             }
-            self.node.supervisor.exited(self.id, Exit::Killed);
+            self.engine.supervisor.exited(self.id, Exit::Killed);
         }
     }
 }
@@ -107,7 +107,7 @@ impl Handler<Sync> for UserActor {
     type Result = ();
 
     fn handle(&mut self, Sync(reply): Sync, _ctx: &mut Context<Self>) {
-        self.node.supervisor.sync(reply);
+        self.engine.supervisor.sync(reply);
     }
 }
 

@@ -144,12 +144,12 @@ pub fn cpu() -> Cpu {
     }
 }
 
-/// The CPU of `node` that this thread holds. A task of one engine may wait for another engine, which has not given it a CPU.
+/// The CPU of `engine` that this thread holds. A task of one engine may wait for another engine, which has not given it a CPU.
 #[must_use]
-pub fn cpu_of(node: &Arc<Engine>) -> Cpu {
+pub fn cpu_of(engine: &Arc<Engine>) -> Cpu {
     match cpu() {
         Cpu::None => Cpu::None,
-        _ if !state().is_some_and(|state| Arc::ptr_eq(&state.node, node)) => Cpu::None,
+        _ if !state().is_some_and(|state| Arc::ptr_eq(&state.node, engine)) => Cpu::None,
         cpu => cpu,
     }
 }
@@ -196,17 +196,17 @@ impl Drop for Suspended {
 
 /// Makes this thread's CPU available to others until the last [`PendingAwait`], the task or its poll has ended. This is for tasks that
 /// block in an executor of their own, and for threads that a task has started. Returns `false` if there is no CPU to lend.
-pub fn lend_cpu(node: &Arc<Engine>) -> bool {
+pub fn lend_cpu(engine: &Arc<Engine>) -> bool {
     let cpu = cpu();
     if !cpu.is_held() {
         return false;
     }
-    let loan = Loan { engine: Arc::downgrade(node), cpu, state: Mutex::default() };
+    let loan = Loan { engine: Arc::downgrade(engine), cpu, state: Mutex::default() };
     drop(replace_loan(Some(OwnLoan(Arc::new(loan)))));
     CPU.set(Cpu::Lent);
     match cpu {
-        Cpu::Granted(grant) => node.scheduler.blocked(grant),
-        _ => node.put_permit(),
+        Cpu::Granted(grant) => engine.scheduler.blocked(grant),
+        _ => engine.put_permit(),
     }
     true
 }

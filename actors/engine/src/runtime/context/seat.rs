@@ -58,9 +58,9 @@ pub fn aside<R>(f: impl FnOnce() -> R) -> R {
 
 impl Seat {
     #[must_use]
-    pub fn new(node: &Arc<Engine>) -> Self {
-        let mut state = ThreadState::new(node, false);
-        state.caller = node.driver.id().child(u64::MAX);
+    pub fn new(engine: &Arc<Engine>) -> Self {
+        let mut state = ThreadState::new(engine, false);
+        state.caller = engine.driver.id().child(u64::MAX);
         Self { state: Rc::new(state), work: RefCell::default(), stolen: Deque::new_fifo() }
     }
 
@@ -92,16 +92,16 @@ impl Seat {
     /// # Panics
     /// If `index` is not below [`Seat::work_len`].
     pub fn run(&self, index: usize) {
-        let (node, work) = (&self.state.node, self.work.borrow_mut().remove(index));
+        let (engine, work) = (&self.state.node, self.work.borrow_mut().remove(index));
         let run = || match work {
-            Work::Turn(turn) => turn.run(node),
+            Work::Turn(turn) => turn.run(engine),
             Work::Task(task) if task.head().claim() => {
-                node.run_queue.force_permit();
-                with_permit(|| task.execute(node));
-                node.put_permit();
+                engine.run_queue.force_permit();
+                with_permit(|| task.execute(engine));
+                engine.put_permit();
             }
             Work::Task(_) => {}
         };
-        self.within(|| with_io(node, run));
+        self.within(|| with_io(engine, run));
     }
 }

@@ -36,12 +36,12 @@ fn start() -> Arc<RunningEngine> {
 #[test]
 fn the_node_and_its_job_are_registered_at_start() {
     let running = start();
-    let node = running.node();
-    let nodes = node.gcs.nodes().unwrap();
+    let engine = running.engine();
+    let nodes = engine.gcs.nodes().unwrap();
     assert_eq!(nodes.len(), 1);
     assert!(nodes[0].is_alive());
-    assert_eq!((nodes[0].spec.id, &nodes[0].spec.resources), (node.id, &node.config.resources));
-    let jobs = node.gcs.jobs().unwrap();
+    assert_eq!((nodes[0].spec.id, &nodes[0].spec.resources), (engine.id, &engine.config.resources));
+    let jobs = engine.gcs.jobs().unwrap();
     assert_eq!((jobs[0].spec.id, &jobs[0].state), (JobId(1), &JobState::Running));
 }
 
@@ -49,12 +49,12 @@ fn the_node_and_its_job_are_registered_at_start() {
 fn concurrent_registrations_of_a_name_create_one_actor() {
     let running = start();
     let barrier = Barrier::new(8);
-    let (node, barrier) = (running.node(), &barrier);
+    let (engine, barrier) = (running.engine(), &barrier);
     let given: Vec<(ActorId, bool)> = thread::scope(|scope| {
         let register = |number| {
             scope.spawn(move || {
                 barrier.wait();
-                node.gcs.register_actor(spec(number, Some("one")), IfExists::Get).unwrap()
+                engine.gcs.register_actor(spec(number, Some("one")), IfExists::Get).unwrap()
             })
         };
         let threads: Vec<_> = (0..8).map(register).collect();
@@ -62,14 +62,14 @@ fn concurrent_registrations_of_a_name_create_one_actor() {
     });
     assert_eq!(given.iter().filter(|(_, created)| *created).count(), 1);
     assert!(given.iter().all(|(actor, _)| *actor == given[0].0));
-    let refused = node.gcs.register_actor(spec(9, Some("one")), IfExists::Fail);
+    let refused = engine.gcs.register_actor(spec(9, Some("one")), IfExists::Fail);
     assert!(matches!(refused, Err(GcsError::Refused(TableError::NameTaken { .. }))));
 }
 
 #[test]
 fn a_name_is_free_as_soon_as_its_actor_is_reported_dead() {
     let running = start();
-    let gcs = &running.node().gcs;
+    let gcs = &running.engine().gcs;
     for number in 0..100 {
         let (actor, created) = gcs.register_actor(spec(number, Some("phoenix")), IfExists::Fail).unwrap();
         assert!(created);
@@ -83,7 +83,7 @@ fn a_name_is_free_as_soon_as_its_actor_is_reported_dead() {
 #[test]
 fn an_actor_is_listed_in_its_last_reported_state() {
     let running = start();
-    let gcs = &running.node().gcs;
+    let gcs = &running.engine().gcs;
     let (actor, created) = gcs.register_actor(spec(1, None), IfExists::Fail).unwrap();
     assert!(created);
     let seen = || gcs.actor(actor).unwrap().map(|info| (info.state, info.incarnation)).unwrap();
@@ -104,7 +104,7 @@ fn an_actor_is_listed_in_its_last_reported_state() {
 #[test]
 fn reports_about_unknown_actors_are_ignored() {
     let running = start();
-    let gcs = &running.node().gcs;
+    let gcs = &running.engine().gcs;
     gcs.actor_alive(ActorId(1));
     gcs.checkpoint(ActorId(1), 1, b"state");
     gcs.actor_dead(ActorId(1), "gone");
@@ -114,7 +114,7 @@ fn reports_about_unknown_actors_are_ignored() {
 #[test]
 fn only_the_latest_dead_actors_are_kept() {
     let running = start();
-    let gcs = &running.node().gcs;
+    let gcs = &running.engine().gcs;
     for number in 0..50_000 {
         let (actor, _) = gcs.register_actor(spec(number, None), IfExists::Fail).unwrap();
         gcs.actor_alive(actor);
@@ -129,7 +129,7 @@ fn only_the_latest_dead_actors_are_kept() {
 #[test]
 fn a_checkpoint_is_kept_unless_it_is_too_large() {
     let running = start();
-    let gcs = &running.node().gcs;
+    let gcs = &running.engine().gcs;
     let actor = gcs.register_actor(spec(1, None), IfExists::Fail).unwrap().0;
     gcs.actor_alive(actor);
     gcs.checkpoint(actor, 1, b"small");
@@ -141,7 +141,7 @@ fn a_checkpoint_is_kept_unless_it_is_too_large() {
 #[test]
 fn key_values_support_put_get_swap_list_and_delete() {
     let running = start();
-    let gcs = &running.node().gcs;
+    let gcs = &running.engine().gcs;
     assert!(gcs.kv_put("a", "key/1", "one", false).unwrap());
     assert!(!gcs.kv_put("a", "key/1", "two", false).unwrap());
     assert!(gcs.kv_put("a", "key/1", "three", true).unwrap());
@@ -160,37 +160,37 @@ fn key_values_support_put_get_swap_list_and_delete() {
 #[test]
 fn a_placement_group_is_created_placed_and_removed() {
     let running = start();
-    let node = running.node();
+    let engine = running.engine();
     let id = PlacementGroupId(1);
-    node.gcs.group_created(PlacementGroupSpec {
+    engine.gcs.group_created(PlacementGroupSpec {
         id,
         name: None,
         strategy: PlacementStrategy::Pack,
         bundles: vec![ResourceSet::new(); 2],
         lifetime: Lifetime::Detached,
     });
-    let state = || node.gcs.groups().unwrap()[0].state;
+    let state = || engine.gcs.groups().unwrap()[0].state;
     assert_eq!(state(), PlacementGroupState::Pending);
-    node.gcs.group_placed(id, vec![node.id; 2]);
+    engine.gcs.group_placed(id, vec![engine.id; 2]);
     assert_eq!(state(), PlacementGroupState::Created);
-    node.gcs.group_removed(id);
+    engine.gcs.group_removed(id);
     assert_eq!(state(), PlacementGroupState::Removed);
 }
 
 #[test]
 fn a_subscriber_receives_changes_in_order_and_cannot_block() {
     let running = start();
-    let node = running.node().clone();
+    let engine = running.engine().clone();
     let (notify, received) = mpsc::channel();
-    let inner = Arc::downgrade(&node);
-    let subscription = node.gcs.subscribe(Filter::table(Table::Actors), move |change| {
+    let inner = Arc::downgrade(&engine);
+    let subscription = engine.gcs.subscribe(Filter::table(Table::Actors), move |change| {
         let Ok(Some(Update::Actor(info))) = change.update() else { panic!("no actor") };
         let asked = inner.upgrade().unwrap().gcs.actors();
         notify.send((info.state, asked)).unwrap();
     });
-    let actor = node.gcs.register_actor(spec(1, None), IfExists::Fail).unwrap().0;
-    node.gcs.actor_alive(actor);
-    node.gcs.actor_dead(actor, "done");
+    let actor = engine.gcs.register_actor(spec(1, None), IfExists::Fail).unwrap().0;
+    engine.gcs.actor_alive(actor);
+    engine.gcs.actor_dead(actor, "done");
     let states = [ActorState::DependenciesUnready, ActorState::PendingCreation, ActorState::Alive, ActorState::Dead];
     // Steps that are written together are reported as one.
     let mut last = None;
@@ -200,14 +200,14 @@ fn a_subscriber_receives_changes_in_order_and_cannot_block() {
         assert!(last < Some(state) && states.contains(&state));
         last = Some(state);
     }
-    node.gcs.unsubscribe(subscription);
+    engine.gcs.unsubscribe(subscription);
     assert!(received.recv_timeout(PATIENCE).is_err(), "the callback is dropped");
 }
 
 #[test]
 fn a_callback_that_panics_ends_its_subscription_only() {
     let running = start();
-    let gcs = &running.node().gcs;
+    let gcs = &running.engine().gcs;
     let (notify, received) = mpsc::channel();
     gcs.subscribe(Filter::values("a", b""), |_| panic!("a callback's own fault"));
     gcs.subscribe(Filter::values("a", b""), move |change| notify.send(change.sequence).unwrap());
@@ -220,17 +220,17 @@ fn a_callback_that_panics_ends_its_subscription_only() {
 #[test]
 fn requests_after_shutdown_fail_at_once() {
     let running = start();
-    let node = running.node().clone();
+    let engine = running.engine().clone();
     let asking = {
-        let node = node.clone();
-        thread::spawn(move || while node.gcs.jobs() != Err(GcsError::Closed) {})
+        let engine = engine.clone();
+        thread::spawn(move || while engine.gcs.jobs() != Err(GcsError::Closed) {})
     };
     running.shut_down();
     asking.join().unwrap();
-    assert_eq!(node.gcs.kv_get("a", "key"), Err(GcsError::Closed));
-    node.gcs.record(actinic_gcs::tables::JobWrite::NextId);
+    assert_eq!(engine.gcs.kv_get("a", "key"), Err(GcsError::Closed));
+    engine.gcs.record(actinic_gcs::tables::JobWrite::NextId);
     assert!(matches!(
-        node.gcs.register_actor(ActorSpec { max_restarts: Limit::NEVER, ..spec(1, Some("late")) }, IfExists::Get),
+        engine.gcs.register_actor(ActorSpec { max_restarts: Limit::NEVER, ..spec(1, Some("late")) }, IfExists::Get),
         Err(GcsError::Closed)
     ));
 }

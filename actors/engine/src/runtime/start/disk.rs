@@ -47,18 +47,18 @@ impl OnDisk {
     }
 
     /// Waits until all records are written, if the folder is permanent. The last one is the end of the job.
-    pub(super) fn keep_all(&self, node: &Engine) {
+    pub(super) fn keep_all(&self, engine: &Engine) {
         if matches!(self.folder, Folder::Temporary(_)) {
             return;
         }
-        if let Err(error) = node.gcs.flush() {
+        if let Err(error) = engine.gcs.flush() {
             crate::log!(warn, %error, "the last records of this runtime may be missing from its control store");
         }
     }
 
     /// Waits until the store is closed, after the system was stopped. On the thread of the client itself this is not possible.
-    pub(super) fn end(self, node: &Engine) {
-        if !node.gcs.is_client_thread() && self.control.join().is_err() {
+    pub(super) fn end(self, engine: &Engine) {
+        if !engine.gcs.is_client_thread() && self.control.join().is_err() {
             crate::log!(error, "the control store's thread panicked");
         }
         if let Folder::Temporary(folder) = self.folder {

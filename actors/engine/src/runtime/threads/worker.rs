@@ -102,11 +102,11 @@ impl Threads {
 ///
 /// # Errors
 /// If the operating system refuses the thread.
-pub fn spawn_worker(node: &Arc<Engine>) -> std::io::Result<()> {
-    let worker = node.threads.next.fetch_add(1, Ordering::Relaxed);
-    node.threads.alive.fetch_add(1, Ordering::AcqRel);
-    node.threads.starting.fetch_add(1, Ordering::Relaxed);
-    let ours = node.clone();
+pub fn spawn_worker(engine: &Arc<Engine>) -> std::io::Result<()> {
+    let worker = engine.threads.next.fetch_add(1, Ordering::Relaxed);
+    engine.threads.alive.fetch_add(1, Ordering::AcqRel);
+    engine.threads.starting.fetch_add(1, Ordering::Relaxed);
+    let ours = engine.clone();
     let started =
         thread::Builder::new().name(format!("actinic-worker-{worker}")).stack_size(STACK_BYTES).spawn(move || {
             let _left = Left(&ours);
@@ -114,8 +114,8 @@ pub fn spawn_worker(node: &Arc<Engine>) -> std::io::Result<()> {
             run_worker(&ours, worker);
         });
     if let Err(error) = started {
-        node.threads.alive.fetch_sub(1, Ordering::AcqRel);
-        node.threads.starting.fetch_sub(1, Ordering::Relaxed);
+        engine.threads.alive.fetch_sub(1, Ordering::AcqRel);
+        engine.threads.starting.fetch_sub(1, Ordering::Relaxed);
         return Err(error);
     }
     Ok(())
@@ -137,20 +137,20 @@ pub(in crate::runtime) fn is_worker_thread() -> bool {
     IS_WORKER.get()
 }
 
-fn run_worker(node: &Arc<Engine>, worker: usize) {
+fn run_worker(engine: &Arc<Engine>, worker: usize) {
     IS_WORKER.set(true);
-    thread_origin::mark_thread(node.tag);
-    context::with_io(node, || work(node, worker));
+    thread_origin::mark_thread(engine.tag);
+    context::with_io(engine, || work(engine, worker));
 }
 
-fn work(node: &Arc<Engine>, worker: usize) {
-    context::attach(node);
+fn work(engine: &Arc<Engine>, worker: usize) {
+    context::attach(engine);
     let Ok(state) = context::running_state() else { return };
     state.counters.tallied.get_or_init(Default::default);
     let own = Deque::new_fifo();
-    node.run_queue.add_worker(worker, &own);
+    engine.run_queue.add_worker(worker, &own);
     let mut looking = WorkerLoop {
-        node,
+        engine,
         lifo_slot: &state.lifo_slot,
         worker,
         thread: thread_id(),
@@ -159,17 +159,17 @@ fn work(node: &Arc<Engine>, worker: usize) {
         ahead_of_tasks: 0,
         spins_to_skip: 0,
     };
-    node.threads.computing.on_woken(looking.thread);
+    engine.threads.computing.on_woken(looking.thread);
     loop {
-        while !node.is_down() && looking.work_once() {}
-        if node.is_down() || !looking.sleep() {
+        while !engine.is_down() && looking.work_once() {}
+        if engine.is_down() || !looking.sleep() {
             break;
         }
     }
 }
 
 struct WorkerLoop<'a> {
-    node: &'a Arc<Engine>,
+    engine: &'a Arc<Engine>,
     lifo_slot: &'a LifoSlot,
     worker: usize,
     /// The id in `/proc`.
@@ -190,10 +190,10 @@ impl Drop for WorkerLoop<'_> {
     fn drop(&mut self) {
         self.leave_permit();
         while let Some(task) = self.own.pop() {
-            self.node.run_queue.push(task);
+            self.engine.run_queue.push(task);
         }
-        self.node.run_queue.remove_worker(self.worker);
-        self.node.threads.computing.on_asleep(self.thread);
+        self.engine.run_queue.remove_worker(self.worker);
+        self.engine.threads.computing.on_asleep(self.thread);
         context::detach();
     }
 }
@@ -201,7 +201,7 @@ impl Drop for WorkerLoop<'_> {
 impl WorkerLoop<'_> {
     /// Runs one piece of work. Returns `false` if there is none.
     fn work_once(&mut self) -> bool {
-        if self.node.threads.must_rest.load(Ordering::Relaxed) {
+        if self.engine.threads.must_rest.load(Ordering::Relaxed) {
             self.rest();
         }
         if self.ahead_of_tasks >= AHEAD_MAX {
@@ -209,8 +209,8 @@ impl WorkerLoop<'_> {
             context::hand_over();
 
             // Turns can run without a free permit, so that none may be left for tasks.
-            if !self.permit && self.node.run_queue.free_permits() < 0 && self.node.run_queue.has_tasks() {
-                self.node.run_queue.force_permit();
+            if !self.permit && self.engine.run_queue.free_permits() < 0 && self.engine.run_queue.has_tasks() {
+                self.engine.run_queue.force_permit();
                 self.permit = true;
             }
             if self.run_task(&mut None) {
@@ -224,7 +224,7 @@ impl WorkerLoop<'_> {
             Some(Work::Task(task)) => own_task = Some(task),
             None => {}
         }
-        let run_queue = &self.node.run_queue;
+        let run_queue = &self.engine.run_queue;
         if let Some(turn) = run_queue.find_turn() {
             if let Some(task) = own_task {
                 run_queue.push(task);
@@ -241,32 +241,32 @@ impl WorkerLoop<'_> {
             run_queue.push(task);
             return false;
         }
-        self.node.config.cluster.as_ref().is_some_and(|cluster| cluster.help(self.node))
+        self.engine.config.cluster.as_ref().is_some_and(|cluster| cluster.help(self.engine))
     }
 
     /// The monitor wakes this worker again if work stalls.
     #[cold]
     fn rest(&mut self) {
-        if self.node.threads.must_rest.swap(false, Ordering::Relaxed) {
+        if self.engine.threads.must_rest.swap(false, Ordering::Relaxed) {
             context::hand_over();
             self.leave_permit();
-            self.node.run_queue.announce_sleep(self.worker, None);
-            if !self.node.is_down() {
+            self.engine.run_queue.announce_sleep(self.worker, None);
+            if !self.engine.is_down() {
                 self.park();
             }
-            self.node.run_queue.retract_sleep(self.worker);
+            self.engine.run_queue.retract_sleep(self.worker);
         }
     }
 
     fn park(&self) {
-        self.node.threads.computing.on_asleep(self.thread);
+        self.engine.threads.computing.on_asleep(self.thread);
         thread::park_timeout(IDLE_MAX);
-        self.node.threads.computing.on_woken(self.thread);
+        self.engine.threads.computing.on_woken(self.thread);
     }
 
     /// Runs `own` or a queued task, if a permit is free.
     fn run_task(&mut self, own: &mut Option<Arc<dyn Task>>) -> bool {
-        let run_queue = &self.node.run_queue;
+        let run_queue = &self.engine.run_queue;
         if !self.permit {
             self.permit = run_queue.take_permit();
         }
@@ -279,10 +279,10 @@ impl WorkerLoop<'_> {
         };
         run_queue.note_progress();
         // A task that another thread has run is dropped here. The drop of its result may wait, and must lend the permit then.
-        let node = self.node;
+        let engine = self.engine;
         context::with_permit(move || {
             if task.head().claim() {
-                task.execute(node);
+                task.execute(engine);
             }
         });
         if run_queue.owes_permits() {
@@ -293,12 +293,12 @@ impl WorkerLoop<'_> {
 
     fn run_turn(&mut self, turn: Arc<dyn Turn>) -> bool {
         if turn.is_progress() {
-            self.node.run_queue.note_progress();
+            self.engine.run_queue.note_progress();
         } else {
-            self.node.run_queue.note_tick();
+            self.engine.run_queue.note_tick();
         }
         self.leave_permit();
-        turn.run(self.node);
+        turn.run(self.engine);
         true
     }
 
@@ -306,7 +306,7 @@ impl WorkerLoop<'_> {
         if let Some(task) = self.own.pop() {
             return Some(task);
         }
-        let run_queue = &self.node.run_queue;
+        let run_queue = &self.engine.run_queue;
         run_queue.start_search();
         let task = run_queue.find_task(self.worker, self.own);
         run_queue.end_search();
@@ -316,7 +316,7 @@ impl WorkerLoop<'_> {
     /// This worker starts a task, and leaves others behind: the rest of a batch, or those that its last task has made ready. The woken
     /// worker does the same.
     fn wake_another(&self) {
-        let run_queue = &self.node.run_queue;
+        let run_queue = &self.engine.run_queue;
         if run_queue.parked() > 0 && run_queue.free_permits() > 0 && run_queue.searching() == 0 && run_queue.has_tasks()
         {
             run_queue.wake_one();
@@ -326,7 +326,7 @@ impl WorkerLoop<'_> {
     fn leave_permit(&mut self) {
         if self.permit {
             self.permit = false;
-            self.node.put_permit();
+            self.engine.put_permit();
         }
     }
 
@@ -338,7 +338,7 @@ impl WorkerLoop<'_> {
             self.spins_to_skip -= 1;
             return false;
         }
-        let (run_queue, began) = (&self.node.run_queue, Instant::now());
+        let (run_queue, began) = (&self.engine.run_queue, Instant::now());
         run_queue.start_search();
         let found = (0..SPIN_SEARCHES).any(|_| {
             thread::yield_now();
@@ -354,15 +354,15 @@ impl WorkerLoop<'_> {
     /// Sleeps until woken. Returns `false` if this thread is no longer needed.
     fn sleep(&mut self) -> bool {
         // In a cluster, messages wake the polling thread, which needs the CPU.
-        if self.node.config.cluster.is_none() && self.spin() {
+        if self.engine.config.cluster.is_none() && self.spin() {
             return true;
         }
-        let run_queue = &self.node.run_queue;
+        let run_queue = &self.engine.run_queue;
         let since = Instant::now();
         let mut retracted = false;
         if !self.poll(&mut retracted) {
             // Sends waiting messages now, and not at the next tick of the monitor.
-            self.node.config.cluster.iter().for_each(|cluster| cluster.flush());
+            self.engine.config.cluster.iter().for_each(|cluster| cluster.flush());
             run_queue.announce_sleep(self.worker, None);
             if self.is_wanted() {
                 run_queue.retract_sleep(self.worker);
@@ -371,13 +371,13 @@ impl WorkerLoop<'_> {
             self.park();
             retracted = run_queue.retract_sleep(self.worker);
         }
-        !(retracted && since.elapsed() >= IDLE_MAX && self.node.threads.alive() > self.node.cpus_whole())
+        !(retracted && since.elapsed() >= IDLE_MAX && self.engine.threads.alive() > self.engine.cpus_whole())
     }
 
     /// Polls the connections to other processes while it sleeps, if no other thread does.
     fn poll(&self, retracted: &mut bool) -> bool {
-        let Some(cluster) = &self.node.config.cluster else { return false };
-        let run_queue = &self.node.run_queue;
+        let Some(cluster) = &self.engine.config.cluster else { return false };
+        let run_queue = &self.engine.run_queue;
         let mut asleep = || {
             run_queue.announce_sleep(self.worker, Some(cluster));
             !self.is_wanted()
@@ -386,7 +386,7 @@ impl WorkerLoop<'_> {
     }
 
     fn is_wanted(&self) -> bool {
-        self.node.run_queue.has_runnable() || self.node.is_down()
+        self.engine.run_queue.has_runnable() || self.engine.is_down()
     }
 }
 
@@ -394,9 +394,9 @@ impl WorkerLoop<'_> {
 ///
 /// # Errors
 /// If the operating system refuses the thread.
-pub fn spawn_monitor(node: &Arc<Engine>, limits: ThreadPoolLimits) -> std::io::Result<()> {
-    let ours = node.clone();
-    let is_worker = node.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver());
+pub fn spawn_monitor(engine: &Arc<Engine>, limits: ThreadPoolLimits) -> std::io::Result<()> {
+    let ours = engine.clone();
+    let is_worker = engine.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver());
     thread::Builder::new().name("actinic-monitor".into()).spawn(move || {
         ours.run_queue.set_monitor(thread::current());
         let mut core = ThreadPoolCore::new(if is_worker { limits.for_worker() } else { limits });
@@ -411,18 +411,18 @@ pub fn spawn_monitor(node: &Arc<Engine>, limits: ThreadPoolLimits) -> std::io::R
 }
 
 fn tick(
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     began: Instant,
     core: &mut ThreadPoolCore,
     effects: &mut Vec<ThreadPoolEffect>,
     refused: &LogRateLimit,
 ) {
-    let run_queue = &node.run_queue;
-    node.settle_permits();
-    node.announce_new_actors();
-    node.threads.resumed.on_tick(node);
+    let run_queue = &engine.run_queue;
+    engine.settle_permits();
+    engine.announce_new_actors();
+    engine.threads.resumed.on_tick(engine);
     let lifo_slot_moved = run_queue.flush_stale();
-    if node.threads.take_blocked_note() {
+    if engine.threads.take_blocked_note() {
         core.on_blocked();
     }
     let mut view = ThreadPoolView {
@@ -430,44 +430,44 @@ fn tick(
         turns_waiting: run_queue.has_turns(),
         permits_free: run_queue.free_permits(),
         progress: run_queue.starts(),
-        threads: node.threads.alive(),
-        cpus: node.cpus_whole(),
+        threads: engine.threads.alive(),
+        cpus: engine.cpus_whole(),
         parked: run_queue.parked(),
         searching: run_queue.searching(),
-        awaiting_cpu: run_queue.waking() + node.threads.starting.load(Ordering::Relaxed),
+        awaiting_cpu: run_queue.waking() + engine.threads.starting.load(Ordering::Relaxed),
         computing: 0,
         lifo_slot_moved,
-        has_round: node.threads.has_round.swap(false, Ordering::Relaxed),
-        lead: node.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
-        tally: (core.wants_tally() && node.config.cluster.is_none())
-            .then(|| Tally::of(began.elapsed(), &node.observer.statistics.tally_workers())),
+        has_round: engine.threads.has_round.swap(false, Ordering::Relaxed),
+        lead: engine.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
+        tally: (core.wants_tally() && engine.config.cluster.is_none())
+            .then(|| Tally::of(began.elapsed(), &engine.observer.statistics.tally_workers())),
     };
     if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
-        view.computing = node.threads.computing.count(view.crowd());
+        view.computing = engine.threads.computing.count(view.crowd());
     }
     if view.tally.is_some() {
-        node.threads.must_rest.store(false, Ordering::Relaxed);
+        engine.threads.must_rest.store(false, Ordering::Relaxed);
     }
     core.on_tick(view, effects);
     if core.is_starved() {
-        super::starvation::end_a_wait(node);
+        super::starvation::end_a_wait(engine);
     }
     for effect in effects.drain(..) {
         if matches!(effect, ThreadPoolEffect::Wake | ThreadPoolEffect::Spawn) {
-            node.threads.must_rest.store(false, Ordering::Relaxed);
+            engine.threads.must_rest.store(false, Ordering::Relaxed);
         }
         match effect {
             ThreadPoolEffect::Wake => {
                 run_queue.wake_one();
             }
             ThreadPoolEffect::Spawn => {
-                if let Err(error) = spawn_worker(node) {
+                if let Err(error) = spawn_worker(engine) {
                     if let Some(omitted) = refused.on_event(Instant::now()) {
                         crate::log!(error, %error, omitted, "cannot start a worker thread; the existing ones continue");
                     }
                 }
             }
-            ThreadPoolEffect::Rest => node.threads.must_rest.store(true, Ordering::Relaxed),
+            ThreadPoolEffect::Rest => engine.threads.must_rest.store(true, Ordering::Relaxed),
             ThreadPoolEffect::AtLimit => {
                 crate::log!(
                     error,
@@ -480,9 +480,9 @@ fn tick(
                 task_registry::release_spent();
                 if run_queue.monitor_sleeps() {
                     // Later events wake this thread.
-                    node.announce_new_actors();
+                    engine.announce_new_actors();
                     // A leader that has left since the view was made has not woken this thread.
-                    if node.config.cluster.as_ref().is_none_or(|cluster| cluster.tick() == PollerState::Led) {
+                    if engine.config.cluster.as_ref().is_none_or(|cluster| cluster.tick() == PollerState::Led) {
                         thread::park_timeout(Duration::from_secs(1));
                     }
                     run_queue.monitor_wakes();

@@ -274,7 +274,7 @@ mod tests {
         let ids = [1, 1, 2, 2].map(|cluster| {
             let mut record = record_of(&Default::default(), ExecutableHash([1; 32]), NodeId(1), NodeId(cluster));
             record.spec.submitted_at_us = 500_000_000;
-            add(&running.node().gcs, record).unwrap().id
+            add(&running.engine().gcs, record).unwrap().id
         });
         assert_eq!(ids, [1, 2, 501, 502]);
     }
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn a_log_continues_after_a_write_with_a_lost_answer() {
         let running = RunningEngine::start(EngineConfig::for_tests()).unwrap();
-        let gcs = &running.node().gcs;
+        let gcs = &running.engine().gcs;
         let [mut unanswered, mut log, mut replaced] = [(); 3].map(|()| LogWriter::open(gcs, 1).unwrap());
         unanswered.append(gcs, b"one ").unwrap();
         log.append(gcs, b"one ").unwrap();

@@ -65,7 +65,7 @@ impl RemoteActor {
             return;
         }
         let excess = self.callers.excess();
-        if !self.engine().is_some_and(|node| excess.admit(&node, self.clone(), &task, longest)) {
+        if !self.engine().is_some_and(|engine| excess.admit(&engine, self.clone(), &task, longest)) {
             let mut is_turn = excess.turn_of_thread();
             self.wait_for_room(longest, || {
                 if is_turn() {
@@ -84,9 +84,9 @@ impl RemoteActor {
     }
 
     fn wait_for_room(&self, longest: Duration, mut is_accepted: impl FnMut() -> bool) {
-        let Some(node) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
+        let Some(engine) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
         poller::step_back();
-        blocking::blocked(&node, || {
+        blocking::blocked(&engine, || {
             self.callers.wait(blocking::deadline_after(longest), || {
                 let Some(client) = self.client.upgrade().filter(|client| !client.link.is_gone()) else { return true };
                 is_accepted() || {

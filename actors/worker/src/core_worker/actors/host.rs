@@ -118,15 +118,15 @@ impl ActorHost {
         if self.hosted.lease_of(actor).is_some_and(|(_, own)| own == lease) {
             self.hosted.state.lock().departure = Some(Departure::Moved);
             self.hosted.abandon(actor);
-            self.link.engine().and_then(|node| node.actors.get(actor)).inspect(|cell| cell.on_moved());
+            self.link.engine().and_then(|engine| engine.actors.get(actor)).inspect(|cell| cell.on_moved());
             self.end(actor, "it has moved to another node", false);
         }
     }
 
     /// Ends an actor of this process.
     pub(in crate::core_worker) fn end(&self, actor: ActorId, reason: &str, drain: bool) {
-        let Some(node) = self.link.engine() else { return };
-        match node.actors.get(actor) {
+        let Some(engine) = self.link.engine() else { return };
+        match engine.actors.get(actor) {
             Some(cell) if drain => cell.handle_gone(),
             Some(cell) => cell.kill(reason),
             // The report of its end, with the cause, follows.
@@ -139,8 +139,8 @@ impl ActorHost {
     }
 
     pub(in crate::core_worker) fn restart(self: &Arc<Self>, actor: ActorId, reason: String) {
-        let Some(node) = self.link.engine() else { return };
-        if let Some(cell) = node.actors.get(actor) {
+        let Some(engine) = self.link.engine() else { return };
+        if let Some(cell) = engine.actors.get(actor) {
             cell.crash(reason);
             self.end_actor_if_stuck(&cell);
         }
@@ -153,12 +153,12 @@ impl ActorHost {
         if run.attempt > 0 && self.runner.repeat_answer(from, actor, run.id) {
             return;
         }
-        let Some(node) = self.link.engine() else { return };
+        let Some(engine) = self.link.engine() else { return };
         let (id, function, classes) = (run.id, run.function, &self.hosted.classes);
         let direct = classes.direct.filter(|(direct, _)| *direct == function);
         let imported = match direct {
             Some((_, import)) => import(args, actor, &run),
-            None => match (node.actors.get(actor), classes.methods.get(&function)) {
+            None => match (engine.actors.get(actor), classes.methods.get(&function)) {
                 (Some(cell), Some(import)) => import(args, cell, run),
                 (None, _) => {
                     let (actor, method) = (actor.to_string(), "a call".to_owned());
@@ -169,7 +169,7 @@ impl ActorHost {
                     const WHY: &str =
                         "the actor runs another build, which lacks this method or has other parameters for it; \
                         to change the code of a detached actor, read its state, kill it, and create it again";
-                    Err(TaskError::failed(&format!("a call to {}", cell.label()), &node.name, WHY.into()))
+                    Err(TaskError::failed(&format!("a call to {}", cell.label()), &engine.name, WHY.into()))
                 }
             },
         };

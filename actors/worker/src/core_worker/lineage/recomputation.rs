@@ -87,14 +87,14 @@ impl Recomputation {
     }
 
     /// The function has failed. Runs the user's `retry_exceptions`.
-    fn on_exception(self: Arc<Self>, node: &Arc<Engine>, error: TaskError) {
+    fn on_exception(self: Arc<Self>, engine: &Arc<Engine>, error: TaskError) {
         let is_retried =
             || self.head.options.as_ref().is_some_and(|options| options.retries(self.head.retries(), Some(&error)));
         if !panics::catch(is_retried).unwrap_or(false) {
             return self.fail(error);
         }
         self.head.mark_requeued();
-        node.enqueue(self, None);
+        engine.enqueue(self, None);
     }
 }
 
@@ -103,9 +103,9 @@ impl Task for Recomputation {
         &self.head
     }
 
-    fn execute(self: Arc<Self>, node: &Arc<Engine>) {
+    fn execute(self: Arc<Self>, engine: &Arc<Engine>) {
         self.head.unclaim();
-        node.enqueue(self, None);
+        engine.enqueue(self, None);
     }
 
     fn fail(&self, error: TaskError) {
@@ -132,7 +132,7 @@ impl Task for Recomputation {
         &self.inputs
     }
 
-    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+    fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
         false
     }
 
@@ -155,12 +155,12 @@ impl Task for Recomputation {
         }))
     }
 
-    fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+    fn settle(self: Arc<Self>, engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
         let id = |index: usize| ObjectId::of_return(self.head.id, index as u32);
         let results = outcomes.into_iter().enumerate().map(|(index, outcome)| Ok((id(index), outcome?)));
         match results.collect::<Result<Vec<_>, TaskError>>() {
             Err(error) if error.is_exception() => {
-                node.call_back("retry_exceptions", move |node| self.on_exception(node, error))
+                engine.call_back("retry_exceptions", move |engine| self.on_exception(engine, error))
             }
             Err(error) => self.fail(error),
             Ok(results) => match self.finish() {

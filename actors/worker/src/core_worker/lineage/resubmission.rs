@@ -250,9 +250,9 @@ impl Task for Resubmission {
         &self.head
     }
 
-    fn execute(self: Arc<Self>, node: &Arc<Engine>) {
+    fn execute(self: Arc<Self>, engine: &Arc<Engine>) {
         self.head.unclaim();
-        node.enqueue(self, None);
+        engine.enqueue(self, None);
     }
 
     fn fail(&self, error: TaskError) {
@@ -264,7 +264,7 @@ impl Task for Resubmission {
         self.inputs.iter().flatten().cloned().for_each(visit);
     }
 
-    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+    fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
         false
     }
 
@@ -289,7 +289,7 @@ impl Task for Resubmission {
         Some(run.map(|run| Box::new(RunTask { attempt: run.attempt.wrapping_add(self.head.attempts()), ..run })))
     }
 
-    fn settle(self: Arc<Self>, _node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+    fn settle(self: Arc<Self>, _engine: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
         self.head.finish();
         if let Some(lineage) = self.lineage.upgrade().filter(|_| !self.head.is_cancelled()) {
             for (index, value) in (0..).zip(&outcomes).filter(|(_, value)| value.is_ok()) {

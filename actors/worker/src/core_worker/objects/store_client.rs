@@ -141,12 +141,12 @@ impl ObjectClient {
     /// `ObjectStore` if there is no room; the message says what to do.
     pub fn put(
         self: &Arc<Self>,
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         object: ObjectId,
         encoded: Encoded,
     ) -> Result<Arc<RemoteObject>, TaskError> {
         let bytes = Placement::room_bytes(&encoded);
-        let GrantedReservation { stored, place } = self.reserve(node, bytes as u64)?;
+        let GrantedReservation { stored, place } = self.reserve(engine, bytes as u64)?;
         let in_segment = || {
             let outside = || "the node has reserved memory outside of its segment".to_owned();
             self.mapping(&place)?.write(place.offset as usize, bytes, &encoded).ok_or_else(outside)
@@ -166,7 +166,8 @@ impl ObjectClient {
         self.directory.lock().on_owned(stored);
         let bytes = bytes as u64;
         let locator = Locator { stored, object, owner: self.me, bytes, placement, given: false };
-        let hash = (object.is_put() && FingerprintHasher::is_needed(node)).then(|| fingerprints::of_content(&encoded));
+        let hash =
+            (object.is_put() && FingerprintHasher::is_needed(engine)).then(|| fingerprints::of_content(&encoded));
         let remote = RemoteObject::new(self.clone(), locator, encoded.refs.into(), None);
         if let Some(hash) = hash {
             remote.content_hash.get_or_init(|| hash);
@@ -174,7 +175,7 @@ impl ObjectClient {
         Ok(self.observed(remote))
     }
 
-    fn reserve(&self, node: &Arc<Engine>, bytes: u64) -> Result<GrantedReservation, TaskError> {
+    fn reserve(&self, engine: &Arc<Engine>, bytes: u64) -> Result<GrantedReservation, TaskError> {
         let reserving = Arc::new(Reserving::default());
         let ticket = {
             let mut state = self.state.lock();
@@ -191,7 +192,7 @@ impl ObjectClient {
         let room = room.or_else(|| {
             // A full store has room again when other processes release objects.
             poller::step_back();
-            blocking::blocked(node, || reserving.wait(None))
+            blocking::blocked(engine, || reserving.wait(None))
         });
         match room {
             Some(Ok(room)) => Ok(room),

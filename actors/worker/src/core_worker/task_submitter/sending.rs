@@ -292,18 +292,18 @@ impl TaskSubmitter {
         // The references in a result are imported even if the task is no longer awaited, so that they are released.
         let outcomes: Vec<_> =
             outcomes.into_iter().map(|outcome| outcome.map(|value| self.values.import(from, value))).collect();
-        if let (Some(task), Some(node)) = (task, self.link.engine()) {
+        if let (Some(task), Some(engine)) = (task, self.link.engine()) {
             if matches!(&outcomes[..], [Err(error)] if self.runs_stream_here(&task, error)) {
                 return;
             }
             for outcome in &outcomes {
                 if let Ok(WireForm::Remote(object)) = outcome {
-                    node.observer.on_object_made(object.locator().object, task.head().name().to_owned());
+                    engine.observer.on_object_made(object.locator().object, task.head().name().to_owned());
                 }
             }
             let entered = self.lineage.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
             entered.iter().for_each(|task| self.lineage.anchor_inputs(&**task, ran_us));
-            task.settle(&node, outcomes);
+            task.settle(&engine, outcomes);
             if let Some(task) = entered {
                 self.on_worker_thread(move |submitter| submitter.lineage.encode_recipe(&task, from));
             }

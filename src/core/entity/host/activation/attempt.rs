@@ -64,7 +64,7 @@ pub(in crate::entity::host) struct Attempt {
 impl Attempt {
     /// May block: while the host has no lease, or the storage is behind.
     pub(in crate::entity::host) fn begin(
-        node: &Engine,
+        engine: &Engine,
         activation: &Arc<Activation>,
         (call, entry): (TaskId, &'static MethodEntry),
         receipt: Option<Receipt>,
@@ -108,7 +108,7 @@ impl Attempt {
             let mut saved = activation.saved.lock();
             (saved.held, saved.is_spoiled) = (Some(Vec::new()), true);
         }
-        let is_late_call = node.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
+        let is_late_call = engine.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
         Ok(Self {
             activation: activation.clone(),
             call,
@@ -125,8 +125,8 @@ impl Attempt {
     }
 
     /// Whether the call has outlasted the grace period of a shutdown. It must then write nothing, as after a crash.
-    pub(in crate::entity::host) fn is_interrupted(&self, node: &Engine) -> bool {
-        self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
+    pub(in crate::entity::host) fn is_interrupted(&self, engine: &Engine) -> bool {
+        self.tenure.is_some() && !self.is_late_call && engine.actors.port.is_grace_over()
     }
 
     /// Begins the trial of a suspect. May block.
@@ -332,9 +332,9 @@ impl Attempt {
 
     /// The timers of the call tick once it is stored, or may be.
     fn start_timers(&self, mut timers: CallTimers, written: &Written) {
-        let node = self.activation.cell.node();
-        if timers.on_returned(&node.actors.timers) {
-            self.activation.host.when_stored(node, Some(written.clone()), |_, stored| {
+        let engine = self.activation.cell.engine();
+        if timers.on_returned(&engine.actors.timers) {
+            self.activation.host.when_stored(engine, Some(written.clone()), |_, stored| {
                 if matches!(stored, Ok(()) | Err(NotStored::Uncertain(_))) {
                     timers.release();
                 }
@@ -429,12 +429,12 @@ impl Drop for Attempt {
             self.activation.reload("a call has changed the state, and was not stored");
         }
         let held = self.activation.saved.lock().held.take().unwrap_or_default();
-        let Some(node) = held.first().and_then(|_| self.activation.host.engine()) else { return };
+        let Some(engine) = held.first().and_then(|_| self.activation.host.engine()) else { return };
         for then in held {
             match self.is_committed {
-                true => self.activation.when_stored(&node, then),
-                false => node.call_back("the answer of an entity", |node| {
-                    then(node, Err(NotStored::Undone("the call that has sent its answer was rolled back".to_owned())))
+                true => self.activation.when_stored(&engine, then),
+                false => engine.call_back("the answer of an entity", |engine| {
+                    then(engine, Err(NotStored::Undone("the call that has sent its answer was rolled back".to_owned())))
                 }),
             }
         }

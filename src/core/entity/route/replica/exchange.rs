@@ -229,9 +229,9 @@ impl Exchange {
     }
 }
 
-pub(super) fn start(node: &Arc<Engine>, replica: &Arc<Replica>, client: &Arc<Client>) -> Result<(), TaskError> {
+pub(super) fn start(engine: &Arc<Engine>, replica: &Arc<Replica>, client: &Arc<Client>) -> Result<(), TaskError> {
     let dispatch = Dispatch { replica: replica.clone(), client: client.clone(), received: SortedMap::new() };
-    pace::start(node, "exchange", &replica.exchange.inbox.bell, dispatch)
+    pace::start(engine, "exchange", &replica.exchange.inbox.bell, dispatch)
 }
 
 /// Passes the events of the links to the client and the host.
@@ -254,7 +254,7 @@ impl Dispatch {
         }
     }
 
-    fn on_packet(&mut self, node: &Engine, link: LinkId, packet: Packet) {
+    fn on_packet(&mut self, engine: &Engine, link: LinkId, packet: Packet) {
         let member = self.replica.member();
         match packet {
             Packet::Call(request) => {
@@ -274,8 +274,8 @@ impl Dispatch {
             Packet::AskWaits(number, start) => {
                 let replica = self.replica.clone();
                 // The walk can drop the last reference to a call, which runs user code.
-                node.call_back("the search for deadlocks", move |node| {
-                    let waits = local_chains(node, start, None).into_iter().collect();
+                engine.call_back("the search for deadlocks", move |engine| {
+                    let waits = local_chains(engine, start, None).into_iter().collect();
                     replica.exchange.send(link, &Packet::Waits(number, waits));
                 });
             }
@@ -315,8 +315,8 @@ impl Dispatch {
 }
 
 impl Component for Dispatch {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
-        if self.replica.stage() == super::Stage::Closed || node.is_down() {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
+        if self.replica.stage() == super::Stage::Closed || engine.is_down() {
             return Next::End;
         }
         let events = std::mem::take(&mut *self.replica.exchange.inbox.events.lock());
@@ -327,7 +327,7 @@ impl Component for Dispatch {
             match event {
                 Event::OfLink(link, LinkEvent::Opened) => self.on_opened(link),
                 Event::OfLink(link, LinkEvent::Packet(bytes)) => match from_stored(&bytes) {
-                    Ok(packet) => self.on_packet(node, link, packet),
+                    Ok(packet) => self.on_packet(engine, link, packet),
                     Err(error) => {
                         warn(false, || format!("a replica has sent a packet that this build cannot read: {error}"));
                         self.replica.exchange.network.close(link);
@@ -338,7 +338,7 @@ impl Component for Dispatch {
             }
         }
         self.replica.exchange.callers.store(self.received.len(), Ordering::Release);
-        node.rouse();
+        engine.rouse();
         Next::Now
     }
 }

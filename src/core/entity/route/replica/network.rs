@@ -20,15 +20,15 @@ use crate::{
 };
 
 pub(super) fn start(
-    node: &Arc<Engine>,
+    engine: &Arc<Engine>,
     url: &StorageUrl,
     (listener, settings): ((TcpListener, String), &ReplicaSettings),
     others: &Directory,
     on_event: OnLinkEvent,
 ) -> Result<Box<dyn Network>> {
     provider().map_err(|error| Error::Unsupported(error.to_string()))?;
-    let arbiter = pace::components(node)?.arbiter();
-    let service = (xxh3_128(node.config.kv_namespace.as_bytes()), settings.secret.clone());
+    let arbiter = pace::components(engine)?.arbiter();
+    let service = (xxh3_128(engine.config.kv_namespace.as_bytes()), settings.secret.clone());
     let network = TcpNetwork::start(arbiter, listener, service, on_event).map_err(pace::no_thread)?;
     for other in others.members.iter().filter_map(|member| member.endpoint.as_ref()) {
         let why = match network.refusal_of(other) {

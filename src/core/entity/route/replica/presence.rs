@@ -91,18 +91,18 @@ impl Presence {
         Ok(Round { began, ended: pace::lease_time(), directory, counts })
     }
 
-    fn start_host(&self, node: &Arc<Engine>) -> Result<Hosted> {
+    fn start_host(&self, engine: &Arc<Engine>) -> Result<Hosted> {
         let Replica { job, url, release, roster, exchange, .. } = &*self.replica;
-        let build = Build { class_count: 0, versions: 0, executable: xxh3_64(release.as_bytes()), ..own_build(node) };
+        let build = Build { class_count: 0, versions: 0, executable: xxh3_64(release.as_bytes()), ..own_build(engine) };
         let entry = core::Member {
-            node: node.id,
+            node: engine.id,
             build,
             endpoint: Some(exchange.endpoint()),
             ..directory::entry(host_id(*job, self.count), *job, url, release.clone())
         };
-        let member = Member::start(node, &self.client, url.clone(), (&entry, Roster::Stored(roster.clone())), 1)?;
+        let member = Member::start(engine, &self.client, url.clone(), (&entry, Roster::Stored(roster.clone())), 1)?;
         member.host.open().inspect_err(|_| member.end("its storage cannot be opened", Instant::now()))?;
-        member.serve(node);
+        member.serve(engine);
         *self.replica.member.lock() = Some(member.clone());
         Ok(Hosted { member, lease: LeaseCore::new(entry.actor), joins_as: Some(entry) })
     }
@@ -136,7 +136,7 @@ impl Presence {
         }
     }
 
-    fn judge(&mut self, node: &Arc<Engine>, round: Round) -> Result<Next> {
+    fn judge(&mut self, engine: &Arc<Engine>, round: Round) -> Result<Next> {
         let (job, stage) = (self.replica.job, self.replica.stage());
         let silent = self.beats.on_round(round.ended, &round.directory, &round.counts.of_replicas);
         self.epoch = round.counts.epoch;
@@ -149,7 +149,7 @@ impl Presence {
         let needs_host =
             stage == Stage::Serves || (stage == Stage::Drains && round.directory.successor_of(job).is_none());
         if self.hosted.is_none() && needs_host {
-            self.hosted = Some(self.start_host(node)?);
+            self.hosted = Some(self.start_host(engine)?);
         }
         let mut joins_as = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
         // A host that the others cannot reach must get no partition.
@@ -212,12 +212,12 @@ impl Presence {
 }
 
 impl Component for Presence {
-    fn step(&mut self, node: &Arc<Engine>) -> Next {
-        if self.replica.stage() == Stage::Closed || node.is_down() {
+    fn step(&mut self, engine: &Arc<Engine>) -> Next {
+        if self.replica.stage() == Stage::Closed || engine.is_down() {
             return Next::End;
         }
         let next = match self.round.take() {
-            Some(round) => self.judge(node, round),
+            Some(round) => self.judge(engine, round),
             None => self.read().map(|round| self.round = Some(round)).map(|()| Next::Now),
         };
         next.unwrap_or_else(|error| {

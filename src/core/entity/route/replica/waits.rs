@@ -53,7 +53,7 @@ impl Replicas for Client {
         let ((partition, request), directory) =
             (Client::request_of(self, call)?, self.replica.as_ref()?.roster.latest());
         let node = directory.member(directory.owners.get(&partition)?.actor)?.node;
-        Some((Awaited::Task(id_of(partition, request)), ProcessId { node, ..self.node.upgrade()?.process() }))
+        Some((Awaited::Task(id_of(partition, request)), ProcessId { node, ..self.engine.upgrade()?.process() }))
     }
 
     fn call_of(&self, request: TaskId) -> Option<Arc<dyn Task>> {
@@ -61,13 +61,13 @@ impl Replicas for Client {
     }
 
     fn chains_at(&self, (start, process): WaitPoint) -> Option<Chains> {
-        let (replica, node) = (self.replica.as_ref()?, self.node.upgrade()?);
+        let (replica, engine) = (self.replica.as_ref()?, self.engine.upgrade()?);
         let (directory, Questions { latest, answers }) = (replica.roster.latest(), &replica.questions);
         let host = directory.members.iter().find(|member| member.node == process.node)?;
         let (number, until) = (latest.fetch_add(1, Ordering::Relaxed), pace::instant() + ANSWER_MAX);
         let mut link = None;
         answers.lock().insert(number, None);
-        pace::poll_until(&node, || {
+        pace::poll_until(&engine, || {
             if link.is_none() {
                 link = replica.exchange.link_to(replica.job, host);
                 link.iter().for_each(|link| replica.exchange.send(*link, &Packet::AskWaits(number, start)));

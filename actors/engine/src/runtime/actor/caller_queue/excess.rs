@@ -79,7 +79,7 @@ impl ExcessCalls {
     /// Returns whether `call` becomes an excess call. It is essential then, so that the mailbox accepts it.
     pub fn admit(
         self: &Arc<Self>,
-        node: &Arc<Engine>,
+        engine: &Arc<Engine>,
         mailbox: Arc<dyn FullMailbox>,
         call: &Arc<dyn Task>,
         longest: Duration,
@@ -117,7 +117,7 @@ impl ExcessCalls {
         call.head().mark_essential();
         let deadline = blocking::deadline_after(longest);
         entries.all.push_back(Entry { call: Arc::downgrade(call), deadline, thread, before, front });
-        self.set_timer(&mut entries, node, Arc::downgrade(&mailbox));
+        self.set_timer(&mut entries, engine, Arc::downgrade(&mailbox));
         true
     }
 
@@ -137,17 +137,17 @@ impl ExcessCalls {
         }
     }
 
-    fn set_timer(self: &Arc<Self>, entries: &mut Entries, node: &Arc<Engine>, mailbox: Weak<dyn FullMailbox>) {
+    fn set_timer(self: &Arc<Self>, entries: &mut Entries, engine: &Arc<Engine>, mailbox: Weak<dyn FullMailbox>) {
         let Some(deadline) = entries.all.front().and_then(|entry| entry.deadline).filter(|_| !entries.has_timer) else {
             return;
         };
         entries.has_timer = true;
         let this = self.clone();
         let left = deadline.saturating_duration_since(Instant::now());
-        node.call_back_after(left, "the wait for room in a mailbox", move |node| this.on_timer(node, mailbox));
+        engine.call_back_after(left, "the wait for room in a mailbox", move |engine| this.on_timer(engine, mailbox));
     }
 
-    fn on_timer(self: Arc<Self>, node: &Arc<Engine>, weak: Weak<dyn FullMailbox>) {
+    fn on_timer(self: Arc<Self>, engine: &Arc<Engine>, weak: Weak<dyn FullMailbox>) {
         let Some(mailbox) = weak.upgrade() else { return };
         let front = mailbox.front();
         let now = Instant::now();
@@ -159,7 +159,7 @@ impl ExcessCalls {
         let deadline = blocking::deadline_after(entries.longest);
         entries.all.extend(kept.into_iter().map(|entry| Entry { deadline, front, ..entry }));
         entries.has_timer = false;
-        self.set_timer(&mut entries, node, weak);
+        self.set_timer(&mut entries, engine, weak);
         drop(entries);
         for call in due.iter().filter_map(|entry| entry.call.upgrade()).filter(is_unfinished) {
             mailbox.clone().refuse_if_beyond_limit(call);

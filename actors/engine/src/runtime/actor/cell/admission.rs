@@ -61,13 +61,13 @@ impl ActorCell {
         if let Some(task) = context::current_task() {
             return matches!(task.head().kind(), TaskKind::Method(id) | TaskKind::Creation(id) if id == self.id());
         }
-        let current = context::current_id(&self.node);
+        let current = context::current_id(&self.engine);
         self.inner.lock().life_end.iter().flat_map(|end| &end.admission.ticking).any(|(timer, _)| *timer == current)
     }
 
     /// The tick lasts until the result is dropped. `None` if it must be skipped.
     pub(super) fn begin_own_tick(&self, must_end: bool) -> Option<impl Sized + '_> {
-        let timer = context::current_id(&self.node);
+        let timer = context::current_id(&self.engine);
         let mut inner = self.inner.lock();
         let is_ending = must_end || !inner.core.is_held();
         let has_waiting = inner.core.pending() > 0;

@@ -67,9 +67,9 @@ impl ActorCell {
         }
         self.head.mark_queued();
         let _ = self.head.claim();
-        self.node.wait_for_predecessor(&self.options);
+        self.engine.wait_for_predecessor(&self.options);
         let has_checkpoint = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_saved());
-        self.node.actors.timers.end(TimerOwner::Life(self.address()));
+        self.engine.actors.timers.end(TimerOwner::Life(self.address()));
         let built = self.build();
         // Another attempt would load the same checkpoint, or replay the same calls.
         let mut is_final = has_checkpoint || built.is_ok();
@@ -84,11 +84,11 @@ impl ActorCell {
         if self.is_built_once() && !has_companion && self.checkpoints.is_none() {
             panics::contain_drop(self.constructor.take());
         }
-        self.node.observer.on_constructed(&self.head, &self.node.name, failure.as_deref());
+        self.engine.observer.on_constructed(&self.head, &self.engine.name, failure.as_deref());
         self.head.finish();
         // Before the mailbox is alive, so that the report of a stop or a crash cannot overtake this one.
         if failure.is_none() && self.inner.lock().core.awaits_constructor() {
-            self.node.supervisor.alive(self.id(), self.node.urgency_of(&self.options, is_restart));
+            self.engine.supervisor.alive(self.id(), self.engine.urgency_of(&self.options, is_restart));
         }
         let counts = {
             let mut inner = self.inner.lock();
@@ -101,20 +101,20 @@ impl ActorCell {
             // Its death has ended only the earlier timers.
             _ if !counts && self.phase() == ActorPhase::Dead => self.end_timers(),
             _ if !counts => {}
-            None => match self.node.managing_worker(self.id()) {
+            None => match self.engine.managing_worker(self.id()) {
                 Some(cluster) => cluster.hosted_up(self.id()),
-                None => self.node.gcs.actor_built(self.id(), self.node.urgency_of(&self.options, is_restart)),
+                None => self.engine.gcs.actor_built(self.id(), self.engine.urgency_of(&self.options, is_restart)),
             },
             Some(reason) => {
                 self.report_constructor_failure();
                 if is_final {
-                    self.node.supervisor.cannot_start(self.id(), reason);
+                    self.engine.supervisor.cannot_start(self.id(), reason);
                 } else {
                     self.report_exit(reason);
                 }
             }
         }
-        self.node.run_queue.announce();
+        self.engine.run_queue.announce();
         self.return_resources();
     }
 
@@ -126,18 +126,18 @@ impl ActorCell {
     #[must_use]
     pub fn has_timers_beyond_life(&self) -> bool {
         let [local, constructor, life] = self.timer_owners();
-        self.node.actors.timers.has(constructor) || self.node.actors.timers.has_others_than(local, life)
+        self.engine.actors.timers.has(constructor) || self.engine.actors.timers.has_others_than(local, life)
     }
 
     /// Whether a single timer waits that the hook `started` would not set again.
     #[must_use]
     pub fn has_single_timer(&self) -> bool {
         let [local, _, life] = self.timer_owners();
-        self.node.actors.timers.has_single_timer(local, life)
+        self.engine.actors.timers.has_single_timer(local, life)
     }
 
     fn end_timers(&self) {
-        self.timer_owners().into_iter().for_each(|owner| self.node.actors.timers.end(owner));
+        self.timer_owners().into_iter().for_each(|owner| self.engine.actors.timers.end(owner));
     }
 
     /// Builds the state from the last checkpoint, or else by the constructor. Returns the reason if that fails.
@@ -185,7 +185,7 @@ impl ActorCell {
         self.running.clear_only();
         // The next life may not replay these calls. So only duplicates of surviving timers end with this one.
         let has_lived_here = checkpoints.on_replayed();
-        self.node.actors.timers.disown(TimerOwner::Life(self.address()), has_lived_here);
+        self.engine.actors.timers.disown(TimerOwner::Life(self.address()), has_lived_here);
         replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
     }
 
@@ -217,7 +217,7 @@ impl ActorCell {
         if let Some(omitted) = omitted {
             crate::log!(warn, actor = %self.label(), failure, omitted, "an actor cannot start");
         }
-        if let Some(cluster) = self.node.managing_worker(self.id()) {
+        if let Some(cluster) = self.engine.managing_worker(self.id()) {
             if omitted.is_some() {
                 // The events of a worker have no subscriber, but its error output appears at the driver.
                 eprintln!("actinic: {} cannot start: {failure}", self.label());
@@ -239,16 +239,16 @@ impl ActorCell {
                 .map(|life_end| (life_end.on_gone.take(), std::mem::take(&mut life_end.after_drop)))
                 .unwrap_or_default()
         };
-        self.node.task_done(&self.head);
+        self.engine.task_done(&self.head);
         self.arbiter().into_iter().for_each(|arbiter| arbiter.end());
         self.companion().into_iter().for_each(Companion::on_gone);
         let saved = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.clear());
         if let Some(saved) = saved.filter(|saved| !saved.refs.is_empty()).map(Contained::new) {
-            self.node.call_back("the drop of a checkpoint", move |_| drop(saved));
+            self.engine.call_back("the drop of a checkpoint", move |_| drop(saved));
         }
         // This may be the supervisor's thread, and the `Drop` of an argument is user code.
         if let Some(constructor) = self.constructor.take().map(Contained::new) {
-            self.node.call_back("the drop of a constructor", move |_| drop(constructor));
+            self.engine.call_back("the drop of a constructor", move |_| drop(constructor));
         }
         for callback in on_gone.into_iter().chain(after_drop) {
             callback();
@@ -269,7 +269,7 @@ impl ActorCell {
         let end = || {
             if let Some(stopping) = stopping {
                 let ran = panics::catch(|| stopping(&mut *state));
-                self.node.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
+                self.engine.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
                 if let Err(Panic { message, location, .. }) = ran {
                     companion = None;
                     crate::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
@@ -314,7 +314,7 @@ impl ActorCell {
             let (actor, method) = (self.label().to_owned(), method.to_owned());
             let kind = match is_loss {
                 true => TaskErrorKind::ActorUnavailable { actor, method, reason: message },
-                false => TaskErrorKind::Panicked { task: method, node: self.node.name.clone(), message, location },
+                false => TaskErrorKind::Panicked { task: method, node: self.engine.name.clone(), message, location },
             };
             call.fail(kind.into());
         }
@@ -333,7 +333,7 @@ impl ActorCell {
             && !head.is_cancelled()
             && inner.core.phase() != ActorPhase::Dead;
         if again {
-            self.node.observer.on_call_retried(head);
+            self.engine.observer.on_call_retried(head);
             head.mark_requeued();
             // The actor is not dead, see above.
             let _ = inner.core.put_back(call.clone(), group, self.place_of(call.as_ref()));
@@ -372,7 +372,7 @@ impl ActorCell {
 
     /// Reports the end of a life to the `UserActor`. A dead actor has none.
     fn report_exit(&self, reason: String) {
-        if let Some(address) = self.node.actors.address(self.id()) {
+        if let Some(address) = self.engine.actors.address(self.id()) {
             let has_served = self.inner.lock().core.has_served();
             address.do_send(Crashed { reason, has_served });
         }
@@ -395,7 +395,7 @@ impl ActorCell {
         let reason = if inner.core.refuses_calls() { STOPPED } else { "no handle to it was left" };
         if inner.core.end_if_drained() {
             drop(inner);
-            self.node.supervisor.end_unheld(self.id(), reason);
+            self.engine.supervisor.end_unheld(self.id(), reason);
         }
     }
 
@@ -419,12 +419,12 @@ impl Task for ActorCell {
         &self.head
     }
 
-    fn execute(self: Arc<Self>, _node: &Arc<Engine>) {
+    fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {
         // In a worker, a large argument may be missing only there.
-        let is_own = self.node.managing_worker(self.id()).is_none();
+        let is_own = self.engine.managing_worker(self.id()).is_none();
         let failed = self.constructor.dependencies().iter().filter(|_| is_own).find_map(|object| object.error());
         if let Some(error) = failed {
-            return self.node.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
+            return self.engine.supervisor.cannot_start(self.id(), KnownCause::failed_constructor(&error));
         }
         // Arguments and resources are available. The constructor runs in a turn, since it may block.
         self.constructor.take_dependencies();
@@ -436,7 +436,7 @@ impl Task for ActorCell {
     fn fail(&self, error: TaskError) {
         if let Some(cell) = self.myself.upgrade() {
             // The supervisor notifies the actor's watchers and releases its name.
-            self.node.supervisor.kill(self.id(), &error.to_string());
+            self.engine.supervisor.kill(self.id(), &error.to_string());
             cell.die(&error.to_string());
         }
     }
@@ -457,7 +457,7 @@ impl Task for ActorCell {
         Some(self.myself.upgrade()?)
     }
 
-    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+    fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {
         false
     }
 }
@@ -524,7 +524,7 @@ impl AnyActor for ActorCell {
     }
 
     fn timers_of_life(&self) -> Vec<TimerHandle> {
-        self.node.actors.timers.of(TimerOwner::Life(self.address()))
+        self.engine.actors.timers.of(TimerOwner::Life(self.address()))
     }
 
     fn on_moved(&self) {
@@ -532,7 +532,7 @@ impl AnyActor for ActorCell {
     }
 
     fn end_constructor_timers(&self) {
-        self.node.actors.timers.end(TimerOwner::Constructor(self.address()));
+        self.engine.actors.timers.end(TimerOwner::Constructor(self.address()));
     }
 
     fn constructor_failure(&self) -> Option<String> {
@@ -581,7 +581,7 @@ impl AnyActor for ActorCell {
         };
         if was_alive {
             self.report_crash(&reason);
-            wait::interrupt(&self.node, || self.running.ids());
+            wait::interrupt(&self.engine, || self.running.ids());
         }
         if let Some(cell) = self.myself.upgrade().filter(|_| wake) {
             cell.queue_turn(None);
@@ -605,18 +605,18 @@ impl AnyActor for ActorCell {
             (self.batch(&inner), inner.core.die())
         };
         // The call before them may run for any time. A worker answers all calls of a killed actor itself.
-        let is_own = self.node.managing_worker(self.id()).is_none();
+        let is_own = self.engine.managing_worker(self.id()).is_none();
         batch.retain(|call| is_own && call.head().end_unstarted());
         for call in batch.into_iter().chain(calls) {
             self.fail_dead(call.as_ref(), reason);
         }
         self.running.abandon(reason);
-        wait::interrupt(&self.node, || self.running.ids());
+        wait::interrupt(&self.engine, || self.running.ids());
         // Returns resources that are granted only now.
         self.head.request_cancel();
         self.head.finish();
         if self.head.options.is_some() && self.head.grant().is_none() {
-            self.node.scheduler.cancelled();
+            self.engine.scheduler.cancelled();
         }
         self.return_resources();
     }
@@ -627,7 +627,7 @@ impl AnyActor for ActorCell {
             false => self
                 .timer_owners()
                 .into_iter()
-                .for_each(|owner| self.node.actors.timers.end_on_workers(owner, &self.node)),
+                .for_each(|owner| self.engine.actors.timers.end_on_workers(owner, &self.engine)),
         }
         if here && self.arbiter().is_none() {
             let mut inner = self.inner.lock();
@@ -696,7 +696,7 @@ impl AnyActor for ActorCell {
 
     fn kill(&self, reason: &str) {
         self.refuse_calls();
-        self.node.supervisor.kill(self.id(), reason);
+        self.engine.supervisor.kill(self.id(), reason);
     }
 
     fn handle_gone(self: Arc<Self>) {
@@ -709,14 +709,14 @@ impl AnyActor for ActorCell {
     }
 
     fn stop(self: Arc<Self>) {
-        self.node.managing_worker(self.id()).into_iter().for_each(|cluster| cluster.hosted_stopping(self.id()));
+        self.engine.managing_worker(self.id()).into_iter().for_each(|cluster| cluster.hosted_stopping(self.id()));
         {
             let mut inner = self.inner.lock();
             inner.core.close();
             self.signals.set_held(false);
         }
-        if !self.node.threads.are_simulated {
-            self.node.actors.stopped.lock().push(self.id());
+        if !self.engine.threads.are_simulated {
+            self.engine.actors.stopped.lock().push(self.id());
         }
         self.end_if_drained();
     }
@@ -753,7 +753,7 @@ impl AnyActor for ActorCell {
             remote_concurrency: None,
             crash: Box::new(move |reason| cell.upgrade().map_or((), |cell| cell.crash(reason))),
         };
-        let handle = timer::start(&self.node, target, (period, repeat), tick);
+        let handle = timer::start(&self.engine, target, (period, repeat), tick);
         // Checked after the insertion, since the actor's death ends only the timers that it finds.
         if self.phase() == ActorPhase::Dead {
             handle.cancel();

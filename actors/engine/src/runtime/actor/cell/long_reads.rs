@@ -52,7 +52,7 @@ impl ActorCell {
     /// `earlier`: the two calls that the last check has found.
     fn check_reads_later(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
         let actor = Arc::downgrade(self);
-        self.node.call_back_after(CHECK_EVERY, "the check for long reads", move |_| {
+        self.engine.call_back_after(CHECK_EVERY, "the check for long reads", move |_| {
             let Some(actor) = actor.upgrade() else { return };
             let blocked = actor.find_blocked_write();
             let calls = blocked.as_ref().map(|BlockedWrite { write, read }| [write.head().id, read.head().id]);

@@ -44,17 +44,17 @@ impl ActorCell {
     pub(super) fn on_full(self: &Arc<Self>, call: Arc<dyn Call>, ready: bool) {
         let OverflowPolicy::Block(longest) = self.options.overflow else { return self.refuse(call.as_ref()) };
         if let Some(cycle) = self.cycle_through_mailbox() {
-            self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
+            self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
             return call.fail(TaskErrorKind::Deadlock { cycle }.into());
         }
         let excess = self.signals.callers.excess();
-        if excess.admit(&self.node, self.clone(), &(call.clone() as _), longest) {
+        if excess.admit(&self.engine, self.clone(), &(call.clone() as _), longest) {
             return self.offer(call, ready, None);
         }
         let mut is_turn = excess.turn_of_thread();
         let caller = call.caller();
         let mut refused = Some(call);
-        blocking::blocked(&self.node, || {
+        blocking::blocked(&self.engine, || {
             self.signals.callers.wait(blocking::deadline_after(longest), || {
                 let is_turn = is_turn();
                 refused.iter().filter(|_| is_turn).for_each(|call| call.head().mark_essential());
@@ -89,7 +89,7 @@ impl ActorCell {
     }
 
     pub(super) fn refuse(&self, call: &dyn Task) {
-        self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
+        self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
         if call.head().attempts() > 0 {
             // A retried call has already run in part.
             let (actor, method) = (self.label().to_owned(), call.head().function().to_string());

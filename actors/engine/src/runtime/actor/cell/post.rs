@@ -53,14 +53,14 @@ impl ActorCell {
         let is_open = inner.core.is_open()
             && inner.life_end.as_ref().is_none_or(|end| end.admission.is_plain())
             && !self.signals.callers.has_precedence();
-        if !is_open || !Arc::ptr_eq(&thread.node, &self.node) || !self.node.allows_unlisted_calls() {
+        if !is_open || !Arc::ptr_eq(thread.engine(), &self.engine) || !self.engine.allows_unlisted_calls() {
             return Err(call);
         }
         thread.counters.add(Count::TasksSubmitted, 1);
         thread.counters.add(Count::ActorCalls, 1);
-        call.head().queue_unlisted(self.node.tag, inner.core.next_sequence());
+        call.head().queue_unlisted(self.engine.tag, inner.core.next_sequence());
         if let Some(started) = is_inline.then(|| self.start_inline(&mut inner, method)).flatten() {
-            self.node.observer.on_inline(call.head());
+            self.engine.observer.on_inline(call.head());
             self.run_inline(inner, &call, started);
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl ActorCell {
 
     /// As [`ActorCell::offer`] for a ready call. Runs it on the calling thread if no other call waits or runs.
     pub fn offer_inline(self: &Arc<Self>, call: Arc<dyn Call>, thread: &ThreadState) {
-        if Arc::ptr_eq(&thread.node, &self.node) && !self.signals.callers.has_precedence() {
+        if Arc::ptr_eq(thread.engine(), &self.engine) && !self.signals.callers.has_precedence() {
             let mut inner = self.inner.lock();
             if let Some(started) = self.start_inline(&mut inner, call.method()) {
                 call.head().mark_queued();
@@ -99,7 +99,7 @@ impl ActorCell {
         let head = call.head();
         head.sequence.store(sequence, Ordering::Relaxed);
         let group = self.group_of(call.method());
-        context::with_io(&self.node, || {
+        context::with_io(&self.engine, || {
             let inner = self.run_step(inner, Start::Call(call.clone(), access, group), Some(head));
             inner.into_iter().for_each(|inner| self.end_turn(inner));
             self.end_if_drained();
@@ -116,7 +116,7 @@ impl ActorCell {
         }
         // Makes visible what other threads have done before they have dropped their references.
         fence(Ordering::Acquire);
-        let is_unread = head.is_untouched_call() && self.node.observer.count_unread(head);
+        let is_unread = head.is_untouched_call() && self.engine.observer.count_unread(head);
         if is_unread {
             head.finish_alone();
         }

@@ -105,7 +105,7 @@ impl ActorCell {
     fn encode(&self, checkpoints: &Checkpoints, state: &dyn Any) -> Result<(Parts, Bytes), String> {
         let state = checkpoints.save(state)?;
         crate::data::codec::check_nesting(&state)?;
-        let bytes = match self.node.managing_worker(self.id()) {
+        let bytes = match self.engine.managing_worker(self.id()) {
             Some(cluster) => cluster.clone().export_checkpoint(self.id(), &state)?,
             None => CheckpointHeader::default().encode(&state.meta, &state.buffers),
         };
@@ -122,7 +122,10 @@ impl ActorCell {
     }
 
     fn discard_export(&self, unsent: &Bytes) {
-        self.node.managing_worker(self.id()).into_iter().for_each(|cluster| cluster.clone().discard_checkpoint(unsent));
+        self.engine
+            .managing_worker(self.id())
+            .into_iter()
+            .for_each(|cluster| cluster.clone().discard_checkpoint(unsent));
     }
 
     /// A call has ended. Saves the state if that is due; there is none if another call changes it.
@@ -139,7 +142,7 @@ impl ActorCell {
             }
             PreparedUpdate::Failed(_) | PreparedUpdate::Nothing => (None, None),
         };
-        if let Some(cluster) = self.node.managing_worker(self.id()) {
+        if let Some(cluster) = self.engine.managing_worker(self.id()) {
             cluster.hosted_call_ended(self.id(), head.id, (entry.is_some() || checkpoint.is_some()).then_some(done));
             entry.into_iter().for_each(|entry| cluster.hosted_checkpoint(self.id(), done, entry));
         }
@@ -151,9 +154,9 @@ impl ActorCell {
     /// Keeps a state for restarts, and records its `bytes` outside of the process.
     fn set_checkpoint(&self, checkpoints: &Checkpoints, done: u64, state: SavedOrLost, bytes: Bytes) {
         let mut unsent = Some(bytes);
-        let record = || match (unsent.take(), self.node.managing_worker(self.id())) {
+        let record = || match (unsent.take(), self.engine.managing_worker(self.id())) {
             (Some(bytes), Some(cluster)) => cluster.hosted_checkpoint(self.id(), done, StateUpdate::Checkpoint(bytes)),
-            (Some(bytes), None) => self.node.gcs.checkpoint(self.id(), done, &bytes),
+            (Some(bytes), None) => self.engine.gcs.checkpoint(self.id(), done, &bytes),
             (None, _) => {}
         };
         crate::panics::contain_drop(checkpoints.set(done, state, record));

@@ -39,7 +39,7 @@ type Crash = (Arc<dyn Call>, Box<Panic>);
 impl ActorCell {
     /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
     pub fn help_call(self: &Arc<Self>, call: &TaskHead) -> bool {
-        if context::depth() >= 64 || self.arbiter().is_some() || context::is_in_executor(&self.node) {
+        if context::depth() >= 64 || self.arbiter().is_some() || context::is_in_executor(&self.engine) {
             return false;
         }
         let mut inner = self.inner.lock();
@@ -51,8 +51,8 @@ impl ActorCell {
         inner.core.forget_queued_turn();
         drop(inner);
         // The other calls of the actor may take long, and may need this CPU.
-        let drive = || context::with_io(&self.node, || self.drive(self.inner.lock(), Some(call)));
-        blocking::without_cpu(&self.node, || blocking::with_stack(drive));
+        let drive = || context::with_io(&self.engine, || self.drive(self.inner.lock(), Some(call)));
+        blocking::without_cpu(&self.engine, || blocking::with_stack(drive));
         call.state() == TaskState::Done
     }
 
@@ -294,10 +294,10 @@ impl ActorCell {
         task: Arc<dyn Task>,
         f: impl FnOnce() -> R,
     ) -> R {
-        self.node.observer.on_start(head);
+        self.engine.observer.on_start(head);
         let (cpu, gpus) = if self.head.was_granted() { (self.cpu(), self.gpus()) } else { (Cpu::None, None) };
         context::begin_run(head, is_in_batch, task, gpus);
-        let result = if cpu == Cpu::None && context::has_no_cpu() { f() } else { self.node.scheduler.run_on(cpu, f) };
+        let result = if cpu == Cpu::None && context::has_no_cpu() { f() } else { self.engine.scheduler.run_on(cpu, f) };
         context::end_task();
         result
     }
@@ -309,9 +309,9 @@ impl ActorCell {
             if cpu == Cpu::None {
                 return drop_state();
             }
-            self.node.actors.drops_with_cpus.fetch_add(1, Ordering::SeqCst);
-            self.node.scheduler.run_on(cpu, drop_state);
-            self.node.actors.drops_with_cpus.fetch_sub(1, Ordering::SeqCst);
+            self.engine.actors.drops_with_cpus.fetch_add(1, Ordering::SeqCst);
+            self.engine.scheduler.run_on(cpu, drop_state);
+            self.engine.actors.drops_with_cpus.fetch_sub(1, Ordering::SeqCst);
         });
     }
 
@@ -333,13 +333,13 @@ impl ActorCell {
             return self.end_call(&mut self.inner.lock(), &call, access, group);
         }
         self.log_start(&call);
-        self.node.observer.on_start(call.head());
+        self.engine.observer.on_start(call.head());
         let future = call.clone().start(self.state.clone());
         let actor = self.clone();
         let ended = call.clone();
         let on_end = Box::new(move |end: End| actor.async_ended(&ended, end, access, group));
         let frame = Frame::of(call.clone(), self.gpus());
-        let inflight = Inflight::new(self.node.clone(), frame, future, on_end, Some(self.cpu()));
+        let inflight = Inflight::new(self.engine.clone(), frame, future, on_end, Some(self.cpu()));
         self.arbiter().into_iter().for_each(|arbiter| inflight.bind(arbiter));
         call.head().keep_future(inflight.clone());
         self.running.add_future(&inflight);
@@ -398,7 +398,7 @@ impl ActorCell {
 }
 
 impl Turn for ActorCell {
-    fn run(self: Arc<Self>, _node: &Arc<Engine>) {
+    fn run(self: Arc<Self>, _engine: &Arc<Engine>) {
         let mut inner = self.inner.lock();
         if inner.core.begin_turn() {
             self.drive(inner, None);

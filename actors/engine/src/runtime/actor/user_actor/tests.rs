@@ -33,8 +33,8 @@ fn wait_until(what: &str, holds: impl Fn() -> bool) {
 
 /// Starts an actor that restarts once, with this constructor.
 fn start<A: Send + std::marker::Sync + 'static>(running: &Arc<RunningEngine>, factory: Factory<A>) -> Arc<ActorCell> {
-    let node = running.node();
-    let (parent, task) = context::next_child(node);
+    let engine = running.engine();
+    let (parent, task) = context::next_child(engine);
     let id = ActorId::of_creation(task);
     let parts = ActorParts {
         extras: None,
@@ -49,7 +49,7 @@ fn start<A: Send + std::marker::Sync + 'static>(running: &Arc<RunningEngine>, fa
         checkpoints: None,
         has_async_readers: false,
     };
-    let cell = ActorCell::new(node, parts);
+    let cell = ActorCell::new(engine, parts);
     context::with_thread(|thread| running.start_actor(cell.clone(), thread)).unwrap();
     cell
 }
@@ -101,13 +101,13 @@ fn the_end_of_an_actor_is_reported_after_the_drop_of_its_state() {
 #[test]
 fn an_actix_actor_owns_the_life_of_a_class_actor() {
     let running = RunningEngine::start(EngineConfig::for_tests()).unwrap();
-    let node = running.node();
+    let engine = running.engine();
     let built = Arc::new(AtomicU32::new(0));
     let counter = built.clone();
     let cell = start(&running, Box::new(move || Ok(counter.fetch_add(1, Ordering::Relaxed))));
     wait_until("it is built", || cell.phase() == ActorPhase::Alive);
 
-    let address = node.actors.address(cell.id()).expect("it has an Actix actor").downgrade();
+    let address = engine.actors.address(cell.id()).expect("it has an Actix actor").downgrade();
     cell.crash("on request".to_owned());
     wait_until("it is rebuilt", || built.load(Ordering::Relaxed) == 2 && cell.phase() == ActorPhase::Alive);
     assert!(address.upgrade().is_some_and(|address| address.connected()), "the same Actix actor owns the next life");
