@@ -5,7 +5,7 @@
 //! consistency, under which a missing fence has no effect.
 //!
 //! The files are compiled a second time here. They import atomics, locks and queues from `super::sync`, which is
-//! `crate::sync` in the crate and [`sync`] in this module. So an ordinary build contains nothing of it, and an ordinary
+//! `actinic_actors_base::sync` in the crate and [`sync`] in this module. So an ordinary build contains nothing of it, and an ordinary
 //! `cargo test` runs it.
 //!
 //! - A lost wake-up shows as a deadlock: timeouts of the real code, such as the monitor's second, never pass here. `loom` may abort
@@ -31,7 +31,7 @@ const PREEMPTIONS: usize = 2;
 
 /// Runs `model` in all orders. `LOOM_MAX_PREEMPTIONS` overrides [`PREEMPTIONS`].
 fn check(model: impl Fn() + Send + Sync + 'static) {
-    crate::panics::install_hook();
+    actinic_actors_base::panics::install_hook();
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = builder.preemption_bound.or(Some(PREEMPTIONS));
     builder.check(model);

@@ -7,5 +7,5 @@
 mod interleavings;
 pub mod runtime;
 
-use actinic_actors_base::*;
-use actinic_actors_wire::*;
+// The files of `scripts/exempt.txt` import these through `crate::`.
+use actinic_actors_base::{error, options, placement, sorted};

@@ -4,7 +4,3 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod entities;
-
-use actinic_actors_base::*;
-use actinic_actors_engine::*;
-use actinic_actors_wire::*;

@@ -27,11 +27,11 @@ mod core;
 
 use std::collections::BTreeMap;
 
+use actinic_actors_wire::state::demand::NodeDemand;
 use actinic_gcs::{NodeId, ResourceSet};
 
 pub use self::core::AutoscalerCore;
-pub use crate::protocol::INSTANCE_LABEL;
-use crate::state::demand::NodeDemand;
+pub use actinic_actors_wire::protocol::INSTANCE_LABEL;
 
 /// The label with the name of a node's kind.
 pub const KIND_LABEL: &str = "actinic/kind";

@@ -6,7 +6,6 @@
 pub mod autoscaler;
 pub mod node;
 
-use actinic_actors_base::*;
-use actinic_actors_wire::*;
-#[cfg(test)]
-use {actinic_actors_engine::runtime, actinic_actors_worker::core_worker};
+// The files of `scripts/exempt.txt` import these through `crate::`.
+use actinic_actors_base::{log, options, placement, sorted, spawn, store};
+use actinic_actors_wire::{gcs, net, protocol, state};

@@ -74,6 +74,17 @@ pub mod worker_pool;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
+use actinic_actors_base::spawn;
+use actinic_actors_wire::{
+    gcs::{GcsServer, RemoteGcs},
+    net::{tls::TlsFiles, Membership},
+    protocol::{
+        placement_groups::PlacementGroupMessage,
+        run_dir::{NodeCard, NodeRunDir},
+        Endpoints, NodeToNode, ProcessId,
+    },
+    state::archive::ArchiveWriter,
+};
 use actinic_gcs::{spec::NodeSpec, Millis, NodeId};
 use actix::prelude::*;
 use tokio::signal::unix::{signal, SignalKind};
@@ -109,20 +120,9 @@ pub use self::{
     gcs_membership::GcsMembers,
     settings::{check_name, check_resource, check_text, NodeOptions, NodeSettings, WorkerLimits},
 };
-use crate::{
-    gcs::{GcsServer, RemoteGcs},
-    net::{tls::TlsFiles, Membership},
-    protocol::{
-        placement_groups::PlacementGroupMessage,
-        run_dir::{NodeCard, NodeRunDir},
-        Endpoints, NodeToNode, ProcessId,
-    },
-    spawn,
-    state::archive::ArchiveWriter,
-};
 
 /// The longest orderly end of a node: another node copies its replica of the control store, and then the group removes it.
-pub const STOP_MAX: Duration = Duration::from_secs(2 * crate::gcs::server::HAND_OVER_MAX.as_secs() + 5);
+pub const STOP_MAX: Duration = Duration::from_secs(2 * actinic_actors_wire::gcs::server::HAND_OVER_MAX.as_secs() + 5);
 
 /// The number of nodes without a replica through which a successor tries to join.
 const CONTACTS_MAX: usize = 16;
@@ -152,7 +152,7 @@ pub struct NodeShared {
     submissions: submissions::Submissions,
 }
 
-crate::thread_safe!(NodeShared {
+actinic_actors_base::thread_safe!(NodeShared {
     spec,
     card,
     folder,
@@ -451,23 +451,23 @@ async fn serve(
     let reported = ready(&shared.card);
     let mut has_time = true;
     tokio::select! {
-        () = std::future::ready(()), if reported.is_err() => crate::log!(info, "the node ends: its start was interrupted"),
+        () = std::future::ready(()), if reported.is_err() => actinic_actors_base::log!(info, "the node ends: its start was interrupted"),
         () = shared.lifecycle.stopped() => {
             if shared.lifecycle.fenced().is_none() {
-                crate::log!(info, "the node ends as requested");
+                actinic_actors_base::log!(info, "the node ends as requested");
             }
         }
         _ = asked.recv() => {
-            crate::log!(info, "the node ends: received SIGTERM");
+            actinic_actors_base::log!(info, "the node ends: received SIGTERM");
             tokio::select! {
                 () = drainer::drain_for_grace(&shared) => {}
                 _ = asked.recv() => {}
                 _ = interrupted.recv() => {}
             }
         }
-        _ = interrupted.recv() => crate::log!(info, "the node ends: received SIGINT"),
+        _ = interrupted.recv() => actinic_actors_base::log!(info, "the node ends: received SIGINT"),
         () = input_closed(input) => {
-            crate::log!(info, "the node ends: its standard input was closed");
+            actinic_actors_base::log!(info, "the node ends: its standard input was closed");
             has_time = false;
         }
     }

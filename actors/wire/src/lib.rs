@@ -11,5 +11,3 @@ pub mod gcs;
 pub mod net;
 pub mod protocol;
 pub mod state;
-
-use actinic_actors_base::*;

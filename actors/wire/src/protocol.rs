@@ -13,6 +13,7 @@
 
 use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc};
 
+use actinic_actors_base::{error::TaskError, options::SchedulingStrategy, recent::Recent};
 use actinic_gcs::{spec::LabelSelector, FunctionId, JobId, NodeId, ObjectId, ResourceSet, TaskId, WorkerId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -62,7 +63,6 @@ pub use self::{
     messages::{relay_bytes_max, NodeToNode, NodeToWorker, StateMessage, WorkerToNode, WorkerToWorker},
 };
 use self::{objects::ObjectFigures, workload::Workload};
-use crate::{error::TaskError, options::SchedulingStrategy, recent::Recent};
 
 /// The worker number of a node's `ActorManager`.
 pub const MANAGER: WorkerId = WorkerId(0);

@@ -5,6 +5,7 @@
 
 pub mod core_worker;
 
-use actinic_actors_base::*;
-use actinic_actors_engine::*;
-use actinic_actors_wire::*;
+// The files of `scripts/exempt.txt` import these through `crate::`.
+use actinic_actors_base::{data, error, log, options, sorted, store, supervision, thread_safe, worker_process};
+use actinic_actors_engine::runtime;
+use actinic_actors_wire::{net, protocol, state};

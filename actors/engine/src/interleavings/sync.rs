@@ -1,4 +1,4 @@
-//! The names of `crate::sync`, made of `loom`.
+//! The names of `actinic_actors_base::sync`, made of `loom`.
 //!
 //! Queues are models: elements arrive in order, and a thread may find a queue empty that another one has filled, as far as
 //! orderings and fences of the code under test allow it.

@@ -5,12 +5,10 @@
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 
+use actinic_actors_base::panics;
 use parking_lot::Mutex;
 
-use crate::{
-    panics,
-    runtime::{engine::Engine, run_queue::Turn},
-};
+use crate::runtime::{engine::Engine, run_queue::Turn};
 
 type Body = Box<dyn FnOnce(&Arc<Engine>) + Send>;
 
@@ -44,7 +42,7 @@ impl Turn for Callback {
     fn run(self: Arc<Self>, engine: &Arc<Engine>) {
         let body = self.body.lock().take();
         if let Some(Err(panic)) = body.map(|body| panics::catch(|| body(engine))) {
-            crate::log!(error, callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
+            actinic_actors_base::log!(error, callback = self.name, at = %panic.location, message = %panic.message, "a callback panicked");
         }
     }
 }

@@ -12,19 +12,16 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{error::KnownCause, options::RunSettings};
+use actinic_actors_wire::protocol::CancelMode;
 use actinic_gcs::TaskId;
 
-use crate::{
-    error::KnownCause,
-    options::RunSettings,
-    protocol::CancelMode,
-    runtime::{
-        context,
-        engine::Engine,
-        task::{Object, Task, TaskHead, TaskKind, TaskState},
-        task_registry::Children,
-        wait,
-    },
+use crate::runtime::{
+    context,
+    engine::Engine,
+    task::{Object, Task, TaskHead, TaskKind, TaskState},
+    task_registry::Children,
+    wait,
 };
 
 /// The time in which interrupted code can return, before it counts as stuck.

@@ -8,19 +8,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    data::codec::Parts,
+    error::{TaskError, TaskErrorKind},
+    supervision::Exit,
+};
+use actinic_actors_wire::{
+    protocol::{waits::WaitPoint, ExitReport, LeaseId, LeftWork, ProcessId, StateUpdate, SupervisorCommand},
+    state::Batch,
+};
 use actinic_gcs::{ActorId, ObjectId, Quantity, ResourceSet, TaskId};
 use bytes::Bytes;
 
 use super::{
     actor::AnyActor, engine::Engine, references::BorrowedRef, slot::Latch, task::Task, threads::leader::PollerState,
     wait_chain::core::Chains,
-};
-use crate::{
-    data::codec::Parts,
-    error::{TaskError, TaskErrorKind},
-    protocol::{waits::WaitPoint, ExitReport, LeaseId, LeftWork, ProcessId, StateUpdate, SupervisorCommand},
-    state::Batch,
-    supervision::Exit,
 };
 
 /// The poller of a process's connections, as threads without work and the monitor use it.

@@ -22,22 +22,20 @@ use std::{
     task::Waker,
 };
 
+use actinic_actors_base::error::{TaskError, TaskErrorKind};
 use actinic_gcs::{ActorId, NodeId, ObjectId, PlacementGroupId, TaskId};
 use parking_lot::RwLock;
 
 pub(super) use self::cpu::has_no_cpu;
 use self::cpu::Suspended;
 pub use self::cpu::{cpu, cpu_of, is_polled_with, lend_cpu, poll_with, with_cpu, with_permit, Cpu, PendingAwait};
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    runtime::{
-        counters::Counters,
-        engine::Engine,
-        log_label,
-        run_queue::LifoSlot,
-        task::{Task, TaskHead, TaskKind},
-        thread_origin::{self, Origin},
-    },
+use crate::runtime::{
+    counters::Counters,
+    engine::Engine,
+    log_label,
+    run_queue::LifoSlot,
+    task::{Task, TaskHead, TaskKind},
+    thread_origin::{self, Origin},
 };
 
 /// A task that runs on a thread, with the counters from which the ids of its children are derived.
@@ -724,10 +722,8 @@ pub fn next_group(engine: &Engine) -> PlacementGroupId {
 mod tests {
     use actinic_gcs::{JobId, TaskId};
 
-    use crate::{
-        runtime::task::{TaskHead, TaskKind},
-        sorted::SortedSet,
-    };
+    use crate::runtime::task::{TaskHead, TaskKind};
+    use actinic_actors_base::sorted::SortedSet;
 
     #[test]
     fn attempts_of_the_owner_and_of_the_actor_s_process_have_different_ids() {

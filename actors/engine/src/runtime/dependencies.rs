@@ -8,7 +8,8 @@ use std::sync::{
     Arc,
 };
 
-use crate::error::TaskError;
+use actinic_actors_base::error::TaskError;
+
 use crate::runtime::{
     context,
     engine::Engine,

@@ -18,6 +18,7 @@ pub mod core;
 
 use std::time::{Duration, Instant};
 
+use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::TaskId;
 
 use self::core::{DrainPhase, Lull, TasksLeft};
@@ -27,7 +28,6 @@ use super::{
     engine::Engine,
     shutdown::{lacks_resources, unfinished, wait_until},
 };
-use crate::sorted::SortedSet;
 
 /// Returns whether all phases have ended within `timeout`.
 pub(super) fn run(engine: &Engine, timeout: Duration) -> bool {

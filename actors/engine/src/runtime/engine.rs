@@ -9,32 +9,32 @@ use std::sync::{
     Arc, Weak,
 };
 
+use actinic_actors_base::{
+    error::TaskError,
+    event_queue::Due,
+    options::{ActorOptions, Lifetime},
+    store::{LazyStore, ObjectStore, StoreConfig, StoreError},
+};
+use actinic_actors_wire::gcs::client::GcsPort;
 use actinic_gcs::{ActorId, JobId, NodeId, ResourceSet};
 use parking_lot::Mutex;
 
-use crate::{
-    error::TaskError,
-    event_queue::Due,
-    gcs::client::GcsPort,
-    options::{ActorOptions, Lifetime},
-    runtime::{
-        actor::Directory,
-        cluster_port::ClusterPort,
-        context,
-        counters::{Counters, RuntimeStats},
-        driver_task::DriverTask,
-        observer::Observer,
-        resource_scheduler::{GrantedTurn, SchedulerPort},
-        run_queue::{RunQueue, Work},
-        services, shutdown,
-        supervisor::SupervisorPort,
-        task::{Task, TaskHead, TaskKind},
-        task_registry,
-        thread_origin::Origin,
-        threads::worker::Threads,
-        wait_graph::WaitGraph,
-    },
-    store::{LazyStore, ObjectStore, StoreConfig, StoreError},
+use crate::runtime::{
+    actor::Directory,
+    cluster_port::ClusterPort,
+    context,
+    counters::{Counters, RuntimeStats},
+    driver_task::DriverTask,
+    observer::Observer,
+    resource_scheduler::{GrantedTurn, SchedulerPort},
+    run_queue::{RunQueue, Work},
+    services, shutdown,
+    supervisor::SupervisorPort,
+    task::{Task, TaskHead, TaskKind},
+    task_registry,
+    thread_origin::Origin,
+    threads::worker::Threads,
+    wait_graph::WaitGraph,
 };
 
 /// The settings of an engine.
@@ -143,7 +143,7 @@ pub struct Engine {
     store: LazyStore,
 }
 
-crate::thread_safe!(Engine {
+actinic_actors_base::thread_safe!(Engine {
     tag,
     id,
     name,

@@ -39,7 +39,7 @@ pub fn explain(engine: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
     }
 }
 
-fn runner_of(engine: &Engine, task: &dyn Task) -> Option<crate::protocol::ProcessId> {
+fn runner_of(engine: &Engine, task: &dyn Task) -> Option<actinic_actors_wire::protocol::ProcessId> {
     engine.config.cluster.as_ref()?.runner_of(task)
 }
 

@@ -3,6 +3,7 @@
 //! An embedded runtime has fixed resources, so the [search for deadlocks](super::wait_chain) ends such a wait. A cluster may get
 //! another node, so there it only [warns](super::long_waits).
 
+use actinic_actors_base::{options::SchedulingStrategy, sorted::SortedMap};
 use actinic_gcs::{resources::CPU, Quantity, ResourceSet, TaskId};
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     engine::Engine,
     task::{Task, TaskKind},
 };
-use crate::{options::SchedulingStrategy, sorted::SortedMap};
 
 /// A task or call on a waiting thread, with the resources that it does not lend.
 #[derive(Clone)]

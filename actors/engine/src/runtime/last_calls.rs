@@ -7,6 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    options::Lifetime,
+    report,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{LeftWork, TaskCount};
 use actinic_gcs::{ActorId, TaskId};
 
 use super::{
@@ -14,12 +20,6 @@ use super::{
     shutdown::wait_until,
     task::{Task, TaskKind, TaskState},
     task_registry,
-};
-use crate::{
-    options::Lifetime,
-    protocol::{LeftWork, TaskCount},
-    report,
-    sorted::{SortedMap, SortedSet},
 };
 
 /// The time for which a program that returns waits for its calls to actors and entities that outlive it.

@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use actinic_actors_base::{environment, gpus, report};
 use actinic_gcs::{resources::CPU, ActorId};
 
 use super::{
@@ -16,7 +17,6 @@ use super::{
     task::{Task, TaskKind, TaskState},
     wait,
 };
-use crate::{environment, gpus, report};
 
 /// A class with `async` methods on `&self` has this limit or more by default. Its synchronous methods still run one at a time.
 const LIMIT_OF_ASYNC_CLASSES: usize = 1_000;

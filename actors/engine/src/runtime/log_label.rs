@@ -1,4 +1,4 @@
-//! Writes the name of the current task or actor to the worker's [label page](crate::label_page).
+//! Writes the name of the current task or actor to the worker's [label page](actinic_actors_base::label_page).
 
 use std::{
     fs::{self, OpenOptions},
@@ -12,15 +12,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{ActorId, WorkerId};
-use parking_lot::Mutex;
-
-use crate::{
+use actinic_actors_base::{
     label_page::{path_of, LENGTH, NAME, NAME_BYTES_MAX, PRINTED, VERSION},
-    runtime::{context::Frame, task::TaskKind},
     sorted::SortedMap,
     store::page::Page,
 };
+use actinic_gcs::{ActorId, WorkerId};
+use parking_lot::Mutex;
+
+use crate::runtime::{context::Frame, task::TaskKind};
 
 /// The maximum time that a worker waits until its node has read the output under the previous name.
 const DRAIN_MAX: Duration = Duration::from_millis(200);

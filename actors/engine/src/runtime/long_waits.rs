@@ -12,7 +12,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors_base::report;
+use actinic_actors_base::{
+    report,
+    sorted::{SortedMap, SortedSet},
+};
 use actinic_gcs::{resources::CPU, ActorId, Quantity, ResourceSet, TaskId};
 
 use super::{
@@ -22,7 +25,6 @@ use super::{
     task::{Object, Task, TaskHead, TaskKind, TaskState},
     task_registry,
 };
-use crate::sorted::{SortedMap, SortedSet};
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// A look visits each task. The pause after it is at least this many times as long as the look.

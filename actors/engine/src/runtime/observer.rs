@@ -1,4 +1,4 @@
-//! `Observer`: records what the tasks of one engine do, for the [state API](crate::state).
+//! `Observer`: records what the tasks of one engine do, for the [state API](actinic_actors_wire::state).
 //!
 //! Every task is counted under its function, in counters of the thread. An *event* with its start and duration costs about as much as
 //! an empty task, so events have a budget (a token bucket). While the budget is used up, a task reads no clock and takes no lock.
@@ -19,6 +19,23 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    recent::push_pruned,
+    sorted::SortedMap,
+    text::shortened,
+};
+use actinic_actors_wire::{
+    protocol::{ProcessId, RunTask},
+    state::{
+        archive::ArchiveWriter,
+        metrics::{self, MetricType, Sample, Series},
+        now_us,
+        report::GcsRows,
+        rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus},
+        Batch, History,
+    },
+};
 use actinic_gcs::{NodeId, ObjectId, TaskId, WorkerId};
 use parking_lot::Mutex;
 
@@ -29,21 +46,6 @@ use super::{
     engine::{Engine, EngineConfig},
     log_label,
     task::{RunMark, TaskHead, TaskKind},
-};
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    protocol::{ProcessId, RunTask},
-    recent::push_pruned,
-    sorted::SortedMap,
-    state::{
-        archive::ArchiveWriter,
-        metrics::{self, MetricType, Sample, Series},
-        now_us,
-        report::GcsRows,
-        rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus},
-        Batch, History,
-    },
-    text::shortened,
 };
 
 /// The default size of the budget, and of the history of an embedded runtime.
@@ -340,7 +342,7 @@ impl Observer {
         self.flush();
         let Ok(rows) = GcsRows::read(&engine.gcs, true) else { return };
         if let Some(Err(error)) = self.flushed.lock().archive.as_ref().map(|archive| archive.save(&rows)) {
-            crate::log!(warn, %error, "cannot write the history");
+            actinic_actors_base::log!(warn, %error, "cannot write the history");
         }
     }
 
@@ -419,7 +421,7 @@ impl Flushed {
             return cluster.send_batch(&batch);
         }
         if let Some(Err(error)) = self.archive.as_mut().map(|archive| archive.append(&batch, &self.history)) {
-            crate::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
+            actinic_actors_base::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
             self.archive = None;
         }
         self.history.add(batch);

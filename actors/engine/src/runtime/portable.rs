@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::data::codec::{Encoded, Parts};
+
 use super::RemoteObject;
-use crate::data::codec::{Encoded, Parts};
 
 /// The form depends only on the size of the value.
 #[derive(Clone, Debug)]

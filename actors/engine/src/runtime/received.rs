@@ -4,17 +4,14 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::{data::codec::Parts, error::TaskError};
+use actinic_actors_wire::protocol::{ProcessId, RunTask, WireArg, WireValue};
 use actinic_gcs::ActorId;
 
 use super::{
     actor::AnyActor,
     task::{Object, Task},
     WireForm,
-};
-use crate::{
-    data::codec::Parts,
-    error::TaskError,
-    protocol::{ProcessId, RunTask, WireArg, WireValue},
 };
 
 /// Decodes a received task of one remote function.
@@ -117,7 +114,7 @@ impl Drop for ReceivedArgs<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::codec;
+    use actinic_actors_base::data::codec;
 
     #[test]
     fn an_encoded_argument_keeps_all_parts() {

@@ -12,13 +12,15 @@ use std::{
     },
 };
 
+use actinic_actors_base::error::TaskError;
+use actinic_actors_wire::protocol::WireRef;
 use parking_lot::Mutex;
 
 use super::{
     cluster_port::{disconnected, ClusterPort},
     WireForm,
 };
-use crate::{error::TaskError, protocol::WireRef, runtime::task::Object};
+use crate::runtime::task::Object;
 
 /// A value within an encoded one that stays in this process.
 pub struct LocalValue {

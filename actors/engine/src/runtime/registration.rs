@@ -1,12 +1,12 @@
 //! The rows by which an embedded runtime appears in the control store.
 
+use actinic_actors_wire::gcs::client::{hostname, ClientHost, GcsPort};
 use actinic_gcs::{
     spec::{JobSpec, NodeSpec},
     NodeId,
 };
 
 use super::engine::Engine;
-use crate::gcs::client::{hostname, ClientHost, GcsPort};
 
 impl ClientHost for Engine {
     fn id(&self) -> NodeId {

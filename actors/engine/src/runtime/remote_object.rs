@@ -13,21 +13,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    data::codec::{AnyRef, Parts},
+    error::{TaskError, TaskErrorKind},
+};
+use actinic_actors_wire::protocol::{Locator, ProcessId, StoredId};
 use actinic_gcs::{NodeId, ObjectId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::{
-    data::codec::{AnyRef, Parts},
-    error::{TaskError, TaskErrorKind},
-    protocol::{Locator, ProcessId, StoredId},
-    runtime::{
-        blocking,
-        engine::Engine,
-        slot::{ResultSlot, Stored, Waiter, WaiterKey},
-        task::{Object, Task},
-        WireForm,
-    },
+use crate::runtime::{
+    blocking,
+    engine::Engine,
+    slot::{ResultSlot, Stored, Waiter, WaiterKey},
+    task::{Object, Task},
+    WireForm,
 };
 
 /// Called on any thread with the bytes of an object, or its error.

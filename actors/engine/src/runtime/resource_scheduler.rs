@@ -14,24 +14,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{spec::LabelSelector, Millis, PlacementGroupId, ResourceSet, TaskId};
-use actix::prelude::*;
-use parking_lot::Mutex;
-
-use self::core::{Role, SchedulerCore, SchedulerEffect};
-use crate::{
+use actinic_actors_base::{
     error::{TaskError, TaskErrorKind},
     event_queue::{Doorbell, EventQueue},
     options::{ActorOptions, RunSettings, SchedulingStrategy, TaskOptions},
     placement::{check_demand, GroupError, GroupRequest, NodeResources},
     reply::{self, ReplySender},
-    runtime::{
-        context::{self, Cpu},
-        engine::Engine,
-        run_queue::Turn,
-        task::{Grant, Task, TaskKind, TaskState},
-    },
     sorted::SortedMap,
+};
+use actinic_gcs::{spec::LabelSelector, Millis, PlacementGroupId, ResourceSet, TaskId};
+use actix::prelude::*;
+use parking_lot::Mutex;
+
+use self::core::{Role, SchedulerCore, SchedulerEffect};
+use crate::runtime::{
+    context::{self, Cpu},
+    engine::Engine,
+    run_queue::Turn,
+    task::{Grant, Task, TaskKind, TaskState},
 };
 
 /// Called when a placement group was placed for the first time, or will never be.

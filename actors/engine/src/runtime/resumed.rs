@@ -13,12 +13,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::recent::push_pruned;
 use parking_lot::Mutex;
 
-use crate::{
-    recent::push_pruned,
-    runtime::{actor::inflight::Inflight, engine::Engine},
-};
+use crate::runtime::{actor::inflight::Inflight, engine::Engine};
 
 const WAIT_MAX: Duration = Duration::from_millis(100);
 

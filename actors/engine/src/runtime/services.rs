@@ -9,19 +9,18 @@ use std::{
     time::Instant,
 };
 
+use actinic_actors_base::{
+    error::{KnownCause, TaskError, TaskErrorKind},
+    recent::push_pruned,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::{protocol::DrainStep, state::rows::EntityRow};
 use actinic_gcs::ObjectId;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
     drain::core::{end_of_pause, DrainCore, DrainPhase},
     task::{Task, TaskState},
-};
-use crate::{
-    error::{KnownCause, TaskError, TaskErrorKind},
-    protocol::DrainStep,
-    recent::push_pruned,
-    sorted::{SortedMap, SortedSet},
-    state::rows::EntityRow,
 };
 
 /// The services of one engine. Deadlines of `None` mean no limit.

@@ -10,17 +10,17 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    sorted::{SortedMap, SortedSet},
+};
 use actinic_gcs::TaskId;
 
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    runtime::{
-        context,
-        engine::Engine,
-        task::{Object, Task, TaskHead, TaskKind, TaskState},
-        task_registry,
-    },
-    sorted::{SortedMap, SortedSet},
+use crate::runtime::{
+    context,
+    engine::Engine,
+    task::{Object, Task, TaskHead, TaskKind, TaskState},
+    task_registry,
 };
 
 /// The first interval of the checks for unfinished tasks. It doubles each time.

@@ -7,19 +7,14 @@
 
 use std::{sync::Arc, task::Waker, time::Instant};
 
+use actinic_actors_base::{data::codec::Parts, error::TaskError, panics, store::StoredObject};
 use slab::Slab;
 
 use super::sync::{
     atomic::{AtomicBool, Ordering},
     BriefMutex, Condvar, Mutex, OnceLock,
 };
-use crate::{
-    data::codec::Parts,
-    error::TaskError,
-    panics,
-    runtime::{recursion, RemoteObject},
-    store::StoredObject,
-};
+use crate::runtime::{recursion, RemoteObject};
 
 /// How a value is stored.
 pub enum Stored<T> {

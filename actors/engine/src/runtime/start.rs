@@ -20,30 +20,30 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    panics,
+    reply::{self, ReplySender},
+    store::maintenance::StoreMaintenance,
+};
+use actinic_actors_wire::gcs::{
+    client::{fresh_id, messages::Ask, GcsClient},
+    MemoryShard,
+};
 use actinic_gcs::{shard::ClientId, spec::JobOutcome, NodeId};
 use actix::prelude::*;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use self::message_system::MessageSystem;
-use crate::{
-    gcs::{
-        client::{fresh_id, messages::Ask, GcsClient},
-        MemoryShard,
-    },
-    panics,
-    reply::{self, ReplySender},
-    runtime::{
-        actor::AnyActor,
-        context, drain,
-        engine::{Engine, EngineConfig},
-        resource_scheduler::ResourceScheduler,
-        run_queue::RunQueue,
-        shutdown,
-        supervisor::NodeSupervisor,
-        threads::worker,
-    },
-    store::maintenance::StoreMaintenance,
+use crate::runtime::{
+    actor::AnyActor,
+    context, drain,
+    engine::{Engine, EngineConfig},
+    resource_scheduler::ResourceScheduler,
+    run_queue::RunQueue,
+    shutdown,
+    supervisor::NodeSupervisor,
+    threads::worker,
 };
 
 /// The time that a shutdown waits for running tasks.
@@ -67,10 +67,10 @@ pub enum StartError {
     /// The folder of the control store cannot be used.
     #[cfg(feature = "rocksdb")]
     #[error(transparent)]
-    Folder(#[from] crate::gcs::client::FolderError),
+    Folder(#[from] actinic_actors_wire::gcs::client::FolderError),
 }
 
-crate::debug_as_sentence!(StartError);
+actinic_actors_base::debug_as_sentence!(StartError);
 
 /// Starts the shards of a control store, or the links to them, on an arbiter and for this client.
 pub type StartShards = Box<dyn FnOnce(&ArbiterHandle, ClientId) -> Vec<Recipient<Ask>> + Send>;
@@ -371,7 +371,7 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
         let _ = ready.send(Started { system: System::current(), user_actors, control });
     });
     if let Err(error) = system.run() {
-        crate::log!(error, %error, "the Actix system ended with an error");
+        actinic_actors_base::log!(error, %error, "the Actix system ended with an error");
     }
 }
 

@@ -1,4 +1,4 @@
-//! `NodeSupervisor`: the Actix actor around the [supervision core](crate::supervision).
+//! `NodeSupervisor`: the Actix actor around the [supervision core](actinic_actors_base::supervision).
 //!
 //! It carries out the effects of the core on the actors of this process: restarts with back-off, dead letters, and callbacks about
 //! deaths and failures.
@@ -17,28 +17,28 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::ActorId;
-use actix::prelude::*;
-use parking_lot::Mutex;
-
-use crate::{
+use actinic_actors_base::{
     event_queue::{Doorbell, Due, EventQueue},
     options::{ActorOptions, RESTARTS_UNLIMITED},
-    protocol::{ActorNotice, ExitReport, SupervisorCommand},
     reply::{self, ReplySender},
-    runtime::{
-        actor::{
-            user_actor::{Restart, Stop},
-            AnyActor,
-        },
-        engine::Engine,
-        task::TaskHead,
-    },
     sorted::{SortedMap, SortedSet},
     supervision::{
         ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, MemberId, Refusal, Role, SupervisionCore,
         SupervisionError, SupervisorId, SupervisorSpec,
     },
+};
+use actinic_actors_wire::protocol::{ActorNotice, ExitReport, SupervisorCommand};
+use actinic_gcs::ActorId;
+use actix::prelude::*;
+use parking_lot::Mutex;
+
+use crate::runtime::{
+    actor::{
+        user_actor::{Restart, Stop},
+        AnyActor,
+    },
+    engine::Engine,
+    task::TaskHead,
 };
 
 /// The number of dead letters that are kept.
@@ -376,7 +376,9 @@ impl NodeSupervisor {
             Err(Refusal::DeadActor(dead)) => {
                 self.core.link_to_dead(if dead == one { other } else { one }, dead, &mut self.effects);
             }
-            Err(refusal) => crate::log!(warn, error = %SupervisionError::from(refusal), "actors cannot be linked"),
+            Err(refusal) => {
+                actinic_actors_base::log!(warn, error = %SupervisionError::from(refusal), "actors cannot be linked")
+            }
         }
     }
 
@@ -386,7 +388,7 @@ impl NodeSupervisor {
             let _ = self.core.remove(member_of(actor));
         }
         if let Err(error) = self.core.add_child(member_of(actor), supervisor, spec).map_err(SupervisionError::from) {
-            crate::log!(error, %error, "an actor cannot be supervised with these options and ends");
+            actinic_actors_base::log!(error, %error, "an actor cannot be supervised with these options and ends");
             // It ends below the root, so that watchers get the cause.
             let _ = self.core.add_child(member_of(actor), None, Arc::default());
             self.on_event(SupervisorEvent::CannotStart(actor, error.to_string()));
@@ -398,7 +400,7 @@ impl NodeSupervisor {
         match self.core.add_child(proxy, supervisor, spec).map_err(SupervisionError::from) {
             Ok(()) => drop(self.proxies.insert(proxy)),
             Err(error) => {
-                crate::log!(error, %error, "an actor cannot be supervised with these options and ends");
+                actinic_actors_base::log!(error, %error, "an actor cannot be supervised with these options and ends");
                 let reason = error.to_string();
                 self.command(proxy, SupervisorCommand::End { exit: Exit::Failed(reason.clone()), reason });
             }
@@ -407,7 +409,7 @@ impl NodeSupervisor {
 
     fn stop(&mut self, supervisor: SupervisorId) -> Vec<ActorId> {
         if let Err(error) = self.core.stop_supervisor(supervisor, &mut self.effects).map_err(SupervisionError::from) {
-            crate::log!(warn, %error, "a supervisor cannot be stopped");
+            actinic_actors_base::log!(warn, %error, "a supervisor cannot be stopped");
         }
         let stopped = |effect: &Effect| match *effect {
             Effect::Stop { actor } => Some(self.actor_or_child(actor)),
@@ -533,11 +535,11 @@ impl NodeSupervisor {
                 });
             }
             Effect::Escalated { supervisor, parent } => {
-                crate::log!(warn, %supervisor, %parent, "a supervisor has exceeded its restart limit and fails its parent");
+                actinic_actors_base::log!(warn, %supervisor, %parent, "a supervisor has exceeded its restart limit and fails its parent");
                 self.tell_of_failure(supervisor, SupervisorFailure::Escalated);
             }
             Effect::SupervisorFailed { supervisor } => {
-                crate::log!(error, %supervisor, "a supervisor has exceeded its restart limit and ends with all its actors");
+                actinic_actors_base::log!(error, %supervisor, "a supervisor has exceeded its restart limit and ends with all its actors");
                 self.tell_of_failure(supervisor, SupervisorFailure::Ended);
             }
             Effect::SupervisorGone { supervisor } => {

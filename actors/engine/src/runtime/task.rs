@@ -8,19 +8,17 @@ use std::{
     sync::{atomic::AtomicU64, Arc},
 };
 
+use actinic_actors_base::error::TaskError;
+use actinic_actors_wire::protocol::{ProcessId, RunTask, StreamCredit, WireValue};
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 
 pub use super::task_head::{FunctionName, Grant, RunMark, TaskHead, TaskKind, TaskState};
-use crate::{
-    error::TaskError,
-    protocol::{ProcessId, RunTask, StreamCredit, WireValue},
-    runtime::{
-        actor::AnyActor,
-        engine::Engine,
-        references::BorrowedRef,
-        slot::{Waiter, WaiterKey},
-        RemoteObject, WireForm,
-    },
+use crate::runtime::{
+    actor::AnyActor,
+    engine::Engine,
+    references::BorrowedRef,
+    slot::{Waiter, WaiterKey},
+    RemoteObject, WireForm,
 };
 
 /// Attempts of one recovery have numbers from a range of their own, so that the children of each attempt have new ids.

@@ -5,12 +5,13 @@ use std::sync::{
     Arc, Weak,
 };
 
+use actinic_actors_base::options::GroupContext;
+use actinic_actors_wire::protocol::TraceContext;
 use actinic_gcs::{ActorId, ObjectId};
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 
 use super::{actor::inflight::Inflight, task::Task, task_registry::Children};
-use crate::{options::GroupContext, protocol::TraceContext};
 
 /// No transition of the state depends on these, so they are not model-checked.
 #[derive(Default)]

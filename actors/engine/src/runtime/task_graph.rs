@@ -5,17 +5,15 @@
 
 use std::{borrow::Cow, fmt::Write as _};
 
+use actinic_actors_base::sorted::{OrderBy, SortedMap};
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    runtime::{
-        engine::Engine,
-        task::{TaskHead, TaskKind, TaskState},
-        task_registry,
-    },
-    sorted::{OrderBy, SortedMap},
+use crate::runtime::{
+    engine::Engine,
+    task::{TaskHead, TaskKind, TaskState},
+    task_registry,
 };
 
 /// A task of the graph.

@@ -19,21 +19,21 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    options::{GroupContext, TaskOptions},
+};
+use actinic_actors_wire::protocol::{TraceContext, TraceParent};
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 use once_cell::race::OnceBox;
 
 use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
 pub use crate::runtime::task_fields::{Grant, RunMark, TaskKind};
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    options::{GroupContext, TaskOptions},
-    protocol::{TraceContext, TraceParent},
-    runtime::{
-        actor::inflight::Inflight,
-        task::Task,
-        task_fields::{RareTaskFields, RarestTaskFields},
-        task_registry::{Children, LiveKey},
-    },
+use crate::runtime::{
+    actor::inflight::Inflight,
+    task::Task,
+    task_fields::{RareTaskFields, RarestTaskFields},
+    task_registry::{Children, LiveKey},
 };
 
 /// The state of a task.
@@ -124,7 +124,7 @@ pub struct TaskHead {
     rare: OnceBox<RareTaskFields>,
 }
 
-crate::thread_safe!(TaskHead {
+actinic_actors_base::thread_safe!(TaskHead {
     id,
     parent,
     actor,

@@ -20,16 +20,13 @@ use std::{
     },
 };
 
+use actinic_actors_base::{recent::push_pruned, sorted::SortedSet};
 use actinic_gcs::TaskId;
 use crossbeam::utils::CachePadded;
 use parking_lot::Mutex;
 use slab::Slab;
 
-use crate::{
-    recent::push_pruned,
-    runtime::task::{Task, TaskState},
-    sorted::SortedSet,
-};
+use crate::runtime::task::{Task, TaskState};
 
 const SHARDS: usize = 128;
 /// The number of shards that a thread uses in turn.

@@ -16,6 +16,10 @@ use std::{
     time::Instant,
 };
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    panics,
+};
 use actinic_gcs::{ActorId, TaskId};
 
 use super::{
@@ -26,10 +30,6 @@ use super::{
     task::{Object, Task, TaskKind},
     threads, wait_chain,
     wait_graph::Search,
-};
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    panics,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,6 +11,8 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{error::TaskErrorKind, sorted::SortedSet};
+use actinic_actors_wire::protocol::waits::{Awaited, Hindrance, WaitPoint, WaitVertex};
 use actinic_gcs::{ActorId, TaskId};
 
 use self::core::{cycle_to_break, Chains};
@@ -20,11 +22,6 @@ use super::{
     held_resources,
     task::{CallsBefore, Object, Task, TaskKind, TaskState},
     wait::{Wait, WaitKind},
-};
-use crate::{
-    error::TaskErrorKind,
-    protocol::waits::{Awaited, Hindrance, WaitPoint, WaitVertex},
-    sorted::SortedSet,
 };
 
 /// The interval between searches.

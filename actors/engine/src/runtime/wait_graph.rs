@@ -16,14 +16,12 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{ObjectId, TaskId};
 
-use crate::{
-    runtime::{
-        task::{CallsBefore, Object, Task, TaskKind, TaskState},
-        wait::{Wait, WaitKind},
-    },
-    sorted::{SortedMap, SortedSet},
+use crate::runtime::{
+    task::{CallsBefore, Object, Task, TaskKind, TaskState},
+    wait::{Wait, WaitKind},
 };
 
 /// The maximum number of visited tasks. A chain of data edges can be very long, but a cycle contains a blocked task, which is found
@@ -241,14 +239,12 @@ mod tests {
     use actinic_gcs::JobId;
 
     use super::*;
-    use crate::{
-        error::TaskError,
-        runtime::{
-            engine::Engine,
-            slot::{Waiter, WaiterKey},
-            task::TaskHead,
-        },
+    use crate::runtime::{
+        engine::Engine,
+        slot::{Waiter, WaiterKey},
+        task::TaskHead,
     };
+    use actinic_actors_base::error::TaskError;
 
     /// A task and its result, which is never ready.
     struct Job {

@@ -7,7 +7,7 @@ use std::sync::{
     Arc, OnceLock,
 };
 
-use crate::runtime::actor::ActorCell;
+use actinic_actors_engine::runtime::actor::ActorCell;
 use parking_lot::Mutex;
 
 #[derive(Default)]

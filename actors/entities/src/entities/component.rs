@@ -17,14 +17,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::reply;
+use actinic_actors_engine::runtime::{context, engine::Engine};
 use actix::prelude::*;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::AbortHandle};
-
-use crate::{
-    reply,
-    runtime::{context, engine::Engine},
-};
 
 /// When the next step follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

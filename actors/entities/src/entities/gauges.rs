@@ -4,13 +4,11 @@
 
 use std::sync::{Arc, LazyLock};
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::state::metrics::{register, Sample, Series};
 use parking_lot::Mutex;
 
 use super::core::ledger::{Backlog, UnixMs};
-use crate::{
-    sorted::SortedMap,
-    state::metrics::{register, Sample, Series},
-};
 
 struct Metric(Arc<Mutex<Sample>>);
 

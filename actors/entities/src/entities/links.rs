@@ -1,6 +1,6 @@
 //! Links between the replicas of a service: ordered packets in both directions, until the link closes.
 //!
-//! A link is a connection with the [handshake](crate::net) of a cluster. Each replica has a certificate of its own, which its entry in
+//! A link is a connection with the [handshake](actinic_actors_wire::net) of a cluster. Each replica has a certificate of its own, which its entry in
 //! the directory names, and both ends prove the secret of the service. A link does not resume: the receipts of calls cover a loss.
 //!
 //! Invariants:
@@ -12,12 +12,12 @@ mod tcp;
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_wire::net::frame::NODE_FRAME_BYTES_MAX;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "tls")]
 pub use self::tcp::TcpNetwork;
-use crate::net::frame::NODE_FRAME_BYTES_MAX;
 
 /// The size limit of a packet.
 pub const PACKET_BYTES_MAX: usize = NODE_FRAME_BYTES_MAX;

@@ -11,6 +11,8 @@ mod instance;
 mod kind;
 mod packing;
 
+use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
+use actinic_actors_wire::state::demand::NodeDemand;
 use actinic_gcs::{Millis, NodeId};
 
 use self::{
@@ -19,11 +21,6 @@ use self::{
     packing::{Packing, Room, RoomSource},
 };
 use super::{AutoscalerEffect, AutoscalerSettings, ClusterDemand, Instance};
-use crate::{
-    sorted::OrderBy,
-    sorted::{SortedMap, SortedSet},
-    state::demand::NodeDemand,
-};
 
 /// Impossible demand is reported again if it returns after this time.
 const REPORT_MS: u64 = 600_000;

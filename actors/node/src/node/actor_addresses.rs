@@ -5,6 +5,10 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_wire::{
+    protocol::ClusterStatus,
+    state::{archive::ArchiveWriter, demand::NodeDemand},
+};
 use actinic_gcs::{NodeId, WorkerId};
 use actix::prelude::*;
 use bytes::Bytes;
@@ -19,10 +23,6 @@ use super::{
     takeover::{Takeover, TakeoverEvent},
     worker_pool::{Processes, WorkerPool, WorkerPoolEvent},
     NodeShared,
-};
-use crate::{
-    protocol::ClusterStatus,
-    state::{archive::ArchiveWriter, demand::NodeDemand},
 };
 
 /// The time that a node at its end waits for the control store, to complete its history.

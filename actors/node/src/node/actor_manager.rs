@@ -10,6 +10,11 @@ mod restart_events;
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::ticks::{Ticking, Ticks};
+use actinic_actors_wire::protocol::{
+    ActorRequest, ActorStatus, DrainMessage, JobCode, LeaseEnd, LeaseId, LinkedActor, NodeToNode, NodeToWorker,
+    ProcessId,
+};
 use actinic_gcs::{
     spec::{ActorInfo, Lifetime},
     tables::{ActorStep, ActorWrite, IfExists},
@@ -26,11 +31,6 @@ use super::{
     local_scheduler::LocalSchedulerEvent, state_server::StateEvent, takeover::TakeoverEvent,
     worker_pool::WorkerPoolEvent, NodeShared,
 };
-use crate::protocol::{
-    ActorRequest, ActorStatus, DrainMessage, JobCode, LeaseEnd, LeaseId, LinkedActor, NodeToNode, NodeToWorker,
-    ProcessId,
-};
-use crate::ticks::{Ticking, Ticks};
 
 /// Interval between checks for back-offs and timeouts.
 const LOOK: Duration = Duration::from_millis(20);
@@ -107,7 +107,7 @@ impl ActorManager {
             NodeToWorker::Infeasible { class, reason } => self.core.on_infeasible(class, &reason, effects),
             NodeToWorker::Unschedulable { class, reason } => self.core.on_unschedulable(class, reason, effects),
             NodeToWorker::Output(output) => {
-                crate::log!(info, worker = %output.worker, name = output.name, text = output.text, "output of a detached actor's worker");
+                actinic_actors_base::log!(info, worker = %output.worker, name = output.name, text = output.text, "output of a detached actor's worker");
             }
             NodeToWorker::Recall(lease) => self.core.on_recalled(lease, effects),
             NodeToWorker::Vacate(lease) => self.core.on_vacate(self.shared.now(), lease, effects),

@@ -10,8 +10,9 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket},
 };
 
+use actinic_actors_wire::net::own_address::{own_address_towards, ELSEWHERE};
+
 use super::{NodeError, NodeSettings};
-use crate::net::own_address::{own_address_towards, ELSEWHERE};
 
 /// The reason why other machines cannot use an advertised address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +111,7 @@ pub(super) fn advertised(settings: &NodeSettings, bound: SocketAddr) -> Result<S
     let own = joined.chain(ELSEWHERE).filter(is_heard).find_map(own_address_towards).filter(|ip| !is_loopback(*ip));
     let address = own.map(|ip| SocketAddr::new(ip, bound.port()).to_string());
     let address = address.ok_or(NodeError::Unspecified { listen: settings.listen })?;
-    crate::log!(info, %bound, address, "advertising this address; `--advertise` sets another one");
+    actinic_actors_base::log!(info, %bound, address, "advertising this address; `--advertise` sets another one");
     Ok(address)
 }
 
@@ -173,7 +174,7 @@ fn leads_beyond(address: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::own_address::own_address;
+    use actinic_actors_wire::net::own_address::own_address;
 
     fn settings(listen: &str, join: Option<&str>, advertise: Option<&str>) -> NodeSettings {
         NodeSettings {

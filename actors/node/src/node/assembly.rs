@@ -12,6 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::error::sentence;
+use actinic_actors_wire::{
+    gcs::{GcsServer, ServerConfig},
+    net::{Membership, NetError},
+    protocol::run_dir,
+};
+
 use super::{
     address::{self, each_of},
     credentials, detect,
@@ -19,12 +26,6 @@ use super::{
     members,
     restart::{has_saved_node, RESTORED},
     NodeError, NodeOptions, NodeSettings,
-};
-use crate::{
-    error::sentence,
-    gcs::{GcsServer, ServerConfig},
-    net::{Membership, NetError},
-    protocol::run_dir,
 };
 
 const AGAIN: Duration = Duration::from_millis(200);
@@ -122,7 +123,11 @@ impl Assembly {
                 return Err(obstacle);
             }
             if why != reported && may_pass(&obstacle) {
-                crate::log!(info, "waiting up to {} s for the cluster (--join-wait): {why}", self.wait.as_secs());
+                actinic_actors_base::log!(
+                    info,
+                    "waiting up to {} s for the cluster (--join-wait): {why}",
+                    self.wait.as_secs()
+                );
             }
             reported = why;
             std::thread::sleep(AGAIN);

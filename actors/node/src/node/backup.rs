@@ -78,7 +78,7 @@ pub enum BackupError {
     Io(#[from] io::Error),
 }
 
-crate::debug_as_sentence!(BackupError);
+actinic_actors_base::debug_as_sentence!(BackupError);
 
 fn unusable(path: &Path, why: impl ToString) -> BackupError {
     BackupError::Path { path: path.to_owned(), why: why.to_string() }

@@ -2,6 +2,11 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::{
+    gcs::FOLDER_LABEL,
+    protocol::{run_dir::NodeCard, GcsStatus, ReplicaReport},
+};
 use actinic_gcs::{
     replica::ReplicaId,
     spec::{NodeInfo, NodeSpec},
@@ -17,11 +22,6 @@ use super::{
     takeover::TakeoverEvent,
     topology::{Topology, MESH_NODES_MAX},
     NodeShared,
-};
-use crate::{
-    gcs::FOLDER_LABEL,
-    protocol::{run_dir::NodeCard, GcsStatus, ReplicaReport},
-    sorted::{SortedMap, SortedSet},
 };
 
 /// The state of the cluster, as this node last read it.
@@ -249,10 +249,10 @@ impl NodeShared {
         if let Some(Err(error)) =
             self.replicas.kept().map(|kept| kept.save_replicas(self.gcs_addresses().swap_remove(0)))
         {
-            crate::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
+            actinic_actors_base::log!(warn, %error, "cannot save the addresses of the replicas; a restart may need `--join`");
         }
         if let Err(error) = self.folder.publish(|| self.card_now()) {
-            crate::log!(warn, %error, "cannot update the node descriptor in the run directory");
+            actinic_actors_base::log!(warn, %error, "cannot update the node descriptor in the run directory");
         }
     }
 

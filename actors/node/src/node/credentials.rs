@@ -1,7 +1,7 @@
 //! The join token and the certificates of a node.
 //!
 //! A head generates what its settings do not provide. A joining node gets the cluster's certificate from another node, after it has
-//! shown the token. So all nodes present the same certificate, and any of them can accept new nodes. [`crate::net::tls`] explains
+//! shown the token. So all nodes present the same certificate, and any of them can accept new nodes. [`actinic_actors_wire::net::tls`] explains
 //! how connections use it. The certificate of a token that was made beforehand derives from its secret.
 //!
 //! While the token is rotated, a node has the previous credentials, too.
@@ -10,16 +10,18 @@
 
 use std::{net::SocketAddr, path::Path};
 
+use actinic_actors_wire::{
+    gcs::client::GcsPort,
+    net::{
+        ask_identity, is_beyond_loopback,
+        tls::{Identity, JoinToken, Tls, TlsFiles, TokenError},
+        Membership,
+    },
+};
 use actinic_gcs::spec::NodeSpec;
 use serde::{Deserialize, Serialize};
 
 use super::{members, restart::IDENTITY, NodeError, NodeOptions, NodeSettings};
-use crate::gcs::client::GcsPort;
-use crate::net::{
-    ask_identity, is_beyond_loopback,
-    tls::{Identity, JoinToken, Tls, TlsFiles, TokenError},
-    Membership,
-};
 
 /// How a node's connections are encrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

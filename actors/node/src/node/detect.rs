@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs, io, sync::OnceLock};
 
+use actinic_actors_wire::{gcs::FOLDER_LABEL, net::NetLimits};
 use actinic_gcs::{
     resources::{InvalidQuantity, CPU, GPU, MEMORY},
     spec::NodeSpec,
@@ -10,11 +11,7 @@ use actinic_gcs::{
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 
 use super::NodeSettings;
-use crate::{
-    gcs::FOLDER_LABEL,
-    net::NetLimits,
-    node::object_manager::{store_config, OBJECT_STORE_MEMORY},
-};
+use crate::node::object_manager::{store_config, OBJECT_STORE_MEMORY};
 
 /// Checks the resources in the settings.
 ///
@@ -29,8 +26,8 @@ pub(super) fn check_resources(settings: &NodeSettings) -> Result<(), InvalidQuan
 pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSpec {
     let detected = [
         (CPU, std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64)),
-        (GPU, crate::gpus::DEVICES.len() as f64),
-        (MEMORY, crate::store::machine_memory::machine_memory() as f64),
+        (GPU, actinic_actors_base::gpus::DEVICES.len() as f64),
+        (MEMORY, actinic_actors_base::store::machine_memory::machine_memory() as f64),
     ];
     let mut resources = ResourceSet::new();
     for (name, units) in detected {
@@ -48,12 +45,12 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
     NodeSpec {
         id,
         address: address.to_owned(),
-        hostname: crate::gcs::client::hostname(),
+        hostname: actinic_actors_wire::gcs::client::hostname(),
         head: settings.join.is_none(),
         resources,
         labels,
         object_store_bytes: store_config(settings.resources.get(OBJECT_STORE_MEMORY).copied()).capacity_bytes as u64,
-        shared_memory: if settings.apart { None } else { crate::store::shared_memory() },
+        shared_memory: if settings.apart { None } else { actinic_actors_base::store::shared_memory() },
     }
 }
 
@@ -78,7 +75,7 @@ fn runnable(load: &str) -> Option<usize> {
 /// The detected labels of a node, overridden by `given`.
 fn labels(given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let detected = [
-        ("host", crate::gcs::client::hostname()),
+        ("host", actinic_actors_wire::gcs::client::hostname()),
         ("arch", std::env::consts::ARCH.to_owned()),
         ("os", std::env::consts::OS.to_owned()),
     ];
@@ -89,7 +86,7 @@ fn labels(given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 
 /// A random secret of 256 bits.
 pub(super) fn fresh_token() -> io::Result<String> {
-    let bytes: [u8; 32] = crate::net::proof::random()?;
+    let bytes: [u8; 32] = actinic_actors_wire::net::proof::random()?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 

@@ -12,8 +12,10 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 
+use actinic_actors_base::{sorted::SortedSet, spawn};
+use actinic_actors_wire::protocol::ExecutableHash;
+
 use super::{submissions, takeover, worker_pool::WorkerPoolEvent, NodeShared};
-use crate::{protocol::ExecutableHash, sorted::SortedSet, spawn};
 
 /// Interval between measurements.
 const LOOK: Duration = Duration::from_millis(250);
@@ -112,7 +114,7 @@ async fn end_users(shared: &Arc<NodeShared>, package: ExecutableHash, grown_byte
         grown_bytes / 1_000_000,
         shared.spec.id.short()
     );
-    crate::log!(warn, %package, "ending the programs in a working folder: {why}");
+    actinic_actors_base::log!(warn, %package, "ending the programs in a working folder: {why}");
     shared.submissions.fail_runs_of(package, &why);
     for (worker, _) in shared.addresses.workers().await.unwrap_or_default().1 {
         if shared.processes.code_of(worker).is_some_and(|code| code.exe == package) {

@@ -2,6 +2,20 @@
 
 use std::sync::{Arc, Weak};
 
+use actinic_actors_base::{spawn, supervision::Exit};
+use actinic_actors_wire::{
+    gcs::server::{ConnectionSink, InboundConnection},
+    net::{
+        connection::{Connection, FrameHandler, FrameSender},
+        frame::{decode, FrameError},
+        stream::{Reading, Writing},
+    },
+    protocol::{
+        placement_groups::{GroupJob, Requester},
+        ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, ReplicaReport, StateMessage,
+        WorkerToNode,
+    },
+};
 use actinic_gcs::{spec::NodeSpec, NodeId};
 use actix::prelude::*;
 use bytes::Bytes;
@@ -14,24 +28,9 @@ use super::{
     takeover::TakeoverEvent,
     NodeShared,
 };
-use crate::{
-    gcs::server::{ConnectionSink, InboundConnection},
-    net::{
-        connection::{Connection, FrameHandler, FrameSender},
-        frame::{decode, FrameError},
-        stream::{Reading, Writing},
-    },
-    node::{
-        actor_manager::ActorManagerEvent, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
-        object_manager::BulkCaller, worker_pool::WorkerPoolEvent, ObjectEvent,
-    },
-    protocol::{
-        placement_groups::{GroupJob, Requester},
-        ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, ReplicaReport, StateMessage,
-        WorkerToNode,
-    },
-    spawn,
-    supervision::Exit,
+use crate::node::{
+    actor_manager::ActorManagerEvent, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
+    object_manager::BulkCaller, worker_pool::WorkerPoolEvent, ObjectEvent,
 };
 
 /// Handles the messages of one process.
@@ -138,7 +137,7 @@ impl FrameHandler for WorkerHandler {
     }
 
     fn closed(&mut self, reason: &str) {
-        crate::log!(debug, process = %self.process, reason, "the connection to a process has closed");
+        actinic_actors_base::log!(debug, process = %self.process, reason, "the connection to a process has closed");
         // After all messages of the process.
         self.shared.objects(ObjectEvent::ProcessDied(self.process));
         if self.process != self.code.driver {
@@ -244,9 +243,9 @@ impl FrameHandler for RemoteNodeHandler {
         let node = self.spec.id;
         let reason = self.shared.sessions.on_ended(node).unwrap_or_else(|| reason.to_owned());
         if reason == sessions::LEFT {
-            crate::log!(info, %node, reason, "the session with a node has ended");
+            actinic_actors_base::log!(info, %node, reason, "the session with a node has ended");
         } else {
-            crate::log!(warn, %node, reason, "the session with a node has ended");
+            actinic_actors_base::log!(warn, %node, reason, "the session with a node has ended");
         }
         self.shared.router.remove_node(node);
         self.shared.cluster.on_closed(node);

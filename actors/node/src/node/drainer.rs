@@ -19,6 +19,8 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{error::KnownCause, spawn};
+use actinic_actors_wire::protocol::{objects::ObjectMessage, DrainMessage, NodeToNode};
 use actinic_gcs::NodeId;
 use actix::prelude::*;
 use futures::future::{FusedFuture, FutureExt};
@@ -34,11 +36,6 @@ use super::{
     submissions::STOP_GRACE,
     worker_pool::WorkerPoolEvent,
     NodeShared,
-};
-use crate::{
-    error::KnownCause,
-    protocol::{objects::ObjectMessage, DrainMessage, NodeToNode},
-    spawn,
 };
 
 const TICK: Duration = Duration::from_millis(100);
@@ -75,7 +72,11 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     if grace.is_zero() {
         return;
     }
-    crate::log!(info, "draining for up to {} s (--grace); another signal ends the node at once", grace.as_secs());
+    actinic_actors_base::log!(
+        info,
+        "draining for up to {} s (--grace); another signal ends the node at once",
+        grace.as_secs()
+    );
     shared.lifecycle.is_terminating.store(true, Ordering::Release);
     shared.to_drainer(shared.spec.id, DrainMessage::Request(true));
     let (end, mut stopped) = (Instant::now() + grace.min(GRACE_MAX), pin!(shared.lifecycle.stopped().fuse()));
@@ -86,7 +87,7 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     if !stopped.is_terminated() && timeout_at(end, stopped).await.is_err() {
         let own = shared.addresses.status().await.nodes.into_iter().find(|node| node.spec.id == shared.spec.id);
         let left = own.and_then(|node| node.load.draining).unwrap_or_default().join("; ");
-        crate::log!(warn, left, "the grace time is over before the drain is complete");
+        actinic_actors_base::log!(warn, left, "the grace time is over before the drain is complete");
         end_running_tasks(shared).await;
     }
 }
@@ -197,7 +198,7 @@ impl Drainer {
                     shared.global(GlobalSchedulerEvent::Draining(node, is_draining));
                     shared.actors(ActorManagerEvent::Draining(node, is_draining));
                     if node == shared.spec.id {
-                        crate::log!(info, is_draining, "the drain of this node begins or is cancelled");
+                        actinic_actors_base::log!(info, is_draining, "the drain of this node begins or is cancelled");
                         shared.pool(WorkerPoolEvent::Draining(is_draining));
                         shared.submissions.wake();
                     }
@@ -214,7 +215,7 @@ impl Drainer {
                 DrainEffect::Confirm(node) => shared.lifecycle.drains.lock().on_completed(node),
                 DrainEffect::End => {
                     shared.lifecycle.drains.lock().on_completed(shared.spec.id);
-                    crate::log!(info, "the node is drained");
+                    actinic_actors_base::log!(info, "the node is drained");
                     shared.lifecycle.stop();
                 }
             }

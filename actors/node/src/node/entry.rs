@@ -11,6 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_wire::{
+    gcs::{client::fresh_id, GcsServer, RemoteGcs, ServerConfig},
+    net::{frame::Refusal, Membership, NetError},
+    protocol::run_dir::NodeRunDir,
+};
 use actinic_gcs::{replica::Addresses, NodeId};
 
 use super::{
@@ -24,11 +29,6 @@ use super::{
     restart::{NodeFolder, SavedNode},
     settings::NodeOptions,
     NodeError, NodeSettings,
-};
-use crate::{
-    gcs::{client::fresh_id, GcsServer, RemoteGcs, ServerConfig},
-    net::{frame::Refusal, Membership, NetError},
-    protocol::run_dir::NodeRunDir,
 };
 
 /// How long a new node waits for a leader of the control store.
@@ -122,7 +122,7 @@ pub(super) fn connect(
         false => await_founding(&gcs, cluster)?,
     };
     if shard_count > 1 && shard_count != row.voters.len() {
-        crate::log!(
+        actinic_actors_base::log!(
             warn,
             shards = row.voters.len(),
             "--gcs-shards is ignored: the cluster was founded with another number"
@@ -153,7 +153,7 @@ fn choose_way(
     }
     let Some(nodes) = &settings.join else { return Ok(()) };
     if options.may_found && nodes.split(',').map(str::trim).all(is_vacant) {
-        crate::log!(info, nodes, "founding a new cluster, since no node runs at these addresses");
+        actinic_actors_base::log!(info, nodes, "founding a new cluster, since no node runs at these addresses");
         settings.join = None;
     } else if let Some(kept) = kept.filter(|kept| kept.is_restored()) {
         return Err(kept.unusable(
@@ -202,7 +202,11 @@ fn local_address(bound: SocketAddr) -> SocketAddr {
 
 /// Connects a restarted node to the control store, which needs the return of other nodes, too.
 fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NodeError> {
-    crate::log!(info, replicas = shards.concat().join(","), "restarting; waiting for a majority of the control store");
+    actinic_actors_base::log!(
+        info,
+        replicas = shards.concat().join(","),
+        "restarting; waiting for a majority of the control store"
+    );
     find_leader(membership, shards, within).map_err(|error| match error {
         error if is_of_another_process(&error) || matches!(error, NetError::NoLeader { .. }) => {
             NodeError::NoMajority { source: error }

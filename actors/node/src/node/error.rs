@@ -2,10 +2,10 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
+use actinic_actors_wire::net::{NetError, ServerError};
 use actinic_gcs::resources::InvalidQuantity;
 
 use super::Misadvertised;
-use crate::net::{NetError, ServerError};
 
 /// The reason why a node could not start, or has ended itself.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +81,7 @@ pub enum NodeError {
     },
     /// The object store cannot be created.
     #[error(transparent)]
-    Store(#[from] crate::store::StoreError),
+    Store(#[from] actinic_actors_base::store::StoreError),
     /// The settings are invalid, or the cluster refused the node.
     #[error("the node was refused: {0}")]
     Refused(String),

@@ -12,11 +12,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use actinic_actors_base::environment::variable;
+use actinic_actors_wire::protocol::{run_dir::private_folder, ExecutableHash};
+
 use super::executables::hash_named;
-use crate::{
-    environment::variable,
-    protocol::{run_dir::private_folder, ExecutableHash},
-};
 
 const VARIABLE: &str = "ACTINIC_EXECUTABLE_CACHE";
 
@@ -56,7 +55,7 @@ impl ExecutableCache {
             .and_then(|()| fs::hard_link(copy, self.folder.join(exe.to_string())));
         match linked {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                crate::log!(warn, %error, "cannot use {VARIABLE}; it must be on the file system of the node's folders");
+                actinic_actors_base::log!(warn, %error, "cannot use {VARIABLE}; it must be on the file system of the node's folders");
             }
             _ => drop(symlink(exe.to_string(), self.entry_of(original))),
         }

@@ -16,6 +16,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::ExecutableHash;
 use blake3::Hasher;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -25,10 +27,6 @@ use super::{
     executable_cache::ExecutableCache,
     restart,
     submissions::package,
-};
-use crate::{
-    protocol::ExecutableHash,
-    sorted::{SortedMap, SortedSet},
 };
 
 /// Bytes per chunk.
@@ -213,7 +211,7 @@ impl ExecutableStore {
         self.known.lock().retain(|_, exe| *exe != oldest);
         self.unpacked_bytes.lock().remove(&oldest);
         if let Err(error) = fs::remove_file(self.path(oldest)).and(restart::remove(&self.folder_of(oldest))) {
-            crate::log!(debug, %error, exe = %oldest, "cannot delete an unused executable");
+            actinic_actors_base::log!(debug, %error, exe = %oldest, "cannot delete an unused executable");
         }
         true
     }
@@ -267,7 +265,7 @@ impl ExecutableStore {
         let doomed = self.folder.join("removing");
         let removed = restart::remove(&doomed).and_then(|()| fs::rename(self.folder_of(package), &doomed));
         if let Err(error) = removed.and_then(|()| restart::remove(&doomed)) {
-            crate::log!(warn, %error, %package, "cannot delete a working folder");
+            actinic_actors_base::log!(warn, %error, %package, "cannot delete a working folder");
         }
     }
 
@@ -298,7 +296,7 @@ impl ExecutableStore {
 
     /// Stores what `write` writes, and returns its hash and size.
     pub(super) fn create(&self, write: WriteFile<'_>) -> io::Result<(ExecutableHash, u64)> {
-        let draft = self.folder.join(format!("draft-{}", crate::gcs::client::fresh_id()));
+        let draft = self.folder.join(format!("draft-{}", actinic_actors_wire::gcs::client::fresh_id()));
         self.write_in(write, &draft).inspect_err(|_| drop(fs::remove_file(draft)))
     }
 
@@ -342,7 +340,7 @@ impl ExecutableStore {
         let why = format!(
             "the node cannot copy it to {}: {error}; free some space there, or set another folder in {}",
             self.folder.display(),
-            if self.is_durable { "--gcs-folder" } else { crate::protocol::run_dir::RUN_FOLDER }
+            if self.is_durable { "--gcs-folder" } else { actinic_actors_wire::protocol::run_dir::RUN_FOLDER }
         );
         io::Error::new(error.kind(), why)
     }

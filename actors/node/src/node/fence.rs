@@ -33,12 +33,12 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
         match health {
             LeaseHealth::Abandoned => return shared.lifecycle.fence(Fenced::Abandoned { seconds }),
             _ if health == before => {}
-            LeaseHealth::Good => crate::log!(info, "the control store answers again"),
+            LeaseHealth::Good => actinic_actors_base::log!(info, "the control store answers again"),
             LeaseHealth::Waits => {
-                crate::log!(warn, "the control store has no majority; the node waits up to {seconds} s")
+                actinic_actors_base::log!(warn, "the control store has no majority; the node waits up to {seconds} s")
             }
             LeaseHealth::CutOff => {
-                crate::log!(
+                actinic_actors_base::log!(
                     warn,
                     "the control store does not answer; the node pauses its workers and waits up to {seconds} s"
                 );

@@ -21,6 +21,22 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    error::sentence,
+    format::FormatVersion,
+    log_rate::LogRateLimit,
+    sorted::{OrderBy, SortedMap},
+    spawn,
+};
+use actinic_actors_wire::{
+    gcs::{
+        client::{messages::TransferLeadership, GcsError},
+        server::HAND_OVER_MAX,
+        GcsServer, RemoteGcs, ShardSpec, ShardStore, REPLICA_TICK,
+    },
+    protocol::NodeToNode,
+    state::{now_us, rows::EventRow},
+};
 use actinic_gcs::{
     replica::{Addresses, Bootstrap, ReplicaConfig, ReplicaId, ReplicaStatus},
     shard::Filter,
@@ -33,20 +49,6 @@ use serde::{Deserialize, Serialize};
 
 use self::core::{replica_of, GcsMembershipCore, MembershipStep, ProgressWatch, Roster, Spread};
 use super::{lifecycle::Fenced, restart::NodeFolder, state_server::StateEvent, NodeShared};
-use crate::{
-    error::sentence,
-    format::FormatVersion,
-    gcs::{
-        client::{messages::TransferLeadership, GcsError},
-        server::HAND_OVER_MAX,
-        GcsServer, RemoteGcs, ShardSpec, ShardStore, REPLICA_TICK,
-    },
-    log_rate::LogRateLimit,
-    protocol::NodeToNode,
-    sorted::{OrderBy, SortedMap},
-    spawn,
-    state::{now_us, rows::EventRow},
-};
 
 /// Interval between checks of the groups that this node leads.
 const LOOK: Duration = Duration::from_millis(200);
@@ -172,7 +174,7 @@ impl ReplicaHome {
             election_ticks: (self.election_timeout.as_millis() / REPLICA_TICK.as_millis()) as usize,
             ..ReplicaConfig::new(id, (self.node.0 >> 64) as u64 ^ shard as u64)
         };
-        if crate::environment::variable("ACTINIC_READ_LEASES").is_some_and(|value| value == "0") {
+        if actinic_actors_base::environment::variable("ACTINIC_READ_LEASES").is_some_and(|value| value == "0") {
             replica.read_lease_ms = 0;
         }
         let store = store(shard_folder(&self.folder, shard), self.cluster, shard, id);
@@ -246,9 +248,14 @@ impl LocalReplicas {
             return;
         }
         match server.open(self.home.shard_spec(shard)) {
-            Ok(()) => crate::log!(info, shard, "started a replica of the control store"),
+            Ok(()) => actinic_actors_base::log!(info, shard, "started a replica of the control store"),
             Err(error) if self.failures.on_event(Instant::now()).is_some() => {
-                crate::log!(error, shard, error = sentence(&error), "cannot start a replica of the control store");
+                actinic_actors_base::log!(
+                    error,
+                    shard,
+                    error = sentence(&error),
+                    "cannot start a replica of the control store"
+                );
             }
             Err(_) => {}
         }
@@ -277,7 +284,10 @@ pub(super) async fn hand_over(shared: &NodeShared) {
     let began = Instant::now();
     while !shared.sessions.connected().is_empty() && is_only_voter() {
         if began.elapsed() > HAND_OVER_MAX {
-            return crate::log!(error, "the control store ends with this node: no other node has copied it in time");
+            return actinic_actors_base::log!(
+                error,
+                "the control store ends with this node: no other node has copied it in time"
+            );
         }
         actix_rt::time::sleep(LOOK / 10).await;
     }
@@ -346,7 +356,7 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
     };
     group.learning_since = status.learners.first().map(|_| group.learning_since.unwrap_or_else(Instant::now));
     if group.learning_since.take_if(|since| since.elapsed() > SLOW_LEARNER).is_some() {
-        crate::log!(
+        actinic_actors_base::log!(
             warn,
             shard,
             term = status.term,
@@ -378,9 +388,9 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
             }
             MembershipStep::Hold(node) => shared.router.to_node(node, &NodeToNode::HostReplica { shard }),
             MembershipStep::Change(change) => {
-                crate::log!(info, shard, ?change, "changing the members of a shard's group");
+                actinic_actors_base::log!(info, shard, ?change, "changing the members of a shard's group");
                 if let Err(error) = server.change_members(shard, change) {
-                    crate::log!(warn, shard, error, "cannot change the members of a shard's group");
+                    actinic_actors_base::log!(warn, shard, error, "cannot change the members of a shard's group");
                 }
             }
         }
@@ -423,7 +433,7 @@ fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) -> bool {
         return true;
     }
     if let Err(error) = GcsMembers::replace_voters(&shared.gcs, shard, voters) {
-        crate::log!(warn, %error, "cannot write the voters to the control store");
+        actinic_actors_base::log!(warn, %error, "cannot write the voters to the control store");
     }
     false
 }

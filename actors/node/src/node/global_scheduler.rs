@@ -7,6 +7,11 @@ pub mod core;
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::ticks::{Ticking, Ticks};
+use actinic_actors_wire::protocol::{
+    placement_groups::{GroupHome, GroupJob, PlacementGroupRequest, Requester},
+    NodeLoad, NodeStatus, NodeToNode, NodeToWorker, ProcessId, SpilledDemand,
+};
 use actinic_gcs::{
     spec::{NodeSpec, PlacementGroupInfo},
     tables::{keys::CLUSTER_NAMESPACE, GroupWrite, KeyValueWrite},
@@ -21,11 +26,6 @@ use super::{
     topology::{Topology, LOADS_EVERY_MS},
     NodeShared,
 };
-use crate::protocol::{
-    placement_groups::{GroupHome, GroupJob, PlacementGroupRequest, Requester},
-    NodeLoad, NodeStatus, NodeToNode, NodeToWorker, ProcessId, SpilledDemand,
-};
-use crate::ticks::{Ticking, Ticks};
 
 /// Interval between attempts to place waiting placement groups.
 const GROUP_TICK: Duration = Duration::from_millis(50);
@@ -66,7 +66,7 @@ pub enum GlobalSchedulerEvent {
     /// A placement group was removed on another node.
     GroupGone(PlacementGroupId),
     /// The detached groups that the control store assigns to this node, and the dead nodes.
-    GroupsTakenOver(Vec<(PlacementGroupInfo, GroupJob)>, crate::sorted::SortedSet<NodeId>),
+    GroupsTakenOver(Vec<(PlacementGroupInfo, GroupJob)>, actinic_actors_base::sorted::SortedSet<NodeId>),
     /// The drain of a node begins or is cancelled.
     Draining(NodeId, bool),
 }
@@ -322,7 +322,7 @@ impl Handler<GetManagedGroups> for GlobalScheduler {
 
 /// Requests the placement groups that lack bundles.
 #[derive(Message, Debug)]
-#[rtype(result = "Vec<crate::state::demand::WaitingGroup>")]
+#[rtype(result = "Vec<actinic_actors_wire::state::demand::WaitingGroup>")]
 pub(super) struct GetWaitingGroups;
 
 impl Handler<GetWaitingGroups> for GlobalScheduler {

@@ -8,12 +8,12 @@ use std::{
     time::Instant,
 };
 
+use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{Millis, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{drainer::DrainObservers, settings::NodeOptions};
-use crate::sorted::SortedSet;
 
 /// Why a node ends itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +94,7 @@ impl Lifecycle {
 
     /// Ends the node at once, because other nodes take over its work.
     pub(super) fn fence(&self, why: Fenced) {
-        crate::log!(error, %why, "the node ends itself to avoid conflicts with the rest of the cluster");
+        actinic_actors_base::log!(error, %why, "the node ends itself to avoid conflicts with the rest of the cluster");
         let _ = self.fenced.set(why);
         self.stop();
     }

@@ -10,6 +10,18 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{log_rate::LogRateLimit, sorted::OrderBy, spawn};
+use actinic_actors_wire::{
+    gcs::client::GcsError,
+    net::{
+        connection::{read_hello, unix_halves, Connection, FrameSender},
+        pending_handshakes::PendingHandshakes,
+    },
+    protocol::{
+        anonymous_namespace, Caller, ClusterStatus, DrainMessage, ExecutableHash, Hello, HelloReply, JobCode,
+        NodeToWorker, ProcessId, StateMessage,
+    },
+};
 use actinic_gcs::{
     spec::JobSpec,
     tables::{JobWrite, Reply},
@@ -18,21 +30,7 @@ use actinic_gcs::{
 use tokio::net::{UnixListener, UnixStream};
 
 use super::{dispatch::WorkerHandler, state_server::StateEvent, submissions::intake, NodeShared};
-use crate::{
-    gcs::client::GcsError,
-    log_rate::LogRateLimit,
-    net::{
-        connection::{read_hello, unix_halves, Connection, FrameSender},
-        pending_handshakes::PendingHandshakes,
-    },
-    node::worker_pool::WorkerPoolEvent,
-    protocol::{
-        anonymous_namespace, Caller, ClusterStatus, DrainMessage, ExecutableHash, Hello, HelloReply, JobCode,
-        NodeToWorker, ProcessId, StateMessage,
-    },
-    sorted::OrderBy,
-    spawn,
-};
+use crate::node::worker_pool::WorkerPoolEvent;
 
 /// Log lines per minute about connections that fail.
 const LINES_MAX: u32 = 20;
@@ -52,7 +50,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                     let hello = greet(stream, shared.clone());
                     if pending_handshakes.admit((), hello).is_some() {
                         if let Some(others) = pace.on_event(Instant::now()) {
-                            crate::log!(
+                            actinic_actors_base::log!(
                                 warn,
                                 others,
                                 "closed a connection that sent no first message, to accept another one"
@@ -62,7 +60,7 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
                 }
                 Err(error) => {
                     if pace.on_event(Instant::now()).is_some() {
-                        crate::log!(error, %error, "cannot accept connections on the node's socket");
+                        actinic_actors_base::log!(error, %error, "cannot accept connections on the node's socket");
                     }
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                 }
@@ -132,7 +130,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
             Connection::start_on(unix_halves(stream), sender, handler);
         }
         Err(why) => {
-            crate::log!(warn, why, "refused the connection of a process");
+            actinic_actors_base::log!(warn, why, "refused the connection of a process");
             reply(stream, NodeToWorker::Refused(why));
         }
     }

@@ -7,6 +7,18 @@ pub mod core;
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::{
+    placement::NodeResources,
+    sorted::SortedSet,
+    ticks::{Ticking, Ticks, IDLE_PERIOD},
+};
+use actinic_actors_wire::{
+    protocol::{
+        placement_groups::PlacementGroupMessage, ClassId, Demand, JobCode, LeaseEnd, LeaseId, NodeLoad, NodeToNode,
+        NodeToWorker, ProcessId, SpilledDemand,
+    },
+    state::demand::NodeDemand,
+};
 use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
 use actix::prelude::*;
 
@@ -19,17 +31,7 @@ use super::{
     worker_pool::WorkerPoolEvent,
     NodeShared,
 };
-use crate::{
-    node::takeover::TakeoverEvent,
-    placement::NodeResources,
-    protocol::{
-        placement_groups::PlacementGroupMessage, ClassId, Demand, JobCode, LeaseEnd, LeaseId, NodeLoad, NodeToNode,
-        NodeToWorker, ProcessId, SpilledDemand,
-    },
-    sorted::SortedSet,
-    state::demand::NodeDemand,
-    ticks::{Ticking, Ticks, IDLE_PERIOD},
-};
+use crate::node::takeover::TakeoverEvent;
 
 /// Minimum interval between load reports.
 const REPORT: Duration = Duration::from_millis(50);
@@ -153,7 +155,7 @@ impl LocalScheduler {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 LocalSchedulerEffect::NeedWorker { lease, purpose, code } => {
-                    let need = self.core.need_of(lease, purpose, &crate::gpus::DEVICES);
+                    let need = self.core.need_of(lease, purpose, &actinic_actors_base::gpus::DEVICES);
                     self.shared.pool(WorkerPoolEvent::Need(lease, need, code));
                 }
                 LocalSchedulerEffect::Ended(lease, end) => self.shared.pool(WorkerPoolEvent::Ended(lease, end)),
@@ -212,7 +214,7 @@ impl LocalScheduler {
             return;
         };
         if let Err(error) = cgroups.limit(worker.worker, demand) {
-            crate::log!(warn, %error, %worker, "cannot set the limits of a worker's cgroup");
+            actinic_actors_base::log!(warn, %error, %worker, "cannot set the limits of a worker's cgroup");
         }
     }
 

@@ -12,7 +12,7 @@ use std::{
     time::SystemTime,
 };
 
-use crate::{sorted::OrderBy, store::files};
+use actinic_actors_base::{sorted::OrderBy, store::files};
 
 /// Maximum size of one file.
 pub const LOG_BYTES_MAX: u64 = 4 << 20;

@@ -19,6 +19,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{sorted::SortedMap, spawn};
+use actinic_actors_wire::{
+    gcs::{
+        client::GcsError,
+        server::{ask_admin, AdminReply, AdminRequest},
+        RemoteGcs,
+    },
+    net::{frame::Refusal, Membership, NetError},
+};
 use actinic_gcs::{
     replica::Addresses,
     shard::Filter,
@@ -39,17 +48,7 @@ use super::{
     settings::ClusterSettings,
     ClusterView, NodeError, NodeShared,
 };
-use crate::{
-    gcs::{
-        client::GcsError,
-        server::{ask_admin, AdminReply, AdminRequest},
-        RemoteGcs,
-    },
-    net::{frame::Refusal, Membership, NetError},
-    node::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent},
-    sorted::SortedMap,
-    spawn,
-};
+use crate::node::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent};
 
 /// Interval between renewals of the lease.
 const RENEW: Duration = Duration::from_millis(1_000);
@@ -164,7 +163,7 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     let (wake, woken) = mpsc::channel();
     let (mut node_list, news) = (NodeList::default(), ClusterUpdate::of(&shared, &wake));
     if let Err(error) = learn(&shared, &mut node_list, &news) {
-        crate::log!(warn, %error, "cannot list the nodes of the cluster");
+        actinic_actors_base::log!(warn, %error, "cannot list the nodes of the cluster");
     }
     let mut unconnected = Unconnected::default();
     look(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
@@ -216,7 +215,7 @@ impl ClusterUpdate {
                 }
             }
             Ok(_) => {}
-            Err(error) => crate::log!(warn, %error, "invalid change in the table of nodes"),
+            Err(error) => actinic_actors_base::log!(warn, %error, "invalid change in the table of nodes"),
         });
         let received = news.clone();
         shared.gcs.subscribe(GcsMembers::changes(), move |_| received.row.store(true, Ordering::Release));
@@ -280,7 +279,9 @@ fn keep(
                 Err(GcsError::Refused(TableError::NodeDead(_))) => {
                     return shared.lifecycle.fence(Fenced::DeclaredDead);
                 }
-                Err(error) => crate::log!(warn, %error, "cannot renew the node's lease in the control store"),
+                Err(error) => {
+                    actinic_actors_base::log!(warn, %error, "cannot renew the node's lease in the control store")
+                }
                 Ok(_) => {
                     renewed_at = renewed;
                     shared.lifecycle.on_renewed(sent);
@@ -299,7 +300,7 @@ fn keep(
                     shared.pool(WorkerPoolEvent::Alive(cluster_view.nodes.iter().map(|info| info.spec.id).collect()));
                 }
             }
-            Err(error) => crate::log!(warn, %error, "cannot list the nodes of the cluster"),
+            Err(error) => actinic_actors_base::log!(warn, %error, "cannot list the nodes of the cluster"),
         }
     }
 }
@@ -346,7 +347,7 @@ fn declare_ended(shared: &NodeShared, silent: Vec<&NodeInfo>, checked: &mut Opti
         let node = info.spec.id;
         *checked = Some(node);
         if fence::has_ended_now(&info.spec.address) {
-            crate::log!(warn, %node, "declaring a node dead: its process has ended");
+            actinic_actors_base::log!(warn, %node, "declaring a node dead: its process has ended");
             let lost = NodeWrite::MarkDead { node, cause: NodeDeath::ConnectionLost, lease_until: None };
             let _ = shared.gcs.write(lost);
         }

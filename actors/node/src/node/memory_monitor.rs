@@ -11,16 +11,16 @@ pub(super) mod core;
 
 use std::{fs, sync::Arc, time::Duration};
 
-use actinic_gcs::WorkerId;
-
-use self::core::{Candidate, MemoryCore};
-use super::NodeShared;
-use crate::{
-    node::worker_pool::WorkerPoolEvent,
+use actinic_actors_base::{
     process_tree::{is_running, ProcessTree},
     sorted::SortedMap,
     store::machine_memory::tightest,
 };
+use actinic_gcs::WorkerId;
+
+use self::core::{Candidate, MemoryCore};
+use super::NodeShared;
+use crate::node::worker_pool::WorkerPoolEvent;
 
 /// Interval between measurements.
 const LOOK: Duration = Duration::from_millis(250);
@@ -52,7 +52,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
             .collect();
         if let Some((worker, reason)) = core.on_memory_shortage(shared.now(), memory, candidates, has_ending) {
             killed = families.remove(&worker).unwrap_or_default();
-            crate::log!(warn, worker = worker.0, reason, "killing a worker to free memory");
+            actinic_actors_base::log!(warn, worker = worker.0, reason, "killing a worker to free memory");
             shared.pool(WorkerPoolEvent::Kill(worker, reason));
         }
     }

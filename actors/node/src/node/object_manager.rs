@@ -1,7 +1,7 @@
 //! The object manager of a node: the object store for all its processes, and transfers between nodes.
 //!
 //! A large object stays in the shared memory of the node where it was created. Other processes receive a
-//! [`Locator`](crate::protocol::Locator) and read the object in place.
+//! [`Locator`](actinic_actors_wire::protocol::Locator) and read the object in place.
 //!
 //! - To write, a process requests a reservation, writes into a writable mapping, and seals the object.
 //! - To read, a process requests a pin and maps the segment read-only. A stray write through a view ends only the process that made
@@ -33,6 +33,20 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    error::{sentence, KnownCause},
+    sorted::SortedMap,
+    spawn,
+    store::{
+        maintenance::StoreMaintenance, Location, ObjectStore, ObjectWriter, Reservation, SharedView, StoreConfig,
+        StoreError,
+    },
+    ticks::{Ticking, Ticks},
+};
+use actinic_actors_wire::protocol::{
+    objects::{GrantedReservation, ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
+    Adoption, DrainMessage, NodeToNode, NodeToWorker, ProcessId, StoredId,
+};
 use actinic_gcs::{Millis, NodeId};
 use actix::prelude::*;
 
@@ -49,21 +63,7 @@ use self::{
     },
     transfer::{Served, TransferConnections},
 };
-use crate::{
-    error::{sentence, KnownCause},
-    node::NodeShared,
-    protocol::{
-        objects::{GrantedReservation, ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
-        Adoption, DrainMessage, NodeToNode, NodeToWorker, ProcessId, StoredId,
-    },
-    sorted::SortedMap,
-    spawn,
-    store::{
-        maintenance::StoreMaintenance, Location, ObjectStore, ObjectWriter, Reservation, SharedView, StoreConfig,
-        StoreError,
-    },
-    ticks::{Ticking, Ticks},
-};
+use crate::node::NodeShared;
 
 /// The resource that sets the capacity of a node's object store in bytes.
 pub const OBJECT_STORE_MEMORY: &str = "object_store_memory";

@@ -5,15 +5,12 @@ use std::sync::{
     Arc,
 };
 
+use actinic_actors_base::{recent::Recent, sorted::SortedMap};
+use actinic_actors_wire::protocol::{run_dir::NodeRunDir, Endpoints, JobCode, NodeToNode, ProcessId};
 use actinic_gcs::{spec::JobOutcome, JobId, NodeId, WorkerId};
 use parking_lot::{Mutex, RwLock};
 
 use super::cgroups::Cgroups;
-use crate::{
-    protocol::{run_dir::NodeRunDir, Endpoints, JobCode, NodeToNode, ProcessId},
-    recent::Recent,
-    sorted::SortedMap,
-};
 
 pub(super) struct ProcessTable {
     node: NodeId,

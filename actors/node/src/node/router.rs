@@ -19,12 +19,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use actinic_gcs::{NodeId, WorkerId};
-use parking_lot::{Mutex, RwLock};
-use tokio::sync::oneshot;
-
-use self::core::UnconfirmedLosses;
-use crate::{
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::{
     net::{
         connection::{FrameSender, SendError},
         session::core::RESET,
@@ -33,8 +29,12 @@ use crate::{
         objects::{ObjectMessage, ObjectUpdate},
         NodeToNode, NodeToWorker, ProcessId,
     },
-    sorted::SortedMap,
 };
+use actinic_gcs::{NodeId, WorkerId};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::oneshot;
+
+use self::core::UnconfirmedLosses;
 
 /// The number of ended processes that the first use of a session reports.
 const ENDS_MAX: usize = 1_024;
@@ -208,8 +208,8 @@ impl Router {
             NodeToWorker::Relay { from, body, is_refusable: true } => {
                 self.to_process(from, NodeToWorker::NotRelayed { to, body });
             }
-            NodeToWorker::Output(_) => crate::log!(debug, %to, %error, "dropped output of a worker"),
-            _ => crate::log!(warn, %to, %error, "cannot send a message"),
+            NodeToWorker::Output(_) => actinic_actors_base::log!(debug, %to, %error, "dropped output of a worker"),
+            _ => actinic_actors_base::log!(warn, %to, %error, "cannot send a message"),
         }
     }
 
@@ -224,7 +224,7 @@ impl Router {
                 let from = Err("its owner has ended".to_owned());
                 self.to_node(*reader, &NodeToNode::Object(ObjectMessage::Source { stored: *stored, from }));
             }
-            _ => crate::log!(debug, %to, "dropped a message for a process that has ended"),
+            _ => actinic_actors_base::log!(debug, %to, "dropped a message for a process that has ended"),
         }
     }
 
@@ -232,8 +232,8 @@ impl Router {
     pub fn to_node(&self, to: NodeId, frame: &NodeToNode) {
         match self.sender_to(to, frame.is_broadcast()).map(|sender| sender.send(frame)) {
             Some(Ok(())) => {}
-            Some(Err(error)) => crate::log!(warn, %to, %error, "cannot send a message"),
-            None => crate::log!(debug, %to, "dropped a message for a node that is not connected"),
+            Some(Err(error)) => actinic_actors_base::log!(warn, %to, %error, "cannot send a message"),
+            None => actinic_actors_base::log!(debug, %to, "dropped a message for a node that is not connected"),
         }
     }
 
@@ -267,7 +267,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::protocol::StoredId;
+    use actinic_actors_wire::protocol::StoredId;
 
     fn process(node: u128, worker: u32) -> ProcessId {
         ProcessId { node: NodeId(node), worker: WorkerId(worker) }

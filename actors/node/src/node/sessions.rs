@@ -1,4 +1,4 @@
-//! The [sessions](crate::net::session) of this node with other nodes.
+//! The [sessions](actinic_actors_wire::net::session) of this node with other nodes.
 //!
 //! If a connection breaks, its session is *suspended*: messages wait, and the node with the smaller id connects again. The other
 //! components treat only the end of a session as the loss of the node. A session ends in these cases:
@@ -21,6 +21,23 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    sorted::{SortedMap, SortedSet},
+    spawn,
+};
+use actinic_actors_wire::{
+    net::{
+        frame::{NodeSessionRequest, Purpose},
+        handshake,
+        session::{
+            core::{PathHealth, SessionCore, PAYLOAD_BYTES_MAX, RESET},
+            SUSPENDED_MS_MAX,
+        },
+        stream::{Stream, Writing},
+        NetError,
+    },
+    protocol::{NodeToNode, NodeToWorker},
+};
 use actinic_gcs::{spec::NodeSpec, NodeId};
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -34,21 +51,6 @@ use self::core::{ConnectionUse, NodeSessionsCore};
 use super::{
     dispatch::{self, RemoteNodeHandler},
     fence, NodeShared,
-};
-use crate::{
-    net::{
-        frame::{NodeSessionRequest, Purpose},
-        handshake,
-        session::{
-            core::{PathHealth, SessionCore, PAYLOAD_BYTES_MAX, RESET},
-            SUSPENDED_MS_MAX,
-        },
-        stream::{Stream, Writing},
-        NetError,
-    },
-    protocol::{NodeToNode, NodeToWorker},
-    sorted::{SortedMap, SortedSet},
-    spawn,
 };
 
 /// The reason why the session with a node has ended that was stopped.
@@ -158,7 +160,7 @@ pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
     let number = table.lock().core.number(node);
     match connect(&shared, &other, number).await {
         Ok(stream) => on_connection(&shared, other, number, stream),
-        Err(error) => crate::log!(debug, %error, "cannot connect to a node"),
+        Err(error) => actinic_actors_base::log!(debug, %error, "cannot connect to a node"),
     }
     table.lock().connecting.remove(&node);
 }
@@ -220,7 +222,7 @@ fn reset(mut stream: Stream) {
     }));
 }
 
-/// Moves bytes between the [`Connection`](crate::net::connection::Connection) actor of a session and its current socket.
+/// Moves bytes between the [`Connection`](actinic_actors_wire::net::connection::Connection) actor of a session and its current socket.
 struct NodeSession {
     shared: Arc<NodeShared>,
     other: NodeSpec,
@@ -370,7 +372,7 @@ impl NodeSession {
                 if shared.spec.id < other.id || (began.elapsed() > BOTH_CONNECT_AFTER && may_sleep(shared, other)) {
                     match connect(shared, other, *number).await {
                         Ok(stream) => return SessionStep::Use(stream),
-                        Err(error) => crate::log!(debug, %error, "cannot resume the session with a node"),
+                        Err(error) => actinic_actors_base::log!(debug, %error, "cannot resume the session with a node"),
                     }
                 }
             }
@@ -399,7 +401,7 @@ impl NodeSession {
             () = expiry => SessionStep::End(format!("it was unreachable for {limit:?}: {reason}")),
         };
         if matches!(step, SessionStep::Use(_)) {
-            crate::log!(info, node = %other.id, reason, "resumed the session with a node");
+            actinic_actors_base::log!(info, node = %other.id, reason, "resumed the session with a node");
         }
         step
     }

@@ -1,4 +1,4 @@
-//! `StateServer`: keeps the [`History`] of a node, and answers requests for [state](crate::state).
+//! `StateServer`: keeps the [`History`] of a node, and answers requests for [state](actinic_actors_wire::state).
 //!
 //! It has a thread of its own, since it scans up to 100,000 events and writes files.
 //!
@@ -17,6 +17,24 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    sorted::{SortedMap, SortedSet},
+    spawn,
+    text::shortened,
+};
+use actinic_actors_wire::{
+    protocol::{ActorRequest, NodeToNode, NodeToWorker, ProcessId, StateMessage, WorkerOutput},
+    state::{
+        archive::ArchiveWriter,
+        demand::NodeDemand,
+        history::NODE_TASKS_MAX,
+        metrics::Series,
+        now_us,
+        report::{GcsRows, NodeUsage},
+        rows::{EventRow, LogRow, ShardRow, WorkerRow},
+        Batch, History, Report, Want,
+    },
+};
 use actinic_gcs::{
     msgpack,
     replica::ReplicaStatus,
@@ -33,22 +51,6 @@ use tokio::{
 };
 
 use super::{actor_manager::ActorManagerEvent, NodeShared};
-use crate::{
-    protocol::{ActorRequest, NodeToNode, NodeToWorker, ProcessId, StateMessage, WorkerOutput},
-    sorted::{SortedMap, SortedSet},
-    spawn,
-    state::{
-        archive::ArchiveWriter,
-        demand::NodeDemand,
-        history::NODE_TASKS_MAX,
-        metrics::Series,
-        now_us,
-        report::{GcsRows, NodeUsage},
-        rows::{EventRow, LogRow, ShardRow, WorkerRow},
-        Batch, History, Report, Want,
-    },
-    text::shortened,
-};
 
 const PROCESSES_WAIT_MAX: Duration = Duration::from_secs(3);
 const NODES_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -291,7 +293,7 @@ impl ServerState {
     fn add(&self, batch: Batch) {
         let (mut history, mut archive) = (self.history.borrow_mut(), self.archive.borrow_mut());
         if let Some(Err(error)) = archive.as_mut().map(|archive| archive.append(&batch, &history)) {
-            crate::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
+            actinic_actors_base::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
             *archive = None;
         }
         history.add(batch);
@@ -343,7 +345,7 @@ impl ServerState {
             job.state = JobState::Finished { at, outcome: JobOutcome::DriverLost };
         }
         if let Some(Err(error)) = self.archive.borrow().as_ref().map(|archive| archive.save(&rows)) {
-            crate::log!(warn, %error, "cannot write the history");
+            actinic_actors_base::log!(warn, %error, "cannot write the history");
         }
     }
 
@@ -459,7 +461,7 @@ impl ServerState {
                 report.metrics.push(Series::of_runtime("resources_demanded", help, &labels, waiting.units()));
             }
             let spill_folder = shared.lifecycle.options.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
-            report.metrics.extend(crate::state::machine::metrics(node, &spill_folder));
+            report.metrics.extend(actinic_actors_wire::state::machine::metrics(node, &spill_folder));
             self.add_usage(&mut report, missing).await;
         }
         report

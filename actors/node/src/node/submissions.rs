@@ -18,6 +18,15 @@ use std::{
     },
 };
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::{
+    protocol::{ClassSpec, ExecutableHash, JobCode, JobShare, ProcessId},
+    state::{
+        archive::submissions::SubmissionArchive,
+        now_us,
+        submission::{Submission, SubmissionState},
+    },
+};
 use actinic_gcs::{
     spec::{NodeDeath, NodeState},
     JobId, NodeId,
@@ -29,15 +38,6 @@ use rustix::process::{kill_process_group, Pid, Signal};
 pub(super) use self::attempt::STOP_GRACE;
 use self::core::RunnerView;
 use super::{worker_pool::WorkerPoolEvent, NodeShared};
-use crate::{
-    protocol::{ClassSpec, ExecutableHash, JobCode, JobShare, ProcessId},
-    sorted::{SortedMap, SortedSet},
-    state::{
-        archive::submissions::SubmissionArchive,
-        now_us,
-        submission::{Submission, SubmissionState},
-    },
-};
 
 /// The environment variable with the id of the submission that has started a process.
 const ID_VARIABLE: &str = "ACTINIC_SUBMISSION";
@@ -308,7 +308,7 @@ impl Handler<RunnerEvent> for SubmissionRunner {
         shared.submissions.missed.store(shared.gcs.missed(), SeqCst);
         if let Err(error) = self.pass() {
             if !shared.submissions.is_closed() {
-                crate::log!(warn, %error, "cannot read or change the submissions");
+                actinic_actors_base::log!(warn, %error, "cannot read or change the submissions");
             }
             shared.submissions.missed.store(u64::MAX, SeqCst);
         }

@@ -10,6 +10,16 @@ use std::{
     sync::Arc,
 };
 
+use actinic_actors_base::{error::sentence, spawn};
+use actinic_actors_wire::{
+    net::{
+        blocking::{BlockingStream, STALL_MAX},
+        connection::read_frame,
+        stream::Stream,
+    },
+    protocol::{ClusterStatus, DrainMessage},
+    state::submission::{LogPart, LogStart, Submission, SubmissionRequest},
+};
 use actinic_gcs::NodeId;
 use bytes::Bytes;
 use futures::executor::block_on;
@@ -20,17 +30,6 @@ use super::{
     local_listener,
     submissions::{intake, package::UPLOAD_BYTES_MAX, table},
     NodeShared,
-};
-use crate::{
-    error::sentence,
-    net::{
-        blocking::{BlockingStream, STALL_MAX},
-        connection::read_frame,
-        stream::Stream,
-    },
-    protocol::{ClusterStatus, DrainMessage},
-    spawn,
-    state::submission::{LogPart, LogStart, Submission, SubmissionRequest},
 };
 
 /// The name of the socket in the node's folder.
@@ -44,7 +43,7 @@ pub enum ToolRequest {
         node: NodeId,
         is_on: bool,
     },
-    /// An encoded [`Want`](crate::state::Want).
+    /// An encoded [`Want`](actinic_actors_wire::state::Want).
     State(Bytes),
     Submit(Box<SubmissionRequest>),
     /// One submission, or all.
@@ -57,7 +56,7 @@ pub enum ToolRequest {
 pub enum ToolReply {
     Done,
     Status(Box<ClusterStatus>),
-    /// An encoded [`Report`](crate::state::Report).
+    /// An encoded [`Report`](actinic_actors_wire::state::Report).
     State(Bytes),
     Submissions(Vec<Submission>),
     Log(LogPart),
@@ -125,9 +124,11 @@ fn in_thread<S: Read + Write>(shared: Arc<NodeShared>, open: impl FnOnce() -> io
         let reply = answer(&shared, request, &mut stream)?;
         send(&mut stream, &reply)
     };
-    let logged = move || serve().inspect_err(|error| crate::log!(debug, %error, "the connection to a tool has failed"));
+    let logged = move || {
+        serve().inspect_err(|error| actinic_actors_base::log!(debug, %error, "the connection to a tool has failed"))
+    };
     if let Err(error) = std::thread::Builder::new().name("actinic-tool".to_owned()).spawn(logged) {
-        crate::log!(warn, %error, "cannot answer a tool");
+        actinic_actors_base::log!(warn, %error, "cannot answer a tool");
     }
 }
 

@@ -18,6 +18,13 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    sorted::{Entry, SortedMap, SortedSet},
+    spawn,
+};
+use actinic_actors_wire::protocol::{
+    ExecutableHash, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId, SpreadMessage,
+};
 use actinic_gcs::{JobId, NodeId, WorkerId};
 use actix::prelude::*;
 use bytes::Bytes;
@@ -29,11 +36,6 @@ pub use self::start::{Role, ROLE};
 use super::{
     executables::IncomingExecutable, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
     state_server::StateEvent, NodeShared,
-};
-use crate::{
-    protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId, SpreadMessage},
-    sorted::{Entry, SortedMap, SortedSet},
-    spawn,
 };
 
 /// Interval between checks for idle workers.
@@ -166,7 +168,7 @@ impl WorkerPool {
                 }
                 WorkerPoolEffect::DropPieces(exe) => drop(self.arriving.remove(&exe)),
                 WorkerPoolEffect::CannotRunJob(job, why) => {
-                    crate::log!(warn, %job, why, "workers of a job fail to start; other nodes run its tasks for a while");
+                    actinic_actors_base::log!(warn, %job, why, "workers of a job fail to start; other nodes run its tasks for a while");
                     self.shared.local(LocalSchedulerEvent::CannotRunJob(job, Some(why)));
                 }
                 WorkerPoolEffect::Fit(job) => self.shared.local(LocalSchedulerEvent::CannotRunJob(job, None)),
@@ -219,7 +221,7 @@ impl WorkerPool {
                 if let Some(Err(error)) =
                     self.shared.processes.cgroups.as_ref().map(|cgroups| cgroups.adopt(worker, pid))
                 {
-                    crate::log!(warn, %error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
+                    actinic_actors_base::log!(warn, %error, worker = worker.0, "cannot move a worker into its cgroup; it has no limits");
                 }
                 let writer = Arc::new(output::Writer::new(self.shared.clone(), worker, code, log_label));
                 self.pipes.insert(worker, Pipes { writer: writer.clone(), pipes: output::pipes_of(&child) });
@@ -390,7 +392,7 @@ impl Handler<Exited> for WorkerPool {
             self.shared.addresses.state(StateEvent::WorkerDied(process, reason.clone()));
         }
         // A killed process leaves its shared memory behind.
-        spawn::blocking(crate::store::reclaim);
+        spawn::blocking(actinic_actors_base::store::reclaim);
         self.core.on_exit(worker, &reason, &mut self.effects);
         match self.exits.on_exit(worker, reason, self.shared.router.has_process(worker)) {
             Some(reason) => self.shared.process_died(ProcessId { node: self.shared.spec.id, worker }, &reason),

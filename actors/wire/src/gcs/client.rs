@@ -125,4 +125,4 @@ pub enum GcsError {
     },
 }
 
-crate::debug_as_sentence!(GcsError);
+actinic_actors_base::debug_as_sentence!(GcsError);

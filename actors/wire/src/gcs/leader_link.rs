@@ -15,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{sorted::SortedMap, spawn};
 use actinic_gcs::{
     shard::{ClientId, RequestError},
     Millis,
@@ -32,8 +33,6 @@ use crate::{
         frame_writer::{FrameWriter, WriteError},
         handshake, Membership, NetError,
     },
-    sorted::SortedMap,
-    spawn,
 };
 
 /// Limit of the unsent bytes.
@@ -157,7 +156,7 @@ impl ShardLink {
     }
 
     fn notify(&self, what: LeaderUpdate) {
-        crate::log!(debug, shard = self.setup.shard, ?what, "search for the leader of a shard");
+        actinic_actors_base::log!(debug, shard = self.setup.shard, ?what, "search for the leader of a shard");
         if let Some(news) = &self.setup.news {
             // The channel is closed once the client is connected.
             let _ = news.send(LinkUpdate { shard: self.setup.shard, what });
@@ -197,7 +196,7 @@ impl ShardLink {
             }
         };
         let connection = connection.into_actor(self).map(move |error, this, ctx| {
-            crate::log!(debug, shard = this.setup.shard, %error, "a connection to a shard has ended; the search continues");
+            actinic_actors_base::log!(debug, shard = this.setup.shard, %error, "a connection to a shard has ended; the search continues");
             this.failure = Some(error);
             this.lines.remove(&attempt);
             let now = this.now();

@@ -94,7 +94,7 @@ impl RemoteGcs {
             drop(news);
             let _ = started.send(System::current());
             if let Err(error) = runner.run() {
-                crate::log!(error, %error, "the thread of a control store client failed");
+                actinic_actors_base::log!(error, %error, "the thread of a control store client failed");
             }
         });
         let thread = thread.map_err(|error| NetError::Thread(Some(error)))?;
@@ -128,7 +128,7 @@ impl Drop for RemoteGcs {
         self.host.port.disconnect();
         self.system.stop();
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            crate::log!(error, "the thread of a control store client panicked");
+            actinic_actors_base::log!(error, "the thread of a control store client panicked");
         }
     }
 }

@@ -61,7 +61,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::sorted::SortedMap;
+    use actinic_actors_base::sorted::SortedMap;
 
     proptest! {
         #[test]

@@ -29,6 +29,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::spawn;
 use actinic_gcs::replica::{Bootstrap, ReplicaConfig, ReplicaId, ReplicaStatus};
 use actix::prelude::*;
 use tokio::{
@@ -48,7 +49,6 @@ use crate::{
         GcsShard, ShardStore,
     },
     net::{is_beyond_loopback, rejection_log::RejectionLog, Membership, NetLimits, RejectedCaller, ServerError},
-    spawn,
 };
 
 /// Time limit for the transfer of the leadership.
@@ -220,7 +220,10 @@ impl GcsServer {
             leaders.into_iter().all(|handed_over| handed_over)
         });
         if handed_over != Some(true) {
-            crate::log!(warn, "the control store ends while it leads: the transfer of the leadership took too long");
+            actinic_actors_base::log!(
+                warn,
+                "the control store ends while it leads: the transfer of the leadership took too long"
+            );
         }
     }
 
@@ -242,7 +245,7 @@ impl Drop for GcsServer {
     fn drop(&mut self) {
         self.system.stop();
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            crate::log!(error, "the thread of a control store server panicked");
+            actinic_actors_base::log!(error, "the thread of a control store server panicked");
         }
     }
 }

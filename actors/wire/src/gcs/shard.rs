@@ -16,6 +16,10 @@ mod error;
 
 use std::time::Duration;
 
+use actinic_actors_base::{
+    sorted::SortedMap,
+    ticks::{Ticking, Ticks},
+};
 #[cfg(feature = "rocksdb")]
 use actinic_gcs::store::{RocksOptions, StoreIdentity};
 use actinic_gcs::{
@@ -36,10 +40,6 @@ use super::client::messages::{
     GetStatus, PeerGone, TransferLeadership,
 };
 use super::clock::WallClock;
-use crate::{
-    sorted::SortedMap,
-    ticks::{Ticking, Ticks},
-};
 
 /// The tick interval of a replica in a group: the leader sends heartbeats.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -185,14 +185,14 @@ impl GcsShard {
     /// The disk has failed. Another replica takes over at once, if there is one. This one is opened again later.
     fn step_aside(&mut self, failure: &ReplicaFailed, ctx: &mut Context<Self>) {
         if matches!(failure, ReplicaFailed::Contradicted(_)) {
-            crate::log!(error, shard = self.setup.index, error = %failure, "a replica of the control store ends");
+            actinic_actors_base::log!(error, shard = self.setup.index, error = %failure, "a replica of the control store ends");
             self.core = None;
             return ctx.stop();
         }
         let failure = error::describe(failure);
         // Repeated attempts may fail in the same way for a long time.
         if self.failure.as_ref() != Some(&failure) {
-            crate::log!(
+            actinic_actors_base::log!(
                 error,
                 shard = self.setup.index,
                 error = failure,
@@ -283,7 +283,7 @@ impl GcsShard {
         }
         for done in report.done {
             if self.failure.is_some() && matches!(done, DiskDone::Persisted(_)) {
-                crate::log!(info, shard = self.setup.index, "a replica of the control store works again");
+                actinic_actors_base::log!(info, shard = self.setup.index, "a replica of the control store works again");
                 self.failure = None;
             }
             let Some(core) = &mut self.core else { return false };
@@ -337,7 +337,13 @@ impl GcsShard {
                 out.entry(client).or_default().push(frame);
             }
             ReplicaEffect::Leader { leader, led, leads } => {
-                crate::log!(debug, shard = self.setup.index, ?leader, leads, "the control store's leader has changed");
+                actinic_actors_base::log!(
+                    debug,
+                    shard = self.setup.index,
+                    ?leader,
+                    leads,
+                    "the control store's leader has changed"
+                );
                 if led {
                     self.admin.drain(..).for_each(|answer| drop(answer.send(Err(AdminError::Unknown))));
                     let frame = self.not_leader();
@@ -355,11 +361,11 @@ impl GcsShard {
             }
             ReplicaEffect::Timer { number, after_ms } => self.set_timer(number, Duration::from_millis(after_ms), ctx),
             ReplicaEffect::Removed => {
-                crate::log!(info, shard = self.setup.index, "this replica was removed from its group");
+                actinic_actors_base::log!(info, shard = self.setup.index, "this replica was removed from its group");
                 self.send_all(&AnswerFrame::NotLeader { leader: None });
                 ctx.stop();
             }
-            other => crate::log!(error, effect = ?other, "unknown effect of a replica"),
+            other => actinic_actors_base::log!(error, effect = ?other, "unknown effect of a replica"),
         }
     }
 

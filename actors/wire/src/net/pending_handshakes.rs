@@ -13,9 +13,8 @@ use std::{
     rc::Rc,
 };
 
+use actinic_actors_base::{sorted::SortedMap, spawn};
 use tokio::task::AbortHandle;
-
-use crate::{sorted::SortedMap, spawn};
 
 /// Limit of pending handshakes for one listener.
 pub(crate) const CALLERS_MAX: usize = 256;

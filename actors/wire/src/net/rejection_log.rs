@@ -8,9 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::log_rate::LogRateLimit;
 use parking_lot::Mutex;
-
-use crate::log_rate::LogRateLimit;
 
 /// Limit of the remembered refusals.
 const REFUSED_MAX: usize = 16;
@@ -48,7 +47,7 @@ impl RejectionLog {
         last.push_back(RejectedCaller { caller, why: why.to_owned() });
         drop(last);
         if let Some(others) = self.pace.on_event(Instant::now()) {
-            crate::log!(warn, %caller, why, others_before = others, "connection refused");
+            actinic_actors_base::log!(warn, %caller, why, others_before = others, "connection refused");
         }
     }
 

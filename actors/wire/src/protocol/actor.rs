@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::{options::ActorOptions, supervision::Exit};
 use actinic_gcs::{spec::ActorSpec, ActorId, NodeId, TaskId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Endpoints, LeaseId, ProcessId, WireArg, WireValue};
-use crate::{options::ActorOptions, supervision::Exit};
 
 /// A request to create an actor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use actinic_actors_base::options::{RunSettings, SchedulingStrategy};
+
 use super::ClassSpec;
-use crate::options::{RunSettings, SchedulingStrategy};
 
 impl ClassSpec {
     /// Whether tasks of this class may run on a node with these labels.

@@ -4,10 +4,11 @@
 
 use std::path::PathBuf;
 
+use actinic_actors_base::store::Placement;
 use actinic_gcs::{NodeId, ObjectId};
 use serde::{Deserialize, Serialize};
 
-use crate::{protocol::ProcessId, store::Placement};
+use crate::protocol::ProcessId;
 
 /// One sealed value. All copies share the id; a value that is computed again gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -171,7 +172,7 @@ pub struct SegmentLocation {
     #[serde(default)]
     pub file: Option<PathBuf>,
     /// Set if the memory belongs to another node: the file that the process locks while it maps the segment
-    /// ([`crate::store::mapping_lock`]).
+    /// ([`actinic_actors_base::store::mapping_lock`]).
     #[serde(default)]
     pub mapping_lock: Option<String>,
 }

@@ -21,10 +21,9 @@
 //! - If the node that decides is lost, its groups are removed on all nodes. A detached group keeps its bundles, and another
 //!   node takes it over by its [`GroupHome`].
 
+use actinic_actors_base::placement::GroupRequest;
 use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 use serde::{Deserialize, Serialize};
-
-use crate::placement::GroupRequest;
 
 /// From a driver or worker to its node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,11 +17,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use actinic_actors_base::{environment::variable, sorted::OrderBy};
 use actinic_gcs::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::{environment::variable, sorted::OrderBy};
 
 /// Environment variable with the path of the run directory.
 pub const RUN_FOLDER: &str = "ACTINIC_RUN_DIR";
@@ -98,14 +97,14 @@ fn run_path(run: Option<OsString>, runtime: Option<OsString>) -> io::Result<Path
     std::path::absolute(match (run, runtime) {
         (Some(folder), _) => PathBuf::from(folder),
         (None, Some(folder)) if Path::new(&folder).is_dir() => PathBuf::from(folder).join("actinic"),
-        _ => std::env::temp_dir().join(format!("actinic-{}", crate::store::user_id())),
+        _ => std::env::temp_dir().join(format!("actinic-{}", actinic_actors_base::store::user_id())),
     })
 }
 
 pub fn private_folder(path: &Path, setting: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let meta = fs::symlink_metadata(path)?;
-    if !meta.is_dir() || meta.uid() != crate::store::user_id() || meta.mode() & 0o077 != 0 {
+    if !meta.is_dir() || meta.uid() != actinic_actors_base::store::user_id() || meta.mode() & 0o077 != 0 {
         let why = format!(
             "{} is not private to this user; use `chmod 700`, or set another folder in {setting}",
             path.display()

@@ -3,10 +3,10 @@
 //! A [`RunTask`] carries state and baggage as its payload, which earlier builds of this protocol ignore. So a call with either cannot
 //! be a direct call of an entity, which needs the payload.
 
+use actinic_actors_base::options::GroupContext;
 use serde::{Deserialize, Serialize};
 
 use super::{RunTask, TraceParent};
-use crate::options::GroupContext;
 
 /// The span in which a call was made, and the values that travel with it. Stored messages contain it, so its names never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,12 +2,13 @@
 //!
 //! Invariant: a [`WireValue`] contains its bytes or a locator, never both.
 
+use actinic_actors_base::options::OverflowPolicy;
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{ClassSpec, ProcessId, RunTask, WireOutcome};
-use crate::{net::frame::FRAME_BYTES_MAX, options::OverflowPolicy, protocol::Locator};
+use crate::{net::frame::FRAME_BYTES_MAX, protocol::Locator};
 
 /// Limit of the values that travel within one message. The rest of its frame is for names and references.
 pub const VALUES_BYTES_MAX: usize = FRAME_BYTES_MAX - (4 << 20);

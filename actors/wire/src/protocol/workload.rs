@@ -2,13 +2,9 @@
 //!
 //! All numbers are estimates, replaced with each new demand. A demand lists at most [`INPUT_NODES_MAX`] nodes.
 
+use actinic_actors_base::sorted::{Entry, OrderBy, SortedMap};
 use actinic_gcs::NodeId;
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    sorted::OrderBy,
-    sorted::{Entry, SortedMap},
-};
 
 /// Only the nodes with the most input bytes are listed.
 pub const INPUT_NODES_MAX: usize = 8;

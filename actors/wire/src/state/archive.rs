@@ -23,13 +23,14 @@ use std::{
     time::SystemTime,
 };
 
+use actinic_actors_base::{format::FormatVersion, sorted::OrderBy, store::files};
 use actinic_gcs::{msgpack, NodeId};
 
 use super::{
     history::{Batch, History, NODE_TASKS_MAX},
     report::{GcsRows, Report, Want},
 };
-use crate::{format::FormatVersion, net::frame::read_frame, sorted::OrderBy, store::files};
+use crate::net::frame::read_frame;
 
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 pub const ENDED_MAX: usize = 8;

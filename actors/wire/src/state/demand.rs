@@ -1,9 +1,10 @@
 //! The work that waits for resources, for metrics and for an autoscaler.
 
+use actinic_actors_base::placement::PlacementStrategy;
 use actinic_gcs::{spec::NodeSpec, NodeId, Quantity, ResourceSet};
 use serde::{Deserialize, Serialize};
 
-use crate::{placement::PlacementStrategy, protocol::ClassSpec};
+use crate::protocol::ClassSpec;
 
 /// The room of one node, and what its processes wait for.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,6 @@ use super::{
     report::{Report, Want},
     rows::{EventRow, FunctionRow, LogRow, TaskRow},
 };
-use crate::sorted::SortedMap;
 
 /// The number of task events that a node keeps (as Ray's control store does).
 pub const NODE_TASKS_MAX: usize = 100_000;

@@ -9,13 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::store::machine_memory::tightest;
 use actinic_gcs::NodeId;
 use parking_lot::Mutex;
 
-use crate::{
-    state::metrics::{Sample, Series},
-    store::machine_memory::tightest,
-};
+use crate::state::metrics::{Sample, Series};
 
 /// The kernel counts in ticks, so a shorter time gives no useful load.
 pub const LOAD_TIME_MIN: Duration = Duration::from_millis(500);

@@ -4,10 +4,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use actinic_actors_base::sorted::SortedMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::sorted::SortedMap;
 
 /// The maximum number of series in a process, and in the history of a node.
 pub const SERIES_MAX: usize = 10_000;

@@ -5,11 +5,11 @@
 
 use std::{cmp::Ordering, fmt::Write as _};
 
+use actinic_actors_base::sorted::OrderBy;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::rows::{Column, ColumnType, Row};
-use crate::sorted::OrderBy;
 
 /// The maximum number of rows in a page.
 pub const LIMIT_MAX: usize = 10_000;

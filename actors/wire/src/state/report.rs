@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{
     msgpack,
     spec::{ActorInfo, JobInfo, NodeInfo, PlacementGroupInfo},
@@ -20,7 +21,6 @@ use crate::{
     gcs::client::{GcsError, GcsPort},
     net::frame::FRAME_BYTES_MAX,
     protocol::{objects::ObjectFigures, GcsStatus, ProcessId},
-    sorted::SortedMap,
 };
 
 /// A request to all nodes and processes.

@@ -26,6 +26,18 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    error::{KnownCause, TaskError, TaskErrorKind},
+    sorted::SortedSet,
+    supervision::Exit,
+};
+use actinic_actors_engine::runtime::{
+    actor::caller_queue::CallerQueue,
+    blocking, context,
+    engine::Engine,
+    task::{Task, TaskHead, TaskState},
+};
+use actinic_actors_wire::protocol::{ActorRequest, ActorStatus, ProcessId, WireActor, WorkerToWorker};
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, ObjectId, PlacementGroupId, ResourceSet, TaskId};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -39,18 +51,6 @@ use super::{
     ports::ValueEvents,
     user_code::{is_node_reader, RunsUserCode},
     NoAnswer,
-};
-use crate::{
-    error::{KnownCause, TaskError, TaskErrorKind},
-    protocol::{ActorRequest, ActorStatus, ProcessId, WireActor, WorkerToWorker},
-    runtime::{
-        actor::caller_queue::CallerQueue,
-        blocking, context,
-        engine::Engine,
-        task::{Task, TaskHead, TaskState},
-    },
-    sorted::SortedSet,
-    supervision::Exit,
 };
 
 pub use self::table::ActorClient;
@@ -188,7 +188,7 @@ pub struct RemoteActor {
     placement: Mutex<KnownPlacement>,
 }
 
-crate::thread_safe!(RemoteActor {
+actinic_actors_base::thread_safe!(RemoteActor {
     wire,
     object,
     owner,
@@ -386,7 +386,7 @@ impl RemoteActor {
         };
         let Some(engine) = client.link.engine() else { return };
         if let Err(error) = blocking::briefly_blocked(&engine, || client.free_name(&engine.gcs, self.id())) {
-            crate::log!(info, actor = self.wire.label, %error, "the name of a killed actor is not free yet");
+            actinic_actors_base::log!(info, actor = self.wire.label, %error, "the name of a killed actor is not free yet");
         }
     }
 

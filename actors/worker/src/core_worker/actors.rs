@@ -22,6 +22,27 @@ mod hosted;
 
 use std::{any::Any, sync::Arc};
 
+use actinic_actors_base::{
+    data::codec::Parts,
+    error::{TaskError, TaskErrorKind},
+    options::Lifetime,
+    sorted::SortedMap,
+    supervision::Exit,
+};
+use actinic_actors_engine::runtime::{
+    actor::{is_dropping_here, AnyActor},
+    blocking,
+    engine::Engine,
+    received::{CallImporter, DirectImporter},
+    task::{Task, TaskEncoder, TaskHead},
+};
+use actinic_actors_wire::{
+    gcs::client::{GcsError, GcsPort},
+    protocol::{
+        ActorRequest, ActorStatus, NewActor, ProcessId, Query, QueryResult, WireActor, WireArg, WireRef, WireValue,
+        WorkerToWorker,
+    },
+};
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorState},
     tables::{ActorStep, ActorWrite},
@@ -35,25 +56,6 @@ use super::{
     serialize::Values,
     user_code::RunsUserCode,
     ActorImporter, NoAnswer,
-};
-use crate::{
-    data::codec::Parts,
-    error::{TaskError, TaskErrorKind},
-    gcs::client::{GcsError, GcsPort},
-    options::Lifetime,
-    protocol::{
-        ActorRequest, ActorStatus, NewActor, ProcessId, Query, QueryResult, WireActor, WireArg, WireRef, WireValue,
-        WorkerToWorker,
-    },
-    runtime::{
-        actor::{is_dropping_here, AnyActor},
-        blocking,
-        engine::Engine,
-        received::{CallImporter, DirectImporter},
-        task::{Task, TaskEncoder, TaskHead},
-    },
-    sorted::SortedMap,
-    supervision::Exit,
 };
 
 pub(super) use self::hosted::{Departure, HostedActors};
@@ -477,7 +479,7 @@ impl ActorClient {
     }
 
     pub(super) fn on_actor_unschedulable(&self, actor: actinic_gcs::ActorId, reason: String) {
-        crate::log!(warn, "{reason}");
+        actinic_actors_base::log!(warn, "{reason}");
         self.link.log_output.say(format!("(actinic) {reason}\n"));
         if let Some(actor) = self.find(actor) {
             actor.on_unschedulable(reason);

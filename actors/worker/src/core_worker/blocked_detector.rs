@@ -1,9 +1,7 @@
 //! Decides from the looks of the [idle monitor](super::idle_monitor) whether all tasks of a worker are blocked.
 
-use crate::{
-    protocol::{LeaseId, ProcessId, WorkerToNode},
-    runtime::engine::Engine,
-};
+use actinic_actors_engine::runtime::engine::Engine;
+use actinic_actors_wire::protocol::{LeaseId, ProcessId, WorkerToNode};
 
 /// Consecutive checks that must find all tasks blocked.
 const LOOKS: u32 = 2;

@@ -10,6 +10,22 @@
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::{
+    data::codec::{check_nesting, AnyRef, Parts},
+    error::{TaskError, TaskErrorKind},
+};
+use actinic_actors_engine::runtime::{
+    actor::TimerHandle,
+    blocking,
+    references::{BorrowedRef, OwnedRef},
+    shutdown,
+    task::TaskEncoder,
+    WireForm,
+};
+use actinic_actors_wire::{
+    net::frame::STATE_BYTES_MAX,
+    protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
+};
 use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
 
@@ -17,20 +33,6 @@ use super::{
     actor_client::{shared::KeptRefs, ActorClient, RemoteActor},
     actors::host::ActorHost,
     user_code::RunsUserCode,
-};
-use crate::{
-    data::codec::{check_nesting, AnyRef, Parts},
-    error::{TaskError, TaskErrorKind},
-    net::frame::STATE_BYTES_MAX,
-    protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
-    runtime::{
-        actor::TimerHandle,
-        blocking,
-        references::{BorrowedRef, OwnedRef},
-        shutdown,
-        task::TaskEncoder,
-        WireForm,
-    },
 };
 
 /// The longest wait of a move for the calls that the actor has made. Two actors that move may wait for each other.
@@ -66,7 +68,7 @@ fn ids(value: &WireValue) -> Vec<ObjectId> {
 }
 
 impl ActorHost {
-    /// See [`ClusterPort::export_checkpoint`](crate::runtime::cluster_port::ClusterPort::export_checkpoint).
+    /// See [`ClusterPort::export_checkpoint`](actinic_actors_engine::runtime::cluster_port::ClusterPort::export_checkpoint).
     pub(super) fn export_checkpoint(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
         if let Some(engine) = self.link.engine().filter(|_| self.hosted.is_ahead(actor)) {
             blocking::blocked(&engine, || shutdown::wait_until(None, || !self.hosted.is_ahead(actor)));

@@ -8,10 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::NodeId;
-
-use crate::{
-    core_worker::poller::Poller,
+use actinic_actors_base::sorted::{OrderBy, SortedSet};
+use actinic_actors_wire::{
     net::{
         connection::{connect_unix, read_frame},
         frame::PROTOCOL_VERSION,
@@ -20,9 +18,11 @@ use crate::{
         run_dir::{self, Found},
         Caller, ClusterStatus, Hello, HelloReply, NodeToWorker, StateMessage,
     },
-    sorted::{OrderBy, SortedSet},
     state::{Report, Want},
 };
+use actinic_gcs::NodeId;
+
+use crate::core_worker::poller::Poller;
 
 /// Limit for the node's reply: the node may have to read a large executable first.
 const WELCOME_MAX: Duration = Duration::from_secs(60);
@@ -75,7 +75,7 @@ pub enum ConnectError {
     Refused(String),
 }
 
-crate::debug_as_sentence!(ConnectError);
+actinic_actors_base::debug_as_sentence!(ConnectError);
 
 /// What a driver tells the node about itself.
 #[derive(Clone, Debug, Default)]
@@ -86,7 +86,7 @@ pub struct DriverInfo {
     pub env: Vec<(String, String)>,
     /// The number of its remote functions.
     pub functions: u32,
-    pub share: crate::protocol::JobShare,
+    pub share: actinic_actors_wire::protocol::JobShare,
 }
 
 /// Length limit of the command line in the job's row, in characters.
@@ -317,7 +317,7 @@ pub(super) fn exchange(socket: &Path, caller: Caller, within: Duration) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::run_dir::NodeCard;
+    use actinic_actors_wire::protocol::run_dir::NodeCard;
 
     /// The node with this port, of the cluster with this head.
     fn node(port: u16, head: u16, attached: bool) -> Found {

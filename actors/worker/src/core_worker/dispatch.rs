@@ -5,6 +5,25 @@
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    panics,
+    sorted::OrderBy,
+    spawn,
+};
+use actinic_actors_engine::runtime::{cancel, engine::Engine};
+use actinic_actors_wire::{
+    net::{
+        connection::{read_hello, FrameHandler},
+        frame::{decode, FrameError},
+        pending_handshakes::PendingHandshakes,
+    },
+    protocol::{
+        ActorNotice, ActorRequest, ActorStatus, Caller, CancelMode, Hello, NodeToWorker, ProcessId, QueryResult,
+        StateMessage, WorkerToNode, WorkerToWorker,
+    },
+    state::Want,
+};
 use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
 use tokio::net::{UnixListener, UnixStream};
@@ -17,23 +36,6 @@ use super::{
     task_submitter::REST_TICK,
     user_code::{mark_node_reader, RunsUserCode},
     CoreWorker,
-};
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    net::{
-        connection::{read_hello, FrameHandler},
-        frame::{decode, FrameError},
-        pending_handshakes::PendingHandshakes,
-    },
-    panics,
-    protocol::{
-        ActorNotice, ActorRequest, ActorStatus, Caller, CancelMode, Hello, NodeToWorker, ProcessId, QueryResult,
-        StateMessage, WorkerToNode, WorkerToWorker,
-    },
-    runtime::{cancel, engine::Engine},
-    sorted::OrderBy,
-    spawn,
-    state::Want,
 };
 
 /// Pause after a failed `accept`.
@@ -55,7 +57,7 @@ impl CoreWorker {
         match UnixListener::bind(&self.link.hello.listen) {
             Ok(listener) => drop(spawn::local(listen(self.clone(), listener))),
             // Other processes then send through the node.
-            Err(error) => crate::log!(warn, %error, "cannot open the socket for other processes"),
+            Err(error) => actinic_actors_base::log!(warn, %error, "cannot open the socket for other processes"),
         }
         self.peers.open_listener();
         engine.observer.start_timer();
@@ -66,7 +68,7 @@ impl CoreWorker {
     pub(super) fn on_message(self: &Arc<Self>, from: ProcessId, frame: WorkerToWorker) {
         if let Err(panic) = panics::catch(|| self.dispatch(from, frame)) {
             let (at, message) = (panic.location, panic.message);
-            crate::log!(error, %at, message, "a value that came with a task or result panicked in its destructor");
+            actinic_actors_base::log!(error, %at, message, "a value that came with a task or result panicked in its destructor");
         }
     }
 
@@ -117,7 +119,7 @@ impl CoreWorker {
             WorkerToWorker::Fetch(object) => self.values.asked(from, object),
             WorkerToWorker::Borrow(object) => {
                 if !self.values.references.on_borrow(object, from) {
-                    crate::log!(warn, %object, %from, "a borrower asks for an object that is already freed");
+                    actinic_actors_base::log!(warn, %object, %from, "a borrower asks for an object that is already freed");
                 }
             }
             WorkerToWorker::Release { object, count: 0 } => self.lineage.on_offered(from, object),
@@ -217,7 +219,7 @@ impl CoreWorker {
     /// follow the options of their actor, and requested values are requested again. References stay counted on both sides: a lost
     /// message frees nothing early, and the count ends with its process.
     pub(super) fn connection_lost(&self, process: ProcessId, reason: &str) {
-        crate::log!(info, %process, reason, "lost the connection to a process of another node");
+        actinic_actors_base::log!(info, %process, reason, "lost the connection to a process of another node");
         let reason = format!("the connection to it was lost: {reason}");
         self.peers.reconnect(process, |closed_connections| {
             let _ = self.link.relay(process, closed_connections);
@@ -316,7 +318,7 @@ impl FrameHandler for NodeHandler {
                 }
                 NodeToWorker::Group(group, news) => core.groups.on_group(group, news),
                 NodeToWorker::Unschedulable { class, reason } => {
-                    crate::log!(warn, "{reason}");
+                    actinic_actors_base::log!(warn, "{reason}");
                     core.link.log_output.say(format!("(actinic) {reason}\n"));
                     core.submitter.on_unschedulable(class, reason);
                 }
@@ -372,7 +374,7 @@ async fn listen(core: Arc<CoreWorker>, listener: UnixListener) {
             continue;
         };
         if pending_handshakes.admit((), greet(core.clone(), stream)).is_some() {
-            crate::log!(warn, "too many unauthenticated connections: closed the oldest one");
+            actinic_actors_base::log!(warn, "too many unauthenticated connections: closed the oldest one");
         }
     }
 }
@@ -380,13 +382,15 @@ async fn listen(core: Arc<CoreWorker>, listener: UnixListener) {
 async fn greet(core: Arc<CoreWorker>, mut stream: UnixStream) {
     let from = match read_hello::<Hello>(&mut stream).await.map(|hello| hello.caller) {
         Ok(Caller::Process(from)) => from,
-        Ok(_) => return crate::log!(warn, "connection refused: the caller is not a process of this node"),
-        Err(why) => return crate::log!(warn, why, "connection refused: invalid handshake"),
+        Ok(_) => {
+            return actinic_actors_base::log!(warn, "connection refused: the caller is not a process of this node")
+        }
+        Err(why) => return actinic_actors_base::log!(warn, why, "connection refused: invalid handshake"),
     };
     let peer = ring_channel::accept(stream).await.and_then(|channel| core.peers.add(from, channel));
     match peer {
         Ok(peer) => core.peers.on_connected(from, &peer),
-        Err(error) => crate::log!(error, %error, "cannot register an accepted connection"),
+        Err(error) => actinic_actors_base::log!(error, %error, "cannot register an accepted connection"),
     }
 }
 

@@ -9,22 +9,22 @@
 
 use std::sync::{Arc, Weak};
 
-use actinic_actors_base::report;
+use actinic_actors_base::{
+    recent::{push_pruned, Recent},
+    report,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_engine::runtime::{
+    cancel,
+    task::{FunctionName, Task, TaskKind, TaskState},
+    task_registry::Children,
+};
+use actinic_actors_wire::protocol::{CancelMode, ProcessId, WorkerToWorker};
 use actinic_gcs::TaskId;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::{lineage::Lineage, node_link::NodeLink, peer_connections::PeerConnections, user_code::RunsUserCode};
-use crate::{
-    protocol::{CancelMode, ProcessId, WorkerToWorker},
-    recent::{push_pruned, Recent},
-    runtime::{
-        cancel,
-        task::{FunctionName, Task, TaskKind, TaskState},
-        task_registry::Children,
-    },
-    sorted::{SortedMap, SortedSet},
-};
 
 /// Number of ended tasks that are remembered.
 const ENDED_MAX: usize = 16_384;

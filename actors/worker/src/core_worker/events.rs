@@ -2,6 +2,17 @@
 
 use std::sync::{Arc, Weak};
 
+use actinic_actors_base::{data::codec::AnyRef, placement::GROUP_REMOVED, supervision::Exit};
+use actinic_actors_engine::runtime::{
+    engine::Engine,
+    remote_object::OnRecovered,
+    resource_scheduler::group_refused,
+    task::{Task, TaskHead},
+};
+use actinic_actors_wire::protocol::{
+    placement_groups::PlacementGroupRequest, ActorRequest, ActorStatus, Locator, ProcessId, WireActor, WireRef,
+    WorkerToNode, WorkerToWorker,
+};
 use actinic_gcs::{ActorId, NodeId, ObjectId, PlacementGroupId, TaskId};
 
 use super::{
@@ -10,21 +21,6 @@ use super::{
     relayed::Relayed,
     remote_connections::DeferredEvent,
     CoreWorker,
-};
-use crate::{
-    data::codec::AnyRef,
-    placement::GROUP_REMOVED,
-    protocol::{
-        placement_groups::PlacementGroupRequest, ActorRequest, ActorStatus, Locator, ProcessId, WireActor, WireRef,
-        WorkerToNode, WorkerToWorker,
-    },
-    runtime::{
-        engine::Engine,
-        remote_object::OnRecovered,
-        resource_scheduler::group_refused,
-        task::{Task, TaskHead},
-    },
-    supervision::Exit,
 };
 
 impl PeerEvents for CoreWorker {

@@ -21,22 +21,22 @@ use std::{
     sync::{atomic::Ordering, Arc},
 };
 
+use actinic_actors_base::{
+    data::codec::{in_key_order, AnyRef, Encoded},
+    store::checksum::Checksum,
+};
+use actinic_actors_engine::runtime::{
+    context,
+    engine::Engine,
+    references::{BorrowedRef, OwnedRef},
+    task::{Object, TaskHead, TaskKind},
+    WireForm,
+};
+use actinic_actors_wire::protocol::{Fingerprint, WireRef};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::pairing::ValueOutline;
 use super::ports::HandleRef;
-use crate::{
-    data::codec::{in_key_order, AnyRef, Encoded},
-    protocol::{Fingerprint, WireRef},
-    runtime::{
-        context,
-        engine::Engine,
-        references::{BorrowedRef, OwnedRef},
-        task::{Object, TaskHead, TaskKind},
-        WireForm,
-    },
-    store::checksum::Checksum,
-};
 
 /// A value of `put` has a fingerprint if others are nested in it at most so deep.
 const DEPTH_MAX: u32 = 32;

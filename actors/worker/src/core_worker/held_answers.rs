@@ -6,19 +6,19 @@
 
 pub mod core;
 
+use actinic_actors_base::error::TaskErrorKind;
+use actinic_actors_engine::runtime::{
+    cancel,
+    task::{Task, TaskState},
+};
+use actinic_actors_wire::{
+    net::frame::decode,
+    protocol::{ProcessId, SavedAnswer, WireOutcome, WireValue, WorkerToWorker},
+};
 use actinic_gcs::{ActorId, TaskId};
 use bytes::Bytes;
 
 use super::{task_replies::ReplyTo, task_runner::TaskRunner};
-use crate::{
-    error::TaskErrorKind,
-    net::frame::decode,
-    protocol::{ProcessId, SavedAnswer, WireOutcome, WireValue, WorkerToWorker},
-    runtime::{
-        cancel,
-        task::{Task, TaskState},
-    },
-};
 
 /// Larger results are not saved with a checkpoint.
 const SAVED_BYTES_MAX: usize = 16 << 10;

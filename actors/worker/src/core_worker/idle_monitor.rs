@@ -23,6 +23,14 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_engine::runtime::{
+    cancel,
+    engine::Engine,
+    task::{Grant, TaskState},
+    task_registry,
+};
+use actinic_actors_wire::protocol::{LeaseId, WorkerToNode, WorkerToWorker};
+
 use super::{
     actor_client::ActorClient,
     actors::Departure,
@@ -32,15 +40,6 @@ use super::{
     serialize::Values,
     task_runner::TaskRunner,
     task_submitter::{TaskSubmitter, REST_TICK, WORK_TICK},
-};
-use crate::{
-    protocol::{LeaseId, WorkerToNode, WorkerToWorker},
-    runtime::{
-        cancel,
-        engine::Engine,
-        task::{Grant, TaskState},
-        task_registry,
-    },
 };
 
 /// A retired worker exits after so many requests of the node, one for each second, although a task or method still runs.
@@ -154,7 +153,9 @@ impl IdleMonitor {
             return true;
         }
         let Some(engine) = self.link.engine() else { return false };
-        crate::runtime::task_registry::snapshot(engine.tag).iter().any(|task| task.head().state() != TaskState::Done)
+        actinic_actors_engine::runtime::task_registry::snapshot(engine.tag)
+            .iter()
+            .any(|task| task.head().state() != TaskState::Done)
     }
 
     /// Whether this process may exit. `retired` means that its actor has ended, or that the owner of its task was lost: then received

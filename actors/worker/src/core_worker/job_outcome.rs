@@ -6,11 +6,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use actinic_actors_base::at_exit;
+use actinic_actors_wire::{protocol::Caller, state::Want};
 use actinic_gcs::{spec::JobOutcome, JobId};
 use parking_lot::Mutex;
 
 use super::{connect::exchange, node_link::NodeLink};
-use crate::{protocol::Caller, state::Want};
 
 /// A node that hangs delays a program by no more than this.
 const ANSWER_MAX: Duration = Duration::from_millis(500);

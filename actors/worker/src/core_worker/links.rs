@@ -1,14 +1,12 @@
 //! Links and supervision of actors in other processes: requests to their actor managers, and the notices of these.
 
+use actinic_actors_base::supervision::Cause;
+use actinic_actors_wire::protocol::{ActorRequest, LinkedActor, ProcessId};
 use actinic_gcs::ActorId;
 
 use super::{
     actor_client::{ActorClient, RemoteActor},
     NoAnswer,
-};
-use crate::{
-    protocol::{ActorRequest, LinkedActor, ProcessId},
-    supervision::Cause,
 };
 
 impl RemoteActor {

@@ -15,14 +15,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_wire::protocol::{WorkerOutput, WorkerToNode};
 use actinic_gcs::NodeId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::node_link::NodeLink;
-use crate::{
-    protocol::{WorkerOutput, WorkerToNode},
-    sorted::SortedSet,
-};
 
 /// Limit of the unprinted text, in bytes. Lines beyond it are counted and dropped.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -134,7 +132,7 @@ impl LogPrinter {
             let queue = self.queue.clone();
             let started = std::thread::Builder::new().name("actinic-print".to_owned()).spawn(move || queue.print_all());
             if let Err(error) = started {
-                crate::log!(error, %error, "cannot start the thread that prints the output of workers");
+                actinic_actors_base::log!(error, %error, "cannot start the thread that prints the output of workers");
                 state.runs = false;
             }
         }

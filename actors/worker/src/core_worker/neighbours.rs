@@ -18,6 +18,12 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_wire::net::{
+    frame::Purpose,
+    handshake::{self, FirstMessage},
+    stream::Stream,
+    Membership, NetError, NetLimits,
+};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, Interest},
@@ -28,12 +34,6 @@ use tokio::{
 
 use super::{
     node_link::NodeLink, peer_connections::PeerConnections, poller::tcp::TcpChannel, remote_connections::RemoteListener,
-};
-use crate::net::{
-    frame::Purpose,
-    handshake::{self, FirstMessage},
-    stream::Stream,
-    Membership, NetError, NetLimits,
 };
 
 /// More than the buffers of two sockets hold.

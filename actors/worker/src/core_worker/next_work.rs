@@ -6,7 +6,7 @@
 
 use std::{any::Any, cell::RefCell};
 
-use crate::panics;
+use actinic_actors_base::panics;
 
 pub(super) trait NextWork: Any {
     /// Lets other threads do it.

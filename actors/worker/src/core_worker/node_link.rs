@@ -12,6 +12,19 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_engine::runtime::engine::Engine;
+use actinic_actors_wire::{
+    net::{
+        connection::{unix_halves, Connection, FrameHandler, FrameSender, SendError},
+        frame::FRAME_BYTES_MAX,
+        session::DELAY_MS_MAX,
+    },
+    protocol::{
+        relay_bytes_max, ActorRequest, Caller, ClusterStatus, ExecutableHash, HelloReply, ProcessId, WorkerToNode,
+        WorkerToWorker,
+    },
+    state::Want,
+};
 use actinic_gcs::{ActorId, JobId, NodeId};
 use parking_lot::Mutex;
 use tokio::{
@@ -22,19 +35,6 @@ use tokio::{
 use super::{
     connect::{self, ConnectError},
     log_output::LogOutput,
-};
-use crate::{
-    net::{
-        connection::{unix_halves, Connection, FrameHandler, FrameSender, SendError},
-        frame::FRAME_BYTES_MAX,
-        session::DELAY_MS_MAX,
-    },
-    protocol::{
-        relay_bytes_max, ActorRequest, Caller, ClusterStatus, ExecutableHash, HelloReply, ProcessId, WorkerToNode,
-        WorkerToWorker,
-    },
-    runtime::engine::Engine,
-    state::Want,
 };
 
 /// Within this time, a message arrives from any process, or the node reports a suspended session.
@@ -103,7 +103,7 @@ impl NodeLink {
 
     pub(super) fn send(&self, frame: &WorkerToNode) {
         if let Err(error) = self.sender.send_now(frame) {
-            crate::log!(warn, %error, "cannot send to the node");
+            actinic_actors_base::log!(warn, %error, "cannot send to the node");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Access to large objects, and the owner's directory of their locations.
 //!
 //! A value of more than 100 KiB is written once, into the shared memory of the node where it is created. Processes exchange only
-//! its [`Locator`](crate::protocol::Locator): its id, size, owner and first location. Smaller values are treated in the same way if
+//! its [`Locator`](actinic_actors_wire::protocol::Locator): its id, size, owner and first location. Smaller values are treated in the same way if
 //! those of one message exceed its frame.
 //!
 //! ```text

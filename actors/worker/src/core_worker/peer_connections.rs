@@ -15,6 +15,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{panics, sorted::SortedMap, spawn};
+use actinic_actors_wire::{
+    net::{
+        connection::{self, SendError},
+        frame::PROTOCOL_VERSION,
+    },
+    protocol::{Caller, ConnectionId, Endpoints, Hello, LeaseId, ProcessId, WorkerToNode, WorkerToWorker},
+};
 use actinic_gcs::{ActorId, Millis, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -31,16 +39,6 @@ use super::{
         core::{ConnectionEnd, RemoteConnectionsCore, GONE_MS_MAX},
         DeferredEvent, PeerSessions, RemoteListener,
     },
-};
-use crate::{
-    net::{
-        connection::{self, SendError},
-        frame::PROTOCOL_VERSION,
-    },
-    panics,
-    protocol::{Caller, ConnectionId, Endpoints, Hello, LeaseId, ProcessId, WorkerToNode, WorkerToWorker},
-    sorted::SortedMap,
-    spawn,
 };
 
 #[derive(Clone)]
@@ -94,7 +92,7 @@ impl ConnectionHandler for PeerHandler {
     }
 
     fn on_closed(&self, reason: &str) {
-        crate::log!(debug, process = %self.from, reason, "a process has closed its connection");
+        actinic_actors_base::log!(debug, process = %self.from, reason, "a process has closed its connection");
         if let Some(port) = self.port.upgrade() {
             panics::contain("the end of a connection", || port.on_closed(self.from, &self.peer, reason));
         }
@@ -191,7 +189,7 @@ impl PeerConnections {
         match socket.map(|socket| self.call(to, socket)) {
             Some(Ok(peer)) => drop(routes.insert(to, Route::Direct(peer))),
             Some(Err(error)) => {
-                crate::log!(debug, %to, %error, "cannot connect to a process's socket on this machine");
+                actinic_actors_base::log!(debug, %to, %error, "cannot connect to a process's socket on this machine");
                 return false;
             }
             None => return false,

@@ -4,21 +4,18 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::{placement::GroupRequest, sorted::SortedMap};
+use actinic_actors_engine::runtime::resource_scheduler::group_refused;
+use actinic_actors_wire::protocol::{
+    placement_groups::{PlacementGroupRequest, PlacementGroupUpdate},
+    WorkerToNode,
+};
 use actinic_gcs::{spec::PlacementGroupSpec, PlacementGroupId};
 use parking_lot::Mutex;
 
 use super::{disconnected, node_link::NodeLink};
-use crate::{
-    placement::GroupRequest,
-    protocol::{
-        placement_groups::{PlacementGroupRequest, PlacementGroupUpdate},
-        WorkerToNode,
-    },
-    runtime::resource_scheduler::group_refused,
-    sorted::SortedMap,
-};
 
-pub use crate::runtime::resource_scheduler::OnPlaced;
+pub use actinic_actors_engine::runtime::resource_scheduler::OnPlaced;
 
 /// The placement groups of this process, with the callbacks of those that are not placed yet.
 pub struct PlacementGroups {
@@ -114,11 +111,11 @@ impl PlacementGroups {
                 Ok(())
             }
             PlacementGroupUpdate::Lost(lost) => {
-                crate::log!(warn, %group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
+                actinic_actors_base::log!(warn, %group, node = %lost, "a placement group has lost a node; its bundles are being placed again");
                 return engine.gcs.group_lost_node(group, lost);
             }
             PlacementGroupUpdate::Unplaceable(why) => {
-                crate::log!(warn, "{why}");
+                actinic_actors_base::log!(warn, "{why}");
                 return self.link.log_output.say(format!("(actinic) {why}\n"));
             }
             PlacementGroupUpdate::Refused(why) => {

@@ -35,6 +35,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_engine::runtime::{
+    engine::Engine,
+    slot::{Latch, Waited, Wake},
+    threads::leader::{Follower, LeaderCore, PollerState},
+};
 use mio::{Poll, Registry, Token, Waker};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -47,11 +52,6 @@ use self::{
     waiting::PollState,
 };
 use super::next_work::{self, NextWork};
-use crate::runtime::{
-    engine::Engine,
-    slot::{Latch, Waited, Wake},
-    threads::leader::{Follower, LeaderCore, PollerState},
-};
 
 /// The token of the waker among those of the connections.
 const WAKER: Token = Token(usize::MAX);
@@ -348,7 +348,7 @@ impl Poller {
         let mut ready = ReadyConnections::new();
         if let Err(error) = polling.wait(timeout.min(ROUND_MAX), &mut ready) {
             if error.kind() != io::ErrorKind::Interrupted {
-                crate::log!(error, %error, "cannot poll the connections to other processes");
+                actinic_actors_base::log!(error, %error, "cannot poll the connections to other processes");
                 std::thread::sleep(Duration::from_millis(1));
             }
             return ready;
@@ -422,7 +422,7 @@ impl Poller {
     /// Wakes the leader.
     pub fn wake(&self) {
         if let Err(error) = self.waker.wake() {
-            crate::log!(error, %error, "cannot wake the polling thread");
+            actinic_actors_base::log!(error, %error, "cannot wake the polling thread");
         }
     }
 }

@@ -5,19 +5,17 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::data::codec::AnyRef;
+use actinic_actors_engine::runtime::{
+    cluster_port::ClusterPort,
+    engine::Engine,
+    remote_object::OnRecovered,
+    task::{Task, TaskHead},
+};
+use actinic_actors_wire::protocol::{Locator, ProcessId, WireActor, WireRef, WorkerToWorker};
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 
 use super::{poller::connection::PeerConnection, remote_connections::DeferredEvent};
-use crate::{
-    data::codec::AnyRef,
-    protocol::{Locator, ProcessId, WireActor, WireRef, WorkerToWorker},
-    runtime::{
-        cluster_port::ClusterPort,
-        engine::Engine,
-        remote_object::OnRecovered,
-        task::{Task, TaskHead},
-    },
-};
 
 pub(super) trait PeerEvents: Send + Sync {
     fn on_received(self: Arc<Self>, from: ProcessId, message: WorkerToWorker);

@@ -7,16 +7,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_engine::runtime::{blocking, last_calls::LAST_CALLS_WAIT, slot::Latch};
+use actinic_actors_wire::{
+    net::session::DELAY_MS_MAX,
+    protocol::{ProcessId, Query, QueryResult, WorkerToWorker},
+};
 use parking_lot::Mutex;
 
 use super::{
     node_link::NodeLink, peer_connections::PeerConnections, reference_counter::ReferenceEffect, serialize::Values,
-};
-use crate::{
-    net::session::DELAY_MS_MAX,
-    protocol::{ProcessId, Query, QueryResult, WorkerToWorker},
-    runtime::{blocking, last_calls::LAST_CALLS_WAIT, slot::Latch},
-    sorted::SortedMap,
 };
 
 /// The thread that reads the connection answers, so running tasks do not delay the answer.

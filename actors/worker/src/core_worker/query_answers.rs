@@ -2,27 +2,25 @@
 
 use std::{sync::Arc, time::Instant};
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_engine::runtime::{
+    cancel,
+    explain::explain,
+    last_calls,
+    task::TaskState,
+    task_registry,
+    wait_chain::{core::Chains, local_chains},
+};
+use actinic_actors_wire::protocol::{
+    waits::{Awaited, WaitPoint},
+    ActorStatus, CancelMode, DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker,
+};
 use actinic_gcs::{
     spec::{ActorInfo, ActorLocation},
     ActorId, JobId,
 };
 
 use super::{actor_client::RemoteActor, actors::host::ActorHost, queries::time_limit, CoreWorker};
-use crate::{
-    protocol::{
-        waits::{Awaited, WaitPoint},
-        ActorStatus, CancelMode, DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker,
-    },
-    runtime::{
-        cancel,
-        explain::explain,
-        last_calls,
-        task::TaskState,
-        task_registry,
-        wait_chain::{core::Chains, local_chains},
-    },
-    sorted::SortedSet,
-};
 
 impl ActorHost {
     /// Whether an actor has ended although its row in the control store says that it is alive. A caller gets the error of a crash

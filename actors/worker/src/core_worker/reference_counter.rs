@@ -18,14 +18,12 @@
 
 mod handover;
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{DeadProcesses, ProcessId};
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 
 pub use self::handover::Loan;
 use self::handover::Offers;
-use crate::{
-    protocol::{DeadProcesses, ProcessId},
-    sorted::{SortedMap, SortedSet},
-};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReferenceEffect {

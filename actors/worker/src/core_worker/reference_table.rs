@@ -8,6 +8,9 @@
 
 use std::sync::{Arc, Weak};
 
+use actinic_actors_base::{error::TaskError, recent::push_pruned, sorted::SortedMap};
+use actinic_actors_engine::runtime::{references::BorrowedRef, task::Object, WireForm};
+use actinic_actors_wire::protocol::{ProcessId, WireRef};
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -15,13 +18,6 @@ use rustc_hash::FxHashMap;
 use super::{
     ports::SharedActor,
     reference_counter::{Loan, ReferenceCounter, ReferenceEffect},
-};
-use crate::{
-    error::TaskError,
-    protocol::{ProcessId, WireRef},
-    recent::push_pruned,
-    runtime::{references::BorrowedRef, task::Object, WireForm},
-    sorted::SortedMap,
 };
 
 pub(super) struct ReferenceTable {
@@ -280,7 +276,7 @@ mod tests {
     use actinic_gcs::WorkerId;
 
     use super::*;
-    use crate::runtime::{slot::Waiter, slot::WaiterKey};
+    use actinic_actors_engine::runtime::slot::{Waiter, WaiterKey};
 
     struct Value(ObjectId);
 
@@ -303,7 +299,7 @@ mod tests {
 
         fn unregister(&self, _: WaiterKey) {}
 
-        fn producer(self: Arc<Self>) -> Option<Arc<dyn crate::runtime::task::Task>> {
+        fn producer(self: Arc<Self>) -> Option<Arc<dyn actinic_actors_engine::runtime::task::Task>> {
             None
         }
     }

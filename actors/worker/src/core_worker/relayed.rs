@@ -9,6 +9,14 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use actinic_actors_base::{
+    panics,
+    sorted::{Entry, SortedMap},
+};
+use actinic_actors_wire::{
+    net::connection::SendError,
+    protocol::{ProcessId, WireOutcome, WorkerToWorker},
+};
 use parking_lot::Mutex;
 
 use super::{
@@ -18,12 +26,6 @@ use super::{
     task_submitter::sending::TaskResults,
     user_code::RunsUserCode,
     CoreWorker,
-};
-use crate::{
-    net::connection::SendError,
-    panics,
-    protocol::{ProcessId, WireOutcome, WorkerToWorker},
-    sorted::{Entry, SortedMap},
 };
 
 pub(super) enum Relayed {

@@ -17,16 +17,8 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::ActorId;
-use parking_lot::Mutex;
-use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
-
-use self::core::{ConnectionEnd, GONE_MS_MAX};
-use super::{
-    peer_connections::{PeerConnections, Reach},
-    poller::{channel::Channel, connection::PeerConnection, session::PeerSession, tcp::TcpChannel},
-};
-use crate::{
+use actinic_actors_base::{recent::Recent, sorted::SortedMap, spawn};
+use actinic_actors_wire::{
     net::{
         frame::{Purpose, Refusal},
         handshake::{self, FirstMessage},
@@ -37,9 +29,15 @@ use crate::{
         Membership, NetError,
     },
     protocol::{ActorStatus, ClassId, ConnectionId, Endpoints, LeaseId, ProcessId, WorkerToNode},
-    recent::Recent,
-    sorted::SortedMap,
-    spawn,
+};
+use actinic_gcs::ActorId;
+use parking_lot::Mutex;
+use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
+
+use self::core::{ConnectionEnd, GONE_MS_MAX};
+use super::{
+    peer_connections::{PeerConnections, Reach},
+    poller::{channel::Channel, connection::PeerConnection, session::PeerSession, tcp::TcpChannel},
 };
 
 /// Time limit for the handshake of an inbound connection.
@@ -108,7 +106,7 @@ impl RemoteListener {
             Ok(Self { address: Some(address), socket: Mutex::new(Some(listener)) })
         };
         opened().unwrap_or_else(|error| {
-            crate::log!(warn, host, %error, "cannot listen for processes of other nodes");
+            actinic_actors_base::log!(warn, host, %error, "cannot listen for processes of other nodes");
             Self::default()
         })
     }
@@ -133,7 +131,7 @@ impl PeerConnections {
         });
         let (listener, membership) = match opened {
             Ok(opened) => opened,
-            Err(error) => return crate::log!(warn, %error, "cannot listen for processes of other nodes"),
+            Err(error) => return actinic_actors_base::log!(warn, %error, "cannot listen for processes of other nodes"),
         };
         let peers = self.clone();
         spawn::local(async move {
@@ -151,7 +149,9 @@ impl PeerConnections {
                     match timeout(HANDSHAKE_MAX, hello).await {
                         Ok(Ok(None)) => {}
                         Ok(Ok(Some(refusal))) => notes.note(caller, &refusal.to_string()),
-                        Ok(Err(error)) => crate::log!(debug, %caller, %error, "connection closed during the handshake"),
+                        Ok(Err(error)) => {
+                            actinic_actors_base::log!(debug, %caller, %error, "connection closed during the handshake")
+                        }
                         Err(_) => notes.note(caller, "the handshake took too long"),
                     }
                 });
@@ -223,7 +223,7 @@ impl PeerConnections {
             Ok::<_, String>(peer)
         };
         let peer = called.await.inspect_err(|error| {
-            crate::log!(info, %to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
+            actinic_actors_base::log!(info, %to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
         });
         let Some(waiting) = self.on_attempt_ended(to, peer.ok()) else { return };
         if let Some(port) = self.port.upgrade() {
@@ -296,7 +296,7 @@ fn purpose(to: ProcessId, name: ConnectionId, closed_connections: &[ConnectionId
 fn use_socket(peer: &Arc<PeerConnection>, stream: Stream) {
     let socket = stream.into_parts().and_then(|(socket, tls, place)| TcpChannel::new(socket, tls, place));
     if let Err(error) = socket.and_then(|socket| peer.on_connected(socket)) {
-        crate::log!(warn, %error, "cannot poll a connection; the nodes relay its messages");
+        actinic_actors_base::log!(warn, %error, "cannot poll a connection; the nodes relay its messages");
     }
 }
 
@@ -316,7 +316,7 @@ async fn reconnect(peer: Arc<PeerConnection>, address: String, membership: Membe
                 pause = RECONNECT_PAUSE_MIN;
             }
             Err(error) => {
-                crate::log!(debug, %error, "cannot connect to a process again; the nodes relay the messages");
+                actinic_actors_base::log!(debug, %error, "cannot connect to a process again; the nodes relay the messages");
                 pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
             }
         }

@@ -10,6 +10,22 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::{
+    data::codec::{AnyRef, Encoded, Parts},
+    error::{TaskError, TaskErrorKind},
+    sorted::OrderBy,
+};
+use actinic_actors_engine::runtime::{
+    engine::Engine,
+    received::ValueReceiver,
+    references::{BorrowedRef, LocalValue, OwnedRef},
+    task::{Object, TaskEncoder},
+    RemoteObject, WireForm,
+};
+use actinic_actors_wire::{
+    net::connection::SendError,
+    protocol::{Fingerprint, Locator, ProcessId, WireActor, WireRef, WireValue, WorkerToWorker, VALUES_BYTES_MAX},
+};
 use actinic_gcs::{NodeId, ObjectId, TaskId};
 
 use super::{
@@ -20,20 +36,6 @@ use super::{
     ports::{HandleRef, SharedActor, ValueEvents},
     reference_counter::ReferenceEffect,
     reference_table::ReferenceTable,
-};
-use crate::{
-    data::codec::{AnyRef, Encoded, Parts},
-    error::{TaskError, TaskErrorKind},
-    net::connection::SendError,
-    protocol::{Fingerprint, Locator, ProcessId, WireActor, WireRef, WireValue, WorkerToWorker, VALUES_BYTES_MAX},
-    runtime::{
-        engine::Engine,
-        received::ValueReceiver,
-        references::{BorrowedRef, LocalValue, OwnedRef},
-        task::{Object, TaskEncoder},
-        RemoteObject, WireForm,
-    },
-    sorted::OrderBy,
 };
 
 /// The values and references that this process shares with others.

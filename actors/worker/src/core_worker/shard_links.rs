@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use actinic_actors_engine::runtime::start::StartShards;
+use actinic_actors_wire::{
+    gcs::{LinkSetup, ShardLink},
+    net::tls::TokenError,
+};
 use actix::Actor;
 
 use super::node_link::NodeLink;
-use crate::{
-    gcs::{LinkSetup, ShardLink},
-    net::tls::TokenError,
-    runtime::start::StartShards,
-};
 
 impl NodeLink {
     /// Requests the addresses of a shard from the node. It blocks.

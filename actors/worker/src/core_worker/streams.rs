@@ -13,16 +13,14 @@
 
 use std::sync::{Arc, Weak};
 
+use actinic_actors_base::error::{TaskError, TaskErrorKind};
+use actinic_actors_engine::runtime::task::{Task, TaskState};
+use actinic_actors_wire::protocol::{ProcessId, WireOutcome, WorkerToWorker};
 use actinic_gcs::TaskId;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::{lineage, task_submitter::TaskSubmitter};
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    protocol::{ProcessId, WireOutcome, WorkerToWorker},
-    runtime::task::{Task, TaskState},
-};
 
 /// The latest attempt of a streaming task.
 #[derive(Clone)]

@@ -6,19 +6,17 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_engine::runtime::{
+    actor::AnyActor,
+    cancel::GRACE,
+    shutdown,
+    task::{Task, TaskState},
+};
+use actinic_actors_wire::protocol::{ActorRequest, ProcessId, WorkerToNode, WorkerToWorker};
 use actinic_gcs::{ActorId, TaskId};
 
 use super::actors::host::ActorHost;
-use crate::{
-    protocol::{ActorRequest, ProcessId, WorkerToNode, WorkerToWorker},
-    runtime::{
-        actor::AnyActor,
-        cancel::GRACE,
-        shutdown,
-        task::{Task, TaskState},
-    },
-    sorted::SortedMap,
-};
 
 /// The number of calls in one message.
 const CALLS_MAX: usize = 65_536;

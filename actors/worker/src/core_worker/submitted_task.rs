@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::options::RunSettings;
+use actinic_actors_engine::runtime::task::{Task, TaskState};
+use actinic_actors_wire::protocol::workload::InputBytes;
 use actinic_gcs::TaskId;
 
-use crate::{
-    core_worker::{objects::locality::inputs_of, task_submitter::core::QueuedTask},
-    options::RunSettings,
-    protocol::workload::InputBytes,
-    runtime::task::{Task, TaskState},
-};
+use crate::core_worker::{objects::locality::inputs_of, task_submitter::core::QueuedTask};
 
 #[derive(Clone)]
 pub(super) struct SubmittedTask(pub(super) Arc<dyn Task>);

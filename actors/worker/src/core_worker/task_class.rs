@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{
-    options::{RunSettings, TaskOptions, MAX_RETRIES_DEFAULT},
-    protocol::ClassSpec,
-};
+use actinic_actors_base::options::{RunSettings, TaskOptions, MAX_RETRIES_DEFAULT};
+use actinic_actors_wire::protocol::ClassSpec;
 
 pub(super) fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
     let default = TaskOptions::default();

@@ -6,6 +6,13 @@ mod inbound;
 
 use std::{sync::Arc, time::Instant};
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_engine::runtime::{
+    engine::Engine,
+    received::Importer,
+    task::{Task, TaskState},
+};
+use actinic_actors_wire::protocol::{LeaseId, ProcessId, WorkerToNode};
 use actinic_gcs::{ActorId, FunctionId, NodeId, TaskId};
 use parking_lot::Mutex;
 
@@ -15,15 +22,6 @@ use super::{
     blocked_detector::{all_wait, BlockedDetector, Checked, Look},
     task_replies::ReplyTo,
     task_submitter::core::{waiting::ADDITIONAL_MAX, DEPTH_MAX},
-};
-use crate::{
-    protocol::{LeaseId, ProcessId, WorkerToNode},
-    runtime::{
-        engine::Engine,
-        received::Importer,
-        task::{Task, TaskState},
-    },
-    sorted::SortedMap,
 };
 
 /// The maximum number of tasks that a check examines: all that the owner of a lease sends to its worker.
@@ -240,10 +238,8 @@ mod tests {
     use actinic_gcs::{JobId, WorkerId};
 
     use super::*;
-    use crate::{
-        error::TaskError,
-        runtime::task::{Object, TaskHead, TaskKind},
-    };
+    use actinic_actors_base::error::TaskError;
+    use actinic_actors_engine::runtime::task::{Object, TaskHead, TaskKind};
 
     const OWNER: ProcessId = ProcessId { node: NodeId(1), worker: WorkerId(1) };
     const ACTOR: ActorId = ActorId(1);

@@ -10,6 +10,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::error::TaskErrorKind;
+use actinic_actors_engine::runtime::{
+    received::ReceivedTask,
+    slot::{Dependent, Waiter},
+    task::{Grant, Object, Task, TaskKind},
+};
+use actinic_actors_wire::protocol::{LeaseId, ProcessId, StreamCredit, WireOutcome, WireValue, WorkerToWorker};
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 
 use super::{
@@ -18,16 +25,7 @@ use super::{
     task_receiver::{ExecutionKey, Finished},
     task_runner::TaskRunner,
 };
-use crate::{
-    core_worker::{disconnected, serialize::not_sent},
-    error::TaskErrorKind,
-    protocol::{LeaseId, ProcessId, StreamCredit, WireOutcome, WireValue, WorkerToWorker},
-    runtime::{
-        received::ReceivedTask,
-        slot::{Dependent, Waiter},
-        task::{Grant, Object, Task, TaskKind},
-    },
-};
+use crate::core_worker::{disconnected, serialize::not_sent};
 
 impl TaskRunner {
     /// Answers a received task or call when all its results are ready.
@@ -220,7 +218,7 @@ impl TaskRunner {
             }
         }
         if let Some(engine) = self.link.engine().filter(|_| credit.is_over) {
-            crate::runtime::wait::interrupt(&engine, || [task]);
+            actinic_actors_engine::runtime::wait::interrupt(&engine, || [task]);
         }
     }
 }

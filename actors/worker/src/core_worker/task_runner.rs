@@ -2,23 +2,21 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::error::{TaskError, TaskErrorKind};
+use actinic_actors_engine::runtime::{
+    cancel, context,
+    engine::Engine,
+    received::ReceivedArgs,
+    shutdown,
+    task::{Grant, RunMark},
+};
+use actinic_actors_wire::protocol::{CancelMode, LeaseId, ProcessId, RunTask, WorkerToWorker};
 use actinic_gcs::{ActorId, TaskId};
 
 use super::{
     actors::HostedActors, ended_parents::ChildCancels, lineage::Lineage, node_link::NodeLink,
     peer_connections::PeerConnections, serialize::Values, task_receiver::TaskReceiver, task_replies::ReplyTo,
     task_submitter::TaskSubmitter,
-};
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    protocol::{CancelMode, LeaseId, ProcessId, RunTask, WorkerToWorker},
-    runtime::{
-        cancel, context,
-        engine::Engine,
-        received::ReceivedArgs,
-        shutdown,
-        task::{Grant, RunMark},
-    },
 };
 
 pub(super) struct TaskRunner {

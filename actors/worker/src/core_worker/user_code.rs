@@ -11,8 +11,10 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::panics::Contained;
+use actinic_actors_engine::runtime::engine::Engine;
+
 use super::node_link::NodeLink;
-use crate::{panics::Contained, runtime::engine::Engine};
 
 thread_local! {
     static READS_FROM_NODE: Cell<bool> = const { Cell::new(false) };

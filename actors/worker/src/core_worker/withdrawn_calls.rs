@@ -3,16 +3,14 @@
 //! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
 //! the actors have to drop their states.
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_engine::runtime::{
+    task::{TaskHead, TaskKind, TaskState},
+    task_registry,
+};
 use actinic_gcs::{ActorId, TaskId};
 
 use super::actor_client::ActorClient;
-use crate::{
-    runtime::{
-        task::{TaskHead, TaskKind, TaskState},
-        task_registry,
-    },
-    sorted::SortedMap,
-};
 
 impl ActorClient {
     pub fn withdraw_call(&self, call: &TaskHead, actor: ActorId) {

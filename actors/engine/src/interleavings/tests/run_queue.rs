@@ -9,11 +9,11 @@ use std::sync::{
     Arc,
 };
 
+use actinic_actors_base::error::TaskError;
 use actinic_gcs::{JobId, TaskId};
 use loom::thread;
 
 use crate::{
-    error::TaskError,
     interleavings::{
         check,
         run_queue::{RunQueue, Turn, Work},

@@ -10,15 +10,13 @@ use std::{
     task::{Wake, Waker},
 };
 
+use actinic_actors_base::panics;
 use loom::thread;
 
-use crate::{
-    interleavings::{
-        check,
-        slot::{Latch, ResultSlot, Stored, Waiter},
-        sync::thread::{current, park, Thread},
-    },
-    panics,
+use crate::interleavings::{
+    check,
+    slot::{Latch, ResultSlot, Stored, Waiter},
+    sync::thread::{current, park, Thread},
 };
 
 #[derive(Default)]

@@ -17,6 +17,7 @@ use std::{
     thread::{self, ThreadId},
 };
 
+use actinic_actors_base::{panics, reply, sorted::SortedMap};
 use actix::{System, SystemRunner};
 use futures::future::{BoxFuture, LocalBoxFuture};
 use parking_lot::Mutex;
@@ -25,11 +26,7 @@ use tokio::{
     task::{yield_now, LocalEnterGuard, LocalSet},
 };
 
-use crate::{
-    panics, reply,
-    runtime::{blocking, context, engine::Engine, run_queue::Turn, thread_origin},
-    sorted::SortedMap,
-};
+use crate::runtime::{blocking, context, engine::Engine, run_queue::Turn, thread_origin};
 
 /// As that of a worker thread.
 const STACK_BYTES: usize = 8 << 20;

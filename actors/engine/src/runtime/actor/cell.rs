@@ -30,6 +30,15 @@ use actinic_gcs::{ActorId, FunctionId, TaskId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use actinic_actors_base::{
+    data::codec::Parts,
+    error::{TaskError, TaskErrorKind},
+    options::ActorOptions,
+    panics::Panic,
+    supervision::DeadLetterReason,
+    sync::BriefMutex,
+};
+use actinic_actors_wire::protocol::WireArg;
 use parking_lot::RwLock;
 
 use self::{
@@ -50,20 +59,11 @@ use super::{
     mailbox::{Access, ActorPhase, MailboxCore, Offer},
     timer::{Tick, TimerHandle, TimerOwner},
 };
-use crate::{
-    data::codec::Parts,
-    error::{TaskError, TaskErrorKind},
-    options::ActorOptions,
-    panics::Panic,
-    protocol::WireArg,
-    runtime::{
-        context,
-        engine::Engine,
-        run_queue::Work,
-        task::{Object, Task, TaskHead},
-    },
-    supervision::DeadLetterReason,
-    sync::BriefMutex,
+use crate::runtime::{
+    context,
+    engine::Engine,
+    run_queue::Work,
+    task::{Object, Task, TaskHead},
 };
 
 /// The maximum number of steps in a turn. Other work of the worker thread follows. A step is one call, or a batch of exclusive ones.
@@ -495,7 +495,8 @@ impl ActorCell {
         }
         let (before, state) = (idle_since().ok_or_else(busy)?, self.state.slot().try_read().ok_or_else(busy)?);
         let state = state.state().ok_or_else(busy)?;
-        let saved = crate::panics::catch(|| codec.save(state)).unwrap_or_else(|panic| Err(panic.message))?;
+        let saved =
+            actinic_actors_base::panics::catch(|| codec.save(state)).unwrap_or_else(|panic| Err(panic.message))?;
         (idle_since() == Some(before)).then_some(saved).ok_or_else(busy)
     }
 

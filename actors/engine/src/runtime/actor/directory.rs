@@ -8,6 +8,10 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    event_queue::Due,
+    sorted::{SortedMap, SortedSet},
+};
 use actinic_gcs::{ActorId, PackedActorId, PlacementGroupId};
 use actix::{Addr, ArbiterHandle};
 use parking_lot::{Condvar, Mutex};
@@ -15,10 +19,6 @@ use rustc_hash::FxHashMap;
 
 use super::{cell::AnyActor, timer::TimerTable, user_actor::UserActor};
 use crate::runtime::{engine::Engine, services::ServicePort};
-use crate::{
-    event_queue::Due,
-    sorted::{SortedMap, SortedSet},
-};
 
 struct Entry {
     cell: Arc<dyn AnyActor>,
@@ -174,7 +174,7 @@ impl Directory {
     }
 
     pub fn on_dropped(&self, name: Option<(String, String)>) {
-        if let crate::sorted::Entry::Occupied(mut count) = self.tables.lock().dropping.entry(name) {
+        if let actinic_actors_base::sorted::Entry::Occupied(mut count) = self.tables.lock().dropping.entry(name) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();

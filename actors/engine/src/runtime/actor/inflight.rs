@@ -13,18 +13,16 @@ use std::{
     task::{Poll, Wake, Waker},
 };
 
+use actinic_actors_base::panics::{self, Panic};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::arbiter::OwnArbiter;
-use crate::{
-    panics::{self, Panic},
-    runtime::{
-        context::{self, Cpu, Frame},
-        engine::Engine,
-        run_queue::Turn,
-        task::{Grant, Task},
-    },
+use crate::runtime::{
+    context::{self, Cpu, Frame},
+    engine::Engine,
+    run_queue::Turn,
+    task::{Grant, Task},
 };
 
 /// How an `async` call ended.

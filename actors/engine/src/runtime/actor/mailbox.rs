@@ -20,6 +20,7 @@ mod queues;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use actinic_actors_base::{options::OverflowPolicy, sorted::OrderBy, supervision::life::LifeEvent};
 use actinic_gcs::TaskId;
 use smallvec::SmallVec;
 
@@ -27,8 +28,7 @@ use self::{
     holders::Holders,
     queues::{ConcurrencyGroup, Overflow, Queued, Stalled},
 };
-pub use crate::supervision::life::ActorPhase;
-use crate::{options::OverflowPolicy, sorted::OrderBy, supervision::life::LifeEvent};
+pub use actinic_actors_base::supervision::life::ActorPhase;
 
 /// How a call uses the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,19 +9,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{options::ActorOptions, reply};
 use actinic_gcs::ActorId;
 
 use super::{mailbox::ActorPhase, user_actor::Sync, AnyActor};
-use crate::{
-    options::ActorOptions,
-    reply,
-    runtime::{
-        blocking,
-        engine::Engine,
-        shutdown,
-        task::{TaskHead, TaskKind, TaskState},
-        task_registry,
-    },
+use crate::runtime::{
+    blocking,
+    engine::Engine,
+    shutdown,
+    task::{TaskHead, TaskKind, TaskState},
+    task_registry,
 };
 
 /// The longest wait for an actor that has no handle, but still runs calls or its constructor.

@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::panics;
 use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
 use tokio::{
@@ -36,16 +37,13 @@ pub use self::{
     of_call::CallTimers,
     table::{TimerOwner, TimerTable},
 };
-use crate::{
-    panics,
-    runtime::{
-        callback,
-        context::{self, Cpu, Frame},
-        drain::core::{DrainCore, Recurrence},
-        engine::Engine,
-        run_queue::Turn,
-        task::TaskKind,
-    },
+use crate::runtime::{
+    callback,
+    context::{self, Cpu, Frame},
+    drain::core::{DrainCore, Recurrence},
+    engine::Engine,
+    run_queue::Turn,
+    task::TaskKind,
 };
 
 /// The shortest period.

@@ -13,10 +13,11 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::{reply::ReplySender, supervision::Exit};
 use actinic_gcs::ActorId;
 use actix::prelude::*;
 
-use crate::{reply::ReplySender, runtime::engine::Engine, supervision::Exit};
+use crate::runtime::engine::Engine;
 
 /// The state crashed, or its constructor failed.
 #[derive(Message)]

@@ -2,13 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use actinic_actors_base::options::{GroupContext, RunSettings, SchedulingStrategy};
 use actinic_gcs::spec::LabelSelector;
 
 use super::current_task;
-use crate::{
-    options::{GroupContext, RunSettings, SchedulingStrategy},
-    runtime::task::TaskHead,
-};
+use crate::runtime::task::TaskHead;
 
 /// Whether any work of this process captures children. Until then, a submission does not look up its parent.
 static HAS_CAPTURES: AtomicBool = AtomicBool::new(false);

@@ -83,7 +83,7 @@ impl Seat {
     /// Drops them, after the end of the engine.
     pub fn clear(&self) {
         while self.work_len() > 0 {
-            crate::panics::contain_drop(self.work.take());
+            actinic_actors_base::panics::contain_drop(self.work.take());
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::DrainStep;
+use actinic_actors_wire::protocol::DrainStep;
 
 /// How long a drain waits for actors without their resources, once no other work is left.
 const RESOURCES_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::{label_page::LogLabel, sorted::SortedMap};
+
 use super::*;
-use crate::{label_page::LogLabel, sorted::SortedMap};
 
 fn page() -> (tempfile::TempDir, LogLabel, CurrentLabel) {
     let folder = tempfile::tempdir().unwrap();

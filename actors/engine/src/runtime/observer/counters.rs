@@ -7,7 +7,7 @@ use std::sync::{
     OnceLock,
 };
 
-use crate::sorted::SortedMap;
+use actinic_actors_base::sorted::SortedMap;
 
 const SLOTS: usize = 16;
 /// The number of slots that are tried before the next table.

@@ -5,19 +5,9 @@
 
 use std::sync::Arc;
 
-use actinic_gcs::resources::CPU;
-
-use super::{Ending, DETAIL_BYTES_MAX};
-use crate::{
+use actinic_actors_base::{sorted::SortedMap, text::shortened};
+use actinic_actors_wire::{
     protocol::{objects::ObjectFigures, CancelMode},
-    runtime::{
-        cancel, context,
-        engine::Engine,
-        explain::explain_task,
-        task::{RunMark, Task, TaskHead, TaskKind, TaskState},
-        task_registry,
-    },
-    sorted::SortedMap,
     state::{
         metrics::{self, MetricType},
         query::{RowPage, Selection, StateQuery},
@@ -25,7 +15,16 @@ use crate::{
         rows::{EntityRow, FunctionRow, ObjectRow, TaskRow, TaskStatus, WorkerRow},
         Report, Want,
     },
-    text::shortened,
+};
+use actinic_gcs::resources::CPU;
+
+use super::{Ending, DETAIL_BYTES_MAX};
+use crate::runtime::{
+    cancel, context,
+    engine::Engine,
+    explain::explain_task,
+    task::{RunMark, Task, TaskHead, TaskKind, TaskState},
+    task_registry,
 };
 
 /// The number of tasks in a page that are explained. Each may need an answer of the scheduler.

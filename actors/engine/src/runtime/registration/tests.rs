@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_wire::gcs::client::{GcsError, DEAD_LEN_MAX};
 use actinic_gcs::{
     shard::Filter,
     spec::{
@@ -21,10 +22,7 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use self::actor_spec::spec;
-use crate::{
-    gcs::client::{GcsError, DEAD_LEN_MAX},
-    runtime::{engine::EngineConfig, start::RunningEngine},
-};
+use crate::runtime::{engine::EngineConfig, start::RunningEngine};
 
 /// Longer than any step takes, so that a failing test ends.
 const PATIENCE: Duration = Duration::from_secs(30);

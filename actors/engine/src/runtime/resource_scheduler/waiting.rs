@@ -6,9 +6,8 @@
 
 use std::{collections::VecDeque, ops::RangeInclusive};
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::ResourceSet;
-
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The number of children of a node, as a power of two.
 const BITS: u32 = 4;

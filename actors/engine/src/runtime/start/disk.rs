@@ -5,6 +5,11 @@
 
 use std::env;
 
+use actinic_actors_base::store::own_folder::{reclaim_folders, OwnFolder};
+use actinic_actors_wire::gcs::{
+    client::{close_previous_run, FolderError},
+    GcsShard, ShardSetup, ShardStore,
+};
 use actinic_gcs::{
     replica::ReplicaFailed,
     shard::ClientId,
@@ -14,14 +19,7 @@ use actinic_gcs::{
 use actix::{Arbiter, ArbiterHandle};
 
 use super::{start_on, StartError, StartShards};
-use crate::{
-    gcs::{
-        client::{close_previous_run, FolderError},
-        GcsShard, ShardSetup, ShardStore,
-    },
-    runtime::engine::{Engine, EngineConfig, GcsStorage},
-    store::own_folder::{reclaim_folders, OwnFolder},
-};
+use crate::runtime::engine::{Engine, EngineConfig, GcsStorage};
 
 /// The cluster id of every embedded runtime.
 const EMBEDDED_CLUSTER: u128 = 0;
@@ -52,14 +50,14 @@ impl OnDisk {
             return;
         }
         if let Err(error) = engine.gcs.flush() {
-            crate::log!(warn, %error, "the last records of this runtime may be missing from its control store");
+            actinic_actors_base::log!(warn, %error, "the last records of this runtime may be missing from its control store");
         }
     }
 
     /// Waits until the store is closed, after the system was stopped. On the thread of the client itself this is not possible.
     pub(super) fn end(self, engine: &Engine) {
         if !engine.gcs.is_client_thread() && self.control.join().is_err() {
-            crate::log!(error, "the control store's thread panicked");
+            actinic_actors_base::log!(error, "the control store's thread panicked");
         }
         if let Folder::Temporary(folder) = self.folder {
             folder.remove();

@@ -10,14 +10,12 @@ use std::{
     time::Instant,
 };
 
+use actinic_actors_base::reply;
 use actix::prelude::*;
 use parking_lot::Mutex;
 
 use super::StartError;
-use crate::{
-    reply,
-    runtime::{context, engine::Engine, shutdown},
-};
+use crate::runtime::{context, engine::Engine, shutdown};
 
 thread_local! {
     /// Counts the thread of an arbiter until it ends. By then it has dropped its actors.

@@ -5,13 +5,11 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use actinic_actors_base::reply;
 use actix::Addr;
 use parking_lot::Mutex;
 
-use crate::{
-    reply,
-    runtime::actor::user_actor::{Sync, UserActor},
-};
+use crate::runtime::actor::user_actor::{Sync, UserActor};
 
 const ROUND: usize = 512;
 

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::{
+use actinic_actors_base::{
     error::TaskErrorKind,
-    runtime::{
-        engine::Engine,
-        task::{Object, TaskKind, TaskState},
-        wait::{Wait, WaitKind},
-    },
     sorted::{SortedMap, SortedSet},
+};
+
+use crate::runtime::{
+    engine::Engine,
+    task::{Object, TaskKind, TaskState},
+    wait::{Wait, WaitKind},
 };
 
 /// The maximum number of threads is reached, and no work has started for a while. Fails one wait, unless a wait can end without a thread.

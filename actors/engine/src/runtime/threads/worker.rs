@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::log_rate::LogRateLimit;
 use crossbeam::deque::Worker as Deque;
 
 use super::{
@@ -17,16 +18,13 @@ use super::{
     core::{Tally, ThreadPoolCore, ThreadPoolEffect, ThreadPoolLimits, ThreadPoolView},
     leader::PollerState,
 };
-use crate::{
-    log_rate::LogRateLimit,
-    runtime::{
-        context,
-        engine::Engine,
-        resumed::ResumedTasks,
-        run_queue::{LifoSlot, Turn, Work},
-        task::Task,
-        task_registry, thread_origin,
-    },
+use crate::runtime::{
+    context,
+    engine::Engine,
+    resumed::ResumedTasks,
+    run_queue::{LifoSlot, Turn, Work},
+    task::Task,
+    task_registry, thread_origin,
 };
 
 /// The time after which a sleeping worker thread ends. A few are kept.
@@ -463,13 +461,13 @@ fn tick(
             ThreadPoolEffect::Spawn => {
                 if let Err(error) = spawn_worker(engine) {
                     if let Some(omitted) = refused.on_event(Instant::now()) {
-                        crate::log!(error, %error, omitted, "cannot start a worker thread; the existing ones continue");
+                        actinic_actors_base::log!(error, %error, omitted, "cannot start a worker thread; the existing ones continue");
                     }
                 }
             }
             ThreadPoolEffect::Rest => engine.threads.must_rest.store(true, Ordering::Relaxed),
             ThreadPoolEffect::AtLimit => {
-                crate::log!(
+                actinic_actors_base::log!(
                     error,
                     threads = view.threads,
                     "all worker threads are blocked, and their maximum number is reached"

@@ -5,10 +5,8 @@
 
 use std::collections::VecDeque;
 
-use crate::{
-    protocol::waits::{Hindrance, WaitPoint, WaitVertex},
-    sorted::{OrderBy, SortedMap},
-};
+use actinic_actors_base::sorted::{OrderBy, SortedMap};
+use actinic_actors_wire::protocol::waits::{Hindrance, WaitPoint, WaitVertex};
 
 pub type Chains = SortedMap<WaitPoint, WaitVertex>;
 
@@ -66,7 +64,7 @@ mod tests {
     use actinic_gcs::{NodeId, TaskId};
 
     use super::*;
-    use crate::protocol::{waits::Awaited, ProcessId};
+    use actinic_actors_wire::protocol::{waits::Awaited, ProcessId};
 
     fn point(id: u128) -> WaitPoint {
         (Awaited::Task(TaskId(id)), ProcessId::manager(NodeId(1)))

@@ -5,11 +5,12 @@
 
 use std::ops::Range;
 
+use actinic_actors_base::sorted::OrderBy;
+
 use super::{
     ledger::UnixMs,
     rows::{self, Change, ANSWER},
 };
-use crate::sorted::OrderBy;
 
 pub const DAY_MS: u64 = 86_400_000;
 /// The day of the answers that last until a run has them deleted.

@@ -13,13 +13,13 @@
 
 use std::time::Duration;
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{ActorId, JobId};
 
 use super::{
     directory::Directory,
     lease::{with_margin, LEASE},
 };
-use crate::sorted::SortedMap;
 
 /// The time between two rounds.
 pub const ROUND: Duration = Duration::from_millis(250);

@@ -11,15 +11,13 @@
 //! - A job hands over only to one that stays. The last job leaves only after the drains that have handed over.
 //! - Each change of an owner has a new generation.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{ActorId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::PARTITIONS;
-use crate::{
-    entities::links::Endpoint,
-    sorted::{SortedMap, SortedSet},
-};
+use crate::entities::links::Endpoint;
 
 /// The number of jobs with a keeper that are remembered.
 const KEPT_JOBS_MAX: usize = 64;

@@ -6,10 +6,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::ActorId;
 
 use super::directory::Directory;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The length on a cluster, and the shortest one of a replica.
 pub const LEASE: Duration = Duration::from_secs(1);

@@ -25,6 +25,7 @@ mod order;
 pub mod reminders;
 mod undo;
 
+use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +44,6 @@ use super::{
     rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, RECEIPT},
     PARTITIONS,
 };
-use crate::sorted::{OrderBy, SortedMap, SortedSet};
 
 /// Milliseconds since 1970.
 pub type UnixMs = u64;

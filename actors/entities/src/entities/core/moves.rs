@@ -13,6 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{ActorId, JobId};
 
 use super::{
@@ -21,7 +22,6 @@ use super::{
     parking::{Parking, ParkingStep},
     PARTITIONS,
 };
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The time between two steps while requests are parked.
 const PARKED_TICK: Duration = Duration::from_millis(5);

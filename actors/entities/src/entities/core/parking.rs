@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use crate::sorted::SortedSet;
+use actinic_actors_base::sorted::SortedSet;
 
 /// The shortest and the longest time of an attempt or a window.
 const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
@@ -144,7 +144,7 @@ impl<E: Ord> Parking<E> {
 #[cfg(test)]
 mod tests {
     use super::{ParkingStep::*, *};
-    use crate::sorted::SortedSet;
+    use actinic_actors_base::sorted::SortedSet;
 
     fn ms(count: u64) -> Duration {
         Duration::from_millis(count)

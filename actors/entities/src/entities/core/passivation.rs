@@ -5,9 +5,8 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::{Entry, SortedMap};
 use actinic_gcs::ActorId;
-
-use crate::sorted::{Entry, SortedMap};
 
 /// The limit for each [`Cause`], unless the process has few threads.
 const HOOKS_MAX: usize = 512;

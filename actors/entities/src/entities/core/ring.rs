@@ -2,10 +2,9 @@
 //!
 //! A publication costs the same for any number of subscribers, since they share the messages.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::VecDeque;
-
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The time after which a silent subscriber is removed.
 pub const SILENCE_MS_MAX: u64 = 30_000;

@@ -6,8 +6,9 @@
 //!   later request that still runs.
 //! - A direct call is sent only if the host has admitted all earlier requests, since it would overtake them.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+
 use super::ledger::Floor;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// How often a request is repeated after the loss of its host. It may be the cause.
 const LOSSES_MAX: u32 = 5;

@@ -11,12 +11,12 @@ mod step_key;
 
 use std::collections::BTreeSet;
 
+use actinic_actors_base::sorted::SortedMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use self::step_key::{has_effects, keys_of, kind_and_name, scope_within, stem};
 use super::ledger::UnixMs;
-use crate::sorted::SortedMap;
 
 /// The `entity_name` of all runs.
 pub const CLASS: &str = "actinic.Run";

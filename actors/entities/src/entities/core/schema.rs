@@ -9,7 +9,7 @@
 //!
 //! A return to one of the last 16 builds at most prints a warning. So do events while the old build still runs.
 
-use crate::sorted::{SortedMap, SortedSet};
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

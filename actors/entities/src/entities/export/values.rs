@@ -2,7 +2,7 @@
 //!
 //! What JSON lacks is a *tag*: an object with one field that begins with `$`. `docs/reference/export.md` lists the tags.
 
-use crate::sorted::SortedSet;
+use actinic_actors_base::sorted::SortedSet;
 use rmp::{decode, encode, Marker};
 
 use super::json::Json;
@@ -296,11 +296,11 @@ fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Re
 #[cfg(test)]
 mod tests {
 
-    use crate::sorted::SortedMap;
+    use actinic_actors_base::sorted::SortedMap;
     use bytes::Bytes;
 
     use super::{super::json::Parser, *};
-    use crate::data::codec;
+    use actinic_actors_base::data::codec;
 
     fn stored<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> Result<Bytes, String> {
         let mut bytes = Vec::new();

@@ -10,6 +10,17 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{reply, sorted::SortedMap, spawn};
+use actinic_actors_wire::net::{
+    frame::Purpose,
+    frame_reader::FrameReader,
+    frame_writer::FrameWriter,
+    handshake::{self, FirstMessage},
+    pending_handshakes::PendingHandshakes,
+    stream::Stream,
+    tls::{Identity, Tls},
+    Membership, NetError, NetLimits, Refusal, Token,
+};
 use actix::prelude::*;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -20,21 +31,6 @@ use tokio::{
 };
 
 use super::{Endpoint, LinkEvent, LinkId, Network, OnLinkEvent, PACKET_BYTES_MAX, SILENCE_MAX};
-use crate::{
-    net::{
-        frame::Purpose,
-        frame_reader::FrameReader,
-        frame_writer::FrameWriter,
-        handshake::{self, FirstMessage},
-        pending_handshakes::PendingHandshakes,
-        stream::Stream,
-        tls::{Identity, Tls},
-        Membership, NetError, NetLimits, Refusal, Token,
-    },
-    reply,
-    sorted::SortedMap,
-    spawn,
-};
 
 const KEEPALIVE: Duration = Duration::from_secs(1);
 /// The pause after a failed `accept`, as without free file descriptors.
@@ -200,7 +196,7 @@ async fn carry(id: LinkId, shared: &Shared, origin: Origin, outgoing: &FrameWrit
         Origin::Accepted(stream) => stream.split(),
         Origin::Dialed(to) => match shared.call(&to).await {
             Ok(stream) => stream.split(),
-            Err(error) => return crate::error::sentence(&error),
+            Err(error) => return actinic_actors_base::error::sentence(&error),
         },
     };
     (shared.on_event)(id, LinkEvent::Opened);

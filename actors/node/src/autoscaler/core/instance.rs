@@ -1,12 +1,10 @@
 //! The life of one instance: its phases, and the changes that follow from the presence or absence of its node.
 
+use actinic_actors_wire::state::demand::NodeDemand;
 use actinic_gcs::{Millis, NodeId};
 
 use super::kind::KindState;
-use crate::{
-    autoscaler::{AutoscalerEffect, Instance},
-    state::demand::NodeDemand,
-};
+use crate::autoscaler::{AutoscalerEffect, Instance};
 
 /// A lost node has this time to join again.
 const LOST_MS_MAX: u64 = 10_000;

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use actinic_actors_base::placement::NodeResources;
+use actinic_actors_wire::protocol::ClassSpec;
 use actinic_gcs::{
     resources::{CPU, GPU, MEMORY},
     spec::NodeSpec,
     Millis, ResourceSet,
 };
 
-use crate::{
-    autoscaler::{NodeKind, INSTANCE_LABEL, KIND_LABEL},
-    placement::NodeResources,
-    protocol::ClassSpec,
-};
+use crate::autoscaler::{NodeKind, INSTANCE_LABEL, KIND_LABEL};
 
 /// A node is launched once it has been needed for this time without a break.
 const NEEDED_MS_MIN: u64 = 500;

@@ -7,20 +7,21 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use actinic_actors_base::{
+    options::SchedulingStrategy,
+    placement::{plan_bundles, NodeResources, PlacementStrategy},
+    sorted::{OrderBy, SortedMap},
+};
+use actinic_actors_wire::{
+    protocol::ClassSpec,
+    state::demand::{NodeDemand, WaitingGroup},
+};
 use actinic_gcs::{
     resources::{CPU, GPU, MEMORY},
     Millis, NodeId, Quantity, ResourceSet,
 };
 
 use super::kind::KindState;
-use crate::{
-    options::SchedulingStrategy,
-    placement::{plan_bundles, NodeResources, PlacementStrategy},
-    protocol::ClassSpec,
-    sorted::OrderBy,
-    sorted::SortedMap,
-    state::demand::{NodeDemand, WaitingGroup},
-};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RoomSource<'a> {

@@ -30,6 +30,19 @@ mod ties;
 
 use std::time::Duration;
 
+use actinic_actors_base::{
+    options::{RunSettings, SchedulingStrategy},
+    recent::Recent,
+    sorted::{SortedMap, SortedSet},
+    supervision::{
+        life::{ActorPhase, LifeEvent},
+        Exit, RestartCounter, Role,
+    },
+};
+use actinic_actors_wire::protocol::{
+    workload::Workload, ActorNotice, ActorRequest, ActorStatus, ClassId, ClassSpec, DeadProcesses, Demand, Endpoints,
+    ExecutableHash, HostActor, JobCode, LeaseId, LinkedActor, NewActor, ProcessId, WireArg,
+};
 use actinic_gcs::{
     spec::{ActorDeath, ActorLocation, Lifetime},
     tables::{ActorStep, RecordChange},
@@ -38,19 +51,6 @@ use actinic_gcs::{
 
 pub use self::journal::{LoadedActor, Root};
 use self::{moves::Move, phases::Phases, saved::SavedState, targets::Targets, ties::Ties};
-use crate::{
-    options::{RunSettings, SchedulingStrategy},
-    protocol::{
-        workload::Workload, ActorNotice, ActorRequest, ActorStatus, ClassId, ClassSpec, DeadProcesses, Demand,
-        Endpoints, ExecutableHash, HostActor, JobCode, LeaseId, LinkedActor, NewActor, ProcessId, WireArg,
-    },
-    recent::Recent,
-    sorted::{SortedMap, SortedSet},
-    supervision::{
-        life::{ActorPhase, LifeEvent},
-        Exit, RestartCounter, Role,
-    },
-};
 
 /// Actors with the same requirements that wait for a lease at the same time; others are queued.
 pub const PLACING_MAX: usize = 1_024;
@@ -59,7 +59,7 @@ pub const RETELL_MS: u64 = 1_000;
 /// Number of dead actors that are remembered.
 pub const DEAD_MAX: usize = 4_096;
 /// A request for an unknown actor is answered after this time.
-pub const UNKNOWN_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
+pub const UNKNOWN_MS_MAX: u64 = actinic_actors_wire::net::session::DELAY_MS_MAX;
 
 /// A detached actor restarts no earlier than this after the loss of its host's node. If that node lives, it ends the actor
 /// meanwhile.

@@ -5,6 +5,8 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use actinic_actors_base::spawn;
+use actinic_actors_wire::{gcs::client::GcsError, protocol::NodeToNode};
 use actinic_gcs::{
     shard::Request,
     tables::{ActorWrite, RecordChange},
@@ -13,7 +15,7 @@ use actinic_gcs::{
 use actix::prelude::*;
 
 use super::ActorManagerEvent;
-use crate::{gcs::client::GcsError, node::NodeShared, protocol::NodeToNode, spawn};
+use crate::node::NodeShared;
 
 /// The pause before a write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -106,7 +108,7 @@ fn write_next(shared: &NodeShared, batch: Vec<Save>) -> (Vec<Save>, bool) {
                 continue;
             }
             Err(error) => {
-                crate::log!(warn, %actor, %error, "cannot save a detached actor; its answers wait");
+                actinic_actors_base::log!(warn, %actor, %error, "cannot save a detached actor; its answers wait");
                 has_failed = true;
             }
         }

@@ -1,15 +1,17 @@
 //! The event for each restart of an actor. Its cause is the loss of its host, or else the exit that the host has reported before.
 
-use actinic_gcs::ActorId;
-
-use super::ActorManagerEvent;
-use crate::{
-    protocol::ActorRequest,
+use actinic_actors_base::{
     recent::Recent,
-    state::{now_us, rows::EventRow},
     supervision::Exit,
     text::{shortened, REASON_BYTES_MAX},
 };
+use actinic_actors_wire::{
+    protocol::ActorRequest,
+    state::{now_us, rows::EventRow},
+};
+use actinic_gcs::ActorId;
+
+use super::ActorManagerEvent;
 
 const EXITS_MAX: usize = 1_024;
 

@@ -17,6 +17,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::error::sentence;
+use actinic_actors_wire::{
+    gcs::{GcsShard, HoldAnswers, TakeView},
+    net::{
+        blocking::{BlockingStream, STALL_MAX},
+        frame::Purpose,
+        stream::Stream,
+    },
+};
 use actinic_gcs::{
     replica::ReplicaStatus,
     shard::shard_of,
@@ -29,16 +38,7 @@ use futures::channel::oneshot;
 use parking_lot::Mutex;
 
 use super::file::{self, BackupPart, BackupWriter};
-use crate::{
-    error::sentence,
-    gcs::{GcsShard, HoldAnswers, TakeView},
-    net::{
-        blocking::{BlockingStream, STALL_MAX},
-        frame::Purpose,
-        stream::Stream,
-    },
-    node::NodeShared,
-};
+use crate::node::NodeShared;
 
 /// How long a shard is held for its own view, and then for the others. Its clients wait for ten seconds.
 const HOLD_MAX: Duration = Duration::from_secs(3);
@@ -143,11 +143,11 @@ pub(in crate::node) fn serve_shard(shared: Arc<NodeShared>, shard: usize, stream
     let answer = move || {
         let Ok(led) = LedShard::of(&shared, shard) else { return };
         if let Err(error) = BlockingStream::accept(stream).and_then(|stream| led.send_rows(stream)) {
-            crate::log!(warn, shard, %error, "cannot send the rows of a shard for a backup");
+            actinic_actors_base::log!(warn, shard, %error, "cannot send the rows of a shard for a backup");
         }
     };
     if let Err(error) = thread::Builder::new().name("actinic-backup".to_owned()).spawn(answer) {
-        crate::log!(warn, %error, "cannot start the thread of a backup");
+        actinic_actors_base::log!(warn, %error, "cannot start the thread of a backup");
     }
 }
 

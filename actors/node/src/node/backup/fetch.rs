@@ -7,12 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::error::sentence;
+use actinic_actors_wire::net::{blocking::BlockingStream, frame::Purpose, tls::TlsFiles, Membership};
+
 use super::{file, unusable, BackupError, BackupSummary};
-use crate::{
-    error::sentence,
-    net::{blocking::BlockingStream, frame::Purpose, tls::TlsFiles, Membership},
-    node::{credentials, members},
-};
+use crate::node::{credentials, members};
 
 /// How long the replicas are asked in turn, since they may be electing a leader.
 const SEARCH_MAX: Duration = Duration::from_secs(15);

@@ -16,12 +16,13 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use actinic_actors_base::{error::sentence, store::files};
+use actinic_actors_wire::protocol::ExecutableHash;
 use actinic_gcs::{msgpack, store::View, tables::keys, Millis};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{unusable, BackupError, BackupSummary};
-use crate::{error::sentence, protocol::ExecutableHash, store::files};
 
 pub(super) const MAGIC: &[u8; 15] = b"actinic backup\n";
 pub(super) const FORMAT: u32 = 1;

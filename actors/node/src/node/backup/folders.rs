@@ -6,6 +6,12 @@ use std::{
     path::Path,
 };
 
+use actinic_actors_base::{
+    error::sentence,
+    sorted::{SortedMap, SortedSet},
+    store::files,
+};
+use actinic_actors_wire::protocol::ExecutableHash;
 use actinic_gcs::{
     replica::{salvage, Addresses, ReplicaId, Salvaged},
     store::{Column, RocksOptions, RocksStore, StoreIdentity, View},
@@ -19,15 +25,9 @@ use super::{
     file::{BackupPart, BackupWriter},
     unusable, BackupError,
 };
-use crate::{
-    error::sentence,
-    node::{
-        restart::{replica_folders, EXECUTABLES},
-        GcsMembers,
-    },
-    protocol::ExecutableHash,
-    sorted::{SortedMap, SortedSet},
-    store::files,
+use crate::node::{
+    restart::{replica_folders, EXECUTABLES},
+    GcsMembers,
 };
 
 /// The replicas of one shard in the folders.

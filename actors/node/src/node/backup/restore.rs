@@ -7,6 +7,11 @@ use std::{
     path::Path,
 };
 
+use actinic_actors_base::error::sentence;
+use actinic_actors_wire::{
+    gcs::{ShardSpec, ShardStore},
+    net::tls::Identity,
+};
 use actinic_gcs::{
     shard::shard_of,
     store::{Batch, Column, Store, StoreError},
@@ -17,15 +22,10 @@ use super::{
     file::{self, BackupPart},
     unusable, BackupError, BackupSummary,
 };
-use crate::{
-    error::sentence,
-    gcs::{ShardSpec, ShardStore},
-    net::tls::Identity,
-    node::{
-        executables::ExecutableStore,
-        gcs_membership::GcsMembers,
-        restart::{self, EXECUTABLES, IDENTITY, RESTORED, RESTORING},
-    },
+use crate::node::{
+    executables::ExecutableStore,
+    gcs_membership::GcsMembers,
+    restart::{self, EXECUTABLES, IDENTITY, RESTORED, RESTORING},
 };
 
 /// Prepares `folder`, which must be new or empty, as the `gcs_folder` of a new cluster's head.
@@ -107,7 +107,7 @@ pub(in crate::node) fn unpack(folder: &Path, shards: &[ShardSpec]) -> Result<(),
         }
         _ => Ok(()),
     })?;
-    crate::log!(info, cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
+    actinic_actors_base::log!(info, cluster = summary.cluster, rows = summary.rows, "founding a cluster from a backup");
     stores.iter_mut().try_for_each(|store| store.install(Batch::new())).map_err(failed)?;
     Ok(File::open(folder.join(EXECUTABLES))?.sync_all()?)
 }

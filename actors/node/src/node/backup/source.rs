@@ -7,6 +7,11 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_wire::{
+    net::{blocking::BlockingStream, stream::Stream},
+    protocol::ExecutableHash,
+};
 use actinic_gcs::Millis;
 use tokio::sync::Semaphore;
 
@@ -14,12 +19,7 @@ use super::{
     cut::{Cut, LedShard},
     file::{BackupPart, BackupWriter},
 };
-use crate::{
-    net::{blocking::BlockingStream, stream::Stream},
-    node::{takeover, NodeShared},
-    protocol::ExecutableHash,
-    sorted::SortedSet,
-};
+use crate::node::{takeover, NodeShared};
 
 /// Each backup has a thread, and keeps the files of its view.
 static PLACES: Semaphore = Semaphore::const_new(4);
@@ -35,7 +35,7 @@ pub(in crate::node) fn serve(shared: Arc<NodeShared>, stream: Stream) {
         send(&shared, &mut writer).or_else(|error| writer.part(&BackupPart::Failed(error.to_string())))
     };
     if let Err(error) = thread::Builder::new().name("actinic-backup".to_owned()).spawn(answer) {
-        crate::log!(warn, %error, "cannot start the thread of a backup");
+        actinic_actors_base::log!(warn, %error, "cannot start the thread of a backup");
     }
 }
 
@@ -55,7 +55,7 @@ fn send(shared: &NodeShared, writer: &mut BackupWriter<BlockingStream>) -> io::R
     }
     exes.into_iter().try_for_each(|exe| writer.executable(exe, &shared.exes.path(exe)))?;
     writer.finish()?;
-    crate::log!(info, "sent a backup of the control store");
+    actinic_actors_base::log!(info, "sent a backup of the control store");
     Ok(())
 }
 

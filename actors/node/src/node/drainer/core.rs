@@ -3,13 +3,11 @@
 //! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not drained, and the control
 //! store has permitted that.
 
+use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{Adoption, DrainMessage, LeaseId, ProcessId, StoredId};
 use actinic_gcs::{JobId, NodeId};
 
-use crate::{
-    node::gcs_membership::core::Hindrance,
-    protocol::{Adoption, DrainMessage, LeaseId, ProcessId, StoredId},
-    sorted::{OrderBy, SortedMap, SortedSet},
-};
+use crate::node::gcs_membership::core::Hindrance;
 
 /// The number of objects that other nodes are requested to adopt at one tick.
 const ADOPTING_MAX: usize = 1_024;

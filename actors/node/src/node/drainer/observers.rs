@@ -7,9 +7,8 @@ use std::{
     os::unix::net::UnixStream,
 };
 
+use actinic_actors_base::recent::Recent;
 use actinic_gcs::NodeId;
-
-use crate::recent::Recent;
 
 /// The limit of the waiting tools, and of the remembered drains.
 const DRAINS_MAX: usize = 1_024;

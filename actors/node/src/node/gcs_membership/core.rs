@@ -26,6 +26,7 @@ mod health;
 mod permits;
 mod spread;
 
+use actinic_actors_base::sorted::{OrderBy, SortedSet};
 use actinic_gcs::{
     replica::{can_spare, MembershipChange, ReplicaId, ReplicaStatus},
     NodeId,
@@ -36,7 +37,6 @@ pub use self::{
     permits::{Hindrance, Permits, Quorums},
     spread::Spread,
 };
-use crate::sorted::{OrderBy, SortedSet};
 
 /// Entries that a learner may lack when it becomes a voter.
 const BEHIND_MAX: u64 = 64;

@@ -36,6 +36,12 @@ use std::{
     ops::Bound::{Excluded, Unbounded},
 };
 
+use actinic_actors_base::{
+    options::SchedulingStrategy,
+    placement::explain::list_first,
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{ClassId, ClassSpec, InheritedPriority, NodeLoad, ProcessId, SpilledDemand};
 use actinic_gcs::{spec::NodeSpec, Millis, NodeId};
 
 use self::{
@@ -43,13 +49,7 @@ use self::{
     effort::{Comparison, Effort},
     kinds::{Kinds, Service},
 };
-use crate::{
-    node::placement_groups::ReportedResources,
-    options::SchedulingStrategy,
-    placement::explain::list_first,
-    protocol::{ClassId, ClassSpec, InheritedPriority, NodeLoad, ProcessId, SpilledDemand},
-    sorted::{OrderBy, SortedMap, SortedSet},
-};
+use crate::node::placement_groups::ReportedResources;
 
 /// Leases of one demand that are placed at the same time; more would only queue.
 pub const PLACED_MAX: u32 = 65_536;
@@ -349,7 +349,7 @@ fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>)
     let SchedulingStrategy::LabelFallback(fallbacks) = &asked.last.spec.strategy else { return };
     let is_met = |spec: &ClassSpec| nodes.values().any(|known| known.can_hold(spec));
     if !is_met(&asked.last.spec) {
-        let settings = crate::options::RunSettings::of(&asked.last.spec.labels);
+        let settings = actinic_actors_base::options::RunSettings::of(&asked.last.spec.labels);
         let mut specs = fallbacks
             .iter()
             .map(|labels| ClassSpec { labels: settings.with_conditions(labels), ..asked.last.spec.clone() });

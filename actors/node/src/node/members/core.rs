@@ -7,12 +7,10 @@
 //!
 //! Invariant: a node that is known to be dead never counts as alive again.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{spec::NodeInfo, Millis, NodeId};
 
-use crate::{
-    node::topology::list_interval_ms,
-    sorted::{SortedMap, SortedSet},
-};
+use crate::node::topology::list_interval_ms;
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeList {

@@ -7,10 +7,11 @@
 //!
 //! Invariant: while a worker is ending, no other one is ended, for at most [`END_MS_MAX`].
 
+use actinic_actors_base::{sorted::SortedMap, store::machine_memory::Memory};
+use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::{Millis, WorkerId};
 
-use crate::{node::local_scheduler::core::Served, protocol::ProcessId};
-use crate::{sorted::SortedMap, store::machine_memory::Memory};
+use crate::node::local_scheduler::core::Served;
 
 /// Time to wait for the end of a worker.
 pub(crate) const END_MS_MAX: u64 = 2_000;

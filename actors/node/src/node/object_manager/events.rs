@@ -1,22 +1,22 @@
 //! Messages to the object manager, and their handlers.
 
+use actinic_actors_base::error::sentence;
+use actinic_actors_wire::{
+    net::stream::Stream,
+    protocol::{
+        objects::{ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate},
+        NodeToWorker, ProcessId, StoredId,
+    },
+};
 use actinic_gcs::NodeId;
 use actix::prelude::*;
 
 use super::{ObjectManager, Reservation, SharedView, StoreError};
-use crate::{
-    error::sentence,
-    net::stream::Stream,
-    node::{
-        local_scheduler::LocalSchedulerEvent,
-        object_manager::{
-            local_objects::core::Reader,
-            pull::{bandwidth::TransferSample, core::Chunk},
-        },
-    },
-    protocol::{
-        objects::{ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate},
-        NodeToWorker, ProcessId, StoredId,
+use crate::node::{
+    local_scheduler::LocalSchedulerEvent,
+    object_manager::{
+        local_objects::core::Reader,
+        pull::{bandwidth::TransferSample, core::Chunk},
     },
 };
 

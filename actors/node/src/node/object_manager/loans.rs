@@ -1,26 +1,26 @@
 //! Carries out shared mappings: nodes of the same machine read objects in each other's memory.
 //!
 //! A process can outlive its node, and a connection can break while both nodes run. So each process that maps another node's memory
-//! locks a file of that node ([`mapping_lock`](crate::store::mapping_lock)); the kernel releases the lock when the process ends.
+//! locks a file of that node ([`mapping_lock`](actinic_actors_base::store::mapping_lock)); the kernel releases the lock when the process ends.
 //!
 //! Invariant: objects mapped by a lost node stay in place until no process holds the lock.
 
-use actinic_gcs::NodeId;
-use actix::prelude::*;
-
-use super::{
-    process_locks::ProcessLocks, NodeToNode, ObjectManager, ObjectMessage, PullEffect, Reader, SharedView, StoredId,
-};
-use crate::{
+use actinic_actors_base::{
     error::sentence,
-    node::{local_scheduler::LocalSchedulerEvent, object_manager::local_objects::core::MappingSource},
-    protocol::objects::{SegmentLocation, SharedMapping},
     sorted::{SortedMap, SortedSet},
     store::{
         mapping_lock::{MappingGuard, MappingLock},
         view_file, Mapping,
     },
 };
+use actinic_actors_wire::protocol::objects::{SegmentLocation, SharedMapping};
+use actinic_gcs::NodeId;
+use actix::prelude::*;
+
+use super::{
+    process_locks::ProcessLocks, NodeToNode, ObjectManager, ObjectMessage, PullEffect, Reader, SharedView, StoredId,
+};
+use crate::node::{local_scheduler::LocalSchedulerEvent, object_manager::local_objects::core::MappingSource};
 
 /// Failed attempts to map another node's memory, after which its objects are fetched.
 const FAILURES_MAX: u32 = 3;
@@ -102,12 +102,12 @@ impl ObjectManager {
         let proven = place.as_ref().map_or(Ok(()), |place| self.prove(place));
         match (&place, &proven) {
             (_, Err(why)) => {
-                crate::log!(warn, node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
+                actinic_actors_base::log!(warn, node = %from.node, why, "cannot map the memory of another node; fetching the object instead");
                 self.give_back(stored, from);
                 self.doubt(from.node);
             }
             (Err(why), _) => {
-                crate::log!(debug, node = %from.node, serial = stored.serial, why, "shared mapping refused")
+                actinic_actors_base::log!(debug, node = %from.node, serial = stored.serial, why, "shared mapping refused")
             }
             _ => drop(self.loans.failures.remove(&from.node)),
         }

@@ -5,11 +5,11 @@
 
 use std::path::PathBuf;
 
-use crate::{
-    protocol::ProcessId,
+use actinic_actors_base::{
     sorted::{SortedMap, SortedSet},
     store::mapping_lock::MappingLock,
 };
+use actinic_actors_wire::protocol::ProcessId;
 
 #[derive(Debug, Default)]
 pub(super) struct ProcessLocks {
@@ -27,7 +27,7 @@ impl ProcessLocks {
         match MappingLock::beside(&socket()) {
             Ok(lock) => drop(self.locks.insert(process, lock)),
             Err(error) => {
-                crate::log!(error, %process, %error, "cannot create the lock file of a process for shared memory")
+                actinic_actors_base::log!(error, %process, %error, "cannot create the lock file of a process for shared memory")
             }
         }
     }
@@ -57,7 +57,7 @@ mod tests {
     use actinic_gcs::{NodeId, WorkerId};
 
     use super::*;
-    use crate::store::mapping_lock::MappingGuard;
+    use actinic_actors_base::store::mapping_lock::MappingGuard;
 
     #[test]
     fn a_disconnected_process_is_reported_when_it_maps_no_memory() {

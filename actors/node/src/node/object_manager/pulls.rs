@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use actinic_actors_base::{error::sentence, spawn};
+use actinic_actors_wire::protocol::{objects::ObjectUpdate, ProcessId};
 use actinic_gcs::NodeId;
 use actix::prelude::*;
 
@@ -9,15 +11,10 @@ use super::{
     events::{ChunkDone, NoRoom},
     For, ObjectManager, PullEffect, Reservation, StoredId,
 };
-use crate::{
-    error::sentence,
-    node::object_manager::{
-        local_objects::core::LocalObjectsEffect,
-        pull::core::Chunk,
-        transfer::{Job, TransferClient},
-    },
-    protocol::{objects::ObjectUpdate, ProcessId},
-    spawn,
+use crate::node::object_manager::{
+    local_objects::core::LocalObjectsEffect,
+    pull::core::Chunk,
+    transfer::{Job, TransferClient},
 };
 
 /// Pause before the next request, if too many reservations wait.

@@ -24,6 +24,15 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    sorted::{Entry, SortedMap},
+    spawn,
+    store::{Part, SealedObject, SharedView, StoreError},
+};
+use actinic_actors_wire::{
+    net::{frame::Purpose, handshake, stream::Stream, Membership},
+    protocol::StoredId,
+};
 use actinic_gcs::NodeId;
 use actix::{Arbiter, ArbiterHandle};
 use parking_lot::RwLock;
@@ -34,13 +43,6 @@ use tokio::{
 };
 
 use super::pull::core::{Chunk, CHUNK_BYTES};
-use crate::{
-    net::{frame::Purpose, handshake, stream::Stream, Membership},
-    protocol::StoredId,
-    sorted::{Entry, SortedMap},
-    spawn,
-    store::{Part, SealedObject, SharedView, StoreError},
-};
 
 /// Connections to one source.
 pub const STREAMS: usize = 4;
@@ -113,7 +115,7 @@ impl TransferConnections {
         let Some(thread) = self.threads.get(turn) else { return };
         thread.spawn_fn(move || match stream.arrive() {
             Ok(stream) => drop(spawn::local(serve(stream, served))),
-            Err(error) => crate::log!(error, %error, "cannot move a connection to its thread"),
+            Err(error) => actinic_actors_base::log!(error, %error, "cannot move a connection to its thread"),
         });
     }
 
@@ -183,7 +185,7 @@ struct TransferStream {
     me: NodeId,
     address: String,
     membership: Membership,
-    open: Option<crate::net::stream::Stream>,
+    open: Option<actinic_actors_wire::net::stream::Stream>,
 }
 
 impl TransferStream {
@@ -204,7 +206,7 @@ impl TransferStream {
             match &came {
                 Ok(()) => drop(served.fetched_bytes.fetch_add(job.chunk.bytes, Ordering::Relaxed)),
                 Err(error) => {
-                    crate::log!(info, source = self.address, %error, "cannot fetch a chunk of an object");
+                    actinic_actors_base::log!(info, source = self.address, %error, "cannot fetch a chunk of an object");
                     // The source may be busy or may have ended, and the number of attempts is limited.
                     if is_open.has_changed().is_ok() {
                         tokio::time::sleep(PAUSE).await;
@@ -309,7 +311,7 @@ pub async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, served: Arc<
             Ok(Err(_)) | Err(_) => return,
         }
         if let Err(error) = answer(&mut stream, &ask, &served).await {
-            crate::log!(debug, %error, "a node that fetches objects closed its connection");
+            actinic_actors_base::log!(debug, %error, "a node that fetches objects closed its connection");
             return;
         }
     }
@@ -355,7 +357,11 @@ async fn view_of(sealed: Arc<SealedObject>, ask: ChunkRequest, served: &Served) 
     if let Some(report) = served.on_file_lost.get().filter(|_| viewed.as_ref().is_err_and(StoreError::is_lost_file)) {
         report(ask.stored);
     }
-    viewed.inspect_err(|error| crate::log!(warn, %error, "cannot read an object that another node requested")).ok()
+    viewed
+        .inspect_err(
+            |error| actinic_actors_base::log!(warn, %error, "cannot read an object that another node requested"),
+        )
+        .ok()
 }
 
 async fn in_time<T>(what: impl std::future::Future<Output = io::Result<T>>) -> io::Result<T> {

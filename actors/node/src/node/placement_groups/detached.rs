@@ -3,16 +3,14 @@
 //! The control store names the node that places each of them. After the end of that node, another one takes the group over with the
 //! bundles that its row lists. The creator of such a group may end at any time, so its node writes that row.
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_wire::protocol::{
+    placement_groups::{GroupHome, GroupJob, Requester},
+    ProcessId,
+};
 use actinic_gcs::{spec::PlacementGroupInfo, Millis, NodeId, PlacementGroupId};
 
 use super::{Group, PlacementGroupCore, PlacementGroupEffect};
-use crate::{
-    protocol::{
-        placement_groups::{GroupHome, GroupJob, Requester},
-        ProcessId,
-    },
-    sorted::SortedSet,
-};
 
 impl PlacementGroupCore {
     /// A group outlives its creator, its job and this node from now on.

@@ -5,10 +5,10 @@
 //!
 //! Invariant: an attempt places lost bundles or moves others, never both. Lost bundles come first.
 
+use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{Millis, NodeId, PlacementGroupId};
 
 use super::{abort, release, Group, PlacementGroupCore, PlacementGroupEffect};
-use crate::sorted::SortedSet;
 
 impl Group {
     /// The indices of the bundles that need a node.

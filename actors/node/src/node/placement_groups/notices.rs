@@ -5,14 +5,11 @@
 //!
 //! A plan avoids the resources of lasting work if it can. Otherwise only the nodes with that work keep resources for the group.
 
+use actinic_actors_base::{placement::NodeResources, sorted::SortedMap};
+use actinic_actors_wire::protocol::placement_groups::{GroupJob, Obstacle, Outlook, PlacementGroupMessage};
 use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{Group, PlacementGroupEffect, ReportedResources};
-use crate::{
-    placement::NodeResources,
-    protocol::placement_groups::{GroupJob, Obstacle, Outlook, PlacementGroupMessage},
-    sorted::SortedMap,
-};
 
 /// The groups of a job that one pass examines, once one has got notices.
 const NOTICE_TRIES_MAX: u32 = 8;

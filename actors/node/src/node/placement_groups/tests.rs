@@ -1,9 +1,9 @@
 //! Tests of two-phase placement, with simulated nodes.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{resources::CPU, WorkerId};
 
 use super::*;
-use crate::sorted::{SortedMap, SortedSet};
 
 const GROUP: PlacementGroupId = PlacementGroupId(7);
 /// A group that is created after `GROUP`. Its smaller id shows that the age decides.

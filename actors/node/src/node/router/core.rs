@@ -4,9 +4,8 @@
 //! sender has read this notice, a later call could overtake the dropped one. So nothing passes until the sender confirms the notice.
 //! After that, the sender starts again with its oldest call without an answer.
 
+use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{NodeId, WorkerId};
-
-use crate::sorted::SortedSet;
 
 /// The notices of lost nodes that the processes of one node have not confirmed.
 #[derive(Debug, Default)]

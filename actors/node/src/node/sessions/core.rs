@@ -10,9 +10,8 @@
 
 use std::cmp::Ordering;
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::NodeId;
-
-use crate::sorted::SortedMap;
 
 /// What to do with a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

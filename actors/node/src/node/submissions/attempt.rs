@@ -19,6 +19,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_wire::state::{
+    archive::submissions::LOG_BYTES_MAX,
+    now_us,
+    submission::{LogPart, Submission, SubmissionState},
+    Want,
+};
 use actinic_gcs::spec::JobOutcome;
 use rustix::process::{kill_process_group, test_kill_process_group, Pid, Signal};
 
@@ -27,17 +33,9 @@ use super::{
     table::{self, LogWriter},
     Run, ID_VARIABLE,
 };
-use crate::{
-    node::{
-        worker_pool::{library_path, when_not_busy},
-        NodeShared,
-    },
-    state::{
-        archive::submissions::LOG_BYTES_MAX,
-        now_us,
-        submission::{LogPart, Submission, SubmissionState},
-        Want,
-    },
+use crate::node::{
+    worker_pool::{library_path, when_not_busy},
+    NodeShared,
 };
 
 /// The interval between two writes to the log, and between checks of the process.
@@ -87,7 +85,7 @@ pub(super) fn run(shared: &NodeShared, record: &Submission, run: &Run) {
             None => record.exited(code.clone(), now_us()),
         };
         if let Err(error) = history.save(&ended, &tail.into_part()) {
-            crate::log!(warn, %error, "cannot write a submission to the history");
+            actinic_actors_base::log!(warn, %error, "cannot write a submission to the history");
         }
     }
     if !shared.submissions.is_closed() {
@@ -111,7 +109,7 @@ fn until_answered<T>(shared: &NodeShared, mut request: impl FnMut() -> io::Resul
     loop {
         match request() {
             Err(error) if !shared.submissions.is_closed() => {
-                crate::log!(warn, %error, "cannot store the record or the output of a submission yet");
+                actinic_actors_base::log!(warn, %error, "cannot store the record or the output of a submission yet");
                 thread::sleep(OUTPUT_GRACE);
             }
             outcome => return outcome,
@@ -128,7 +126,7 @@ fn command_of(shared: &NodeShared, record: &Submission) -> io::Result<Command> {
         Some((cwd, variables)) => command.current_dir(cwd).env_clear().envs(variables).envs(launch.env),
         None => {
             let libraries = library_path(command.envs(launch.env), Some(&folder), None);
-            command.current_dir(&folder).envs(libraries).env(crate::environment::UPLOAD_FOLDER, &folder)
+            command.current_dir(&folder).envs(libraries).env(actinic_actors_base::environment::UPLOAD_FOLDER, &folder)
         }
     };
     command.args(arguments).process_group(0).stdin(Stdio::null());

@@ -9,13 +9,12 @@
 
 use std::collections::BTreeMap;
 
-use actinic_gcs::NodeId;
-
-use crate::{
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::{
     protocol::ExecutableHash,
-    sorted::{SortedMap, SortedSet},
     state::submission::{Submission, SubmissionState},
 };
+use actinic_gcs::NodeId;
 
 /// What a node knows at a pass.
 #[derive(Clone, Debug)]
@@ -123,7 +122,7 @@ mod tests {
     use actinic_gcs::spec::LabelSelector;
 
     use super::*;
-    use crate::state::submission::SubmissionRequest;
+    use actinic_actors_wire::state::submission::SubmissionRequest;
 
     const PACKAGE: ExecutableHash = ExecutableHash([1; 32]);
 

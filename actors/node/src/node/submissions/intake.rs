@@ -7,21 +7,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{JobId, NodeId};
-
-use super::{package, table, RunnerEvent, ID_VARIABLE};
-use crate::{
-    node::{
-        worker_pool::{LIBRARY_PATH, PACKAGED_PROGRAM},
-        NodeShared,
-    },
+use actinic_actors_base::{sorted::SortedSet, text::shortened};
+use actinic_actors_wire::{
     protocol::{ExecutableHash, JobCode},
-    sorted::SortedSet,
     state::{
         now_us,
         submission::{Submission, SubmissionRequest, SubmissionSpec, SubmissionState},
     },
-    text::shortened,
+};
+use actinic_gcs::{JobId, NodeId};
+
+use super::{package, table, RunnerEvent, ID_VARIABLE};
+use crate::node::{
+    worker_pool::{LIBRARY_PATH, PACKAGED_PROGRAM},
+    NodeShared,
 };
 
 /// How long the answer waits for a copy of the package on another node.
@@ -89,7 +88,7 @@ pub(in crate::node) fn submit(
     let began = Instant::now();
     while record.spec.home.is_none() && !record.has_ended() && record.holders.len() < 2 && has_other_voter() {
         if began.elapsed() > COPY_WAIT_MAX {
-            crate::log!(warn, id = record.id, "no other node has copied the upload of a submission yet");
+            actinic_actors_base::log!(warn, id = record.id, "no other node has copied the upload of a submission yet");
             break;
         }
         std::thread::sleep(COPY_POLL);

@@ -18,9 +18,8 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+use actinic_actors_wire::state::submission::Launch;
 use tar::{Archive, Builder, EntryType, Header};
-
-use crate::state::submission::Launch;
 
 /// The size limit of an upload.
 pub const UPLOAD_BYTES_MAX: u64 = 4 << 30;
@@ -117,7 +116,7 @@ pub(super) fn write(upload: impl Read, launch: &Launch, to: &mut dyn Write) -> i
             false => append(&mut package, path, file, content),
         }
     })?;
-    let text = serde_json::to_vec(&(launch, crate::net::proof::random::<16>()?))?;
+    let text = serde_json::to_vec(&(launch, actinic_actors_wire::net::proof::random::<16>()?))?;
     append(&mut package, LAUNCH.as_ref(), Some((text.len() as u64, false)), &text[..])?;
     package.finish()
 }

@@ -11,17 +11,16 @@
 
 use std::{io, ops::Range};
 
+use actinic_actors_base::sorted::OrderBy;
+use actinic_actors_wire::{
+    gcs::client::GcsPort,
+    state::submission::{LogPart, LogStart, Submission},
+};
 use actinic_gcs::{
     shard::Filter,
     tables::{keys::SUBMISSIONS_NAMESPACE as NAMESPACE, KeyValueRead, KeyValueWrite, Reply},
 };
 use bytes::Bytes;
-
-use crate::{
-    gcs::client::GcsPort,
-    sorted::OrderBy,
-    state::submission::{LogPart, LogStart, Submission},
-};
 
 /// It is in the shard of the records, so a subscription begins before any later read of them.
 const SIGNAL_NAMESPACE: &str = "actinic.submissions.changed";
@@ -263,10 +262,8 @@ mod tests {
     use actinic_gcs::NodeId;
 
     use super::{super::intake::record_of, *};
-    use crate::{
-        protocol::ExecutableHash,
-        runtime::{engine::EngineConfig, start::RunningEngine},
-    };
+    use actinic_actors_engine::runtime::{engine::EngineConfig, start::RunningEngine};
+    use actinic_actors_wire::protocol::ExecutableHash;
 
     #[test]
     fn a_restored_cluster_skips_the_ids_of_the_old_one() {

@@ -12,17 +12,17 @@
 //! - A lease is abandoned only by a list that was requested after the lease became an orphan.
 //! - A takeover is repeated until it is settled. Once its write may be applied, no other node takes the actor.
 
+use actinic_actors_base::{
+    sorted::{SortedMap, SortedSet},
+    supervision::Exit,
+};
+use actinic_actors_wire::protocol::{ActorRequest, ActorStatus, ExecutableHash, JobCode, LeaseId, ProcessId};
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorState},
     ActorId, Millis, NodeId,
 };
 
-use crate::{
-    node::actor_manager::core::UNKNOWN_MS_MAX,
-    protocol::{ActorRequest, ActorStatus, ExecutableHash, JobCode, LeaseId, ProcessId},
-    sorted::{SortedMap, SortedSet},
-    supervision::Exit,
-};
+use crate::node::actor_manager::core::UNKNOWN_MS_MAX;
 
 /// The minimum time between two passes.
 const PAUSE_MS: u64 = 200;

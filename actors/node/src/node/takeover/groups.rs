@@ -1,13 +1,13 @@
 //! Takes over the detached placement groups of dead nodes. The oldest living node does that.
 
-use actinic_gcs::{spec::PlacementGroupState, tables::keys::CLUSTER_NAMESPACE as NAMESPACE, PlacementGroupId};
-
-use crate::{
+use actinic_actors_wire::{
     gcs::client::GcsError,
     net::frame::decode,
-    node::{global_scheduler::GlobalSchedulerEvent, NodeShared},
     protocol::placement_groups::{GroupHome, PlacementGroupMessage},
 };
+use actinic_gcs::{spec::PlacementGroupState, tables::keys::CLUSTER_NAMESPACE as NAMESPACE, PlacementGroupId};
+
+use crate::node::{global_scheduler::GlobalSchedulerEvent, NodeShared};
 
 /// Gives the global scheduler all detached groups of this node, since an earlier pass may have ended half-way.
 pub(super) fn take_over_all(shared: &NodeShared) -> Result<(), GcsError> {
@@ -48,6 +48,6 @@ fn claim(shared: &NodeShared, group: PlacementGroupId) -> Result<Option<GroupHom
     if !shared.gcs.kv_compare_and_swap(NAMESPACE, GroupHome::key(group), Some(row), Some(home.encode()))? {
         return Ok(None);
     }
-    crate::log!(info, %group, from = %former.node, "took over a detached placement group");
+    actinic_actors_base::log!(info, %group, from = %former.node, "took over a detached placement group");
     Ok(Some(home))
 }

@@ -6,10 +6,8 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::Mutex;
-
-use super::{send, write_frame, ToolReply, ToolRequest, SOCKET};
-use crate::{
+use actinic_actors_base::sorted::OrderBy;
+use actinic_actors_wire::{
     net::{
         blocking::{BlockingStream, STALL_MAX},
         connection::read_frame,
@@ -17,10 +15,12 @@ use crate::{
         tls::{HandshakeError, TlsFiles},
         Membership, NetError,
     },
-    node::{address::each_of, credentials, members, NodeError},
     protocol::run_dir::Found,
-    sorted::OrderBy,
 };
+use parking_lot::Mutex;
+
+use super::{send, write_frame, ToolReply, ToolRequest, SOCKET};
+use crate::node::{address::each_of, credentials, members, NodeError};
 
 const FRAME_BYTES: usize = 1 << 20;
 /// The limit for a reply, except to an upload. A node gathers a report within ten seconds.

@@ -30,6 +30,12 @@ mod spread;
 
 use std::{collections::VecDeque, time::Duration};
 
+use actinic_actors_base::{
+    options::Variables,
+    recent::Recent,
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, SpreadMessage};
 use actinic_gcs::{JobId, Millis, NodeId, WorkerId};
 
 pub use self::assignment::Need;
@@ -37,13 +43,7 @@ use self::{
     fetch::{Fetch, KeptExecutable},
     spread::Spread,
 };
-use crate::{
-    node::settings::IDLE_WORKER_TIMEOUT,
-    options::Variables,
-    protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, SpreadMessage},
-    recent::Recent,
-    sorted::{OrderBy, SortedMap, SortedSet},
-};
+use crate::node::settings::IDLE_WORKER_TIMEOUT;
 
 /// Failed starts in a row after which a job gets no workers for a while.
 pub const FAILURES_MAX: u32 = 3;

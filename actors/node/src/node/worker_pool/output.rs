@@ -11,15 +11,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::label_page::LogLabel;
+use actinic_actors_wire::protocol::{JobCode, NodeToWorker, ProcessId, WorkerOutput};
 use actinic_gcs::{JobId, WorkerId};
 use parking_lot::Mutex;
 use tokio::{net::unix::pipe::Receiver, process::Child};
 
-use crate::{
-    label_page::LogLabel,
-    node::{state_server::StateEvent, NodeShared},
-    protocol::{JobCode, NodeToWorker, ProcessId, WorkerOutput},
-};
+use crate::node::{state_server::StateEvent, NodeShared};
 
 /// Bytes per message.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
@@ -73,7 +71,9 @@ impl Writer {
     pub(super) async fn pass_on(self: Arc<Self>, pipe: OwnedFd, stderr: bool) {
         let pipe = match Receiver::from_owned_fd(pipe) {
             Ok(pipe) => pipe,
-            Err(error) => return crate::log!(warn, %error, worker = %self.worker, "cannot read the output of a worker"),
+            Err(error) => {
+                return actinic_actors_base::log!(warn, %error, worker = %self.worker, "cannot read the output of a worker")
+            }
         };
         let lines = &self.lines[usize::from(stderr)];
         let mut part = vec![0; OUTPUT_BYTES_MAX];

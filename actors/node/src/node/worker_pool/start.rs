@@ -12,6 +12,8 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{label_page::LogLabel, options::Variables, spawn};
+use actinic_actors_wire::protocol::JobCode;
 use actinic_gcs::WorkerId;
 use rustix::process::{kill_process_group, Pid, Signal};
 use serde::{Deserialize, Serialize};
@@ -22,15 +24,9 @@ use tokio::{
 };
 
 use super::output::Writer;
-use crate::{
-    label_page::LogLabel,
-    node::{submissions::package::LIBRARIES, NodeShared},
-    options::Variables,
-    protocol::JobCode,
-    spawn,
-};
+use crate::node::{submissions::package::LIBRARIES, NodeShared};
 
-pub use crate::before_main::ROLE;
+pub use actinic_actors_base::before_main::ROLE;
 /// Time for a worker to exit after its input was closed, before it is killed. Also the time for which a process that it has started can
 /// delay the report of its end.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
@@ -67,7 +63,7 @@ pub(super) fn start(
     variables: &Variables,
 ) -> io::Result<(Child, Option<LogLabel>)> {
     let log_label = LogLabel::make(&shared.folder.socket(), worker).inspect_err(
-        |error| crate::log!(warn, %error, "output of a worker cannot be labelled with the names of its tasks"),
+        |error| actinic_actors_base::log!(warn, %error, "output of a worker cannot be labelled with the names of its tasks"),
     );
     let role = Role::Worker { socket: shared.folder.socket().to_string_lossy().into_owned(), worker };
     let setting = |wanted: &str| code.env.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
@@ -78,7 +74,7 @@ pub(super) fn start(
     let cwd = in_package(&code.cwd).unwrap_or_else(|| code.cwd.clone().into());
     match Some(&cwd).filter(|cwd| cwd.is_dir()).or(folder.as_ref()) {
         Some(cwd) => drop(command.current_dir(cwd)),
-        None => crate::log!(
+        None => actinic_actors_base::log!(
             warn,
             cwd = code.cwd,
             "the driver's working directory does not exist on this node; workers use that of the node"
@@ -181,7 +177,7 @@ fn dispensable(child: io::Result<Child>, exe: &Path) -> io::Result<Child> {
     if let Some(pid) = child.id() {
         // The maximum, as in Ray (proc(5), `/proc/PID/oom_score_adj`).
         if let Err(error) = std::fs::write(format!("/proc/{pid}/oom_score_adj"), "1000") {
-            crate::log!(debug, %error, pid, "cannot set oom_score_adj of a worker");
+            actinic_actors_base::log!(debug, %error, pid, "cannot set oom_score_adj of a worker");
         }
     }
     Ok(child)

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{event_queue::Doorbell, log_rate::LogRateLimit};
 use actinic_gcs::{
     shard::{ClientId, Request, SubscriptionId},
     spec::{ActorSpec, ActorState, NodeDeath},
@@ -31,7 +32,7 @@ use super::{
     retention::Retired,
     GcsError, GcsPort,
 };
-use crate::{event_queue::Doorbell, gcs::client::ClientHost, log_rate::LogRateLimit};
+use crate::gcs::client::ClientHost;
 
 /// The duration of the node's lease.
 pub(super) const LEASE_MS: u64 = 10_000;
@@ -206,7 +207,7 @@ impl GcsClient {
                 }
                 ClientEffect::Missed { subscription } => {
                     self.node.port().note_missed();
-                    crate::log!(
+                    actinic_actors_base::log!(
                         warn,
                         ?subscription,
                         "a subscription has missed changes while its shard was unavailable"
@@ -228,7 +229,7 @@ impl GcsClient {
                 answer.send(outcome);
             }
             (Waiter::Heartbeat, Err(GcsError::Refused(TableError::NodeDead(node)))) => {
-                crate::log!(error, %node, "this node was declared dead: it must end, since its writes are refused");
+                actinic_actors_base::log!(error, %node, "this node was declared dead: it must end, since its writes are refused");
             }
             (Waiter::Drop(actor), Ok(Reply::CallLogHead(head))) if head.first < head.next => {
                 self.record(HistoryWrite::Drop(actor).into());
@@ -251,7 +252,7 @@ impl GcsClient {
             (Waiter::None, Err(GcsError::Refused(TableError::LeaseRenewed { .. }))) => {}
             (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Err(error)) => {
                 if let Some(others) = self.pace.on_event(Instant::now()) {
-                    crate::log!(warn, %error, others, "cannot write a record to the control store");
+                    actinic_actors_base::log!(warn, %error, others, "cannot write a record to the control store");
                 }
             }
             (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Ok(_)) => {}

@@ -113,7 +113,7 @@ impl PendingActorStates {
     /// An actor has changed. Ignored if it is unknown or dead. Adds writes to `out` only for actors that are deleted now.
     pub(super) fn on(&mut self, actor: ActorId, happening: ActorTransition, out: &mut Vec<Write>) {
         let Some(entry) = self.entries.get_mut(&actor).filter(|entry| entry.state != ActorState::Dead) else {
-            crate::log!(trace, ?actor, ?happening, "ignored a change of an unknown or dead actor");
+            actinic_actors_base::log!(trace, ?actor, ?happening, "ignored a change of an unknown or dead actor");
             return;
         };
         let to = match &happening {
@@ -137,7 +137,12 @@ impl PendingActorStates {
             ActorTransition::Restarting => {
                 let restarts = &mut entry.details.get_or_insert_default().incarnation;
                 if *restarts >= entry.restarts_max {
-                    return crate::log!(warn, ?actor, restarts, "a restart beyond `max_restarts` is not recorded");
+                    return actinic_actors_base::log!(
+                        warn,
+                        ?actor,
+                        restarts,
+                        "a restart beyond `max_restarts` is not recorded"
+                    );
                 }
                 *restarts += 1;
             }

@@ -2,10 +2,10 @@
 //!
 //! Invariant: a panic in a callback ends only its subscription.
 
+use actinic_actors_base::{panics, sorted::SortedMap};
 use actinic_gcs::shard::{Change, SubscriptionId};
 
 use super::OnChange;
-use crate::{panics, sorted::SortedMap};
 
 #[derive(Default)]
 pub(super) struct Callbacks(SortedMap<SubscriptionId, OnChange>);
@@ -25,7 +25,7 @@ impl Callbacks {
         let Some(on_change) = self.0.get(&subscription) else { return true };
         let called = panics::catch(|| on_change(change));
         if let Err(panic) = &called {
-            crate::log!(error, message = %panic.message, "the callback of a subscription panicked; the subscription has ended");
+            actinic_actors_base::log!(error, message = %panic.message, "the callback of a subscription panicked; the subscription has ended");
         }
         called.is_ok()
     }

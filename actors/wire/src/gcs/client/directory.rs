@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::{event_queue::Due, format::FormatVersion, sorted::SortedMap};
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorSpec, JobInfo, JobOutcome, NodeInfo, PlacementGroupInfo, PlacementGroupSpec},
     tables::{
@@ -16,8 +17,6 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use super::{actor_states::ActorTransition, port::GcsEvent, GcsError, GcsPort};
-use crate::format::FormatVersion;
-use crate::{event_queue::Due, sorted::SortedMap};
 
 /// The version of a detached actor's record, with its checkpoint, logged calls and answers. The root has the mark.
 const DETACHED_FORMAT: FormatVersion = FormatVersion(1);
@@ -100,7 +99,7 @@ impl GcsPort {
     pub fn checkpoint(&self, actor: ActorId, calls: u64, state: &[u8]) {
         if state.len() > limits::CHECKPOINT_BYTES_MAX {
             let (bytes, max) = (state.len(), limits::CHECKPOINT_BYTES_MAX);
-            crate::log!(warn, %actor, calls, bytes, max, "a checkpoint is too large for the control store and was skipped");
+            actinic_actors_base::log!(warn, %actor, calls, bytes, max, "a checkpoint is too large for the control store and was skipped");
             return;
         }
         let state = Bytes::copy_from_slice(state);
@@ -139,7 +138,7 @@ impl GcsPort {
         let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
         let mut actors = self.all_pages(ActorRead::Detached, page)?;
         actors.retain(|DetachedActor { info, root }| {
-            let report = |error| crate::log!(error, actor = %info.spec.id, "cannot continue a detached actor: {error}");
+            let report = |error| actinic_actors_base::log!(error, actor = %info.spec.id, "cannot continue a detached actor: {error}");
             DETACHED_FORMAT.split(root).map_err(report).is_ok()
         });
         Ok(actors)

@@ -6,11 +6,11 @@
 //!   latest where the first shard with more rows has stopped.
 //! - The answer for each id is at the place of the id in the request.
 
+use actinic_actors_base::sorted::OrderBy;
 use actinic_gcs::tables::{keys, EventRead, FunctionRead, KeyValueRead, ObjectRead, Page, PageRequest, Read, Reply};
 use bytes::Bytes;
 
 use super::GcsError;
-use crate::sorted::OrderBy;
 
 /// The request that was split.
 #[derive(Debug)]

@@ -135,7 +135,7 @@ pub(crate) fn addressed(effect: Effect, judge: Option<&ClientId>) -> Option<(Cli
         Effect::Notify { client, subscription, change, .. } => (client, AnswerFrame::Change { subscription, change }),
         Effect::LeaseExpired { node, lease_until } => (*judge?, AnswerFrame::LeaseExpired { node, lease_until }),
         other => {
-            crate::log!(error, effect = ?other, "unknown effect of a shard");
+            actinic_actors_base::log!(error, effect = ?other, "unknown effect of a shard");
             return None;
         }
     })

@@ -15,6 +15,7 @@ use std::{
     thread::{self, ThreadId},
 };
 
+use actinic_actors_base::event_queue::{Doorbell, Due, EventQueue};
 use actinic_gcs::{
     shard::{Change, Filter, Request, SubscriptionId},
     spec::ActorSpec,
@@ -26,8 +27,6 @@ use crossbeam::utils::CachePadded;
 use parking_lot::{Condvar, Mutex};
 
 use super::{actor_states::ActorTransition, GcsError};
-use crate::event_queue::Due;
-use crate::event_queue::{Doorbell, EventQueue};
 
 /// The callback of a subscription. It runs on the client's thread and must not block.
 pub type OnChange = Arc<dyn Fn(Change) + Send + Sync>;

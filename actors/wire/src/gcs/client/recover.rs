@@ -8,6 +8,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use actinic_actors_base::sorted::OrderBy;
 use actinic_gcs::{
     replica::{ReplicaFailed, SingleReplica},
     shard::{ClientId, RequestError, ShardLimits},
@@ -25,7 +26,6 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use super::actor_states::DEAD_LEN_MAX;
-use crate::sorted::OrderBy;
 
 /// Why the folder of a control store cannot be used.
 #[derive(Debug, thiserror::Error)]

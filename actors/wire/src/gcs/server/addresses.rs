@@ -3,10 +3,9 @@
 //! A local replica records the members of its group. The listener records the addresses of replicas that connect. The node adds
 //! the addresses that it has, since a replica that was removed learns no further change. All lists have limits.
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::replica::{Addresses, ReplicaId};
 use parking_lot::Mutex;
-
-use crate::sorted::SortedMap;
 
 /// Limit of the recorded callers.
 const CALLERS_MAX: usize = 1_024;

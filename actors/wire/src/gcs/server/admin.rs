@@ -5,6 +5,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::replica::{MembershipChange, ReplicaId, ReplicaStatus, ReplicaWork};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -20,7 +21,6 @@ use crate::{
         stream::Stream,
         Membership, NetError, NetLimits,
     },
-    sorted::SortedMap,
 };
 
 /// Time limit for an answer, long enough for a change of members.
@@ -171,7 +171,7 @@ pub(crate) async fn serve(
     tokio::select! {
         () = answering => {}
         error = outgoing.write_to(&mut writer, None, limits.stall_max) => {
-            crate::log!(debug, %error, "an administration connection failed");
+            actinic_actors_base::log!(debug, %error, "an administration connection failed");
         }
     }
 }

@@ -17,6 +17,7 @@ use std::{
     },
 };
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{
     replica::{PeerMessage, ReplicaId},
     shard::{ClientId, RequestError},
@@ -40,7 +41,6 @@ use crate::{
         stream::{Reading, Stream},
         NetLimits,
     },
-    sorted::SortedMap,
 };
 
 /// Unsent bytes above which nothing more is read.
@@ -125,7 +125,7 @@ impl ServerConnection {
     }
 
     fn cut_off(&self, why: &str, ctx: &mut Context<Self>) {
-        crate::log!(warn, peer = ?self.setup.peer, shard = self.setup.shard, why, "connection closed by the server");
+        actinic_actors_base::log!(warn, peer = ?self.setup.peer, shard = self.setup.shard, why, "connection closed by the server");
         ctx.stop();
     }
 }
@@ -239,7 +239,7 @@ impl Actor for ServerConnection {
             Ok(()) | Err(Ended::Closed) => ctx.stop(),
             Err(Ended::ShardGone) => this.cut_off("its shard has ended", ctx),
             Err(Ended::Failed(ReadError::Io(error))) => {
-                crate::log!(debug, peer = ?this.setup.peer, %error, "a connection failed");
+                actinic_actors_base::log!(debug, peer = ?this.setup.peer, %error, "a connection failed");
                 ctx.stop();
             }
             Err(Ended::Failed(error)) => this.cut_off(&error.to_string(), ctx),

@@ -83,7 +83,7 @@ impl GcsServer {
             let _ = done.send(leaving.iter().all(|leaving| leaving.leave(&membership, until)));
         });
         if thread.is_err() || all_done.recv_timeout(HAND_OVER_MAX) != Ok(true) {
-            crate::log!(warn, "the control store ends before its group has removed this replica");
+            actinic_actors_base::log!(warn, "the control store ends before its group has removed this replica");
         }
     }
 }

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{log_rate::LogRateLimit, sorted::SortedMap, spawn};
 use actinic_gcs::replica::ReplicaId;
 use actix::prelude::*;
 use parking_lot::RwLock;
@@ -28,7 +29,6 @@ use super::{
 };
 use crate::{
     gcs::GcsShard,
-    log_rate::LogRateLimit,
     net::{
         frame::{Handshake, NodeSessionRequest, Purpose},
         handshake::{self, FirstMessage},
@@ -37,8 +37,6 @@ use crate::{
         stream::Stream,
         Membership, NetLimits, Refusal,
     },
-    sorted::SortedMap,
-    spawn,
 };
 
 /// Pause after a failed `accept`.
@@ -129,7 +127,7 @@ async fn accept_all(socket: TcpListener, admission: Rc<Admission>) {
             }
             Err(error) => {
                 if pace.on_event(Instant::now()).is_some() {
-                    crate::log!(error, %error, "the control store cannot accept a connection");
+                    actinic_actors_base::log!(error, %error, "the control store cannot accept a connection");
                 }
                 sleep(ACCEPT_AGAIN).await;
             }
@@ -157,7 +155,9 @@ impl Admission {
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 return self.note(address, &format!("TLS with it failed: {error}"));
             }
-            Ok(Err(error)) => return crate::log!(debug, %address, %error, "connection closed during the handshake"),
+            Ok(Err(error)) => {
+                return actinic_actors_base::log!(debug, %address, %error, "connection closed during the handshake")
+            }
             Ok(Ok(received)) => received,
         };
         let refusal = match received {
@@ -174,7 +174,7 @@ impl Admission {
                     match timeout(self.limits.handshake_max, self.let_in(caller, destination)).await {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => {
-                            crate::log!(debug, %address, %error, "connection closed during the handshake")
+                            actinic_actors_base::log!(debug, %address, %error, "connection closed during the handshake")
                         }
                         Err(_) => self.note(address, "it did not read the reply to its handshake in time"),
                     }
@@ -269,7 +269,7 @@ impl Admission {
                 let setup = ConnectionSetup { shard, peer, to: route.shard, limits, newest };
                 ServerConnection::new(setup, stream).start();
             }
-            Err(error) => crate::log!(error, %error, "cannot pass a connection to its shard"),
+            Err(error) => actinic_actors_base::log!(error, %error, "cannot pass a connection to its shard"),
         });
         Ok(())
     }

@@ -11,6 +11,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_base::{sorted::SortedMap, spawn};
 use actinic_gcs::replica::{Addresses, PeerMessage, ReplicaId};
 use actix::Recipient;
 use actix_rt::task::JoinHandle;
@@ -29,8 +30,6 @@ use crate::{
         stream::Stream,
         Membership, NetError,
     },
-    sorted::SortedMap,
-    spawn,
 };
 
 /// Limit of the unsent bytes for one replica.
@@ -110,8 +109,10 @@ impl PeerLinks for TcpLinks {
         let Some(line) = self.lines.get(&to) else { return };
         match line.outgoing.push_bytes(&message.encode()) {
             Ok(()) => {}
-            Err(WriteError::Full) => crate::log!(trace, %to, "dropped a message to a replica that does not read"),
-            Err(error) => crate::log!(error, %to, ?error, "cannot send a message to a replica"),
+            Err(WriteError::Full) => {
+                actinic_actors_base::log!(trace, %to, "dropped a message to a replica that does not read")
+            }
+            Err(error) => actinic_actors_base::log!(error, %to, ?error, "cannot send a message to a replica"),
         }
     }
 
@@ -182,7 +183,7 @@ impl PeerConnector {
             error = ended => error,
             error = self.outgoing.write_to(&mut writer, Some(IDLE), STALL) => error,
         };
-        crate::log!(info, to = %self.to, address = self.address, %error, "the connection to a replica has ended");
+        actinic_actors_base::log!(info, to = %self.to, address = self.address, %error, "the connection to a replica has ended");
     }
 
     /// Logs an error, unless it is the same as the previous one.
@@ -194,15 +195,15 @@ impl PeerConnector {
         match error {
             // The node of a new member starts its replica at the same time.
             NetError::Refused { refusal: crate::net::frame::Refusal::Shard(_), .. } => {
-                crate::log!(debug, %error, "a replica of the control store has not started yet");
+                actinic_actors_base::log!(debug, %error, "a replica of the control store has not started yet");
             }
             NetError::Refused { .. }
             | NetError::Garbled { .. }
             | NetError::Tls { .. }
             | NetError::Unencrypted { .. } => {
-                crate::log!(error, %error, "cannot connect to a replica of the control store");
+                actinic_actors_base::log!(error, %error, "cannot connect to a replica of the control store");
             }
-            _ => crate::log!(debug, %error, "cannot reach a replica of the control store"),
+            _ => actinic_actors_base::log!(debug, %error, "cannot reach a replica of the control store"),
         }
         *said = text;
     }

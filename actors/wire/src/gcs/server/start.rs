@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::store::StoreError;
 use actix::prelude::*;
 use parking_lot::Mutex;
@@ -32,7 +33,6 @@ use crate::{
         GcsShard, ShardSetup, ShardStore,
     },
     net::{rejection_log::RejectionLog, Membership, ServerError},
-    sorted::SortedMap,
 };
 
 /// Time limit for opening a replica.
@@ -112,13 +112,13 @@ pub(super) fn serve(
     let runs = beginning.is_ok();
     if started.send(beginning).is_ok() && runs {
         if let Err(error) = runner.run() {
-            crate::log!(error, %error, "the thread of the control store server failed");
+            actinic_actors_base::log!(error, %error, "the thread of the control store server failed");
         }
     }
     for arbiter in std::mem::take(&mut *common.arbiters.lock()) {
         arbiter.stop();
         if arbiter.join().is_err() {
-            crate::log!(error, "the thread of a shard panicked");
+            actinic_actors_base::log!(error, "the thread of a shard panicked");
         }
     }
 }

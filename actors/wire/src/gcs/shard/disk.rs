@@ -14,6 +14,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use actinic_actors_base::panics;
 use actinic_gcs::{
     replica::{Bootstrap, DiskCore, DiskDone, DiskJob, Recovered, ReplicaFailed},
     shard::ShardLimits,
@@ -22,7 +23,6 @@ use actinic_gcs::{
 use actix::{Message, Recipient};
 
 use super::{ShardStore, TakeView};
-use crate::panics;
 
 /// The results of the disk.
 #[derive(Message)]
@@ -131,7 +131,7 @@ impl Drop for Disk {
             drop(jobs.take());
             // The folder can be opened again once the thread has ended.
             if thread.take().is_some_and(|thread| thread.join().is_err()) {
-                crate::log!(error, "the disk thread of a replica panicked");
+                actinic_actors_base::log!(error, "the disk thread of a replica panicked");
             }
         }
     }

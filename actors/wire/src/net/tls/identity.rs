@@ -13,11 +13,12 @@ use std::{
     str::FromStr,
 };
 
+use actinic_actors_base::store::files;
 use rustls::pki_types::{pem::PemObject, CertificateDer, PrivateKeyDer};
 use sha2::{Digest, Sha256};
 
 use super::{ed25519::Ed25519Key, TlsError};
-use crate::{net::proof::random, store::files};
+use crate::net::proof::random;
 
 /// The name in the certificate of every cluster.
 pub(super) const NAME: &str = "cluster.actinic.internal";

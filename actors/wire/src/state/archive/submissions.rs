@@ -10,12 +10,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use actinic_actors_base::{sorted::OrderBy, store::files};
+
 use super::{frame_of, newest_first, Archive, ArchiveWriter};
 use crate::{
     net::frame::read_frame,
-    sorted::OrderBy,
     state::submission::{LogPart, LogStart, Submission},
-    store::files,
 };
 
 /// The end of a log that a history keeps.

@@ -26,14 +26,14 @@ mod in_flight;
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::{
+    options::OverflowPolicy,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{ActorStatus, ProcessId, WireActor};
 use actinic_gcs::{NodeId, TaskId};
 
 use self::in_flight::{CallsInFlight, InFlight};
-use crate::{
-    options::OverflowPolicy,
-    protocol::{ActorStatus, ProcessId, WireActor},
-    sorted::{SortedMap, SortedSet},
-};
 
 /// What the core needs to know of a call.
 pub trait QueuedCall {

@@ -2,7 +2,7 @@
 
 use std::{any::Any, sync::Arc};
 
-use crate::protocol::ActorStatus;
+use actinic_actors_wire::protocol::ActorStatus;
 
 #[derive(Default)]
 pub(super) struct KeptArgs {
@@ -44,10 +44,8 @@ mod tests {
     use actinic_gcs::{NodeId, WorkerId};
 
     use super::*;
-    use crate::{
-        protocol::{Endpoints, ProcessId},
-        supervision::Exit,
-    };
+    use actinic_actors_base::supervision::Exit;
+    use actinic_actors_wire::protocol::{Endpoints, ProcessId};
 
     #[test]
     fn arguments_are_released_when_no_start_needs_them() {

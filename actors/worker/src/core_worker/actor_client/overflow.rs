@@ -5,19 +5,19 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    options::OverflowPolicy,
+};
+use actinic_actors_engine::runtime::{
+    actor::caller_queue::excess::FullMailbox,
+    blocking,
+    task::{Task, TaskHead},
+};
 use actinic_gcs::TaskId;
 
 use super::{core::QueuedCall, no_room, PendingCall, RemoteActor};
-use crate::{
-    core_worker::{disconnected, poller},
-    error::{TaskError, TaskErrorKind},
-    options::OverflowPolicy,
-    runtime::{
-        actor::caller_queue::excess::FullMailbox,
-        blocking,
-        task::{Task, TaskHead},
-    },
-};
+use crate::core_worker::{disconnected, poller};
 
 /// The time in which this process usually reads an answer that has arrived.
 const UNREAD_MAX: Duration = Duration::from_millis(10);
@@ -77,7 +77,7 @@ impl RemoteActor {
         offer(false);
     }
 
-    /// As [`AnyActor::cycle_through_mailbox`](crate::runtime::actor::AnyActor::cycle_through_mailbox). An actor can run in this
+    /// As [`AnyActor::cycle_through_mailbox`](actinic_actors_engine::runtime::actor::AnyActor::cycle_through_mailbox). An actor can run in this
     /// process and call itself through a handle that it has received.
     fn cycle_through_mailbox(&self) -> Option<Vec<String>> {
         self.client.upgrade()?.link.engine()?.actors.get(self.id())?.cycle_through_mailbox()

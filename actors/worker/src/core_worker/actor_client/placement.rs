@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use actinic_actors_wire::protocol::ActorStatus;
 use actinic_gcs::{NodeId, ResourceSet};
 
 use super::RemoteActor;
-use crate::protocol::ActorStatus;
 
 /// A notice of a drain counts for this time. The drained node repeats it much more often.
 const DRAIN_NOTICE_TIME: Duration = Duration::from_secs(2);

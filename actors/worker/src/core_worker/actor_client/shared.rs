@@ -5,17 +5,15 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::data::codec::AnyRef;
+use actinic_actors_engine::runtime::{remote_object::RemoteObject, task::Task};
+use actinic_actors_wire::protocol::{ProcessId, WireActor};
 use actinic_gcs::{ObjectId, TaskId};
 
 use super::{ActorClient, RemoteActor};
-use crate::{
-    core_worker::{
-        next_work::NextWork,
-        ports::{HandleRef, SharedActor},
-    },
-    data::codec::AnyRef,
-    protocol::{ProcessId, WireActor},
-    runtime::{remote_object::RemoteObject, task::Task},
+use crate::core_worker::{
+    next_work::NextWork,
+    ports::{HandleRef, SharedActor},
 };
 
 impl RemoteActor {

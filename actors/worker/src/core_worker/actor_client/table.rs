@@ -5,21 +5,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    data::codec::AnyRef,
+    panics,
+    recent::{push_pruned, Recent},
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{ActorStatus, ProcessId};
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, PlacementGroupId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{OnDeath, PendingCall, RemoteActor};
-use crate::{
-    core_worker::{
-        actor_client::shared::KeptRefs, node_link::NodeLink, peer_connections::PeerConnections, queries::Queries,
-        serialize::Values, task_submitter::TaskSubmitter, user_code::RunsUserCode,
-    },
-    data::codec::AnyRef,
-    panics,
-    protocol::{ActorStatus, ProcessId},
-    recent::{push_pruned, Recent},
-    sorted::{SortedMap, SortedSet},
+use crate::core_worker::{
+    actor_client::shared::KeptRefs, node_link::NodeLink, peer_connections::PeerConnections, queries::Queries,
+    serialize::Values, task_submitter::TaskSubmitter, user_code::RunsUserCode,
 };
 
 pub struct ActorClient {

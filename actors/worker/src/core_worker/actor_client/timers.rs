@@ -2,16 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
+use actinic_actors_engine::runtime::actor::{
+    timer::{self, Tick, TimerOwner, TimerTarget},
+    TimerHandle,
+};
+use actinic_actors_wire::protocol::{ActorRequest, ProcessId, WireActor};
 use actinic_gcs::ActorId;
 
 use super::{ActorClient, RemoteActor, WeakRemoteActor};
-use crate::{
-    protocol::{ActorRequest, ProcessId, WireActor},
-    runtime::actor::{
-        timer::{self, Tick, TimerOwner, TimerTarget},
-        TimerHandle,
-    },
-};
 
 impl RemoteActor {
     /// Calls `tick` after a period, and repeatedly if that is set, until it returns `false` or the actor is dead.
@@ -19,7 +17,7 @@ impl RemoteActor {
         let Some(engine) = self.engine() else { return TimerHandle::ended() };
         let WeakRemoteActor { wire: WireActor { id, .. }, owner, client, .. } = self.downgrade();
         let crash = move |reason: String| {
-            crate::log!(warn, actor = %id, "{reason}");
+            actinic_actors_base::log!(warn, actor = %id, "{reason}");
             if let Some(client) = client.upgrade() {
                 client.link.to_manager_of(id, owner, ActorRequest::Restart(id, reason));
             }

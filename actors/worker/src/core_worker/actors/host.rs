@@ -2,31 +2,33 @@
 
 use std::{sync::Arc, time::Instant};
 
-use actinic_gcs::{ActorId, Quantity};
-
-use super::{hosted::Hosted, Departure, HostedActors};
-use crate::{
-    core_worker::{
-        actor_client::{ActorClient, RemoteActor},
-        held_answers::core::HeldAnswers,
-        lineage::Lineage,
-        node_link::NodeLink,
-        peer_connections::PeerConnections,
-        queries::Queries,
-        serialize::Values,
-        task_replies::ReplyTo,
-        task_runner::TaskRunner,
-        task_submitter::TaskSubmitter,
-        user_code::RunsUserCode,
-        ActorImporter, StateSaver,
-    },
+use actinic_actors_base::{
     error::{KnownCause, TaskError, TaskErrorKind},
+    supervision::Exit,
+};
+use actinic_actors_engine::runtime::{blocking, log_label, received::ReceivedArgs, shutdown};
+use actinic_actors_wire::{
     net::connection::SendError,
     protocol::{
         ActorRequest, HostActor, LeaseId, LinkedActor, ProcessId, RunTask, SavedAnswers, WireActor, WorkerToWorker,
     },
-    runtime::{blocking, log_label, received::ReceivedArgs, shutdown},
-    supervision::Exit,
+};
+use actinic_gcs::{ActorId, Quantity};
+
+use super::{hosted::Hosted, Departure, HostedActors};
+use crate::core_worker::{
+    actor_client::{ActorClient, RemoteActor},
+    held_answers::core::HeldAnswers,
+    lineage::Lineage,
+    node_link::NodeLink,
+    peer_connections::PeerConnections,
+    queries::Queries,
+    serialize::Values,
+    task_replies::ReplyTo,
+    task_runner::TaskRunner,
+    task_submitter::TaskSubmitter,
+    user_code::RunsUserCode,
+    ActorImporter, StateSaver,
 };
 
 pub struct ActorHost {

@@ -8,19 +8,18 @@ use std::{
     },
 };
 
+use actinic_actors_base::{recent::Recent, supervision::Exit};
+use actinic_actors_engine::runtime::context;
+use actinic_actors_wire::protocol::{
+    ActorRequest, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate, WireActor,
+};
 use actinic_gcs::{ActorId, NodeId, Quantity, TaskId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{Classes, StateSaver};
-use crate::{
-    core_worker::held_answers::{core::HeldAnswers, Answer},
-    protocol::{ActorRequest, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate, WireActor},
-    recent::Recent,
-    runtime::context,
-    supervision::Exit,
-};
+use crate::core_worker::held_answers::{core::HeldAnswers, Answer};
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;

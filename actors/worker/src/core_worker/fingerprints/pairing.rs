@@ -4,7 +4,8 @@
 //!
 //! Invariant: a reference is paired only with one that has the same fingerprint.
 
-use crate::{protocol::Fingerprint, sorted::SortedMap};
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::Fingerprint;
 
 /// What is compared of the values of two runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

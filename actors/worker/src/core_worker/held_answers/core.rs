@@ -7,10 +7,9 @@
 //! - Each answer is returned once.
 //! - Each answer is saved with one checkpoint at most.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::TaskId;
 use rustc_hash::{FxHashMap, FxHashSet};
-
-use crate::sorted::{SortedMap, SortedSet};
 
 pub struct HeldAnswers<T> {
     /// Calls with results that are being encoded.

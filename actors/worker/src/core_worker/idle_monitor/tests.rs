@@ -1,12 +1,10 @@
 //! Tests of the detection of blocked workers.
 
+use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::*;
-use crate::{
-    core_worker::blocked_detector::{BlockedDetector, Checked, Look, LOOKS_FOR_ARGUMENT},
-    protocol::ProcessId,
-};
+use crate::core_worker::blocked_detector::{BlockedDetector, Checked, Look, LOOKS_FOR_ARGUMENT};
 
 const OWNER: ProcessId = ProcessId { node: NodeId(1), worker: WorkerId(1) };
 const LEASE: LeaseId = LeaseId { node: NodeId(1), number: 5 };

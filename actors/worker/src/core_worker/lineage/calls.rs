@@ -5,18 +5,16 @@
 
 use std::sync::{Arc, Weak};
 
+use actinic_actors_engine::runtime::{
+    blocking,
+    task::{Task, TaskKind},
+};
+use actinic_actors_wire::protocol::{ProcessId, RunTask};
 use actinic_gcs::{ActorId, FunctionId};
 use parking_lot::Mutex;
 
 use super::Lineage;
-use crate::{
-    core_worker::{disconnected, ports::SharedActor},
-    protocol::{ProcessId, RunTask},
-    runtime::{
-        blocking,
-        task::{Task, TaskKind},
-    },
-};
+use crate::core_worker::{disconnected, ports::SharedActor};
 
 const SURVIVED: &str =
     "the state of its actor may contain the call, so another run could have a second effect or another result";

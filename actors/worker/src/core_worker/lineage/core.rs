@@ -14,10 +14,10 @@ mod anchors;
 
 use std::sync::Arc;
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{ObjectId, TaskId};
 
 use self::anchors::{Anchors, Replay};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// `R` is a recipe, and `V` an existing object. The core drops neither of them, since that can run user code.
 #[derive(Clone, Debug, PartialEq, Eq)]

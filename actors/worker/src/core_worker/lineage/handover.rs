@@ -21,18 +21,18 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use actinic_actors_base::{
+    data::codec::{Encoded, Parts},
+    error::{TaskError, TaskErrorKind},
+    panics,
+};
+use actinic_actors_engine::runtime::{references::BorrowedRef, RemoteObject, WireForm};
+use actinic_actors_wire::protocol::{ProcessId, WireRef, WorkerToWorker};
 use actinic_gcs::ObjectId;
 use parking_lot::Mutex;
 
 use super::{orphans::loss_of_owner, Lineage};
-use crate::{
-    core_worker::{disconnected, user_code::RunsUserCode},
-    data::codec::{Encoded, Parts},
-    error::{TaskError, TaskErrorKind},
-    panics,
-    protocol::{ProcessId, WireRef, WorkerToWorker},
-    runtime::{references::BorrowedRef, RemoteObject, WireForm},
-};
+use crate::core_worker::{disconnected, user_code::RunsUserCode};
 
 /// An offered object with its fetched value.
 struct Offered {
@@ -112,7 +112,7 @@ impl Lineage {
                 let object = reference.wire().id;
                 let taken = self.take_over(object, value);
                 if let Err(error) = &taken {
-                    crate::log!(warn, %object, %from, %error, "cannot take over an object from a drained node, which waits for it");
+                    actinic_actors_base::log!(warn, %object, %from, %error, "cannot take over an object from a drained node, which waits for it");
                 }
                 self.answer_offer(from, object, taken.is_ok());
                 drop(reference);

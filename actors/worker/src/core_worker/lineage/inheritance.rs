@@ -17,17 +17,17 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use actinic_actors_base::{
+    error::TaskError,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_engine::runtime::{recursion, references::BorrowedRef, task::Object, WireForm};
+use actinic_actors_wire::protocol::{Bequest, Locator, ProcessId, Query, WireRef, WireValue, WorkerToWorker};
 use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
 
 use super::{orphans::loss_of_owner, resubmission::InheritedCall, Lineage};
-use crate::{
-    core_worker::{disconnected, fingerprints::refs_of, serialize, user_code::RunsUserCode},
-    error::TaskError,
-    protocol::{Bequest, Locator, ProcessId, Query, WireRef, WireValue, WorkerToWorker},
-    runtime::{recursion, references::BorrowedRef, task::Object, WireForm},
-    sorted::{SortedMap, SortedSet},
-};
+use crate::core_worker::{disconnected, fingerprints::refs_of, serialize, user_code::RunsUserCode};
 
 #[derive(Default)]
 struct Inherited {

@@ -9,22 +9,19 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::{data::codec::AnyRef, error::TaskError};
+use actinic_actors_engine::runtime::{
+    references::{OwnedRef, Untyped},
+    slot::{Waiter, WaiterKey},
+    task::{Object, Task},
+    WireForm,
+};
 use actinic_gcs::ObjectId;
 
 use super::inheritance::Inheritance;
-use crate::{
-    core_worker::{
-        fingerprints::refs_of,
-        ports::{HandleRef, SharedActor},
-    },
-    data::codec::AnyRef,
-    error::TaskError,
-    runtime::{
-        references::{OwnedRef, Untyped},
-        slot::{Waiter, WaiterKey},
-        task::{Object, Task},
-        WireForm,
-    },
+use crate::core_worker::{
+    fingerprints::refs_of,
+    ports::{HandleRef, SharedActor},
 };
 
 enum WeakRef {

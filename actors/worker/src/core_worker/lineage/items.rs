@@ -4,15 +4,13 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_engine::runtime::{task::SendCredit, WireForm};
+use actinic_actors_wire::protocol::StreamCredit;
 use actinic_gcs::{resources::CPU, ObjectId, TaskId};
 use parking_lot::Mutex;
 
 use super::Lineage;
-use crate::{
-    protocol::StreamCredit,
-    runtime::{task::SendCredit, WireForm},
-    sorted::SortedSet,
-};
 
 pub(super) struct LostItems(Mutex<Collection>);
 

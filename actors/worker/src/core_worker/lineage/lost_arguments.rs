@@ -9,15 +9,13 @@ use std::sync::{
     Arc,
 };
 
+use actinic_actors_base::error::TaskError;
+use actinic_actors_engine::runtime::{task::Task, WireForm};
+use actinic_actors_wire::protocol::Locator;
 use parking_lot::Mutex;
 
 use super::{Lineage, State};
-use crate::{
-    core_worker::user_code::RunsUserCode,
-    error::TaskError,
-    protocol::Locator,
-    runtime::{task::Task, WireForm},
-};
+use crate::core_worker::user_code::RunsUserCode;
 
 /// A task that waits for its arguments again. It can be cancelled meanwhile.
 struct Recovering {

@@ -23,33 +23,33 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    options::MAX_RETRIES_DEFAULT,
+    recent::Recent,
+    sorted::SortedMap,
+};
+use actinic_actors_engine::runtime::{
+    recursion,
+    references::{BorrowedRef, OnFetched},
+    remote_object::OnRecovered,
+    task::{TaskHead, TaskKind},
+    RemoteObject, WireForm,
+};
+use actinic_actors_wire::protocol::{ProcessId, StoredId, WireArg, WireOutcome, WorkerToWorker};
 use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{inheritance::borrowed_in, CountedResult, Lineage};
-use crate::{
-    core_worker::{
-        disconnected,
-        fingerprints::{
-            outline_of,
-            pairing::{pair, ValueOutline},
-            refs_of,
-        },
-        user_code::RunsUserCode,
+use crate::core_worker::{
+    disconnected,
+    fingerprints::{
+        outline_of,
+        pairing::{pair, ValueOutline},
+        refs_of,
     },
-    error::{TaskError, TaskErrorKind},
-    options::MAX_RETRIES_DEFAULT,
-    protocol::{ProcessId, StoredId, WireArg, WireOutcome, WorkerToWorker},
-    recent::Recent,
-    runtime::{
-        recursion,
-        references::{BorrowedRef, OnFetched},
-        remote_object::OnRecovered,
-        task::{TaskHead, TaskKind},
-        RemoteObject, WireForm,
-    },
-    sorted::SortedMap,
+    user_code::RunsUserCode,
 };
 
 /// A reference has an origin if it is nested in at most so many objects.

@@ -8,23 +8,21 @@ use std::{
     },
 };
 
+use actinic_actors_base::{
+    data::codec::{AnyRef, Parts},
+    error::TaskError,
+    options::TaskOptions,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_engine::runtime::{
+    task::{FunctionName, Object, Task, TaskEncoder, ATTEMPTS_OF_RECOVERY},
+    RemoteObject, WireForm,
+};
+use actinic_actors_wire::protocol::{RunTask, WireArg, WireValue};
 use actinic_gcs::{ObjectId, TaskId};
 use bytes::Bytes;
 
 use super::{calls::RepeatableCall, core::NewRecipe, inheritance::Inheritance, inner_refs::InnerRef};
-use crate::{
-    data::codec::{AnyRef, Parts},
-    error::TaskError,
-    options::TaskOptions,
-    protocol::{RunTask, WireArg, WireValue},
-    runtime::{
-        task::FunctionName,
-        task::ATTEMPTS_OF_RECOVERY,
-        task::{Object, Task, TaskEncoder},
-        RemoteObject, WireForm,
-    },
-    sorted::{SortedMap, SortedSet},
-};
 
 /// The value of an argument.
 enum Value {
@@ -245,5 +243,5 @@ impl Recipe {
 }
 
 fn missing(reason: &str) -> TaskError {
-    crate::error::TaskErrorKind::ObjectStore { message: reason.to_owned() }.into()
+    actinic_actors_base::error::TaskErrorKind::ObjectStore { message: reason.to_owned() }.into()
 }

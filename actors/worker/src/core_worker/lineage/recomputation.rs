@@ -5,20 +5,17 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::{error::TaskError, panics};
+use actinic_actors_engine::runtime::{
+    engine::Engine,
+    task::{Object, RemoteStream, SendCredit, SendItem, Task, TaskEncoder, TaskHead, TaskKind},
+    task_registry, WireForm,
+};
+use actinic_actors_wire::protocol::{RunTask, StreamCredit};
 use actinic_gcs::{ObjectId, TaskId};
 
 use super::{items::LostItems, recipe::Recipe, Lineage};
-use crate::{
-    core_worker::user_code::RunsUserCode,
-    error::TaskError,
-    panics,
-    protocol::{RunTask, StreamCredit},
-    runtime::{
-        engine::Engine,
-        task::{Object, RemoteStream, SendCredit, SendItem, Task, TaskEncoder, TaskHead, TaskKind},
-        task_registry, WireForm,
-    },
-};
+use crate::core_worker::user_code::RunsUserCode;
 
 /// It runs at a worker, as its first attempt did, but before other tasks.
 pub(super) struct Recomputation {
@@ -56,7 +53,7 @@ impl Recomputation {
         let head = TaskHead::new(id, recipe.parent(), recipe.name, kind, None, recipe.options.clone());
         head.keep_args();
         inputs.extend(recipe.unkept());
-        crate::log!(info, task = head.name(), "the results of a task were lost; it runs again");
+        actinic_actors_base::log!(info, task = head.name(), "the results of a task were lost; it runs again");
         let again = Self {
             head,
             lineage: Arc::downgrade(lineage),

@@ -7,26 +7,26 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::{
+    data::codec::{AnyRef, Parts},
+    error::{TaskError, TaskErrorKind},
+    options::TaskOptions,
+};
+use actinic_actors_engine::runtime::{
+    cancel, dependencies,
+    engine::Engine,
+    references::{BorrowedRef, OnFetched, OwnedRef},
+    slot::{ResultSlot, Stored, Waiter, WaiterKey},
+    task::{Object, Task, TaskEncoder, TaskHead, TaskKind, ATTEMPTS_OF_HEIR},
+    task_registry, RemoteObject, WireForm,
+};
+use actinic_actors_wire::protocol::{BequeathedCall, ProcessId, RunTask, WireArg, WireValue};
 use actinic_gcs::ObjectId;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::Lineage;
-use crate::{
-    core_worker::{disconnected, task_class::class_of, user_code::RunsUserCode},
-    data::codec::{AnyRef, Parts},
-    error::{TaskError, TaskErrorKind},
-    options::TaskOptions,
-    protocol::{BequeathedCall, ProcessId, RunTask, WireArg, WireValue},
-    runtime::{
-        cancel, dependencies,
-        engine::Engine,
-        references::{BorrowedRef, OnFetched, OwnedRef},
-        slot::{ResultSlot, Stored, Waiter, WaiterKey},
-        task::{Object, Task, TaskEncoder, TaskHead, TaskKind, ATTEMPTS_OF_HEIR},
-        task_registry, RemoteObject, WireForm,
-    },
-};
+use crate::core_worker::{disconnected, task_class::class_of, user_code::RunsUserCode};
 
 type CallResults = Result<Vec<WireForm>, TaskError>;
 

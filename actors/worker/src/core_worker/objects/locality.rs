@@ -1,6 +1,8 @@
 //! Finds the nodes that have the large arguments of a task, so that the schedulers can run the task there.
 
-use crate::{protocol::workload::InputBytes, runtime::task::Task, sorted::SortedSet};
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_engine::runtime::task::Task;
+use actinic_actors_wire::protocol::workload::InputBytes;
 
 /// The size of the task's large arguments, and their locations as far as this process knows.
 #[must_use]

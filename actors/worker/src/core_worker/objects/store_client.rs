@@ -15,35 +15,37 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::{NodeId, ObjectId};
-use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
-
-use super::directory::core::{DirectoryCore, DirectoryEffect};
-use crate::{
-    core_worker::{
-        disconnected,
-        fingerprints::{self, FingerprintHasher},
-        poller,
-        ports::ValueEvents,
-    },
+use actinic_actors_base::{
     data::codec::{AnyRef, Encoded},
     error::{sentence, KnownCause, TaskError, TaskErrorKind},
+    sorted::SortedMap,
+    spawn,
+    store::{mapping_lock::MappingGuard, view_file, write_to_file, Mapping, Placement},
+};
+use actinic_actors_engine::runtime::{
+    blocking,
+    engine::Engine,
+    remote_object::{ObjectAccess, OnPinned, OnRecovered},
+    task::Task,
+    RemoteObject,
+};
+use actinic_actors_wire::{
     net::connection::FrameSender,
     protocol::{
         objects::{GrantedReservation, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
         Locator, ProcessId, StoredId, WorkerToNode,
     },
-    runtime::{
-        blocking,
-        engine::Engine,
-        remote_object::{ObjectAccess, OnPinned, OnRecovered},
-        task::Task,
-        RemoteObject,
-    },
-    sorted::SortedMap,
-    spawn,
-    store::{mapping_lock::MappingGuard, view_file, write_to_file, Mapping, Placement},
+};
+use actinic_gcs::{NodeId, ObjectId};
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+
+use super::directory::core::{DirectoryCore, DirectoryEffect};
+use crate::core_worker::{
+    disconnected,
+    fingerprints::{self, FingerprintHasher},
+    poller,
+    ports::ValueEvents,
 };
 
 /// A writer keeps its CPU permit for this long while it waits for a reservation. Most answers arrive within this time.
@@ -448,13 +450,13 @@ impl ObjectClient {
 
     fn ask(&self, ask: ObjectRequest) {
         if let Err(error) = self.sender.send_now(&WorkerToNode::Object(ask)) {
-            crate::log!(warn, %error, "cannot send to the node");
+            actinic_actors_base::log!(warn, %error, "cannot send to the node");
         }
     }
 
     fn ask_soon(&self, ask: ObjectRequest) {
         if let Err(error) = self.sender.send(&WorkerToNode::Object(ask)) {
-            crate::log!(warn, %error, "cannot send to the node");
+            actinic_actors_base::log!(warn, %error, "cannot send to the node");
         }
     }
 }
@@ -520,7 +522,7 @@ mod tests {
     use actinic_gcs::WorkerId;
 
     use super::*;
-    use crate::store::{mapping_lock::MappingLock, ObjectStore, StoreConfig};
+    use actinic_actors_base::store::{mapping_lock::MappingLock, ObjectStore, StoreConfig};
 
     #[test]
     fn a_disconnected_process_locks_the_memory_that_it_views() {

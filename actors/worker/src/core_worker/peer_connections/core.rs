@@ -11,12 +11,9 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::{Entry, SortedMap};
+use actinic_actors_wire::protocol::{ActorStatus, ProcessId};
 use actinic_gcs::ActorId;
-
-use crate::{
-    protocol::{ActorStatus, ProcessId},
-    sorted::{Entry, SortedMap},
-};
 
 /// What to do about the end of a process.
 #[derive(Debug, PartialEq, Eq)]

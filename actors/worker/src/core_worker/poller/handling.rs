@@ -5,8 +5,9 @@
 
 use std::{cell::RefCell, sync::Arc};
 
+use actinic_actors_wire::protocol::ProcessId;
+
 use super::connection::Reading;
-use crate::protocol::ProcessId;
 
 /// The receiver of the messages that arrive through the nodes.
 pub(in crate::core_worker) trait RelayedHandler {

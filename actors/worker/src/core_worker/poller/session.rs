@@ -1,16 +1,16 @@
-//! The [session](crate::net::session) with a process of another machine, as a byte stream that does not block.
+//! The [session](actinic_actors_wire::net::session) with a process of another machine, as a byte stream that does not block.
 //!
 //! Segments take a TCP connection if there is one. Otherwise the nodes relay them, over their own session. So a session between
 //! processes lasts as long as the processes and the session of their nodes, and needs no time limit.
 
 use std::io::{self, ErrorKind};
 
+use actinic_actors_wire::net::session::core::{PathHealth, SessionCore, PAYLOAD_BYTES_MAX, RESET};
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::tcp::TcpChannel;
-use crate::net::session::core::{PathHealth, SessionCore, PAYLOAD_BYTES_MAX, RESET};
 
 pub struct PeerSession {
     state: Mutex<PeerSessionState>,
@@ -162,7 +162,7 @@ impl PeerSession {
                 direct.has_received = true;
                 direct.incoming.extend_from_slice(&buffer[..count]);
                 if let Err(error) = state.core.on_received(&mut direct.incoming) {
-                    crate::log!(warn, %error, "closing the session with a process");
+                    actinic_actors_base::log!(warn, %error, "closing the session with a process");
                     self.end(state);
                 }
             }

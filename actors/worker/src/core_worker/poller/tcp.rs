@@ -6,10 +6,9 @@ use std::{
     os::fd::AsRawFd,
 };
 
+use actinic_actors_wire::net::tls::plainly;
 use mio::{unix::SourceFd, Interest, Registry, Token};
 use tokio::sync::OwnedSemaphorePermit;
-
-use crate::net::tls::plainly;
 
 pub(in crate::core_worker) struct TcpChannel {
     socket: TcpStream,
@@ -90,7 +89,7 @@ mod tests {
     use rustls::{ClientConnection, ServerConnection};
 
     use super::*;
-    use crate::net::tls::{Identity, Tls};
+    use actinic_actors_wire::net::tls::{Identity, Tls};
 
     fn pair() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -7,13 +7,11 @@
 //!
 //! Invariant: an acceptance ends when the child's number changes. The child may have dropped the value with its references.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::ObjectId;
 
 use super::ReferenceCounter;
-use crate::{
-    protocol::ProcessId,
-    sorted::{SortedMap, SortedSet},
-};
 
 /// An object, and a child with a reference to it.
 pub type Loan = (ObjectId, ProcessId);

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{JobId, NodeId, TaskId, WorkerId};
 
 use super::*;
-use crate::sorted::SortedMap;
 
 const OBJECT: u32 = 0;
 

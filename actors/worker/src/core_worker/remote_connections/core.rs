@@ -15,12 +15,9 @@
 //!   would not wait for answers to what it had sent there.
 //! - A process has no connection while it is not known whether it is alive.
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::{ConnectionId, ProcessId};
 use actinic_gcs::{Millis, NodeId};
-
-use crate::{
-    protocol::{ConnectionId, ProcessId},
-    sorted::SortedMap,
-};
 
 /// Time limit for the node's report that a process has ended, after the end of a connection to it, in milliseconds.
 pub const GONE_MS_MAX: u64 = 2_000;

@@ -5,12 +5,14 @@
 
 use std::{sync::Weak, time::Instant};
 
+use actinic_actors_engine::runtime::task::Task;
+use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::TaskId;
 use rustc_hash::FxHashMap;
 use slab::Slab;
 use smallvec::SmallVec;
 
-use crate::{core_worker::task_replies::ReplyTo, protocol::ProcessId, runtime::task::Task};
+use crate::core_worker::task_replies::ReplyTo;
 
 /// One run of a task. A task that was lost in transit may arrive again under another lease while the first one still runs.
 pub(super) struct Execution {

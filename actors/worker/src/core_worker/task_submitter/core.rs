@@ -57,6 +57,8 @@ pub mod waiting;
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{workload::InputBytes, ClassId, ClassSpec, Demand, LeaseId, ProcessId};
 use actinic_gcs::{Millis, NodeId, PlacementGroupId, TaskId};
 
 use self::{
@@ -68,10 +70,6 @@ use self::{
     overlap::Overlap,
     spread::SpreadNodes,
     timer_wheel::{Timer, TimerWheel},
-};
-use crate::{
-    protocol::{workload::InputBytes, ClassId, ClassSpec, Demand, LeaseId, ProcessId},
-    sorted::{OrderBy, SortedMap, SortedSet},
 };
 
 /// A worker is sent tasks that take this long together, in microseconds.

@@ -2,6 +2,20 @@
 
 use std::sync::Arc;
 
+use actinic_actors_base::{
+    error::{TaskError, TaskErrorKind},
+    options::MAX_RETRIES_DEFAULT,
+    sorted::OrderBy,
+};
+use actinic_actors_engine::runtime::{
+    cancel,
+    observer::Ending,
+    task::{Task, TaskHead, TaskKind},
+    WireForm,
+};
+use actinic_actors_wire::protocol::{
+    ClassId, LeaseEnd, LeaseId, ProcessId, RunTask, WireArg, WireOutcome, WorkerToNode, WorkerToWorker,
+};
 use actinic_gcs::TaskId;
 
 use super::{
@@ -11,25 +25,13 @@ use super::{
     },
     Effects, TaskSubmitter,
 };
-use crate::{
-    core_worker::{
-        disconnected,
-        next_work::{self, NextWork},
-        serialize::{self, Values},
-        submitted_task::SubmittedTask,
-        task_submitter::runs_user_code,
-        user_code::{is_node_reader, RunsUserCode},
-    },
-    error::{TaskError, TaskErrorKind},
-    options::MAX_RETRIES_DEFAULT,
-    protocol::{ClassId, LeaseEnd, LeaseId, ProcessId, RunTask, WireArg, WireOutcome, WorkerToNode, WorkerToWorker},
-    runtime::{
-        cancel,
-        observer::Ending,
-        task::{Task, TaskHead, TaskKind},
-        WireForm,
-    },
-    sorted::OrderBy,
+use crate::core_worker::{
+    disconnected,
+    next_work::{self, NextWork},
+    serialize::{self, Values},
+    submitted_task::SubmittedTask,
+    task_submitter::runs_user_code,
+    user_code::{is_node_reader, RunsUserCode},
 };
 
 /// The results of a task or call that has run in the process `from`.
@@ -207,14 +209,14 @@ impl TaskSubmitter {
     pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
         let head = task.head();
         let retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
-        let next = match retries > 0 && crate::error::KnownCause::PlannedEnd.is_in(reason) {
+        let next = match retries > 0 && actinic_actors_base::error::KnownCause::PlannedEnd.is_in(reason) {
             true => AfterLoss::RunElsewhere,
             false => after_loss(was_alone, head.is_suspect(), head.retries(), retries),
         };
         match (next, self.link.engine()) {
             _ if head.is_cancelled() => task.fail(head.cancelled_error()),
             (AfterLoss::RunAlone | AfterLoss::RunElsewhere | AfterLoss::RunAgain, Some(node)) => {
-                crate::log!(info, task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
+                actinic_actors_base::log!(info, task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
                 let (name, reason) = (head.name().to_owned(), reason.to_owned());
                 let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();
                 node.observer.on_end_elsewhere(head, Ending::Retried(&error));
@@ -328,7 +330,7 @@ impl TaskSubmitter {
     }
 }
 
-/// The reason with which a task has called [`lose_worker`](crate::panics::lose_worker).
+/// The reason with which a task has called [`lose_worker`](actinic_actors_base::panics::lose_worker).
 fn reported_loss<'a>(head: &TaskHead, outcomes: &'a [WireOutcome]) -> Option<&'a str> {
     match outcomes.first()?.as_ref().err()?.kind() {
         TaskErrorKind::WorkerLost { task, reason, .. } if task == head.name() => Some(reason),

@@ -4,13 +4,11 @@
 //!
 //! Invariant: an ending actor gets a tick only while a call runs that is not late. So its timers cannot keep it alive.
 
+use actinic_actors_base::error::TaskError;
 use actinic_gcs::TaskId;
 
 use super::{ActorCell, AnyActor, Call};
-use crate::{
-    error::TaskError,
-    runtime::{context, task::TaskKind},
-};
+use crate::runtime::{context, task::TaskKind};
 
 #[derive(Default)]
 pub(super) struct Admission {

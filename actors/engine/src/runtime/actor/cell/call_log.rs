@@ -7,17 +7,15 @@
 
 use std::cell::Cell;
 
+use actinic_actors_base::error::{TaskError, TaskErrorKind};
+use actinic_actors_wire::protocol::{StateUpdate, WireArg, WireValue, LOG_BYTES_MAX};
 use actinic_gcs::{FunctionId, TaskId};
 use bytes::Bytes;
 
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    protocol::{StateUpdate, WireArg, WireValue, LOG_BYTES_MAX},
-    runtime::{
-        context,
-        task::{Task, TaskEncoder},
-        WireForm,
-    },
+use crate::runtime::{
+    context,
+    task::{Task, TaskEncoder},
+    WireForm,
 };
 
 /// Calls with larger arguments are not logged.
@@ -107,7 +105,7 @@ pub(super) fn encode(call: &dyn Task) -> Option<Bytes> {
 
 /// The method and the arguments of a logged call.
 pub(super) fn decode(call: &Bytes) -> Result<(FunctionId, Vec<WireArg>), String> {
-    crate::net::frame::decode(call).map_err(|error| error.to_string())
+    actinic_actors_wire::net::frame::decode(call).map_err(|error| error.to_string())
 }
 
 thread_local! {

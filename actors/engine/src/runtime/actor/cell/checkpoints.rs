@@ -8,6 +8,8 @@ use std::{
     },
 };
 
+use actinic_actors_base::{data::codec::Parts, panics};
+use actinic_actors_wire::protocol::StateUpdate;
 use actinic_gcs::TaskId;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,12 +18,7 @@ use super::{
     call_log::{self, CallLog},
     AnyState, StateCodec,
 };
-use crate::{
-    data::codec::Parts,
-    panics,
-    protocol::StateUpdate,
-    runtime::references::{BorrowedRef, OwnedRef},
-};
+use crate::runtime::references::{BorrowedRef, OwnedRef};
 
 /// A state, or why a restart would lose answered calls.
 pub(super) type SavedOrLost = Result<Parts, String>;

@@ -2,14 +2,12 @@
 
 use std::{any::Any, sync::Arc};
 
+use actinic_actors_base::error::{TaskError, TaskErrorKind};
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 
 use super::Factory;
-use crate::{
-    error::{TaskError, TaskErrorKind},
-    runtime::task::Object,
-};
+use crate::runtime::task::Object;
 
 pub(super) struct Constructor {
     /// Contains the arguments. `None` once no further state is built, since handles and results keep the actor.

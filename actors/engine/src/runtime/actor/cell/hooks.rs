@@ -5,13 +5,11 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use actinic_actors_base::supervision::Exit;
 use actinic_gcs::{ActorId, TaskId};
 
 use super::AnyActor;
-use crate::{
-    runtime::actor::{arbiter::OwnArbiter, timer::CallTimers},
-    supervision::Exit,
-};
+use crate::runtime::actor::{arbiter::OwnArbiter, timer::CallTimers};
 
 /// Reports the death of a child to its parent.
 pub type OnChildDeath = Box<dyn FnOnce(ActorId, Exit) + Send>;

@@ -5,28 +5,28 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{ActorId, TaskId};
-
-use super::{call_log, post, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
-use crate::{
+use actinic_actors_base::{
     error::{KnownCause, TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
     options::{ActorOptions, Lifetime},
     panics::{self, Contained, Panic},
-    runtime::actor::names,
-    runtime::{
-        actor::{
-            mailbox::{Access, ActorPhase, Place},
-            timer::{self, Tick, TimerOwner, TimerTarget},
-            user_actor::Crashed,
-            TimerHandle,
-        },
-        context,
-        engine::Engine,
-        task::{Object, Task, TaskHead, TaskState},
-        wait,
-    },
     text::{shortened, REASON_BYTES_MAX},
+};
+use actinic_gcs::{ActorId, TaskId};
+
+use super::{call_log, post, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
+use crate::runtime::{
+    actor::{
+        mailbox::{Access, ActorPhase, Place},
+        names,
+        timer::{self, Tick, TimerOwner, TimerTarget},
+        user_actor::Crashed,
+        TimerHandle,
+    },
+    context,
+    engine::Engine,
+    task::{Object, Task, TaskHead, TaskState},
+    wait,
 };
 
 /// The reason in the errors of calls that a restart interrupts.
@@ -215,7 +215,7 @@ impl ActorCell {
         let Some(failure) = self.constructor_failure().filter(|_| !self.is_built_once()) else { return };
         let omitted = LINES.on_event(Instant::now());
         if let Some(omitted) = omitted {
-            crate::log!(warn, actor = %self.label(), failure, omitted, "an actor cannot start");
+            actinic_actors_base::log!(warn, actor = %self.label(), failure, omitted, "an actor cannot start");
         }
         if let Some(cluster) = self.engine.managing_worker(self.id()) {
             if omitted.is_some() {
@@ -272,7 +272,7 @@ impl ActorCell {
                 self.engine.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
                 if let Err(Panic { message, location, .. }) = ran {
                     companion = None;
-                    crate::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
+                    actinic_actors_base::log!(error, actor = %self.label(), message, location, "the hook `stopping` panicked");
                     // No caller gets this error, and the events of a worker have no subscriber.
                     if !tracing::dispatcher::has_been_set() {
                         eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label());

@@ -8,10 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::log_rate::LogRateLimit;
 use actinic_gcs::TaskId;
 
 use super::{ActorCell, AnyActor};
-use crate::{log_rate::LogRateLimit, runtime::task::Task};
+use crate::runtime::task::Task;
 
 /// A wait is logged if two checks in a row find it.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -71,7 +72,7 @@ impl ActorCell {
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
         let Some(omitted) = LINES.on_event(Instant::now()) else { return };
         let text = format!("a call of {} has waited for over {CHECK_EVERY:?}: {blocked}", self.label());
-        crate::log!(warn, omitted, "{text}");
+        actinic_actors_base::log!(warn, omitted, "{text}");
         // The events of a worker have no subscriber, but its error output appears at the driver.
         if !tracing::dispatcher::has_been_set() {
             eprintln!("actinic: {text}");

@@ -2,20 +2,20 @@
 
 use std::sync::{atomic::Ordering, Arc};
 
-use actinic_gcs::TaskId;
-
-use super::{post, ActorCell, AnyActor, Call, Inner};
-use crate::{
+use actinic_actors_base::{
     error::TaskErrorKind,
     options::{OverflowPolicy, MAX_PENDING_CALLS_DEFAULT},
     report,
-    runtime::{
-        actor::caller_queue::excess::FullMailbox,
-        blocking,
-        task::{Task, TaskState},
-    },
     supervision::DeadLetterReason,
     sync::BriefGuard,
+};
+use actinic_gcs::TaskId;
+
+use super::{post, ActorCell, AnyActor, Call, Inner};
+use crate::runtime::{
+    actor::caller_queue::excess::FullMailbox,
+    blocking,
+    task::{Task, TaskState},
 };
 
 /// The number of waiting calls at which a mailbox with the default limit is reported.

@@ -16,16 +16,15 @@ use std::sync::{
     Arc, Weak,
 };
 
+use actinic_actors_base::sync::BriefGuard;
+
 use super::{ActorCell, Call, Inner, MethodInfo};
-use crate::{
-    runtime::{
-        actor::mailbox::{Access, Start},
-        context::{self, ThreadState},
-        counters::Count,
-        task::{Task, TaskHead},
-        task_registry,
-    },
-    sync::BriefGuard,
+use crate::runtime::{
+    actor::mailbox::{Access, Start},
+    context::{self, ThreadState},
+    counters::Count,
+    task::{Task, TaskHead},
+    task_registry,
 };
 
 /// The maximum number of nested inline calls on a thread.

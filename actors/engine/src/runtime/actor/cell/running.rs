@@ -8,19 +8,16 @@ use std::{
     },
 };
 
+use actinic_actors_base::{recent::push_pruned, sync::BriefMutex};
 use actinic_gcs::TaskId;
 use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::Call;
-use crate::{
-    recent::push_pruned,
-    runtime::{
-        actor::{caller_queue::CallerQueue, inflight::Inflight, mailbox::Access},
-        task::Task,
-    },
-    sync::BriefMutex,
+use crate::runtime::{
+    actor::{caller_queue::CallerQueue, inflight::Inflight, mailbox::Access},
+    task::Task,
 };
 
 #[derive(Clone, Copy)]

@@ -12,6 +12,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::{
+    data::codec::Parts,
+    error::{TaskError, TaskErrorKind},
+    log_rate::LogRateLimit,
+};
+use actinic_actors_wire::protocol::{CheckpointHeader, StateUpdate};
 use bytes::Bytes;
 
 use super::{
@@ -19,17 +25,11 @@ use super::{
     checkpoints::{Checkpoints, Due, Prepared, PreparedUpdate, SavedOrLost},
     ActorCell, AnyActor, Call,
 };
-use crate::{
-    data::codec::Parts,
-    error::{TaskError, TaskErrorKind},
-    log_rate::LogRateLimit,
-    protocol::{CheckpointHeader, StateUpdate},
-    runtime::task::TaskHead,
-};
+use crate::runtime::task::TaskHead;
 
 impl ActorCell {
     fn report_unsaved(&self, error: &str) {
-        crate::log!(error, actor = %self.label(), error, "a checkpoint could not be saved");
+        actinic_actors_base::log!(error, actor = %self.label(), error, "a checkpoint could not be saved");
         // A program without a subscriber must see it, too.
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
         if LINES.on_event(Instant::now()).is_some() {
@@ -104,7 +104,7 @@ impl ActorCell {
 
     fn encode(&self, checkpoints: &Checkpoints, state: &dyn Any) -> Result<(Parts, Bytes), String> {
         let state = checkpoints.save(state)?;
-        crate::data::codec::check_nesting(&state)?;
+        actinic_actors_base::data::codec::check_nesting(&state)?;
         let bytes = match self.engine.managing_worker(self.id()) {
             Some(cluster) => cluster.clone().export_checkpoint(self.id(), &state)?,
             None => CheckpointHeader::default().encode(&state.meta, &state.buffers),
@@ -117,7 +117,7 @@ impl ActorCell {
         let prepared = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.take_prepared(head.id));
         if let Some(Prepared { update: PreparedUpdate::Checkpoint(state, bytes), .. }) = prepared {
             self.discard_export(&bytes);
-            crate::panics::contain_drop(state);
+            actinic_actors_base::panics::contain_drop(state);
         }
     }
 
@@ -159,7 +159,7 @@ impl ActorCell {
             (Some(bytes), None) => self.engine.gcs.checkpoint(self.id(), done, &bytes),
             (None, _) => {}
         };
-        crate::panics::contain_drop(checkpoints.set(done, state, record));
+        actinic_actors_base::panics::contain_drop(checkpoints.set(done, state, record));
         unsent.iter().for_each(|unsent| self.discard_export(unsent));
     }
 }

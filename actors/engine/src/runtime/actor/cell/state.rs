@@ -5,11 +5,12 @@ use std::{
     sync::Arc,
 };
 
+use actinic_actors_base::data::codec::Parts;
+use actinic_actors_wire::protocol::WireArg;
 use actinic_gcs::FunctionId;
 use parking_lot::RwLock;
 
 use super::{CheckpointFns, StateLock};
-use crate::{data::codec::Parts, protocol::WireArg};
 
 /// The message of a failed downcast of a state.
 pub const OWN_STATE: &str = "invariant: the functions of a class get only its own state";

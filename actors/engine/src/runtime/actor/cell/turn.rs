@@ -8,24 +8,20 @@ use std::{
     sync::{atomic::Ordering, Arc},
 };
 
+use actinic_actors_base::{error::TaskErrorKind, panics::Panic, sync::BriefGuard};
 use actinic_gcs::resources::CPU;
 
 use super::{post, ActorCell, AnyActor, Call, Inner, Ran, StateRef, TURN_BATCH, TURN_BUDGET};
-use crate::{
-    error::TaskErrorKind,
-    panics::Panic,
-    runtime::{
-        actor::{
-            inflight::{End, Inflight},
-            mailbox::{Access, BlockedBy, Place, Start},
-        },
-        blocking,
-        context::{self, Cpu, Frame},
-        engine::Engine,
-        run_queue::Turn,
-        task::{CallsBefore, Grant, Task, TaskHead, TaskState},
+use crate::runtime::{
+    actor::{
+        inflight::{End, Inflight},
+        mailbox::{Access, BlockedBy, Place, Start},
     },
-    sync::BriefGuard,
+    blocking,
+    context::{self, Cpu, Frame},
+    engine::Engine,
+    run_queue::Turn,
+    task::{CallsBefore, Grant, Task, TaskHead, TaskState},
 };
 
 /// Whether a caller that runs a turn for this call can stop. The answer may follow later.

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::options::OverflowPolicy;
+
 use super::{Access, Place};
-use crate::options::OverflowPolicy;
 
 /// An [`OverflowPolicy`] without its time limit, which only the shell needs.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -7,11 +7,13 @@ use std::{
     sync::{atomic::Ordering, Arc},
 };
 
+use actinic_actors_base::{panics, sorted::SortedMap};
+use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 
 use super::{names::TimerNames, Timer, TimerHandle};
-use crate::{panics, protocol::ProcessId, runtime::engine::Engine, sorted::SortedMap};
+use crate::runtime::engine::Engine;
 
 /// A local owner has the address of its cell or handle, since an actor can return to a process with the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,21 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors_base::options::{ActorOptions, RestartOptions};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::{
-    options::{ActorOptions, RestartOptions},
-    runtime::{
-        actor::{cell::ActorParts, mailbox::ActorPhase, ActorCell, AnyActor, StateLock},
-        context,
-        engine::EngineConfig,
-        start::RunningEngine,
-        task::{Task, TaskHead, TaskKind, TaskState},
-    },
+use crate::runtime::{
+    actor::{cell::ActorParts, mailbox::ActorPhase, ActorCell, AnyActor, StateLock},
+    context,
+    engine::EngineConfig,
+    start::RunningEngine,
+    task::{Task, TaskHead, TaskKind, TaskState},
 };
 
-type Factory<A> = Box<dyn Fn() -> Result<A, crate::error::TaskError> + Send + std::marker::Sync>;
+type Factory<A> = Box<dyn Fn() -> Result<A, actinic_actors_base::error::TaskError> + Send + std::marker::Sync>;
 
 fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let until = Instant::now() + Duration::from_secs(30);

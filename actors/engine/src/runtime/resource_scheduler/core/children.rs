@@ -1,4 +1,4 @@
-//! Starts children on the CPUs that actors hold in their bundle: see [`Ancestors`](crate::options::Ancestors).
+//! Starts children on the CPUs that actors hold in their bundle: see [`Ancestors`](actinic_actors_base::options::Ancestors).
 //!
 //! Such a task lacks its CPUs, like one that has blocked. It gets the next free ones.
 

@@ -3,10 +3,10 @@
 //! [`starvation`] decides when. Nothing is reserved for a demand that waits for earlier tasks, or for blocked ones: these may last for
 //! any time.
 
+use actinic_actors_base::{placement::starvation, sorted::SortedMap};
 use actinic_gcs::{Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{Pool, Role, SchedulerCore};
-use crate::{placement::starvation, sorted::SortedMap};
 
 /// The number of the oldest tasks and groups that are examined.
 const CANDIDATES_MAX: usize = 16;

@@ -1,9 +1,9 @@
 //! Tests of the scheduler core.
 
+use actinic_actors_base::placement::PlacementStrategy;
 use actinic_gcs::resources::MEMORY;
 
 use super::*;
-use crate::placement::PlacementStrategy;
 
 type Core = SchedulerCore<u32>;
 type Effects = Vec<SchedulerEffect<u32>>;

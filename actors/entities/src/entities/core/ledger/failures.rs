@@ -2,13 +2,11 @@
 //!
 //! Such a message stays in the outbox with its number, so a later retry still takes effect at most once.
 
+use actinic_actors_base::call_policy::CallPolicy;
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, LedgerCore, Outgoing, UnixMs};
-use crate::{
-    call_policy::CallPolicy,
-    entities::core::rows::{self, Change, FAILURES},
-};
+use crate::entities::core::rows::{self, Change, FAILURES};
 
 const ERROR_CHARS_MAX: usize = 1_024;
 

@@ -7,7 +7,7 @@
 //! - If the methods of two messages cannot overlap, the later message names the earlier one, directly or through others.
 //! - The first attempts of `n` messages name at most `3 n` messages.
 
-use crate::sorted::SortedSet;
+use actinic_actors_base::sorted::SortedSet;
 
 /// The way in which an entity starts a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

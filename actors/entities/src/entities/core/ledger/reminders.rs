@@ -10,13 +10,11 @@
 
 use std::ops::Range;
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use bytes::Bytes;
 
 use super::UnixMs;
-use crate::{
-    entities::core::rows::{Change, REMINDER},
-    sorted::{SortedMap, SortedSet},
-};
+use crate::entities::core::rows::{Change, REMINDER};
 
 /// The time before the first far reminder at which a sweep begins.
 const LEAD_MS: u64 = 300_000;

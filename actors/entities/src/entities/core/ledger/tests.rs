@@ -1,7 +1,8 @@
 //! Tests of the ledger, alone and as several partitions with crashes and a network that loses, repeats and reorders.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+
 use super::*;
-use crate::sorted::{SortedMap, SortedSet};
 
 type Rows = SortedMap<Vec<u8>, Vec<u8>>;
 
@@ -262,7 +263,13 @@ fn the_backlog_follows_failures_retries_and_late_reminders() {
     [10, 20].into_iter().for_each(|now| core.post(1, "a".into(), now, &mut changes));
     let first = core.release(core.outbox_end())[0].receipt.number;
     assert_eq!(figures(&core), (2, 0, Some(10)));
-    core.on_own_failure(first, crate::call_policy::CallPolicy::default().max_attempts(1), "no", 30, &mut changes);
+    core.on_own_failure(
+        first,
+        actinic_actors_base::call_policy::CallPolicy::default().max_attempts(1),
+        "no",
+        30,
+        &mut changes,
+    );
     assert_eq!(figures(&core), (1, 1, Some(20)));
     let mut disk = Rows::new();
     apply(&mut disk, std::mem::take(&mut changes));

@@ -1,10 +1,10 @@
 //! Version 1 of a run, as 5ac21ebe has stored it. It has no times, and its steps ran one after another, so they need no order.
 
+use actinic_actors_base::sorted::SortedMap;
 use bytes::Bytes;
 use serde::Deserialize;
 
 use super::{Phase, RunState, StepOutcome, StepState};
-use crate::sorted::SortedMap;
 
 #[derive(Deserialize)]
 pub struct RunOfVersion1 {

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use actinic_actors_wire::protocol::{Endpoints, ProcessId};
 use actinic_gcs::{
     spec::{ActorInfo, ActorState},
     tables::ActorStep,
@@ -17,7 +18,6 @@ use super::{
     journal::{self, LoadedActor, Unsaved},
     notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostLease, HostingPhase, Record,
 };
-use crate::protocol::{Endpoints, ProcessId};
 
 impl Record {
     /// Changes the record of a detached actor. Returns false for other actors.

@@ -7,16 +7,16 @@
 
 use std::ops::Range;
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::{
+    net::frame::decode,
+    protocol::{JobCode, LeaseId, LinkedActor, NewActor, ProcessId, SavedAnswers, WireArg},
+};
 use actinic_gcs::tables::{limits::BATCH_LEN_MAX, RecordChange};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{saved::SavedState, Record};
-use crate::{
-    net::frame::decode,
-    protocol::{JobCode, LeaseId, LinkedActor, NewActor, ProcessId, SavedAnswers, WireArg},
-    sorted::SortedMap,
-};
 
 /// Size limit of a part, and of the parts in one write.
 const PART_BYTES_MAX: usize = 512 << 10;

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use actinic_actors_base::{placement::GROUP_REMOVED, supervision::Exit};
+use actinic_actors_wire::protocol::{ActorStatus, ExitReport, LeaseId, ProcessId};
 use actinic_gcs::{
     spec::{ActorDeath, Lifetime},
     tables::ActorStep,
@@ -11,11 +13,6 @@ use actinic_gcs::{
 };
 
 use super::{unwanted, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, ORPHANED_MS_MAX};
-use crate::{
-    placement::GROUP_REMOVED,
-    protocol::{ActorStatus, ExitReport, LeaseId, ProcessId},
-    supervision::Exit,
-};
 
 impl ActorManagerCore {
     // --- events: losses ------------------------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 //!
 //! 1. Unless any node can take the actor, its next host is [reserved](super::targets). The request for an actor of a placement group
 //!    comes only after its bundle has moved.
-//! 2. All watchers get [`ActorStatus::Moving`](crate::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
+//! 2. All watchers get [`ActorStatus::Moving`](actinic_actors_wire::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
 //!    calls are answered.
 //! 3. The host pauses the timers of the hook `started`, and saves the state. If the manager refuses that state, they resume.
 //! 4. The actor continues with that state in its new host. This is no restart.
@@ -15,15 +15,12 @@
 //!
 //! Invariant: an actor leaves its host only if no call has reached it since its state was saved.
 
+use actinic_actors_base::{options::SchedulingStrategy, sorted::SortedSet};
+use actinic_actors_wire::protocol::{ActorNotice, LeaseId, ProcessId, StateUpdate, ENTITY_NAMESPACE};
 use actinic_gcs::{tables::ActorStep, ActorId, Millis};
 use bytes::Bytes;
 
 use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, Record};
-use crate::{
-    options::SchedulingStrategy,
-    protocol::{ActorNotice, LeaseId, ProcessId, StateUpdate, ENTITY_NAMESPACE},
-    sorted::SortedSet,
-};
 
 /// The time limit of the first round, and the pause after it.
 const ROUND_MS: u64 = 1_000;

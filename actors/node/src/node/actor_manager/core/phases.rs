@@ -6,13 +6,11 @@
 //!
 //! Invariant: phases change only through [`Phases::turn`], so the indices match the actors.
 
+use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{ClassSpec, LeaseId};
 use actinic_gcs::{ActorId, Millis, NodeId};
 
 use super::{HostingPhase, Record, PLACING_MAX};
-use crate::{
-    protocol::{ClassSpec, LeaseId},
-    sorted::{OrderBy, SortedMap, SortedSet},
-};
 
 /// Actors with the same requirements that have no lease.
 #[derive(Debug, Default, PartialEq)]
@@ -52,7 +50,8 @@ impl HostingPhase {
 /// The node for which an actor counts. Helpers without a demand that are pinned to a node must not keep all other actors from it.
 fn counted_node(record: &Record) -> Option<NodeId> {
     let ClassSpec { demand, strategy, .. } = &record.requirements;
-    let is_helper = demand.is_empty() && matches!(strategy, crate::options::SchedulingStrategy::NodeAffinity { .. });
+    let is_helper =
+        demand.is_empty() && matches!(strategy, actinic_actors_base::options::SchedulingStrategy::NodeAffinity { .. });
     record.phase.node().filter(|_| !is_helper)
 }
 

@@ -1,9 +1,9 @@
 //! Hands each request to the method of the core that handles it.
 
+use actinic_actors_wire::protocol::{ActorNotice, ActorRequest, JobCode, ProcessId};
 use actinic_gcs::Millis;
 
 use super::{ActorManagerCore, ActorManagerEffect};
-use crate::protocol::{ActorNotice, ActorRequest, JobCode, ProcessId};
 
 impl ActorManagerCore {
     /// A process or another actor manager has sent a request. `code` returns the job for the workers of a new actor.

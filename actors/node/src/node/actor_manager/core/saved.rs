@@ -2,11 +2,13 @@
 //!
 //! Invariant: the references of each received checkpoint reach their keeper once, whether or not the checkpoint is accepted.
 
+use actinic_actors_wire::protocol::{
+    ActorNotice, CheckpointHeader, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate,
+};
 use actinic_gcs::ActorId;
 use bytes::Bytes;
 
 use super::{journal::Journal, ActorManagerCore, ActorManagerEffect, Record};
-use crate::protocol::{ActorNotice, CheckpointHeader, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate};
 
 #[derive(Default)]
 pub(super) struct SavedState {

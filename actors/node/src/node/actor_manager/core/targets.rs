@@ -4,13 +4,11 @@
 //!
 //! Invariant: each reserved lease becomes the lease of its actor, or is returned.
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::{ClassId, Demand, JobCode, LeaseId, ProcessId};
 use actinic_gcs::{ActorId, Millis};
 
 use super::{demand_of, ActorManagerCore, ActorManagerEffect, Grant, PLACING_MAX, RETELL_MS};
-use crate::{
-    protocol::{ClassId, Demand, JobCode, LeaseId, ProcessId},
-    sorted::SortedMap,
-};
 
 /// A reservation ends if the drained node has not repeated its request for this time.
 const UNREQUESTED_MS_MAX: u64 = 2_000;

@@ -6,16 +6,20 @@ use actinic_gcs::{
     FunctionId, JobId, ResourceSet, TaskId, WorkerId,
 };
 
+use actinic_actors_base::{
+    options::{ActorOptions, RestartOptions},
+    supervision::Backoff,
+};
+use actinic_actors_wire::{
+    net::frame::FRAME_BYTES_MAX,
+    protocol::{
+        ExecutableHash, NodeToWorker, SavedAnswer, StateUpdate, WireValue, ANSWERS_BYTES_MAX, ANSWERS_MAX,
+        VALUES_BYTES_MAX,
+    },
+};
 use bytes::Bytes;
 
 use super::*;
-use crate::protocol::{SavedAnswer, StateUpdate};
-use crate::{
-    net::frame::FRAME_BYTES_MAX,
-    options::{ActorOptions, RestartOptions},
-    protocol::{ExecutableHash, NodeToWorker, WireValue, ANSWERS_BYTES_MAX, ANSWERS_MAX, VALUES_BYTES_MAX},
-    supervision::Backoff,
-};
 
 mod detached;
 mod moves;
@@ -251,7 +255,10 @@ fn a_checkpoint_can_exceed_the_frames_of_calls() {
     });
     let hosted = hosted.expect("the actor restarts");
     assert!(hosted.checkpoint.as_ref() == Some(&largest));
-    assert!(rmp_serde::to_vec(&NodeToWorker::Host(hosted)).unwrap().len() <= crate::net::frame::NODE_FRAME_BYTES_MAX);
+    assert!(
+        rmp_serde::to_vec(&NodeToWorker::Host(hosted)).unwrap().len()
+            <= actinic_actors_wire::net::frame::NODE_FRAME_BYTES_MAX
+    );
 }
 
 #[test]

@@ -13,14 +13,13 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::{sorted::SortedSet, supervision::Exit};
+use actinic_actors_wire::protocol::{
+    ActorNotice, ActorRequest, ExitReport, Failure, LeaseId, LinkedActor, SupervisorCommand,
+};
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId};
 
 use super::{ActorManagerCore, ActorManagerEffect, HostingPhase, LifeEvent, Record};
-use crate::{
-    protocol::{ActorNotice, ActorRequest, ExitReport, Failure, LeaseId, LinkedActor, SupervisorCommand},
-    sorted::SortedSet,
-    supervision::Exit,
-};
 
 /// The number of failures that an actor remembers. One failure reaches it over several links within a short time.
 const FAILURES_MAX: usize = 64;

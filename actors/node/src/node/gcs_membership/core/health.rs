@@ -3,12 +3,9 @@
 //! Each replica reports whether it works, and the leader reports the replicas that do not keep up. A voter is *healthy* if its node is
 //! connected, and neither report objects. So a full disk and a frozen process count as a loss, although their node is connected.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::ReplicaReport;
 use actinic_gcs::replica::{ReplicaId, ReplicaStatus};
-
-use crate::{
-    protocol::ReplicaReport,
-    sorted::{SortedMap, SortedSet},
-};
 
 /// The rounds for which a replica may lack a leader or committed entries: 2 s. An election or a slow write takes less.
 const PATIENCE_ROUNDS: u32 = 10;

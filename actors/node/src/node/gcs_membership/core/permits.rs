@@ -7,6 +7,7 @@
 //! - Each shard has a majority of healthy voters without the nodes that may leave.
 //! - No vote is given to a living node, or taken from one, while a node may leave.
 
+use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{
     replica::{Addresses, MembershipChange, ReplicaId},
     NodeId,
@@ -14,7 +15,6 @@ use actinic_gcs::{
 use serde::{Deserialize, Serialize};
 
 use super::{replica_of, Roster};
-use crate::sorted::SortedSet;
 
 /// The row of the permits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! Tests of the placement of replicas.
 
+use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::replica::{Addresses, ReplicaWork};
 
 use super::*;
-use crate::sorted::SortedSet;
 
 fn node(number: u64) -> NodeId {
     NodeId(u128::from(number))

@@ -6,15 +6,12 @@
 //!
 //! Invariant: leases that were placed since the node's last report count as used.
 
-use actinic_gcs::{resources::GPU, spec::NodeSpec, JobId, NodeId, Quantity, ResourceSet};
-
-use crate::{
-    protocol::{
-        workload::{InputBytes, Workload},
-        ClassSpec, NodeLoad,
-    },
-    sorted::SortedMap,
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::{
+    workload::{InputBytes, Workload},
+    ClassSpec, NodeLoad,
 };
+use actinic_gcs::{resources::GPU, spec::NodeSpec, JobId, NodeId, Quantity, ResourceSet};
 
 /// In bytes per second; used until a node has measured its own.
 pub const BANDWIDTH_DEFAULT: u64 = 1 << 30;

@@ -4,10 +4,10 @@
 //! only free resources that way. *Reviews* handle all demands, and compare a few of them in turn with all nodes. Their interval grows
 //! with the number of nodes.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
 use actinic_gcs::{Millis, NodeId};
 
 use super::{cost::NodeEstimate, DemandKey, PendingDemand};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// Up to this number of nodes, each pass compares all demands with all nodes.
 const EXACT_NODES_MAX: usize = 64;

@@ -3,13 +3,11 @@
 //!
 //! This holds until the end of the pass, because nodes are only promised further leases meanwhile.
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::{workload::InputBytes, ClassSpec};
 use actinic_gcs::{JobId, Millis, NodeId};
 
 use super::{cost::NodeEstimate, PendingDemand};
-use crate::{
-    protocol::{workload::InputBytes, ClassSpec},
-    sorted::SortedMap,
-};
 
 /// Number of different demands that are remembered in a pass.
 const KINDS_MAX: usize = 16;

@@ -5,18 +5,18 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
+use actinic_actors_base::{
+    options::SchedulingStrategy,
+    placement::blocks_gpus,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{ClassSpec, JobShare, SpilledDemand};
 use actinic_gcs::{JobId, Millis, NodeId};
 
 use super::{
     cost::{Inputs, NodeEstimate},
     kinds::Kinds,
     PendingDemand, SPREAD_NODES_MAX,
-};
-use crate::{
-    options::SchedulingStrategy,
-    placement::blocks_gpus,
-    protocol::{ClassSpec, JobShare, SpilledDemand},
-    sorted::{SortedMap, SortedSet},
 };
 
 /// Minimum advantage over the owner's node for a node without free resources, because estimates are rough.

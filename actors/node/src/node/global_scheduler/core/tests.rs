@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use actinic_actors_base::options::SchedulingStrategy;
+use actinic_actors_wire::protocol::{
+    workload::{InputBytes, Workload},
+    ClassSpec, ExecutableHash, JobCode,
+};
 use actinic_gcs::{resources::CPU, spec::LabelSelector, JobId, ResourceSet, WorkerId};
 
 use super::*;
-use crate::{
-    options::SchedulingStrategy,
-    protocol::{
-        workload::{InputBytes, Workload},
-        ClassSpec, ExecutableHash, JobCode,
-    },
-};
 
 fn node(id: u128, cpus: f64) -> NodeSpec {
     NodeSpec {
@@ -462,7 +460,7 @@ fn an_actor_leaves_a_node_on_which_its_job_has_its_share() {
 fn a_demand_inherits_the_priority_that_another_node_reports() {
     for (cpus_elsewhere, target) in [(4.0, 2), (0.0, 1)] {
         let mut core = core(&[(1, 4.0), (2, cpus_elsewhere), (3, 0.0)]);
-        let urgent = crate::protocol::JobShare { priority: 1, ..Default::default() };
+        let urgent = actinic_actors_wire::protocol::JobShare { priority: 1, ..Default::default() };
         let holders = vec![(JobId(2), urgent, ResourceSet::new().with(CPU, 4.0))];
         for node in [1, 2] {
             core.on_load(NodeId(node), NodeLoad { holders: holders.clone(), revision: 1, ..NodeLoad::default() });

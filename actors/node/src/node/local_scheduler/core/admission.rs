@@ -9,6 +9,11 @@
 //! - A group gets free resources only after a round trip to its global scheduler. So even tasks leave them to it for a moment.
 //! - Older work is *lasting*. The node reports it, since a group that waits for it gains nothing from idle resources elsewhere.
 
+use actinic_actors_base::placement::starvation;
+use actinic_actors_wire::protocol::{
+    placement_groups::{GroupJob, Obstacle, Outlook},
+    JobShare,
+};
 use actinic_gcs::{resources::GPU, JobId, Millis, PlacementGroupId, ResourceSet};
 
 use super::{
@@ -16,13 +21,6 @@ use super::{
     fair_share::{summed_by_job, EXPECT_MS_MAX, URGENT_EXPECT_MS_MAX},
     room::REPEAT_MS_MAX,
     GrantedLease, LocalSchedulerCore,
-};
-use crate::{
-    placement::starvation,
-    protocol::{
-        placement_groups::{GroupJob, Obstacle, Outlook},
-        JobShare,
-    },
 };
 
 /// The number of different waiting demands that are examined.

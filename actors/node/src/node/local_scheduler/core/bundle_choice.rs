@@ -4,15 +4,15 @@
 //! leaves an actor to the nodes with better bundles, until each has listed it as unserved in its load. A node that starts a worker
 //! cannot tell yet, and lists [`undecided`]. A node that lists neither for [`LOST_MS_MAX`] counts as full: it may run an older release.
 
+use actinic_actors_base::{
+    placement::{misfit, Lease, Misfit},
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{ClassId, ProcessId};
 use actinic_gcs::{Millis, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{
     bundles::group_of, demands::Demands, ClassDemand, DemandKey, LocalSchedulerCore, LOCALITY_MS, LOST_MS_MAX,
-};
-use crate::{
-    placement::{misfit, Lease, Misfit},
-    protocol::{ClassId, ProcessId},
-    sorted::{SortedMap, SortedSet},
 };
 
 /// The actors without a bundle index that wait or start on this node.

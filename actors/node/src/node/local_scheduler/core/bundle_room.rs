@@ -2,13 +2,13 @@
 //!
 //! During each reservation of [`starvation`], leases of the bundle are recalled, and only the starving demand gets a new one there.
 
-use actinic_gcs::{Millis, PlacementGroupId, ResourceSet};
-
-use super::{bundles::group_of, LocalSchedulerCore, LocalSchedulerEffect};
-use crate::{
+use actinic_actors_base::{
     placement::starvation,
     sorted::{OrderBy, SortedMap},
 };
+use actinic_gcs::{Millis, PlacementGroupId, ResourceSet};
+
+use super::{bundles::group_of, LocalSchedulerCore, LocalSchedulerEffect};
 
 impl LocalSchedulerCore {
     pub(super) fn make_room_in_bundles(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {

@@ -7,6 +7,16 @@
 //! - A released bundle frees its resources once nothing runs in it.
 //! - A demand for a placement group gets resources only from bundles of that group.
 
+use actinic_actors_base::{
+    options::{RunSettings, SchedulingStrategy},
+    placement::{misfit, GroupRequest, Misfit, PlacementStrategy, GROUP_REMOVED},
+    recent::Recent,
+    sorted::{OrderBy, SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{
+    placement_groups::{GroupJob, Outlook, PlacementGroupMessage, Site},
+    SpilledDemand,
+};
 use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{
@@ -15,19 +25,9 @@ use super::{
     room::{Claimant, RoomRequest},
     ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
 };
-use crate::{
-    options::{RunSettings, SchedulingStrategy},
-    placement::{misfit, GroupRequest, Misfit, PlacementStrategy, GROUP_REMOVED},
-    protocol::{
-        placement_groups::{GroupJob, Outlook, PlacementGroupMessage, Site},
-        SpilledDemand,
-    },
-    recent::Recent,
-    sorted::{OrderBy, SortedMap, SortedSet},
-};
 
 /// Prepared bundles are released if they are not committed within this time.
-pub(super) const PREPARED_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
+pub(super) const PREPARED_MS_MAX: u64 = actinic_actors_wire::net::session::DELAY_MS_MAX;
 /// After the release of a bundle, its requester gets each change of the load for this time. The leases of the bundle end meanwhile.
 const HANDOVER_MS: u64 = 20;
 /// Number of removed groups that are remembered.

@@ -5,13 +5,11 @@
 //!
 //! Invariant: every demand that is not at rest is active.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{workload::Workload, ClassId, InheritedPriority, JobShare, ProcessId};
 use actinic_gcs::{JobId, Millis};
 
 use super::{ClassDemand, DemandKey};
-use crate::{
-    protocol::{workload::Workload, ClassId, InheritedPriority, JobShare, ProcessId},
-    sorted::{SortedMap, SortedSet},
-};
 
 impl ClassDemand {
     /// Whether neither time nor messages from other nodes change it.

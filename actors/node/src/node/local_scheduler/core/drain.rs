@@ -2,10 +2,11 @@
 //!
 //! Work in a bundle is not disturbed until that bundle is released, because another node has reserved it.
 
+use actinic_actors_base::options::SchedulingStrategy;
+use actinic_actors_wire::protocol::LeaseId;
 use actinic_gcs::{Millis, NodeId};
 
 use super::{bundles::group_of, ClassDemand, LocalSchedulerCore, LocalSchedulerEffect};
-use crate::{options::SchedulingStrategy, protocol::LeaseId};
 
 impl LocalSchedulerCore {
     /// The drain of a node begins or is cancelled. It may be this one.

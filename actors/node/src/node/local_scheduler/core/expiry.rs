@@ -9,13 +9,11 @@
 //! - The worker of an expired lease serves no other one until the owner has returned it. So the owner loses no task and no result.
 //! - An owner with an expired lease gets no new one.
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::{LeaseEnd, LeaseId, ProcessId};
 use actinic_gcs::Millis;
 
 use super::{LocalSchedulerCore, LocalSchedulerEffect};
-use crate::{
-    protocol::{LeaseEnd, LeaseId, ProcessId},
-    sorted::SortedMap,
-};
 
 /// The time between two probes of a lease.
 pub(super) const PROBE_MS: u64 = 500;

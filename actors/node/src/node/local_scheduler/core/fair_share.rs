@@ -38,15 +38,13 @@
 
 use std::{cell::LazyCell, cmp::Reverse};
 
+use actinic_actors_base::sorted::{OrderBy, SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{JobCode, JobShare};
 use actinic_gcs::{JobId, Millis, Quantity, ResourceSet};
 
 use super::{
     bundles::group_of, past_use::Activity, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
     RECALL_AFTER_MS, RECALL_AGAIN_MS, STILL_MS,
-};
-use crate::{
-    protocol::{JobCode, JobShare},
-    sorted::{OrderBy, SortedMap, SortedSet},
 };
 
 /// The longest time for which the node keeps resources idle while it waits for a recalled lease.

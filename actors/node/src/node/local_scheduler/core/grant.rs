@@ -9,16 +9,16 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
+use actinic_actors_base::{
+    options::{RunSettings, SchedulingStrategy},
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{LeaseFor, LeaseId, ProcessId};
 use actinic_gcs::{resources::CPU, JobId, Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{
     bundles::group_of, fair_share::Shares, room::Claimant, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore,
     LocalSchedulerEffect, AWAITED_MAX, RECALL_AFTER_MS, SHORT_AGAIN_MS,
-};
-use crate::{
-    options::{RunSettings, SchedulingStrategy},
-    protocol::{LeaseFor, LeaseId, ProcessId},
-    sorted::{SortedMap, SortedSet},
 };
 
 /// A placement group, and optionally one of its bundles.
@@ -224,7 +224,7 @@ impl LocalSchedulerCore {
     }
 
     /// For a child in the group of its parent: a bundle in which no task computes, and it lacks only CPUs. It may use those of the
-    /// actors there: see [`Ancestors`](crate::options::Ancestors).
+    /// actors there: see [`Ancestors`](actinic_actors_base::options::Ancestors).
     fn idle_bundle_for(&self, key: DemandKey) -> Option<PlacementGroupId> {
         let wanted = self.wanted.get(&key).filter(|_| !key.owner.is_manager())?;
         let spec = &wanted.spec;

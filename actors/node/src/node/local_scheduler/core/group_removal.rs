@@ -6,13 +6,11 @@
 //! The lease of an actor belongs to its actor manager, which ends the actor and returns the lease. So a worker
 //! that several actors share is not ended for one of them.
 
+use actinic_actors_base::placement::GROUP_REMOVED;
+use actinic_actors_wire::protocol::{LeaseEnd, LeaseId};
 use actinic_gcs::{Millis, PlacementGroupId};
 
 use super::{LocalSchedulerCore, LocalSchedulerEffect, RECALL_AGAIN_MS};
-use crate::{
-    placement::GROUP_REMOVED,
-    protocol::{LeaseEnd, LeaseId},
-};
 
 /// Time for tasks of a removed group to finish before their workers are ended.
 pub(super) const DOOMED_MS: u64 = 100;

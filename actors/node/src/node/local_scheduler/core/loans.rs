@@ -3,16 +3,16 @@
 //! Lent CPUs go to the tasks of their lender first. A breadth-first recursion would hold a process for each blocked
 //! task.
 
+use actinic_actors_base::{
+    recent::Recent,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::{JobId, Millis, Quantity};
 
 use super::{
     expiry::Expiry, fair_share::EXPECT_MS_MAX, past_use::PastUse, patience::Patience, LENT_MAX, LENT_PAUSE_MS,
     LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, OWED_MS_MAX, RECALL_AGAIN_MS, STILL_MS,
-};
-use crate::{
-    protocol::ProcessId,
-    recent::Recent,
-    sorted::{SortedMap, SortedSet},
 };
 
 /// The number of jobs for which the order of turns is kept.
@@ -83,7 +83,7 @@ pub(super) struct CpuLoans {
     /// Blocked leases that keep their CPUs, because [`LENT_MAX`] others already lend theirs.
     keeping: SortedSet<u64>,
     /// The other resources of ended leases, by the retired worker that may still use them.
-    pub(super) of_retired: SortedMap<ProcessId, crate::placement::Lease>,
+    pub(super) of_retired: SortedMap<ProcessId, actinic_actors_base::placement::Lease>,
     /// Leases that wait to get their CPUs back.
     owed: SortedMap<u64, Debt>,
     /// When the next lease may be granted on lent CPUs, if it needs another process.

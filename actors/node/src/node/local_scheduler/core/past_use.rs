@@ -5,9 +5,8 @@
 //!
 //! Present shares alone would starve short, wide work. Past use alone would recall leases all the time.
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{JobId, Millis};
-
-use crate::sorted::SortedMap;
 
 /// A job that neither runs nor waits for this time counts as new.
 const IDLE_MS_MAX: u64 = 1_000;

@@ -1,12 +1,12 @@
 //! The other nodes: their connections, resources and failed worker starts.
 
-use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
-
-use super::LOST_MS_MAX;
-use crate::{
+use actinic_actors_base::{
     placement::blocks_gpus,
     sorted::{SortedMap, SortedSet},
 };
+use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
+
+use super::LOST_MS_MAX;
 
 /// Time for which another node is avoided after it reported failed starts for a job.
 const UNFIT_PEER_MS: u64 = 30_000;

@@ -7,13 +7,13 @@
 //! one pass grants leases as usual; to lower priorities only after [`URGENT_EXPECT_MS_MAX`].
 //! For a demand, [`starvation`] decides when resources are kept.
 
+use actinic_actors_base::{placement::starvation, sorted::OrderBy};
 use actinic_gcs::{Millis, PlacementGroupId, ResourceSet};
 
 use super::{
     bundles::group_of, fair_share::URGENT_EXPECT_MS_MAX, DemandKey, GrantedLease, LocalSchedulerCore,
     LocalSchedulerEffect, RECALL_AGAIN_MS,
 };
-use crate::{placement::starvation, sorted::OrderBy};
 
 /// A request expires if it is not repeated within this time.
 pub(super) const REPEAT_MS_MAX: u64 = 200;

@@ -9,19 +9,19 @@
 
 use std::cell::LazyCell;
 
+use actinic_actors_base::{
+    options::SchedulingStrategy,
+    placement::{blocks_gpus, starvation},
+    sorted::SortedMap,
+};
+use actinic_actors_wire::protocol::{ClassSpec, InheritedPriority, SpilledDemand};
 use actinic_gcs::{Millis, NodeId};
 
 use super::{
     bundles::group_of, fair_share::Shares, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
     LOCALITY_MS, RECALL_AFTER_MS, REFRESH_MS, SPILL_AFTER_MS, TELL_EVERY_MS,
 };
-use crate::{
-    node::global_scheduler::core::cost::fetch_us,
-    options::SchedulingStrategy,
-    placement::{blocks_gpus, starvation},
-    protocol::{ClassSpec, InheritedPriority, SpilledDemand},
-    sorted::SortedMap,
-};
+use crate::node::global_scheduler::core::cost::fetch_us;
 
 /// A demand without a lease is reported as unserved after this time, and the time for a slow transfer of its inputs.
 const UNSERVED_MS: u64 = 1_000;

@@ -5,13 +5,11 @@
 //! other nodes, and global schedulers avoid this one, until workers start again. The owner receives an error only if the demand is
 //! bound to this node, or if no node can start the workers.
 
+use actinic_actors_base::options::SchedulingStrategy;
+use actinic_actors_wire::protocol::{ClassSpec, LeaseId};
 use actinic_gcs::{JobId, Millis, NodeId, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect};
-use crate::{
-    options::SchedulingStrategy,
-    protocol::{ClassSpec, LeaseId},
-};
 
 impl LocalSchedulerCore {
     /// Workers of a job fail to start on this node, for this reason; or they start again (`None`).

@@ -1,15 +1,15 @@
 //! Read access to the state of the local scheduler: load reports, texts for users, and invariant checks.
 
+use actinic_actors_base::{
+    gpus,
+    options::{RunSettings, SchedulingStrategy},
+    sorted::SortedSet,
+};
+use actinic_actors_wire::protocol::{node::Contention, ClassSpec, LeaseFor};
 use actinic_gcs::{resources::GPU, JobId, Millis, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
-use crate::{
-    gpus,
-    node::worker_pool::core::Need,
-    options::{RunSettings, SchedulingStrategy},
-    protocol::{node::Contention, ClassSpec, LeaseFor},
-    sorted::SortedSet,
-};
+use crate::node::worker_pool::core::Need;
 
 /// Number of jobs for which a load report includes the reason of failed starts. For further jobs it reports the failure only.
 const UNFIT_TOLD_MAX: usize = 32;

@@ -1,12 +1,10 @@
 //! Tests of the leases of one node.
 
+use actinic_actors_base::options::SchedulingStrategy;
+use actinic_actors_wire::protocol::{placement_groups::GroupJob, workload::InputBytes, ExecutableHash};
 use actinic_gcs::{resources::CPU, JobId, WorkerId};
 
 use super::*;
-use crate::{
-    options::SchedulingStrategy,
-    protocol::{placement_groups::GroupJob, workload::InputBytes, ExecutableHash},
-};
 
 mod blocked;
 mod bundles;
@@ -291,7 +289,7 @@ fn a_starving_owner_gets_a_lease_of_the_largest_holder() {
     assert_eq!(kit.pass(RECALL_AFTER_MS + 1), [], "one recall at a time");
     // The first lease may have a long task.
     let again = RECALL_AFTER_MS + RECALL_AGAIN_MS;
-    assert_eq!(kit.pass(crate::placement::starvation::STARVING_MS), []);
+    assert_eq!(kit.pass(actinic_actors_base::placement::starvation::STARVING_MS), []);
     assert_eq!(kit.core.deadline(), Some(Millis(again)));
     assert_eq!(kit.pass(again), [LocalSchedulerEffect::Recall(process(1, 1), lease(first[1]))]);
     assert_eq!(kit.pass(again + RECALL_AGAIN_MS), [], "each lease is recalled once");

@@ -9,12 +9,9 @@
 //! **Invariants:** the admitted gathers that are not complete fit into the store together, or there is one; no pin is deferred
 //! for an admitted gather; each deferred pin is released once, or its process has ended.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{ProcessId, StoredId};
 use actinic_gcs::Millis;
-
-use crate::{
-    protocol::{ProcessId, StoredId},
-    sorted::{SortedMap, SortedSet},
-};
 
 /// Time limit for the process of an admitted gather to request its pins: the task may have failed before.
 pub const REQUEST_MS_MAX: u64 = 2_000;

@@ -24,17 +24,15 @@ mod indices;
 mod loans;
 mod stats;
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{objects::SharedMapping, DeadProcesses, ProcessId, StoredId};
 use actinic_gcs::{Millis, NodeId};
 
 pub use self::loans::{MappingSource, LOAN_IDLE_MS};
 use self::{indices::Indices, loans::MappedObject};
-use crate::{
-    protocol::{objects::SharedMapping, DeadProcesses, ProcessId, StoredId},
-    sorted::{SortedMap, SortedSet},
-};
 
 /// Time for the receiver to claim an object that was passed by a dead process.
-pub const PASS_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
+pub const PASS_MS_MAX: u64 = actinic_actors_wire::net::session::DELAY_MS_MAX;
 
 /// A reader of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -21,13 +21,11 @@
 //! - A pull reports a failed source before it gets another one.
 //! - A shared mapping that is granted too late is returned.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{ProcessId, StoredId};
 use actinic_gcs::{Millis, NodeId};
 
-use crate::{
-    node::object_manager::local_objects::core::MappingSource,
-    protocol::{ProcessId, StoredId},
-    sorted::{SortedMap, SortedSet},
-};
+use crate::node::object_manager::local_objects::core::MappingSource;
 
 /// Bytes per chunk, except the last one.
 pub const CHUNK_BYTES: u64 = 4 << 20;

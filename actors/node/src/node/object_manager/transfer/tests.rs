@@ -2,13 +2,11 @@
 
 use std::future::Future;
 
+use actinic_actors_base::store::{ObjectStore, StoreConfig};
+use actinic_actors_wire::net::tls::{Identity, Tls};
 use tokio::io::duplex;
 
 use super::*;
-use crate::{
-    net::tls::{Identity, Tls},
-    store::{ObjectStore, StoreConfig},
-};
 
 const STORED: StoredId = StoredId { node: NodeId(7 << 64 | 9), serial: 3 };
 const BYTES: usize = 600_000;

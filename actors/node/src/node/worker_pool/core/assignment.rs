@@ -1,13 +1,13 @@
 //! Which worker a lease gets, and which workers start for the leases that wait.
 
+use actinic_actors_base::{
+    options::Variables,
+    sorted::{SortedMap, SortedSet},
+};
+use actinic_actors_wire::protocol::{LeaseFor, LeaseId};
 use actinic_gcs::{JobId, Millis, WorkerId};
 
 use super::{Worker, WorkerPhase, WorkerPoolCore, WorkerPoolEffect, STARTING_MAX};
-use crate::{
-    options::Variables,
-    protocol::{LeaseFor, LeaseId},
-    sorted::{SortedMap, SortedSet},
-};
 
 /// Idle workers of a job with variables of their own, for each CPU of the node. Each task may have other ones.
 const SPECIAL_IDLE_MAX: usize = 4;

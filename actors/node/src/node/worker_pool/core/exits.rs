@@ -5,9 +5,8 @@
 //!
 //! Invariant: each end is reported once.
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::WorkerId;
-
-use crate::sorted::SortedMap;
 
 /// The reasons of ends that are not reported yet.
 #[derive(Debug, Default)]

@@ -9,13 +9,11 @@
 //!   one connects, or when the executable arrives.
 //! - The executable of a detached actor is requested until it is here, since a driver can bring it to any node.
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::{ExecutableHash, JobCode, SpreadMessage};
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, UNFIT_LOOKS};
-use crate::{
-    protocol::{ExecutableHash, JobCode, SpreadMessage},
-    sorted::SortedMap,
-};
 
 /// A fetch in progress.
 pub(super) struct Fetch {

@@ -10,13 +10,11 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::protocol::{ExecutableHash, SpreadMessage};
 use actinic_gcs::NodeId;
 
 use super::WorkerPoolEffect;
-use crate::{
-    protocol::{ExecutableHash, SpreadMessage},
-    sorted::SortedMap,
-};
 
 const FETCHES_PER_COPY: usize = 2;
 

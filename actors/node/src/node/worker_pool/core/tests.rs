@@ -1,12 +1,10 @@
 //! Tests of the assignment of workers, with simulated processes.
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_wire::protocol::{ExecutableHash, LeaseFor, ProcessId};
 use actinic_gcs::NodeId;
 
 use super::*;
-use crate::{
-    protocol::{ExecutableHash, LeaseFor, ProcessId},
-    sorted::SortedSet,
-};
 
 /// How long a worker may be idle.
 const IDLE_MS: u64 = 10_000;

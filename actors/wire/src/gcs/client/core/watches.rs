@@ -6,12 +6,13 @@
 
 use std::ops::Range;
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{
     shard::{Filter, SubscriptionId},
     tables::Table,
 };
 
-use crate::{gcs::client::messages::Frame, sorted::SortedMap};
+use crate::gcs::client::messages::Frame;
 
 struct Watch {
     filter: Filter,

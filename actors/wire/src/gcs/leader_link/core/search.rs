@@ -10,6 +10,7 @@
 //!
 //! A search has at most one connection. Each round ends with a pause, and the pauses grow.
 
+use actinic_actors_base::sorted::SortedSet;
 use actinic_gcs::{
     shard::{Request, RequestId},
     tables::{EventRead, PageRequest, Read},
@@ -17,7 +18,7 @@ use actinic_gcs::{
 };
 
 use super::{addresses::KnownAddresses, LinkEffect};
-use crate::{gcs::client::messages::Frame, sorted::SortedSet};
+use crate::gcs::client::messages::Frame;
 
 /// Time limit for a connection attempt with its handshake, in milliseconds.
 pub(crate) const CONNECT_MS_MAX: u64 = 500;

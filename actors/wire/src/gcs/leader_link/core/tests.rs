@@ -1,5 +1,6 @@
 //! Tests of the leader link in virtual time, with replicas that lead, follow, or have ended.
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{
     shard::{Request, SubscriptionId},
     tables::{EventRead, Page, PageRequest, Read, Reply},
@@ -12,7 +13,6 @@ use super::{
     search::{PAUSE_MS_MAX, PAUSE_MS_MIN, PAUSE_MS_USUAL, PROBE_MS_MAX},
     *,
 };
-use crate::sorted::SortedMap;
 
 /// The behaviour of the replica at an address.
 #[derive(Clone, Debug, PartialEq)]

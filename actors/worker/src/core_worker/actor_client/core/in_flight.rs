@@ -5,10 +5,9 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::OrderBy;
 use actinic_gcs::TaskId;
 use rustc_hash::FxHashMap;
-
-use crate::sorted::OrderBy;
 
 pub(super) struct InFlight<T> {
     pub(super) id: TaskId,

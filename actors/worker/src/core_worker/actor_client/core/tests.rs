@@ -2,10 +2,11 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
+use actinic_actors_base::supervision::Exit;
+use actinic_actors_wire::protocol::Endpoints;
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::{effect_queue::EffectQueue, *};
-use crate::{protocol::Endpoints, supervision::Exit};
 
 struct State {
     id: TaskId,

@@ -8,10 +8,10 @@
 //! - A chain has at most two anchors: the latest, which may still be in transit, and the one before.
 //! - Anchors take at most the part [`LIMIT_DIVISOR`] of the lineage's limit. This also bounds the traffic to the owner's node.
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{ObjectId, TaskId};
 
 use super::{Effects, LineageCore, LineageEffect};
-use crate::sorted::SortedMap;
 
 /// A chain gets an anchor once it has this duration, and this number of tasks. The few steps of a pipeline get none.
 const REPLAY_US_MAX: u64 = 500_000;

@@ -1,15 +1,15 @@
 //! Histories of results that are entered, freed, lost and recovered.
 
+use actinic_actors_base::{
+    random_cases::random_cases,
+    sorted::{SortedMap, SortedSet},
+};
 use proptest::{
     prelude::{any, prop_assert, prop_assert_eq, prop_oneof, proptest, ProptestConfig},
     strategy::Strategy,
 };
 
 use super::*;
-use crate::{
-    random_cases::random_cases,
-    sorted::{SortedMap, SortedSet},
-};
 
 type Core = LineageCore<&'static str, u32>;
 

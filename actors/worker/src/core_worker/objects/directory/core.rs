@@ -13,12 +13,9 @@
 //! - A node waits only if no source is free, or if a near node is fetching the object.
 //! - A node with a source that is not near counts as fetching until it reports that it has the copy, failed, or needs none.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::StoredId;
 use actinic_gcs::NodeId;
-
-use crate::{
-    protocol::StoredId,
-    sorted::{SortedMap, SortedSet},
-};
 
 /// Fetches from one copy at a time.
 pub const PULLERS_MAX: usize = 2;

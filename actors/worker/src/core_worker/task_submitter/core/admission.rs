@@ -8,12 +8,9 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::{ClassId, ClassSpec};
 use actinic_gcs::{Millis, Quantity, ResourceSet};
-
-use crate::{
-    protocol::{ClassId, ClassSpec},
-    sorted::{SortedMap, SortedSet},
-};
 
 pub(super) const ADMITTED_MAX: usize = 32;
 /// If no admitted class is served within this time, they no longer count. The next ones may have smaller demands.

@@ -4,6 +4,8 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::options::SchedulingStrategy;
+use actinic_actors_wire::protocol::{workload::InputSum, ClassId, ClassSpec};
 use actinic_gcs::{NodeId, ResourceSet};
 
 use super::{
@@ -13,10 +15,6 @@ use super::{
     spread::SpreadNodes,
     waiting::SharedWorkers,
     Entry,
-};
-use crate::{
-    options::SchedulingStrategy,
-    protocol::{workload::InputSum, ClassId, ClassSpec},
 };
 
 pub(super) struct Class<T> {

@@ -1,12 +1,10 @@
 //! Computes how many leases an owner wants, and tells the node when that changes.
 
+use actinic_actors_base::sorted::OrderBy;
+use actinic_actors_wire::protocol::{workload::Workload, ClassId, ClassSpec, Demand, LeaseId};
 use actinic_gcs::{resources::CPU, Millis, Quantity};
 
 use super::{admission::Admission, Class, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect, CLASSES_MAX, WANT_MAX};
-use crate::{
-    protocol::{workload::Workload, ClassId, ClassSpec, Demand, LeaseId},
-    sorted::OrderBy,
-};
 
 /// Interval between repetitions of an unmet demand.
 const REPEAT_MS: u64 = 1_000;

@@ -8,8 +8,9 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::SortedMap;
+
 use super::{overlap::Overlap, PIPELINE_US, SPREAD_US};
-use crate::sorted::SortedMap;
 
 /// Functions of one class with an average of their own.
 pub const FUNCTIONS_MAX: usize = 256;

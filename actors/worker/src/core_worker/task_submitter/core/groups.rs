@@ -1,10 +1,11 @@
 //! Ends the tasks of a removed placement group. After the removal no task is sent into the group, not even under a lease that is
 //! still held.
 
+use actinic_actors_base::{options::SchedulingStrategy, placement::GROUP_REMOVED, recent::Recent};
+use actinic_actors_wire::protocol::ClassId;
 use actinic_gcs::PlacementGroupId;
 
 use super::{LeaseId, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::{options::SchedulingStrategy, placement::GROUP_REMOVED, protocol::ClassId, recent::Recent};
 
 /// The latest groups that this process has removed. The nodes have ended the earlier ones long ago.
 pub(super) type RemovedGroups = Recent<PlacementGroupId, (), 1_024>;

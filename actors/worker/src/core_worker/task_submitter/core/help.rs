@@ -3,8 +3,9 @@
 //! The newest task comes first. So a recursion runs depth-first, and leases get the oldest tasks, which are usually the largest
 //! (Blumofe and Leiserson, Scheduling Multithreaded Computations by Work Stealing, JACM 1999).
 
+use actinic_actors_wire::protocol::ClassId;
+
 use super::{QueuedTask, TaskSubmitterCore};
-use crate::protocol::ClassId;
 
 /// The state of the task that this process took from its queue last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

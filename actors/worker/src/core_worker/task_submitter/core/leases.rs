@@ -4,11 +4,11 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_wire::protocol::{ClassId, LeaseId, ProcessId};
 use actinic_gcs::Millis;
 use rustc_hash::FxHashMap;
 
 use super::{durations::FunctionKey, ready::Rank, waiting::AdditionalTasks, SentTask, DEPTH_MAX, PIPELINE_US};
-use crate::protocol::{ClassId, LeaseId, ProcessId};
 
 /// The index of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -119,7 +119,7 @@ impl Ready {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sorted::SortedMap;
+    use actinic_actors_base::sorted::SortedMap;
 
     #[test]
     fn the_least_loaded_lease_is_first_after_any_change() {

@@ -6,13 +6,11 @@
 //! Only idle leases of that node are returned, of a class without queued tasks. They hold some of the missing resources, and no
 //! more are returned than needed.
 
+use actinic_actors_base::sorted::OrderBy;
+use actinic_actors_wire::protocol::{ClassId, ClassSpec, LeaseId};
 use actinic_gcs::{NodeId, Quantity, ResourceSet};
 
 use super::{QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::{
-    protocol::{ClassId, ClassSpec, LeaseId},
-    sorted::OrderBy,
-};
 
 /// Limit of the classes that are checked for each idle lease.
 const LOOKS_MAX: usize = 16;

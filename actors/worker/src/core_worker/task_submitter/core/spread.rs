@@ -1,4 +1,4 @@
-//! Distributes the tasks of a class with [`SchedulingStrategy::Spread`](crate::options::SchedulingStrategy) over the nodes.
+//! Distributes the tasks of a class with [`SchedulingStrategy::Spread`](actinic_actors_base::options::SchedulingStrategy) over the nodes.
 //!
 //! The node that was sent the fewest tasks comes first. A node that is expected to start a worker is *awaited*: as many tasks
 //! stay queued for it as the other nodes were sent, so that the first worker to start does not run all of them.
@@ -6,13 +6,11 @@
 //! **Invariants:** a node is either awaited or has a lease, not both; `order` contains each node once at most, and only nodes
 //! with a usable lease; a class waits for awaited nodes no longer than [`SPREAD_WAIT_MS`].
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::ClassId;
 use actinic_gcs::{Millis, NodeId};
 
 use super::{leases::Slot, ready::Rank, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::{
-    protocol::ClassId,
-    sorted::{SortedMap, SortedSet},
-};
 
 /// Tasks wait this long for a worker of an awaited node, unless the node reports earlier that it has no room.
 pub const SPREAD_WAIT_MS: u64 = 10_000;

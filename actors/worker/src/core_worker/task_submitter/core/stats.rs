@@ -1,12 +1,10 @@
 //! Queries about tasks and leases.
 
+use actinic_actors_base::sorted::OrderBy;
+use actinic_actors_wire::protocol::{ClassSpec, LeaseId, ProcessId};
 use actinic_gcs::{NodeId, TaskId};
 
 use super::{leases::HeldLease, waiting::ADDITIONAL_MAX, QueuedTask, TaskSubmitterCore, DEPTH_MAX};
-use crate::{
-    protocol::{ClassSpec, LeaseId, ProcessId},
-    sorted::OrderBy,
-};
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// The worker that has the task.

@@ -6,10 +6,10 @@
 //! A worker does not return a task that has not arrived yet. So the owner repeats the request while the lease is stalled, each time
 //! after twice the time.
 
+use actinic_actors_wire::protocol::LeaseId;
 use actinic_gcs::{Millis, TaskId};
 
 use super::{HeldLease, QueuedTask, Slot, StallState, TaskSubmitterCore, TaskSubmitterEffect, Timer, STALLED_MS};
-use crate::protocol::LeaseId;
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Sets stall timers for the leases that have received a first task since the last tick.

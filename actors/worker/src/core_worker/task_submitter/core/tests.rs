@@ -504,7 +504,7 @@ fn a_new_class_of_a_removed_group_gets_no_lease() {
     let mut kit = kit();
     let (group, demand) = (actinic_gcs::PlacementGroupId(7), ResourceSet::new().with(CPU, 1.0));
     kit.core.on_group_removed(group, &mut kit.effects);
-    let strategy = crate::options::SchedulingStrategy::PlacementGroup { group, bundle: Some(1) };
+    let strategy = actinic_actors_base::options::SchedulingStrategy::PlacementGroup { group, bundle: Some(1) };
     kit.class = kit.core.class(&ClassSpec { demand, strategy, retriable: true, ..ClassSpec::default() });
     kit.submit(0..1);
     assert!(matches!(&kit.take()[..], [TaskSubmitterEffect::Infeasible(_, why)] if why.contains("removed")));
@@ -514,7 +514,7 @@ fn a_new_class_of_a_removed_group_gets_no_lease() {
 fn no_task_is_sent_into_a_removed_group() {
     let mut kit = kit();
     let (group, demand) = (actinic_gcs::PlacementGroupId(7), ResourceSet::new().with(CPU, 1.0));
-    let strategy = crate::options::SchedulingStrategy::PlacementGroup { group, bundle: Some(0) };
+    let strategy = actinic_actors_base::options::SchedulingStrategy::PlacementGroup { group, bundle: Some(0) };
     kit.class = kit.core.class(&ClassSpec { demand, strategy, retriable: true, ..ClassSpec::default() });
     kit.submit(0..3);
     kit.grant(1);

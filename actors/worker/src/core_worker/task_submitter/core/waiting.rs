@@ -10,11 +10,12 @@
 //!   granted a lease on CPUs that other leases lend.
 //! - Only tasks that demand nothing but CPUs and can run again share a worker.
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_wire::protocol::ClassId;
 use actinic_gcs::{resources::CPU, Millis, TaskId};
 use rustc_hash::FxHashMap;
 
 use super::{Class, Entry, HeldLease, LeaseId, QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::{protocol::ClassId, sorted::SortedSet};
 
 /// Limit of the additional tasks at a worker.
 pub const ADDITIONAL_MAX: usize = 4_096;

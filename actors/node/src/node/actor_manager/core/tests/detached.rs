@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_wire::net::frame::decode;
 use actinic_gcs::spec::{ActorInfo, ActorState};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{net::frame::decode, sorted::SortedMap};
 
 const ACTOR: ActorId = ActorId(1);
 

@@ -59,10 +59,13 @@ fn a_reservation_ends_with_its_move() {
 
 #[test]
 fn a_restart_during_a_move_waits_for_the_moved_state() {
-    let failure = crate::protocol::Failure { origin: ActorId(2), life: 0 };
+    let failure = actinic_actors_wire::protocol::Failure { origin: ActorId(2), life: 0 };
     for (request, notice) in [
         (ActorRequest::Restart(ACTOR, String::new()), ActorNotice::Crash(String::new())),
-        (ActorRequest::Supervise(ACTOR, crate::protocol::SupervisorCommand::Stop), ActorNotice::Stop(ACTOR)),
+        (
+            ActorRequest::Supervise(ACTOR, actinic_actors_wire::protocol::SupervisorCommand::Stop),
+            ActorNotice::Stop(ACTOR),
+        ),
         (ActorRequest::LinkFailed(ACTOR, failure), ActorNotice::Stop(failure.origin)),
     ] {
         let mut world = moved();

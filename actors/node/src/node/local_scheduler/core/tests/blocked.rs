@@ -77,7 +77,7 @@ fn a_freed_cpu_goes_to_a_higher_priority_before_a_debtor() {
     kit.core.on_worker(stream, process(1, 50), &mut Vec::new());
     kit.core.on_blocked(stream);
     let (owner, spec) = (process(1, 2), spec(1.0, SchedulingStrategy::Default));
-    let share = crate::protocol::JobShare { priority: 1, ..Default::default() };
+    let share = actinic_actors_wire::protocol::JobShare { priority: 1, ..Default::default() };
     let demand = Demand { class: ClassId(0), spec, want: 9, elsewhere: 0, work: Workload::default(), revision: 1 };
     kit.core.on_demand(Millis(0), owner, &JobCode { job: JobId(2), share, ..code(owner) }, demand, &mut kit.effects);
     let urgent = lease(needed(&kit.pass(1))[0]);

@@ -1,5 +1,6 @@
 //! Tests of bundles on one node.
 
+use actinic_actors_wire::protocol::placement_groups::{PlacementGroupMessage, Site};
 use actinic_gcs::PlacementGroupId;
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     },
     *,
 };
-use crate::protocol::placement_groups::{PlacementGroupMessage, Site};
 
 const GROUP: PlacementGroupId = PlacementGroupId(7);
 const HOME: NodeId = NodeId(9);

@@ -2,15 +2,14 @@
 
 use std::num::NonZeroU32;
 
-use super::*;
-use crate::{
-    node::placement_groups::{PlacementGroupCore, PlacementGroupEffect, ReportedResources},
-    placement::{GroupRequest, PlacementStrategy},
-    protocol::{
-        placement_groups::{PlacementGroupUpdate, Requester},
-        JobShare,
-    },
+use actinic_actors_base::placement::{GroupRequest, PlacementStrategy};
+use actinic_actors_wire::protocol::{
+    placement_groups::{PlacementGroupUpdate, Requester},
+    JobShare,
 };
+
+use super::*;
+use crate::node::placement_groups::{PlacementGroupCore, PlacementGroupEffect, ReportedResources};
 
 const NODE: NodeId = NodeId(1);
 const SEEDS: u64 = 40;

@@ -2,11 +2,10 @@
 
 use std::num::NonZeroU32;
 
+use actinic_actors_base::sorted::SortedSet;
+use actinic_actors_wire::protocol::{InheritedPriority, JobShare};
+
 use super::*;
-use crate::{
-    protocol::{InheritedPriority, JobShare},
-    sorted::SortedSet,
-};
 
 /// Owners with endless tasks of 20 ms, on one node.
 struct Busy {

@@ -1,14 +1,13 @@
 //! Tests of a placement group for several nodes, with lasting work of another job on the first node.
 
-use super::*;
-use crate::{
-    node::placement_groups::{PlacementGroupCore, PlacementGroupEffect, ReportedResources},
-    placement::{GroupRequest, PlacementStrategy},
-    protocol::{
-        placement_groups::{PlacementGroupUpdate, Requester},
-        JobShare,
-    },
+use actinic_actors_base::placement::{GroupRequest, PlacementStrategy};
+use actinic_actors_wire::protocol::{
+    placement_groups::{PlacementGroupUpdate, Requester},
+    JobShare,
 };
+
+use super::*;
+use crate::node::placement_groups::{PlacementGroupCore, PlacementGroupEffect, ReportedResources};
 
 const CPUS: f64 = 4.0;
 const STEP_MS: u64 = 50;

@@ -3,14 +3,11 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::{random_cases::random_cases, sorted::SortedMap};
+use actinic_actors_worker::core_worker::task_submitter::core::{QueuedTask, TaskSubmitterCore, TaskSubmitterEffect};
 use actinic_gcs::{resources::MEMORY, TaskId};
 
 use super::*;
-use crate::{
-    core_worker::task_submitter::core::{QueuedTask, TaskSubmitterCore, TaskSubmitterEffect},
-    random_cases::random_cases,
-    sorted::SortedMap,
-};
 
 /// Generations below the root of a tree.
 const DEPTH: u32 = 4;

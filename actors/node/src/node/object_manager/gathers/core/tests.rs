@@ -1,9 +1,9 @@
 //! Gathers of several processes in a store of 100 bytes.
 
+use actinic_actors_base::sorted::SortedMap;
 use actinic_gcs::{NodeId, WorkerId};
 
 use super::*;
-use crate::sorted::SortedMap;
 
 fn process(worker: u32) -> ProcessId {
     ProcessId { node: NodeId(1), worker: WorkerId(worker) }

@@ -1,7 +1,8 @@
 //! Copies that a node keeps for another one that is drained, or as anchors of a lineage.
 
+use actinic_actors_wire::protocol::{Adoption, ProcessId, StoredId};
+
 use super::{Entry, LocalObjectPhase, LocalObjectsCore, LocalObjectsEffect};
-use crate::protocol::{Adoption, ProcessId, StoredId};
 
 impl LocalObjectsCore {
     /// The objects that processes of other nodes need, and of which this node may have the last copy: with owner and size in bytes.

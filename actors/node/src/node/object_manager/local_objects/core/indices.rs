@@ -1,12 +1,10 @@
 //! Indices over the objects of a node. They avoid passes over all objects, of which a node can have hundreds of thousands.
 
+use actinic_actors_base::sorted::{SortedMap, SortedSet};
+use actinic_actors_wire::protocol::ProcessId;
 use actinic_gcs::{Millis, NodeId};
 
 use super::{Entry, LocalObjectPhase, StoredId};
-use crate::{
-    protocol::ProcessId,
-    sorted::{SortedMap, SortedSet},
-};
 
 #[derive(Debug, Default)]
 pub(super) struct Indices {

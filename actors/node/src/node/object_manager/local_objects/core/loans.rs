@@ -1,9 +1,9 @@
 //! Shared mappings: objects that nodes on the same machine read in each other's memory. [`super`] has the rules.
 
+use actinic_actors_wire::protocol::objects::SharedMapping;
 use actinic_gcs::{Millis, NodeId};
 
 use super::{pinned, Entry, LocalObjectPhase, LocalObjectsCore, LocalObjectsEffect, Reader, StoredId, FREED};
-use crate::protocol::objects::SharedMapping;
 
 /// Time without readers after which a shared mapping is returned. Successive tasks often read the same objects.
 pub const LOAN_IDLE_MS: u64 = 100;

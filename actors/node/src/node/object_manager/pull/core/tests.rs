@@ -1,12 +1,10 @@
 //! Tests of pulls in virtual time.
 
+use actinic_actors_base::sorted::SortedMap;
+use actinic_actors_worker::core_worker::objects::directory::core::{DirectoryCore, DirectoryEffect};
 use actinic_gcs::{Millis, WorkerId};
 
 use super::*;
-use crate::{
-    core_worker::objects::directory::core::{DirectoryCore, DirectoryEffect},
-    sorted::SortedMap,
-};
 
 const STORED: StoredId = StoredId { node: NodeId(1), serial: 1 };
 const OWNER: ProcessId = ProcessId { node: NodeId(1), worker: WorkerId(1) };
@@ -110,7 +108,7 @@ fn a_repeatedly_failing_source_is_retried_after_pauses() {
     assert_eq!(pauses[..3], [PAUSE_MS_MIN, 2 * PAUSE_MS_MIN, 4 * PAUSE_MS_MIN]);
     assert_eq!(pauses.len(), FAILURES_MAX as usize - 1);
     assert!(
-        pauses.iter().sum::<u64>() > crate::net::session::DELAY_MS_MAX,
+        pauses.iter().sum::<u64>() > actinic_actors_wire::net::session::DELAY_MS_MAX,
         "a pull outlasts a suspended session: {pauses:?}"
     );
 }

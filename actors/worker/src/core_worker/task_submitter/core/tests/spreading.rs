@@ -1,7 +1,8 @@
 //! Tasks with `SchedulingStrategy::Spread`, in a cluster of a few nodes.
 
+use actinic_actors_base::{options::SchedulingStrategy, sorted::SortedMap};
+
 use super::{spread::SPREAD_WAIT_MS, *};
-use crate::{options::SchedulingStrategy, sorted::SortedMap};
 
 /// An owner on node 1 with one lease on each node. The lease has the number of its node.
 struct World {

@@ -3,12 +3,13 @@
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 
-use super::*;
-use crate::{
+use actinic_actors_base::{
     options::SchedulingStrategy,
     random_cases::random_cases,
     sorted::{SortedMap, SortedSet},
 };
+
+use super::*;
 
 /// Which side has the right to run a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,11 +2,10 @@
 
 use std::collections::VecDeque;
 
+use actinic_actors_base::sorted::SortedMap;
+
 use super::*;
-use crate::{
-    node::object_manager::pull::core::{PullCore, PullEffect, PullLimits},
-    sorted::SortedMap,
-};
+use crate::node::object_manager::pull::core::{PullCore, PullEffect, PullLimits};
 
 const OWNER: ProcessId = ProcessId { node: OTHER, worker: WorkerId(9) };
 
