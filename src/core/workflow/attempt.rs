@@ -137,9 +137,8 @@ struct StepAttempt<'a> {
 
 impl<'a> StepAttempt<'a> {
     fn new(step: &'a Awaited, is_idempotent: bool) -> Self {
-        let mut effects = Effects::default();
-        effects.id = Some(CallId::new(step.key()));
-        effects.lasting_answers = Some(BTreeSet::new());
+        let id = Some(CallId::new(step.key()));
+        let effects = Effects { id, lasting_answers: Some(BTreeSet::new()), ..Effects::default() };
         // The ids of calls must stay as they were when the run began.
         let rules = KeyRules { names_arguments: step.0.lock().run.version > 0, ..KeyRules::default() };
         let key = is_idempotent.then(|| RequestKey::of_step(step.key(), rules));

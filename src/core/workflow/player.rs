@@ -104,8 +104,7 @@ impl Player {
         let script = Script::new(own.run.started_ms, Chance::Chain(hash(&[own.run.seed.as_bytes()])));
         drop(own);
         let function = (workflow.start)(Steps::new(pass.clone()), &input);
-        let mut effects = Effects::default();
-        effects.id = Effects::of_call(|own| own.id).flatten();
+        let effects = Effects { id: Effects::of_call(|own| own.id).flatten(), ..Effects::default() };
         Ok(Self {
             function: function.map_err(|error| error.to_string())?,
             pass,
