@@ -81,7 +81,8 @@ impl TcpNetwork {
     /// Blocks for a handshake. Returns the refusal if the replica answers, and would accept no link of this one.
     #[must_use]
     pub fn refusal_of(&self, other: &Endpoint) -> Option<Refusal> {
-        let (shared, other) = (self.shared.clone(), other.clone());
+        let shared = self.shared.clone();
+        let other = other.clone();
         let (answer, answered) = reply::channel();
         self.arbiter.spawn_fn(move || {
             spawn::local(async move { answer.send(shared.call(&other).await.err()) });
@@ -224,7 +225,9 @@ impl Actor for Link {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         let Some((origin, closed)) = self.start.take() else { return ctx.stop() };
-        let (id, shared, outgoing) = (self.id, self.shared.clone(), self.outgoing.clone());
+        let id = self.id;
+        let shared = self.shared.clone();
+        let outgoing = self.outgoing.clone();
         let life = async move {
             let reason = tokio::select! {
                 reason = carry(id, &shared, origin, &outgoing) => reason,
