@@ -32,6 +32,7 @@
 use actinic_actors_base::sync;
 
 pub mod actor;
+pub mod await_streak;
 pub mod blocking;
 mod callback;
 pub mod cancel;

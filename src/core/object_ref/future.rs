@@ -9,6 +9,7 @@ use std::{
 };
 
 use actinic_actors::runtime::{
+    await_streak::StreakWait,
     blocking,
     context::{self, PendingAwait},
     polling,
@@ -36,9 +37,10 @@ struct Wait {
     waiting: Option<(Registration, Waker)>,
     open: Option<OpenWait>,
     awaited: PendingAwait,
+    streak: StreakWait,
 }
 
-actinic_actors::thread_safe!(Wait { asked, fetching, waiting, open, awaited });
+actinic_actors::thread_safe!(Wait { asked, fetching, waiting, open, awaited, streak });
 
 fn lost() -> TaskError {
     TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()
@@ -66,12 +68,16 @@ impl Wait {
             polling::on_not_ready(&[object()], polling::WAIT_COST);
         }
         blocking::leave_to_others(&mut self.awaited, cx.waker(), is_first);
+        if self.streak.on_pending() {
+            cx.waker().wake_by_ref();
+        }
     }
 
     fn end(&mut self) {
         self.open = None;
         self.waiting = None;
         self.awaited.end();
+        self.streak.end();
     }
 }
 

@@ -30,6 +30,7 @@ pub(super) use self::cpu::has_no_cpu;
 use self::cpu::Suspended;
 pub use self::cpu::{cpu, cpu_of, is_polled_with, lend_cpu, poll_with, with_cpu, with_permit, Cpu, PendingAwait};
 use crate::runtime::{
+    await_streak::AwaitStreak,
     counters::Counters,
     engine::Engine,
     log_label,
@@ -104,6 +105,7 @@ pub struct ThreadState {
     essential_parent: Cell<Option<TaskId>>,
     /// Woken instead of a worker when a future of this thread begins to wait. Its task calls `blocking::start_round`.
     pub deferred_start: RefCell<Option<Waker>>,
+    pub(super) await_streak: RefCell<AwaitStreak>,
 }
 
 /// The number of such tasks that a thread reports at once.
@@ -122,6 +124,7 @@ impl ThreadState {
         Self {
             node: engine.clone(),
             deferred_start: RefCell::default(),
+            await_streak: RefCell::default(),
             lifo_slot,
             counters,
             caller,

@@ -1,0 +1,161 @@
+//! Keeps a thread awake that awaits one brief call after the other.
+//!
+//! To put the thread to sleep and to wake it takes ten times as long as such a call. So the future of the call asks its executor for
+//! another poll at once. The executor runs its other tasks in between, and no poll blocks it.
+//!
+//! Invariants:
+//! - A future polls again only if it follows an answer on its thread closely. So an idle or lightly loaded thread never does.
+//! - Each answer permits that to one future, however many begin to wait.
+//! - After futures have polled in vain, up to [`SKIPS_MAX`] sleep at once. So slow calls cost almost no processor time.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    context::{self, ThreadState},
+    threads::worker::is_worker_thread,
+};
+
+/// The longest time between an answer and the next wait of a streak.
+const GAP_MAX: Duration = Duration::from_micros(20);
+
+/// How long a future asks for polls. It includes the time in which a sleeping worker wakes up.
+const POLLING_MAX: Duration = Duration::from_micros(50);
+
+const SKIPS_MAX: u32 = 256;
+
+/// The recent awaits of one thread.
+#[derive(Default)]
+pub(super) struct AwaitStreak {
+    last_answer: Option<Instant>,
+    /// The number of waits that sleep at once before the next one polls.
+    skips_left: u32,
+    /// The number of waits that were to be skipped after the last miss.
+    skips: u32,
+}
+
+impl AwaitStreak {
+    /// A future begins to wait. Returns the time until which it asks for polls.
+    fn on_wait(&mut self, now: Instant) -> Option<Instant> {
+        let last_answer = self.last_answer.take()?;
+        if now.saturating_duration_since(last_answer) > GAP_MAX {
+            return None;
+        }
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
+            return None;
+        }
+        Some(now + POLLING_MAX)
+    }
+
+    fn on_answer(&mut self, now: Instant, was_polling: bool) {
+        self.last_answer = Some(now);
+        if was_polling {
+            self.skips = 0;
+        }
+    }
+
+    /// A future has polled until its time was up.
+    fn on_miss(&mut self) {
+        self.skips = (2 * self.skips).clamp(1, SKIPS_MAX);
+        self.skips_left = self.skips;
+    }
+}
+
+/// Whether the futures of this thread may poll again.
+fn may_poll(thread: &ThreadState) -> bool {
+    let engine = thread.engine();
+    // On a cluster, the thread that receives the answer needs the processor.
+    let is_embedded = engine.config.cluster.is_none() && !engine.threads.are_simulated;
+    // A web server starts the calls of many requests together, which shares the wake-ups among them.
+    let is_server = thread.deferred_start.borrow().is_some();
+    is_embedded && !is_server && !is_worker_thread() && context::has_no_cpu()
+}
+
+/// The part of one future in the streak of its thread.
+#[derive(Clone, Copy, Default)]
+pub enum StreakWait {
+    #[default]
+    New,
+    Polling {
+        until: Instant,
+    },
+    Asleep,
+    /// Its thread has no streaks.
+    Apart,
+}
+
+impl StreakWait {
+    /// The future is not ready. Returns whether it must ask for another poll.
+    pub fn on_pending(&mut self) -> bool {
+        match *self {
+            Self::New => *self = context::with_thread(Self::begin).unwrap_or(Self::Apart),
+            Self::Polling { until } if Instant::now() >= until => {
+                let _ = context::with_thread(|thread| thread.await_streak.borrow_mut().on_miss());
+                *self = Self::Asleep;
+            }
+            Self::Polling { .. } | Self::Asleep | Self::Apart => {}
+        }
+        matches!(self, Self::Polling { .. })
+    }
+
+    fn begin(thread: &ThreadState) -> Self {
+        if !may_poll(thread) {
+            return Self::Apart;
+        }
+        match thread.await_streak.borrow_mut().on_wait(Instant::now()) {
+            Some(until) => Self::Polling { until },
+            None => Self::Asleep,
+        }
+    }
+
+    /// The future is ready.
+    pub fn end(&mut self) {
+        let was_polling = match std::mem::take(self) {
+            Self::Polling { .. } => true,
+            Self::Asleep => false,
+            Self::New | Self::Apart => return,
+        };
+        let _ = context::with_thread(|thread| thread.await_streak.borrow_mut().on_answer(Instant::now(), was_polling));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_wait_soon_after_an_answer_polls() {
+        let now = Instant::now();
+        let mut streak = AwaitStreak::default();
+        assert_eq!(streak.on_wait(now), None);
+
+        streak.on_answer(now, false);
+        assert_eq!(streak.on_wait(now), Some(now + POLLING_MAX));
+        assert_eq!(streak.on_wait(now), None);
+
+        streak.on_answer(now, true);
+        assert_eq!(streak.on_wait(now + 2 * GAP_MAX), None);
+    }
+
+    /// Awaits `count` calls in a row, and returns how many of them have polled.
+    fn polling_waits(streak: &mut AwaitStreak, count: u32, are_slow: bool) -> u32 {
+        let now = Instant::now();
+        let mut polled = 0;
+        for _ in 0..count {
+            let is_polling = streak.on_wait(now).is_some();
+            polled += u32::from(is_polling);
+            if is_polling && are_slow {
+                streak.on_miss();
+            }
+            streak.on_answer(now, is_polling && !are_slow);
+        }
+        polled
+    }
+
+    #[test]
+    fn slow_calls_rarely_poll_and_brief_ones_poll_again() {
+        let mut streak = AwaitStreak::default();
+        assert!(polling_waits(&mut streak, 10_000, true) < 50);
+        assert!(polling_waits(&mut streak, 10_000, false) >= 10_000 - SKIPS_MAX);
+    }
+}
