@@ -265,8 +265,8 @@ impl Engine {
         self.observer.statistics.record(head);
     }
 
-    /// When the runtime's own actors must learn of the start of an actor. Nothing waits for that after the first start of an ordinary
-    /// actor, so the monitor passes these events on in batches.
+    /// When the runtime's own actors must learn that an actor has started, or has lost its last handle. Nothing waits for that of an
+    /// ordinary actor, except after a restart. So the monitor passes these events on in batches.
     #[must_use]
     pub fn urgency_of(&self, options: &ActorOptions, is_restart: bool) -> Due {
         let is_ordinary = options.name.is_none() && options.supervisor.is_none() && options.lifetime == Lifetime::Job;

@@ -161,8 +161,8 @@ impl SupervisorPort {
     }
 
     /// An actor has answered all calls, and no handle to it is left.
-    pub fn end_unheld(&self, actor: ActorId, reason: &str) {
-        self.events.push(SupervisorEvent::End(actor, reason.to_owned()));
+    pub fn end_unheld(&self, actor: ActorId, reason: &str, due: Due) {
+        self.events.push_due(SupervisorEvent::End(actor, reason.to_owned()), due);
     }
 
     /// Kill an actor for this reason.

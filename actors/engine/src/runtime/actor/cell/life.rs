@@ -7,6 +7,7 @@ use std::{
 
 use actinic_actors_base::{
     error::{KnownCause, TaskError, TaskErrorKind},
+    event_queue::Due,
     log_rate::LogRateLimit,
     options::{ActorOptions, Lifetime},
     panics::{self, Contained, Panic},
@@ -392,10 +393,17 @@ impl ActorCell {
 
     fn end_unheld_if_drained(&self) {
         let mut inner = self.inner.lock();
-        let reason = if inner.core.refuses_calls() { STOPPED } else { "no handle to it was left" };
-        if inner.core.end_if_drained() {
-            drop(inner);
-            self.engine.supervisor.end_unheld(self.id(), reason);
+        let is_stopped = inner.core.refuses_calls();
+        if !inner.core.end_if_drained() {
+            return;
+        }
+        drop(inner);
+        if is_stopped {
+            self.engine.supervisor.end_unheld(self.id(), STOPPED, Due::Now);
+        } else {
+            let due = self.engine.urgency_of(&self.options, false);
+            self.engine.supervisor.end_unheld(self.id(), "no handle to it was left", due);
+            self.engine.run_queue.announce();
         }
     }
 
