@@ -48,6 +48,7 @@ pub mod losses;
 mod overlap;
 mod ready;
 mod shortage;
+mod siblings;
 pub mod spread;
 mod stats;
 mod steal;
@@ -216,6 +217,8 @@ pub struct TaskSubmitterCore<T> {
     short: SortedMap<NodeId, VecDeque<ClassId>>,
     /// Classes with tasks that may wait for nodes (`spread`).
     held_back: SortedSet<ClassId>,
+    /// Classes that have a lease, and may have requested more (`siblings`).
+    growing: SortedSet<ClassId>,
     alarms: TimerWheel,
 }
 
@@ -236,6 +239,7 @@ impl<T> Default for TaskSubmitterCore<T> {
             fresh: Vec::new(),
             short: SortedMap::new(),
             held_back: SortedSet::new(),
+            growing: SortedSet::new(),
             alarms: TimerWheel::default(),
         }
     }
@@ -511,6 +515,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
         busy.into_iter().for_each(|(slot, granted)| self.look_whether_stalled(now, slot, granted, effects));
         self.look_whether_held_back(now, effects);
+        self.make_way_for_siblings(effects);
         self.discard_cancelled(effects);
         self.repeat_demands(now, effects);
         self.admit(now);
@@ -557,7 +562,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 continue;
             }
             let at_once = held.under_way.is_empty();
-            if of.queue.is_empty() {
+            let is_brief = of.pace.open().saturating_mul(share_us) <= SPREAD_US * u64::from(of.leases);
+            if is_brief || of.queue.is_empty() {
                 of.pace.overlap.mean_us = of.pace.mean_us().unwrap_or(0);
                 of.pace.overlap.on_sent(share_us, !at_once, of.pace.open(), of.leases);
             }

@@ -61,6 +61,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 self.sent.revision += 1;
                 effects.push(TaskSubmitterEffect::Demand(Box::new(notify(id, class, want, self.sent.revision))));
             }
+            if class.further_leases() > 0 {
+                self.growing.insert(id);
+            }
             if self.classes.len() > CLASSES_MAX {
                 self.remove_if_unused(id);
             }

@@ -4,7 +4,8 @@
 //! could halve the time. So the owner adds up the work that it has sent behind other tasks. When that reaches [`SPREAD_US`] for each
 //! lease, it requests up to twice as many. A single burst never reaches that sum, since a pipeline is shorter.
 //!
-//! Tasks of a few milliseconds wait at the owner instead, too briefly for another lease. The last of each such queue counts, too.
+//! Tasks of a few milliseconds wait at the owner instead, too briefly for another lease. They count, too, also if new
+//! tasks keep that queue from ever becoming empty.
 //!
 //! The request lasts until the leases change, also while no task is open between two rows of a graph. Other nodes are asked only for a
 //! demand that stays unmet without a break.
@@ -38,7 +39,7 @@ impl Overlap {
         }
     }
 
-    /// The last queued task was sent, and `open` ones are unfinished.
+    /// A task of a brief queue was sent, or the last one of any queue, and `open` ones are unfinished.
     pub(super) fn on_sent(&mut self, share_us: u64, is_behind: bool, open: u64, leases: u32) {
         let queued_width = std::mem::take(&mut self.queued_width);
         if is_behind || queued_width > u64::from(leases) {

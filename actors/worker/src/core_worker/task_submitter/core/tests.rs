@@ -8,6 +8,7 @@ mod admission;
 mod helping;
 mod losses;
 mod overlap;
+mod siblings;
 mod spreading;
 mod waiting;
 mod worlds;

@@ -32,3 +32,18 @@ fn a_chain_a_burst_and_empty_tasks_request_no_worker() {
         assert_eq!(demands(rows, width, task_us), [0], "{width} of {task_us} µs");
     }
 }
+
+#[test]
+fn a_brief_queue_that_never_becomes_empty_requests_another_worker() {
+    let mut kit = kit();
+    kit.submit(0..1);
+    kit.grant(1);
+    kit.done(1, 0, 1_000);
+    kit.submit(1..5);
+    kit.take();
+    for task in 1..20 {
+        kit.submit(task + 4..task + 5);
+        assert!(kit.done(1, task, 1_000).is_some());
+    }
+    assert_eq!(kit.wanted(), [2]);
+}

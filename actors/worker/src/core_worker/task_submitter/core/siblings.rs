@@ -1,0 +1,62 @@
+//! Passes idle leases on between *siblings*: classes that differ only in the node that stores their inputs.
+//!
+//! The tasks that read large results are of another class than the tasks without input before them. Once the readers have one lease,
+//! their node reports no `shortage`. So the other leases would stay idle for [`LINGER_MS`](super::LINGER_MS), beside a queue.
+
+use actinic_actors_base::sorted::OrderBy;
+use actinic_actors_wire::protocol::{ClassId, ClassSpec};
+use actinic_gcs::NodeId;
+
+use super::{Class, QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
+
+impl<T> Class<T> {
+    /// The number of leases that a class with a lease has requested, and not received.
+    pub(super) fn further_leases(&self) -> u32 {
+        if self.leases == 0 {
+            return 0;
+        }
+        self.notified.saturating_sub(self.leases)
+    }
+}
+
+impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
+    /// Returns the idle leases that a sibling of their class has requested, so that the node grants them again.
+    pub(super) fn make_way_for_siblings(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
+        for id in std::mem::take(&mut self.growing) {
+            let Some(class) = self.classes.get(&id).filter(|class| class.further_leases() > 0) else { continue };
+            self.growing.insert(id);
+            let mut idle = self.idle_leases_of_siblings(id, class);
+            idle.truncate(class.further_leases() as usize);
+            for slot in idle {
+                self.give_up(slot, effects);
+            }
+        }
+    }
+
+    /// Those that could serve `class`, the longest idle first.
+    fn idle_leases_of_siblings(&self, id: ClassId, class: &Class<T>) -> Vec<Slot> {
+        let has_all_leases = self.held.len() == class.leases as usize;
+        if has_all_leases {
+            return Vec::new();
+        }
+        let mut idle = Vec::new();
+        for (slot, held) in self.held.iter().filter(|(_, held)| held.class != id && held.is_empty()) {
+            let Some(other) = self.classes.get(&held.class) else { continue };
+            if other.queue.is_empty() && could_serve(&other.spec, held.lease.node, &class.spec) {
+                idle.push((held.idle_since, held.granted, slot));
+            }
+        }
+        idle.order();
+        idle.into_iter().map(|(_, _, slot)| slot).collect()
+    }
+}
+
+/// Whether a lease of the class `held` on `node` is what the class `wanted` requests.
+fn could_serve(held: &ClassSpec, node: NodeId, wanted: &ClassSpec) -> bool {
+    let ClassSpec { demand, strategy, labels, retriable, near: _ } = held;
+    let is_sibling = *demand == wanted.demand
+        && *strategy == wanted.strategy
+        && *labels == wanted.labels
+        && *retriable == wanted.retriable;
+    is_sibling && wanted.near.is_none_or(|near| near == node)
+}
