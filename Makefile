@@ -101,7 +101,7 @@ graphs: #benches# Task Bench beside rayon, OpenMPI, Ray and Dask; ONLY=stencil p
 # Otherwise rustix takes the address of the vDSO from the kernel, and valgrind has unmapped it.
 PROGRAMS = $(CARGO) run --release -p actinic-bench-programs --features rustix/use-libc-auxv --
 
-programs: #benches# Actor programs beside Actix, kameo and ractor, `f.map` beside rayon, and idle nodes; ONLY=actors, map, idle, shards or jobs.
+programs: #benches# Actor programs beside Actix, kameo and ractor, `f.map` beside rayon, and idle nodes; ONLY=actors, awaits, map, idle, shards or jobs.
 	$(PROGRAMS) $(ONLY)
 
 instructions: #benches# Count the instructions of one task and one call, and compare them with the stored figures.

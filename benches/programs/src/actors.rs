@@ -3,7 +3,7 @@
 mod programs;
 mod systems;
 
-use std::{hint::black_box, time::Instant};
+use std::{fmt::Display, hint::black_box, time::Instant};
 
 use serde::{Deserialize, Serialize};
 
@@ -95,22 +95,26 @@ fn table(effort: Effort, only: &str, work_us: u32, systems: &[(&str, Runner)]) -
         "--:|".repeat(systems.len() + 1)
     );
     let mut rows = Vec::new();
-    let print = |name: &str, row: &[f64]| {
-        let cells: Vec<String> = row[..systems.len()].iter().map(|ms| format!("{ms:.0} ms")).collect();
-        println!("| {name} | {} | {:.2} |", cells.join(" | "), row[systems.len()]);
-    };
     for (name, program, size) in PROGRAMS.into_iter().filter(|(name, ..)| name.contains(only)) {
-        let mut row = effort.medians(systems.len(), |system| {
+        let medians = effort.medians(systems.len(), |system| {
             let (system, run) = systems[system];
             let took = run(program(size / divisor).with_work(steps))
                 .map_err(|error| format!("{name} on {system}: {error}"))?;
             Ok(took.as_secs_f64() * 1e3)
         })?;
-        row.push(row[1..].iter().copied().reduce(f64::min).unwrap_or(row[0]) / row[0]);
-        print(name, &row);
+        let mut row: Vec<f64> = medians.iter().map(|median| median.value).collect();
+        let ratio = row[1..].iter().copied().reduce(f64::min).unwrap_or(row[0]) / row[0];
+        print_row(name, &medians, ratio);
+        row.push(ratio);
         rows.push(row);
     }
     let mean = |column: usize| (rows.iter().map(|row| row[column].ln()).sum::<f64>() / rows.len() as f64).exp();
-    print("geometric mean", &(0..=systems.len()).map(mean).collect::<Vec<_>>());
+    let means: Vec<f64> = (0..systems.len()).map(mean).collect();
+    print_row("geometric mean", &means, mean(systems.len()));
     Ok(())
+}
+
+fn print_row(name: &str, times_ms: &[impl Display], ratio: f64) {
+    let cells: Vec<String> = times_ms.iter().map(|ms| format!("{ms:.0} ms")).collect();
+    println!("| {name} | {} | {ratio:.2} |", cells.join(" | "));
 }

@@ -1,13 +1,19 @@
 //! Small programs with the system's allocator, beside their peers. Each result is checked.
 
 mod actors;
+mod awaits;
+mod effort;
 mod idle;
 mod instructions;
 mod jobs;
 mod map;
 mod shards;
 
+use std::num::NonZeroUsize;
+
 use clap::{Parser, Subcommand};
+
+use self::effort::Effort;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
@@ -16,7 +22,10 @@ struct Arguments {
     /// One run with a hundredth of the work
     #[arg(long, global = true)]
     quick: bool,
-    /// Without one: actors, map and idle
+    /// The runs of each system, of which the median counts
+    #[arg(long, global = true, default_value = "5")]
+    runs: NonZeroUsize,
+    /// Without one: actors, awaits, map and idle
     #[command(subcommand)]
     section: Option<Section>,
 }
@@ -34,6 +43,15 @@ enum Section {
         /// Without the peers, for a profiler
         #[arg(long)]
         alone: bool,
+    },
+    /// One actor from `#[actix::main]`, beside Actix and kameo
+    Awaits {
+        /// Only the operations with this text in their names
+        #[arg(default_value = "")]
+        only: String,
+        /// Only the systems with this text in their names, for a profiler
+        #[arg(long, default_value = "")]
+        system: String,
     },
     /// `f.map` beside rayon
     Map,
@@ -54,28 +72,12 @@ enum Section {
     Counted { operation: instructions::Operation },
 }
 
-#[derive(Clone, Copy)]
-struct Effort {
-    runs: usize,
-    divisor: u32,
-}
-
-impl Effort {
-    /// Measures the systems in turns, and returns the median of each.
-    fn medians(self, systems: usize, mut measure: impl FnMut(usize) -> Outcome<f64>) -> Outcome<Vec<f64>> {
-        let mut all = vec![Vec::new(); systems];
-        for turn in 0..self.runs * systems {
-            all[turn % systems].push(measure(turn % systems)?);
-        }
-        Ok(all.iter_mut().map(|runs| *runs.select_nth_unstable_by(self.runs / 2, f64::total_cmp).1).collect())
-    }
-}
-
 fn main() -> Outcome<()> {
-    let Arguments { quick, section } = Arguments::parse();
-    let effort = if quick { Effort { runs: 1, divisor: 100 } } else { Effort { runs: 5, divisor: 1 } };
+    let Arguments { quick, runs, section } = Arguments::parse();
+    let effort = if quick { Effort { runs: 1, divisor: 100 } } else { Effort { runs: runs.get(), divisor: 1 } };
     match section {
         Some(Section::Actors { only, work_us, alone }) => actors::run(effort, &only, &work_us, alone),
+        Some(Section::Awaits { only, system }) => awaits::run(effort, &only, &system),
         Some(Section::Map) => map::run(effort),
         Some(Section::Idle) => idle::run(effort),
         Some(Section::Jobs { count }) => jobs::run(count / effort.divisor),
@@ -84,6 +86,7 @@ fn main() -> Outcome<()> {
         Some(Section::Instructions) => instructions::compare(),
         Some(Section::Counted { operation }) => instructions::repeat(operation),
         None => actors::run(effort, "", &actors::WORK_US, false)
+            .and_then(|()| awaits::run(effort, "", ""))
             .and_then(|()| map::run(effort))
             .and_then(|()| idle::run(effort)),
     }

@@ -39,7 +39,7 @@ fn rows(place: &str, effort: Effort) -> Outcome<()> {
             let ms = began.elapsed().as_secs_f64() * 1e3;
             Ok((results == expected).then_some(ms).ok_or("the results of a map are wrong")?)
         })?;
-        println!("| {us} µs, {place} | {:.0} ms | {:.0} ms | {:.2} |", ms[0], ms[1], ms[1] / ms[0]);
+        println!("| {us} µs, {place} | {:.0} ms | {:.0} ms | {:.2} |", ms[0], ms[1], ms[1].value / ms[0].value);
     }
     Ok(())
 }

@@ -1,0 +1,62 @@
+//! Repeats a measurement, and tells how well its runs agree.
+
+use std::fmt;
+
+use crate::Outcome;
+
+/// If the middle half of the runs differ by more than this part of their median, their spread is wide.
+const SPREAD_MAX: f64 = 0.2;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Effort {
+    pub(crate) runs: usize,
+    /// Divides the size of each run.
+    pub(crate) divisor: u32,
+}
+
+impl Effort {
+    /// Measures the systems in turns, and returns the runs of each.
+    pub(crate) fn in_turns<T: Clone>(
+        self,
+        systems: usize,
+        mut measure: impl FnMut(usize) -> Outcome<T>,
+    ) -> Outcome<Vec<Vec<T>>> {
+        let mut all = vec![Vec::new(); systems];
+        for _ in 0..self.runs {
+            for (system, runs) in all.iter_mut().enumerate() {
+                runs.push(measure(system)?);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Measures the systems in turns, and returns the median of each.
+    pub(crate) fn medians(self, systems: usize, measure: impl FnMut(usize) -> Outcome<f64>) -> Outcome<Vec<Median>> {
+        Ok(self.in_turns(systems, measure)?.into_iter().map(Median::of).collect())
+    }
+}
+
+/// It is shown after a `≈` if its runs have a wide spread.
+#[derive(Clone, Copy)]
+pub(crate) struct Median {
+    pub(crate) value: f64,
+    is_uncertain: bool,
+}
+
+impl Median {
+    pub(crate) fn of(mut runs: Vec<f64>) -> Self {
+        runs.sort_by(f64::total_cmp);
+        let value = runs[runs.len() / 2];
+        let spread = runs[3 * runs.len() / 4] - runs[runs.len() / 4];
+        Self { value, is_uncertain: spread > SPREAD_MAX * value }
+    }
+}
+
+impl fmt::Display for Median {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_uncertain {
+            f.write_str("≈ ")?;
+        }
+        self.value.fmt(f)
+    }
+}
