@@ -63,6 +63,7 @@ SERVICES = "actinic-bench-services"
 LIBRARIES = "actinic-bench-libraries"
 RAY = "ray"
 
+GRAPH_STEP = Step(GRAPHS, "all", 1200)
 ACTIVATIONS = Step(SERVICES, "activations")
 CALLS = Step(SERVICES, "calls", 90, "call an entity")
 DURABLE = Step(SERVICES, "durable", 90)
@@ -140,9 +141,8 @@ TABLES: list[Table | Printed] = [
         "*Efficiency* is the time on one thread, over the time of all cores. *METG(50 %)* is the shortest task at which "
         "half of it remains, so less is better. Rayon and OpenMPI get the whole graph beforehand; the others learn it task "
         "by task. Through workers, each result returns to the driver before its readers start, and the driver shares the "
-        "cores with them. On a shared machine one disturbed point can raise a METG a hundredfold, so read it with the "
-        "second table.\n\n![Efficiency over the length of a task](pictures/graphs.svg)",
-        Step(GRAPHS, "all", 1200),
+        "cores with them. The picture shows the run that is closest to the medians.\n\n![Efficiency over the length of a task](pictures/graphs.svg)",
+        GRAPH_STEP,
     ),
     Printed(
         "Maps",
@@ -157,6 +157,12 @@ TABLES: list[Table | Printed] = [
         "unless its column says otherwise.",
         Step(PROGRAMS, "actors", 600),
     ),
+    Printed(
+        "One actor from async code",
+        "An actor that counts, called from `#[actix::main]`. A plain Actix actor, also under `supervise`, runs on the "
+        "calling thread, and so does kameo's. A class runs on a worker thread, so each call and answer crosses threads.",
+        Step(PROGRAMS, "awaits", 180),
+    ),
     Table(
         "Tasks",
         "Empty tasks in an embedded runtime with two worker threads.",
@@ -170,9 +176,10 @@ TABLES: list[Table | Printed] = [
     ),
     Table(
         "Actors",
-        "Actors without state in an embedded runtime. Each Actinic actor includes an Actix actor.",
+        "Actors without state in an embedded runtime. Each Actinic actor includes an Actix actor. The call is a blocking "
+        "`get`, which runs the method on the calling thread; the peers' calls are awaited.",
         [
-            actor("one call and its answer", "actor calls, one at a time", kameo="kameo ask", ractor="ractor call"),
+            actor("one blocking call", "actor calls, one at a time", kameo="kameo ask", ractor="ractor call"),
             actor(
                 "memory of an idle actor",
                 "memory of an idle actor, 1 M alive",
@@ -258,7 +265,7 @@ TABLES: list[Table | Printed] = [
     Table(
         "Services",
         "The runtime is embedded unless stated. Durable state and reminders are stored in a folder. "
-        "Ratios to an actor are medians of paired measurements, so they can differ from the quotient of the cells.",
+        "Entity calls alternate with those of their reference within each run.",
         [
             service("activate entities", ACTIVATIONS, "activate entities", "create and call actors"),
             Row("memory of each of 100,000 entities", ACTIVATIONS, "memory of an entity"),
@@ -299,8 +306,8 @@ TABLES: list[Table | Printed] = [
     ),
     Table(
         "Web handlers",
-        "A counter behind one Actix-web thread, with 64 connections from `wrk`. Ratios are medians of paired "
-        "measurements. The last two rows do not use Actinic; the control shows the noise.",
+        "A counter behind one Actix-web thread, with 64 connections from `wrk`. "
+        "The last two rows do not use Actinic; the control shows the noise.",
         [
             service("requests to an inline method", WEB, "requests to an actor, inline method", "a `Mutex`"),
             service(

@@ -8,9 +8,11 @@ import unittest
 from pathlib import Path
 
 import page
+import page_readme
+import page_runs
 from page_tables import CORE, PROGRAMS, RAY, SERVICES, Reference, Row, Step, Table, beside_ray, core, service
 
-RUN = page.Run("2026-01-01", "abc", "a machine", {}, quick=False, without=[])
+RUN = page.Run("2026-01-01", "abc", "a machine", {}, quick=False, without=[], runs=1)
 CALL = [{"name": "call", "value": 2e-6, "unit": "s", "references": [{"name": "floor", "value": 1e-6}]}]
 
 
@@ -76,11 +78,62 @@ class PageTest(unittest.TestCase):
         with self.assertRaisesRegex(page.PageError, "has no table"):
             self.measure("echo nothing", step)
         self.measure(r"printf 'warm\n| a   | b |\n| 1 | 2 |\nnext\n| c |\n'", step)
-        self.assertEqual(page.read_tables(page.result_file(self.folder, step)), "| a | b |\n| 1 | 2 |\n\n| c |\n")
+        tables = page.read_tables(page.result_file(self.folder, step))
+        self.assertEqual(page_runs.format_tables(tables), "| a | b |\n| 1 | 2 |\n\n| c |\n")
 
     def test_a_quick_run_needs_its_own_file(self) -> None:
         with self.assertRaises(SystemExit):
             page.parse_options([str(self.folder), "--quick"])
+
+    def test_a_section_has_the_median_of_the_ratios(self):
+        folders = []
+        for number, (own, floor) in enumerate([(2.0, 1.0), (2.1, 4.2), (2.2, 1.1)]):
+            folder = self.folder / str(number)
+            folder.mkdir()
+            entry = {"name": "call", "value": own, "unit": "s", "references": [{"name": "floor", "value": floor}]}
+            page.result_file(folder, Step(CORE, "call")).write_text(json.dumps([entry]))
+            folders.append(folder)
+        table = Table("Calls", "", [core("a call", "call", Reference("bare", "floor"))])
+        self.assertIn("| a call | 2.10 s | bare | ≈ 1.10 s | ≈ 0.500 |", page.render_subject(folders, RUN, table))
+
+
+def page_with(header, *rows):
+    return "# Benchmarks\n\n## Calls\n\n" + "".join(f"| {line} |\n" for line in [header, "---", *rows])
+
+
+class RunsTest(unittest.TestCase):
+    def test_the_median_respects_units(self):
+        self.assertEqual(page_runs.median_cell(["990 µs", "1.1 ms", "1.0 ms", "980 µs", "1.05 ms"]), "1.0 ms")
+        self.assertEqual(page_runs.median_cell(["999 k/s", "1.02 M/s", "1,000 k/s"]), "1,000 k/s")
+
+    def test_one_disturbed_run_of_five_leaves_no_mark_and_two_do(self):
+        self.assertEqual(page_runs.median_cell(["75 %", "30 %", "78 %", "80 %", "77 %"]), "77 %")
+        self.assertEqual(page_runs.median_cell(["75 %", "30 %", "78 %", "35 %", "77 %"]), "≈ 75 %")
+
+    def test_a_figure_that_some_runs_lack_has_a_mark(self):
+        self.assertEqual(page_runs.median_cell(["75 %", "", "75 %"]), "≈ 75 %")
+
+    def test_runs_with_different_rows_are_refused(self):
+        for second in [[["a", "1"], ["b", "2"]], [["b", "1"]]]:
+            with self.assertRaises(page.PageError):
+                page_runs.median_tables([[[["a", "1"]]], [second]])
+
+    def test_the_typical_run_has_most_medians(self):
+        runs = [[[cells]] for cells in [["1", "9", "5"], ["2", "5", "9"], ["3", "1", "1"]]]
+        self.assertEqual(page_runs.most_typical(runs), 1)
+
+    def test_pages_disagree_only_in_ratios_without_a_mark(self):
+        header = "operation | Actinic | kameo"
+        first = page_with(header, "slower machine | 1 µs | 2 µs", "marked | 1 µs | 2 µs", "changed | 1 µs | 2 µs")
+        second = page_with(header, "slower machine | 2 µs | 4 µs", "marked | ≈ 2 µs | 2 µs", "changed | 2 µs | 2 µs")
+        expected = ["Calls, operation, row 3 (changed), Actinic to kameo: 0.5 and 1"]
+        self.assertEqual(page_runs.disagreements(first, second), expected)
+
+    def test_the_readme_has_the_figures_of_the_page(self):
+        readme = (page.ROOT / "README.md").read_text(encoding="utf-8")
+        benchmarks = (page.ROOT / "docs/BENCHMARKS.md").read_text(encoding="utf-8")
+        self.assertEqual(page_readme.with_figures(readme, benchmarks), readme)
+        self.assertNotEqual(page_readme.with_figures(readme, benchmarks.replace(" µs |", " ms |")), readme)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parents[2] / "examples/finetune/src"
 EPOCHS = "2"
-ROUNDS = 2
+ROUNDS = 5
 CHANGES_MAX = 5
 
 
@@ -36,7 +36,7 @@ def main() -> None:
     rounds = [(rate(ours, plain), rate(theirs, plain)) for _ in range(ROUNDS)]
     for actinic, torchrun in rounds:
         print(f"Actinic {actinic:.1f} samples a second, torchrun {torchrun:.1f}")
-    print(f"{statistics.mean(actinic / torchrun for actinic, torchrun in rounds):.0%} of the rate of torchrun, with {changes} changed lines")
+    print(f"{statistics.median(actinic / torchrun for actinic, torchrun in rounds):.0%} of the rate of torchrun, with {changes} changed lines")
 
 
 if __name__ == "__main__":

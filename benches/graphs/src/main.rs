@@ -6,7 +6,7 @@ mod graph;
 mod report;
 mod systems;
 
-use std::{hint::black_box, path::PathBuf, time::Instant};
+use std::{hint::black_box, iter, num::NonZeroUsize, path::PathBuf, time::Instant};
 
 use clap::{Parser, ValueEnum};
 
@@ -22,7 +22,8 @@ const LENGTHS_US: [f64; 9] = [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1e3, 3e3, 1e4]
 /// The work of a graph for each core, unless it would have fewer or more rows than [`ROWS`].
 const WORK_US: f64 = 25e3;
 const ROWS: (usize, usize) = (3, 2_000);
-const RUNS: usize = 3;
+const SERIAL_RUNS: usize = 3;
+const WARM_UP_RUNS: usize = 3;
 
 #[derive(Parser)]
 struct Arguments {
@@ -35,6 +36,9 @@ struct Arguments {
     /// Other lengths of tasks in microseconds, ascending
     #[arg(long, value_delimiter = ',', default_values_t = LENGTHS_US)]
     lengths: Vec<f64>,
+    /// The runs of each graph, of which the median counts
+    #[arg(long, default_value = "5")]
+    runs: NonZeroUsize,
     /// The folder of peers/install.sh, for OpenMPI, Ray and Dask
     #[arg(long)]
     peers: Option<PathBuf>,
@@ -77,7 +81,7 @@ fn sorted(runs: &[Timed]) -> Vec<Timed> {
 
 /// The fastest run, since a disturbed one would flatter all systems.
 fn serial(graph: &Graph) -> Outcome<Timed> {
-    Ok(sorted(&(0..RUNS).map(|_| on_one_thread(graph)).collect::<Outcome<Vec<_>>>()?)[0])
+    Ok(sorted(&(0..SERIAL_RUNS).map(|_| on_one_thread(graph)).collect::<Outcome<Vec<_>>>()?)[0])
 }
 
 /// One for each length that suffices to read the inputs and to write the output.
@@ -104,20 +108,21 @@ fn measure(
     arguments: &Arguments,
 ) -> Outcome<Vec<Curve>> {
     let samples: Vec<&Sample> = all.iter().filter(|sample| sample.intended_us >= runner.length_us_min()).collect();
-    // The first graph also warms the system up.
-    let graphs: Vec<&Graph> =
-        samples.first().into_iter().chain(&samples).flat_map(|sample| [&sample.graph; RUNS]).collect();
+    let count = arguments.runs.get();
+    let warm_up = samples.iter().take(1).flat_map(|sample| iter::repeat_n(&sample.graph, WARM_UP_RUNS));
+    let measured = samples.iter().flat_map(|sample| iter::repeat_n(&sample.graph, count));
+    let graphs: Vec<&Graph> = warm_up.chain(measured).collect();
     let runs = runner.run(&graphs, cpus, &arguments.peers.clone().unwrap_or_default())?;
     let mut curves: Vec<Curve> =
         shapes.iter().map(|shape| Curve { runner, shape: shape.name, points: Vec::new() }).collect();
-    for (sample, runs) in samples.iter().zip(runs.chunks(RUNS).skip(1)) {
+    for (sample, runs) in samples.iter().zip(runs.get(WARM_UP_RUNS..).unwrap_or_default().chunks(count)) {
         let (seconds, expected) = sample.serial;
         if let Some((_, wrong)) = runs.iter().find(|(_, result)| *result != expected) {
             return Err(format!("{}, {}: the result is {wrong}, not {expected}", runner.name(), sample.shape).into());
         }
         let point = (
             seconds * 1e6 / sample.graph.tasks.len() as f64,
-            100.0 * seconds / (cpus as f64 * sorted(runs)[RUNS / 2].0),
+            100.0 * seconds / (cpus as f64 * sorted(runs)[count / 2].0),
         );
         curves.iter_mut().filter(|curve| curve.shape == sample.shape).for_each(|curve| curve.points.push(point));
     }

@@ -52,6 +52,13 @@ impl Scale {
         Ok(Block { ratio, rate, floor_rate })
     }
 
+    /// How often a paired row is measured.
+    fn blocks(self, default: u64) -> Outcome<u64> {
+        let count = std::env::var("BLOCKS").map_or(Ok(default), |count| count.parse().map(NonZeroU64::get));
+        let count = count.map_err(|error| format!("BLOCKS must be a positive number: {error}"))?;
+        Ok(self.of(count))
+    }
+
     /// Prints the median ratio of several blocks, with its 95 % confidence interval. The pairs within a block are not independent.
     ///
     /// The interval comes from order statistics (Le Boudec, *Performance Evaluation of Computer and Communication Systems*, theorem 2.1).
@@ -59,9 +66,7 @@ impl Scale {
         if std::env::var("ROW").is_ok_and(|part| !row.contains(&part)) {
             return Ok(());
         }
-        let count = std::env::var("BLOCKS").map_or(Ok(BLOCKS), |count| count.parse().map(NonZeroU64::get));
-        let count = count.map_err(|error| format!("BLOCKS must be a positive number: {error}"))?;
-        let blocks: Vec<Block> = (0..self.of(count)).map(|_| block()).collect::<Outcome<_>>()?;
+        let blocks: Vec<Block> = (0..self.blocks(BLOCKS)?).map(|_| block()).collect::<Outcome<_>>()?;
         let of = |figure: fn(&Block) -> f64| median(blocks.iter().map(figure).collect());
         let [low, ratio, high] = of(|block| block.ratio);
         let (rate, floor_rate) = (of(|block| block.rate)[1], of(|block| block.floor_rate)[1]);

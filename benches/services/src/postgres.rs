@@ -89,7 +89,7 @@ fn best_setting(settings: &[usize], trial: impl Fn(usize) -> Outcome<f64>) -> Ou
 /// The median rates of measurements that take turns.
 fn in_turns<const N: usize>(scale: Scale, measures: [&dyn Fn() -> Outcome<f64>; N]) -> Outcome<[f64; N]> {
     let mut rates = [(); N].map(|()| Vec::new());
-    for _ in 0..scale.of(ROUNDS) {
+    for _ in 0..scale.blocks(ROUNDS)? {
         for (rates, measure) in rates.iter_mut().zip(measures) {
             rates.push(measure()?);
         }
