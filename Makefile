@@ -83,7 +83,7 @@ ALL_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers
 RELEASE = $(or $(CARGO_TARGET_DIR),target)/release
 MEASURED = $(addprefix -p actinic-,bench bench-graphs bench-libraries bench-programs bench-services paper)
 
-benchmarks: setup #benches# Measure beside the peers for twenty minutes, and write docs/BENCHMARKS.md.
+benchmarks: setup #benches# Measure beside the peers five times over, and write docs/BENCHMARKS.md and the figures of the README.
 	@scripts/setup.sh redis
 	@scripts/setup.sh services
 	@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)"
