@@ -6,7 +6,7 @@
 //! Invariants:
 //! - A future polls again only if it follows an answer on its thread closely. So an idle or lightly loaded thread never does.
 //! - Each answer permits that to one future, however many begin to wait.
-//! - After futures have polled in vain, up to [`SKIPS_MAX`] sleep at once. So slow calls cost almost no processor time.
+//! - After futures have polled in vain, up to `SKIPS_MAX` sleep at once. So slow calls cost almost no processor time.
 
 use std::time::{Duration, Instant};
 
