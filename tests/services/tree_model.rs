@@ -243,6 +243,36 @@ fn a_message_right_after_a_kill_does_not_run() {
     }
 }
 
+/// A plain actor takes messages at once. Here the class actor that stands for it starts later, since it waits for a CPU.
+#[test]
+fn a_plain_actor_survives_the_restart_of_its_group_right_after_its_spawn() {
+    for first_step in [Step::Call, Step::Panic] {
+        let rt = (crate::MODES.embedded)(Runtime::builder()).num_cpus(1).init().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let group = rt.supervisor().strategy(Strategy::OneForAll).limit(RestartLimit::UNLIMITED);
+        let group = group.backoff(Backoff::NONE).start().unwrap();
+        let sibling = ClassLeaf::options().supervisor(&group).max_restarts(-1).remote();
+        let cpu_holder = ClassLeaf::options().num_cpus(1).remote();
+        crate::wait_until("both have started", || sibling.raw().is_alive() && cpu_holder.raw().is_alive());
+
+        let options = SpawnOptions::new().supervisor(&group).max_restarts(-1).backoff(Backoff::NONE).num_cpus(1);
+        let leaf = Leaf::Plain(spawn_actor_with(options, || PlainLeaf).unwrap());
+        let exit = on_handle!(leaf, watch);
+        let mut member = Member { leaf, file: folder.path().join("plain"), exit, steps: vec![], answers: vec![] };
+        // The pauses only make the critical order likely. The model holds in any order.
+        let settle = || std::thread::sleep(Duration::from_millis(50));
+        member.apply(first_step);
+        settle();
+        sibling.raw().restart();
+        settle();
+        member.apply(Step::Call);
+        member.apply(Step::Stop);
+        settle();
+        cpu_holder.raw().kill();
+        check_all([member]);
+    }
+}
+
 both! {
     fn random_supervisor_trees_agree_with_the_model(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();

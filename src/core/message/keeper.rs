@@ -84,7 +84,7 @@ impl Keeper for ProxyKeeper {
 
     fn admission(&self, life: u32) -> Admission {
         // The proxy is taken down at once. The change of its permit follows, and wakes the host.
-        let is_taken_down = self.held_proxy.borrow().as_ref().is_some_and(|proxy| proxy.is_taken_down());
+        let is_taken_down = self.held_proxy.borrow().as_ref().is_some_and(|proxy| self.lives.is_taken_down(&**proxy));
         if is_taken_down || !self.lives.is_permitted(life) {
             Admission::Over
         } else if self.lives.is_closing() {

@@ -253,6 +253,24 @@ impl Lives {
         self.change(|state| state.is_permitted = false);
     }
 
+    /// Whether `proxy` is between two lives or has ended, so that the present life of the plain actor is over.
+    pub(super) fn is_taken_down(&self, proxy: &dyn AnyActor) -> bool {
+        if !proxy.is_taken_down() {
+            return false;
+        }
+        let mut is_taken_down = false;
+        self.change(|state| {
+            // Under the lock, so that a permit for the next life cannot come between this check and the change.
+            is_taken_down = proxy.is_taken_down();
+            // The drop of the proxy's state revokes a life. Before the first constructor, there is no such state.
+            if is_taken_down && state.is_permitted && state.permits == 0 {
+                state.permits = 1;
+                state.is_permitted = false;
+            }
+        });
+        is_taken_down
+    }
+
     /// The proxy is dead.
     pub(super) fn end(&self) {
         self.change(|state| state.must_end = true);
@@ -466,10 +484,9 @@ impl Lives {
             return;
         };
         // A restart waits for the running method of the proxy, which may wait for this report.
-        let is_replaced = || self.state.lock().permits > 0 && proxy.is_taken_down();
-        let is_current = || self.wanted() == Wanted::Life(life) && !is_replaced();
+        let is_current = || !self.is_taken_down(&*proxy) && self.wanted() == Wanted::Life(life);
         // The constructor may not have returned yet.
-        simulator::wait_until(|| !is_current() || !matches!(proxy.phase(), ActorPhase::Pending | ActorPhase::Creating));
+        simulator::wait_until(|| !is_current() || proxy.phase() == ActorPhase::Alive);
         if is_current() {
             if has_served {
                 proxy.on_served();
