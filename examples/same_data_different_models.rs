@@ -32,7 +32,7 @@ fn measure() -> Tensor<f64> {
 fn fit(points: Tensor<f64>, degree: usize) -> (usize, f64, bool) {
     let terms = degree + 1;
     let mut sums = vec![vec![0.0; terms + 1]; terms]; // the normal equations
-    for point in points.as_slice().chunks_exact(4) {
+    for point in points.as_slice().as_chunks::<4>().0 {
         let powers: Vec<f64> = (0..terms).map(|power| point[0].powi(power as i32)).collect();
         for (row, &left) in sums.iter_mut().zip(&powers) {
             row.iter_mut().zip(&powers).for_each(|(sum, right)| *sum += left * right);
@@ -41,7 +41,7 @@ fn fit(points: Tensor<f64>, degree: usize) -> (usize, f64, bool) {
     }
     let weights = solve(sums);
     let value = |x: f64| weights.iter().rev().fold(0.0, |sum, weight| sum * x + weight);
-    let errors = points.as_slice().chunks_exact(4).map(|point| (value(point[2]) - point[3]).powi(2));
+    let errors = points.as_slice().as_chunks::<4>().0.iter().map(|point| (value(point[2]) - point[3]).powi(2));
     (degree, errors.sum::<f64>() / (POINTS / 2) as f64, points.is_view())
 }
 

@@ -4,6 +4,9 @@
 //! `cargo test -p` of one crate after another would compile RocksDB each time, which takes twenty minutes. The build dependencies
 //! select the features of the whole workspace, so every selection has the same set.
 
+#[cfg(feature = "rocksdb")]
+use {libc as _, syn as _};
+
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
 }

@@ -26,7 +26,7 @@ format() {
 }
 
 python() {
-    local versions=(ruff==0.14.0 mypy==1.18.2) tools files sources
+    local versions=(ruff==0.17.8 mypy==2.5.0) tools files sources
     tools=$work/python-$(cksum <<<"${versions[*]}" | cut -d ' ' -f 1)
     if [[ ! -x $tools/bin/mypy ]]; then
         python3 -m venv "$tools"

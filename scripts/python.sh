@@ -8,7 +8,7 @@ set -euo pipefail
 packages=(
     "numpy==2.4.6; python_version >= '3.11'" "numpy==2.2.6; python_version < '3.11'"
     "gymnasium[mujoco]==1.4.0" mujoco==4.2.0 ale-py==0.12.1
-    openai==3.77.0 duckdb==2.0.1 tpchgen-cli==4.0.0
+    openai==3.79.0 duckdb==2.0.1 tpchgen-cli==4.0.0
     "pandas==3.1.2; python_version >= '3.11'" "pandas==2.3.3; python_version < '3.11'"
     "pyarrow==27.0.0; python_version >= '3.11'" "pyarrow==21.0.0; python_version < '3.11'"
 )

@@ -14,8 +14,9 @@ mod layers;
 mod words;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 11] = [
+const UNSAFE_ALLOWED: [&str; 14] = [
     "actors/base/src/at_exit.rs",
+    "actors/base/src/environment.rs",
     "actors/base/src/linked_on_use.rs",
     "actors/wire/src/net/foreign_socket.rs",
     "actors/base/src/thread_safe.rs",
@@ -26,6 +27,8 @@ const UNSAFE_ALLOWED: [&str; 11] = [
     "actors/base/src/store/page.rs",
     "actors/base/src/store/shm.rs",
     "benches/src/floors/memory.rs",
+    "examples/models/src/main.rs",
+    "src/bin/actinic/run/step.rs",
 ];
 
 /// Names that must not appear in a core.

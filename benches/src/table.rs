@@ -1,6 +1,6 @@
 //! The printed table: figures with SI prefixes, ratios and goals.
 
-use comfy_table::{presets, Cell, CellAlignment, Table, TableComponent};
+use comfy_table::{presets, Cell, CellAlignment, LineStyle, Table};
 
 use crate::row::{Row, Unit};
 use crate::run::{Figures, Measured};
@@ -44,7 +44,7 @@ pub(crate) fn list(rows: &[Row]) -> String {
 
 fn empty(header: &[&str]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_style(TableComponent::HeaderLines, '─');
+    table.load_style(presets::NOTHING.header_separator(LineStyle::none().fill('─')));
     table.set_header(header.iter().map(Cell::new));
     table
 }

@@ -2,7 +2,10 @@
 
 use proc_macro2::{Group, TokenStream, TokenTree};
 use quote::{format_ident, quote, quote_spanned, ToTokens};
-use syn::{Attribute, Error, Ident, ImplItem, ImplItemFn, ItemImpl, LitStr, PathArguments, Result, ReturnType, Type};
+use syn::{
+    Attribute, Error, Ident, ImplItem, ImplItemFn, ItemImpl, LitStr, PathArguments, ReceiverKind, Result, ReturnType,
+    Type,
+};
 
 use crate::{
     arguments::{self, Arguments},
@@ -113,7 +116,7 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
         quote!(#section)
     });
     let of = &item.self_ty;
-    let owner = item.trait_.as_ref().map_or_else(|| quote!(<#of>), |(_, path, _)| quote!(<#of as #path>));
+    let owner = item.trait_.as_ref().map_or_else(|| quote!(<#of>), |(path, _)| quote!(<#of as #path>));
     let instances = instances(arguments, &item)?.into_iter().map(|(aliases, shown)| {
         let class = Class {
             shown: format!("{name}{shown}"),
@@ -158,7 +161,7 @@ fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream,
 /// Finds the remote items of a block, and removes their attributes.
 fn block_of(item: &mut ItemImpl) -> Result<Block> {
     let mut block = Block::default();
-    let (of, implemented) = (&item.self_ty, item.trait_.as_ref().map(|(_, path, _)| path));
+    let (of, implemented) = (&item.self_ty, item.trait_.as_ref().map(|(path, _)| path));
     let of_items = implemented.map_or_else(|| quote!(<#of>), |path| quote!(<#of as #path>));
     for function in &mut item.items {
         let ImplItem::Fn(function) = function else { continue };
@@ -251,14 +254,15 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     let Some(receiver) = function.sig.receiver() else {
         return Err(Error::new_spanned(&function.sig, "a method takes &self or &mut self"));
     };
-    if receiver.reference.is_none() {
+    let ReceiverKind::Reference(_, _, mutability) = &receiver.kind else {
         return Err(Error::new_spanned(receiver, "a remote method takes &self or &mut self; mark others #[local]"));
-    }
+    };
     let attributes =
         |name: &str| function.attrs.iter().filter(|attribute| attribute.path().is_ident(name)).cloned().collect();
     let mut params = signature::params(&function.sig)?;
     let reply = params.last().and_then(|last| signature::inside(&last.of, "Reply"));
-    let (exclusive, is_async) = (receiver.mutability.is_some(), function.sig.asyncness.is_some());
+    let exclusive = mutability.is_some();
+    let is_async = function.sig.asyncness.is_some();
     let returned = match &reply {
         None => signature::returned(&arguments.resolved(&function.sig.output), arguments.single())?,
         Some(_) if is_async || !matches!(function.sig.output, ReturnType::Default) => {

@@ -68,7 +68,7 @@ fn generic(arguments: &Arguments, option: &syn::Ident, mut function: ItemFn) -> 
 }
 
 fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<TokenStream> {
-    let ItemFn { attrs, vis, sig, block } = function;
+    let ItemFn { attrs, vis, sig, block, .. } = function;
     signature::check(&sig)?;
     let params = signature::params(&sig)?;
     if sig.receiver().is_some() {

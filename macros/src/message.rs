@@ -74,7 +74,7 @@ fn message_of(handler: &ItemImpl) -> Result<Type> {
             "#[remote_message] goes on `impl Handler<Message> for Actor { … }`: it registers that actor for that message",
         )
     };
-    let (_, path, _) = handler.trait_.as_ref().ok_or_else(wrong)?;
+    let (path, _) = handler.trait_.as_ref().ok_or_else(wrong)?;
     let last = path.segments.last().filter(|segment| segment.ident == "Handler").ok_or_else(wrong)?;
     let PathArguments::AngleBracketed(arguments) = &last.arguments else { return Err(wrong()) };
     match arguments.args.first() {

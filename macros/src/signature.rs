@@ -45,7 +45,7 @@ pub(crate) fn check(signature: &Signature) -> Result<()> {
             "a generic function lists its types: `#[remote(for_types(u32, String))]`; a method cannot be generic",
         );
     }
-    if let Some(unsafety) = &signature.unsafety {
+    if let syn::Safety::Unsafe(unsafety) = &signature.safety {
         return refuse(unsafety, "a remote function or method cannot be unsafe");
     }
     if let Some(variadic) = &signature.variadic {

@@ -7,7 +7,7 @@ use syn::{Error, ItemFn, Result, ReturnType};
 use crate::{arguments::Arguments, signature};
 
 pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStream> {
-    let ItemFn { attrs, vis, mut sig, block } = function;
+    let ItemFn { attrs, vis, mut sig, block, .. } = function;
     arguments.without_num_returns()?;
     arguments.calls(&["workflow", "name", "max_running", "version", "retention"])?;
     signature::check(&sig)?;

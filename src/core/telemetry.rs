@@ -56,7 +56,7 @@ pub struct TraceExport(SdkTracerProvider);
 
 impl TraceExport {
     /// A function that exports the spans so far.
-    pub(crate) fn flusher(&self) -> impl Fn() + Send + Sync + 'static {
+    pub(crate) fn flusher(&self) -> impl Fn() + Send + Sync + 'static + use<> {
         let provider = self.0.clone();
         move || _ = provider.force_flush()
     }

@@ -39,6 +39,7 @@ fn compute(rt: &Runtime) -> actinic::Result<()> {
 fn main() -> actinic::Result<()> {
     #[cfg(feature = "own-provider")]
     if std::env::var_os("INSTALL_PROVIDER").is_some() {
+        #[allow(deprecated)]
         rustls::crypto::ring::default_provider().install_default().unwrap();
     }
     let rt = Runtime::init()?;

@@ -107,7 +107,7 @@ enum Later {
     Sent(Vec<u64>),
 }
 
-fn add_later(sum: &mut Sum, number: u64) -> impl ActorFuture<Sum, Output = ()> {
+fn add_later(sum: &mut Sum, number: u64) -> impl ActorFuture<Sum, Output = ()> + use<> {
     let pause = tokio::time::sleep(Duration::from_millis(20)).into_actor(sum);
     pause.map(move |(), sum, ctx| _ = Handler::<Add>::handle(sum, Add(number), ctx))
 }

@@ -158,7 +158,7 @@ impl Model {
             4 => register.plain(echoes.remote(input), ending),
             _ => return (register.read(), Some(*value)),
         };
-        let expected = Some(mixed(*value, input)).filter(|_| matches!(ending, Returns | Deletes));
+        let expected = matches!(ending, Returns | Deletes).then_some(mixed(*value, input));
         if ending.takes_effect() {
             *value = if ending == Deletes { 0 } else { mixed(*value, input) };
             self.sent = (self.sent.0 + 1, self.sent.1.wrapping_add(input));

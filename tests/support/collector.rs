@@ -53,8 +53,10 @@ impl Collector {
         let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         std::fs::write(certificate, own.cert.pem()).unwrap();
         let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-        let tls =
-            ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key.into());
+        #[allow(deprecated, reason = "the nodes use this provider")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let tls = builder.with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key.into());
         Self::start(&[], Some(Arc::new(tls.unwrap())))
     }
 

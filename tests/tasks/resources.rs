@@ -604,7 +604,7 @@ impl Cruncher {
     fn compute(&self, gate: Option<Gate>) {
         let is_calm = CRUNCHING.fetch_add(1, Ordering::SeqCst) < 20;
         let count = |row| (row < CALM_ROW).then_some(if is_calm { row + 1 } else { 0 });
-        let is_needed = CALM.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count).is_ok();
+        let is_needed = CALM.try_update(Ordering::SeqCst, Ordering::SeqCst, count).is_ok();
         gate.into_iter().for_each(Gate::pass);
         let began = std::time::Instant::now();
         while is_needed && began.elapsed() < Duration::from_millis(2) {}

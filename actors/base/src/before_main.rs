@@ -38,7 +38,8 @@ extern "C" fn start(argc: c_int, argv: *const *const c_char, envp: *const *const
         return;
     }
     if has_more_rights_than_its_caller() {
-        std::env::remove_var(ROLE);
+        // SAFETY: `main` has not begun, so the program has started no thread.
+        unsafe { std::env::remove_var(ROLE) };
         return;
     }
     #[cfg(target_os = "linux")]

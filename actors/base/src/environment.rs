@@ -21,7 +21,12 @@ pub fn variable(name: &str) -> Option<OsString> {
 pub fn take_role() -> Option<String> {
     let role = variable(ROLE);
     if std::env::var_os(ROLE).is_some() {
-        std::env::remove_var(ROLE);
+        // SAFETY: only a node or a worker has the variable, and it takes its role before it starts a thread. Where it does so
+        // within `main`, the program's own threads must not read the environment through the C library meanwhile.
+        #[allow(unsafe_code)]
+        unsafe {
+            std::env::remove_var(ROLE);
+        }
     }
     role.map(|role| role.to_string_lossy().into_owned())
 }

@@ -84,7 +84,9 @@ impl<E> EventQueue<E> {
     }
 
     fn ring(&self) {
-        if let Some(doorbell) = &*self.doorbell.read() {
+        // Both branches hold the lock, so that no actor connects between the look and the change of the flag.
+        let doorbell = self.doorbell.read();
+        if let Some(doorbell) = &*doorbell {
             self.rung.swap(true, Ordering::AcqRel);
             doorbell.do_send(Doorbell);
         } else {

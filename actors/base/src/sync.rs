@@ -14,7 +14,7 @@ pub use parking_lot::{Condvar, Mutex, RwLock};
 /// where a `Mutex` needs two. A thread that finds it locked [backs off](Backoff).
 pub type BriefMutex<T> = spin::mutex::SpinMutex<T, Backoff>;
 
-pub use spin::mutex::SpinMutexGuard as BriefGuard;
+pub type BriefGuard<'a, T> = spin::mutex::SpinMutexGuard<'a, T, Backoff>;
 
 /// Mostly spins. From time to time it yields or sleeps, since the holder of the lock may be waiting for a processor.
 pub struct Backoff;

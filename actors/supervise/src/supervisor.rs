@@ -74,7 +74,7 @@ impl Supervisor {
     }
 
     /// Waits until the supervisor has ended with all its actors: after [`stop`](Self::stop), or after too many panics.
-    pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
+    pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let mut end = self.end.clone();
         async move {
             let _ = end.changed().await;

@@ -199,7 +199,7 @@ impl Tree {
     }
 
     /// The children of `supervisor` from start order `from` on, in that order. For the root, this visits all actors.
-    fn children(&self, supervisor: SupervisorId, from: u64) -> impl Iterator<Item = Child> {
+    fn children(&self, supervisor: SupervisorId, from: u64) -> impl Iterator<Item = Child> + use<> {
         let listed = self.branches[&supervisor].children.range(from..);
         let mut all: Vec<(u64, Child)> = listed.map(|(order, child)| (*order, *child)).collect();
         if supervisor == SupervisorId::ROOT {

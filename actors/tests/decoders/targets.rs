@@ -316,7 +316,7 @@ pub(crate) fn parts_of(bytes: &[u8]) -> Parts {
         at = end;
         piece
     };
-    let lengths = lengths.chunks_exact(2).map(|length| usize::from(u16::from_le_bytes([length[0], length[1]])));
+    let lengths = lengths.as_chunks().0.iter().map(|length| usize::from(u16::from_le_bytes(*length)));
     let buffers = lengths.map(&mut cut).collect();
     let meta = cut(usize::MAX >> 1);
     let refs: Vec<AnyRef> = (0..refs).map(|number| Arc::new(number) as AnyRef).collect();

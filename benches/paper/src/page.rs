@@ -52,7 +52,7 @@ impl Block {
         match self {
             Self::Text(text) | Self::Output(text) => println!("{text}"),
             Self::Table(rows) => {
-                println!("{}", Table::new().load_preset(ASCII_MARKDOWN).set_header(&rows[0]).add_rows(&rows[1..]))
+                println!("{}", Table::new().load_style(ASCII_MARKDOWN).set_header(&rows[0]).add_rows(&rows[1..]))
             }
             Self::Svg(_) => {}
             Self::Failure(error) => println!("failed: {error}"),

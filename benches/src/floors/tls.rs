@@ -5,7 +5,6 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::thread;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
@@ -60,7 +59,8 @@ fn encrypted() -> Outcome<(End, End)> {
     let key = PrivatePkcs8KeyDer::from(issued.signing_key.serialize_der());
     let mut roots = RootCertStore::empty();
     roots.add(certificate.clone())?;
-    let provider = Arc::new(default_provider());
+    #[allow(deprecated, reason = "the nodes use this provider")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let server = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()

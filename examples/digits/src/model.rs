@@ -66,7 +66,7 @@ impl Model {
     fn forward(&self, images: &Tensor<f32>) -> (Tensor<f32>, Tensor<f32>) {
         let active = (images.dot(&self.hidden) + &self.hidden_bias).map(|sum| sum.max(0.0));
         let mut scores = active.dot(&self.output) + &self.output_bias;
-        for row in scores.make_mut().chunks_exact_mut(CLASSES) {
+        for row in scores.make_mut().as_chunks_mut::<CLASSES>().0 {
             let largest = row.iter().copied().fold(f32::MIN, f32::max);
             row.iter_mut().for_each(|score| *score = (*score - largest).exp());
             let sum: f32 = row.iter().sum();
@@ -80,7 +80,7 @@ impl Model {
         let count = batch.len() as f32;
         let (active, mut error) = self.forward(&batch.images);
         let mut loss = 0.0;
-        for (row, &label) in error.make_mut().chunks_exact_mut(CLASSES).zip(batch.labels.as_slice()) {
+        for (row, &label) in error.make_mut().as_chunks_mut::<CLASSES>().0.iter_mut().zip(batch.labels.as_slice()) {
             loss -= row[usize::from(label)].max(f32::MIN_POSITIVE).ln();
             row[usize::from(label)] -= 1.0;
         }
@@ -101,7 +101,8 @@ impl Model {
     /// Returns the most probable digit of each image.
     pub(crate) fn predict(&self, images: &Tensor<f32>) -> Vec<u8> {
         let (_, scores) = self.forward(images);
-        let likeliest = |row: &[f32]| (0..CLASSES).max_by(|&a, &b| row[a].total_cmp(&row[b])).unwrap_or(0) as u8;
-        scores.as_slice().chunks_exact(CLASSES).map(likeliest).collect()
+        let likeliest =
+            |row: &[f32; CLASSES]| (0..CLASSES).max_by(|&a, &b| row[a].total_cmp(&row[b])).unwrap_or(0) as u8;
+        scores.as_slice().as_chunks().0.iter().map(likeliest).collect()
     }
 }

@@ -10,7 +10,7 @@ use candle_transformers::{
     generation::LogitsProcessor,
     models::llama::{Cache, Llama, LlamaConfig, LlamaEosToks},
 };
-use minijinja::{Environment, ErrorKind};
+use minijinja::{syntax::SyntaxConfig, value::Serde, Environment, ErrorKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 use tokenizers::Tokenizer;
@@ -65,8 +65,7 @@ fn template(files: &ModelFiles) -> Outcome<Environment<'static>> {
     let source =
         files.optional_text("chat_template.jinja")?.or_else(|| config["chat_template"].as_str().map(Into::into));
     let mut environment = Environment::new();
-    environment.set_trim_blocks(true);
-    environment.set_lstrip_blocks(true);
+    environment.set_syntax(SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build()?);
     environment.add_function("raise_exception", |text: String| {
         Err::<String, _>(minijinja::Error::new(ErrorKind::InvalidOperation, text))
     });
@@ -142,7 +141,7 @@ impl Assistant {
     fn tokens(&self, prompt: &Prompt) -> Result<Vec<u32>, Refusal> {
         let encode = || -> Outcome<Vec<u32>> {
             let variables = json!({ "messages": prompt.messages, "add_generation_prompt": true });
-            let text = self.template.get_template("chat")?.render(variables)?;
+            let text = self.template.get_template("chat")?.render(Serde(variables))?;
             Ok(self.tokenizer.encode_fast(text, false)?.get_ids().to_vec())
         };
         let tokens = encode().map_err(|error| Refusal::invalid("messages", error))?;

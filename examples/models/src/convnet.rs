@@ -192,8 +192,6 @@ impl Training {
 }
 
 pub(crate) fn run(settings: &Settings) -> Outcome {
-    // Each worker has one CPU, and inherits this variable. candle would start a thread for each core.
-    std::env::set_var("RAYON_NUM_THREADS", "1");
     let training = Training::new(settings)?;
     let workers = usize::from(settings.workers);
     let mut cluster = Cluster::with_resources(&vec![&[("CPU", 1.0)][..]; workers])?;

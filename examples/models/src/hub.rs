@@ -60,6 +60,7 @@ fn variable(name: &str) -> Option<String> {
 
 fn config(timeout: Duration) -> ConfigBuilder<AgentScope> {
     let roots = rustls_native_certs::load_native_certs().certs;
+    #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
     let tls = TlsConfig::builder()
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .root_certs(roots.iter().map(|der| Certificate::from_der(der).to_owned()).into());

@@ -128,9 +128,16 @@ fn ask(model: &str, question: String) -> Outcome {
 }
 
 fn main() -> ExitCode {
+    let command = Command::parse();
+    // Each worker of a training has one CPU, and inherits the variable.
+    let threads = if matches!(command, Command::Convnet(_)) { 1 } else { candle_core::utils::get_num_threads() };
     // Without this variable, candle reads the number of cores from a file for each product of matrices.
-    std::env::set_var("RAYON_NUM_THREADS", candle_core::utils::get_num_threads().to_string());
-    let outcome = match Command::parse() {
+    // SAFETY: no other thread runs yet.
+    #[allow(unsafe_code)]
+    unsafe {
+        std::env::set_var("RAYON_NUM_THREADS", threads.to_string());
+    }
+    let outcome = match command {
         Command::Embed { model, service } => serve(&model, &service, |of| embedder::deploy(of).map(Backend::Embed)),
         Command::Chat { model, question: Some(question), .. } => ask(&model, question),
         Command::Chat { model, service, .. } => serve(&model, &service, |of| chat::deploy(of).map(Backend::Chat)),

@@ -142,7 +142,7 @@ impl SchedulingStrategy {
 
 impl TaskSpec {
     /// The returned objects, in order.
-    pub fn returns(&self) -> impl Iterator<Item = ObjectId> {
+    pub fn returns(&self) -> impl Iterator<Item = ObjectId> + use<> {
         let id = self.id;
         (0..self.num_returns).map(move |index| ObjectId::of_return(id, index))
     }

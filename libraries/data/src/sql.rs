@@ -71,7 +71,7 @@ pub fn sql(query: &str, tables: impl IntoIterator<Item = (impl AsRef<str>, Datas
     Dataset { limits, ..Dataset::of(Source::Sql(Query { text: query.to_owned(), tables })) }
 }
 
-fn tokens(text: &str) -> impl Iterator<Item = Token> {
+fn tokens(text: &str) -> impl Iterator<Item = Token> + use<> {
     let tokens = Tokenizer::new(&GenericDialect, text).tokenize().unwrap_or_default();
     tokens.into_iter().filter(|token| !matches!(token, Token::Whitespace(_)))
 }

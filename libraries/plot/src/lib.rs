@@ -106,7 +106,7 @@ impl Plot<'_> {
         Ok(text)
     }
 
-    fn points<'l>(&self, line: &'l Line) -> impl Iterator<Item = (f64, f64)> + 'l {
+    fn points<'l>(&self, line: &'l Line) -> impl Iterator<Item = (f64, f64)> + 'l + use<'l> {
         let is_log = self.log;
         let is_shown = move |value: f64| value.is_finite() && (value > 0.0 || !is_log);
         line.points.iter().copied().filter(move |(x, y)| is_shown(*x) && is_shown(*y))

@@ -62,7 +62,7 @@ impl Channel {
     }
 
     /// Returns a function that ends each wait for an answer. A process that Python has started may keep the other socket open.
-    pub(crate) fn closer(&self) -> io::Result<impl FnOnce() + Send + 'static> {
+    pub(crate) fn closer(&self) -> io::Result<impl FnOnce() + Send + 'static + use<>> {
         let socket = self.socket.try_clone()?;
         Ok(move || drop(socket.shutdown(Shutdown::Both)))
     }

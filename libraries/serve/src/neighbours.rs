@@ -26,7 +26,7 @@ impl Drop for Listing {
 }
 
 impl Listing {
-    fn of_runtime<'a>(&self, all: &'a Usages) -> impl Iterator<Item = (&'a Key, &'a Usage)> {
+    fn of_runtime<'a>(&self, all: &'a Usages) -> impl Iterator<Item = (&'a Key, &'a Usage)> + use<'a> {
         all.range((self.0 .0, 0)..=(self.0 .0, usize::MAX))
     }
 

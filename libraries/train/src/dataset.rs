@@ -49,7 +49,7 @@ impl Dataset {
         GzDecoder::new(DIGITS_CSV_GZ).read_to_string(&mut csv).expect("invariant: the included file is valid");
         let numbers: Vec<u8> = csv.split([',', '\n']).filter_map(|number| number.trim().parse().ok()).collect();
         let features = Tensor::from_fn([numbers.len() / 65, 64], |at| f32::from(numbers[at[0] * 65 + at[1]]) / 16.0);
-        Self { features, labels: numbers.chunks_exact(65).map(|row| row[64]).collect() }
+        Self { features, labels: numbers.as_chunks::<65>().0.iter().map(|row| row[64]).collect() }
     }
 
     /// Reads `{part}-images-idx3-ubyte.gz` and `{part}-labels-idx1-ubyte.gz`, with pixels from 0 to 1. MNIST and Fashion-MNIST have

@@ -104,7 +104,7 @@ pub(crate) fn table(columns: &str, rows: &[Value]) -> String {
         None => text,
     };
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(columns.iter().map(|column| title(column).to_uppercase()));
+    table.load_style(presets::NOTHING).set_header(columns.iter().map(|column| title(column).to_uppercase()));
     table.add_rows(rows.iter().map(|row| columns.iter().map(|column| cut(cell(column, &row[column], true)))));
     for (column, name) in table.column_iter_mut().zip(&columns) {
         column.set_padding((0, 2));

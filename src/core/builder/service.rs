@@ -32,7 +32,7 @@ impl std::fmt::Debug for ServiceSettings {
 
 impl ServiceSettings {
     /// Checks the settings. The result starts the entities of a new runtime.
-    pub(super) fn prepare(&self, is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()>> {
+    pub(super) fn prepare(&self, is_on_cluster: bool) -> Result<impl FnOnce(&Runtime) -> Result<()> + use<>> {
         let storage = self.storage();
         let replica = self.replica(is_on_cluster)?;
         let has_hosts = !self.is_client;

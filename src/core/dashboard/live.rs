@@ -106,7 +106,7 @@ impl Sampler {
         &self,
         is_operator: bool,
         time: Duration,
-    ) -> Option<impl Stream<Item = Result<Bytes, Infallible>>> {
+    ) -> Option<impl Stream<Item = Result<Bytes, Infallible>> + use<>> {
         let streams_max = if is_operator { STREAMS_MAX } else { READ_STREAMS_MAX };
         let mut receiver = (self.latest.receiver_count() < streams_max).then(|| self.latest.subscribe())?;
         receiver.mark_changed();

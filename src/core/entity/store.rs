@@ -219,7 +219,7 @@ impl Store {
     }
 
     /// The entities of the class with this `entity_name`, or of all classes, as they are stored. [`Store::states`] applies their events.
-    pub fn entities(&self, class: Option<&str>) -> impl Iterator<Item = Result<StoredEntity>> + '_ {
+    pub fn entities(&self, class: Option<&str>) -> impl Iterator<Item = Result<StoredEntity>> + '_ + use<'_> {
         self.entities_in(0..PARTITIONS, starting_with(&class.map_or(STATE.to_vec(), |class| of_class(STATE, class))))
     }
 

@@ -43,7 +43,7 @@ impl OpenResponses {
     }
 
     /// Counts the responses of this thread's handlers until the result is dropped.
-    pub(super) fn enter(self: &Rc<Self>) -> impl Sized {
+    pub(super) fn enter(self: &Rc<Self>) -> impl Sized + use<> {
         struct Leave;
         impl Drop for Leave {
             fn drop(&mut self) {

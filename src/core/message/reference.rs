@@ -48,7 +48,7 @@ impl<A: Actor> Hosted<A> {
     }
 
     /// Sends a message. If the actor fails to start before it has taken the message, the answer is that failure.
-    fn ask<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
+    fn ask<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static + use<M, A>
     where
         M: Message<Result: Send> + Send + 'static,
         A: Actor<Context = Context<A>> + Handler<Guarded<A, M>>,
@@ -172,7 +172,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// # Errors
     /// If the handler panicked, the actor has ended, or it panics in its start. On a cluster, a reference to an actor from a value
     /// that was found by name or received from another process waits for a start that succeeds.
-    pub fn send<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
+    pub fn send<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static + use<M, A>
     where
         M: Message<Result: Send> + Send + 'static,
         A: Handler<M> + RemoteHandler<M>,
@@ -185,7 +185,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         &self,
         message: M,
         is_awaited: bool,
-    ) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
+    ) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static + use<M, A>
     where
         M: Message<Result: Send> + Send + 'static,
         A: Handler<Guarded<A, M>>,

@@ -93,8 +93,9 @@ impl DrainWatcher {
         let admission = Some(Admission(Arc::downgrade(engine), task));
         let entry = Entry { watching, thread: thread::current().id(), admission };
         let key = Services::of(engine).drain_watchers.0.lock().insert(entry);
+        let watcher = Self { engine: Arc::downgrade(engine), key };
         // Entered first: either the drain sees the watcher, or the watcher sees the drain.
-        Some(Self { engine: Arc::downgrade(engine), key }).filter(|_| !engine.actors.port.is_draining())
+        (!engine.actors.port.is_draining()).then_some(watcher)
     }
 
     /// Drops it after the present poll of its task, if the executor has one thread.

@@ -202,7 +202,7 @@ impl Services {
         actor: ActorId,
         is_supervised: bool,
         by: StopBy,
-    ) -> impl FnOnce(Exit) + Send {
+    ) -> impl FnOnce(Exit) + Send + use<> {
         let services = Self::of(engine);
         let number = services.next_stopper.fetch_add(1, Ordering::Relaxed);
         let parent = context::current_task().and_then(|task| match task.head().kind() {

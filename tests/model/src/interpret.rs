@@ -258,7 +258,7 @@ fn outer(id: Var, task: Task) -> Vec<ObjectRef<u64>> {
     vec![submit(id, &task, &Env::new())]
 }
 
-fn items(of_run: u32, id: Var, stream: &Stream) -> impl Iterator<Item = u64> {
+fn items(of_run: u32, id: Var, stream: &Stream) -> impl Iterator<Item = u64> + use<> {
     let is_first = stream.panics_at.is_some() && attempts_before(of_run, id) == 0;
     let stream = stream.clone();
     (0..stream.items).inspect(move |item| {

@@ -66,7 +66,7 @@ fn meet(all: u32) -> bool {
 }
 
 /// The status of each node of the cluster.
-fn statuses(rt: &Runtime) -> impl Iterator<Item = ClusterStatus> {
+fn statuses(rt: &Runtime) -> impl Iterator<Item = ClusterStatus> + use<> {
     use actinic::cluster::{ask, find, Caller};
     let members: Vec<_> = rt.list_nodes().unwrap_or_default().into_iter().map(|node| node.spec.address).collect();
     let nodes = find().into_iter().flatten().filter(move |node| members.contains(&node.card.address));
@@ -142,7 +142,7 @@ pub(crate) struct Process {
     shared: usize,
 }
 
-fn entries(folder: &str) -> impl Iterator<Item = fs::DirEntry> {
+fn entries(folder: &str) -> impl Iterator<Item = fs::DirEntry> + use<> {
     fs::read_dir(folder).into_iter().flatten().flatten()
 }
 

@@ -6,6 +6,7 @@
 //! actinic-model [--machine ..] --repeat SEED-OF-A-PROGRAM
 //! ```
 #![allow(deprecated, reason = "deprecated functions must keep working")]
+#![allow(clippy::unwrap_used, reason = "the program is a test")]
 
 mod bulk;
 mod child;

@@ -8,7 +8,7 @@ use comfy_table::{presets::UTF8_BORDERS_ONLY, CellAlignment, Table};
 /// Prints a table with a title.
 pub(crate) fn table(title: &str, head: &[&str], rows: &[Vec<String>]) {
     let mut table = Table::new();
-    table.load_preset(UTF8_BORDERS_ONLY).set_header(head);
+    table.load_style(UTF8_BORDERS_ONLY).set_header(head);
     for row in rows {
         table.add_row(row);
     }

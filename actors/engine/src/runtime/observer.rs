@@ -82,7 +82,7 @@ impl Budget {
 
     fn refill(&self) {
         let refilled = |left: i64| Some((left + (self.max / REFILLS).max(1)).min(self.max));
-        let _ = self.left.fetch_update(Relaxed, Relaxed, refilled);
+        let _ = self.left.try_update(Relaxed, Relaxed, refilled);
     }
 
     fn is_full(&self) -> bool {

@@ -407,7 +407,7 @@ impl RunQueue {
     }
 
     fn take_one(&self, of: &AtomicI64) -> bool {
-        of.fetch_update(Ordering::AcqRel, Ordering::Relaxed, |left| (left > 0).then(|| left - 1)).is_ok()
+        of.try_update(Ordering::AcqRel, Ordering::Relaxed, |left| (left > 0).then(|| left - 1)).is_ok()
     }
 
     /// Whether a worker should return its permit after the current task.

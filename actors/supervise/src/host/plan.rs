@@ -92,7 +92,7 @@ impl<A: Actor> Mailbox<A> {
     }
 
     /// A function that tells whether the mailbox has an address.
-    pub fn address_check(&self) -> impl Fn() -> bool + Send + Sync + 'static {
+    pub fn address_check(&self) -> impl Fn() -> bool + Send + Sync + 'static + use<A> {
         let senders = self.0.sender_producer();
         move || senders.connected()
     }

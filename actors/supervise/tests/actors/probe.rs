@@ -59,7 +59,7 @@ impl Script {
         self.on(event, move |probe, _| assert!(!lives.contains(&probe.life), "a planned panic"))
     }
 
-    pub(crate) fn factory(&self) -> impl FnMut(&mut Context<Probe>) -> Probe + Send + 'static {
+    pub(crate) fn factory(&self) -> impl FnMut(&mut Context<Probe>) -> Probe + Send + 'static + use<> {
         let script = self.clone();
         let mut life = 0;
         move |ctx| {

@@ -15,7 +15,7 @@
 //! short token against it. A program that took over the port of a node that has ended can do that: a token should be as long
 //! as a generated one (256 bits).
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 pub use super::frame::Nonce;

@@ -123,7 +123,7 @@ impl NodeLink {
     }
 
     /// Waits until the messages that other processes send now have arrived, or never will.
-    pub(super) fn delivery(&self) -> impl Future<Output = ()> {
+    pub(super) fn delivery(&self) -> impl Future<Output = ()> + use<> {
         let suspended = self.suspended.clone();
         async move {
             sleep(DELIVERY_MAX).await;

@@ -179,7 +179,7 @@ impl OpenPool {
         Self { pool: options.max_restarts(3).max_task_retries(3).remote(step, size), has_demand }
     }
 
-    pub(super) fn handle(&self) -> impl std::any::Any + Send {
+    pub(super) fn handle(&self) -> impl std::any::Any + Send + use<> {
         self.pool.clone()
     }
 

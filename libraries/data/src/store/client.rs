@@ -51,6 +51,7 @@ fn with_timeouts(options: &StoreOptions, traffic: Traffic) -> StoreOptions {
 /// A machine without certificates can still use plain HTTP. `build` gets the value of `NoSystemCertificates`.
 fn with_or_without_roots<T>(is_plain: bool, build: impl Fn(Option<&str>) -> Result<T>) -> Result<T> {
     // The HTTP client needs a default. One that the program has installed stays.
+    #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     build(None).or_else(|error| if is_plain { build(Some("true")) } else { Err(error) })
 }

@@ -102,7 +102,8 @@ impl Policy {
         if inputs == 0 || outputs == 0 || outputs != actions.outputs() || !has_valid_limit {
             return Err("its network does not fit its observations and actions".into());
         }
-        let ranges = read(&tensors, RANGES, &[inputs, 2])?.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+        let ranges = read(&tensors, RANGES, &[inputs, 2])?;
+        let ranges = ranges.as_chunks().0.iter().map(|&[low, high]| (low, high)).collect();
         let mut policy = Self { env, ranges, actions, network, parameters: Vec::new().into(), extension };
         let parts = policy.function().layout().into_iter().map(|(name, shape)| read(&tensors, &name, &shape));
         policy.parameters = parts.collect::<Result<Vec<_>, _>>()?.concat().into();

@@ -168,7 +168,7 @@ impl Host {
         Some(async move { deployment.call(&request, timeout)?.await }.await)
     }
 
-    pub(super) fn stream(&self, request: Bytes) -> impl Stream<Item = Hosted> {
+    pub(super) fn stream(&self, request: Bytes) -> impl Stream<Item = Hosted> + use<> {
         let Some(deployment) = self.current() else { return stream::iter([None]).boxed() };
         let refused = || Err(TaskErrorKind::codec("a stream", "the deployment does not stream".to_owned()));
         match deployment.stream(&request).unwrap_or_else(refused) {

@@ -55,7 +55,7 @@ impl<T> Attended<T> {
     /// A tick of the controller. Returns whether the caller has ignored a wake-up for a whole tick.
     pub(super) fn is_neglected(&self) -> bool {
         let count = |ticks| (ticks > 0).then_some(2);
-        self.signal.ticks.fetch_update(Ordering::AcqRel, Ordering::Acquire, count) == Ok(2)
+        self.signal.ticks.try_update(Ordering::AcqRel, Ordering::Acquire, count) == Ok(2)
     }
 
     /// A poll for the controller, on a thread that may block. Runs user code.

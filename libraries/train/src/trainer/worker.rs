@@ -90,7 +90,12 @@ impl Worker {
     ///
     /// # Panics
     /// If `batch` is zero.
-    pub fn batches(&self, len: usize, batch: usize, seed: u64) -> impl ExactSizeIterator<Item = Batch> + 'static {
+    pub fn batches(
+        &self,
+        len: usize,
+        batch: usize,
+        seed: u64,
+    ) -> impl ExactSizeIterator<Item = Batch> + 'static + use<> {
         assert!(batch > 0, "a batch needs at least one sample");
         let rank = self.rank();
         let size = self.size();

@@ -84,7 +84,7 @@ pub(crate) fn table(study: &Study, rows: Vec<Row<'_>>) -> Table {
     let columns = Columns::new(study, &rows);
     let mut table = Table::new();
     table
-        .load_preset(UTF8_BORDERS_ONLY)
+        .load_style(UTF8_BORDERS_ONLY)
         .set_header(columns.header().iter().map(|name| printable(name)))
         .add_rows(rows.into_iter().map(|row| columns.cells(row, short, printable)));
     table

@@ -347,6 +347,6 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
 /// assert_eq!(results.best_state()?[..], x.to_le_bytes());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub fn reporting(score: &str, submit: impl FnMut(Config, Reporter) -> ObjectRef<()>) -> impl Trainable {
+pub fn reporting<F: FnMut(Config, Reporter) -> ObjectRef<()>>(score: &str, submit: F) -> impl Trainable + use<F> {
     Reporting { score: score.to_owned(), submit }
 }

@@ -86,6 +86,7 @@ impl Kubernetes {
         if !is_dns_label(&namespace) {
             return Err(format!("provider.kubernetes.namespace: '{namespace}' is no valid name"));
         }
+        #[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
         let tls = TlsConfig::builder()
             .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .root_certs(roots);

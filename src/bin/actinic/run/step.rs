@@ -36,8 +36,11 @@ const STOPS_AT_ONCE: usize = 16;
 
 pub(super) fn run(run: &Run, allocation: &Allocation) -> Outcome {
     if !allocation.gpus.is_empty() {
-        // No other thread runs yet.
-        std::env::set_var(VISIBLE_DEVICES, allocation.gpus.join(","));
+        // SAFETY: no other thread runs yet.
+        #[allow(unsafe_code)]
+        unsafe {
+            std::env::set_var(VISIBLE_DEVICES, allocation.gpus.join(","));
+        }
     }
     let file: PathBuf = std::env::current_dir()?.join(format!(".actinic-{}", allocation.step));
     match allocation.task {

@@ -266,7 +266,7 @@ impl Activation {
     #[inline]
     pub(crate) fn enter(&self) -> Option<Entered<'_>> {
         let open = |callers: usize| (callers & CLOSED == 0).then_some(callers + 1);
-        self.callers.fetch_update(Ordering::AcqRel, Ordering::Acquire, open).ok()?;
+        self.callers.try_update(Ordering::AcqRel, Ordering::Acquire, open).ok()?;
         Some(Entered(self))
     }
 

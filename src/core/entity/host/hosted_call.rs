@@ -344,7 +344,7 @@ impl<'a> Run<'a> {
     }
 
     /// Ends the call once the changes before its answer are decided.
-    fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static {
+    fn answer_with(&self, ended: Ended) -> impl FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send + 'static + use<> {
         let call = self.call.clone();
         move |engine, stored| {
             let run = Run::of(&call);

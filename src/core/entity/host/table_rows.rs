@@ -34,6 +34,6 @@ pub(super) fn row_change(
     let Some(table) = &class.settings().table else { return Ok(None) };
     // Also without tables, so that a call fails on each storage alike.
     let change = table.change(RowAction::Put, claim(tenure.partition, tenure.epoch), entity, state);
-    Ok(Some(change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?)
-        .filter(|_| host.tables.exist.load(Ordering::Acquire)))
+    let change = change.map_err(|why| TaskErrorKind::codec(&entity.to_string(), why))?;
+    Ok(host.tables.exist.load(Ordering::Acquire).then_some(change))
 }

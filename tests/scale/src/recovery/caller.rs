@@ -151,7 +151,7 @@ impl World {
     pub(super) fn create_actors(&mut self, nodes: &[NodeId]) {
         let is_planned = self.planned.is_some();
         for actor in self.actors.clone() {
-            let every = Some([1, 3, 20][self.rng.below(3) as usize]).filter(|_| !is_planned);
+            let every = (!is_planned).then_some([1, 3, 20][self.rng.below(3) as usize]);
             let node = self.pick(nodes).unwrap_or(HEAD);
             let strategy = if is_planned && actor == PARENT {
                 SchedulingStrategy::PlacementGroup { group: GROUP, bundle: Some(0) }

@@ -40,7 +40,7 @@ fn encode(calls: &[TaskId]) -> Bytes {
 }
 
 fn decode(bytes: &[u8]) -> impl Iterator<Item = TaskId> + '_ {
-    bytes.chunks_exact(16).filter_map(|call| Some(TaskId(u128::from_le_bytes(call.try_into().ok()?))))
+    bytes.as_chunks().0.iter().map(|call| TaskId(u128::from_le_bytes(*call)))
 }
 
 impl Hosted {

@@ -225,7 +225,7 @@ proptest! {
         let mut holders = Holders::default();
         for op in ops {
             holders.apply(&mut core, op);
-            let granted: Vec<_> = holders.granted.drain(..).collect();
+            let granted = std::mem::take(&mut holders.granted);
             let (extents, lens): (Vec<_>, Vec<_>) = granted.into_iter().unzip();
             core.sanity_check(&extents, &holders.orders);
             holders.granted = extents.into_iter().zip(lens).collect();

@@ -61,7 +61,7 @@ impl FromStr for Fingerprint {
         if text.len() != 2 * bytes.len() || !text.iter().all(u8::is_ascii_hexdigit) {
             return Err(NoFingerprint);
         }
-        for (byte, digits) in bytes.iter_mut().zip(text.chunks_exact(2)) {
+        for (byte, digits) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
             let digits = std::str::from_utf8(digits).map_err(|_| NoFingerprint)?;
             *byte = u8::from_str_radix(digits, 16).map_err(|_| NoFingerprint)?;
         }

@@ -10,6 +10,7 @@ use super::TlsError;
 ///
 /// # Errors
 /// None with this feature.
+#[allow(deprecated, reason = "the other provider of rustls, aws-lc, is a large build in C")]
 pub fn provider() -> Result<Arc<CryptoProvider>, TlsError> {
     Ok(Arc::new(rustls::crypto::ring::default_provider()))
 }

@@ -368,7 +368,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.waiting = again;
     }
 
-    fn take_waiting(&mut self) -> impl Iterator<Item = T> {
+    fn take_waiting(&mut self) -> impl Iterator<Item = T> + use<T> {
         self.stalled_calls = 0;
         let stalled = std::mem::take(&mut self.stalled).into_values().flatten();
         std::mem::take(&mut self.waiting).into_iter().chain(stalled)

@@ -47,7 +47,7 @@ impl Plan<'_> {
     }
 
     /// No wait for a long call. Then few replicas, of deployments with many spare ones, with few calls.
-    fn cost(&self) -> impl Ord {
+    fn cost(&self) -> impl Ord + use<> {
         let spare = self.evicted().map(|holder| self.spare(holder)).min();
         let calls: usize = self.evicted().map(|(_, holding)| holding.calls).sum();
         (self.has_overdue(), self.evicted().count(), Reverse(spare), calls)

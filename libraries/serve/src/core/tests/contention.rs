@@ -18,7 +18,7 @@ fn disturb(tenants: &mut Tenants, random: &mut fastrand::Rng) {
     let at = random.usize(..tenants.all.len());
     let (kit, demands) = &mut tenants.all[at];
     let demand = if random.bool() { demand(random) } else { demands[kit.core.rollout.main.0 as usize] };
-    let demand = Some(demand).filter(|_| !kit.core.has_canary());
+    let demand = (!kit.core.has_canary()).then_some(demand);
     match random.u8(..10) {
         0 | 1 => tenants.scale(at, scaling(random)),
         2 => random.choice(tenants.replicas(at)).into_iter().for_each(|id| tenants.lose((at, id))),

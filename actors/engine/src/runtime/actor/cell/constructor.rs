@@ -33,7 +33,7 @@ impl Constructor {
     }
 
     /// Removes the constructor with its arguments. Their drop is user code.
-    pub(super) fn take(&self) -> Option<impl Send> {
+    pub(super) fn take(&self) -> Option<impl Send + use<>> {
         let factory = self.factory.lock().take()?;
         Some((factory, self.take_dependencies()))
     }
