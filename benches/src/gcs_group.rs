@@ -97,10 +97,10 @@ impl Group {
     ) -> Outcome<()> {
         let mut under_way: VecDeque<Pending> = VecDeque::new();
         for number in 0..count {
-            if under_way.len() >= in_flight {
-                if let Some(oldest) = under_way.pop_front() {
-                    check(oldest.wait()?)?;
-                }
+            if under_way.len() >= in_flight
+                && let Some(oldest) = under_way.pop_front()
+            {
+                check(oldest.wait()?)?;
             }
             under_way.push_back(self.client.submit(ask(number)));
         }
@@ -113,10 +113,10 @@ impl Group {
     /// If no replica leads.
     pub(crate) fn leader(&self) -> Outcome<ReplicaSummary> {
         for address in &self.addresses {
-            if let AdminReply::Status(replicas) = ask_admin(address, &self.membership, &AdminRequest::Status)? {
-                if let Some(leader) = replicas.into_iter().find(|replica| replica.leader == Some(replica.id)) {
-                    return Ok(leader);
-                }
+            if let AdminReply::Status(replicas) = ask_admin(address, &self.membership, &AdminRequest::Status)?
+                && let Some(leader) = replicas.into_iter().find(|replica| replica.leader == Some(replica.id))
+            {
+                return Ok(leader);
             }
         }
         Err("no replica leads".into())

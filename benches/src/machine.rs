@@ -13,10 +13,10 @@ const LOAD_PER_CORE_MAX: f64 = 0.5;
 /// Reasons why the figures may be wrong. Empty on a quiet machine.
 pub(crate) fn warnings() -> Vec<String> {
     let mut warnings = Vec::new();
-    if let Some(load) = load() {
-        if load > LOAD_PER_CORE_MAX * cores() as f64 {
-            warnings.push(format!("the load is {load:.1} on {} cores: figures will be low", cores()));
-        }
+    if let Some(load) = load()
+        && load > LOAD_PER_CORE_MAX * cores() as f64
+    {
+        warnings.push(format!("the load is {load:.1} on {} cores: figures will be low", cores()));
     }
     let busy = compilers();
     if !busy.is_empty() {

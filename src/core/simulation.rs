@@ -181,6 +181,5 @@ pub fn note(text: impl fmt::Display) {
 pub(crate) fn provided(key: TypeId) -> Option<Arc<dyn std::any::Any + Send + Sync>> {
     let world = World::current()?;
     world.faults.on_use_of_mock();
-    let provided = world.shared.borrow().get(&key).cloned();
-    provided
+    world.shared.borrow().get(&key).cloned()
 }

@@ -37,10 +37,10 @@ impl Graveyard {
         self.graves.insert(actor, Grave { exit, restarts, number: self.next });
         self.by_age.insert(self.next, actor);
         self.next += 1;
-        if self.by_age.len() > SupervisionCore::GRAVES_MAX {
-            if let Some((_, oldest)) = self.by_age.pop_first() {
-                self.graves.remove(&oldest);
-            }
+        if self.by_age.len() > SupervisionCore::GRAVES_MAX
+            && let Some((_, oldest)) = self.by_age.pop_first()
+        {
+            self.graves.remove(&oldest);
         }
     }
 

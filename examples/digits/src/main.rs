@@ -329,11 +329,11 @@ impl Training<'_> {
                 running.push(spread.remote(server, register, &shards[submitted % SHARDS], submitted));
                 submitted += 1;
             }
-            if finished >= steps / 2 {
-                if let Some(cluster) = cluster.take() {
-                    let since = Instant::now();
-                    back = Some((self.lose_a_node(cluster, running.len())?, since));
-                }
+            if finished >= steps / 2
+                && let Some(cluster) = cluster.take()
+            {
+                let since = Instant::now();
+                back = Some((self.lose_a_node(cluster, running.len())?, since));
             }
             let (ready, others) = rt.wait(&running, 1, None)?; // the first one that is ready
             running = others;

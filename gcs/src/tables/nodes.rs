@@ -128,10 +128,10 @@ fn mark_dead(now: Millis, node: NodeId, cause: NodeDeath, lease_until: Option<Mi
     }
     let key = keys::wide(node.0);
     let lease = txn.record::<Lease>(Column::Leases, &key)?;
-    if let (Some(expected), Some(Lease { until })) = (lease_until, lease) {
-        if until > expected {
-            return Err(TableError::LeaseRenewed { node, until }.into());
-        }
+    if let (Some(expected), Some(Lease { until })) = (lease_until, lease)
+        && until > expected
+    {
+        return Err(TableError::LeaseRenewed { node, until }.into());
     }
     info.state = NodeState::Dead { at: now, cause };
     txn.delete(Column::Leases, key.clone());

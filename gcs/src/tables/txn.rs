@@ -78,10 +78,10 @@ impl<'a> Txn<'a> {
 
     /// The value of `key`, with pending changes.
     pub(crate) fn get(&self, column: Column, key: &Bytes) -> Result<Option<Bytes>, StoreError> {
-        if !self.pending.is_empty() {
-            if let Some(value) = self.pending.get(&(column, key.clone())) {
-                return Ok(value.clone());
-            }
+        if !self.pending.is_empty()
+            && let Some(value) = self.pending.get(&(column, key.clone()))
+        {
+            return Ok(value.clone());
         }
         self.store.get(column, key)
     }

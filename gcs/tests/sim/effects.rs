@@ -67,10 +67,10 @@ impl World {
     }
 
     fn send(&mut self, host: usize, to: ReplicaId, message: &PeerMessage) {
-        if let PeerMessage::Raft(message) = message {
-            if matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat) {
-                self.checks.on_leader(message.term, self.hosts[host].id);
-            }
+        if let PeerMessage::Raft(message) = message
+            && matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat)
+        {
+            self.checks.on_leader(message.term, self.hosts[host].id);
         }
         let Some(other) = self.host_of(to) else {
             return self.checks.fail("messages go to replicas", format!("{message:?} to {to}"));

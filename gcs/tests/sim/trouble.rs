@@ -147,10 +147,10 @@ impl World {
         let begun = self.plan.clients + self.plan.watchers;
         let living: Vec<usize> =
             (0..self.clients.len()).filter(|at| self.clients[*at].busy || self.clients[*at].watch.is_some()).collect();
-        if self.clients.len() < begun + CLIENT_CRASHES_MAX {
-            if let Some(client) = self.rng.pick(&living) {
-                self.crash_client(client);
-            }
+        if self.clients.len() < begun + CLIENT_CRASHES_MAX
+            && let Some(client) = self.rng.pick(&living)
+        {
+            self.crash_client(client);
         }
     }
 

@@ -490,11 +490,12 @@ pub(crate) struct Serve {
 pub(crate) fn dashboard(serve: &Serve) -> Outcome {
     let permission = if serve.read_only { Permission::Read } else { Permission::Full };
     let state = serve.subject.state()?;
-    if serve.listen.is_none() && serve.subject.history.is_none() {
-        if let Some(served) = serve.subject.which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node) {
-            say!("{}", served.login_link(permission));
-            return Ok(());
-        }
+    if serve.listen.is_none()
+        && serve.subject.history.is_none()
+        && let Some(served) = serve.subject.which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node)
+    {
+        say!("{}", served.login_link(permission));
+        return Ok(());
     }
     // A browser trusts what an earlier server on the same port has installed, so the default is a free port.
     let address = serve.listen.as_deref().unwrap_or("127.0.0.1:0");

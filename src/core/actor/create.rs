@@ -133,10 +133,10 @@ fn create_as(class: &'static ClassEntry, args: Box<dyn AnyArgs>, mut creation: A
         // An actor of this process is found without the control store.
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
             let namespace = creation.options.namespace.as_ref().unwrap_or(&engine.config.namespace);
-            if let Some(cell) = engine.actors.find(namespace, name) {
-                if let Some(found) = typed(class, engine, cell, name)? {
-                    return Ok(found);
-                }
+            if let Some(cell) = engine.actors.find(namespace, name)
+                && let Some(found) = typed(class, engine, cell, name)?
+            {
+                return Ok(found);
             }
         }
         let is_supervised = creation.options.supervisor.is_some();
@@ -196,10 +196,10 @@ fn warn_of_idle_options(class: &str, options: &ActorOptions) {
 /// Connects a new actor to the hook of its parent, and to the drain.
 fn on_created(engine: &Arc<Engine>, id: ActorId, handle: &AnyHandle, stops_in_order: bool, is_supervised: bool) {
     let kind = context::current_task().map(|task| task.head().kind());
-    if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind {
-        if let Some(on_child_death) = engine.actors.get(parent).and_then(AnyActor::child_watcher) {
-            handle.on_death(move |exit| on_child_death(id, exit));
-        }
+    if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind
+        && let Some(on_child_death) = engine.actors.get(parent).and_then(AnyActor::child_watcher)
+    {
+        handle.on_death(move |exit| on_child_death(id, exit));
     }
     if stops_in_order {
         let weak = handle.downgrade();

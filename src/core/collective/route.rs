@@ -32,15 +32,16 @@ impl Route {
         let chosen = member.group.algorithm;
         let operation =
             &chosen.map_or(operation.to_owned(), |chosen| format!("{operation}, with the algorithm {chosen:?}"));
-        if chosen != Some(Algorithm::Ring) {
-            if let Some(window) = map_window(member, operation)? {
-                return Ok(Self::Window(window));
-            }
+        if chosen != Some(Algorithm::Ring)
+            && let Some(window) = map_window(member, operation)?
+        {
+            return Ok(Self::Window(window));
         }
-        if chosen != Some(Algorithm::Direct) && member.group.size > 1 {
-            if let Some(neighbours) = connect(member, operation)? {
-                return Ok(Self::Streams(Box::new(neighbours)));
-            }
+        if chosen != Some(Algorithm::Direct)
+            && member.group.size > 1
+            && let Some(neighbours) = connect(member, operation)?
+        {
+            return Ok(Self::Streams(Box::new(neighbours)));
         }
         Ok(Self::Relayed(chosen.unwrap_or(Algorithm::Ring)))
     }

@@ -49,10 +49,11 @@ fn lost() -> TaskError {
 impl Wait {
     /// Wakes the current task when `object` is ready. Returns `false` if it is ready already.
     fn begin(&mut self, object: Arc<dyn Object>, cx: &Context<'_>) -> bool {
-        if let Some((registration, waker)) = &self.waiting {
-            if waker.will_wake(cx.waker()) && Arc::ptr_eq(&registration.on, &object) {
-                return !object.is_ready();
-            }
+        if let Some((registration, waker)) = &self.waiting
+            && waker.will_wake(cx.waker())
+            && Arc::ptr_eq(&registration.on, &object)
+        {
+            return !object.is_ready();
         }
         let waker = cx.waker().clone();
         let registration = Registration::of(object, Waiter::Waker(waker.clone()));

@@ -106,11 +106,11 @@ impl State {
     /// A snapshot with the metrics of machines. An embedded runtime has no node process that would add them.
     pub(crate) fn measured(&self, want: &Want) -> Result<StateSnapshot> {
         let mut all = self.snapshot_of(want, now_us())?;
-        if let StateSource::Embedded(engine) = &self.0 {
-            if let Some(engine) = engine.upgrade() {
-                let folder = engine.config.store.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
-                all.metrics.extend(machine::metrics(engine.id, &folder));
-            }
+        if let StateSource::Embedded(engine) = &self.0
+            && let Some(engine) = engine.upgrade()
+        {
+            let folder = engine.config.store.spill_dir.clone().unwrap_or_else(std::env::temp_dir);
+            all.metrics.extend(machine::metrics(engine.id, &folder));
         }
         Ok(all)
     }

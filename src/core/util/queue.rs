@@ -250,8 +250,7 @@ impl QueueActor {
                 }
             }
         }
-        let item = self.state.lock().waiting.assigned.remove(&ticket.number);
-        item
+        self.state.lock().waiting.assigned.remove(&ticket.number)
     }
 
     /// Takes back the result of a `get` that was given up.

@@ -117,10 +117,10 @@ pub(super) fn claim(request: &HttpRequest, mut payload: Payload, key: u128, stor
             let visit = Visit { content: own, time_ms: crate::entity::now_ms(), seed: chance::bits() };
             let first = claims_of(key).first_visit(visit).await?;
             check_content(first.content, own)?;
-            if first != visit {
-                if let Some(response) = first_response(key, None, Vec::new()).await? {
-                    return Ok(Claimed::Answered(response));
-                }
+            if first != visit
+                && let Some(response) = first_response(key, None, Vec::new()).await?
+            {
+                return Ok(Claimed::Answered(response));
             }
             script = Some(Script::new(first.time_ms, Chance::Secret(first.seed)));
         } else {

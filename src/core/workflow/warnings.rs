@@ -60,11 +60,12 @@ pub(super) fn check_new_step(workflow: &str, name: &str, site: Site, uses: &Uses
     } else if uses.open > 1 {
         warn("in two branches at once", "give each branch a key with `steps.keyed`");
     }
-    if uses.count == 2 && is_first_loop(workflow, name) {
-        if let Some(of) = values.find_unordered() {
-            let what = format!("in a loop, and a value with a changing order (`{of}`)");
-            warn(&what, "give each turn a key with `steps.keyed`");
-        }
+    if uses.count == 2
+        && is_first_loop(workflow, name)
+        && let Some(of) = values.find_unordered()
+    {
+        let what = format!("in a loop, and a value with a changing order (`{of}`)");
+        warn(&what, "give each turn a key with `steps.keyed`");
     }
 }
 

@@ -397,10 +397,10 @@ impl Model {
 
     fn stream(&self, stream: &mut Stream, read: Option<u64>, loose: bool) -> Expect {
         let mut panics = None;
-        if let Some((at, steps)) = &mut stream.at {
-            if self.code(steps, &mut Env::new(), loose) == End::Panicked {
-                panics = Some(*at);
-            }
+        if let Some((at, steps)) = &mut stream.at
+            && self.code(steps, &mut Env::new(), loose) == End::Panicked
+        {
+            panics = Some(*at);
         }
         if loose || (self.repeats.get() && stream.panics_at.is_some()) {
             return Expect::Any;

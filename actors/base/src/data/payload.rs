@@ -15,10 +15,10 @@ pub(super) fn serialize<S: Serializer>(
     bytes: &[u8],
     shared: impl FnOnce() -> bytes::Bytes,
 ) -> Result<S::Ok, S::Error> {
-    if bytes.len() > INLINE_BYTES_MAX {
-        if let Some(index) = context::push_buffer(shared) {
-            return BufferIndex(index).serialize(serializer);
-        }
+    if bytes.len() > INLINE_BYTES_MAX
+        && let Some(index) = context::push_buffer(shared)
+    {
+        return BufferIndex(index).serialize(serializer);
     }
     serializer.serialize_bytes(bytes)
 }

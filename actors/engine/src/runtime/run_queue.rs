@@ -240,11 +240,11 @@ impl RunQueue {
     pub fn flush_stale(&self) -> bool {
         let mut moved = false;
         for lifo_slot in self.lifo_slots.read().iter() {
-            if let Some(lifo_slot) = lifo_slot.upgrade() {
-                if let Some(work) = lifo_slot.take_stale() {
-                    self.push_work(work);
-                    moved = true;
-                }
+            if let Some(lifo_slot) = lifo_slot.upgrade()
+                && let Some(work) = lifo_slot.take_stale()
+            {
+                self.push_work(work);
+                moved = true;
             }
         }
         moved

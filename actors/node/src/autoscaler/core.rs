@@ -188,11 +188,11 @@ impl AutoscalerCore {
             let owner = owners.get(&node.spec.id);
             if owner.map_or(!node.is_draining, |state| state.is_serving()) {
                 rooms.push(Room::of_node(node));
-            } else if let Some(state) = owner.filter(|state| state.is_drained()) {
-                if let Some(left @ 1..) = headroom.get_mut(state.id.kind.as_str()) {
-                    *left -= 1;
-                    drained.push(Room::of_node(node));
-                }
+            } else if let Some(state) = owner.filter(|state| state.is_drained())
+                && let Some(left @ 1..) = headroom.get_mut(state.id.kind.as_str())
+            {
+                *left -= 1;
+                drained.push(Room::of_node(node));
             }
         }
         let starting = self.instances.values().filter(|state| state.is_starting());

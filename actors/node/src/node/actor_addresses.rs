@@ -177,11 +177,11 @@ impl ActorAddresses {
     /// The state of the cluster, as far as the actors know it.
     pub(super) async fn status(&self) -> ClusterStatus {
         let mut status = ClusterStatus::default();
-        if let Some(global) = self.global.get() {
-            if let Ok(overview) = global.send(GetOverview).await {
-                status.nodes = overview.nodes;
-                status.waiting.extend(overview.unschedulable);
-            }
+        if let Some(global) = self.global.get()
+            && let Ok(overview) = global.send(GetOverview).await
+        {
+            status.nodes = overview.nodes;
+            status.waiting.extend(overview.unschedulable);
         }
         if let Some(local) = self.local.get() {
             let (waiting, leases) = local.send(Describe).await.unwrap_or_default();

@@ -48,14 +48,14 @@ pub(super) fn open(shared: Arc<NodeShared>) -> std::io::Result<()> {
             match listener.accept().await {
                 Ok((stream, _)) => {
                     let hello = greet(stream, shared.clone());
-                    if pending_handshakes.admit((), hello).is_some() {
-                        if let Some(others) = pace.on_event(Instant::now()) {
-                            actinic_actors_base::log!(
-                                warn,
-                                others,
-                                "closed a connection that sent no first message, to accept another one"
-                            );
-                        }
+                    if pending_handshakes.admit((), hello).is_some()
+                        && let Some(others) = pace.on_event(Instant::now())
+                    {
+                        actinic_actors_base::log!(
+                            warn,
+                            others,
+                            "closed a connection that sent no first message, to accept another one"
+                        );
                     }
                 }
                 Err(error) => {

@@ -183,11 +183,11 @@ impl Router {
             return;
         }
         let mut sender = self.sender_to(to.node, matches!(frame, NodeToWorker::LogsFlushed { .. }));
-        if let NodeToWorker::Relay { from, is_refusable: true, .. } = &frame {
-            if sender.is_none() || self.losses.read().blocks(from.worker, to.node) {
-                self.losses.write().on_notice(from.worker, to.node);
-                sender = None;
-            }
+        if let NodeToWorker::Relay { from, is_refusable: true, .. } = &frame
+            && (sender.is_none() || self.losses.read().blocks(from.worker, to.node))
+        {
+            self.losses.write().on_notice(from.worker, to.node);
+            sender = None;
         }
         let frame = NodeToNode::ForProcess { to, frame: Box::new(frame) };
         let sent = sender.map(|sender| sender.send_within(bytes_max, &frame));

@@ -309,7 +309,6 @@ pub(crate) fn play(script: &Script, start: fn(Factory) -> Addr<Subject>) -> Hist
                 break;
             }
         }
-        let history = std::mem::take(&mut stage.shared.borrow_mut().history);
-        history
+        std::mem::take(&mut stage.shared.borrow_mut().history)
     })
 }

@@ -250,10 +250,10 @@ impl GcsShard {
 
     fn work_into(&mut self, out: &mut Outbox, ctx: &mut Context<Self>) {
         loop {
-            if let Some(core) = &mut self.core {
-                if let Err(failure) = core.poll(&mut self.effects) {
-                    return self.step_aside(&failure, ctx);
-                }
+            if let Some(core) = &mut self.core
+                && let Err(failure) = core.poll(&mut self.effects)
+            {
+                return self.step_aside(&failure, ctx);
             }
             let mut effects = std::mem::take(&mut self.effects);
             effects.drain(..).for_each(|effect| self.carry_out(effect, out, ctx));

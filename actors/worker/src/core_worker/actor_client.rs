@@ -576,13 +576,13 @@ impl RemoteActor {
     /// Carries out queued effects until there are none, or until another thread does.
     fn carry_out_all<'a>(self: &'a Arc<Self>, mut inner: MutexGuard<'a, Inner>) {
         while let Some(effect) = inner.effects.pop() {
-            if let ActorCallEffect::Send { number, .. } = &effect {
-                if !inner.core.is_current(*number) {
-                    drop(inner);
-                    drop(effect);
-                    inner = self.inner.lock();
-                    continue;
-                }
+            if let ActorCallEffect::Send { number, .. } = &effect
+                && !inner.core.is_current(*number)
+            {
+                drop(inner);
+                drop(effect);
+                inner = self.inner.lock();
+                continue;
             }
             drop(inner);
             let (next, caller) = match effect {

@@ -297,10 +297,8 @@ impl Poller {
                     promoted
                 }
             };
-            if leads {
-                if let Some(reached) = self.lead_until(signal, deadline, &received) {
-                    return reached;
-                }
+            if leads && let Some(reached) = self.lead_until(signal, deadline, &received) {
+                return reached;
             }
         }
     }

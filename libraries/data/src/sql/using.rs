@@ -206,10 +206,10 @@ pub(super) fn rewrite_select(select: &mut Select) -> Result<(), String> {
         return name_sides(&mut select.selection, &keys);
     };
     for item in &mut select.projection {
-        if let SelectItem::UnnamedExpr(expr) = item {
-            if let Some(key) = key_named(&keys, expr).filter(|key| key.is_merged) {
-                *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: key.name.clone() };
-            }
+        if let SelectItem::UnnamedExpr(expr) = item
+            && let Some(key) = key_named(&keys, expr).filter(|key| key.is_merged)
+        {
+            *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: key.name.clone() };
         }
     }
     name_sides(select, &keys)?;

@@ -92,10 +92,10 @@ impl<'a> Run<'a> {
             };
             match end? {
                 End::Finished(output) => {
-                    if let Some(folder) = &self.folder {
-                        if let Some((name, content)) = self.kept.last.as_ref().and_then(L::exported_state) {
-                            folder.write(name, &content)?;
-                        }
+                    if let Some(folder) = &self.folder
+                        && let Some((name, content)) = self.kept.last.as_ref().and_then(L::exported_state)
+                    {
+                        folder.write(name, &content)?;
                     }
                     return Ok(Finished {
                         output,

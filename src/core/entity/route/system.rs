@@ -318,10 +318,10 @@ impl EntitySystem {
                 self.keeper(engine)?;
                 Keeper::wait_for_takeover(engine);
             }
-        } else if is_set || has_durable || (has_classes && Path::new(DEFAULT_FOLDER).is_dir()) {
-            if let Access::Embedded(host) = access(engine)? {
-                host.open()?;
-            }
+        } else if (is_set || has_durable || (has_classes && Path::new(DEFAULT_FOLDER).is_dir()))
+            && let Access::Embedded(host) = access(engine)?
+        {
+            host.open()?;
         }
         Ok(())
     }

@@ -24,10 +24,11 @@ impl World {
 
     /// Ends a surplus worker. If the worker has agreed before, nothing is lost with it.
     pub(super) fn stop(&mut self, at: u32, worker: WorkerId) {
-        if let Some(process) = self.nodes[at as usize].procs.get(&worker).copied() {
-            if self.procs[process as usize].alive && self.procs[process as usize].parts {
-                self.refs_part(process);
-            }
+        if let Some(process) = self.nodes[at as usize].procs.get(&worker).copied()
+            && self.procs[process as usize].alive
+            && self.procs[process as usize].parts
+        {
+            self.refs_part(process);
         }
         self.kill(at, worker);
     }

@@ -331,10 +331,10 @@ impl<C> MailboxCore<C> {
         let queue = &mut self.groups[group].queue;
         if let Ok(at) = queue.binary_search_by_key(&sequence, |call| call.sequence) {
             queue[at].access = Access::Shared;
-        } else if let Some(calls) = self.stalled.get_mut(&caller) {
-            if let Ok(at) = calls.binary_search_by_key(&sequence, |call| call.queued.sequence) {
-                calls[at].queued.access = Access::Shared;
-            }
+        } else if let Some(calls) = self.stalled.get_mut(&caller)
+            && let Ok(at) = calls.binary_search_by_key(&sequence, |call| call.queued.sequence)
+        {
+            calls[at].queued.access = Access::Shared;
         }
         self.wants_turn()
     }

@@ -459,10 +459,10 @@ fn tick(
                 run_queue.wake_one();
             }
             ThreadPoolEffect::Spawn => {
-                if let Err(error) = spawn_worker(engine) {
-                    if let Some(omitted) = refused.on_event(Instant::now()) {
-                        actinic_actors_base::log!(error, %error, omitted, "cannot start a worker thread; the existing ones continue");
-                    }
+                if let Err(error) = spawn_worker(engine)
+                    && let Some(omitted) = refused.on_event(Instant::now())
+                {
+                    actinic_actors_base::log!(error, %error, omitted, "cannot start a worker thread; the existing ones continue");
                 }
             }
             ThreadPoolEffect::Rest => engine.threads.must_rest.store(true, Ordering::Relaxed),

@@ -82,10 +82,10 @@ impl Backup {
         let credentials = credentials::of_caller(self.token.clone(), self.tls_files.as_ref()).map_err(failed)?;
         let mut clusters =
             self.nodes.split(',').filter_map(|node| Some((node, members::discover(node, &credentials).ok()?.0)));
-        if let Some((first, cluster)) = self.nodes.contains(',').then(|| clusters.next()).flatten() {
-            if let Some((other, _)) = clusters.find(|(_, other)| *other != cluster) {
-                return Err(BackupError::Cluster(format!("{first} and {other} belong to different clusters")));
-            }
+        if let Some((first, cluster)) = self.nodes.contains(',').then(|| clusters.next()).flatten()
+            && let Some((other, _)) = clusters.find(|(_, other)| *other != cluster)
+        {
+            return Err(BackupError::Cluster(format!("{first} and {other} belong to different clusters")));
         }
         let began = Instant::now();
         loop {

@@ -154,10 +154,10 @@ impl PendingActorStates {
         }
         entry.state = to;
         self.mark_due(actor);
-        if to == ActorState::Dead {
-            if let Some(oldest) = self.dead.push(actor) {
-                self.forget(oldest, out);
-            }
+        if to == ActorState::Dead
+            && let Some(oldest) = self.dead.push(actor)
+        {
+            self.forget(oldest, out);
         }
     }
 

@@ -110,10 +110,11 @@ pub(super) fn serve(
         Ok(system.clone())
     });
     let runs = beginning.is_ok();
-    if started.send(beginning).is_ok() && runs {
-        if let Err(error) = runner.run() {
-            actinic_actors_base::log!(error, %error, "the thread of the control store server failed");
-        }
+    if started.send(beginning).is_ok()
+        && runs
+        && let Err(error) = runner.run()
+    {
+        actinic_actors_base::log!(error, %error, "the thread of the control store server failed");
     }
     for arbiter in std::mem::take(&mut *common.arbiters.lock()) {
         arbiter.stop();

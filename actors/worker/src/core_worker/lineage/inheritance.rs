@@ -240,10 +240,8 @@ impl Lineage {
             self.inherited_value(wire.id).filter(|value| is_taken_over || !matches!(value, Ok(WireForm::Remote(_))))
         {
             self.values.references.on_value(wire.id, &value);
-        } else if is_first {
-            if let Err(error) = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id)) {
-                self.values.references.on_value(wire.id, &Err(serialize::not_sent("fetch", error)));
-            }
+        } else if is_first && let Err(error) = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id)) {
+            self.values.references.on_value(wire.id, &Err(serialize::not_sent("fetch", error)));
         }
     }
 

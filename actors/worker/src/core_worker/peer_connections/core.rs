@@ -110,10 +110,10 @@ impl<L: Clone> ProcessEndsCore<L> {
     /// The end of a process is handled, or the status that this method has returned last. Returns the next status.
     pub(in crate::core_worker) fn next_status(&mut self, process: ProcessId) -> Option<(ActorId, ActorStatus)> {
         let ending = self.ending.get_mut(&process)?;
-        if std::mem::take(&mut ending.is_first_in_use) {
-            if let Some((actor, _)) = ending.statuses.pop_front() {
-                release(&mut self.held, actor);
-            }
+        if std::mem::take(&mut ending.is_first_in_use)
+            && let Some((actor, _)) = ending.statuses.pop_front()
+        {
+            release(&mut self.held, actor);
         }
         if !ending.open.is_empty() {
             // It has connected again, and has ended again.

@@ -56,11 +56,12 @@ impl Activation {
         let lost = |error: &dyn std::fmt::Display| {
             warn(host.is_on_cluster(), || format!("{address} starts without its state from before a move: {error}"))
         };
-        if codec.is_some() && !self.carried().is_loaded() {
-            if let Err(error) = host.patiently(|| host.tenure(address.partition())) {
-                self.carried().skip_load();
-                lost(&error);
-            }
+        if codec.is_some()
+            && !self.carried().is_loaded()
+            && let Err(error) = host.patiently(|| host.tenure(address.partition()))
+        {
+            self.carried().skip_load();
+            lost(&error);
         }
         // Also a build that cannot use the state takes it, since it is out of date from now on.
         let bytes = self.carried().take(host, address)?;

@@ -32,10 +32,11 @@ impl World {
 
     /// A message for a worker. Returns false if the worker must not see it.
     pub(in crate::recovery) fn at_holder(&mut self, me: ProcessId, message: &Message) -> bool {
-        if let Message::FromNode(NodeToWorker::Host(hosted)) = message {
-            if hosted.new.spec.id == PARENT && self.planned.is_some() {
-                self.take_references(me, hosted.checkpoint.is_some().then(|| ProcessId::manager(hosted.managing_node)));
-            }
+        if let Message::FromNode(NodeToWorker::Host(hosted)) = message
+            && hosted.new.spec.id == PARENT
+            && self.planned.is_some()
+        {
+            self.take_references(me, hosted.checkpoint.is_some().then(|| ProcessId::manager(hosted.managing_node)));
         }
         let drops_early = self.has_bug(Bug::ReferencesDroppedEarly);
         let Some(holder) = self.holder(me) else { return true };

@@ -183,10 +183,10 @@ impl WorkerPoolCore {
     fn no_code(&mut self, starts: Starts, reason: &str, effects: &mut Vec<WorkerPoolEffect>) {
         for (_, code) in starts {
             self.workers.retain(|_, worker| worker.job != code.job || worker.phase != WorkerPhase::Starting);
-            if let Some(job) = self.jobs.get_mut(&code.job) {
-                if job.suspended.is_none() {
-                    job.give_up(code.job, reason, effects);
-                }
+            if let Some(job) = self.jobs.get_mut(&code.job)
+                && job.suspended.is_none()
+            {
+                job.give_up(code.job, reason, effects);
             }
         }
     }

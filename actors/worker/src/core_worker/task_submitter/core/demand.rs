@@ -74,14 +74,15 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Removes a class without tasks, leases and demand. The first class always stays.
     fn remove_if_unused(&mut self, id: ClassId) {
         let is_unused = |class: &Class<T>| class.queue.is_empty() && class.leases == 0 && class.notified == 0;
-        if id != ClassId(0) && self.classes.get(&id).is_some_and(is_unused) {
-            if let Some(removed) = self.classes.remove(&id) {
-                self.index.by_spec.remove(&removed.spec);
-                if let Some(group) = removed.spec.strategy.group() {
-                    self.index.by_group.remove(&(group, id));
-                }
-                self.cancels.searched_at.remove(&id);
+        if id != ClassId(0)
+            && self.classes.get(&id).is_some_and(is_unused)
+            && let Some(removed) = self.classes.remove(&id)
+        {
+            self.index.by_spec.remove(&removed.spec);
+            if let Some(group) = removed.spec.strategy.group() {
+                self.index.by_group.remove(&(group, id));
             }
+            self.cancels.searched_at.remove(&id);
         }
     }
 
