@@ -11,7 +11,7 @@ needs() {
     "$cargo" "$1" --version >/dev/null 2>&1 || "$cargo" install --locked "cargo-$1"
 }
 
-# Packs each crate, and builds it from its package against the packages of the others, in their order. It needs Cargo 1.90.
+# Packs each crate, and builds it from its package against the packages of the others, in their order.
 packages() {
     "$cargo" publish --workspace --dry-run --no-default-features
 }
@@ -104,23 +104,6 @@ small_crates() {
     tests/crates/check.py
 }
 
-# OLDEST_CARGO names the Cargo of that version if rustup does not manage it.
-oldest_rust() {
-    local version oldest
-    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-    if [[ -n ${OLDEST_CARGO:-} ]]; then
-        oldest=(env "RUSTC=$(dirname "$OLDEST_CARGO")/rustc" "$OLDEST_CARGO")
-    else
-        rustup toolchain install --profile minimal "$version"
-        oldest=(rustup run "$version" cargo)
-    fi
-    "${oldest[@]}" --version | grep -F " $version."
-    "${oldest[@]}" check --locked --target-dir "$target/oldest" --no-default-features \
-        -p actinic -p actinic-python -p actinic-rl -p actinic-serve -p actinic-tune \
-        --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite,actinic/web
-    "${oldest[@]}" check --locked --target-dir "$target/oldest" -p actinic-service
-}
-
 # Checks the types for Apple Silicon. Nothing is linked, so `true` replaces the C tools, which would need Apple's SDK.
 apple() {
     local triple=aarch64-apple-darwin
@@ -143,7 +126,7 @@ command_size() {
     ((bytes < COMMAND_BYTES_MAX))
 }
 
-(($#)) || set -- packages small_crates example_from_git example_from_packages sqlite_range oldest_rust apple licences command_size
+(($#)) || set -- packages small_crates example_from_git example_from_packages sqlite_range apple licences command_size
 for check; do
     echo
     echo "== $check"

@@ -14,8 +14,8 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: 0
-  # The expected errors of the compiler and the comparison of APIs are those of this version.
-  RUSTUP_TOOLCHAIN: "1.95"
+  # The oldest Rust that Actinic supports. The expected errors of the compiler and the comparison of APIs are those of this version.
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   check:
@@ -34,8 +34,6 @@ jobs:
             command: cargo doc --locked --no-deps
           - name: each crate and each feature alone
             command: make crates
-          - name: oldest Rust
-            command: scripts/publishable.sh oldest_rust
           - name: small crates on macOS
             system: macos-latest
             command: >-

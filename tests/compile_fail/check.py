@@ -2,7 +2,7 @@
 """Checks that each program in ui/ fails to compile, with the errors in its file .stderr. With --overwrite, it writes these files.
 
 The input is the output of `cargo build --message-format json`. So it uses the libraries of the tests, and builds none of its own.
-The texts are those of Rust 1.95.
+The texts are those of Rust 1.100.
 """
 
 import difflib
