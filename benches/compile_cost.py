@@ -65,13 +65,18 @@ class Compiler:
         messages = [json.loads(line) for line in cargo_output if line.startswith("{")]
         self.flags = [f"-L{path}" for message in messages for path in message.get("linked_paths", [])]
         libraries = {}
+        folders = set()
         # A build script can have its own copy of a crate, with fewer features.
         for message in sorted(messages, key=lambda message: len(message.get("features", []))):
-            libraries.update({message["target"]["name"]: file for file in message.get("filenames", []) if file.endswith(".rlib")})
+            for file in message.get("filenames", []):
+                if file.endswith(".rlib"):
+                    libraries[message["target"]["name"]] = file
+                if file.endswith((".rmeta", ".so")):
+                    folders.add(Path(file).parent)
         if "actinic" not in libraries:
             sys.exit("the input names no library `actinic`; give the output of `cargo build --message-format json`")
         self.flags += [f"--extern={name}={libraries[name]}" for name in ("actinic", "actix", "serde")]
-        self.flags.append(f"-Ldependency={Path(libraries['actix']).parent}")
+        self.flags += [f"-Ldependency={path}" for path in sorted(folders)]
 
     def run(self, source: str, *flags: str) -> tuple[float, int]:
         """Returns the processor time in seconds, and the peak of memory in MB. Both include the linker."""

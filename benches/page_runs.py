@@ -11,9 +11,9 @@ from pathlib import Path
 SPREAD_MAX = 0.2
 WIDE_SPREAD = "≈ "
 SCALES = {
-    **{"ns": 1e-9, "µs": 1e-6, "ms": 1e-3},
-    **{"k/s": 1e3, "M/s": 1e6},
-    **{"kB": 1e3, "MB": 1e6, "GB": 1e9, "MB/s": 1e6, "GB/s": 1e9},
+    "ns": 1e-9, "µs": 1e-6, "ms": 1e-3,
+    "k/s": 1e3, "M/s": 1e6,
+    "kB": 1e3, "MB": 1e6, "GB": 1e9, "MB/s": 1e6, "GB/s": 1e9,
 }
 
 Cells = list[str]

@@ -34,7 +34,7 @@ python() {
     fi
     mapfile -t files < <(find actors benches deploy examples gcs libraries macros scripts src tests -name '*.py' | grep -vxFf scripts/exempt.txt)
     mapfile -t sources < <(printf '%s\n' "${files[@]}" | grep -vE '(^|/)(tests/|test_)')
-    "$tools/bin/ruff" check --no-cache "${files[@]}"
+    "$tools/bin/ruff" check --no-cache --target-version py310 --line-length 140 "${files[@]}"
     "$tools/bin/mypy" --strict --follow-imports silent --cache-dir "$tools/cache" "${sources[@]}"
 }
 

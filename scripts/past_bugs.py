@@ -79,7 +79,7 @@ def main() -> None:
     missed = 0
     for number, bug in enumerate(BUGS):
         ran = subprocess.run([*test, bug.test], cwd=folder / "source",
-                             env={**environment, "PAST_BUG": str(number)}, capture_output=True, text=True)
+                             env={**environment, "PAST_BUG": str(number)}, capture_output=True, text=True, check=False)
         found = re.search(r"^seed \d+ fails: .{0,110}", ran.stdout, re.MULTILINE)
         missed += found is None
         print(f"{bug.name} ({bug.mended_by or 'planted'}): {found.group() if found else f'NOT FOUND in {SEEDS} seeds'}", flush=True)

@@ -59,10 +59,15 @@ class Suite:
         self.metadata: dict[str, Any] = json.loads(subprocess.check_output(cargo, cwd=ROOT))
         self.link_flags = [f"-L{path}" for message in messages for path in message.get("linked_paths", [])]
         self.libraries: dict[str, str] = {}
+        folders = set()
         # A build script can have its own copy of a crate, with fewer features.
         for message in sorted(messages, key=lambda message: len(message.get("features", []))):
-            files = [file for file in message.get("filenames", []) if file.endswith((".rlib", ".so"))]
-            self.libraries.update({message["package_id"]: file for file in files})
+            for file in message.get("filenames", []):
+                if file.endswith((".rlib", ".so")):
+                    self.libraries[message["package_id"]] = file
+                if file.endswith((".rmeta", ".so")):
+                    folders.add(Path(file).parent)
+        self.link_flags += [f"-Ldependency={path}" for path in sorted(folders)]
         self.command = Path(self.metadata["target_directory"], "suite", "actinic")
 
     def flags(self, package: str) -> list[str]:
@@ -76,7 +81,7 @@ class Suite:
             crates |= {used["name"]: used["pkg"] for used in nodes[crates["actinic_core"]]["deps"]}
         flags = [f"--extern={name}={self.libraries[id_]}" for name, id_ in crates.items() if id_ in self.libraries]
         flags += [f'--cfg=feature="{feature}"' for feature in node["features"]]
-        return [*flags, *self.link_flags, f"-Ldependency={self.command.with_name('deps')}"]
+        return [*flags, *self.link_flags]
 
 
 def read_differences(release: str) -> set[str]:

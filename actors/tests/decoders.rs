@@ -104,7 +104,10 @@ fn has_time(round: usize, since: Instant) -> bool {
 #[test]
 fn the_allocation_check_detects_a_decoder_that_trusts_a_length() {
     let _serial = serial();
-    let decode = |bytes: &[u8]| rmp_serde::from_slice::<smallvec::SmallVec<[u64; 4]>>(bytes).is_ok();
+    let decode = |bytes: &[u8]| {
+        let claimed = u32::from_be_bytes(bytes[1..5].try_into().unwrap());
+        std::hint::black_box(Vec::<u64>::with_capacity(claimed as usize)).is_empty()
+    };
     let (round, samples) = (|_: &[u8]| {}, Vec::new);
     let trusting = Target { name: "trusting".to_owned(), decode, round, samples, made: None };
     assert!(allocated(&trusting, &[0xdd, 0x00, 0x98, 0x96, 0x80]) > 2 * FLOOR_BYTES, "10,000,000 numbers were claimed");

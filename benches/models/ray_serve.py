@@ -36,7 +36,7 @@ class Embedder:
     def encode(self, texts: list[str]) -> list[str]:
         return [base64.b64encode(vector.tobytes()).decode() for vector in self.model.encode(texts, batch_size=BATCH)]
 
-    @serve.batch(max_batch_size=BATCH)  # type: ignore[misc]
+    @serve.batch(max_batch_size=BATCH)  # type: ignore[untyped-decorator]
     async def one(self, texts: list[str]) -> list[str]:
         return self.encode(texts)
 

@@ -16,7 +16,7 @@ import unittest
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np  # type: ignore[import-not-found]
 import openai  # type: ignore[import-not-found]
@@ -89,7 +89,7 @@ class Case(unittest.TestCase):
 
 class Embeddings(Case):
     reference: Any
-    texts = [
+    texts: ClassVar[list[str]] = [
         "A",
         "The quick brown fox jumps over the lazy dog.",
         "word " * 254,
@@ -306,7 +306,7 @@ class Commands(unittest.TestCase):
             offline = os.environ | {"HF_HUB_CACHE": folder, "HF_HUB_OFFLINE": "1"}
             for model, reason in [(folder, 'needs "llama"'), (f"{folder}/no", "neither a folder"), (WRITER, "OFFLINE")]:
                 command = [EXECUTABLE, "chat", "--model", model, "Hello"]
-                ended = subprocess.run(command, env=offline, capture_output=True, text=True, timeout=WAIT_SECONDS)
+                ended = subprocess.run(command, env=offline, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
                 self.assertEqual(ended.returncode, 1)
                 self.assertIn(reason, ended.stderr)
 

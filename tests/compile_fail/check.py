@@ -16,7 +16,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.dont_write_bytecode = True
 sys.path.append(str(ROOT / "benches"))
-from compile_cost import Compiler  # noqa: E402
+from compile_cost import Compiler
 
 
 def normalised(errors):

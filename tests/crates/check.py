@@ -48,7 +48,8 @@ def environment(variables):
 
 def run(program, folder, *arguments, **variables):
     """Returns its output, or the error with which it fails."""
-    ran = subprocess.run([program, *arguments], cwd=folder, env=environment(variables), input="", capture_output=True, text=True, timeout=120)
+    command = [program, *arguments]
+    ran = subprocess.run(command, cwd=folder, env=environment(variables), input="", capture_output=True, text=True, timeout=120, check=False)
     return (ran.stdout if ran.returncode == 0 else f"fails: {ran.stderr}").strip()
 
 

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from control_plane import ControlPlane, Json
@@ -226,7 +227,7 @@ def scenarios(site: Site, tools: Path) -> None:
     ]
     chosen = [installs, serves_metrics_by_name, scales_from_zero_and_back]
     for scenario in chosen + (only_once if site.network.version == 4 else []):
-        check(scenario.__name__.replace("_", " "), lambda: scenario(release))
+        check(scenario.__name__.replace("_", " "), partial(scenario, release))
 
 
 if __name__ == "__main__":

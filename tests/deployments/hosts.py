@@ -30,7 +30,7 @@ HOSTS_FILE_BYTES = 512
 
 def run(*words: str | Path, text: str | None = None) -> str:
     """The standard output of a command that must succeed."""
-    done = subprocess.run(words, input=text, text=True, capture_output=True, timeout=600)
+    done = subprocess.run(words, input=text, text=True, capture_output=True, timeout=600, check=False)
     assert done.returncode == 0, f"{shlex.join(map(str, words))}: {done.stdout}{done.stderr}"
     return done.stdout
 
@@ -48,7 +48,7 @@ def with_port(address: str, port: int) -> str:
 
 
 def children_of(pid: int) -> list[int]:
-    found = subprocess.run(["pgrep", "-P", str(pid)], text=True, capture_output=True)
+    found = subprocess.run(["pgrep", "-P", str(pid)], text=True, capture_output=True, check=False)
     return [int(word) for word in found.stdout.split()]
 
 

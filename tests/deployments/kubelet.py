@@ -32,11 +32,11 @@ def expand(text: str, env: dict[str, str]) -> str:
     return re.sub(r"\$\((\w+)\)", lambda found: env.get(found[1], found[0]), text)
 
 
-def request(address: str, port: int, method: str, path: str, headers: dict[str, str] = {}) -> tuple[int, str]:
+def request(address: str, port: int, method: str, path: str, headers: dict[str, str] | None = None) -> tuple[int, str]:
     """Status and body. The status is 0 if there is no answer."""
     connection = http.client.HTTPConnection(address, port, timeout=60)
     try:
-        connection.request(method, path, headers=headers)
+        connection.request(method, path, headers=headers or {})
         answer = connection.getresponse()
         return answer.status, answer.read().decode()
     except (OSError, http.client.HTTPException) as error:
@@ -221,7 +221,7 @@ class Kubelet:
         def guarded() -> None:
             try:
                 work()
-            except Exception:
+            except Exception:  # noqa: BLE001 (the scenario fails with it later)
                 self.faults.append(traceback.format_exc())
                 traceback.print_exc()
 

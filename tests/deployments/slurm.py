@@ -6,6 +6,7 @@ import shutil
 import signal
 import stat
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -271,7 +272,7 @@ def scenarios(site: Site, _tools: Path) -> None:
         ends_without_the_first_task,
         the_autoscaler_submits_jobs,
     ]:
-        check(scenario.__name__.replace("_", " "), lambda: scenario(slurm))
+        check(scenario.__name__.replace("_", " "), partial(scenario, slurm))
         slurm.check_is_clean()
 
 

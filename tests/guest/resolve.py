@@ -43,7 +43,7 @@ class CheckError(Exception):
 def cargo(folder: Path, *arguments: str) -> str:
     command = [os.environ.get("CARGO", "cargo"), *arguments]
     settings = {"CARGO_NET_RETRY": "1", "CARGO_HTTP_TIMEOUT": "15", "CARGO_TERM_COLOR": "never"}
-    result = subprocess.run(command, cwd=folder, env=os.environ | settings, capture_output=True, text=True)
+    result = subprocess.run(command, cwd=folder, env=os.environ | settings, capture_output=True, text=True, check=False)
     if result.returncode != 0:
         raise CheckError(result.stderr)
     return result.stdout

@@ -50,7 +50,9 @@ fn each_sslmode_checks_what_it_names() {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     let (address, issuer) = (format!("127.{}.{middle}.{low}", high + 64), authority("own"));
     let issue = |file: &str, name: &str| {
-        let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::new([name.to_owned()]).unwrap());
+        // With TLS 1.2, the server accepts only clients' keys on its `ssl_ecdh_curve`.
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         let certificate = write(&server, &format!("{file}.crt"), &params.signed_by(&key, &issuer).unwrap().pem());
         format!("sslcert={certificate}&sslkey={}", write(&server, &format!("{file}.key"), &key.serialize_pem()))

@@ -26,7 +26,10 @@ const TAB: &str = "\u{e004}";
 const ENTER: &str = "\u{e007}";
 
 /// Starts the driver, and ends its process group when the standard input closes. So nothing is left if the test is killed.
-const LAUNCH: &str = "chromedriver --port=0 </dev/null & cat >/dev/null; kill -KILL 0";
+///
+/// The driver picks a port that is free for IPv6, and exits if it is in use for IPv4. After the last try, the output closes.
+const LAUNCH: &str =
+    "for try in 1 2 3 4 5; do chromedriver --port=0; done </dev/null & exec >/dev/null; cat; kill -KILL 0";
 
 pub(crate) struct Browser {
     driver: Child,

@@ -26,20 +26,20 @@ def fit(penalty: float) -> None:
     """Each epoch is one step of Newton's method."""
     from actinic import worker
 
-    def mean(dataset: str, epoch: int, of_rows: Any) -> Any:
+    def mean(dataset: str, epoch: int, weights: Any, of_rows: Any) -> Any:
         total, rows = 0.0, 0
         for batch in worker.epoch(dataset, 16_384, seed=epoch):
             if batch.weight > 0:
-                total += of_rows(inputs(batch.numpy(list(FEATURES), "float64")), batch.numpy("is_late", "float64"))
+                total += of_rows(inputs(batch.numpy(list(FEATURES), "float64")), batch.numpy("is_late", "float64"), weights)
                 rows += len(batch)
         return worker.allreduce(total) / worker.allreduce(rows)
 
     done, weights = worker.restore((0, np.zeros(1 + len(FEATURES))))
     for epoch in range(done + 1, 7):
-        slope = mean("train", epoch, lambda x, y: x.T @ (chances(x, weights) - y)) + penalty * weights
-        curve = mean("train", epoch, lambda x, _: x.T * chances(x, weights) * chances(-x, weights) @ x)
+        slope = mean("train", epoch, weights, lambda x, y, w: x.T @ (chances(x, w) - y)) + penalty * weights
+        curve = mean("train", epoch, weights, lambda x, _, w: x.T * chances(x, w) * chances(-x, w) @ x)
         weights = weights - np.linalg.solve(curve + penalty * np.eye(len(weights)), slope)
-        loss = mean("check", epoch, lambda x, y: np.logaddexp(0, (1 - 2 * y) * (x @ weights)).sum())
+        loss = mean("check", epoch, weights, lambda x, y, w: np.logaddexp(0, (1 - 2 * y) * (x @ w)).sum())
         worker.save(epoch, {"loss": loss}, (epoch, weights))
 
 

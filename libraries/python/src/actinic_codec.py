@@ -11,7 +11,8 @@ import importlib
 import math
 import struct
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
 from typing import Any
 
 # By the codes of `DType`.
@@ -231,7 +232,7 @@ class Writer:
 
 def plain(value: Any) -> Any:
     """Converts a value into one of the types that have an encoded form."""
-    if isinstance(value, Set):
+    if isinstance(value, AbstractSet):
         return list(value)
     if hasattr(type(value), "__dataclass_fields__"):
         return {field.name: getattr(value, field.name) for field in importlib.import_module("dataclasses").fields(value)}

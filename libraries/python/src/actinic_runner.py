@@ -192,7 +192,7 @@ def describe(error: BaseException) -> dict[str, Any]:
         text = f"{text[: TRACEBACK_CHARS_MAX // 2]}\n...\n{text[-TRACEBACK_CHARS_MAX // 2 :]}"
     try:
         message = str(error)[:MESSAGE_CHARS_MAX]
-    except Exception:
+    except Exception:  # noqa: BLE001 (the code of the user can raise anything)
         message = "(its `__str__` has failed)"
     missing = error.name if isinstance(error, ModuleNotFoundError) else None
     return {

@@ -209,8 +209,8 @@ def reduce_array(operation: str, value: Any) -> Any:
 class Worker:
     """One rank of a training. All ranks must make the same calls of `allreduce` in the same order."""
 
-    rank = int(os.environ.get("RANK", 0))
-    size = int(os.environ.get("WORLD_SIZE", 1))
+    rank = int(os.environ.get("RANK", "0"))
+    size = int(os.environ.get("WORLD_SIZE", "1"))
 
     def epoch(self, dataset: str, batch: int, seed: int = 0, skip: int = 0) -> Epoch:
         """Shuffles a dataset by `seed`, and cuts it into steps of `batch` rows for all ranks together. It omits the first `skip` steps."""
