@@ -130,8 +130,21 @@ fn equivalent(fact: &str) -> String {
     if fact.starts_with("pub async fn actinic::workflow::Steps::") {
         return fact.replace("(&mut self", "(&self");
     }
+    // `use<..>` needs a name for the type of the closure.
+    if let Some(rest) = fact.strip_prefix("pub fn actinic_tune::reporting(&str, impl ")
+        && let Some((bound, returned)) = rest.rsplit_once(") -> impl ")
+    {
+        return format!("pub fn actinic_tune::reporting<F: {bound}>(&str, F) -> impl {returned} + use<F>");
+    }
     fact.replace("GetFuture<", "ObjectRef<")
         .replace("actix::handler::Handler<actinic::message::Guarded<A, M>>", "actinic::message::RemoteHandler<M>")
+}
+
+/// A fact without its `use<..>`. The releases have edition 2021, in which an `impl Trait` needs none to borrow no argument.
+fn without_captures(fact: &str) -> Option<String> {
+    let (before, captures) = fact.split_once(" + use<")?;
+    let (_, after) = captures.split_once('>')?;
+    Some(format!("{before}{after}"))
 }
 
 /// Adds the facts of each type that has moved into an internal crate, under the released path at which it is still exported.
@@ -160,7 +173,9 @@ fn as_wrapper(released: &str, fact: &str) -> Option<String> {
 pub(crate) fn faults(released: &str, current: &str) -> Vec<String> {
     let current = &canonical(&with_moved_types(released, current));
     let released = &canonical(released);
-    let current: BTreeSet<String> = facts(current).map(|(_, fact)| with_short_types(fact)).collect();
+    let mut current: BTreeSet<String> = facts(current).map(|(_, fact)| with_short_types(fact)).collect();
+    let plain: Vec<String> = current.iter().filter_map(|fact| without_captures(fact)).collect();
+    current.extend(plain);
     let lost: BTreeSet<(&str, &str)> = facts(released)
         .filter(|(item, fact)| !current.contains(&with_short_types(fact)) && !is_of_machinery(item, fact))
         .filter(|(_, fact)| !current.contains(&with_short_types(&equivalent(fact))))

@@ -12,7 +12,7 @@ const RELEASED: &str = "
     pub trait Store { fn get(&self); /*method*/ }
     #[derive(Clone)] pub struct Handle(Box<u8>);
     pub struct Marker;
-    pub fn start(count: u32) {}";
+    pub fn start(count: u32) -> impl Send /*captures*/ {}";
 
 fn listing(folder: &Path, source: &str) -> String {
     fs::write(folder.join("actinic_actors_base.rs"), source).unwrap();
@@ -36,6 +36,7 @@ fn breaks_fail_and_additions_pass() {
         ("/*open*/", "Late", true),
         ("/*method*/", "fn put(&self) {}", true),
         ("count", "number", true),
+        ("/*captures*/", "+ use<>", true),
         ("(Box<u8>);", "(Box<u8>, u8);", true),
         ("(Box<u8>);", "{ inner: Box<u8> }", true),
         ("Marker;", "Marker(u8);", false),
