@@ -140,6 +140,18 @@ fn equivalent(fact: &str) -> String {
         .replace("actix::handler::Handler<actinic::message::Guarded<A, M>>", "actinic::message::RemoteHandler<M>")
 }
 
+/// A derived method as today's compiler writes it: with `Self`, where that of the releases has the name of the type.
+fn as_derived(fact: &str) -> Option<String> {
+    const DERIVED: [(&str, &str); 5] = [
+        ("::clone(&self) -> ", "Self"),
+        ("::default() -> ", "Self"),
+        ("::eq(&self, &", "Self) -> bool"),
+        ("::cmp(&self, &", "Self) -> std::Ordering"),
+        ("::partial_cmp(&self, &", "Self) -> std::Option<std::Ordering>"),
+    ];
+    DERIVED.iter().find_map(|(start, end)| Some(format!("{}{start}{end}", fact.split_once(start)?.0)))
+}
+
 /// A fact without its `use<..>`. The releases have edition 2021, in which an `impl Trait` needs none to borrow no argument.
 fn without_captures(fact: &str) -> Option<String> {
     let (before, captures) = fact.split_once(" + use<")?;
@@ -179,6 +191,7 @@ pub(crate) fn faults(released: &str, current: &str) -> Vec<String> {
     let lost: BTreeSet<(&str, &str)> = facts(released)
         .filter(|(item, fact)| !current.contains(&with_short_types(fact)) && !is_of_machinery(item, fact))
         .filter(|(_, fact)| !current.contains(&with_short_types(&equivalent(fact))))
+        .filter(|(_, fact)| !as_derived(fact).is_some_and(|derived| current.contains(&with_short_types(&derived))))
         .filter(|(_, fact)| {
             !as_wrapper(released, fact).is_some_and(|wrapper| current.contains(&with_short_types(&wrapper)))
         })
