@@ -50,7 +50,7 @@ fn each_sslmode_checks_what_it_names() {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     let (address, issuer) = (format!("127.{}.{middle}.{low}", high + 64), authority("own"));
     let issue = |file: &str, name: &str| {
-        // With TLS 1.2, the server accepts only clients' keys on its `ssl_ecdh_curve`.
+        // With TLS 1.2, a client's key must be on the server's `ssl_ecdh_curve`, which is P-256 by default.
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);

@@ -84,7 +84,7 @@ impl<E> EventQueue<E> {
     }
 
     fn ring(&self) {
-        // Both branches hold the lock, so that no actor connects between the look and the change of the flag.
+        // Both branches hold the lock, so that no doorbell is set before the flag has changed.
         let doorbell = self.doorbell.read();
         if let Some(doorbell) = &*doorbell {
             self.rung.swap(true, Ordering::AcqRel);

@@ -152,7 +152,7 @@ fn as_derived(fact: &str) -> Option<String> {
     DERIVED.iter().find_map(|(start, end)| Some(format!("{}{start}{end}", fact.split_once(start)?.0)))
 }
 
-/// A fact without its `use<..>`. The releases have edition 2021, in which an `impl Trait` needs none to borrow no argument.
+/// A fact without its `use<..>`. In edition 2021, which the releases have, an `impl Trait` borrows no argument by default.
 fn without_captures(fact: &str) -> Option<String> {
     let (before, captures) = fact.split_once(" + use<")?;
     let (_, after) = captures.split_once('>')?;
