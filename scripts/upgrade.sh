@@ -74,7 +74,10 @@ roll_replicas() {
             while (($(wc -l <"$scratch/$counters") < goal)); do kill -0 "${pids[$counters]}" && ((SECONDS < deadline)) && sleep 0.1 || return; done
         done
     }
-    for name in a b c; do start $name released "$work/demo"; done
+    # Replicas of that release can fail if they create the database at once.
+    start a released "$work/demo"
+    timeout 120 bash -c 'until [[ -s $0 ]]; do sleep 0.1; done' "$scratch/a"
+    for name in b c; do start $name released "$work/demo"; done
     all_count
     for name in a b c; do
         end $name

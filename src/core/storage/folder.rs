@@ -129,6 +129,14 @@ fn share(lock: &FileLock, database: &Path, cluster: u128) -> Result<(), TryLockE
     lock.try_lock_shared()
 }
 
+/// Processes take turns, by the lock of the file `.cluster`. If two switch a database to WAL at once, SQLite fails one without a wait.
+fn create_tables(writer: &Connection, database: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let turn = FileLock::from(private_file(&database.with_extension("cluster"))?);
+    turn.lock()?;
+    writer.execute_batch(&format!("{SCHEMA} PRAGMA user_version = {FORMAT};"))?;
+    Ok(())
+}
+
 impl Folder {
     /// The processes of one `cluster` share the namespace.
     pub(super) fn open(location: Location<'_>, cluster: Option<u128>) -> Result<Self, StorageError> {
@@ -171,9 +179,7 @@ impl Folder {
             Checkpoints::for_version(rusqlite::version_number(), &database).map_err(|error| failed(&error))?;
         checkpoints.configure(&writer).map_err(|error| failed(&error))?;
         match writer.pragma_query_value(None, "user_version", |row| row.get(0)).map_err(|error| failed(&error))? {
-            0 => writer
-                .execute_batch(&format!("{SCHEMA} PRAGMA user_version = {FORMAT};"))
-                .map_err(|error| failed(&error))?,
+            0 => create_tables(&writer, &database).map_err(|error| failed(&error))?,
             FORMAT => {}
             other => {
                 return Err(failed(&format!(
@@ -335,5 +341,31 @@ impl Storage for Folder {
             Ok(page)
         };
         read().map_err(|error: rusqlite::Error| failed(&self.database, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Barrier, thread};
+
+    use super::*;
+
+    #[test]
+    fn replicas_that_start_at_once_all_open_a_new_database() {
+        const REPLICAS: usize = 4;
+        for _ in 0..100 {
+            let folder = tempfile::tempdir().unwrap();
+            let url = format!("folder:{}", folder.path().display());
+            let barrier = Barrier::new(REPLICAS);
+            thread::scope(|scope| {
+                for _ in 0..REPLICAS {
+                    scope.spawn(|| {
+                        let location = Location { url: &url, namespace: "default", role: Role::Driver };
+                        barrier.wait();
+                        Folder::open(location, Some(1)).unwrap()
+                    });
+                }
+            });
+        }
     }
 }
