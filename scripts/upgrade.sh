@@ -110,12 +110,12 @@ to_next() {
     sed -i 's/^\(pub const PROTOCOL_VERSION: u16 = [0-9]*\);/\1 + 1;/' "$frame"
     grep -q '^pub const PROTOCOL_VERSION.* + 1;' "$frame"
     add_field wire/src/net/frame.rs Handshake
-    set_field wire/src/net/frame.rs '^        Handshake {'
+    set_field wire/src/net/membership.rs '^        Handshake {'
     add_field wire/src/protocol/node.rs NodeLoad
     set_field node/src/node/local_scheduler/core/stats.rs '^        NodeLoad {'
     # Fields are known by their position, so only the last one can be left out.
-    sed -i 's/, skip_serializing_if = "Option::is_none"//' "$work/source/actors/wire/src/protocol/hello.rs"
-    add_field wire/src/protocol/hello.rs HelloReply
+    sed -i 's/, skip_serializing_if = "Option::is_none"//' "$work/source/actors/wire/src/protocol/hello_reply.rs"
+    add_field wire/src/protocol/hello_reply.rs HelloReply
     set_field node/src/node/local_listener.rs '^    HelloReply {'
     add_field wire/src/protocol/node.rs ClusterStatus
     build
