@@ -13,8 +13,8 @@
 //!
 //! In an embedded runtime, turns that keep waiting get a thread for each CPU, unless fewer threads are faster (`core/width.rs`).
 //!
-//! The monitor ticks less often while a web server starts its own calls, since the ticks take processor time from its
-//! requests.
+//! Each tick takes processor time from the work. So the monitor ticks less often while a web server starts its own calls, and while the
+//! tasks of an embedded runtime hold all its CPUs. A thread that blocks wakes the monitor at once.
 //!
 //! Invariant: the ticks continue while a turn waits, or a task waits and a permit is free. After a bounded number of ticks without
 //! progress a worker is woken or, if none sleeps or is about to run, added, up to the limit. The same holds if no thread polls the
@@ -31,8 +31,11 @@ use crate::runtime::threads::leader::PollerState;
 /// The ticks without progress after which a worker is woken or added although the others use all CPUs.
 pub const CPU_BOUND_TICKS: u32 = 64;
 
-/// The factor of the interval after a tick with [`ThreadPoolView::has_round`].
-const ROUND_SLOWDOWN: u32 = 8;
+/// The factor of the interval while the work needs no monitor.
+const SLOWDOWN: u32 = 8;
+
+/// After so many [saturated](ThreadPoolView::is_saturated) ticks in a row, the work probably needs no monitor.
+const SATURATED_TICKS_MIN: u32 = 16;
 
 /// The state of the thread pool at a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +68,8 @@ pub struct ThreadPoolView {
     pub lead: PollerState,
     /// Set if [`ThreadPoolCore::wants_tally`], in an embedded runtime.
     pub tally: Option<Tally>,
+    /// Whether the runtime has no cluster. In a cluster, the ticks also send the waiting messages.
+    pub is_embedded: bool,
 }
 
 impl ThreadPoolView {
@@ -72,6 +77,11 @@ impl ThreadPoolView {
     #[must_use]
     pub fn crowd(&self) -> usize {
         self.cpus + 5
+    }
+
+    /// Whether only tasks wait, and none of them has a free CPU. A further worker could then run nothing.
+    fn is_saturated(&self) -> bool {
+        self.is_embedded && self.tasks_waiting && self.permits_free <= 0 && !self.turns_waiting && !self.lifo_slot_moved
     }
 }
 
@@ -132,6 +142,7 @@ pub struct ThreadPoolCore {
     last_progress: u64,
     stalled_ticks: u32,
     quiet_ticks: u32,
+    saturated_ticks: u32,
     at_limit: bool,
     width: Width,
     /// The ticks with progress in the current window, and those of them at which a turn has waited.
@@ -148,6 +159,7 @@ impl ThreadPoolCore {
             last_progress: 0,
             stalled_ticks: 0,
             quiet_ticks: 0,
+            saturated_ticks: 0,
             at_limit: false,
             width: Width::default(),
             window: (0, 0),
@@ -176,6 +188,7 @@ impl ThreadPoolCore {
             !runnable && !progressed && !view.lifo_slot_moved && !view.tasks_waiting && view.lead == PollerState::Led;
         self.quiet_ticks = if quiet { self.quiet_ticks + 1 } else { 0 };
         self.stalled_ticks = if runnable && !progressed { self.stalled_ticks + 1 } else { 0 };
+        self.saturated_ticks = if view.is_saturated() { self.saturated_ticks.saturating_add(1) } else { 0 };
 
         let has_backlog = self.measure(view, progressed);
         let awake = view.threads.saturating_sub(view.parked + self.occupied);
@@ -216,6 +229,7 @@ impl ThreadPoolCore {
     pub fn on_blocked(&mut self) {
         self.stalled_ticks = self.stalled_ticks.max(2);
         self.quiet_ticks = 0;
+        self.saturated_ticks = 0;
     }
 
     fn add_worker_if_stalled(&mut self, view: ThreadPoolView, progressed: bool, effects: &mut Vec<ThreadPoolEffect>) {
@@ -260,8 +274,9 @@ impl ThreadPoolCore {
 
     /// The interval is longer when there is no activity, or when it needs no monitor. Each tick takes a processor from another thread.
     fn interval(&self, view: ThreadPoolView) -> Duration {
-        if view.has_round && self.stalled_ticks == 0 && view.lead == PollerState::Led {
-            self.limits.tick_interval * ROUND_SLOWDOWN
+        let has_server = view.has_round && self.stalled_ticks == 0 && view.lead == PollerState::Led;
+        if has_server || self.saturated_ticks >= SATURATED_TICKS_MIN {
+            self.limits.tick_interval * SLOWDOWN
         } else if self.quiet_ticks > self.limits.idle_ticks / 2 {
             self.limits.tick_interval * 4
         } else {
@@ -301,7 +316,28 @@ mod tests {
         let ticks = [(1, true), (2, false), (3, true), (3, true)]
             .map(|(progress, has_round)| look(&mut core, ThreadPoolView { progress, has_round, ..busy() }).pop());
         let after = |factor| Some(ThreadPoolEffect::TickAgain(limits.tick_interval * factor));
-        assert_eq!(ticks, [ROUND_SLOWDOWN, 1, ROUND_SLOWDOWN, 1].map(after));
+        assert_eq!(ticks, [SLOWDOWN, 1, SLOWDOWN, 1].map(after));
+    }
+
+    #[test]
+    fn tasks_on_all_cpus_slow_the_ticks_until_other_work_waits() {
+        let limits = ThreadPoolLimits::default();
+        let after = |factor| Some(ThreadPoolEffect::TickAgain(limits.tick_interval * factor));
+        let saturated = ThreadPoolView { permits_free: 0, is_embedded: true, ..busy() };
+        let others = [
+            ThreadPoolView { turns_waiting: true, ..saturated },
+            ThreadPoolView { permits_free: 1, ..saturated },
+            ThreadPoolView { lifo_slot_moved: true, ..saturated },
+            ThreadPoolView { is_embedded: false, ..saturated },
+        ];
+        let mut core = ThreadPoolCore::new(limits);
+        for other in others {
+            for _ in 1..SATURATED_TICKS_MIN {
+                assert_eq!(look(&mut core, saturated).pop(), after(1));
+            }
+            assert_eq!(look(&mut core, saturated).pop(), after(SLOWDOWN));
+            assert_eq!(look(&mut core, other).pop(), after(1));
+        }
     }
 
     /// The effects of 200 ticks with waiting turns on two CPUs, if the workers end these numbers of calls in each window.

@@ -439,6 +439,7 @@ fn tick(
         lead: engine.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
         tally: (core.wants_tally() && engine.config.cluster.is_none())
             .then(|| Tally::of(began.elapsed(), &engine.observer.statistics.tally_workers())),
+        is_embedded: engine.config.cluster.is_none(),
     };
     if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
         view.computing = engine.threads.computing.count(view.crowd());
