@@ -72,8 +72,8 @@ pub(crate) struct Plan {
     pub(crate) signature: String,
     /// Whether it calls functions of the program, and the signature does not cover their results.
     pub(crate) has_functions: bool,
-    /// Whether a block can be much larger than its source.
-    pub(crate) may_grow: bool,
+    /// How many times larger than its source a block can be. `None` if only its tasks show that.
+    pub(crate) growth: Option<u64>,
     /// An estimate of the number of inputs. `None` if a function must get each block whole.
     pub(crate) blocks: Option<u64>,
 }
@@ -108,7 +108,7 @@ pub(crate) struct Blocks {
 impl Blocks {
     pub(crate) fn new(plan: Plan, limits: Limits, order: Order, needs_digest: bool) -> Result<Self> {
         let rt = Runtime::current()?;
-        let estimate = (!plan.may_grow).then_some(limits.block_bytes.saturating_mul(3));
+        let estimate = plan.growth.map(|growth| limits.block_bytes.saturating_mul(3).saturating_mul(growth));
         let window = Window::new(limits.memory_bytes(&rt), limits.blocks_max(&rt), estimate);
         let progress = Progress::new(limits.shows_progress, plan.blocks);
         let shared = Shared { rt, limits, needs_digest, pools: Pools::default(), progress };

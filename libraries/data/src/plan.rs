@@ -106,7 +106,7 @@ pub(crate) fn signature_of(blocks: &[Block]) -> String {
 impl Plan {
     pub(crate) fn new(inputs: Inputs, limits: Limits, signature: &str, blocks: Option<u64>) -> Self {
         let signature = format!("{} {signature}", limits.block_bytes);
-        Self { inputs, signature, has_functions: false, may_grow: false, blocks }
+        Self { inputs, signature, has_functions: false, growth: Some(1), blocks }
     }
 
     fn then(mut self, steps: Vec<Step>) -> Self {
@@ -116,7 +116,9 @@ impl Plan {
                 Step::Map(map, ..) => self.signature += &format!(" map{}", map.signature),
             }
             self.has_functions |= matches!(step, Step::Map(..));
-            self.may_grow |= !matches!(step, Step::Op(_));
+            if !matches!(step, Step::Op(_)) {
+                self.growth = None;
+            }
         }
         let inputs = self.inputs.map(move |input| Ok(steps.iter().cloned().fold(input?, Input::then)));
         Self { inputs: Box::new(inputs), ..self }
@@ -209,7 +211,7 @@ fn union(sides: &[Dataset; 2], demand: &Demand) -> Result<Prepared> {
             inputs: Box::new(first.inputs.chain(second.inputs)),
             signature: format!("({}) union ({})", first.signature, second.signature),
             has_functions: first.has_functions || second.has_functions,
-            may_grow: first.may_grow || second.may_grow,
+            growth: first.growth.zip(second.growth).map(|(first, second)| first.max(second)),
             blocks: first.blocks.zip(second.blocks).map(|(first, second)| first + second),
         };
         Ok(both.then(steps))

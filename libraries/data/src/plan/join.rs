@@ -1,10 +1,12 @@
 //! Chooses how a join runs: within the tasks of its left side, after them, or after an exchange of both sides.
 
 use actinic::Runtime;
+use arrow::datatypes::DataType;
 
 use super::{exchange, transformed, Demand, Prepared};
 use crate::{
     asc,
+    compute::Matches,
     exchange::{references, total, Exchange, Join, Purpose},
     execute::{Block, BlockRef, Blocks, Limits, Order, Plan, Step},
     op::Op,
@@ -19,6 +21,8 @@ const GROWTH_MAX: u64 = 5;
 /// The assumed size of a text, and of a row after a function.
 const TEXT_BYTES: u64 = 16;
 const UNKNOWN_ROW_BYTES: u64 = 256;
+/// The size of an empty text in its column.
+const OFFSET_BYTES: u64 = 4;
 /// The names of the columns that number the rows of the two sides, while a join restores their order.
 const ROW_NUMBERS: [&str; 2] = ["\0left row", "\0right row"];
 
@@ -28,21 +32,39 @@ fn row_bytes(left: &Prepared, needed: &Needed) -> u64 {
     fields.map(|field| Some(fixed_bytes(field.data_type())).filter(|bytes| *bytes > 0).unwrap_or(TEXT_BYTES)).sum()
 }
 
+/// The size of a left row of which all texts are empty. `None` if its columns are not known.
+fn row_bytes_min(left: &Prepared, needed: &Needed) -> Option<u64> {
+    let fields = left.empty.as_ref()?.schema_ref().fields().iter().filter(|field| needed.has(field.name()));
+    let bytes = fields.map(|field| match field.data_type() {
+        DataType::Utf8 => OFFSET_BYTES,
+        other => fixed_bytes(other),
+    });
+    Some(bytes.sum()).filter(|bytes| *bytes > 0)
+}
+
 /// The right side fits into one block.
 fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -> Result<Plan> {
     let Join { keys, kind, limits } = join.clone();
     let bytes = row_bytes(&left, needed).max(TEXT_BYTES);
-    let measured = || measure_keys.options().num_cpus(limits.task_cpus()).remote(right.clone(), keys.clone()).get();
+    let bytes_min = row_bytes_min(&left, needed);
     let plan = (left.start)()?;
-    if kind.is_filter() || measured()?.result_bytes(bytes) <= GROWTH_MAX * bytes {
-        return Ok(plan.then(vec![Step::Join(Op::Join(keys, kind), right)]));
+    let most_matches = if kind.is_filter() {
+        Matches::default()
+    } else {
+        measure_keys.options().num_cpus(limits.task_cpus()).remote(right.clone(), keys.clone()).get()?
+    };
+    if most_matches.result_bytes(bytes) <= GROWTH_MAX * bytes {
+        // The smallest rows grow most. With this bound, the first block need not run alone.
+        let growth_of_join = bytes_min.map(|bytes| most_matches.result_bytes(bytes).div_ceil(bytes));
+        let growth = plan.growth.zip(growth_of_join).map(|(before, of_join)| before.saturating_mul(of_join));
+        return Ok(Plan { growth, ..plan.then(vec![Step::Join(Op::Join(keys, kind), right)]) });
     }
     let signature = format!("{} {:?} divided", plan.signature, Op::Join(keys, kind));
     let Plan { has_functions, blocks, .. } = plan;
     // The blocks of the join need the greater part.
     let of_left = Limits { memory_bytes: Some(limits.memory_bytes(&Runtime::current()?) / 3), ..limits };
     let inputs = join.of_stream(Blocks::new(plan, of_left, Order::OfInputs, false)?, right)?;
-    Ok(Plan { inputs, signature, has_functions, may_grow: true, blocks })
+    Ok(Plan { inputs, signature, has_functions, growth: None, blocks })
 }
 
 /// Both sides are divided by their keys. The order of the result depends on their sizes, and so on the columns that are read.

@@ -70,7 +70,7 @@ pub(super) fn slice(all: Prepared, range: Range<u64>, limits: Limits) -> Prepare
             }
             without_rows = Some(input);
         });
-        Ok(Plan { inputs: Box::new(inputs), signature, has_functions, may_grow: false, blocks: count })
+        Ok(Plan { inputs: Box::new(inputs), signature, has_functions, growth: Some(1), blocks: count })
     })
 }
 
@@ -98,6 +98,6 @@ pub(super) fn repartition(all: Prepared, count: u64, demand: Demand) -> Result<P
             Ok(Input::of(needed.collect()).then(Step::Op(Op::Slice(own.clone()))))
         });
         let plan = Plan::new(Box::new(inputs), demand.limits, &format!("{signature} in {count}"), None);
-        Ok(Plan { may_grow: true, ..plan })
+        Ok(Plan { growth: None, ..plan })
     }))
 }
