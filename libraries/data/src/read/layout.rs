@@ -237,13 +237,16 @@ impl Layout {
     /// The texts of the columns at `positions`, in batches of rows.
     pub(super) fn cells<'a>(&'a self, chunk: &'a Chunk, positions: &'a [usize], settings: &'a Settings) -> Cells<'a> {
         let at = (self.start.saturating_sub(chunk.start) as usize).min(chunk.text.len());
-        Cells { layout: self, text: &chunk.text, positions, settings, at }
+        let valid = std::str::from_utf8(&chunk.text).unwrap_or_default();
+        Cells { layout: self, text: &chunk.text, valid, positions, settings, at }
     }
 }
 
 pub(super) struct Cells<'a> {
     layout: &'a Layout,
     text: &'a [u8],
+    /// The same text if all of it is UTF-8, and otherwise empty. One check of a chunk is much faster than a check of each field.
+    valid: &'a str,
     positions: &'a [usize],
     settings: &'a Settings,
     at: usize,
@@ -277,6 +280,14 @@ impl<'a> Cells<'a> {
         Some(batch)
     }
 
+    /// `None` if the field is not UTF-8.
+    fn text_of(&self, field: Span) -> Option<Cow<'a, str>> {
+        match self.valid.get(field.start..field.end) {
+            Some(text) if !field.has_escapes => Some(text.into()),
+            _ => self.layout.dialect.text(self.text, field),
+        }
+    }
+
     fn add(&self, fields: &[Span], start: usize, batch: &mut Batch<'a>) -> Result<(), String> {
         let (width, found) = (self.layout.names.len(), fields.len());
         if found < width && !self.settings.pads_rows {
@@ -289,7 +300,7 @@ impl<'a> Cells<'a> {
         }
         for (at, position) in self.positions.iter().enumerate() {
             let is_value = |of: &&Span| of.start < of.end || (of.is_quoted && self.layout.has_empty_texts);
-            match fields.get(*position).filter(is_value).map(|field| self.layout.dialect.text(self.text, *field)) {
+            match fields.get(*position).filter(is_value).map(|field| self.text_of(*field)) {
                 Some(None) => {
                     batch.columns[..at].iter_mut().for_each(|column| drop(column.pop()));
                     return Err(format!("the column `{}` {NOT_UTF8}", self.layout.names[*position]));
