@@ -89,7 +89,7 @@ benchmarks: setup #benches# Measure beside the peers five times over, and write 
 	@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)"
 	@benches/graphs/peers/install.sh "$(GRAPH_PEERS)"
 	@benches/services/peers/install.sh "$(DBOS_FOLDER)"
-	mkdir -p $(RELEASE) && $(CARGO) build --release $(MEASURED) --message-format json-render-diagnostics >$(RELEASE)/build.json
+	mkdir -p $(RELEASE) && $(CARGO) build --release --config benches/page.toml $(MEASURED) --message-format json-render-diagnostics >$(RELEASE)/build.json
 	benches/page.py $(RELEASE) --peers "$(ALL_PEERS)"
 
 GRAPH_PEERS = $(ALL_PEERS)/graphs

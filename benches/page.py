@@ -278,7 +278,8 @@ def command_of(step: Step, options: argparse.Namespace, out: Path) -> list[str]:
     if step.program == PROGRAMS:
         command += ["--runs", "1"]
     if step.program == PAPER:
-        return [*command, "--only", step.selection, "--out", str(out.with_name("paper")), *graph_peers]
+        command += ["--allreduce-bytes-max", "100000000", "--out", str(out.with_name("paper"))]
+        return [*command, "--only", step.selection, *graph_peers]
     if step.program == LIBRARIES:
         command += ["--without-ray", "--rounds", "1"]
         command += ["--peers", str(options.peers / "libraries")] if options.peers else []

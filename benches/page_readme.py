@@ -18,8 +18,6 @@ class Headline:
     column: str
     peer: str
     peer_column: str
-    # For a table that has its unit in the header.
-    unit: str = ""
 
 
 HEADLINES = [
@@ -45,10 +43,9 @@ HEADLINES = [
         "an allreduce of 100 MB between two processes, over TCP on loopback",
         "Allreduce",
         ("2 ranks, TCP", "100 MB"),
-        "Actinic, ms",
+        "Actinic",
         "OpenMPI",
-        "OpenMPI, ms",
-        " ms",
+        "OpenMPI",
     ),
     Headline(
         "durable calls on a local PostgreSQL, 256 at a time",
@@ -62,11 +59,11 @@ HEADLINES = [
 
 
 def figure_of(sections: dict[str, list[Grid]], headline: Headline, column: str) -> str:
-    """Return a cell of the page, with its unit."""
+    """Return a cell of the page."""
     for header, _, *rows in sections.get(headline.section, []):
         for cells in rows:
             if tuple(cells[: len(headline.row)]) == headline.row and column in header:
-                return cells[header.index(column)] + headline.unit
+                return cells[header.index(column)]
     raise PageError(f"the page has no figure for the README's row `{headline.label}`, column `{column}`")
 
 

@@ -26,7 +26,7 @@ const SIZES: [(usize, &str); 6] = [
 ];
 
 fn repetitions(bytes: usize) -> usize {
-    ((1 << 30) / bytes).clamp(3, 200)
+    ((1 << 29) / bytes).clamp(3, 200)
 }
 
 #[remote]
@@ -96,20 +96,30 @@ fn open_mpi(options: &Options, ranks: usize, is_tcp: bool, sizes: &[usize]) -> O
     output(&mut command)?.lines().map(|line| Ok(line.parse()?)).collect()
 }
 
+/// A time with its unit.
+fn time_text(ms: f64) -> String {
+    if ms < 1.0 {
+        format!("{} µs", short(ms * 1e3))
+    } else {
+        format!("{} ms", short(ms))
+    }
+}
+
 pub(crate) fn figure(options: &Options) -> Outcome {
-    let sizes: Vec<usize> = SIZES[..options.size(3, SIZES.len())].iter().map(|(bytes, _)| *bytes).collect();
+    let bytes_max = options.size(1 << 20, options.allreduce_bytes_max);
+    let sizes: Vec<usize> = SIZES.iter().map(|(bytes, _)| *bytes).filter(|bytes| *bytes <= bytes_max).collect();
     let (mut rows, mut lines) = (Vec::new(), Vec::new());
     for (ranks, is_tcp) in [(2, false), (2, true), (4, false), (4, true)] {
         let way = if is_tcp { "TCP" } else { "shared memory" };
         let ours = actinic(ranks, is_tcp, &sizes, |bytes| options.size(3, repetitions(bytes)))?;
         let theirs = open_mpi(options, ranks, is_tcp, &sizes)?;
         for (at, ms) in ours.iter().enumerate() {
-            let peer = theirs
-                .get(at)
-                .map_or([NOT_MEASURED.to_owned(), String::new()], |peer| [short(*peer), short(peer / ms)]);
-            rows.push(
-                [format!("{ranks} ranks, {way}"), SIZES[at].1.to_owned(), short(*ms)].into_iter().chain(peer).collect(),
-            );
+            let mut row = vec![format!("{ranks} ranks, {way}"), SIZES[at].1.to_owned(), time_text(*ms)];
+            match theirs.get(at) {
+                Some(peer_ms) => row.extend([time_text(*peer_ms), short(peer_ms / ms)]),
+                None => row.extend([NOT_MEASURED.to_owned(), String::new()]),
+            }
+            rows.push(row);
         }
         for (name, times) in
             [("Actinic", ours), ("OpenMPI", theirs)].into_iter().filter(|(_, times)| ranks == 2 && !times.is_empty())
@@ -126,7 +136,7 @@ pub(crate) fn figure(options: &Options) -> Outcome {
         .transpose()?
         .unwrap_or_default();
     Ok(vec![
-        Block::table(&["", "size", "Actinic, ms", "OpenMPI, ms", "ratio; above 1 is better"], rows),
+        Block::table(&["", "size", "Actinic", "OpenMPI", "ratio; above 1 is better"], rows),
         Block::plot(&Plot { title: "Allreduce of two ranks", x: "bytes", y: "ms", lines, log: true })?,
         Block::text(format!(
             "The ranks of both poll each other's memory or socket. TCP is unencrypted loopback for both. {}",

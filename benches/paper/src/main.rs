@@ -35,6 +35,9 @@ struct Options {
     /// The folder that peers/install.sh has filled
     #[arg(long)]
     peers: Option<PathBuf>,
+    /// The size of the largest allreduce in Figure 12a
+    #[arg(long, default_value_t = 1 << 30)]
+    allreduce_bytes_max: usize,
 }
 
 impl Options {

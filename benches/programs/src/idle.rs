@@ -1,31 +1,49 @@
 //! The processor time of node processes after their only job has ended.
 
-use std::{fs, thread::sleep};
+use std::{collections::BTreeMap, fs, path::PathBuf, thread::sleep};
 
 use actinic::{cluster::Cluster, prelude::*};
 
 use crate::{Effort, Outcome};
 
-/// The user and system time of a process.
-fn used_seconds(process: u32) -> Outcome<f64> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let (_, fields) = stat.rsplit_once(')').ok_or("/proc has an unknown format")?;
-    let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
-    Ok(ticks / rustix::param::clock_ticks_per_second() as f64)
+/// The processor time of each thread of a process, in nanoseconds. The total of a process is counted only in ticks of 10 ms.
+struct ThreadTimes(BTreeMap<PathBuf, u64>);
+
+impl ThreadTimes {
+    fn of(process: u32) -> Outcome<Self> {
+        let mut times = BTreeMap::new();
+        for thread in fs::read_dir(format!("/proc/{process}/task"))? {
+            let path = thread?.path();
+            // The thread may have ended.
+            let Ok(statistics) = fs::read_to_string(path.join("schedstat")) else { continue };
+            let (used_ns, _) = statistics.split_once(' ').ok_or("/proc has an unknown format")?;
+            times.insert(path, used_ns.parse()?);
+        }
+        Ok(Self(times))
+    }
+
+    fn since(&self, earlier: &Self) -> Duration {
+        let used_ns = self.0.iter().map(|(thread, ns)| ns - earlier.0.get(thread).unwrap_or(&0));
+        Duration::from_nanos(used_ns.sum())
+    }
 }
 
 pub(crate) fn run(effort: Effort) -> Outcome<()> {
-    let duration = Duration::from_secs(20) / effort.divisor;
+    let duration = Duration::from_secs(2) / effort.divisor;
     println!("\n| idle cluster | each node's share of a core, from the head on |\n|---|--:|");
     for (name, nodes) in [("one node", 1), ("four nodes, three with replicas", 4)] {
         let mut cluster = Cluster::builder().gcs_replicas(3).start(&vec![&[][..]; nodes])?;
         Runtime::builder().address(cluster.address()).init()?.put(Tensor::<u8>::zeros([1 << 20]))?;
-        sleep(duration / 4);
-        let mut used = || cluster.nodes().iter().map(|node| used_seconds(node.pid())).collect::<Outcome<Vec<_>>>();
-        let before = used()?;
         sleep(duration);
-        let share = |(after, before): (f64, f64)| format!("{:.1} %", 100.0 * (after - before) / duration.as_secs_f64());
-        println!("| {name} | {} |", used()?.into_iter().zip(before).map(share).collect::<Vec<_>>().join(", "));
+        let mut read_times =
+            || cluster.nodes().iter().map(|node| ThreadTimes::of(node.pid())).collect::<Outcome<Vec<_>>>();
+        let before = read_times()?;
+        sleep(duration);
+        let mut shares = Vec::new();
+        for (after, before) in read_times()?.iter().zip(&before) {
+            shares.push(format!("{:.1} %", 100.0 * after.since(before).div_duration_f64(duration)));
+        }
+        println!("| {name} | {} |", shares.join(", "));
     }
     Ok(())
 }

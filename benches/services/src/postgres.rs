@@ -20,6 +20,8 @@ use crate::{median, Outcome, Scale};
 
 const IN_FLIGHT: usize = 256;
 const ROUNDS: u64 = 5;
+/// A trial of a reference's setting is this many times shorter than a measurement.
+const TRIAL_DIVISOR: u64 = 4;
 
 struct Database {
     url: String,

@@ -7,10 +7,11 @@ use deadpool_postgres::{Pool, PoolError};
 use futures::{stream, StreamExt, TryFutureExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
-use super::{best_setting, check, in_turns, Database, IN_FLIGHT};
+use super::{best_setting, check, in_turns, Database, IN_FLIGHT, TRIAL_DIVISOR};
 use crate::{compare, record_rates, Outcome, Scale};
 
 const ACCOUNTS: u64 = 10_000;
+const TRANSACTIONS: u64 = 20_000;
 const POOL_SIZES: [usize; 4] = [8, 16, 32, 64];
 
 #[remote(durable)]
@@ -79,7 +80,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
          INSERT INTO {table} SELECT id, 0 FROM generate_series(0, {accounts} - 1) AS id; ANALYZE {table}"
     ))?;
     let transactions = Cell::new(0);
-    let transact = |connections: usize, is_one_statement: bool| {
+    let transact = |count: u64, connections: usize, is_one_statement: bool| {
         let handlers = Arc::new(Handlers::new(database.pool(connections)?, &table));
         let rate = |count| {
             transactions.set(transactions.get() + count);
@@ -90,11 +91,12 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
             }
         };
         // This opens the connections.
-        rate(scale.of(2_000))?;
-        rate(scale.of(20_000))
+        rate(scale.of(1_000))?;
+        rate(scale.of(count))
     };
-    let pool = best_setting(&POOL_SIZES, |connections| transact(connections, false))?;
-    let update_pool = best_setting(&POOL_SIZES, |connections| transact(connections, true))?;
+    let pool = best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, false))?;
+    let update_pool =
+        best_setting(&POOL_SIZES, |connections| transact(TRANSACTIONS / TRIAL_DIVISOR, connections, true))?;
 
     let rt = database.runtime()?;
     let calls = Cell::new(0);
@@ -104,8 +106,9 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     };
     call(accounts, &|number| number)?;
     let durable = || call(scale.of(100_000), &|_| fastrand::u64(..accounts));
-    let [rate, transaction_rate, update_rate] =
-        in_turns(scale, [&durable, &|| transact(pool, false), &|| transact(update_pool, true)])?;
+    let in_transactions = || transact(TRANSACTIONS, pool, false);
+    let in_statements = || transact(TRANSACTIONS, update_pool, true);
+    let [rate, transaction_rate, update_rate] = in_turns(scale, [&durable, &in_transactions, &in_statements])?;
 
     // A new runtime has only what is stored.
     drop(rt);

@@ -14,12 +14,13 @@ use actinic::{
 };
 use futures::{future::ready, stream, StreamExt, TryStreamExt};
 
-use super::{best_setting, check, in_turns, Database, IN_FLIGHT};
+use super::{best_setting, check, in_turns, Database, IN_FLIGHT, TRIAL_DIVISOR};
 use crate::{compare, record, record_rates, Outcome, Scale};
 
 /// The threads of DBOS in all its processes. Each has a connection, and PostgreSQL allows 100 by default.
 const DBOS_THREADS: [usize; 4] = [4, 8, 24, 64];
 const DBOS_PROCESSES_MAX: usize = 8;
+const DBOS_WORKFLOWS: u64 = 1_000;
 
 #[remote(workflow)]
 async fn three_steps(mut steps: Steps, number: u64) -> Result<u64, StepError> {
@@ -72,9 +73,9 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     let (rate, peer) = match std::env::var_os("DBOS_FOLDER") {
         None => (in_turns(scale, [&own])?[0], None),
         Some(peers) => {
-            let peer = |threads| dbos(database, peers.as_ref(), scale.of(1_500), threads);
-            let threads = best_setting(&DBOS_THREADS, peer)?;
-            let [rate, peer_rate] = in_turns(scale, [&own, &|| peer(threads)])?;
+            let peer = |count, threads| dbos(database, peers.as_ref(), scale.of(count), threads);
+            let threads = best_setting(&DBOS_THREADS, |threads| peer(DBOS_WORKFLOWS / TRIAL_DIVISOR, threads))?;
+            let [rate, peer_rate] = in_turns(scale, [&own, &|| peer(DBOS_WORKFLOWS, threads)])?;
             (rate, Some((threads, peer_rate)))
         }
     };
