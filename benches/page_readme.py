@@ -22,6 +22,22 @@ class Headline:
 
 HEADLINES = [
     Headline(
+        "an awaited message to a supervised Actix actor on the same thread",
+        "One actor from async code",
+        ("await each answer",),
+        "`supervise`",
+        "Actix",
+        "Actix",
+    ),
+    Headline(
+        "an awaited call of a `#[remote]` actor on a worker thread, one after the other",
+        "One actor from async code",
+        ("await each answer",),
+        "class",
+        "kameo, on the same thread",
+        "kameo",
+    ),
+    Headline(
         "shortest task of a stencil with 50 % parallel efficiency, embedded",
         "Task graphs",
         ("stencil",),
