@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A future polls again only if it follows an answer on its thread closely. So an idle or lightly loaded thread never does.
-//! - Each answer permits that to one future, however many begin to wait.
+//! - It also needs [`LONE_ANSWERS_MIN`] answers in a row for calls that did not overlap. So a server with many requests never polls again.
 //! - After futures have polled in vain, up to `SKIPS_MAX` sleep at once. So slow calls cost almost no processor time.
 
 use std::time::{Duration, Instant};
@@ -23,10 +23,17 @@ const POLLING_MAX: Duration = Duration::from_micros(50);
 
 const SKIPS_MAX: u32 = 256;
 
+/// An answer is *lone* if no later wait has begun on its thread. The last answer of overlapping calls is lone, too, so one is too few.
+const LONE_ANSWERS_MIN: u32 = 2;
+
 /// The recent awaits of one thread.
 #[derive(Default)]
 pub(super) struct AwaitStreak {
+    /// The number of the wait that has begun last.
+    latest_wait: u32,
     last_answer: Option<Instant>,
+    /// How many of the latest answers were lone.
+    lone_answers: u32,
     /// The number of waits that sleep at once before the next one polls.
     skips_left: u32,
     /// The number of waits that were to be skipped after the last miss.
@@ -36,8 +43,9 @@ pub(super) struct AwaitStreak {
 impl AwaitStreak {
     /// A future begins to wait. Returns the time until which it asks for polls.
     fn on_wait(&mut self, now: Instant) -> Option<Instant> {
+        self.latest_wait = self.latest_wait.wrapping_add(1);
         let last_answer = self.last_answer.take()?;
-        if now.saturating_duration_since(last_answer) > GAP_MAX {
+        if self.lone_answers < LONE_ANSWERS_MIN || now.saturating_duration_since(last_answer) > GAP_MAX {
             return None;
         }
         if self.skips_left > 0 {
@@ -47,7 +55,9 @@ impl AwaitStreak {
         Some(now + POLLING_MAX)
     }
 
-    fn on_answer(&mut self, now: Instant, was_polling: bool) {
+    /// The wait with this number has ended.
+    fn on_answer(&mut self, now: Instant, number: u32, was_polling: bool) {
+        self.lone_answers = if number == self.latest_wait { self.lone_answers.saturating_add(1) } else { 0 };
         self.last_answer = Some(now);
         if was_polling {
             self.skips = 0;
@@ -66,7 +76,7 @@ fn may_poll(thread: &ThreadState) -> bool {
     let engine = thread.engine();
     // On a cluster, the thread that receives the answer needs the processor.
     let is_embedded = engine.config.cluster.is_none() && !engine.threads.are_simulated;
-    // A web server starts the calls of many requests together, which shares the wake-ups among them.
+    // Under the middleware `Requests`, a server starts the calls of many requests together, which shares the wake-ups among them.
     let is_server = thread.deferred_start.borrow().is_some();
     is_embedded && !is_server && !is_worker_thread() && context::has_no_cpu()
 }
@@ -77,9 +87,12 @@ pub enum StreakWait {
     #[default]
     New,
     Polling {
+        number: u32,
         until: Instant,
     },
-    Asleep,
+    Asleep {
+        number: u32,
+    },
     /// Its thread has no streaks.
     Apart,
 }
@@ -89,11 +102,11 @@ impl StreakWait {
     pub fn on_pending(&mut self) -> bool {
         match *self {
             Self::New => *self = context::with_thread(Self::begin).unwrap_or(Self::Apart),
-            Self::Polling { until } if Instant::now() >= until => {
+            Self::Polling { number, until } if Instant::now() >= until => {
                 let _ = context::with_thread(|thread| thread.await_streak.borrow_mut().on_miss());
-                *self = Self::Asleep;
+                *self = Self::Asleep { number };
             }
-            Self::Polling { .. } | Self::Asleep | Self::Apart => {}
+            Self::Polling { .. } | Self::Asleep { .. } | Self::Apart => {}
         }
         matches!(self, Self::Polling { .. })
     }
@@ -102,20 +115,22 @@ impl StreakWait {
         if !may_poll(thread) {
             return Self::Apart;
         }
-        match thread.await_streak.borrow_mut().on_wait(Instant::now()) {
-            Some(until) => Self::Polling { until },
-            None => Self::Asleep,
+        let mut streak = thread.await_streak.borrow_mut();
+        let until = streak.on_wait(Instant::now());
+        let number = streak.latest_wait;
+        match until {
+            Some(until) => Self::Polling { number, until },
+            None => Self::Asleep { number },
         }
     }
 
     /// The future is ready.
     pub fn end(&mut self) {
-        let was_polling = match std::mem::take(self) {
-            Self::Polling { .. } => true,
-            Self::Asleep => false,
-            Self::New | Self::Apart => return,
-        };
-        let _ = context::with_thread(|thread| thread.await_streak.borrow_mut().on_answer(Instant::now(), was_polling));
+        let was_polling = matches!(self, Self::Polling { .. });
+        let (Self::Polling { number, .. } | Self::Asleep { number }) = std::mem::take(self) else { return };
+        let _ = context::with_thread(|thread| {
+            thread.await_streak.borrow_mut().on_answer(Instant::now(), number, was_polling);
+        });
     }
 }
 
@@ -123,23 +138,8 @@ impl StreakWait {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_the_first_wait_soon_after_an_answer_polls() {
-        let now = Instant::now();
-        let mut streak = AwaitStreak::default();
-        assert_eq!(streak.on_wait(now), None);
-
-        streak.on_answer(now, false);
-        assert_eq!(streak.on_wait(now), Some(now + POLLING_MAX));
-        assert_eq!(streak.on_wait(now), None);
-
-        streak.on_answer(now, true);
-        assert_eq!(streak.on_wait(now + 2 * GAP_MAX), None);
-    }
-
     /// Awaits `count` calls in a row, and returns how many of them have polled.
-    fn polling_waits(streak: &mut AwaitStreak, count: u32, are_slow: bool) -> u32 {
-        let now = Instant::now();
+    fn polling_waits(streak: &mut AwaitStreak, now: Instant, count: u32, are_slow: bool) -> u32 {
         let mut polled = 0;
         for _ in 0..count {
             let is_polling = streak.on_wait(now).is_some();
@@ -147,15 +147,51 @@ mod tests {
             if is_polling && are_slow {
                 streak.on_miss();
             }
-            streak.on_answer(now, is_polling && !are_slow);
+            streak.on_answer(now, streak.latest_wait, is_polling && !are_slow);
         }
         polled
     }
 
     #[test]
-    fn slow_calls_rarely_poll_and_brief_ones_poll_again() {
+    fn only_the_first_wait_soon_after_an_answer_polls() {
+        let now = Instant::now();
         let mut streak = AwaitStreak::default();
-        assert!(polling_waits(&mut streak, 10_000, true) < 50);
-        assert!(polling_waits(&mut streak, 10_000, false) >= 10_000 - SKIPS_MAX);
+        assert_eq!(polling_waits(&mut streak, now, LONE_ANSWERS_MIN, false), 0);
+        assert_eq!(streak.on_wait(now), Some(now + POLLING_MAX));
+        assert_eq!(streak.on_wait(now), None);
+
+        streak.on_answer(now, streak.latest_wait, true);
+        assert_eq!(streak.on_wait(now + 2 * GAP_MAX), None);
+    }
+
+    #[test]
+    fn overlapping_requests_never_poll() {
+        let now = Instant::now();
+        for requests in [2, 64] {
+            let mut streak = AwaitStreak::default();
+            let begin = |streak: &mut AwaitStreak| {
+                assert_eq!(streak.on_wait(now), None);
+                streak.latest_wait
+            };
+            for _round in 0..10 {
+                // Each request makes two calls, one after the other.
+                let mut waits: Vec<u32> = (0..requests).map(|_| begin(&mut streak)).collect();
+                for number in &mut waits {
+                    streak.on_answer(now, *number, false);
+                    *number = begin(&mut streak);
+                }
+                for number in waits {
+                    streak.on_answer(now, number, false);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn slow_calls_rarely_poll_and_brief_ones_poll_again() {
+        let now = Instant::now();
+        let mut streak = AwaitStreak::default();
+        assert!(polling_waits(&mut streak, now, 10_000, true) < 50);
+        assert!(polling_waits(&mut streak, now, 10_000, false) >= 10_000 - SKIPS_MAX);
     }
 }
