@@ -1,11 +1,6 @@
-#!/usr/bin/env python3
-"""Combine the tables of several runs into one. As a command, list the ratios in which two pages disagree."""
+"""Combine the tables of several runs into one, and mark the figures that do not repeat."""
 
-import argparse
 import re
-import sys
-from collections.abc import Iterator
-from pathlib import Path
 
 # Two figures agree if they differ by at most this part.
 SPREAD_MAX = 0.2
@@ -97,47 +92,26 @@ def all_cells(tables: list[Grid]) -> Cells:
     return [cell for table in tables for cells in table for cell in cells]
 
 
-def ratios_of(header: Cells, cells: Cells) -> dict[str, float | None]:
-    """Return the ratios of a row by their columns. A ratio is `None` if it rests on a figure with a mark."""
-    figures = {name: cell for name, cell in zip(header[1:], cells[1:], strict=True) if value_of(cell)}
-    values = {name: None if cell.startswith(WIDE_SPREAD) else value_of(cell) for name, cell in figures.items()}
-    stated = {name: value for name, value in values.items() if name.startswith(("ratio", "×"))}
+def ratios_of(header: Cells, cells: Cells) -> dict[int, float]:
+    """Return the ratios of a row by their columns. Without a column of ratios, these are the first figure over each other one."""
+    values = {column: value for column, cell in enumerate(cells) if column > 0 and (value := value_of(cell))}
+    stated = {column: value for column, value in values.items() if header[column].startswith(("ratio", "×"))}
     if stated or not values:
         return stated
-    (own_name, own), *peers = values.items()
-    return {f"{own_name} to {name}": own / peer if own and peer else None for name, peer in peers}
+    own_column = min(values)
+    # That mark already covers all ratios of the row.
+    if cells[own_column].startswith(WIDE_SPREAD):
+        return {}
+    own = values.pop(own_column)
+    return {column: own / peer for column, peer in values.items()}
 
 
-def unmarked_ratios(page: str) -> Iterator[tuple[str, float]]:
-    """Yield each ratio of a page that has no mark, with its place."""
-    for title, tables in sections_of(page).items():
-        for header, _, *rows in tables:
-            for number, cells in enumerate(rows, 1):
-                for column, ratio in ratios_of(header, cells).items():
-                    if ratio is not None:
-                        yield f"{title}, {header[0]}, row {number} ({cells[0]}), {column}", ratio
-
-
-def disagreements(first_page: str, second_page: str) -> list[str]:
-    """List the ratios that differ between two pages, although neither page marks them."""
-    second_ratios = dict(unmarked_ratios(second_page))
-    found = []
-    for place, first in unmarked_ratios(first_page):
-        second = second_ratios.get(place, first)
-        if abs(second - first) > SPREAD_MAX * first:
-            found.append(f"{place}: {first:.3g} and {second:.3g}")
-    return found
-
-
-def main() -> int:
-    """Compare the two pages of the command line."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("pages", nargs=2, type=Path)
-    first, second = (path.read_text(encoding="utf-8") for path in parser.parse_args().pages)
-    found = disagreements(first, second)
-    print("\n".join(found) or "the pages agree")
-    return 1 if found else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+def mark_disagreements(table: Grid, repeated: Grid) -> None:
+    """Mark each cell of a table if its ratio is another one in the repeated table."""
+    header = table[0]
+    for cells, repeated_cells in zip(table[2:], repeated[2:], strict=True):
+        repeated_ratios = ratios_of(header, [cell.removeprefix(WIDE_SPREAD) for cell in repeated_cells])
+        for column, ratio in ratios_of(header, cells).items():
+            agrees = abs(repeated_ratios.get(column, 0) - ratio) <= SPREAD_MAX * ratio
+            if not agrees and not cells[column].startswith(WIDE_SPREAD):
+                cells[column] = WIDE_SPREAD + cells[column]

@@ -141,7 +141,8 @@ TABLES: list[Table | Printed] = [
         "*Efficiency* is the time on one thread, over the time of all cores. *METG(50 %)* is the shortest task at which "
         "half of it remains, so less is better. Rayon and OpenMPI get the whole graph beforehand; the others learn it task "
         "by task. Through workers, each result returns to the driver before its readers start, and the driver shares the "
-        "cores with them. The picture shows the run that is closest to the medians.\n\n![Efficiency over the length of a task](pictures/graphs.svg)",
+        "cores with them. There and on two nodes, each graph also has to lease its workers first; the peers do not pause "
+        "between graphs. The picture shows the run that is closest to the medians.\n\n![Efficiency over the length of a task](pictures/graphs.svg)",
         GRAPH_STEP,
     ),
     Printed(

@@ -12,7 +12,7 @@ import page_readme
 import page_runs
 from page_tables import CORE, PROGRAMS, RAY, SERVICES, Reference, Row, Step, Table, beside_ray, core, service
 
-RUN = page.Run("2026-01-01", "abc", "a machine", {}, quick=False, without=[], runs=1)
+RUN = page.Run("2026-01-01", "abc", "a machine", {}, quick=False, without=[], runs=1, repetition_runs=0)
 CALL = [{"name": "call", "value": 2e-6, "unit": "s", "references": [{"name": "floor", "value": 1e-6}]}]
 
 
@@ -94,11 +94,13 @@ class PageTest(unittest.TestCase):
             page.result_file(folder, Step(CORE, "call")).write_text(json.dumps([entry]))
             folders.append(folder)
         table = Table("Calls", "", [core("a call", "call", Reference("bare", "floor"))])
-        self.assertIn("| a call | 2.10 s | bare | ≈ 1.10 s | ≈ 0.500 |", page.render_subject(folders, RUN, table))
+        self.assertIn("| a call | 2.10 s | bare | ≈ 1.10 s | ≈ 0.500 |", page.render_subject(folders, [], RUN, table))
+        self.assertIn("| 1.00 s | 0.500 |", page.render_subject(folders[:1], folders[2:], RUN, table))
+        self.assertIn("| 1.00 s | ≈ 0.500 |", page.render_subject(folders[:1], folders[1:2], RUN, table))
 
 
-def page_with(header, *rows):
-    return "# Benchmarks\n\n## Calls\n\n" + "".join(f"| {line} |\n" for line in [header, "---", *rows])
+def table_with(*rows):
+    return [line.split(" | ") for line in ["operation | Actinic | kameo", "--- | --: | --:", *rows]]
 
 
 class RunsTest(unittest.TestCase):
@@ -122,12 +124,11 @@ class RunsTest(unittest.TestCase):
         runs = [[[cells]] for cells in [["1", "9", "5"], ["2", "5", "9"], ["3", "1", "1"]]]
         self.assertEqual(page_runs.most_typical(runs), 1)
 
-    def test_pages_disagree_only_in_ratios_without_a_mark(self):
-        header = "operation | Actinic | kameo"
-        first = page_with(header, "slower machine | 1 µs | 2 µs", "marked | 1 µs | 2 µs", "changed | 1 µs | 2 µs")
-        second = page_with(header, "slower machine | 2 µs | 4 µs", "marked | ≈ 2 µs | 2 µs", "changed | 2 µs | 2 µs")
-        expected = ["Calls, operation, row 3 (changed), Actinic to kameo: 0.5 and 1"]
-        self.assertEqual(page_runs.disagreements(first, second), expected)
+    def test_a_ratio_that_does_not_repeat_gets_one_mark(self):
+        table = table_with("slower machine | 1 µs | 2 µs", "marked | 1 µs | ≈ 2 µs", "changed | 1 µs | 2 µs")
+        repeated = table_with("slower machine | 2 µs | 4 µs", "marked | 2 µs | 2 µs", "changed | ≈ 2 µs | 2 µs")
+        page_runs.mark_disagreements(table, repeated)
+        self.assertEqual([cells[2] for cells in table[2:]], ["2 µs", "≈ 2 µs", "≈ 2 µs"])
 
     def test_the_readme_has_the_figures_of_the_page(self):
         readme = (page.ROOT / "README.md").read_text(encoding="utf-8")
