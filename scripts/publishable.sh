@@ -16,17 +16,17 @@ packages() {
     "$cargo" publish --workspace --dry-run --no-default-features
 }
 
-# Prints the README's first block of code in the language $1.
+# Prints the first block of code in the language $1 from the README's section on tasks.
 readme_block() {
-    awk -v fence='```'"$1" 'inside && /^```/ { exit } inside; $0 == fence { inside = 1 }' README.md
+    awk -v fence='```'"$1" 'inside && /^```/ { exit } inside; /^## Tasks/ { found = 1 } found && $0 == fence { inside = 1 }' README.md
 }
 
-# Creates the README's first example as a package in the new folder $1. $2 replaces the source of its dependency on Actinic.
+# Creates the README's task graph as a package in the new folder $1. $2 replaces the source of its dependency on Actinic.
 create_example() {
     local dependencies source='path = "../actinic/src/core"'
     dependencies=$(readme_block toml)
     if [[ $dependencies != *"$source"* ]]; then
-        echo "the first toml block of README.md lacks $source" >&2
+        echo "the toml block under the heading Tasks of README.md lacks $source" >&2
         return 1
     fi
     mkdir -p "$1/src"
@@ -49,7 +49,7 @@ run_example() (
     CARGO_TARGET_DIR=$shared_target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 "$cargo" run
 )
 
-# The first example against the last commit.
+# The task graph against the last commit.
 example_from_git() (
     folder=$(mktemp -d)
     trap 'rm -rf "$folder"' EXIT
@@ -57,7 +57,7 @@ example_from_git() (
     run_example "$folder/example"
 )
 
-# The first example against the unpacked packages, which take the place of those in a registry.
+# The task graph against the unpacked packages, which take the place of those in a registry.
 example_from_packages() (
     folder=$(mktemp -d)
     trap 'rm -rf "$folder"' EXIT
