@@ -2,11 +2,11 @@
 //! and metrics of its own.
 //!
 //! ```sh
-//! ACTINIC_DASHBOARD=127.0.0.1:8265 cargo run --release --example dashboard -- 600
+//! ACTINIC_DASHBOARD=127.0.0.1:8265 cargo run --release --example dashboard
 //! actinic run --nodes 3 --dashboard -- target/release/examples/dashboard 600
 //! ```
 //!
-//! The argument is the number of seconds.
+//! The argument is the number of seconds. Without it, the program runs until Ctrl-C if `ACTINIC_DASHBOARD` is set, and else for a second.
 
 use std::{collections::VecDeque, thread::sleep, time::Instant};
 
@@ -82,7 +82,9 @@ impl Mailer {
 }
 
 fn main() -> actinic::Result<()> {
-    let seconds = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(1);
+    let has_dashboard = std::env::var_os("ACTINIC_DASHBOARD").is_some_and(|address| !address.is_empty());
+    let default_seconds = if has_dashboard { u64::MAX } else { 1 };
+    let seconds = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(default_seconds);
     let rt = Runtime::init()?;
     let weights = rt.put(Tensor::<f32>::ones([2_048, 2_048]))?;
     let _reserved =
