@@ -7,10 +7,45 @@ use std::{
 
 use crate::{runtime::services::Services, Error, Result, Runtime};
 
-/// The value of this type from [`RuntimeBuilder::provide`](crate::RuntimeBuilder::provide). Each runtime has its own.
+/// Returns a shared value that the program has given to its runtime, such as a pool of connections or a mock.
+///
+/// The constructor of an entity takes only its key, so this is how an entity reaches the rest of the program. It works in tasks and
+/// other actors, too. [`RuntimeBuilder::provide`](crate::RuntimeBuilder::provide) sets the value, and its type selects it. That type
+/// can be a trait object. Each runtime has its own values, so each test can have its own mock.
+///
+/// # Examples
+/// ```
+/// use std::sync::Arc;
+///
+/// use actinic::prelude::*;
+///
+/// trait Prices: Send + Sync {
+///     fn cents(&self, item: &str) -> u64;
+/// }
+///
+/// struct FixedPrices;
+///
+/// impl Prices for FixedPrices {
+///     fn cents(&self, _item: &str) -> u64 {
+///         250
+///     }
+/// }
+///
+/// #[remote]
+/// fn total(item: String, count: u64) -> actinic::Result<u64> {
+///     let prices = actinic::dependency::<dyn Prices>()?;
+///     Ok(count * prices.cents(&item))
+/// }
+///
+/// let rt = Runtime::builder().provide::<dyn Prices>(Arc::new(FixedPrices)).init()?;
+/// assert_eq!(rt.get(total.remote("tea", 2))?, 500);
+/// assert!(actinic::dependency::<FixedPrices>().is_err()); // it was provided as `dyn Prices`
+/// # Ok::<(), actinic::Error>(())
+/// ```
 ///
 /// # Errors
-/// If the runtime has none. The workers of a cluster do not run `main`, so they need [`dependency_or_else`].
+/// If no runtime is running, or it has no value of this type. The workers of a cluster do not run `main`, so they need
+/// [`dependency_or_else`].
 pub fn dependency<T: ?Sized + Send + Sync + 'static>() -> Result<Arc<T>> {
     find(&Runtime::current()?).ok_or_else(|| {
         Error::Unsupported(format!(
@@ -21,7 +56,27 @@ pub fn dependency<T: ?Sized + Send + Sync + 'static>() -> Result<Arc<T>> {
     })
 }
 
-/// As [`dependency`]. If the runtime has none, it keeps the result of `create`. Of concurrent results, all callers get the first.
+/// Returns the [`dependency`] of this type, and creates it if the runtime has none.
+///
+/// Use it in code that also runs on a cluster, where each worker must create its own value. A test can still provide a mock.
+///
+/// # Examples
+/// ```
+/// use std::sync::Arc;
+///
+/// struct Settings {
+///     retries: u32,
+/// }
+///
+/// let _rt = actinic::Runtime::init()?;
+/// let first = actinic::dependency_or_else(|| Arc::new(Settings { retries: 3 }))?;
+/// let second = actinic::dependency_or_else(|| Arc::new(Settings { retries: 9 }))?;
+/// assert_eq!(first.retries, 3);
+/// assert_eq!(second.retries, 3); // the runtime has kept the first value
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// Concurrent callers can each run `create`. The runtime keeps one result, and all of them get that one.
 ///
 /// # Errors
 /// If no runtime is running.

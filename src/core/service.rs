@@ -1,16 +1,80 @@
-//! The replicas of a service, and the choice of the build that hosts its entities.
+//! Runs a service as several processes, and selects the build that hosts its entities. Needs the feature `entities`, which the crates
+//! `actinic` and `actinic-service` always have.
 //!
-//! Each copy of a program with a storage URL, an address and a secret is a *replica*: see
-//! [`RuntimeBuilder::replica`](crate::RuntimeBuilder::replica). `docs/guide/replicas.md` is the guide.
+//! Copies of one program become a service when they share a storage. Each copy is a *replica*, and hosts a share of the
+//! [entities](crate::entity). A call reaches its entity from any replica. The service survives the loss of all replicas but one.
 //!
-//! ```no_run
-//! use actinic::service::Service;
+//! # Examples
 //!
-//! let service = Service::open("postgres://shop@db/shop", "default")?;
-//! service.select("v1", 100)?; // replicas of `v2` can start now, and get no entity
+//! Two replicas, here in one process. In production each is a process, and the URL names a PostgreSQL database.
+//!
+//! ```rust,standalone_crate
+//! use actinic::{prelude::*, service::Service};
+//!
+//! #[remote(durable)]
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Page {
+//!     likes: u64,
+//! }
+//!
+//! #[remote]
+//! impl Page {
+//!     fn new(_name: String) -> Self {
+//!         Self { likes: 0 }
+//!     }
+//!
+//!     fn like(&mut self) -> u64 {
+//!         self.likes += 1;
+//!         self.likes
+//!     }
+//! }
+//!
+//! # let folder = tempfile::tempdir()?;
+//! # let url = format!("folder:{}", folder.path().display());
+//! let settings = Runtime::builder().storage(&url).replica("127.0.0.1:0", "the secret of this example");
+//! let old = settings.clone().release("v1").init()?;
+//! assert_eq!(old.get(Page::of("tea").like())?, 1);
+//!
+//! // Without a selection, the entities would move to the newest build as soon as it starts.
+//! let service = Service::open(&url, "default")?;
+//! service.select("v1", 100)?;
+//! let new = settings.release("v2").init()?;
+//! let status = service.status()?;
+//! assert_eq!(status.replicas[1].release, "v2");
+//! assert_eq!(status.replicas[1].partitions, 0);
+//! assert_eq!(new.get(Page::of("tea").like())?, 2); // runs in the old replica
+//!
 //! service.select("v2", 10)?; // a canary
+//! service.select_newest()?;
+//! assert!(old.drain(Duration::from_secs(10)));
+//! assert_eq!(new.get(Page::of("tea").like())?, 3);
 //! # Ok::<(), actinic::Error>(())
 //! ```
+//!
+//! # Settings
+//!
+//! | method of [`RuntimeBuilder`](crate::RuntimeBuilder) | variable | meaning |
+//! |---|---|---|
+//! | [`storage`](crate::RuntimeBuilder::storage) | `ACTINIC_STORAGE` | PostgreSQL or your own store. On one machine, a folder works, too |
+//! | [`replica`](crate::RuntimeBuilder::replica) | `ACTINIC_LISTEN`, `ACTINIC_SECRET` | the address for other replicas, and their common secret |
+//! | [`advertise`](crate::RuntimeBuilder::advertise) | `ACTINIC_ADVERTISE` | the address that the others connect to, if it differs |
+//! | [`release`](crate::RuntimeBuilder::release) | `ACTINIC_RELEASE` | the name of this build |
+//!
+//! The links between replicas are encrypted. In `actinic-service` and `actinic-core`, that needs the feature `tls-ring`, or `tls` with a
+//! provider that the program installs in rustls.
+//!
+//! # What replicas share
+//!
+//! Entities and topics are shared. Tasks, other actors and objects stay in their process, so a call to an entity cannot contain their
+//! references. The keys of all entities are spread over 128 *partitions*, and each partition belongs to one replica at a time.
+//!
+//! | event | result |
+//! |---|---|
+//! | a replica starts, or [drains](crate::Runtime::drain) | partitions move, and their calls wait for a moment |
+//! | a replica is killed, frozen or cut off from the storage | the others take its partitions after about two seconds. Durable calls continue there, and take effect once. Other states are lost |
+//! | a replica of a new build starts | all partitions move to that build, unless another one is [selected](Service::select) |
+//!
+//! [`Stored`](crate::entity::Stored) explains how a new build can change a stored type.
 
 use std::{
     sync::Arc,
@@ -36,7 +100,9 @@ use actinic_gcs::{JobId, NodeId};
 /// How long a change is repeated while replicas change the directory, too.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 
-/// The hosts of one namespace. Its methods block.
+/// Shows the replicas of a service, and selects the build that hosts its entities, as the command `actinic service` does.
+///
+/// On a cluster, it does the same for the jobs of one namespace. Its methods block. The [module](crate::service) has an example.
 pub struct Service(Source);
 
 enum Source {
@@ -44,15 +110,17 @@ enum Source {
     Cluster(Arc<Engine>),
 }
 
-/// What the replicas have last recorded. One that was killed stays listed until another one removes it.
+/// The replicas of a service and its selected build, from [`Service::status`].
+///
+/// It shows what the replicas have last recorded. A killed replica stays listed until another one removes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ServiceStatus {
-    /// In the order of their start.
+    /// The replicas, in the order of their start.
     pub replicas: Vec<ReplicaStatus>,
-    /// It applies only while a replica of its release runs.
+    /// The selected build, if there is one. A selection applies only while a replica of its release runs.
     pub selection: Option<Selection>,
-    /// Whether each partition is where it belongs.
+    /// Whether each partition has reached the replica that should host it.
     pub is_settled: bool,
 }
 
@@ -66,24 +134,38 @@ pub struct ReplicaStatus {
     pub address: String,
     /// How many of the 128 partitions it hosts.
     pub partitions: usize,
-    /// Whether it hands them over, and ends.
+    /// Whether it hands its partitions over in order to end.
     pub is_leaving: bool,
 }
 
-/// See [`Service::select`].
+/// The build that [`Service::select`] has chosen, with its share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Selection {
     /// The name of the build.
     pub release: String,
-    /// Its share of the partitions.
+    /// Its share of the partitions, from 0 to 100.
     pub percent: u8,
 }
 
-/// One run of a replica, of a job on a cluster, or of an embedded runtime.
+/// Identifies one run of a replica, of a job on a cluster, or of an embedded runtime.
 ///
-/// A killed process cannot clean up. So store its id with what it has registered, such as the sessions of its sockets, and remove those
-/// once it no longer [runs](ReplicaId::is_running).
+/// A killed process cannot clean up. So store its id with what it has registered, such as the sessions of its sockets. Remove those
+/// entries once it no longer [runs](ReplicaId::is_running).
+///
+/// # Examples
+/// ```
+/// use actinic::{service::ReplicaId, Runtime};
+///
+/// let first = Runtime::init()?;
+/// let stored = ReplicaId::of(&first);
+/// assert!(stored.is_running()?);
+/// first.shutdown();
+///
+/// let _restarted = Runtime::init()?;
+/// assert!(!stored.is_running()?); // its sessions can be removed
+/// # Ok::<(), actinic::Error>(())
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaId {
     node: NodeId,
@@ -98,8 +180,10 @@ impl ReplicaId {
         Self { node, job: rt.engine.config.job.origin() }
     }
 
-    /// Whether it is a part of the current runtime's service. A killed or frozen replica is removed after about two seconds; a frozen one
-    /// returns with the same id. Among replicas, only the answer `false` needs a read from the storage.
+    /// Whether the runtime with this id is still a part of the current runtime's service.
+    ///
+    /// A killed or frozen replica is removed after about two seconds. A frozen one returns with the same id. Among replicas, only the
+    /// answer `false` needs a read from the storage.
     ///
     /// # Errors
     /// If no runtime is running, or the storage or the control store cannot be read.
@@ -133,10 +217,12 @@ fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String
 }
 
 impl Service {
-    /// The replicas that use this storage and namespace. It needs no runtime.
+    /// Opens the service of the replicas that use this [storage](crate::storage) and namespace. It needs no runtime.
+    ///
+    /// The namespace is `default` unless the replicas [set one](crate::RuntimeBuilder::namespace).
     ///
     /// # Errors
-    /// If the storage cannot be opened.
+    /// If the storage does not exist, or cannot be read.
     pub fn open(url: &str, namespace: &str) -> Result<Self> {
         let service = Self(Source::Storage(StorageUrl::from(url.to_owned()), namespace.to_owned()));
         service.read().map(|_| service)
@@ -173,7 +259,7 @@ impl Service {
         Ok(())
     }
 
-    /// The replicas with their shares.
+    /// Reads which replicas run, and how many partitions each one hosts.
     ///
     /// # Errors
     /// If the storage or the control store cannot be read.
@@ -196,11 +282,22 @@ impl Service {
         })
     }
 
-    /// Gives the replicas of `release` this share of the partitions, and those of the newest other build the rest. It applies whenever a
-    /// replica of `release` runs. The entities move after this call has returned.
+    /// Gives `percent` of the partitions to the replicas of `release`, and the rest to those of the newest other build.
+    ///
+    /// | to | call |
+    /// |---|---|
+    /// | keep the entities in `v1` while `v2` starts | `select("v1", 100)` before that start |
+    /// | try `v2` as a canary | `select("v2", 10)` |
+    /// | complete the release | `select("v2", 100)`, or [`Service::select_newest`] |
+    /// | roll back | `select("v1", 100)` |
+    ///
+    /// The entities move after this call has returned; [`ServiceStatus::is_settled`] shows when they have. The selection is stored, and
+    /// applies whenever a replica of `release` runs. So after a selection of `v2`, a later `v3` gets no entities until you select it, or
+    /// `v2` has ended.
     ///
     /// # Errors
-    /// If no such replica runs, `percent` exceeds 100, or a build would get states of a later `version`.
+    /// If no replica of `release` runs, `percent` exceeds 100, or the storage fails. Also if a build would get states of a later `version`
+    /// than it can load. So a release that raises the `version` of a class has no canary.
     pub fn select(&self, release: &str, percent: u8) -> Result<()> {
         if percent > 100 {
             return Err(Error::Setting {
@@ -216,6 +313,9 @@ impl Service {
     }
 
     /// Ends a selection, so that the newest build hosts all entities.
+    ///
+    /// Among replicas, the newest build is the last one to appear. On a cluster, it is the one with the most entity classes, then with the
+    /// highest sum of their `version`s, then the one that is newest in the namespace.
     ///
     /// # Errors
     /// If the storage or the control store cannot be written.

@@ -1,16 +1,46 @@
-//! Stores for the state, the messages and the reminders of [entities](crate::entity).
+//! Stores for the state, the messages and the reminders of [entities](crate::entity). Needs the feature `entities`, which the crates
+//! `actinic` and `actinic-service` always have.
 //!
-//! [`RuntimeBuilder::storage`](crate::RuntimeBuilder::storage) or the variable `ACTINIC_STORAGE` chooses the store by a URL:
+//! [`RuntimeBuilder::storage`](crate::RuntimeBuilder::storage) or the variable `ACTINIC_STORAGE` chooses the store by a URL. Most
+//! programs need nothing else from this module: its types are for a store of your own.
 //!
-//! | URL | store | feature |
-//! |---|---|---|
-//! | `folder:PATH` | an SQLite database in a folder. The default of an embedded runtime is `folder:actinic-data` | `sqlite` (default) |
-//! | `control-store` | the control store: the default on a cluster. It survives what the control store survives; embedded without `gcs_folder` it is in memory | |
-//! | `postgres://USER:PASSWORD@HOST/DATABASE` | two tables in PostgreSQL; see `docs/how-to/postgres.md` | `postgres` |
-//! | `SCHEME:…` | a [`Storage`] of the program: see [`register_storage`](crate::register_storage) | |
+//! ```no_run
+//! let rt = actinic::Runtime::builder().storage("postgres://shop@db.example.com/shop?sslmode=verify-full").init()?;
+//! # Ok::<(), actinic::Error>(())
+//! ```
 //!
-//! The data of different [namespaces](crate::RuntimeBuilder::namespace) is separate. One embedded runtime at a time can use a namespace
-//! of a folder or a database. On a cluster, a folder serves only the nodes of the driver's machine.
+//! | URL | store | most bytes that one call writes | feature |
+//! |---|---|---|---|
+//! | `folder:PATH` | an SQLite database in a folder, synced at each commit | 64 MiB | `sqlite` |
+//! | `postgres://USER:PASSWORD@HOST/DATABASE` | two tables in PostgreSQL, which the first start creates | 64 MiB | `postgres` |
+//! | `control-store` | the control store of the runtime | 1 MiB | |
+//! | `SCHEME:…` | your own [`Storage`] | [your choice](Storage::write_bytes_max) | |
+//!
+//! The default of an embedded runtime is `folder:actinic-data`. On a cluster, it is `control-store`. The control store is in memory unless
+//! it has a folder (`gcs_folder`, or `--gcs-folder` for a node), so embedded it suits tests.
+//!
+//! - A program with a durable class opens its storage when its runtime starts.
+//! - The data of different [namespaces](crate::RuntimeBuilder::namespace) is separate. One embedded runtime at a time can use a
+//!   namespace of a folder or a database. To share it, run the processes as [replicas](crate::service).
+//! - A folder serves one machine. On a cluster, that is the machine of the driver.
+//! - [`Store`](crate::entity::Store) reads, repairs and copies what is stored.
+//!
+//! # Parameters of a PostgreSQL URL
+//!
+//! | parameter | meaning |
+//! |---|---|
+//! | `sslmode=verify-full` | encrypts, and checks the authority and the host name. The default if the URL has `sslrootcert` |
+//! | `sslmode=require` | encrypts, and checks the authority only with `sslrootcert` |
+//! | `sslmode=prefer` | encrypts if the server can. The default otherwise |
+//! | `sslmode=disable` | never encrypts |
+//! | `sslrootcert` | a PEM file of authorities. Without it, `verify-full` uses those of the system |
+//! | `sslcert`, `sslkey` | PEM files with a certificate of the client |
+//! | `pool_size` | the most connections of one host, 3 by default. A replica needs as many again for its lease |
+//!
+//! The other parameters mean what they mean to `psql`, such as several hosts, `connect_timeout` and `target_session_attrs`. What the URL
+//! leaves out comes from `PGPASSWORD`, `PGSSLMODE` and the other variables, `~/.pgpass`, `~/.pg_service.conf` and `~/.postgresql`.
+//!
+//! A certificate that is checked needs X.509 version 3. On a cluster, the files need the same absolute paths on each node.
 
 mod control_store;
 #[cfg(feature = "sqlite")]
@@ -42,10 +72,97 @@ pub struct Batch {
     pub puts: Vec<Row>,
 }
 
-/// An ordered key-value store with partitions and fencing tokens (Kleppmann, *Designing Data-Intensive Applications*, chapter 8).
+/// A database for durable entities. Implement it to use one that Actinic does not support.
 ///
-/// Keys have up to 1 KiB, and are ordered as bytes. All methods block, and several threads call them at the same time.
-/// Entities use the partitions 0 to 127. [Replicas](crate::service) also use 128 and 129, and several of them commit with one epoch there.
+/// A store keeps rows of bytes in numbered *partitions*, ordered by their keys. Before a process writes to a partition, it
+/// [claims](Storage::claim) the partition, and gets a new *epoch*. The store refuses each write with an older epoch, so a process
+/// that was replaced cannot change anything. This is a fencing token (Kleppmann, *Designing Data-Intensive Applications*, chapter 8).
+///
+/// # Examples
+///
+/// A store in memory shows the rules. A real one must write durably, and all its connections must see the same rows.
+///
+/// ```
+/// use std::{collections::BTreeMap, ops::Range, sync::{LazyLock, Mutex}};
+///
+/// use actinic::{storage::{Batch, Location, Page, Storage, StorageError}, Runtime};
+///
+/// #[derive(Default)]
+/// struct Partition {
+///     epoch: u64,
+///     rows: BTreeMap<Vec<u8>, Vec<u8>>,
+/// }
+///
+/// /// By namespace and number.
+/// static PARTITIONS: LazyLock<Mutex<BTreeMap<(String, u16), Partition>>> = LazyLock::new(Mutex::default);
+///
+/// struct Memory {
+///     namespace: String,
+/// }
+///
+/// impl Storage for Memory {
+///     fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
+///         let mut all = PARTITIONS.lock().unwrap();
+///         let mut epochs = Vec::new();
+///         for &number in partitions {
+///             let partition = all.entry((self.namespace.clone(), number)).or_default();
+///             partition.epoch += 1;
+///             epochs.push(partition.epoch);
+///         }
+///         Ok(epochs)
+///     }
+///
+///     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+///         let mut all = PARTITIONS.lock().unwrap();
+///         let mut written = Vec::new();
+///         for batch in batches {
+///             let partition = all.entry((self.namespace.clone(), batch.partition)).or_default();
+///             let is_current = partition.epoch == batch.epoch;
+///             if is_current {
+///                 for keys in &batch.deletes {
+///                     partition.rows.retain(|key, _| !keys.contains(key));
+///                 }
+///                 partition.rows.extend(batch.puts.iter().cloned());
+///             }
+///             written.push(is_current);
+///         }
+///         Ok(written)
+///     }
+///
+///     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
+///         let mut all = PARTITIONS.lock().unwrap();
+///         let partition = all.entry((self.namespace.clone(), partition)).or_default();
+///         let found = partition.rows.range(keys.start.to_vec()..keys.end.to_vec());
+///         let rows: Vec<_> = found.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect();
+///         Ok(Page { has_more: rows.len() == limit, rows })
+///     }
+/// }
+///
+/// fn open(location: Location<'_>) -> Result<Box<dyn Storage>, StorageError> {
+///     Ok(Box::new(Memory { namespace: location.namespace.to_owned() }))
+/// }
+///
+/// actinic::register_storage!("memory", open);
+///
+/// // After a second claim, the first writer can change nothing.
+/// let store = Memory { namespace: "test".to_owned() };
+/// let epoch = store.claim(&[0])?[0];
+/// let batches = [Batch { partition: 0, epoch, deletes: Vec::new(), puts: vec![(b"key".to_vec(), b"value".to_vec())] }];
+/// assert_eq!(store.commit(&batches)?, [true]);
+/// store.claim(&[0])?;
+/// assert_eq!(store.commit(&batches)?, [false]);
+///
+/// let _rt = Runtime::builder().storage("memory:").init()?;
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// # Rules
+///
+/// - Keys have up to 1 KiB, and are ordered as bytes.
+/// - All methods block, and several threads call them at the same time.
+/// - Entities use the partitions 0 to 127. [Replicas](crate::service) also use 128 and 129, and several of them commit with one epoch
+///   there.
+/// - Your own store keeps no [`Table`](crate::entity::Table).
 pub trait Storage: Send + Sync + 'static {
     /// Increments the epoch of each partition durably, and returns the new ones in the same order. The first epoch is 1. No batch
     /// with an older epoch may take effect afterwards.
@@ -54,20 +171,23 @@ pub trait Storage: Send + Sync + 'static {
     /// If the store cannot be reached or written.
     fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError>;
 
-    /// Writes each batch durably if its epoch is the current one of its partition. Returns for each whether it was. A partition occurs
-    /// once.
+    /// Writes each batch durably if its epoch is the current one of its partition. Returns for each batch whether it was written.
+    /// No two batches have the same partition.
     ///
     /// # Errors
     /// If the outcome is unknown. The runtime then repeats the call. The failed attempt must not take effect after the next one.
     fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError>;
 
-    /// The first rows of a partition in the range, in the order of their keys: at most `limit`, and none only if there are none.
+    /// Reads the first rows of a partition within `keys`, in the order of their keys.
+    ///
+    /// The page has at most `limit` rows. It may have fewer, but it is empty only if the range is.
     ///
     /// # Errors
     /// If the store cannot be reached or read.
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError>;
 
-    /// One page for each scan, read in their order or at one moment.
+    /// Reads one page for each scan, in their order or at one moment. The default calls [`Storage::scan`] for each.
+    ///
     /// A store behind a network should answer all in one round trip: a host makes hundreds when it starts.
     ///
     /// # Errors
@@ -97,13 +217,13 @@ pub trait Storage: Send + Sync + 'static {
         None
     }
 
-    /// The maximum number of bytes that one call of an entity may write.
+    /// The maximum number of bytes that one call of an entity may write. The default is 64 MiB.
     fn write_bytes_max(&self) -> usize {
         64 << 20
     }
 
     /// Why a claim is void, if the store has noticed that by itself. The runtime then claims and loads the partition again.
-    /// It asks at least once a second, so this method must not block.
+    /// The runtime asks at least once a second, so this method must not block.
     fn revocation(&self, _partition: u16, _epoch: u64) -> Option<StorageError> {
         None
     }
@@ -114,22 +234,22 @@ pub trait Storage: Send + Sync + 'static {
 pub struct Scan {
     /// The partition.
     pub partition: u16,
-    /// The range.
+    /// The range of keys.
     pub keys: Range<Vec<u8>>,
-    /// The most rows.
+    /// The maximum number of rows.
     pub limit: usize,
 }
 
 /// The result of [`Storage::scan`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The rows.
+    /// The rows, in the order of their keys.
     pub rows: Vec<Row>,
     /// Whether the range may have further rows.
     pub has_more: bool,
 }
 
-/// Which store to open.
+/// The argument of an [`OpenStorage`] function: which store to open, and for what.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Location<'a> {
@@ -155,7 +275,9 @@ pub enum Role {
     Reader,
 }
 
-/// Opens a store.
+/// The function that opens your own [`Storage`]. Give it to [`register_storage`](crate::register_storage).
+///
+/// One process can call it several times for the same URL.
 pub type OpenStorage = fn(Location<'_>) -> Result<Box<dyn Storage>, StorageError>;
 
 /// A scheme from [`register_storage`](crate::register_storage).
@@ -164,8 +286,10 @@ pub struct RegisteredStorage(pub &'static str, pub OpenStorage);
 
 inventory::collect!(RegisteredStorage);
 
-/// Registers an [`OpenStorage`] function for URLs that begin with `SCHEME:`. Use it outside of functions, as in
-/// `register_storage!("redis", open_redis);`. On a cluster, the function runs in each process that hosts entities.
+/// Makes your own [`Storage`] available under URLs that begin with `SCHEME:`.
+///
+/// Write it outside of functions, as in `register_storage!("redis", open_redis);`. The second argument is an [`OpenStorage`] function.
+/// On a cluster, that function runs in each process that hosts entities. [`Storage`] has an example.
 #[macro_export]
 macro_rules! register_storage {
     ($scheme:literal, $open:expr) => {

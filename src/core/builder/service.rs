@@ -75,32 +75,48 @@ impl ServiceSettings {
 }
 
 impl RuntimeBuilder {
-    /// Where durable entities, their messages and reminders are stored. See [`storage`](crate::storage) for the URLs and the defaults.
-    /// Without this setting, the environment variable `ACTINIC_STORAGE` has the same effect.
+    /// Sets the URL of the store for durable entities, their messages and their reminders.
+    ///
+    /// Without this setting, the variable `ACTINIC_STORAGE` applies. Without both, an embedded runtime uses `folder:actinic-data`, and a
+    /// job of a cluster uses `control-store`. The module [`storage`](crate::storage) lists the URLs, and has an example.
+    ///
+    /// One embedded runtime at a time can use a namespace of a store. So give each test its own temporary folder, or
+    /// `control-store`, which an embedded runtime keeps in memory.
     pub fn storage(mut self, url: impl Into<String>) -> Self {
         self.service.storage = Some(StorageUrl::from(url.into()));
         self
     }
 
-    /// Makes this process one replica of the [service](crate::service) that uses its storage and namespace. The other replicas call it
-    /// at `listen`, such as `0.0.0.0:7400`. All have the same `secret`, of at least 16 characters.
-    /// The variables `ACTINIC_LISTEN` and `ACTINIC_SECRET` have the same effect.
+    /// Makes this process one replica of a service: it shares the entities with the other processes that have its storage and namespace.
     ///
-    /// If a new replica and the others cannot reach each other, it gets no entities, and `init` fails after 15 s.
+    /// The other replicas connect to `listen`, such as `0.0.0.0:7400`. All replicas have the same `secret`, of at least 16 characters.
+    /// Without this setting, the variables `ACTINIC_LISTEN` and `ACTINIC_SECRET` apply. The module [`service`](crate::service) has an
+    /// example, and names the features that a replica needs.
+    ///
+    /// [`init`](Self::init) fails in these cases:
+    ///
+    /// - No [`storage`](Self::storage) is set, or it is `control-store`.
+    /// - The runtime also has the address of a cluster.
+    /// - The secret is too short, or a running replica has another one.
+    /// - This replica and the others cannot reach each other for 15 s. It gets no entities meanwhile.
     pub fn replica(mut self, listen: impl Into<String>, secret: impl Into<String>) -> Self {
         self.service.replica = Some((listen.into(), secret.into()));
         self
     }
 
-    /// The `HOST` or `HOST:PORT` at which other replicas reach this one (`ACTINIC_ADVERTISE`). The default is the address on which it
-    /// listens, or for `0.0.0.0` that of the machine's default route.
+    /// Sets the `HOST` or `HOST:PORT` at which the other [replicas](Self::replica) reach this one, as behind a mapped port.
+    ///
+    /// Without this setting, the variable `ACTINIC_ADVERTISE` applies. The default is the address on which the replica listens. If that is
+    /// `0.0.0.0`, it is the machine's address on its default route. The address must lead to this replica alone, not to a load balancer.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.service.advertise = Some(address.into());
         self
     }
 
-    /// The name by which an operator [selects](crate::service::Service::select) this build (`ACTINIC_RELEASE`). The default is a hash of
-    /// the executable.
+    /// Names this build, so that an operator can [select](crate::service::Service::select) it. Give each build its own name.
+    /// Replicas with the same name count as one build.
+    ///
+    /// Without this setting, the variable `ACTINIC_RELEASE` applies. The default is a hash of the executable.
     pub fn release(mut self, name: impl Into<String>) -> Self {
         self.service.release = Some(name.into());
         self

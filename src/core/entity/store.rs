@@ -50,24 +50,96 @@ const FIRST_PAGE_LEN: usize = 4;
 /// The tables with keys that continue with the address of an entity.
 const TABLES_OF_ENTITIES: [&[u8]; 3] = [STATE, REMINDER, LOG];
 
-/// Reads the storage of entities, also while a service runs. Its methods block.
+/// Reads, repairs and copies the stored states, messages and reminders of a service, as the command `actinic store` does.
 ///
-/// A running service [erases](Store::erase) entities and resolves messages on its request. Other changes need a
-/// [stopped](Store::open_stopped) one.
+/// It reads the storage directly, and activates no entity. Its methods block.
 ///
-/// A list has no order, and is read page by page. So it can miss what changes meanwhile.
+/// # Examples
+///
+/// Look into a running service:
+///
+/// ```rust,standalone_crate
+/// use actinic::{entity::{Store, StoredAddress}, prelude::*};
+///
+/// #[remote(durable)]
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Cart {
+///     items: Vec<String>,
+/// }
+///
+/// #[remote]
+/// impl Cart {
+///     fn new(_customer: String) -> Self {
+///         Self { items: Vec::new() }
+///     }
+///
+///     fn add(&mut self, item: String) -> usize {
+///         self.items.push(item);
+///         self.items.len()
+///     }
+/// }
+///
+/// # let folder = tempfile::tempdir()?;
+/// # let url = format!("folder:{}", folder.path().display());
+/// let rt = Runtime::builder().storage(&url).init()?;
+/// rt.get(Cart::of("ada").add("tea"))?;
+/// rt.get(Cart::of("ada").remind("gift", Duration::from_secs(3_600)).add("cup"))?;
+///
+/// // With the types of the program:
+/// let store = Store::of(&rt)?;
+/// let carts = store.states::<Cart>().collect::<actinic::Result<Vec<_>>>()?;
+/// assert_eq!(carts[0].0, "ada");
+/// assert_eq!(carts[0].1.items, ["tea"]);
+///
+/// // As JSON, which also works in a tool without those types:
+/// let stored = store.entity("Cart", &"ada")?.expect("the cart is stored");
+/// assert_eq!(stored.state["items"][0], "tea");
+/// assert_eq!(store.reminders().next().expect("one reminder is set")?.name, "gift");
+///
+/// store.erase(&StoredAddress::new("Cart", &"ada")?)?;
+/// assert_eq!(store.keys::<Cart>().count(), 0);
+/// assert_eq!(store.reminders().count(), 0);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// [`Store::import`] shows the repair of a state, and a move to another storage.
+///
+/// # What works while the service runs
+///
+/// | methods | service |
+/// |---|---|
+/// | the lists and look-ups, [`export_class`](Store::export_class), [`export_entity`](Store::export_entity) | running or stopped |
+/// | [`erase`](Store::erase), [`retry_message`](Store::retry_message), [`drop_message`](Store::drop_message) | running on SQLite or PostgreSQL, or stopped with [`open_stopped`](Store::open_stopped) |
+/// | [`delete`](Store::delete), [`export`](Store::export) | stopped, with [`open_stopped`](Store::open_stopped) |
+/// | [`import`](Store::import), [`copy`](Store::copy) | stopped |
+///
+/// A list has no order, and is read page by page. So it can miss what changes meanwhile. It ends after an error of the storage.
 pub struct Store {
     storage: Arc<dyn Storage>,
     /// Its URL, if it keeps runtimes out of the namespace.
     stopped: Option<StorageUrl>,
 }
 
-/// The class and the key of an entity, as they are stored.
+/// Names one entity for a [`Store`], by the name of its class and its key.
+///
+/// # Examples
+/// ```
+/// use actinic::entity::StoredAddress;
+///
+/// let by_number = StoredAddress::new("Order", &7)?;
+/// let by_text = StoredAddress::new("Order", &"7")?;
+/// assert_ne!(by_number, by_text);
+///
+/// // What an operator types can mean both.
+/// let readings = StoredAddress::readings("Order", "7");
+/// assert!(readings.contains(&by_number) && readings.contains(&by_text));
+/// # Ok::<(), actinic::Error>(())
+/// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoredAddress(Address);
 
 impl StoredAddress {
-    /// `class` is the `entity_name`.
+    /// The address of the entity with this key. `class` is the name of its type, or its `entity_name` if it has that option.
     ///
     /// # Errors
     /// If the key cannot be encoded.
@@ -75,7 +147,9 @@ impl StoredAddress {
         Ok(Self(Address::new(class, |bytes| to_stored_key(key, bytes))?))
     }
 
-    /// The entities that a typed key can name: as a text, as JSON, as a UUID, as a large number, or as an IP address.
+    /// The addresses that a key from a command line can mean: as a text, JSON, a UUID, a large number or an IP address.
+    ///
+    /// [`Store::find`] returns the one that is stored.
     #[must_use]
     pub fn readings(class: &str, key: &str) -> Vec<Self> {
         let is_json = serde_json::from_str::<Value>(key).is_ok();
@@ -123,17 +197,19 @@ impl Store {
         Self { storage, stopped: None }
     }
 
-    /// A namespace of the [storage](crate::storage) with this URL. It needs no runtime.
+    /// Opens a namespace of the [storage](crate::storage) with this URL, also while a service runs. It needs no runtime.
+    ///
+    /// The namespace is `default` unless the service [sets one](crate::RuntimeBuilder::namespace).
     ///
     /// # Errors
-    /// If it cannot be opened, has a newer format, or is the control store.
+    /// If the storage does not exist, cannot be opened, or has a newer format. The control store needs [`Store::of`].
     pub fn open(url: &str, namespace: &str) -> Result<Self> {
         Self::open_as(url, namespace, Role::Reader)
     }
 
-    /// As [`Store::open`], for changes. No runtime can use the namespace until the result is dropped.
+    /// Opens the storage of a stopped service for changes. No runtime can use the namespace until the result is dropped.
     ///
-    /// A [`Storage`] of the program must refuse [`Role::Embedded`] while a runtime has it open.
+    /// For that, your own [`Storage`] must refuse [`Role::Embedded`] while a runtime has it open.
     ///
     /// # Errors
     /// As [`Store::open`], and if a runtime or a host of a cluster uses the namespace.
@@ -208,7 +284,9 @@ impl Store {
         std::iter::from_fn(move || (!has_failed).then(&mut next)?.inspect_err(|_| has_failed = true).transpose())
     }
 
-    /// The keys of the entities of a class that have a stored state.
+    /// Lists the keys of the entities of the class `A` that have a stored state.
+    ///
+    /// To change all entities while the service runs, call a method for each of these keys.
     pub fn keys<A: EntityClass>(&self) -> impl Iterator<Item = Result<A::Key>> + '_ {
         let rows = self.rows(0..PARTITIONS, starting_with(&of_class(STATE, A::entity_type().name)));
         rows.filter(|row| !is_event(row)).map(|row| {
@@ -218,12 +296,14 @@ impl Store {
         })
     }
 
-    /// The entities of the class with this `entity_name`, or of all classes, as they are stored. [`Store::states`] applies their events.
+    /// Lists the stored entities as JSON: those of the class with this name, or those of all classes.
+    ///
+    /// Each has its last snapshot, and the events since. [`Store::states`] applies those events.
     pub fn entities(&self, class: Option<&str>) -> impl Iterator<Item = Result<StoredEntity>> + '_ + use<'_> {
         self.entities_in(0..PARTITIONS, starting_with(&class.map_or(STATE.to_vec(), |class| of_class(STATE, class))))
     }
 
-    /// One entity, if it has a stored state.
+    /// Reads one entity as JSON. Returns `None` if it has no stored state.
     ///
     /// # Errors
     /// If the key cannot be encoded, or the storage cannot be read.
@@ -231,7 +311,7 @@ impl Store {
         self.entity_at(&StoredAddress::new(class, key)?)
     }
 
-    /// As [`Store::entity`].
+    /// As [`Store::entity`], for the entity with this address.
     ///
     /// # Errors
     /// If the storage cannot be read.
@@ -239,7 +319,9 @@ impl Store {
         self.entities_in(entity.partitions(), entity.keys_in(STATE)).next().transpose()
     }
 
-    /// The entity with a state or a reminder that has a typed key: its readable form, or JSON as in a list or an export.
+    /// Finds an entity by a key from a command line. Returns `None` if no such entity has a state or a reminder.
+    ///
+    /// `key` is the readable form of the key, or JSON as in a list or an export.
     ///
     /// # Errors
     /// If the storage cannot be read.
@@ -287,7 +369,7 @@ impl Store {
         })
     }
 
-    /// The messages that have not taken effect, with their failures.
+    /// Lists the messages that have not taken effect, with their failures. [`retry_message`](crate::entity::retry_message) has an example.
     pub fn messages(&self) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
         self.messages_if(|_| true)
     }
@@ -323,7 +405,7 @@ impl Store {
         .collect()
     }
 
-    /// The reminders that have not fired, or repeat.
+    /// Lists the reminders that have not fired, or that repeat.
     pub fn reminders(&self) -> impl Iterator<Item = Result<StoredReminder>> + '_ {
         self.rows(0..PARTITIONS, starting_with(REMINDER)).map(|row| {
             let (partition, (key, value)) = row?;

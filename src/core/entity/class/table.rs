@@ -21,7 +21,7 @@ use actinic_actors::report::warn_once;
 
 const COLUMNS_MAX: usize = 256;
 
-/// A value in a [`Table`].
+/// A type that a column of a [`Table`] can have.
 ///
 /// | Rust | PostgreSQL | SQLite |
 /// |---|---|---|
@@ -91,28 +91,98 @@ pub(crate) struct ClassTable {
     pub(crate) revision: u32,
 }
 
-/// An ordinary table of SQLite or PostgreSQL with a row for each stored entity of the class `A`, for its option `table`.
+/// An SQL table with one row for each stored entity of the class `A`, for queries across entities.
 ///
-/// A row is written in the transaction of its state. Besides your columns, it has the texts `key` and `namespace`, and `actinic_claim`.
-/// If the database refuses the row, that call fails and is undone. `docs/how-to/query-entities.md` is the guide.
+/// Give it to the option `table` of a durable class. Each write of a state changes its row in the same transaction. Any SQL client
+/// can read, join and index the table. It is in the PostgreSQL database of the service, or in the file `FOLDER/NAMESPACE.sqlite`.
+/// Other storages keep no table; [`Store::states`](crate::entity::Store::states) reads all states on any storage.
+///
+/// # Examples
+/// ```rust,standalone_crate
+/// use std::time::SystemTime;
+///
+/// use actinic::{entity::Table, prelude::*};
+///
+/// #[remote(durable, table = accounts())]
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Account {
+///     cents: u64,
+///     due: Option<SystemTime>,
+/// }
+///
+/// fn accounts() -> Table<Account> {
+///     Table::<Account>::new("accounts").column("cents", |account| account.cents).column("due", |account| account.due)
+/// }
+///
+/// #[remote]
+/// impl Account {
+///     fn new(_name: String) -> Self {
+///         Self { cents: 0, due: None }
+///     }
+///
+///     fn bill(&mut self, cents: u64) -> u64 {
+///         self.cents += cents;
+///         self.due.get_or_insert(actinic::now());
+///         self.cents
+///     }
+/// }
+///
+/// # let folder = tempfile::tempdir()?;
+/// # let url = format!("folder:{}", folder.path().display());
+/// let rt = Runtime::builder().storage(url).init()?;
+/// assert_eq!(rt.get(Account::of("ada").bill(500))?, 500);
+///
+/// // The state and its row are stored together or not at all. This sum exceeds the range of the column.
+/// assert!(rt.get(Account::of("ada").bill(1_u64 << 63)).is_err());
+/// assert_eq!(rt.get(Account::of("ada").bill(100))?, 600);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+/// ```sql
+/// SELECT key, cents FROM accounts WHERE namespace = 'default' AND due < now();   -- in SQLite: datetime()
+/// ```
+///
+/// # Columns
+///
+/// [`SqlValue`] lists the types of columns. Each table also has these:
+///
+/// | column | content |
+/// |---|---|
+/// | `key` | the entity's key as JSON, but a text or a `Uuid` without quotes. Join a column of the type `uuid` with `ON key = id::text` |
+/// | `namespace` | the namespace of the runtime |
+/// | `actinic_claim` | a number that the runtime uses |
+///
+/// Do not write to the table, and do not drop it while the service runs. If the database refuses a row, as for a constraint that you
+/// have added, that call fails and is undone.
+///
+/// # Changes
+///
+/// | after | the next start |
+/// |---|---|
+/// | a new table or column, an import, or a build without the table | computes all rows again. Calls wait meanwhile |
+/// | a changed function of a column | does the same if you raise [`Table::revision`] |
+/// | a changed type of a column | is refused; give the column another name |
+/// | a removed column, also by a rollback | sets it to `NULL` |
 #[must_use]
 pub struct Table<A>(pub(crate) ClassTable, PhantomData<fn(&A)>);
 
 impl<A: 'static> Table<A> {
-    /// The names of tables and columns have up to 63 small letters, digits and underscores.
+    /// Describes a table with this name, and no columns of your own yet.
+    ///
+    /// The names of tables and columns have 1 to 63 small letters, digits and underscores. A runtime does not start if a name is invalid,
+    /// or if two classes have the same table.
     pub fn new(name: &'static str) -> Self {
         let shape = TableShape { name, columns: Vec::new(), others: Vec::new() };
         Self(ClassTable { shape, cells: Vec::new(), revision: 0 }, PhantomData)
     }
 
-    /// Adds one of up to 256 columns. `value` must depend only on the stored fields.
+    /// Adds a column that `value` computes from the state. `value` must depend only on the stored fields. A table has up to 256 columns.
     pub fn column<T: SqlValue + 'static>(mut self, name: &'static str, value: fn(&A) -> T) -> Self {
         self.0.shape.columns.push((name, T::TYPE));
         self.0.cells.push(Box::new(move |state| value(state.downcast_ref()?).cell()));
         self
     }
 
-    /// Raise it when you change the function of a column, so that all rows are computed again.
+    /// Sets the revision, which is 0 by default. Raise it when you change the function of a column, so that all rows are computed again.
     pub fn revision(mut self, revision: u32) -> Self {
         self.0.revision = revision;
         self

@@ -21,16 +21,83 @@ use crate::{
     },
 };
 
-/// A snapshot, an event or a message of an earlier version of a durable class.
+/// A state, an event or a message that an earlier version of a durable class has stored, for the functions that convert it.
 ///
-/// Values are stored with the names of their fields. So a new field with `#[serde(default)]` and a removed field need no new version. For
-/// other changes, raise `version`, which is 1 by default, and give functions that read the earlier ones. An entity is converted when it is
-/// next loaded. Messages and reminders that an earlier version has stored also pass through `upcast_event`, unless their method is
-/// `async`. A program refuses to load an entity that a later version has stored.
+/// Values are stored with the names of their fields, so many changes need no conversion:
 ///
-/// The calls of an earlier version to synchronous methods on `&mut self` pass through `upcast_event`, too. If that returns
-/// `Ok(true)`, the call takes effect without a result. Unless the method returns nothing, its caller gets an error that says so.
-/// `upcast` runs at each load until the state is stored again, so it must have no effects.
+/// | change | do |
+/// |---|---|
+/// | a new field | add `#[serde(default)]` |
+/// | a removed field | nothing. It stays in the storage until you raise `version` |
+/// | a new name of the type | keep the stored one with `entity_name = "Old"` |
+/// | any other | raise `version`, which is 1 by default. Give `upcast` for states, and `upcast_event` for events, messages and reminders |
+///
+/// # Examples
+///
+/// Version 1 has counted euros, and version 2 counts cents. An [import](crate::entity::Store::import) lets a test begin with old rows.
+///
+/// ```standalone_crate
+/// use actinic::{entity::{Store, Stored}, prelude::*};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[remote(durable, version = 2, upcast = upcast, upcast_event = upcast_event)]
+/// #[derive(Serialize, Deserialize)]
+/// struct Wallet {
+///     cents: u64,
+/// }
+///
+/// #[remote]
+/// impl Wallet {
+///     fn new(_owner: u64) -> Self {
+///         Self { cents: 0 }
+///     }
+///
+///     #[remote(event)]
+///     fn add_cents(&mut self, cents: u64) {
+///         self.cents += cents;
+///     }
+///
+///     fn cents(&self) -> u64 {
+///         self.cents
+///     }
+/// }
+///
+/// fn upcast(snapshot: Stored<'_>) -> Result<Wallet, TaskError> {
+///     #[derive(Deserialize)]
+///     struct Version1 {
+///         euros: u64,
+///     }
+///     Ok(Wallet { cents: 100 * snapshot.decode::<Version1>()?.euros })
+/// }
+///
+/// fn upcast_event(wallet: &mut Wallet, event: Stored<'_>) -> Result<bool, TaskError> {
+///     if event.method() != "add_euros" {
+///         return Ok(false); // runs the present method with the name of the event
+///     }
+///     let arguments: (u64,) = event.decode()?;
+///     wallet.add_cents(100 * arguments.0);
+///     Ok(true)
+/// }
+///
+/// # let folder = tempfile::tempdir()?;
+/// # let url = format!("folder:{}", folder.path().display());
+/// Runtime::builder().storage(&url).init()?.shutdown(); // creates the storage
+/// let old = r#"{"kind":"entity", "class":"Wallet", "key":7, "version":1, "state":{"euros":5},
+///               "events":[{"version":1, "method":"add_euros", "arguments":[2]}]}"#;
+/// Store::import(&url, "default", old.as_bytes())?;
+///
+/// let rt = Runtime::builder().storage(&url).init()?;
+/// assert_eq!(rt.get(Wallet::of(7).cents())?, 700);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// # When the functions run
+///
+/// - An entity is converted when it is next loaded. `upcast` runs at each load until the state is stored again, so it must have no effects.
+/// - Stored messages and reminders of an earlier version pass through `upcast_event`, unless their method is `async`.
+/// - A program refuses to load an entity that a later version has stored.
+/// - A runtime compares its classes with those of the last build when it starts, and reads the stored states for up to 20 s
+///   (`ACTINIC_CHECK_SECONDS`). Without a new `version`, it refuses a change that affects stored rows, and names it.
 ///
 /// # While two builds run
 ///
@@ -60,48 +127,6 @@ use crate::{
 /// | a struct within a flattened, untagged or internally tagged type | never |
 ///
 /// If both builds have stored a renamed field, the value of the older build counts, unless it is empty or zero.
-///
-/// A removed field stays in the storage until you raise `version`.
-///
-/// ```standalone_crate
-/// use actinic::{entity::Stored, prelude::*};
-/// use serde::{Deserialize, Serialize};
-///
-/// #[remote(durable, version = 2, upcast = upcast, upcast_event = upcast_event)]
-/// #[derive(Serialize, Deserialize)]
-/// struct Wallet {
-///     cents: u64,
-/// }
-///
-/// #[remote]
-/// impl Wallet {
-///     fn new(_owner: u64) -> Self {
-///         Self { cents: 0 }
-///     }
-///
-///     #[remote(event)]
-///     fn add_cents(&mut self, cents: u64) {
-///         self.cents += cents;
-///     }
-/// }
-///
-/// fn upcast(snapshot: Stored<'_>) -> Result<Wallet, TaskError> {
-///     #[derive(Deserialize)]
-///     struct Version1 {
-///         euros: u64,
-///     }
-///     Ok(Wallet { cents: 100 * snapshot.decode::<Version1>()?.euros })
-/// }
-///
-/// /// Returns `false` to run the present method with the name of the event.
-/// fn upcast_event(wallet: &mut Wallet, event: Stored<'_>) -> Result<bool, TaskError> {
-///     if event.method() == "add_euros" {
-///         let (euros,): (u64,) = event.decode()?;
-///         wallet.add_cents(100 * euros);
-///     }
-///     Ok(event.method() == "add_euros")
-/// }
-/// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Stored<'a> {
     pub(crate) version: u32,
@@ -110,19 +135,19 @@ pub struct Stored<'a> {
 }
 
 impl<'a> Stored<'a> {
-    /// The version of the class that has stored it.
+    /// The `version` of the class that has stored the value.
     #[must_use]
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// The name of the event's method. Empty for a snapshot.
+    /// The name of the method of an event or a message. It is empty for a state.
     #[must_use]
     pub fn method(&self) -> &'a str {
         self.method
     }
 
-    /// Decodes the state of a snapshot, or the arguments of an event as a tuple.
+    /// Decodes the state, or the arguments of an event or a message as a tuple, such as `(u64,)` for one argument.
     ///
     /// # Errors
     /// `Codec` if the value does not fit `T`.

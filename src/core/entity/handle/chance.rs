@@ -83,30 +83,60 @@ pub(crate) fn bits() -> u128 {
     pace::random_bits()
 }
 
-/// The current time: that of the system, or the virtual one of a simulation. Reminders follow this clock.
+/// The current time: that of the system, or the virtual one of a simulation.
 ///
-/// An `event` method that uses it stores its whole state. In a workflow, outside of steps, it is the end of the latest step. With
-/// `Requests::first_responses`, a handler gets the time at which its request first came.
+/// Use it in place of `SystemTime::now`, so that a simulated test can advance the time. Reminders follow this clock.
+///
+/// # Examples
+/// ```
+/// use std::time::Duration;
+///
+/// let expires = actinic::now() + Duration::from_secs(3_600);
+/// assert!(actinic::now() < expires);
+/// ```
+///
+/// # In code that runs again
+///
+/// - An `event` method that uses it stores its whole state, since a replay would get another time.
+/// - In a workflow, outside of steps, it is the end of the latest step.
+/// - With `Requests::first_responses`, a handler gets the time at which its request first came.
 #[must_use]
 pub fn now() -> SystemTime {
     let script = script().filter(|script| script.time_ms > 0);
     script.map_or_else(pace::wall, |script| SystemTime::UNIX_EPOCH + Duration::from_millis(script.time_ms))
 }
 
-/// A random number from the operating system, or from the seed of a simulation.
+/// A random number within `range`, from the operating system or from the seed of a simulation.
 ///
-/// An `event` method that uses it stores its whole state. In a workflow, outside of steps, each replay gets the same numbers, and they
-/// are no secrets.
+/// Use it in place of another generator, so that a simulated test repeats exactly.
+///
+/// # Examples
+/// ```
+/// let die = actinic::random(1..7);
+/// assert!((1..=6).contains(&die));
+/// ```
 ///
 /// # Panics
 /// If the range is empty.
+///
+/// # In code that runs again
+///
+/// - An `event` method that uses it stores its whole state, since a replay would get another number.
+/// - In a workflow, outside of steps, each replay gets the same numbers. Do not use those as secrets.
 #[must_use]
 pub fn random(range: Range<u64>) -> u64 {
     assert!(!range.is_empty(), "the range {range:?} has no number");
     range.start + (bits() % u128::from(range.end - range.start)) as u64
 }
 
-/// A UUID of version 4 as text, from the same source as [`random`].
+/// A new UUID of version 4 as text, such as for the key of a new entity. It has the same source and rules as [`random`].
+///
+/// # Examples
+/// ```
+/// let order = actinic::new_id();
+/// assert_eq!(order.len(), 36);
+/// assert_ne!(order, actinic::new_id());
+/// ```
 #[must_use]
 pub fn new_id() -> String {
     // Version and variant, as in RFC 9562, section 5.4.
@@ -114,10 +144,55 @@ pub fn new_id() -> String {
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
 }
 
-/// Within a method of a durable entity: 32 hexadecimal digits that name this call. Give them to an outside service as the
-/// idempotency key. `None` anywhere else, also in the replay of an event.
+/// The id of the running call of a durable entity, as 32 hexadecimal digits. Give it to an outside service as the idempotency key.
 ///
-/// Each attempt of a message has the same id, also after a crash. So has each call with one [key](crate::Entity::idempotent).
+/// Each attempt of a message has the same id, also after a crash. So has each call with one [key](crate::Entity::idempotent). The
+/// outside service can therefore recognise a repetition.
+///
+/// Returns `None` outside of the methods of a durable entity, and in the replay of an event.
+///
+/// # Examples
+/// ```rust,standalone_crate
+/// use std::sync::Mutex;
+///
+/// use actinic::{entity::call_id, prelude::*};
+///
+/// static REQUESTS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+///
+/// /// Stands for a payment provider. Its first answer is lost.
+/// fn charge(idempotency_key: String) -> Result<(), String> {
+///     let mut requests = REQUESTS.lock().unwrap();
+///     requests.push(idempotency_key);
+///     if requests.len() == 1 { Err("no answer".to_owned()) } else { Ok(()) }
+/// }
+///
+/// #[remote(durable)]
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Order {
+///     is_paid: bool,
+/// }
+///
+/// #[remote]
+/// impl Order {
+///     fn new(_number: u64) -> Self {
+///         Self { is_paid: false }
+///     }
+///
+///     fn pay(&mut self) -> Result<(), String> {
+///         charge(call_id().expect("this is a durable call"))?;
+///         self.is_paid = true;
+///         Ok(())
+///     }
+/// }
+///
+/// let rt = Runtime::builder().storage("control-store").init()?;
+/// assert!(rt.get(Order::of(7).idempotent("checkout-1").pay()).is_err());
+/// rt.get(Order::of(7).idempotent("checkout-1").pay())?;
+///
+/// let requests = REQUESTS.lock().unwrap();
+/// assert_eq!(requests[0], requests[1]); // so the provider charges once
+/// # Ok::<(), actinic::Error>(())
+/// ```
 #[must_use]
 pub fn call_id() -> Option<String> {
     static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));

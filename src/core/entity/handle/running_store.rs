@@ -20,10 +20,10 @@ use crate::{
 };
 
 impl Store {
-    /// The storage of a runtime.
+    /// Opens the storage and the namespace of a runtime. Unlike [`Store::open`], it can read the control store.
     ///
     /// # Errors
-    /// If it cannot be opened.
+    /// If the storage cannot be opened.
     pub fn of(rt: &Runtime) -> Result<Self> {
         Self::of_engine(&rt.engine)
     }
@@ -39,12 +39,67 @@ impl Store {
     }
 }
 
-/// Gives a message that was set aside all its attempts again. The result is `false` if no such message has this [id](crate::entity::StoredMessage::id).
+/// Sends a message again that was set aside, with all its attempts.
+///
+/// A message is *set aside* when it has used up the `max_attempts` of its method, or has returned an `Err` in an `atomic` class. It
+/// then stays in the storage until you retry or [drop](drop_message) it. [`Store::messages`] lists it with its
+/// [id](crate::entity::StoredMessage::id). The result is `false` if no message with this id is set aside.
+///
+/// # Examples
+/// ```rust,standalone_crate
+/// use actinic::{entity::{retry_message, Store}, prelude::*};
+///
+/// #[remote(durable, atomic)]
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Account {
+///     cents: u64,
+/// }
+///
+/// #[remote]
+/// impl Account {
+///     fn new(_name: String) -> Self {
+///         Self { cents: 0 }
+///     }
+///
+///     fn deposit(&mut self, cents: u64) {
+///         self.cents += cents;
+///     }
+///
+///     fn charge(&mut self, cents: u64) -> Result<(), String> {
+///         self.cents = self.cents.checked_sub(cents).ok_or("insufficient funds")?;
+///         Ok(())
+///     }
+/// }
+///
+/// # let folder = tempfile::tempdir()?;
+/// # let url = format!("folder:{}", folder.path().display());
+/// let rt = Runtime::builder().storage(&url).init()?;
+/// rt.get(Account::of("ada").tell().charge(300))?;
+/// assert!(rt.drain(Duration::from_secs(10))); // waits for the delivery
+///
+/// let store = Store::open(&url, "default")?;
+/// let message = store.messages().next().expect("one message is left")?;
+/// assert!(message.is_set_aside);
+/// assert!(message.error.is_some_and(|error| error.contains("insufficient funds")));
+///
+/// // Remove the cause, and try again.
+/// let rt = Runtime::builder().storage(&url).init()?;
+/// rt.get(Account::of("ada").deposit(500))?;
+/// assert!(rt.get(retry_message(&message.id))?);
+/// assert!(rt.drain(Duration::from_secs(10)));
+/// assert_eq!(store.entity("Account", &"ada")?.unwrap().state["cents"], 200);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// The reference fails if `id` does not have the form of an id. A tool without a runtime uses [`Store::retry_message`].
 pub fn retry_message(id: &str) -> ObjectRef<bool> {
     resolve(id, true).unwrap_or_else(ObjectRef::failed)
 }
 
-/// Deletes a message that was set aside. The result is `false` if no such message has this [id](crate::entity::StoredMessage::id).
+/// Deletes a message that was set aside, so that it never takes effect.
+///
+/// The result is `false` if no message with this [id](crate::entity::StoredMessage::id) is set aside. [`retry_message`] has an example
+/// that finds such a message.
 pub fn drop_message(id: &str) -> ObjectRef<bool> {
     resolve(id, false).unwrap_or_else(ObjectRef::failed)
 }

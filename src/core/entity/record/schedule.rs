@@ -20,11 +20,34 @@ use crate::{
 
 const PATTERN_BYTES_MAX: usize = 1_024;
 
-/// Dates by a pattern of cron in a time zone, for [`Entity::remind_on`](crate::entity::Entity::remind_on). Needs the feature `calendar`.
+/// The dates of a reminder that follows a calendar, as a pattern of cron in a time zone. Needs the feature `calendar`.
 ///
-/// A pattern has minute, hour, day, month and weekday: `0 9 1 * *` is 9:00 on the first of each month, and `0 0 L * *` the start of its
-/// last day. A sixth field at the front has the second. A time that daylight saving repeats counts once, and one that it skips follows
-/// at the end of the gap. The zones are those of the system, or else a copy in the executable.
+/// Give it to [`Entity::remind_on`](crate::entity::Entity::remind_on), as in `Account::of(1).remind_on("bill", &monthly).charge(1_200)`.
+///
+/// # Examples
+/// ```
+/// use std::time::{Duration, SystemTime};
+///
+/// use actinic::entity::Schedule;
+///
+/// let monthly = Schedule::new("0 9 1 * *", "UTC")?;
+/// let new_year_2030 = SystemTime::UNIX_EPOCH + Duration::from_secs(1_893_456_000);
+/// assert_eq!(monthly.next_after(new_year_2030), Some(new_year_2030 + Duration::from_secs(9 * 3_600)));
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// # Patterns
+///
+/// A pattern has minute, hour, day, month and weekday. A sixth field at the front has the second.
+///
+/// | pattern | dates |
+/// |---|---|
+/// | `0 9 1 * *` | 9:00 on the first of each month |
+/// | `0 0 L * *` | the start of the last day of each month |
+/// | `30 8 * * 1-5` | 8:30 from Monday to Friday |
+///
+/// A time that daylight saving repeats counts once. A time that it skips follows at the end of the gap. The zones are those of the
+/// system, or else a copy in the executable.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     cron: Cron,
@@ -33,7 +56,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// `zone` is a name such as `Europe/Berlin` or `UTC`.
+    /// Parses a pattern of cron. `zone` is a name such as `Europe/Berlin` or `UTC`.
     ///
     /// # Errors
     /// If the zone is unknown, or the pattern is invalid, exceeds 1 KiB, or has no future date.

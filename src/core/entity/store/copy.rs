@@ -83,12 +83,13 @@ impl Store {
             || self.rows(0..PARTITIONS, vec![0]..SCHEMA.to_vec()).next().transpose()?.is_none())
     }
 
-    /// Copies all states, messages, reminders and topics of a namespace to another storage. Returns the number of rows.
+    /// Copies all states, messages, reminders and topics of a stopped service to another storage. Returns the number of rows.
     ///
-    /// If it is interrupted, runtimes refuse the target. Run it again then.
+    /// `from` and `to` are [URLs](crate::storage). [`Store::import`] has an example. If the copy is interrupted, runtimes refuse the target
+    /// until you have run it again.
     ///
     /// # Errors
-    /// If a runtime uses one of the two, the source is empty, the target is not, or a storage fails.
+    /// If a runtime uses the source or the target, the source is empty, the target is not empty, or a storage fails.
     pub fn copy(from: &str, to: &str, namespace: &str) -> Result<u64> {
         let (source, url) = (Self::open_stopped(from, namespace)?, StorageUrl::from(to.to_owned()));
         if source.rows(0..PARTITIONS, all_keys()).next().is_none() {

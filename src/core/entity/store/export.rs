@@ -72,7 +72,7 @@ impl Store {
         Ok(digest.finish())
     }
 
-    /// Writes the whole namespace for [`Store::import`]. Returns the number of records.
+    /// Writes the whole namespace of a stopped service as lines of JSON, for [`Store::import`]. Returns the number of records.
     ///
     /// # Errors
     /// If this store is not from [`Store::open_stopped`], or the storage or the output fails.
@@ -88,7 +88,7 @@ impl Store {
         Ok(count)
     }
 
-    /// Writes the states, reminders and publications of a class for [`Store::import`]. Returns the number of records.
+    /// Writes the states, reminders and publications of a class as lines of JSON, for [`Store::import`]. Returns the number of records.
     ///
     /// # Errors
     /// If the storage or the output fails.
@@ -97,7 +97,7 @@ impl Store {
         write_records(TABLES_OF_ENTITIES.into_iter().flat_map(of_table), output)
     }
 
-    /// As [`Store::export_class`], for one entity.
+    /// As [`Store::export_class`], for one entity. [`Store::import`] has an example.
     ///
     /// # Errors
     /// If the storage or the output fails.

@@ -30,9 +30,9 @@ const COMMIT_BYTES: usize = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Imported {
-    /// All records.
+    /// The number of records.
     pub records: u64,
-    /// The entities that had no stored state. After a repair, one indicates a mistyped class or key.
+    /// The number of entities that had no stored state. After a repair, any number but 0 indicates a mistyped class or key.
     pub new_entities: u64,
 }
 
@@ -138,13 +138,52 @@ impl Input {
 }
 
 impl Store {
-    /// Reads the output of an export into a namespace of a stopped service.
+    /// Writes the records of an export into a namespace of a stopped service, to repair or to restore it.
     ///
-    /// The records of a class or an entity replace those with the same key. A [whole export](Store::export) replaces the namespace,
-    /// which must be empty, or unchanged since that export. If the import is interrupted, run it again.
+    /// An export has one JSON object a line. The records of a class or an entity replace those with the same key. A
+    /// [whole export](Store::export) replaces the namespace, which must be empty, or unchanged since that export.
+    ///
+    /// # Examples
+    /// ```rust,standalone_crate
+    /// use actinic::{entity::{Store, StoredAddress}, prelude::*};
+    /// # #[remote(durable)]
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Cart { items: Vec<String> }
+    /// # #[remote]
+    /// # impl Cart {
+    /// #     fn new(_customer: String) -> Self { Self { items: Vec::new() } }
+    /// #     fn add(&mut self, item: String) { self.items.push(item); }
+    /// #     fn items(&self) -> Vec<String> { self.items.clone() }
+    /// # }
+    /// # let folder = tempfile::tempdir()?;
+    /// # let url = format!("folder:{}/old", folder.path().display());
+    /// # let new_url = format!("folder:{}/new", folder.path().display());
+    ///
+    /// // `Cart` is a durable entity with a list of items.
+    /// let rt = Runtime::builder().storage(&url).init()?;
+    /// rt.get(Cart::of("ada").add("tae"))?;
+    /// rt.shutdown();
+    ///
+    /// let mut exported = Vec::new();
+    /// Store::open(&url, "default")?.export_entity(&StoredAddress::new("Cart", &"ada")?, &mut exported)?;
+    /// let repaired = String::from_utf8_lossy(&exported).replace("tae", "tea");
+    /// let imported = Store::import(&url, "default", repaired.as_bytes())?;
+    /// assert_eq!(imported.records, 1);
+    /// assert_eq!(imported.new_entities, 0); // so the class and the key were not mistyped
+    ///
+    /// // Move to another storage, and start there.
+    /// Store::copy(&url, &new_url, "default")?;
+    /// let rt = Runtime::builder().storage(&new_url).init()?;
+    /// assert_eq!(rt.get(Cart::of("ada").items())?, ["tea"]);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// An import holds its whole input in memory. It does not check a state against its class, so a runtime may fail to load a wrong one.
+    /// If an import is interrupted, run it again.
     ///
     /// # Errors
-    /// [`Error::Import`] for a fault in the input. Others if a runtime uses the namespace, it has changed, or the storage fails.
+    /// [`Error::Import`] for a fault in the input, which changes nothing. Other errors if a runtime uses the namespace, it has changed
+    /// since a whole export, or the storage fails.
     pub fn import(url: &str, namespace: &str, mut input: impl Read) -> Result<Imported> {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes)?;

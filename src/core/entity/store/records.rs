@@ -11,11 +11,13 @@ use crate::entity::record::{
     wire::{from_stored, Action, Input, Message},
 };
 
-/// The rows of a durable entity. Bytes appear as arrays of numbers, and all keys of maps as texts.
+/// A durable entity as JSON, from [`Store::entities`](crate::entity::Store::entities).
+///
+/// Bytes appear as arrays of numbers, and all keys of maps as texts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct StoredEntity {
-    /// Its `entity_name`.
+    /// The name of its class: that of the type, or its `entity_name`.
     pub class: String,
     /// Its key.
     pub key: Value,
@@ -36,15 +38,17 @@ pub struct StoredEntity {
 pub struct StoredCall {
     /// The name of the method.
     pub method: String,
-    /// An array, or null if the method has no parameters.
+    /// The arguments as an array, or null if the method has no parameters.
     pub arguments: Value,
 }
 
-/// A message that has not taken effect, or has done so a moment ago.
+/// A message that has not taken effect, from [`Store::messages`](crate::entity::Store::messages).
+///
+/// A message stays listed for a moment after it has taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct StoredMessage {
-    /// For [`retry_message`](crate::entity::retry_message) and [`drop_message`](crate::entity::drop_message).
+    /// Its id, for [`retry_message`](crate::entity::retry_message) and [`drop_message`](crate::entity::drop_message).
     pub id: String,
     /// The class of its receiver.
     pub class: String,
@@ -53,7 +57,7 @@ pub struct StoredMessage {
     /// The readable form of that key, if it differs, as for a `Uuid`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_text: Option<String>,
-    /// `None` if it sets or cancels a reminder.
+    /// Its call. `None` if it sets or cancels a reminder.
     #[serde(flatten)]
     pub call: Option<StoredCall>,
     /// How often its method has failed.
@@ -64,7 +68,7 @@ pub struct StoredMessage {
     pub error: Option<String>,
 }
 
-/// A reminder that has not fired, or repeats.
+/// A reminder that has not fired or that repeats, from [`Store::reminders`](crate::entity::Store::reminders).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct StoredReminder {
@@ -79,7 +83,7 @@ pub struct StoredReminder {
     pub name: String,
     /// When it fires next, in milliseconds since 1970.
     pub due_ms: u64,
-    /// `None` if it fires once, or has a schedule.
+    /// Its period in milliseconds. `None` if it fires once, or has a schedule.
     pub period_ms: Option<u64>,
     /// Its pattern and its time zone, if it follows a calendar.
     #[serde(skip_serializing_if = "Option::is_none")]

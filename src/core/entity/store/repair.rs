@@ -43,8 +43,10 @@ impl Store {
         Target::claim(self, &[])?.write(changes.into_iter().map(|change| (entity.0.partition(), change))).map(|()| true)
     }
 
-    /// As [`Entity::erase`](crate::Entity::erase). In a [stopped](Store::open_stopped) service, the row of its table stays until the
-    /// next start. Otherwise this waits until the running service has erased the entity.
+    /// Removes all that the storage has about an entity, as [`Entity::erase`](crate::Entity::erase) does.
+    ///
+    /// It asks the running service to erase the entity, and waits up to a minute for the answer. For a stopped service, use a store from
+    /// [`Store::open_stopped`]. The entity's row in a [`Table`](crate::entity::Table) then stays until the next start.
     ///
     /// # Errors
     /// If the storage fails, or the service gives an error or no answer. Only a service on SQLite or PostgreSQL takes such a request.
@@ -80,7 +82,8 @@ impl Store {
         Target::claim(self, &[])?.write(changes)
     }
 
-    /// As [`retry_message`](crate::entity::retry_message). A stopped service sends the message at its next start.
+    /// Sends a message again that was set aside, as [`retry_message`](crate::entity::retry_message) does. A stopped service sends it at
+    /// its next start. Returns `false` if no message with this id is set aside.
     ///
     /// # Errors
     /// As [`Store::erase`], and if the id is invalid.
@@ -88,7 +91,8 @@ impl Store {
         self.resolve(id, true)
     }
 
-    /// As [`drop_message`](crate::entity::drop_message).
+    /// Deletes a message that was set aside, as [`drop_message`](crate::entity::drop_message) does. Returns `false` if no message with
+    /// this id is set aside.
     ///
     /// # Errors
     /// As [`Store::retry_message`].

@@ -20,7 +20,7 @@ use crate::{
     Result,
 };
 
-/// A run of a workflow.
+/// A run of a workflow with its steps, from [`Store::runs`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct StoredRun {
@@ -37,9 +37,9 @@ pub struct StoredRun {
     pub step: String,
     /// Why it has failed, tries a step again, or cannot continue.
     pub error: Option<String>,
-    /// In milliseconds since 1970.
+    /// When it has started, in milliseconds since 1970.
     pub started_ms: Option<u64>,
-    /// In the order of their begins. A run that is done or cancelled keeps the last 100.
+    /// Its steps, in the order in which they have begun. A run that is done or cancelled keeps the last 100.
     pub steps: Vec<StoredStep>,
 }
 
@@ -51,18 +51,18 @@ pub struct StoredStep {
     pub kind: String,
     /// Its name.
     pub name: String,
-    /// Those of `Steps::keyed`, the outermost first.
+    /// Its keys from `Steps::keyed`, the outermost first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     /// `RUNNING`, `WAITING`, `DONE`, `FAILED`, `CANCELLED`, or `DROPPED` if the function has stopped waiting for it.
     pub status: &'static str,
     /// The number of its failed attempts.
     pub failures: u32,
-    /// The error of the last one.
+    /// The error of its last failed attempt.
     pub error: Option<String>,
-    /// In milliseconds since 1970.
+    /// When it has started, in milliseconds since 1970.
     pub started_ms: Option<u64>,
-    /// In milliseconds since 1970.
+    /// When it has ended, in milliseconds since 1970.
     pub ended_ms: Option<u64>,
 }
 
@@ -128,7 +128,7 @@ fn run_of((workflow, id): RunKey, run: RunState) -> StoredRun {
 }
 
 impl Store {
-    /// The runs of all workflows. It activates none.
+    /// Lists the runs of all workflows. It activates no run.
     pub fn runs(&self) -> impl Iterator<Item = Result<StoredRun>> + '_ {
         self.examine_runs(run_of)
     }

@@ -15,7 +15,9 @@ use crate::{
 };
 
 impl Store {
-    /// The key and the current state of each stored entity of a class. It replays their events, and runs no constructor and no hook.
+    /// Lists the key and the current state of each stored entity of the class `A`. [`Store`] has an example.
+    ///
+    /// It replays their events, but activates no entity, and runs no constructor and no hook.
     ///
     /// Each state includes the calls that were answered before the scan. Different entities are read at different moments.
     /// An entity that does not load gives an error, and the scan continues.
