@@ -1,7 +1,7 @@
-//! Distributed tasks, actors and objects in one dynamic task graph: Ray (Moritz et al., OSDI 2018) as a Rust library on Actix.
+//! Runs tasks and supervised actors in one process or on a cluster: Ray (Moritz et al., OSDI 2018) as a Rust library on Actix.
 //!
-//! This crate has everything: tasks, actors and objects, [entities](entity) with durable state, and the [cluster]. `actinic-core` and
-//! `actinic-service` have the same API for one process, and compile in less time. `docs/reference/features.md` compares them.
+//! A *task* is one run of a function. An *actor* is a value with state, which runs the calls of its methods. Both return references to
+//! their results at once, and accept such references as arguments.
 //!
 //! ```
 //! use actinic::prelude::*;
@@ -28,15 +28,32 @@
 //!     }
 //! }
 //!
-//! let rt = Runtime::init()?; // embedded in this process
-//! let nine = square.remote(3); // returns an ObjectRef<u64> at once
-//! let counter = Counter::remote(1);
-//! let ten = counter.add(&nine); // a reference instead of a value: a data edge
-//! assert_eq!(rt.get(&ten)?, 10);
-//! # Ok::<(), actinic::Error>(())
+//! fn main() -> actinic::Result<()> {
+//!     let rt = Runtime::init()?; // runs tasks and actors on the threads of this process
+//!     let nine = square.remote(3); // starts a task, and returns an `ObjectRef<u64>` at once
+//!     let counter = Counter::remote(1); // creates an actor
+//!     let ten = counter.add(&nine); // the call runs when its argument is ready
+//!     assert_eq!(rt.get(&ten)?, 10); // in `async` code, write `ten.await?`
+//!     Ok(())
+//! }
 //! ```
 //!
-//! The front page of [`actinic_core`] lists what [`#[remote]`](macro@remote) generates for each kind of item.
+//! | to | use |
+//! |---|---|
+//! | run functions in parallel, and keep state in actors | [`#[remote]`](macro@remote), [`Runtime`], [`ObjectRef`], [`actor`] |
+//! | restart actors after a panic | [`supervision`], and [`message`] for the Actix actors that you have |
+//! | keep one actor for each user or order, with durable state | [`entity`], [`storage`] |
+//! | run a service in several processes that share a storage | [`service`] |
+//! | run tasks and actors on several machines | [`cluster`] |
+//!
+//! The front page of [`actinic_core`] has the whole map of the modules, and the Cargo features. The page of `#[remote]` in that crate has
+//! all options, with examples.
+//!
+//! This crate is `actinic-core` with the features `entities` and `cluster`. Its default features are `sqlite`, `topics`, `rocksdb`, and
+//! `cli` for the command `actinic`. RocksDB takes long to compile, and only control stores on disk need it. To omit it, set
+//! `default-features = false` and list the features that you use.
+//!
+//! Without a cluster, use `actinic-service` or `actinic-core`, which have the same API and compile in less time.
 
 #[doc(inline)]
 pub use actinic_core::*;

@@ -1,11 +1,12 @@
-//! The attributes `#[remote]` and `#[remote_message]`.
+//! The attributes of Actinic: `#[remote]`, `#[remote_message]` and `#[actinic::test]`.
+//!
+//! Do not depend on this crate. Its generated code refers to `actinic`, so use the attributes through `actinic`, `actinic-service` or
+//! `actinic-core`. The documentation of `actinic-core` has whole programs, and the options of `#[remote]`.
 //!
 //! - On a function, `#[remote]` generates a value with the name of the function, which has the methods `remote(..)`, `options()`
 //!   and `call(..)`.
 //! - On a struct or enum, it generates a handle and options, with the visibility of the type.
 //! - On the type's `impl` block, it generates `remote(..)`, `options()` and the methods of the handle.
-//!
-//! The documentation of the crate `actinic` explains their use.
 
 use proc_macro::TokenStream;
 use syn::{parse_macro_input, Item};
@@ -21,21 +22,7 @@ mod signature;
 mod simulated;
 mod workflow;
 
-/// Makes a function remote, or a type an actor class.
-///
-/// A generic function lists its types: `#[remote(for_types(u32, String))] fn sort<T: Ord>(..)`, with a tuple for several parameters.
-/// Start it with `sort::<u32>().remote(..)`. In its code, `T` is an alias, so import the traits of its bounds, and write
-/// `<T as Trait>::Item`.
-///
-/// The attribute recognises `Result` by its name. For another alias, write `#[remote(fallible)]`. Otherwise, and as the item of a
-/// stream, an `Err` is an ordinary value and causes no retry.
-///
-/// | in a class | how |
-/// |---|---|
-/// | traits | `#[remote] impl Trait for S` adds the methods of that block to the handle, but no default methods. A further block of the type itself needs `#[remote(extends)]`. Both stand in the module of the type |
-/// | generics | `#[remote] struct Stack<T>` with `#[remote(for_types(u32, String))] impl<T> Stack<T>`. Methods cannot have type parameters |
-/// | short methods | `#[remote(inline)]` runs a call on the caller's thread if the actor is idle and in this process. The method must not block. The mark has no effect on a durable entity |
-/// | `async` start and end | `new`, `started` and `stopping` can be `async`, except with the option `arbiter`. Each keeps a thread while it waits. In a simulation, they must not wait |
+/// Makes a function remote, or a type a class of actors. The crate `actinic-core` documents all options, with examples.
 #[proc_macro_attribute]
 pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
     let arguments = parse_macro_input!(attributes as arguments::Arguments);
@@ -56,7 +43,7 @@ pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
     expanded.unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
-/// Registers a message handler of a plain Actix actor. Use it on `impl Handler<Message> for Actor`.
+/// Lets an `ActorRef` send the message of an `impl Handler<Message> for Actor`. The crate `actinic-core` has an example.
 #[proc_macro_attribute]
 pub fn remote_message(_attributes: TokenStream, item: TokenStream) -> TokenStream {
     let expanded = match parse_macro_input!(item as Item) {
@@ -69,7 +56,16 @@ pub fn remote_message(_attributes: TokenStream, item: TokenStream) -> TokenStrea
     expanded.unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
-/// Runs `async fn name(sim: Simulation)` as a test on simulated replicas, once for each seed. The options are `seeds` and `replicas`.
+/// Runs `async fn name(sim: Simulation)` as a test on simulated replicas, once for each seed. Needs the feature `simulation`.
+///
+/// Write it as `#[actinic::test(seeds = 1000, strict = true)]`. The module `actinic::simulation` has a whole test.
+///
+/// | option | meaning |
+/// |---|---|
+/// | `seeds = 1000` | the number of runs, 100 by default. The variable `ACTINIC_SIM_SEEDS` replaces it, and `ACTINIC_SIM_SEED` replays one run |
+/// | `replicas = 5` | the number of replicas, from 1 to 128. The default is 3 |
+/// | `strict = true` | fails a run in which code has panicked, even if a retry has succeeded, or has used what cannot be simulated |
+/// | `ordinary_days = true` | adds further faults: clients that are away for days or repeat a request, and steps of the wall clock |
 #[proc_macro_attribute]
 pub fn simulated_test(attributes: TokenStream, item: TokenStream) -> TokenStream {
     let settings = parse_macro_input!(attributes with simulated::Settings::parse_terminated);
