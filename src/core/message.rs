@@ -1,42 +1,94 @@
-//! Plain Actix actors with their own messages, with the names, the supervision and the placement of class actors.
+//! Plain Actix actors under a runtime: they keep their own messages, and gain restarts, names and an orderly end.
 //!
-//! [`start`], [`create`], [`restartable`] and [`supervise`] are the functions of [`actinic_supervise`]. They run an actor on an arbiter
-//! of the program, and return an ordinary `Addr`. Two other functions run it on the threads of the runtime:
+//! Change the line that starts an actor. The actor keeps its code and its `Addr`.
 //!
-//! | | [`spawn_actor`], from a factory | [`spawn_remote_actor`], from a value |
+//! ```
+//! use std::time::Duration;
+//!
+//! use actix::prelude::*;
+//!
+//! struct Sum(u32);
+//!
+//! impl Actor for Sum {
+//!     type Context = Context<Self>;
+//! }
+//!
+//! #[derive(Message)]
+//! #[rtype(result = "u32")]
+//! struct AddShare(u32);
+//!
+//! impl Handler<AddShare> for Sum {
+//!     type Result = u32;
+//!
+//!     fn handle(&mut self, AddShare(parts): AddShare, _ctx: &mut Context<Self>) -> u32 {
+//!         self.0 += 100 / parts;
+//!         self.0
+//!     }
+//! }
+//!
+//! #[actix::main]
+//! async fn main() -> actinic::Result<()> {
+//!     let rt = actinic::Runtime::init()?;
+//!     let sum = actinic::restartable(|_ctx| Sum(0)); // in place of `Sum(0).start()`
+//!     assert_eq!(sum.send(AddShare(4)).await, Ok(25));
+//!     assert_eq!(sum.send(AddShare(0)).await, Err(MailboxError::Closed)); // a panic
+//!     assert_eq!(sum.send(AddShare(2)).await, Ok(50)); // a new state, at the same address
+//!
+//!     assert!(rt.drain_async(Duration::from_secs(30)).await); // the actor handles its messages, and ends
+//!     assert!(!sum.connected());
+//!     Ok(())
+//! }
+//! ```
+//!
+//! | you have | use | after a panic |
+//! |---|---|---|
+//! | an actor that a closure can create again | [`restartable`] | it restarts with a new state |
+//! | a session that owns a socket | [`start`], [`create`] | it ends |
+//! | an actor of `actix::Supervisor` | [`supervise`] | it restarts with a new state |
+//! | a `SystemService` | [`system_service`] | it restarts with a new state |
+//! | a `SyncArbiter` | [`catch_panic`] in its handlers | its thread continues with a new state |
+//! | an actor that only Actix can start, as for a WebSocket | [`stop_at_drain()`] in `started` | as in Actix |
+//! | no Actix system, or an actor for another node | [`spawn_actor`], [`spawn_remote_actor`] | it restarts with a new state |
+//!
+//! [`SpawnOptions`] sets a name, a limit of restarts or a supervisor. The first five rows are the functions of [`actinic_supervise`], which
+//! explains their rules. They keep the actor on a thread of your program, with an ordinary `Addr`.
+//!
+//! # Actors on the threads of the runtime
+//!
+//! The rest of this page is about [`spawn_actor`] and [`spawn_remote_actor`]. Both return an [`ActorRef`], and need
+//! [`#[remote_message]`](macro@crate::remote_message) on each handler.
+//!
+//! | | `spawn_actor`, *from a factory* | `spawn_remote_actor`, *from a value* |
 //! |---|---|---|
 //! | lives in | this process | any worker of the cluster, or this process if it is embedded |
 //! | its reference and name are valid in | this process | all processes |
 //! | state, messages and results need | `Send` for messages and results | `Serialize` and `Deserialize` |
 //! | a message costs | as in Actix | a call of a class actor, and a switch to the arbiter's thread and back |
-//!
-//! An [`ActorRef`] sends each message in an envelope ([`Guarded`]), which catches panics of the handler. The caller gets the text
-//! of the panic. The actor continues with a new state from its factory; its mailbox and the waiting messages remain.
-//!
-//! Handlers run on an arbiter, which several message-style actors share, as in Actix. A handler that blocks its thread delays the
-//! others on this arbiter. [`SpawnOptions::own_thread`] gives an actor its own arbiter.
-//!
-//! # Porting Actix code
-//!
-//! - The actors of these two functions have their own Actix system, with its own registry.
-//!   `System::current().stop()` ends all of them in its process, and nothing else.
-//! - In the handler of a message from the mailbox, `ctx.handle()` names the future that reads this mailbox. Unlike in
-//!   Actix, its cancel can end the actor.
-//! - Actix runs a chain of `ctx.notify` without a pause, so no kill, restart or stop interrupts it. For a loop, use
-//!   `ctx.address().do_send`.
-//! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
-//! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
-//! - After a panic, `stopping` and `stopped` do not run, as for a class.
-//!
-//! | | from a factory | from a value |
-//! |---|---|---|
 //! | after `stop`, its messages to itself | are refused | run until the accepted ones have ended |
 //! | `Supervised::restarting` | runs | runs on a copy of the first state, except after the loss of its process |
 //! | `ctx.notify` runs | usually after the waiting messages | before them |
 //! | without a reference | it lives while it has a timer or a stream, as in Actix | it ends |
 //!
+//! If a handler panics, the sender gets the text of the panic. The actor continues with a new state; its mailbox and the waiting messages
+//! remain.
+//!
 //! If the factory, `restarting` or `started` panics, each waiting `send` fails with `AskError::NotStarted`, which has the panic. So do
 //! further ones until the next attempt. Messages from `do_send`, `try_send` and recipients wait for a start that succeeds.
+//!
+//! Several of these actors share an arbiter, as in Actix. A handler that blocks its thread delays the others on this arbiter.
+//! [`SpawnOptions::own_thread`] gives an actor its own arbiter.
+//!
+//! ## Differences from Actix
+//!
+//! - These actors have their own Actix system, with its own registry. `System::current().stop()` ends all of them in its process, and
+//!   nothing else.
+//! - In the handler of a message from the mailbox, `ctx.handle()` names the future that reads this mailbox. Unlike in Actix, cancelling
+//!   that future can end the actor.
+//! - Actix runs a chain of `ctx.notify` without a pause, so no kill, restart or stop interrupts it. For a loop, use
+//!   `ctx.address().do_send`.
+//! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
+//! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
+//! - After a panic, `stopping` and `stopped` do not run, as for a class.
 
 mod backlog;
 mod caller_thread;
@@ -91,7 +143,7 @@ pub use actinic_supervise::{catch_panic, Caught};
 pub use crate::error::families::AskError;
 use crate::task::trace::within;
 
-/// A message that can be encoded. Implemented for every type with the required traits.
+/// A message that can be sent to another process. Each Actix message with `Send`, `Serialize` and `Deserialize` has this trait.
 pub trait RemoteMessage:
     Message<Result: Send> + serde::Serialize + serde::de::DeserializeOwned + Send + 'static
 {
@@ -109,7 +161,7 @@ pub trait RemoteHandler<M: Message>: Handler<Guarded<Self, M>> {}
 #[diagnostic::do_not_recommend]
 impl<A: Handler<Guarded<A, M>>, M: Message> RemoteHandler<M> for A {}
 
-/// The envelope of a message to an actor of type `A`.
+/// The envelope in which an [`ActorRef`] sends a message, to catch a panic of its handler. Only generated code uses it.
 pub struct Guarded<A, M> {
     message: M,
     hosting: Arc<Hosting<A>>,
@@ -207,7 +259,7 @@ impl<A: Actor, R> ActorFuture<A> for InTrace<ResponseActFuture<A, R>> {
     }
 }
 
-/// The answer to a [`Guarded`] message.
+/// The answer to a [`Guarded`] message. Only generated code uses it.
 pub struct GuardedReply<A: Actor, M: Message> {
     reply: Reply<A, M>,
     hosting: Arc<Hosting<A>>,

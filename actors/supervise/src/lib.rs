@@ -40,9 +40,8 @@
 //! | [`supervise`] | `Supervisor::start` | restarts with the same state, while it has an address | restarts with a new state, while it has an address |
 //!
 //! After a panic, the hooks `stopping` and `stopped` run, and the state is dropped with its timers, streams, futures and
-//! notifications. The sender of the
-//! message gets `MailboxError::Closed`. If the actor restarts, the other messages wait for the next state. A `ResponseFuture` runs
-//! outside of its actor, so its panic fails only its own message, as in Actix.
+//! notifications. Each `send` that this state has taken and not answered gets `MailboxError::Closed`. If the actor restarts, the other
+//! messages wait for the next state. A `ResponseFuture` runs outside of its actor, so its panic fails only its own message, as in Actix.
 //!
 //! [`SpawnOptions`] sets a back-off, a limit of restarts, a [`Supervisor`] or another arbiter. [`system_service`] is for a
 //! `SystemService`, and [`catch_panic`] for the actors of a `SyncArbiter`.
@@ -69,23 +68,48 @@ pub use self::{
     supervisor::{Supervisor, SupervisorBuilder},
 };
 
-/// Takes the place of `actor.start()`, for an actor that cannot be created again, such as one that owns a socket.
+/// Starts an actor that ends in order after a panic. It takes the place of `actor.start()`.
 ///
-/// Until it panics, the actor runs exactly as in Actix. After a panic, `stopping` and `stopped` run, the actor ends, and each
-/// waiting `send` fails. A further panic in `stopping` skips `stopped`; in Actix it would abort the process.
+/// Use it for an actor that cannot be created again, such as one that owns a socket. After a panic, `stopping` and `stopped` run, the actor
+/// ends, and each waiting `send` fails.
 ///
 /// ```
-/// # use actix::prelude::*;
-/// struct Session(std::net::UdpSocket);
-/// # impl Actor for Session { type Context = Context<Self>; }
+/// use actix::prelude::*;
+/// use tokio::sync::mpsc::{unbounded_channel, UnboundedSender};
+///
+/// struct Session {
+///     room: UnboundedSender<&'static str>,
+/// }
+///
+/// impl Actor for Session {
+///     type Context = Context<Self>;
+///
+///     fn stopped(&mut self, _ctx: &mut Context<Self>) {
+///         self.room.send("left").unwrap();
+///     }
+/// }
+///
+/// #[derive(Message)]
+/// #[rtype(result = "()")]
+/// struct BadFrame;
+///
+/// impl Handler<BadFrame> for Session {
+///     type Result = ();
+///
+///     fn handle(&mut self, _frame: BadFrame, _ctx: &mut Context<Self>) {
+///         panic!("invalid frame");
+///     }
+/// }
 ///
 /// # System::new().block_on(async {
-/// let socket = std::net::UdpSocket::bind("127.0.0.1:0")?;
-/// let session: Addr<Session> = actinic_supervise::start(Session(socket));
-/// # assert!(session.connected());
-/// # std::io::Result::Ok(())
-/// # }).unwrap();
+/// let (room, mut events) = unbounded_channel();
+/// let session = actinic_supervise::start(Session { room });
+/// assert_eq!(session.send(BadFrame).await, Err(MailboxError::Closed));
+/// assert_eq!(events.recv().await, Some("left")); // `stopped` has run
+/// # });
 /// ```
+///
+/// Until it panics, the actor runs exactly as in Actix. A further panic in `stopping` skips `stopped`; in Actix it would abort the process.
 ///
 /// # Panics
 /// Outside of an Actix system or a `LocalSet`, as `Actor::start`.
@@ -93,7 +117,9 @@ pub fn start<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
     SpawnOptions::new().start(actor)
 }
 
-/// Takes the place of `Actor::create`: as [`start`], for an actor that needs its context when it is created.
+/// As [`start`], for an actor that needs its context when it is created. It takes the place of `Actor::create`.
+///
+/// Add the streams of the actor in the closure, and create a `FramedWrite` or a `SinkWrite` there, as in Actix.
 ///
 /// ```
 /// # use actix::prelude::*;
@@ -121,7 +147,7 @@ pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A
     SpawnOptions::new().create(create)
 }
 
-/// As [`create`], but after a panic `factory` creates a new state. The address and the waiting messages remain.
+/// Starts an actor that restarts after a panic, with a new state from `factory`. The address and the waiting messages remain.
 ///
 /// The actor ends as in Actix: at `ctx.stop()`, with a stream, or without an address and a future. The [crate's page](crate) has an
 /// example.
@@ -131,33 +157,89 @@ pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A
 /// If `factory` or `started` panics, each waiting message is dropped, so its `send` fails at once. So are further messages until the
 /// next attempt, which follows after a [back-off](SpawnOptions::backoff).
 ///
+/// A subscription of `actix-broker` belongs to the address, and cannot be cancelled. So subscribe once, and not in `started`:
+///
+/// ```
+/// use actix::prelude::*;
+/// use actix_broker::BrokerSubscribe;
+/// # #[derive(Clone, Message)]
+/// # #[rtype(result = "()")]
+/// # struct Event;
+/// # struct Listener;
+/// # impl Actor for Listener {
+/// #     type Context = Context<Self>;
+/// # }
+/// # impl Handler<Event> for Listener {
+/// #     type Result = ();
+/// #     fn handle(&mut self, _event: Event, _ctx: &mut Context<Self>) {}
+/// # }
+///
+/// #[actix::main]
+/// async fn main() {
+///     let mut is_first = true;
+///     actinic_supervise::restartable(move |ctx| {
+///         let listener = Listener;
+///         if std::mem::take(&mut is_first) {
+///             listener.subscribe_system_async::<Event>(ctx);
+///         }
+///         listener
+///     });
+/// }
+/// ```
+///
 /// # Panics
 /// As [`start`].
 pub fn restartable<A: Actor<Context = Context<A>>>(factory: impl FnMut(&mut Context<A>) -> A + 'static) -> Addr<A> {
     SpawnOptions::new().restartable(factory)
 }
 
-/// Takes the place of `actix::Supervisor::start`, and also restarts the actor after a panic.
+/// Starts an actor that restarts after a panic and after `ctx.stop()`. It takes the place of `actix::Supervisor::start`.
 ///
 /// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state, as long as it has an address. So this is
-/// for an actor that connects again, not for a session that must end. `factory` runs only for a new state; add streams in `started`.
-/// `Supervised::restarting` runs before each further `started`.
-///
-/// While `factory`, `restarting` or `started` panics in each attempt, messages wait for ten seconds. Then they are dropped, as for
-/// [`restartable`].
+/// for an actor that connects again, not for a session that must end.
 ///
 /// ```
-/// # use actix::prelude::*;
-/// struct Client;
-/// # impl Actor for Client { type Context = Context<Self>; }
+/// use actix::prelude::*;
+///
+/// struct Client {
+///     connections: u32,
+/// }
+///
+/// impl Actor for Client {
+///     type Context = Context<Self>;
+///
+///     fn started(&mut self, _ctx: &mut Context<Self>) {
+///         self.connections += 1;
+///     }
+/// }
 ///
 /// impl Supervised for Client {}
 ///
+/// #[derive(Message)]
+/// #[rtype(result = "u32")]
+/// struct Disconnect;
+///
+/// impl Handler<Disconnect> for Client {
+///     type Result = u32;
+///
+///     fn handle(&mut self, _message: Disconnect, ctx: &mut Context<Self>) -> u32 {
+///         ctx.stop();
+///         self.connections
+///     }
+/// }
+///
 /// # System::new().block_on(async {
-/// let client: Addr<Client> = actinic_supervise::supervise(|_ctx| Client);
-/// # assert!(client.connected());
+/// let client = actinic_supervise::supervise(|_ctx| Client { connections: 0 });
+/// assert_eq!(client.send(Disconnect).await, Ok(1));
+/// assert_eq!(client.send(Disconnect).await, Ok(2)); // the same state has started again
 /// # });
 /// ```
+///
+/// `factory` runs only for a new state, at the start and after a panic; add streams in `started`. `Supervised::restarting` runs before each
+/// further `started`. The restart after `ctx.stop()` has no pause, unless you set a [back-off](SpawnOptions::backoff).
+///
+/// While `factory`, `restarting` or `started` panics in each attempt, messages wait for ten seconds. Then they are dropped, as for
+/// [`restartable`].
 ///
 /// # Panics
 /// As [`start`].

@@ -16,23 +16,40 @@ use crate::{
     Supervisor,
 };
 
-/// The options of an actor. By default it restarts after each panic, without a limit.
+/// Sets how often and how soon an actor restarts, and where it runs. By default it restarts after each panic, without a limit.
 ///
 /// ```
 /// use std::time::Duration;
 ///
 /// use actinic_supervise::{Backoff, SpawnOptions};
-/// # use actix::prelude::*;
-/// # struct Mailer;
-/// # impl Actor for Mailer { type Context = Context<Self>; }
+/// use actix::prelude::*;
+/// # struct Sum(u32);
+/// # impl Actor for Sum {
+/// #     type Context = Context<Self>;
+/// # }
+/// # #[derive(Message)]
+/// # #[rtype(result = "u32")]
+/// # struct AddShare(u32);
+/// # impl Handler<AddShare> for Sum {
+/// #     type Result = u32;
+/// #     fn handle(&mut self, AddShare(parts): AddShare, _ctx: &mut Context<Self>) -> u32 {
+/// #         self.0 += 100 / parts;
+/// #         self.0
+/// #     }
+/// # }
 ///
 /// # System::new().block_on(async {
-/// let mailer = SpawnOptions::new()
-///     .max_restarts(5)
+/// // The actor from the front page of this crate: `AddShare(0)` panics.
+/// let sum = SpawnOptions::new()
+///     .max_restarts(1)
 ///     .restart_window(Duration::from_secs(60))
-///     .backoff(Backoff { first: Duration::from_millis(100), ..Backoff::default() })
-///     .restartable(|_ctx| Mailer);
-/// # assert!(mailer.connected());
+///     .backoff(Backoff { first: Duration::from_millis(10), ..Backoff::default() })
+///     .restartable(|_ctx| Sum(0));
+///
+/// assert!(sum.send(AddShare(0)).await.is_err());
+/// assert_eq!(sum.send(AddShare(4)).await, Ok(25)); // it has restarted
+/// assert!(sum.send(AddShare(0)).await.is_err());
+/// assert!(sum.send(AddShare(4)).await.is_err()); // the second panic within a minute has ended it
 /// # });
 /// ```
 #[derive(Clone, Debug, Default)]
@@ -64,6 +81,8 @@ impl SpawnOptions {
         self
     }
 
+    /// The kinds of end after which the actor restarts.
+    ///
     /// With `Never`, a panic ends the actor. With `Never` or `OnFailure`, an actor of [`supervise`](Self::supervise) also ends at
     /// `ctx.stop()`; its default is `Always`. The other functions never restart an actor that has stopped.
     pub fn restart_policy(mut self, policy: RestartPolicy) -> Self {
@@ -85,7 +104,9 @@ impl SpawnOptions {
         self
     }
 
-    /// The supervisor of the actor. An actor that cannot restart ends when its group restarts, and its own panic restarts no other.
+    /// Adds the actor to the group of a supervisor.
+    ///
+    /// An actor of `start` or `create` cannot restart. It ends when its group restarts, and its own panic restarts no other actor.
     pub fn supervisor(mut self, supervisor: &Supervisor) -> Self {
         self.supervisor = Some(supervisor.clone());
         self
@@ -155,7 +176,9 @@ fn spawn<A: Actor<Context = Context<A>>>(plan: Plan<A>, keeper: Box<dyn Keeper>)
     actix::spawn(host);
 }
 
-/// From [`SpawnOptions::in_arbiter`]. Its closures run on that arbiter, so the actor itself need not be `Send`.
+/// Starts an actor on another arbiter. [`SpawnOptions::in_arbiter`] returns it.
+///
+/// Its closures run on that arbiter, so the actor itself need not be `Send`.
 ///
 /// ```
 /// # use actix::prelude::*;
@@ -164,7 +187,7 @@ fn spawn<A: Actor<Context = Context<A>>>(plan: Plan<A>, keeper: Box<dyn Keeper>)
 /// # System::new().block_on(async {
 /// let arbiter = Arbiter::new();
 /// let indexer = actinic_supervise::SpawnOptions::new().in_arbiter(&arbiter.handle()).restartable(|_ctx| Indexer);
-/// # assert!(indexer.connected());
+/// assert!(indexer.connected());
 /// # });
 /// ```
 #[derive(Clone, Debug)]
@@ -183,7 +206,7 @@ impl InArbiter {
         self.spawn(false, |mailbox| Plan::single(mailbox, create))
     }
 
-    /// See [`restartable`](crate::restartable).
+    /// Starts an actor that restarts after a panic; see [`restartable`](crate::restartable).
     pub fn restartable<A>(&self, factory: impl FnMut(&mut Context<A>) -> A + Send + 'static) -> Addr<A>
     where
         A: Actor<Context = Context<A>>,

@@ -22,24 +22,49 @@ use self::{
 ///
 /// ```
 /// use actinic_supervise::{SpawnOptions, Strategy, Supervisor};
-/// # use actix::prelude::*;
-/// # struct Cache;
-/// # impl Actor for Cache { type Context = Context<Self>; }
-/// # struct Reader(Addr<Cache>);
-/// # impl Actor for Reader { type Context = Context<Self>; }
+/// use actix::prelude::*;
+/// # struct Sum(u32);
+/// # impl Actor for Sum {
+/// #     type Context = Context<Self>;
+/// # }
+/// # #[derive(Message)]
+/// # #[rtype(result = "u32")]
+/// # struct AddShare(u32);
+/// # impl Handler<AddShare> for Sum {
+/// #     type Result = u32;
+/// #     fn handle(&mut self, AddShare(parts): AddShare, _ctx: &mut Context<Self>) -> u32 {
+/// #         self.0 += 100 / parts;
+/// #         self.0
+/// #     }
+/// # }
 ///
 /// # System::new().block_on(async {
-/// // A panic of the cache also restarts the reader, but not the other way round.
-/// let supervisor = Supervisor::builder().strategy(Strategy::RestForOne).start();
+/// let supervisor = Supervisor::builder().strategy(Strategy::OneForAll).start();
 /// let options = SpawnOptions::new().supervisor(&supervisor);
-/// let cache = options.restartable(|_ctx| Cache);
-/// let reader = options.restartable(move |_ctx| Reader(cache.clone()));
+///
+/// // The actor from the front page of this crate: `AddShare(0)` panics.
+/// let first = options.restartable(|_ctx| Sum(0));
+/// let second = options.restartable(|_ctx| Sum(0));
+/// assert_eq!(second.send(AddShare(4)).await, Ok(25));
+///
+/// assert!(first.send(AddShare(0)).await.is_err());
+/// assert_eq!(first.send(AddShare(2)).await, Ok(50));
+/// assert_eq!(second.send(AddShare(4)).await, Ok(25)); // this one has a new state, too
 ///
 /// supervisor.stop();
 /// supervisor.ended().await;
-/// assert!(!reader.connected());
+/// assert!(!second.connected());
 /// # });
 /// ```
+///
+/// | strategy | a panic restarts |
+/// |---|---|
+/// | `OneForOne`, the default | that actor |
+/// | `OneForAll` | all actors of the group |
+/// | `RestForOne` | that actor, and those that were added after it |
+///
+/// A supervisor allows five restarts within ten seconds. At the next panic it restarts all its actors, and after five such rounds it
+/// ends with them. If bad messages are ordinary, raise its [`limit`](SupervisorBuilder::limit).
 ///
 /// The actors may run on any arbiters, but only those of one arbiter stop and start in order. A group restarts once all its actors have
 /// stopped.
@@ -68,7 +93,7 @@ impl Supervisor {
     }
 
     /// Ends all actors and supervisors below this one. Their hooks `stopping` and `stopped` run, and their waiting messages are dropped.
-    /// So are actors that are added later.
+    /// An actor that is added later ends, too.
     pub fn stop(&self) {
         self.tree.do_send(Event::StopSupervisor(self.id.clone()));
     }

@@ -72,7 +72,53 @@ impl<A: Actor> Hosted<A> {
     }
 }
 
-/// A reference to a plain Actix actor, with the methods of Actix. It can be an argument or a result of a call.
+/// A reference to a plain Actix actor, with the methods of an `Addr`. It can be an argument or a result of a call.
+///
+/// [`spawn_actor`](crate::spawn_actor) returns one for an actor *from a factory*, and [`spawn_remote_actor`](crate::spawn_remote_actor) for
+/// an actor *from a value*. The [module](crate::message) compares the two.
+///
+/// ```
+/// use actinic::{remote_message, spawn_actor, AskError, Runtime};
+/// use actix::prelude::*;
+///
+/// struct Sum(u32);
+///
+/// impl Actor for Sum {
+///     type Context = Context<Self>;
+/// }
+///
+/// impl Supervised for Sum {}
+///
+/// #[derive(Message)]
+/// #[rtype(result = "u32")]
+/// struct AddShare(u32);
+///
+/// #[remote_message]
+/// impl Handler<AddShare> for Sum {
+///     type Result = u32;
+///
+///     fn handle(&mut self, AddShare(parts): AddShare, _ctx: &mut Context<Self>) -> u32 {
+///         self.0 += 100 / parts;
+///         self.0
+///     }
+/// }
+///
+/// #[actix::main]
+/// async fn main() -> actinic::Result<()> {
+///     let _rt = Runtime::init()?;
+///     let sum = spawn_actor(|| Sum(0))?;
+///     sum.do_send(AddShare(4));
+///     assert_eq!(sum.send(AddShare(4)).await?, 50);
+///
+///     assert!(matches!(sum.send(AddShare(0)).await, Err(AskError::Panicked { .. })));
+///     assert_eq!(sum.send(AddShare(10)).await?, 10); // a new state
+///     assert_eq!(sum.restarts(), 1);
+///
+///     sum.stop().await?;
+///     assert!(matches!(sum.send(AddShare(1)).await, Err(AskError::Gone { .. })));
+///     Ok(())
+/// }
+/// ```
 pub struct ActorRef<A: Actor<Context = Context<A>>> {
     pub(super) proxy: ActixActorHandle,
     /// `None` for an actor from a value.
@@ -223,7 +269,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// answer. So the limit applies to each sending process, and no accepted message is refused later, except with `DropOldest`.
     ///
     /// # Errors
-    /// Contains the message, so that it can be sent again.
+    /// If the mailbox is full, or the actor has ended. The error contains the message, so that it can be sent again.
     pub fn try_send<M>(&self, message: M) -> Result<(), (AskError, M)>
     where
         M: Message<Result: Send> + Send + 'static,
@@ -393,7 +439,7 @@ impl<'de, A: Actor<Context = Context<A>>> Deserialize<'de> for ActorRef<A> {
     }
 }
 
-/// From [`ActorRef::downgrade`].
+/// A reference to a plain Actix actor that does not keep it alive. [`ActorRef::downgrade`] returns it.
 pub struct WeakActorRef<A: Actor<Context = Context<A>>> {
     proxy: WeakHandle<ActixActor>,
     hosted: Option<(WeakAddr<A>, Weak<Hosting<A>>)>,

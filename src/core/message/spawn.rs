@@ -32,10 +32,33 @@ use crate::{
 /// How often `get_if_exists` may find an actor that ends at this moment.
 const LOOKUPS_MAX: usize = 64;
 
-/// The options of a plain Actix actor: those of [class actors](crate::options::ClassOptions), a thread and a mailbox.
+/// The options of a plain Actix actor, such as its name, its limit of restarts and its supervisor.
 ///
-/// Unlike for a class, there is no limit of restarts by default. Resources, placement, `max_pending_calls` and `overflow` are for
-/// [`spawn_remote_actor`], and `mailbox` is for all other starts.
+/// ```
+/// use actinic::{supervision::Strategy, Runtime, SpawnOptions};
+/// use actix::prelude::*;
+///
+/// struct Mailer;
+///
+/// impl Actor for Mailer {
+///     type Context = Context<Self>;
+/// }
+///
+/// #[actix::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let supervisor = rt.supervisor().strategy(Strategy::OneForAll).start()?;
+///     let options = SpawnOptions::new().name("mailer").max_restarts(5).supervisor(&supervisor);
+///     let mailer: Addr<Mailer> = options.restartable(|_ctx| Mailer)?;
+///     assert!(mailer.connected());
+///     assert!(options.restartable(|_ctx| Mailer).is_err()); // the name is taken
+///     Ok(())
+/// }
+/// ```
+///
+/// These are the options of [class actors](crate::options::ClassOptions), with a thread and a mailbox. Unlike for a class, there is no
+/// limit of restarts by default. Resources, placement, `max_pending_calls` and `overflow` are for [`spawn_remote_actor`], and `mailbox`
+/// is for all other starts.
 #[must_use]
 pub struct SpawnOptions {
     pub(super) creation: Creation<ActixActor>,
@@ -117,15 +140,20 @@ crate::__actor_options!([] SpawnOptions, ActixActor, [], given);
 /// Returns the reference to an actor of this process, if it has an address.
 type Lookup<A> = Box<dyn Fn() -> Option<Hosted<A>> + Send + Sync>;
 
-/// Starts a plain Actix actor in this process. `factory` creates its state, now and after each panic.
+/// Starts a plain Actix actor on a thread of the runtime, so the caller needs no Actix system. `factory` creates its state, now and after
+/// each panic.
+///
+/// Each handler needs [`#[remote_message]`](macro@crate::remote_message). [`ActorRef`] has an example.
 ///
 /// Any panic of the actor is a crash: in a handler, a response future, a timer, a stream or `started`. The state and everything in
 /// the actor's context are dropped. After a back-off of at most 30 s, `restarting` and `started` are called on a new state. There
-/// is no limit of restarts unless [`max_restarts`](SpawnOptions::max_restarts) is set. An actor that stops its context has ended,
-/// and does not restart under any policy. As in Actix, a timer or stream in its context keeps it alive after its last reference is dropped.
+/// is no limit of restarts unless [`max_restarts`](SpawnOptions::max_restarts) is set.
+///
+/// An actor that stops its context has ended, and does not restart under any policy. As in Actix, a timer or stream in its context keeps it
+/// alive after its last reference is dropped.
 ///
 /// # Errors
-/// `NoRuntime` if no runtime is running, or if a thread cannot be started.
+/// `NoRuntime` if no runtime is running. It also fails if a thread cannot be started.
 pub fn spawn_actor<A>(factory: impl Fn() -> A + Send + Sync + 'static) -> Result<ActorRef<A>>
 where
     A: Actor<Context = Context<A>> + Supervised,
@@ -237,16 +265,7 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
 
 /// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.
 ///
-/// Its reference can be passed to tasks and actors, and found by its name in any process. It ends with its last reference, like a class
-/// actor, and so do the timers, streams and spawned futures of its context. Its handlers need `#[remote_message]`. A panic is a crash, as for [`spawn_actor`]. The hook `restarting` does not run after the loss of its process.
-///
-/// `ctx.address()` belongs to the actor's process. Its messages are lost with that process, and by a panic during a
-/// stop. `ctx.set_mailbox_capacity` bounds only that address; use `max_pending_calls`.
-///
-/// The actor wakes for each message, and Actix then polls all futures of its context. So thousands of pending
-/// `ResponseActFuture`s make each message slow; use `ResponseFuture` for long waits.
-///
-/// The actor cannot move from a drained node. Stop it, or end the node so that it restarts elsewhere.
+/// Its reference can be passed to tasks and actors, and found by its name in any process. Its handlers need `#[remote_message]`.
 ///
 /// ```
 /// use actinic::{prelude::*, spawn_remote_actor, SpawnOptions};
@@ -282,6 +301,17 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
 /// assert_eq!(futures::executor::block_on(found.send(Add(2)))?, 3);
 /// # Ok::<(), actinic::Error>(())
 /// ```
+///
+/// The actor ends with its last reference, like a class actor, and so do the timers, streams and spawned futures of its context. A panic is
+/// a crash, as for [`spawn_actor`]. The hook `restarting` does not run after the loss of its process.
+///
+/// `ctx.address()` belongs to the actor's process. Its messages are lost with that process, and by a panic during a
+/// stop. `ctx.set_mailbox_capacity` bounds only that address; use `max_pending_calls`.
+///
+/// The actor wakes for each message, and Actix then polls all futures of its context. So thousands of pending
+/// `ResponseActFuture`s make each message slow; use `ResponseFuture` for long waits.
+///
+/// The actor cannot move from a drained node. Stop it, or end the node so that it restarts elsewhere.
 ///
 /// # Errors
 /// If no runtime is running, the state cannot be encoded, no handler has `#[remote_message]`, the name is taken, or an option is invalid.
@@ -352,6 +382,8 @@ fn describe(proxy: &ActixActorHandle) -> Result<(String, Option<crate::Local<Liv
 
 impl Runtime {
     /// Finds the plain Actix actor with this name in the namespace of the runtime. It blocks while the actor starts or restarts.
+    ///
+    /// [`SpawnOptions::name`] gives an actor a name, and [`ActorRef::address`] returns its `Addr`. [`spawn_remote_actor`] has an example.
     ///
     /// # Errors
     /// If there is none, or it has another type.

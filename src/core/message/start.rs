@@ -22,14 +22,13 @@ use crate::{
     runtime::{accepted_work::accept_work, simulator},
 };
 
-/// Takes the place of `actor.start()`: see [`actinic_supervise::start`].
+/// Starts an Actix actor that ends in order after a panic. It takes the place of `actor.start()`.
+///
+/// After a panic, `stopping` and `stopped` run, and each waiting `send` fails: see [`actinic_supervise::start`].
 ///
 /// Under a runtime, the state API lists the actor, a [drain](crate::Runtime::drain) lets it handle its messages and run its hooks, and it
 /// ends with the runtime. Without one, this is the function of that crate. The same holds for [`create`], [`restartable`] and
 /// [`supervise`].
-///
-/// During a drain, only actors and requests can start a further actor. For other code of the program, the actor is dropped without a
-/// hook, and its address is closed. So a loop that accepts connections needs no change. [`supervise`] is never refused.
 ///
 /// ```
 /// use actix::prelude::*;
@@ -50,13 +49,18 @@ use crate::{
 /// }
 /// ```
 ///
+/// During a drain, only actors and requests can start a further actor. For other code of the program, the actor is dropped without a
+/// hook, and its address is closed. So a loop that accepts connections needs no change. [`supervise`] is never refused.
+///
 /// # Panics
 /// Outside of an Actix system or a `LocalSet`, as `Actor::start`.
 pub fn start<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
     create(|_ctx| actor)
 }
 
-/// Takes the place of `Actor::create`: see [`actinic_supervise::create`] and [`start`].
+/// As [`start`], for an actor that needs its context when it is created. It takes the place of `Actor::create`.
+///
+/// [`actinic_supervise::create`] has an example.
 ///
 /// # Panics
 /// As [`start`], and if the closure panics.
@@ -64,7 +68,9 @@ pub fn create<A: Actor<Context = Context<A>>>(create: impl FnOnce(&mut Context<A
     or_closed(SpawnOptions::new().never_restarting().start_here(|mailbox| plan_single(mailbox, create)))
 }
 
-/// As [`create`], but after a panic `factory` creates a new state: see [`actinic_supervise::restartable`] and [`start`].
+/// Starts an Actix actor that restarts after a panic, with a new state from `factory`. The address and the waiting messages remain.
+///
+/// The [module](crate::message) has an example, [`actinic_supervise::restartable`] the rules, and [`start`] what a runtime adds.
 ///
 /// # Panics
 /// As [`start`].
@@ -72,7 +78,9 @@ pub fn restartable<A: Actor<Context = Context<A>>>(factory: impl FnMut(&mut Cont
     or_closed(SpawnOptions::new().start_here(|mailbox| Plan::restartable(mailbox, factory)))
 }
 
-/// Takes the place of `actix::Supervisor::start`: see [`actinic_supervise::supervise`] and [`start`].
+/// Starts an Actix actor that restarts after a panic and after `ctx.stop()`. It takes the place of `actix::Supervisor::start`.
+///
+/// [`actinic_supervise::supervise`] has an example and the rules, and [`start`] says what a runtime adds.
 ///
 /// As in Actix, `ctx.stop()` and the end of a stream restart the actor with the same state. For an actor that must end then, use
 /// [`restartable`] or [`start`].
@@ -97,7 +105,9 @@ where
     options.supervise(factory)
 }
 
-/// For `SystemService::start_service`: see [`actinic_supervise::system_service`] and [`start`].
+/// Starts a `SystemService` that restarts after a panic. Call it in `SystemService::start_service`.
+///
+/// [`actinic_supervise::system_service`] has an example, and [`start`] says what a runtime adds.
 pub fn system_service<A: SystemService>(arbiter: &ArbiterHandle) -> Addr<A> {
     or_closed(SpawnOptions::new().in_arbiter(arbiter).supervise(new_service))
 }
@@ -267,7 +277,9 @@ impl SpawnOptions {
     }
 }
 
-/// From [`SpawnOptions::in_arbiter`]. Its closures run on that arbiter, so the actor itself need not be `Send`.
+/// Starts an actor on another arbiter of the program. [`SpawnOptions::in_arbiter`] returns it.
+///
+/// Its closures run on that arbiter, so the actor itself need not be `Send`.
 #[derive(Clone, Debug)]
 #[must_use = "options start no actor by themselves"]
 pub struct InArbiter {
