@@ -1,10 +1,17 @@
-//! Clusters of processes.
+//! Starts, drains and backs up clusters from Rust. The crate `actinic` always has this module; `actinic-core` needs the feature `cluster`.
 //!
-//! [`Cluster`] starts the nodes of a cluster on this machine, for tests and programs. Any executable that links this crate can also
-//! run as a worker or a node. In that case the environment names the role, and the process takes it before `main`, which then never
-//! runs.
+//! A cluster is one *node* process on each machine. Your program connects to the node of its machine with
+//! [`RuntimeBuilder::address`](crate::RuntimeBuilder::address). The nodes then run its tasks and actors in *worker* processes.
 //!
-//! [`NodeBuilder`] starts one node. [`Backup`] copies the state of a cluster, and [`restore`] prepares a new cluster with it.
+//! | you want to | use |
+//! |---|---|
+//! | start several nodes on this machine, as in a test | [`Cluster`] |
+//! | start one node, as `actinic start` does | [`NodeBuilder`] |
+//! | end a node without a loss of work | [`drain_node`] |
+//! | copy the state of a cluster, and prepare a new cluster with it | [`Backup`], [`restore`] |
+//!
+//! Any executable that links this crate can also run as a worker or a node. In that case the environment names the role, and on Linux the
+//! process takes it before `main`, which then never runs. For other systems, see [`play_role`].
 
 mod deprecated;
 mod drain;

@@ -1,4 +1,6 @@
-//! Collective operations among actors or tasks: allreduce, reduce-scatter, all-gather, broadcast and barrier.
+//! Combines and exchanges tensors among actors or tasks, such as the gradients of a training.
+//!
+//! The operations are allreduce, reduce-scatter, all-gather, broadcast and barrier.
 //!
 //! A [`Group`] has a fixed number of *ranks*. Each rank joins it and gets a [`Communicator`]. All ranks then call the same
 //! operations in the same order, as in MPI.
@@ -79,7 +81,9 @@ pub enum Algorithm {
     Ring,
 }
 
-/// A group of ranks. Pass a clone to each of them.
+/// A fixed number of tasks or actors, the *ranks*, that exchange tensors.
+///
+/// Pass a clone to each rank, which calls [`Group::join`]. The [module's page](crate::collective) has an example.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Group {
     exchange: ExchangeHandle,

@@ -1,4 +1,4 @@
-//! The dashboard, the HTTP API and `/metrics`: one listener for a [`State`].
+//! Shows tasks, actors and nodes in a browser, and serves them as an HTTP API and as `/metrics`. It needs the feature `dashboard`.
 //!
 //! ```no_run
 //! use actinic::{dashboard::Permission, Runtime};
@@ -46,7 +46,7 @@ pub const DEFAULT_ADDRESS: &str = "127.0.0.1:8265";
 const IDLE_MAX: Duration = Duration::from_secs(2);
 const CONNECTIONS_MAX: u64 = 4_096;
 
-/// Where a dashboard is, and the secret from which its tokens derive.
+/// Gives the address of a dashboard, and makes login links and tokens for it.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct DashboardAccess {
     address: SocketAddr,
@@ -103,13 +103,13 @@ pub fn token_of(cluster_token: &str, permission: Permission) -> String {
     Keys::new(cluster_token).token(permission)
 }
 
-/// As [`token_of`], for [`DashboardAccess::submit_token`].
+/// The [token that submits programs](DashboardAccess::submit_token), derived from the token of a cluster.
 #[must_use]
 pub fn submit_token_of(cluster_token: &str) -> String {
     Keys::new(cluster_token).submit_token()
 }
 
-/// A running server. Dropping it closes the listener.
+/// The server of the dashboard, the HTTP API and `/metrics`. Dropping it closes the listener.
 #[derive(Debug)]
 pub struct Dashboard {
     access: DashboardAccess,

@@ -82,7 +82,7 @@ macro_rules! metrics {
         pub struct $name(Metric);
 
         impl $name {
-            /// The series of this metric that also has this label. A series has at most 16.
+            /// Returns this metric with a further label, as in `with("country", "NO")`. A metric has at most 16 labels.
             #[must_use]
             pub fn with(&self, label: &str, value: &str) -> Self {
                 Self(self.0.with(label, value))
@@ -92,16 +92,16 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// A sum that only grows. By convention its name ends in `_total`.
+    /// A metric that only grows, such as the number of orders. By convention its name ends in `_total`.
     Counter,
-    /// A value that can rise and fall.
+    /// A metric that can rise and fall, such as the length of a queue.
     Gauge,
-    /// Counts observations by their size.
+    /// A metric that counts values in buckets by their size, such as the durations of requests.
     Histogram,
 }
 
 impl Counter {
-    /// `help` says what is counted.
+    /// Returns a handle to the counter with this name. `help` says what is counted.
     #[must_use]
     pub fn new(name: &str, help: &str) -> Self {
         Self(Metric::new(MetricType::Counter, name, help, Vec::new()))
@@ -121,7 +121,7 @@ impl Counter {
 }
 
 impl Gauge {
-    /// `help` says what is measured.
+    /// Returns a handle to the gauge with this name. `help` says what is measured.
     #[must_use]
     pub fn new(name: &str, help: &str) -> Self {
         Self(Metric::new(MetricType::Gauge, name, help, Vec::new()))
@@ -139,6 +139,8 @@ impl Gauge {
 }
 
 impl Histogram {
+    /// Returns a handle to the histogram with this name. `help` says what is measured.
+    ///
     /// `bounds` are the upper bounds of up to 64 buckets, in any order. All uses of a name need the same ones.
     #[must_use]
     pub fn new(name: &str, help: &str, bounds: &[f64]) -> Self {

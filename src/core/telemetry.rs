@@ -1,4 +1,4 @@
-//! Distributed traces with OpenTelemetry (feature `opentelemetry`).
+//! Follows a request through tasks and actors as one trace of OpenTelemetry. It needs the feature `opentelemetry`.
 //!
 //! A task or a call that is made inside a span runs inside a child span, in any process. So a trace goes on from a web request
 //! through tasks, actors and stored messages, with its `tracestate` and baggage. Calls outside of any span have none. Constructors,
@@ -23,6 +23,8 @@
 //! driver, and call [`export_from_env`] themselves.
 //!
 //! Subscribers, and messages to an `Addr` or a `Recipient`, continue no trace either.
+//!
+//! The span must be the current one of the crate `opentelemetry`, in the version that this module exports.
 
 mod exporter;
 
@@ -49,7 +51,7 @@ use opentelemetry_sdk::trace::SdkTracerProvider;
 /// Whether [`export_from_env`] has installed an exporter.
 pub(crate) static IS_EXPORTING: AtomicBool = AtomicBool::new(false);
 
-/// Exports the remaining spans when it is dropped.
+/// The result of [`export_from_env`]. Keep it until the program ends: its drop exports the remaining spans.
 #[derive(Debug)]
 #[must_use = "the export ends when this is dropped"]
 pub struct TraceExport(SdkTracerProvider);
@@ -70,11 +72,15 @@ impl Drop for TraceExport {
     }
 }
 
-/// Installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, over HTTP or HTTPS. Does nothing if that
+/// Starts the export of traces, as the variables `OTEL_*` describe it.
+///
+/// It installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, over HTTP or HTTPS. It does nothing if that
 /// variable is not set, if `OTEL_SDK_DISABLED` is `true`, or if `OTEL_TRACES_EXPORTER` is `none`.
 ///
 /// It also reads `OTEL_EXPORTER_OTLP_` with `HEADERS`, `CERTIFICATE`, `TIMEOUT`, `COMPRESSION` (`none` or `gzip`) and `PROTOCOL`
 /// (`http/json`, the default, or `http/protobuf`). The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.
+///
+/// For gRPC, client certificates or redirects, use a local collector.
 ///
 /// Another protocol gives a warning, and `http/json`. If another variable cannot work, or HTTPS has no root certificate, this warns
 /// and exports nothing.

@@ -2,9 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One column of the result of [`group_by`](crate::Dataset::group_by). Nulls are ignored; a group with only nulls gives null.
+/// A summary of the rows of a group, such as their count or a mean, for [`group_by`](crate::Dataset::group_by).
 ///
-/// Its name is `count`, or the function and the column, as in `mean_km`. [`sql`](crate::sql()) has further functions.
+/// Nulls are ignored; a group with only nulls gives null.
+///
+/// The name of its column is `count`, or the function and the column, as in `mean_km`. [`sql`](crate::sql()) has further functions.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Aggregate {

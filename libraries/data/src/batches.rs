@@ -99,7 +99,7 @@ fn numbers(values: &ArrayRef, name: &str) -> Result<(Vec<f32>, usize)> {
     Ok((floats.as_primitive::<Float32Type>().iter().map(|number| number.unwrap_or(f32::NAN)).collect(), 1))
 }
 
-/// These columns of a batch as a matrix, by the rules of [`Dataset::tensors`](crate::Dataset::tensors).
+/// Converts these columns of a batch into a matrix, by the rules of [`Dataset::tensors`](crate::Dataset::tensors).
 ///
 /// # Errors
 /// If a column is missing, or has no numbers.

@@ -66,7 +66,26 @@ pub(crate) enum Stage {
     NeedsAll,
 }
 
-/// Rows from a source, after some steps. It is a description: each read or write runs the pipeline again, in the runtime of its thread.
+/// A table that is computed on demand: a source, and the steps that transform its rows.
+///
+/// A step only extends this description. Each method that gives a result runs the pipeline again, in the runtime of its thread. The
+/// [crate's page](crate) has an example.
+///
+/// | kind | methods |
+/// |---|---|
+/// | sources | [`read`](Self::read), [`read_parquet`](Self::read_parquet), [`read_csv`](Self::read_csv), [`read_json_lines`](Self::read_json_lines) |
+/// | sources in the program | [`from_rows`](Self::from_rows), [`from_blocks`](Self::from_blocks), [`sql`](crate::sql()) |
+/// | steps on each row | [`select`](Self::select), [`drop`](Self::drop), [`rename`](Self::rename), [`filter`](Self::filter), [`with_column`](Self::with_column) |
+/// | steps with your code | [`map_batches`](Self::map_batches), [`map_batches_on`](Self::map_batches_on), `map_python` |
+/// | steps on all rows | [`group_by`](Self::group_by), [`aggregate`](Self::aggregate), [`join`](Self::join), [`distinct`](Self::distinct) |
+/// | order and blocks | [`sort`](Self::sort), [`shuffle`](Self::shuffle), [`repartition`](Self::repartition) |
+/// | parts | [`limit`](Self::limit), [`skip`](Self::skip), [`union`](Self::union), [`shard`](Self::shard), [`split`](Self::split) |
+/// | results as rows | [`rows`](Self::rows), [`batches`](Self::batches), [`tensors`](Self::tensors), [`collect`](Self::collect), `samples` |
+/// | other results | [`write`](Self::write), [`count`](Self::count), [`schema`](Self::schema), [`show`](Self::show), [`materialize`](Self::materialize) |
+///
+/// A wrong name or type of a column fails before any task starts, unless one of your functions precedes that step.
+///
+/// The tasks of a lost worker or node run again. So your functions must give the same rows for the same block.
 ///
 /// Rows keep their order, unless a step says otherwise. On a cluster, each node needs local files and output folders at the same path.
 ///
@@ -122,40 +141,41 @@ impl Dataset {
         Ok(inner.into_iter().map(Self::locations).collect::<Result<Vec<_>>>()?.concat())
     }
 
-    /// Reads files with options.
+    /// Reads files in any format, with the options of [`Files`].
     pub fn read(files: Files) -> Self {
         Self::of(Source::Files(Box::new(files)))
     }
 
-    /// Reads a file, a folder, a pattern or a URL: see [`Files`].
+    /// Reads Parquet from a file, a folder, a pattern or a URL: see [`Files`].
     pub fn read_parquet(path: impl AsRef<Path>) -> Self {
         Self::read(Files::parquet(path))
     }
 
-    /// As [`Dataset::read_parquet`], for [CSV](Files::csv) with a header.
+    /// Reads [CSV](Files::csv) with a header from a file, a folder, a pattern or a URL.
     pub fn read_csv(path: impl AsRef<Path>) -> Self {
         Self::read(Files::csv(path))
     }
 
-    /// As [`Dataset::read_csv`], with some of the options of [`Files`].
+    /// Reads CSV with a given delimiter, header or schema. [`Dataset::read`] takes these options and more.
     #[deprecated(note = "use `Dataset::read` with `Files::csv`")]
     pub fn read_csv_with(path: impl AsRef<Path>, CsvOptions { delimiter, has_header, schema }: CsvOptions) -> Self {
         Self::read(schema.into_iter().fold(Files::csv(path).delimiter(delimiter).header(has_header), Files::schema))
     }
 
-    /// As [`Dataset::read_parquet`], for [one JSON object on each line](Files::json_lines).
+    /// Reads [one JSON object from each line](Files::json_lines) of a file, a folder, a pattern or a URL.
     pub fn read_json_lines(path: impl AsRef<Path>) -> Self {
         Self::read(Files::json_lines(path))
     }
 
-    /// As [`Dataset::read_json_lines`], with a [schema](Files::schema).
+    /// Reads JSON lines with a given [schema](Files::schema), instead of detecting it.
     #[deprecated(note = "use `Dataset::read` with `Files::json_lines`")]
     pub fn read_json_lines_with(path: impl AsRef<Path>, schema: SchemaRef) -> Self {
         Self::read(Files::json_lines(path).schema(schema))
     }
 
-    /// Each object is one block. They come from `put`, or from tasks of the program. All need the same columns, so give an empty dataset
-    /// one block without rows.
+    /// Creates a dataset from record batches that `put` or tasks of the program have stored.
+    ///
+    /// Each object is one block. All need the same columns, so give an empty dataset one block without rows.
     pub fn from_blocks(blocks: impl IntoIterator<Item = ObjectRef<RecordBatch>>) -> Self {
         Self::of(Source::Blocks {
             blocks: blocks.into_iter().collect(),
@@ -165,7 +185,7 @@ impl Dataset {
         })
     }
 
-    /// One row for each struct, and a column for each of its fields.
+    /// Creates a dataset with one row for each struct, and a column for each of its fields.
     ///
     /// # Errors
     /// If there is no row, the values have no common columns, or no runtime is running.
@@ -197,8 +217,9 @@ impl Dataset {
         self
     }
 
-    /// The memory for the blocks that run or wait for the reader, in all processes together. The default is 256 MiB for each CPU of the
-    /// cluster, up to half of its memory, and 1 GiB at least.
+    /// Limits the memory for the blocks that run or wait for the reader, in all processes together.
+    ///
+    /// The default is 256 MiB for each CPU of the cluster, up to half of its memory, and 1 GiB at least.
     ///
     /// A block starts only if it and the started ones fit, judged by the largest of the last 64. One block can always run. So the limit is
     /// exceeded only by one block that is too large for it, or by the started blocks if they are suddenly larger. The rows that wait for a
@@ -268,12 +289,14 @@ impl Dataset {
         self.mapped(Map { call: Arc::new(move |_, block| map(block)), actors: None, signature: String::new() })
     }
 
-    /// As [`Dataset::map_batches`], with a method of these actors. This suits a model that takes long to load.
+    /// Replaces each batch of rows by the result of a method of these actors. This suits a model that takes long to load.
+    ///
+    /// The rules of [`Dataset::map_batches`] apply. To survive the loss of a worker, the actors need `max_restarts` and `max_task_retries`.
     ///
     /// The next batch goes to a free actor that has its resources. The actors may hold all CPUs: the built-in steps then need none.
     ///
-    /// If their results are lost while they wait for a step on all rows, or after `materialize`, the pipeline fails. Write them to
-    /// files first.
+    /// If the results of the actors are lost while they wait for a step on all rows, or after `materialize`, the pipeline fails. Write them
+    /// to files first.
     ///
     /// # Panics
     /// If there is no actor.
@@ -292,7 +315,8 @@ impl Dataset {
         })
     }
 
-    /// The most rows in one call of the function directly before this. Only the last batch of a block is smaller.
+    /// Limits the rows in each call of the preceding step, such as [`map_batches`](Self::map_batches). Only the last batch of a block is
+    /// smaller.
     pub fn batch_rows(mut self, rows: usize) -> Self {
         match self.stages.last_mut() {
             Some(Stage::Map(function)) if rows > 0 => function.batching.rows = Some(rows as u64),
@@ -305,8 +329,9 @@ impl Dataset {
         self
     }
 
-    /// Keeps batches without rows from the function directly before this, as most models need it. If no batch has rows, the result
-    /// has the columns of the input, without their types.
+    /// Does not call the function of the preceding step for a batch without rows. Most models need this.
+    ///
+    /// If no batch has rows, the result has the columns of the input, without their types.
     pub fn skip_empty_batches(mut self) -> Self {
         let Some(Stage::Map(function)) = self.stages.last_mut() else {
             return Self::of(Source::Invalid("`skip_empty_batches` must directly follow `map_batches`".to_owned()));
@@ -323,7 +348,7 @@ impl Dataset {
         self.within(|all| Source::Shard(all, index, count))
     }
 
-    /// The first rows. The source is read no further than necessary.
+    /// Keeps the first `rows` rows. The source is read no further than necessary.
     ///
     /// `limit`, [`skip`](Self::skip) and [`split`](Self::split) of one dataset agree on the order of its rows, whichever columns are read.
     /// For that, they compute a large join in full, and sort it.
@@ -336,7 +361,7 @@ impl Dataset {
         self.then(Op::Slice(0..rows)).within(|all| Source::Slice(all, 0..rows))
     }
 
-    /// All but the first rows.
+    /// Leaves out the first `rows` rows.
     pub fn skip(self, rows: u64) -> Self {
         self.within(|all| Source::Slice(all, rows..u64::MAX))
     }
@@ -362,7 +387,7 @@ impl Dataset {
         self.within(|all| Source::Sort(all, keys.into_iter().map(Into::into).collect()))
     }
 
-    /// Each different row once, in any order.
+    /// Removes duplicate rows. The result has any order.
     pub fn distinct(self) -> Self {
         self.then(Op::Distinct).within(|partials| Source::Group(partials, None, Op::Distinct))
     }
@@ -374,7 +399,9 @@ impl Dataset {
         self.then(first.clone()).within(|partials| Source::Group(partials, Some(keys), first))
     }
 
-    /// One row for each combination of keys, with the keys and the aggregates, in any order. Null is a key like any other.
+    /// Groups the rows by these columns, and computes the aggregates of each group.
+    ///
+    /// The result has one row for each group, with the keys and the aggregates, in any order. Null is a key like any other.
     pub fn group_by(
         self,
         keys: impl IntoIterator<Item = impl AsRef<str>>,
@@ -386,7 +413,7 @@ impl Dataset {
         self.then(Op::Reduce(keys.clone(), reductions)).within(|partials| Source::Group(partials, Some(keys), merge))
     }
 
-    /// One row with the aggregates of all rows.
+    /// Computes the aggregates of all rows, and gives them as one row.
     pub fn aggregate(self, aggregates: impl IntoIterator<Item = Aggregate>) -> Self {
         self.group_by([""; 0], aggregates)
     }
@@ -400,7 +427,8 @@ impl Dataset {
         self.beside(right, |sides| Source::Join(sides, owned(keys), kind))
     }
 
-    /// As [`Dataset::join`], with pairs of a left and a right key. The result has them under their left names.
+    /// [Joins](Self::join) by columns with different names, given as pairs of a left and a right key. The result has them under their left
+    /// names.
     pub fn join_on(
         self,
         right: Self,

@@ -5,7 +5,9 @@ use std::ops;
 use arrow::datatypes::DataType;
 use serde::{Deserialize, Serialize};
 
-/// An expression, from [`col`] and [`lit`]. The operators `+`, `-`, `*`, `/`, `&`, `|` and `!` combine expressions.
+/// A computation on the columns of each row, such as `col("km") * 2 + 3`.
+///
+/// Begin one with [`col`], [`lit`] or [`Expr::sql`]. The operators `+`, `-`, `*`, `/`, `&`, `|` and `!` combine expressions.
 ///
 /// As in SQL, an operation on null gives null. Integers are computed as `i64`, and decimals exactly; an overflow is an error. With a float,
 /// and in a division, they are computed as `f64`. NaN is greater than all numbers. A constant text is parsed to be compared with a date or a

@@ -17,6 +17,17 @@
 //! assert_eq!(cities.write_parquet(folder.path().join("cities"))?.rows, 2);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Metrics
+//!
+//! These appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter `node`. `pipeline` numbers the pipelines
+//! that run in one process.
+//!
+//! | metric | labels | meaning |
+//! |---|---|---|
+//! | `data_pipeline_running`, `data_pipeline_blocks`, `data_pipeline_expected_blocks` | `pipeline` | 1 while it runs; the blocks that have passed all steps; an estimate of all, or 0 |
+//! | `data_step_rows`, `data_step_blocks` | `pipeline`, `position`, `step` | what a step of a running pipeline has given |
+//! | `data_rows_total`, `data_blocks_total` | `step` | the same for all pipelines |
 #![deny(missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

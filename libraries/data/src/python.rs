@@ -29,6 +29,13 @@ const ACTORS_MAX: usize = 4_096;
 /// | decimals, lists, structs and others | `ArrowDtype` | objects; lists of numbers with a fixed length are a matrix |
 ///
 /// In a result, a NaN that has come from the input stays NaN, and any other one becomes null.
+///
+/// These types of pandas can hold a null, and differ from its defaults:
+///
+/// - A comparison with null is `NA`, so `df[df.id != 7]` drops the nulls, as SQL does.
+/// - `np.where` turns integers into floats; use `Series.where`.
+/// - Lists have `.list` instead of `.str`.
+/// - Decimals get all of NumPy's arithmetic after `astype(float)`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum BatchFormat {
@@ -41,7 +48,7 @@ pub enum BatchFormat {
     NumPy,
 }
 
-/// Python code with the settings of its pool, for [`Dataset::map_python`].
+/// Python code for [`Dataset::map_python`], with the type of its batches and the number and resources of its processes.
 ///
 /// ```no_run
 /// use actinic_data::{BatchFormat, Dataset, PythonStep};
@@ -72,7 +79,7 @@ impl PythonStep {
         Self { python, format: BatchFormat::default(), actors: None, demand: ResourceSet::new() }
     }
 
-    /// The type of its batches.
+    /// Sets the type in which Python gets each batch. The default is a data frame of pandas.
     pub fn format(self, format: BatchFormat) -> Self {
         Self { format, ..self }
     }

@@ -90,13 +90,17 @@ struct Hints {
     types: Vec<(String, DataType)>,
 }
 
-/// Files with the options of their reader, for [`Dataset::read`](crate::Dataset::read).
+/// Says which files a dataset reads, and how. Pass it to [`Dataset::read`](crate::Dataset::read).
 ///
 /// A path is a file, a folder, or a pattern such as `logs/2024-*/**/*.gz`. It can be a URL of `s3`, `gs`, `az`, `abfss` or `file`, or one
 /// file at `http` or `https`. In a folder, names that begin with `.` or `_` are left out, and so are files of another kind, such as
 /// `README.md`. Folders such as `year=2024` below the path become columns. Text files can be compressed with gzip or Zstandard.
 ///
-/// The columns of the files are matched by their names. A file without a column has nulls in it.
+/// The columns of the files are matched by their names. A file without a column has nulls in it. The column of a folder applies to each
+/// file that lacks that column, and a filter on it skips files. Tables of Delta Lake and Hudi are refused, since their files include
+/// removed rows.
+///
+/// A row that does not fit is an error that names its file, its line and the option that helps.
 ///
 /// A record of text can have 64 MiB, or `block_bytes` if that is more.
 ///
@@ -110,6 +114,12 @@ struct Hints {
 /// assert_eq!(bad.count(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Credentials
+///
+/// Each process reads the variables of its store, such as `AWS_ACCESS_KEY_ID`; see [`Files::store_option`]. Without them, S3 uses the keys
+/// of `AWS_PROFILE`, or of the default profile in `~/.aws`. Without any credentials, the reader asks the metadata service of its cloud. For
+/// a public bucket, set `store_option("skip_signature", "true")`.
 ///
 /// # Text
 ///
@@ -190,30 +200,31 @@ impl Files {
         }
     }
 
-    /// CSV. The delimiter and the title rows are found for each file, and the types from the [first rows](Self::sample_rows).
+    /// Reads CSV. The delimiter and the title rows are detected for each file, and the types from the [first rows](Self::sample_rows).
     pub fn csv(path: impl AsRef<Path>) -> Self {
         Self::of(Format::Csv, path.as_ref())
     }
 
-    /// One JSON object on each line, or one array of objects. In an array, the line of an error is the number of its item.
+    /// Reads JSON with one object on each line, or with one array of objects. In an array, the line of an error is the number of its item.
     ///
     /// A field with values of different kinds becomes their text. Objects with over 256 rare keys, such as ids, become a map.
     pub fn json_lines(path: impl AsRef<Path>) -> Self {
         Self::of(Format::JsonLines, path.as_ref())
     }
 
-    /// Parquet. A filter at the start of the pipeline skips row groups by their statistics.
+    /// Reads Parquet. A filter at the start of the pipeline skips row groups by their statistics.
     pub fn parquet(path: impl AsRef<Path>) -> Self {
         Self::of(Format::Parquet, path.as_ref())
     }
 
-    /// Each line is a row, in the column `text`.
+    /// Reads text. Each line is a row, in the column `text`.
     pub fn lines(path: impl AsRef<Path>) -> Self {
         Self::of(Format::Lines, path.as_ref())
     }
 
-    /// Each file is a row, with the columns `bytes` and `path`. A file can have up to 1 GiB. Only a pattern chooses among the
-    /// endings, and a name with an ending can begin with `_`.
+    /// Reads each file as one row, with the columns `bytes` and `path`.
+    ///
+    /// A file can have up to 1 GiB. Only a pattern chooses among the endings, and a name with an ending can begin with `_`.
     pub fn binary(path: impl AsRef<Path>) -> Self {
         Self::of(Format::Binary, path.as_ref()).path_column("path")
     }
@@ -247,7 +258,7 @@ impl Files {
         self
     }
 
-    /// The type of one column. For money in text files, give a decimal.
+    /// Sets the type of one column, instead of detecting it. For money in text files, give a decimal.
     pub fn column_type(mut self, name: &str, of: DataType) -> Self {
         self.hints.types.push((name.to_owned(), of));
         self

@@ -45,10 +45,10 @@ use crate::{
 const TOKENS_MAX: usize = 100_000;
 const STACK_BYTES: usize = 256 << 20;
 
-/// A query of [DataFusion's SQL](https://datafusion.apache.org/user-guide/sql/select.html) on datasets with these names.
+/// Queries datasets with [DataFusion's SQL](https://datafusion.apache.org/user-guide/sql/select.html). `tables` gives each its name.
 ///
 /// Scans, their filters and computed columns, and the partial aggregates directly above them run as tasks. Joins, final aggregates, sorts
-/// and windows run in the process of the program, within half of its machine's memory. The methods of [`Dataset`] distribute those, too.
+/// and windows run on one thread of the program, within half of its machine's memory. The methods of [`Dataset`] distribute those, too.
 ///
 /// Names of tables and columns are matched exactly, with their case. A number with a point is a decimal, unless a float is beside it. A division
 /// of integers is an integer, any other one is a float, and an overflow is an error. Pass the values of users through [`Dataset::filter`] or in a table, and not in the text.

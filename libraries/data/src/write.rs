@@ -116,11 +116,12 @@ struct Appending {
     replaces_partitions: bool,
 }
 
-/// A folder with the options of its files, for [`Dataset::write`]. The path can be a URL, as for [`Files`](crate::Files).
+/// Says to which folder [`Dataset::write`] writes, and in which format. The path can be a URL, as for [`Files`](crate::Files).
 ///
 /// - In an object store, writes can overlap, and each commits in its turn. After a kill, the next write waits ten seconds for a sign of
 ///   that run.
-/// - The file `_SUCCESS` exists while no write is unfinished. The files of a failed write stay until the next write.
+/// - The file `_SUCCESS` exists while no write is unfinished. Other tools can then read all files, as DuckDB does with
+///   `'sales/**/*.parquet'`. The files of a failed write stay until the next write.
 /// - Files that you add to the folder count, and you can remove a whole partition. Any other missing file is an error.
 /// - Text files get times with a named zone in UTC, and JSON gets `null` for NaN. Durations cannot be read back from text.
 ///
@@ -162,22 +163,22 @@ impl Output {
         }
     }
 
-    /// Parquet.
+    /// Writes Parquet files into this folder.
     pub fn parquet(folder: impl AsRef<Path>) -> Self {
         Self::of(Format::Parquet, folder.as_ref())
     }
 
-    /// CSV with a header in each file. Null is an empty field, and an empty text is `""`.
+    /// Writes CSV files into this folder, each with a header. Null is an empty field, and an empty text is `""`.
     pub fn csv(folder: impl AsRef<Path>) -> Self {
         Self::of(Format::Csv, folder.as_ref())
     }
 
-    /// One JSON object on each line. NaN and the infinities become `null`.
+    /// Writes files with one JSON object on each line into this folder. NaN and the infinities become `null`.
     pub fn json_lines(folder: impl AsRef<Path>) -> Self {
         Self::of(Format::JsonLines, folder.as_ref())
     }
 
-    /// See [`Files::store_option`](crate::Files::store_option).
+    /// Sets an option of the object store, such as its endpoint: see [`Files::store_option`](crate::Files::store_option).
     pub fn store_option(mut self, name: &str, value: &str) -> Self {
         self.store_options.insert(name.to_owned(), value.to_owned());
         self
@@ -220,8 +221,10 @@ impl Output {
         self
     }
 
-    /// As [`Output::append`], and removes the earlier files of each [partition](Self::partition_by) that gets new rows, in the same
-    /// commit. So the write of one day can be repeated. Files of other tools stay.
+    /// Replaces each [partition](Self::partition_by) that gets new rows, and keeps the other partitions.
+    ///
+    /// It works as [`Output::append`], and removes the earlier files of those partitions in the same commit. So the write of one day can be
+    /// repeated. Files of other tools stay.
     pub fn overwrite_partitions(mut self) -> Self {
         self.appending.replaces_partitions = true;
         self.append()

@@ -7,10 +7,14 @@ use serde::Serialize;
 
 use crate::{Error, Python, PythonProcess, Value};
 
-/// An actor with a Python object. It has the options of every actor; the default of `max_restarts` is 3.
+/// An actor that runs a Python object in a child process.
+///
+/// It has the options of every actor; the default of `max_restarts` is 3.
 ///
 /// An exception is the error of its call. If the process ends, the actor crashes, and a restart creates the object again. The process
 /// ends with each life of the actor. [`PythonProcess::call`] describes the interruption of a call.
+///
+/// The object has no checkpoints, and does not move when its node is drained.
 #[remote(max_restarts = 3)]
 pub struct PythonActor {
     process: PythonProcess,

@@ -60,8 +60,8 @@ impl PythonProcess {
     /// Any [`Error`] but `Start` and `Ended`. The object continues.
     ///
     /// # Panics
-    /// If the process has ended. That counts as [the loss of the worker](lose_worker): an actor crashes, and a task runs again.
-    /// Deployments, searches and trainings repeat their work.
+    /// If the process has ended. That counts as [the loss of the worker](lose_worker): an actor crashes, and a task runs again. In an
+    /// embedded runtime, the task needs `retry_exceptions` for that. Deployments, searches and trainings repeat their work.
     pub fn call<R: DeserializeOwned + 'static>(&mut self, method: &str, args: impl Serialize + 'static) -> Result<R> {
         self.request_or_lose(method, &("call", method.to_owned(), args))
     }

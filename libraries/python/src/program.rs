@@ -9,8 +9,8 @@ use crate::{link::Link, Python, Result, Value};
 /// After a success, handlers of `atexit` may still write files or upload logs.
 const EXIT_TIME: Duration = Duration::from_secs(60);
 
-/// A Python process that has the control: it runs a [script](Python::script) or a function, and calls back with
-/// `actinic_runner.ask`. The trainer of `actinic-train` runs its ranks so. The process ends at the drop.
+/// A Python process that runs a [script](Python::script) or a function to its end. It can call back into Rust with `actinic_runner.ask`.
+/// The trainer of `actinic-train` runs its ranks so. The process ends at the drop.
 ///
 /// ```
 /// use actinic_python::{Python, PythonProgram, Value};

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Result, Value};
 
-/// The description of a Python object, for a [`PythonActor`](crate::PythonActor) or a [`PythonProcess`](crate::PythonProcess).
+/// Says which Python code to run: its class, its arguments and its interpreter.
+///
+/// It starts nothing by itself. Pass it to a [`PythonActor`](crate::PythonActor) or a [`PythonProcess`](crate::PythonProcess).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
 pub struct Python {
@@ -51,7 +53,7 @@ impl Code {
 const MAIN: &str = "__main__";
 
 impl Python {
-    /// An object of a class in a module that the interpreter can import. On a cluster, the module must be installed on the node.
+    /// Describes an object of a class in a module that the interpreter can import. On a cluster, the module must be installed on the node.
     ///
     /// Instead of a class, `class` can name a function that returns the object, or a class method: `AutoModel.from_pretrained`.
     pub fn module(module: impl Into<String>, class: impl Into<String>) -> Self {
@@ -73,7 +75,7 @@ impl Python {
         }
     }
 
-    /// An object of a class in this source text, as from `include_str!`. The nodes of a cluster need no file for it.
+    /// Describes an object of a class in this source text, as from `include_str!`. The nodes of a cluster need no file for it.
     ///
     /// The text becomes the module `actinic_source`. If other programs load its pickles, name it with [`Python::with_module`].
     pub fn source(source: impl Into<String>, class: impl Into<String>) -> Self {
@@ -82,10 +84,11 @@ impl Python {
         python
     }
 
-    /// A script that runs as `__main__`, for a [`PythonProgram`](crate::PythonProgram). A list of [`Python::args`] is its command line.
-    /// A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for `true`, and nothing for `false` or `None`.
-    /// If `argparse` knows the option `--no-fast`, `false` gives that.
-    /// For an installed module, write `Python::module("package.train", "__main__")`.
+    /// Describes a script that runs as `__main__`, for a [`PythonProgram`](crate::PythonProgram).
+    ///
+    /// A list of [`Python::args`] is its command line. A struct or a map gives options: `--rate=0.1`, `--hidden 64 32`, `--fast` for
+    /// `true`, and nothing for `false` or `None`. If `argparse` knows the option `--no-fast`, `false` gives that. For an installed module,
+    /// write `Python::module("package.train", "__main__")`.
     pub fn script(source: impl Into<String>) -> Self {
         Self::module("actinic_script", MAIN).with_module("actinic_script", source)
     }

@@ -135,7 +135,9 @@ impl DqnCollector {
     }
 }
 
-/// DQN with its actors. They end when it is dropped.
+/// Learns a policy for discrete actions by deep Q-learning. Pass it to [`Training::run`](crate::Training::run).
+///
+/// Its collectors and its replay actor end when it is dropped. A lost one restarts.
 pub struct Dqn {
     settings: DqnSettings,
     learner: Learner,

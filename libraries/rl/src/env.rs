@@ -9,7 +9,11 @@
 //! | `Crane-v0` | position and velocity of trolley and load | acceleration, −1 to 1 | 100 | a rope of 32 masses; a step takes real time |
 //! | `gymnasium:ID` | | | | any environment of Gymnasium, with the feature `gymnasium` |
 //!
-//! The first four follow Gymnasium step by step, in `f32`. Their random start states have the same distribution, but other values.
+//! The first four follow Gymnasium step by step, in `f32`; the tests compare them with its trajectories. Their random start states have the
+//! same distribution, but other values.
+//!
+//! A name can end with settings as JSON: `gymnasium:Hopper-v5{"healthy_reward":0.5}`. [`with_settings`](crate::with_settings) writes such a
+//! name.
 //!
 //! An environment is found by its name, so every process of a cluster can create it. The algorithms step it through [`Envs`].
 //! A simulator with settings, errors, images or shapes that are known only at run time implements [`BatchEnv`]. A simple one

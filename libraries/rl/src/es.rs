@@ -163,7 +163,9 @@ pub struct EsState {
     seed: u64,
 }
 
-/// Evolution strategies with their actors. They end when it is dropped.
+/// Learns a policy by evolution strategies. Pass it to [`Training::run`](crate::Training::run).
+///
+/// Its actors end when it is dropped. The work of a lost one runs again, with the same result.
 pub struct Es {
     settings: EsSettings,
     state: EsState,

@@ -35,7 +35,7 @@ pub use self::{
 };
 use crate::{check_positive, env::with_instances, gather::Gather, Algorithm, Iteration, Metrics, Policy, Result};
 
-/// The settings of PPO. [`PpoOptions`] has further ones.
+/// The environment, sizes and rates of PPO. [`PpoOptions`] has the schedules and the network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PpoSettings {
     /// The name of the environment.
@@ -141,7 +141,9 @@ impl PpoSimulator {
     }
 }
 
-/// PPO with its simulation actors. They end when it is dropped.
+/// Learns a policy by proximal policy optimisation. Pass it to [`Training::run`](crate::Training::run).
+///
+/// Its simulation actors end when it is dropped. A lost one restarts, and its lost rollouts are skipped.
 pub struct Ppo {
     settings: PpoSettings,
     options: PpoOptions,
@@ -151,7 +153,7 @@ pub struct Ppo {
 }
 
 impl Ppo {
-    /// As [`Self::with_options`], with the default options.
+    /// Creates the simulation actors, with the default [`PpoOptions`].
     ///
     /// # Errors
     /// If a setting is invalid.

@@ -184,7 +184,9 @@ struct Record {
     ledger: Ledger,
 }
 
-/// When a training evaluates, saves and ends.
+/// Runs an [`Algorithm`] until its policy is good enough. The fields say when it evaluates, saves and ends.
+///
+/// Create it with [`Training::until`], and call [`Training::run`]. The [crate's page](crate) has an example.
 ///
 /// Evaluations take a fifth of all simulated steps. One actor plays them, in rounds of one episode in each of its four instances. An
 /// evaluation has as many rounds as fit its share, and at least one; after a longer one, the next one comes later. It goes on to all
@@ -214,7 +216,9 @@ pub struct Training {
 }
 
 impl Training {
-    /// Trains for at most two million steps, with up to 100 episodes of evaluation every 4,000 steps, and without files.
+    /// Creates a training that ends when an evaluation has this mean return.
+    ///
+    /// It trains for at most two million steps, with up to 100 episodes of evaluation every 4,000 steps, and without files.
     #[must_use]
     pub fn until(target_return: f32) -> Self {
         let checkpoint_every = Duration::from_secs(1);

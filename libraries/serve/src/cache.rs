@@ -20,7 +20,7 @@ struct Slot<M> {
     async_load: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Keeps the most recently used models. Give it the capacity of [`multiplex`](crate::DeploymentBuilder::multiplex).
+/// Keeps the most recently used models of one replica. Give it the capacity of [`multiplex`](crate::DeploymentBuilder::multiplex).
 pub struct ModelCache<M> {
     capacity: usize,
     /// The latest first.

@@ -89,12 +89,12 @@ pub(crate) fn wait_for<F: Future>(future: F) -> F::Output {
 }
 
 impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
-    /// A fixed number of replicas. The default is 1.
+    /// Sets a fixed number of replicas. The default is 1.
     pub fn replicas(self, count: usize) -> Self {
         self.autoscaling(Autoscaling::fixed(count))
     }
 
-    /// A number of replicas that follows the load.
+    /// Lets the number of replicas follow the load.
     pub fn autoscaling(mut self, scaling: Autoscaling) -> Self {
         self.limits.scaling = scaling;
         self
@@ -155,6 +155,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         self
     }
 
+    /// Serves many models from the same replicas.
+    ///
     /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
     ///
     /// A request goes to a replica that has its model. If those have no room for 20 ms, it goes to the one with the fewest
@@ -250,10 +252,16 @@ impl<Q: Data, R: Data> Drop for Owner<Q, R> {
     }
 }
 
-/// The handle to replicated actors that answer a request `Q` with an `R`. Its clones share one queue.
+/// A group of equal actors, the *replicas*, behind one handle. It answers a request `Q` with an `R`.
 ///
-/// The deployment belongs to the process that has started it, and ends with its last handle. Its replicas run on any node.
-/// A [`Detached`](crate::Detached) one outlives that process.
+/// Each request goes to the least busy replica, and lost or hung replicas are replaced. Start one with [`Deployment::builder`]; the
+/// [crate's page](crate) has an example. Clones of the handle share one queue.
+///
+/// The deployment belongs to the process that has started it, and ends with its last handle. Its replicas run on any node. A
+/// [`Detached`](crate::Detached) one outlives that process. The handle cannot be sent to another process. To chain models, call one
+/// deployment after the other in your handler.
+///
+/// By default, a synchronous method runs one call at a time in each replica. Only a cluster can kill such a method if it hangs.
 ///
 /// # Scarce resources
 ///
@@ -304,7 +312,9 @@ impl<Q: Data, R: Data> std::fmt::Debug for Deployment<Q, R> {
 }
 
 impl<Q: Data, R: Data> Deployment<Q, R> {
-    /// The settings of a deployment with this first version. The name appears in errors, metrics and the OpenAPI description.
+    /// Begins the settings of a deployment; [`DeploymentBuilder::start`] then starts it with this version.
+    ///
+    /// The name appears in errors, metrics and the OpenAPI description.
     pub fn builder<H: Handle>(name: &str, version: Version<H, Q, R>) -> DeploymentBuilder<Q, R> {
         let (seconds, queued_max) = (Duration::from_secs, 10_000);
         DeploymentBuilder {
@@ -346,7 +356,9 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         &self.router().settings.name
     }
 
-    /// Answers a request. The future works in any executor. It starts at its first poll, and dropping it cancels the request.
+    /// Sends a request to a replica, and returns its answer.
+    ///
+    /// The future works in any executor. It starts at its first poll, and dropping it cancels the request.
     ///
     /// # Errors
     /// Those of the method. `PendingCallsLimitExceeded` if the queue is full, `TimedOut`, `ActorDied` after the end of the deployment,
@@ -368,7 +380,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         async move { owner.router.answer(request, timeout).await }
     }
 
-    /// As [`Deployment::call`], for synchronous code.
+    /// Sends a request, and blocks until it has the answer. In `async` code, use [`Deployment::call`].
     ///
     /// # Errors
     /// As [`Deployment::call`].

@@ -65,11 +65,22 @@ fn probe_detached<Q: Data, R: Data>(deployment: &Detached<Q, R>) -> Probe {
     Arc::new(move || own.status_async().map(|status| status.map_or(true, |status| status.is_down)).boxed())
 }
 
-/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them. A path has no parameters. Of two
-/// routes with one path, the first counts.
+/// Serves deployments over HTTP, as routes that take a request as JSON by `POST`.
 ///
-/// Errors of a route have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a middleware
-/// to your own `App`, and use [`Api::configure`].
+/// `GET /openapi.json` describes the routes. A path has no parameters. Of two routes with one path, the first counts.
+///
+/// Errors of a route have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a
+/// middleware to your own `App`, and use [`Api::configure`]. For a body that is not JSON, write a handler that awaits [`Deployment::call`].
+///
+/// | event | result |
+/// |---|---|
+/// | the body is not JSON of the request's type, is too large, or has another content type | status 400, 413 or 415 |
+/// | the method returns `Err`, or panics | status 422, or 500. The other requests of its batch are sent again |
+/// | a replica is lost | the request goes to another one; after [`max_retries`](crate::DeploymentBuilder::max_retries), status 502 |
+/// | the [queue](crate::DeploymentBuilder::max_queued_requests) is full | status 503 with `Retry-After` |
+/// | the client leaves | the call is cancelled, once no other request of its batch waits |
+/// | the [`timeout`](crate::DeploymentBuilder::timeout) ends | the same, and status 504 |
+/// | the runtime is drained | accepted requests and open streams complete; new ones get status 503 |
 #[derive(Clone)]
 #[must_use]
 pub struct Api {
@@ -109,7 +120,7 @@ impl Api {
         self
     }
 
-    /// Responds with the answer of a deployment as JSON.
+    /// Adds a route that passes its JSON body to a deployment, and responds with the answer as JSON.
     pub fn post<Q: Data + JsonSchema, R: Data + JsonSchema>(self, path: &str, deployment: &Deployment<Q, R>) -> Self {
         let own = deployment.clone();
         self.add_post(path, deployment.name(), probe(deployment), move |request| own.call(request))
@@ -148,8 +159,9 @@ impl Api {
         self
     }
 
-    /// Responds with the items of a stream as server-sent events. The response begins with the first item, so an error before that has its
-    /// status. A later one is an event of the type `failure`.
+    /// Adds a route that responds with the items of a stream as server-sent events.
+    ///
+    /// The response begins with the first item, so an error before that has its status. A later one is an event of the type `failure`.
     pub fn stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
         self,
         path: &str,
@@ -285,7 +297,7 @@ impl Api {
         })
     }
 
-    /// A server with these routes, and with [`Api::readiness`] as `GET /ready`. Run it with [`actinic::web::serve`].
+    /// Creates a server with these routes, and with [`Api::readiness`] as `GET /ready`. Run it with [`actinic::web::serve`].
     ///
     /// Socket buffers hide the progress of a client. If they are full, it must read up to 2 MB within the `timeout`, or its stream
     /// fails. This server limits its own buffer with `TCP_NOTSENT_LOWAT`. In a server of your own, set that option on the listener, and

@@ -29,6 +29,17 @@
 //! assert_eq!(scaler.call_blocking(4.0)?, 12.0);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Metrics
+//!
+//! These appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter or histogram `node`.
+//!
+//! | metric | labels | meaning |
+//! |---|---|---|
+//! | `serve_replicas`, `serve_target_replicas` | `deployment` | running and intended replicas |
+//! | `serve_queued_requests`, `serve_ongoing_requests` | `deployment` | requests that wait for a replica, and those at one |
+//! | `serve_requests_total`, `serve_errors_total` | `deployment` | requests with an answer or an error; those that have failed or were refused |
+//! | `serve_latency_seconds` | `deployment` | a histogram of the time until an answer, or until the first item of a stream |
 #![deny(missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -110,8 +121,10 @@ impl std::fmt::Debug for Error {
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The number of replicas: the requests that wait or run, divided by `target_requests`, within the bounds. While a full queue refuses
-/// requests, one more replica is needed.
+/// Lets the number of replicas follow the load.
+///
+/// The intended number is that of the requests that wait or run, divided by `target_requests`, within the bounds. While a full queue
+/// refuses requests, one more replica is needed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Autoscaling {
     /// With 0, an idle deployment has no replica, and the next request waits for the start of one. `start` runs one all the same.
@@ -128,14 +141,14 @@ pub struct Autoscaling {
 }
 
 impl Autoscaling {
-    /// These bounds, with 4 requests for each replica, and delays of 1 s up and 30 s down.
+    /// Scales between these numbers of replicas. It aims at 4 requests for each replica, with delays of 1 s up and 30 s down.
     #[must_use]
     pub fn between(min_replicas: usize, max_replicas: usize) -> Self {
         let (upscale_delay, downscale_delay) = (Duration::from_secs(1), Duration::from_secs(30));
         Self { min_replicas, max_replicas, target_requests: 4.0, upscale_delay, downscale_delay }
     }
 
-    /// Always so many replicas.
+    /// Keeps this number of replicas at any load.
     #[must_use]
     pub fn fixed(replicas: usize) -> Self {
         Self::between(replicas, replicas)

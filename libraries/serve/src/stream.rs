@@ -143,7 +143,7 @@ impl<Q: Data, T: Data> Streaming<Streamed<Q, T>> {
     }
 }
 
-/// The way from a method to the reader of its stream. The stream ends when the method returns.
+/// Sends the items of a stream from a method of a replica to the reader. The stream ends when the method returns.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Sink<T> {
@@ -259,8 +259,9 @@ impl<Q, T> std::ops::Deref for Streamed<Q, T> {
 pub type StreamingDeployment<Q, T> = Deployment<Streamed<Q, T>, ()>;
 
 impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
-    /// Each request is one call that sends its items to a [`Sink`]. A synchronous method, or one on `&mut self`, occupies its replica until
-    /// the stream ends.
+    /// Creates a version that answers each request with a stream: the method sends its items to a [`Sink`].
+    ///
+    /// A synchronous method, or one on `&mut self`, occupies its replica until the stream ends.
     ///
     /// # Examples
     /// ```

@@ -153,7 +153,9 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
 /// Creates a replica. Runs user code.
 pub(crate) type Factory<Q, R> = Arc<dyn Fn() -> Arc<dyn Replica<Q, R>> + Send + Sync>;
 
-/// One version of a deployment: an actor class with the handle `H`, and its method that answers a request `Q` with an `R`.
+/// Says how a deployment creates a replica, and which method of the replica answers a request.
+///
+/// `H` is the handle of the actor class, `Q` the request and `R` the answer.
 ///
 /// Its closures run in this process. Resources, labels and concurrency are options of the class. Leave `max_restarts` at zero, since the
 /// deployment replaces a dead replica.
@@ -186,7 +188,9 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         Self { create: Arc::new(create), call: Arc::new(call), check: None, intake, streaming: None }
     }
 
-    /// Each request is one call. `create` makes a replica, and must give a new actor each time.
+    /// Creates a version in which each request is one call.
+    ///
+    /// `create` makes a replica, and must give a new actor each time. `call` passes a request to a method of that replica.
     pub fn new(
         create: impl Fn() -> H + Send + Sync + 'static,
         call: impl Fn(&H, Q) -> ObjectRef<R> + Send + Sync + 'static,
@@ -196,7 +200,7 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         })
     }
 
-    /// A call takes up to `max_batch_size` of the requests that wait, and returns their answers in the same order.
+    /// Creates a version in which one call takes up to `max_batch_size` waiting requests, and returns their answers in the same order.
     ///
     /// If the call returns an `Err`, its requests are sent again in halves, and after a panic alone. So only a bad request fails, but
     /// it costs about ten calls in a batch of 32. If bad requests are common, make each answer a `Result` instead.

@@ -30,10 +30,14 @@ use crate::{Checkpoint, Failure, TrainLoop, Worker};
 /// | `batch.rows`, `batch.weight` | a `pyarrow.Table`, and its part of the step's rows |
 /// | `batch.numpy(columns, dtype="float32")` | these columns as a matrix, in this order, or one column as a vector; null is NaN. An integer type must hold each value, and floats that round integers give a warning |
 ///
-/// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. They are from `torch.save` if the program
-/// has imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust.
-/// A finished run also leaves these bytes in its folder, as `last-state.pt` or `last-state.pkl`. In Python, `actinic.load(path)` gives the
-/// state in any checkpoint, also in that of a search's winner.
+/// Pass a dataset with `PythonLoop::dataset`. Under `DistributedDataParallel`, multiply the loss of a batch by
+/// `batch.weight * worker.size`.
+///
+/// [`Checkpoint::state`](crate::Checkpoint::state) gives the state as [`Bytes`], up to 4 GiB. They are from `torch.save` if the program has
+/// imported PyTorch, and otherwise from `pickle`. Loading them can run code, so resume only from folders that you trust. A finished run
+/// also leaves these bytes in its folder, as `last-state.pt` or `last-state.pkl`. In Python, `actinic.load(path)` gives the state in the
+/// file or the bytes of any checkpoint, such as `winner-3.state` in the folder of a search. To load the bytes of `Checkpoint::state`
+/// yourself, use `pickle.loads(state)` or `torch.load(io.BytesIO(state))`.
 ///
 /// # Without the trainer
 ///
@@ -71,7 +75,7 @@ impl std::panic::UnwindSafe for PythonLoop {}
 impl std::panic::RefUnwindSafe for PythonLoop {}
 
 impl PythonLoop {
-    /// The loop that this script or function describes.
+    /// Creates a loop that runs this script or function on each rank.
     #[must_use]
     pub fn new(python: Python) -> Self {
         Self { python, datasets: Datasets::default() }

@@ -41,7 +41,7 @@ pub enum Strategy {
     },
 }
 
-/// The settings of a training.
+/// Trains a ready-made classifier by data-parallel gradient descent. The fields are its settings.
 ///
 /// # Examples
 /// ```no_run

@@ -33,7 +33,9 @@ const WORKERS_MAX: usize = 4_096;
 /// Any error of a loop.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// The code that each rank runs, with its settings as fields. [`register!`](crate::register) makes it known to workers.
+/// Your training loop, which a [`Trainer`] runs on each of its workers. [`Trainer`] has an example.
+///
+/// The fields of the type are its settings. [`register!`](crate::register) makes it known to workers.
 ///
 /// Each rank gets a copy. Pass large data as [`Tensor`], [`Bytes`] or [`ObjectRef`], which the ranks of a machine share.
 pub trait TrainLoop: Data {
@@ -68,7 +70,7 @@ pub trait Registered: TrainLoop {
     fn start(program: &ObjectRef<Self>, place: rank::Place, seat: rank::Seat) -> rank::Rank<Self::Output>;
 }
 
-/// Runs a [`TrainLoop`] on several workers.
+/// Runs a [`TrainLoop`] on a group of workers, each with a number, its *rank*.
 ///
 /// After the loss of a worker, it forms a new group, which continues from the last checkpoint. It leaves a drained node at the next
 /// checkpoint if the other nodes have room. A group that has shrunk grows at a checkpoint, too.
@@ -103,6 +105,19 @@ pub trait Registered: TrainLoop {
 /// assert!(finished.output.is_some_and(|mean| (mean - 3.0).abs() < 1e-3));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Faults
+///
+/// A new group runs the loop again, and [`Worker::restore`] returns the last checkpoint.
+///
+/// | event | effect |
+/// |---|---|
+/// | a worker, its Python process or a node is lost | a new group of at least [`min_workers`](Self::min_workers) |
+/// | more than [`max_failures`](Self::max_failures) groups are lost without progress | the run ends with an error |
+/// | a node is drained, or a small group can grow | a new group at the next [`Worker::save`], if there is room |
+/// | the loop fails or panics | the run ends with that error |
+/// | a rank waits for a hung one, or the cluster stays too small | an error after the [`timeout`](Self::timeout) |
+/// | the caller is lost | the run ends; with a [`folder`](Self::folder), the next run resumes |
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
 pub struct Trainer {
@@ -233,7 +248,7 @@ fn check_cancel() -> Result<(), TaskError> {
 }
 
 impl Trainer {
-    /// A trainer with 1 to 4,096 workers. By default they reserve nothing, and are spread over the nodes. The ranks of a node are
+    /// Creates a trainer with 1 to 4,096 workers. By default they reserve nothing, and are spread over the nodes. The ranks of a node are
     /// consecutive.
     pub fn new(workers: usize) -> Self {
         Self {
@@ -248,7 +263,7 @@ impl Trainer {
         }
     }
 
-    /// Allows a group of this size if resources are lost or in use. By default, the run waits until all workers fit.
+    /// Lets the group shrink to this size if resources are lost or in use. By default, the run waits until all workers fit.
     pub fn min_workers(self, workers: usize) -> Self {
         Self { workers_min: workers, ..self }
     }
@@ -307,7 +322,8 @@ impl Trainer {
         self.run_with(program, |_| ControlFlow::Continue(()))
     }
 
-    /// As [`Trainer::run`], and passes each report to `progress` while rank 0 waits. `Break` ends the workers and the run.
+    /// Runs the loop as [`Trainer::run`] does, and passes each report to `progress` while rank 0 waits. `Break` ends the workers and the
+    /// run.
     ///
     /// # Errors
     /// [`TrainError`].

@@ -87,35 +87,36 @@ impl Config {
         value
     }
 
-    /// A real number, or an integer as one.
+    /// Returns the hyperparameter with this name as a real number. It may also be an integer.
     #[must_use]
     #[track_caller]
     pub fn float(&self, name: &str) -> f64 {
         self.read(name, "number", Value::number)
     }
 
-    /// An integer.
+    /// Returns the hyperparameter with this name as an integer.
     #[must_use]
     #[track_caller]
     pub fn int(&self, name: &str) -> i64 {
         self.read(name, "integer", |value| if let Value::Int(value) = value { Some(*value) } else { None })
     }
 
-    /// A truth value.
+    /// Returns the hyperparameter with this name as a truth value.
     #[must_use]
     #[track_caller]
     pub fn flag(&self, name: &str) -> bool {
         self.read(name, "truth value", |value| if let Value::Bool(value) = value { Some(*value) } else { None })
     }
 
-    /// A text.
+    /// Returns the hyperparameter with this name as a text.
     #[must_use]
     #[track_caller]
     pub fn text(&self, name: &str) -> &str {
         self.read(name, "text", |value| if let Value::Text(value) = value { Some(&**value) } else { None })
     }
 
-    /// A list, as from `choice("hidden", [vec![64], vec![64, 32]])`. `T` can be any type of number, `bool` or `String`.
+    /// Returns a hyperparameter that is a list, as from `choice("hidden", [vec![64], vec![64, 32]])`. `T` can be any type of number, `bool`
+    /// or `String`.
     #[must_use]
     #[track_caller]
     pub fn list<T: DeserializeOwned>(&self, name: &str) -> Vec<T> {

@@ -21,6 +21,17 @@
 //! println!("{results}");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Metrics
+//!
+//! These appear at `/metrics` of the dashboard. A gauge also has the label `worker`, and a counter `node`. `search` numbers the searches
+//! that run in one process.
+//!
+//! | metric | labels | meaning |
+//! |---|---|---|
+//! | `tune_trials` | `search`, `state` | trials that are `waiting`, `running`, `finished`, `stopped` or `failed` |
+//! | `tune_best_score` | `search` | the score of the best ended trial, or NaN |
+//! | `tune_ended_trials_total` | `state` | the ended trials of all searches |
 #![deny(missing_docs)]
 
 mod config;
@@ -119,7 +130,9 @@ impl Study {
     }
 }
 
-/// The settings of a search.
+/// Searches a [`Space`] for the configuration with the best score.
+///
+/// Create it with [`Tuner::minimize`] or [`Tuner::maximize`], and call [`Tuner::run`]. The [crate's page](crate) has an example.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Tuner {
@@ -137,7 +150,7 @@ pub struct Tuner {
 }
 
 impl Tuner {
-    /// A random search for the lowest score.
+    /// Creates a search for the lowest score. It is random, unless you set [`Tuner::search`].
     pub fn minimize(space: Space) -> Self {
         let study = Study {
             space,
@@ -163,20 +176,20 @@ impl Tuner {
         }
     }
 
-    /// A random search for the highest score.
+    /// Creates a search for the highest score. It is random, unless you set [`Tuner::search`].
     pub fn maximize(space: Space) -> Self {
         let mut tuner = Self::minimize(space);
         tuner.study.is_maximized = true;
         tuner
     }
 
-    /// How configurations are proposed.
+    /// Sets how the configuration of each trial is chosen. The default is [`Search::Random`].
     pub fn search(mut self, search: Search) -> Self {
         self.study.search = search;
         self
     }
 
-    /// How trials are stopped or changed between their steps.
+    /// Sets how trials are stopped or changed between their steps. By default, each trial takes all steps.
     pub fn scheduler(mut self, scheduler: Scheduler) -> Self {
         self.study.scheduler = scheduler;
         self
@@ -271,7 +284,7 @@ impl Tuner {
         Self { shows_table, ..self }
     }
 
-    /// Runs the search on the runtime of this thread.
+    /// Runs the search on the runtime of this thread, and blocks until it has ended.
     ///
     /// # Errors
     /// [`Error`].

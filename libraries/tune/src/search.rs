@@ -20,7 +20,7 @@ const PROPOSALS_MAX: usize = 16;
 /// The share of proposals in which TPE decides a condition at random. A part that needs tuning looks bad in its first trials.
 const EXPLORED_SHARE: f64 = 0.5;
 
-/// How configurations are proposed. None is proposed twice while the space has untried ones.
+/// How a search chooses the configuration of each trial. None is proposed twice while the space has untried ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Search {
     /// Each combination of values in turn; the first hyperparameter changes fastest. Further trials repeat the grid.

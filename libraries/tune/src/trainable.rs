@@ -52,7 +52,7 @@ pub trait Trainable {
     }
 }
 
-/// Each step is a task that depends only on the configuration: `function(|config| objective.remote(config))`.
+/// Runs each trial as a task that returns its score: `function(|config| objective.remote(config))`.
 pub fn function(submit: impl FnMut(Config) -> ObjectRef<f64>) -> impl Trainable {
     struct Function<F>(F);
 
@@ -75,7 +75,9 @@ pub fn function(submit: impl FnMut(Config) -> ObjectRef<f64>) -> impl Trainable 
     Function(submit)
 }
 
-/// Each step is a task that gets the state of the step before, and returns its score and the next state. The first state is empty.
+/// Runs each trial as a chain of tasks, one for each step.
+///
+/// A task gets the state of the step before, and returns its score and the next state. The first state is empty.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -120,7 +122,7 @@ pub fn stepwise(submit: impl FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>,
     Stepwise(submit)
 }
 
-/// Each trial is an actor: `actors(|config, checkpoint| Model::remote(config, checkpoint), ModelHandle::step, ModelHandle::save)`.
+/// Runs each trial as an actor: `actors(|config, checkpoint| Model::remote(config, checkpoint), ModelHandle::step, ModelHandle::save)`.
 ///
 /// The actor ends with its trial. `save` is called only for checkpoints, and for a trial that may be the best one. Give the actor no
 /// restarts: the search creates a lost one again, from its last checkpoint.

@@ -27,10 +27,10 @@ pub use crate::error::families::ClusterError;
 /// After this time, a new cluster is returned although it lacks nodes or replicas. Its nodes log the reason.
 const COMPLETE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The default memory threshold, as in Ray.
+/// The part of a machine's memory above which a node ends a worker, by default. Ray uses the same value.
 pub const MEMORY_THRESHOLD: f64 = 0.95;
 
-/// The process of one node.
+/// A node process that this program has started, and can kill, stop or drain.
 #[derive(Debug)]
 pub struct LocalNode {
     /// The descriptor of the node.
@@ -45,7 +45,7 @@ impl LocalNode {
     /// Kills the node, as `kill -9` does.
     ///
     /// # Errors
-    /// That of the system.
+    /// If the operating system refuses the signal.
     pub fn kill(&mut self) -> io::Result<()> {
         self.child.kill()?;
         self.child.wait().map(drop)
@@ -97,7 +97,9 @@ impl Drop for LocalNode {
     }
 }
 
-/// A cluster of processes on this machine. They end when it is dropped.
+/// Starts a cluster of node processes on this machine, as for a test. The nodes end when it is dropped.
+///
+/// Connect a runtime to its [`address`](Self::address). To test a fault, [kill](LocalNode::kill) one of its [`nodes`](Self::nodes).
 ///
 /// With the feature `cli`, the nodes print warnings to standard error. `ACTINIC_LOG=info` or `debug` shows more.
 ///
@@ -245,7 +247,7 @@ impl ClusterBuilder {
 }
 
 impl Cluster {
-    /// Settings of a cluster.
+    /// Begins the settings of a cluster, such as the replicas and the folder of its control store.
     #[must_use]
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder {
@@ -283,7 +285,7 @@ impl Cluster {
         self.add(resources, |_| ())
     }
 
-    /// As [`Cluster::add_node`], but the node can only be reached over TCP, as if it were on another machine.
+    /// Adds a node that can only be reached over TCP, as if it were on another machine.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -291,7 +293,7 @@ impl Cluster {
         self.add(resources, |settings| settings.apart = true)
     }
 
-    /// As [`Cluster::add_node`], with labels for `label_selector`.
+    /// Adds a node with these resources and labels. Tasks and actors choose it with `label_selector`.
     ///
     /// # Errors
     /// [`ClusterError`].

@@ -13,7 +13,10 @@ use super::{
     NodeSettings, NodeTls, WorkerLimits, IDLE_WORKER_TIMEOUT, MEMORY_THRESHOLD,
 };
 
-/// The settings of one node. Unlike a literal of [`NodeSettings`], it also covers the settings of later releases.
+/// Starts one node of a cluster, as `actinic start` does.
+///
+/// Begin with [`head`](Self::head) or [`join`](Self::join). Then [`spawn`](Self::spawn) the node as a new process, or [`run`](Self::run) it
+/// in this one. Unlike a literal of [`NodeSettings`], this builder also covers the settings of later releases.
 ///
 /// ```no_run
 /// use actinic::cluster::NodeBuilder;

@@ -33,7 +33,10 @@ const FAILED: i32 = 3;
 #[cfg(feature = "node-log")]
 const LOG_VARIABLE: &str = "ACTINIC_LOG";
 
-/// Takes the role from the environment, and does not return then. Returns at once in a process without a role.
+/// Runs this process as a worker or a node if a cluster has started it as one, and then never returns. Otherwise it returns at once.
+///
+/// On Linux this happens before `main`, so a program need not call it. On other systems, a worker or a node runs `main` up to its first
+/// runtime or cluster. If your program has effects before that, begin `main` with this call.
 pub fn play_role() {
     let Some(role) = take_role() else { return };
     match serde_json::from_str(&role) {

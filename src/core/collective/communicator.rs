@@ -15,7 +15,7 @@ use crate::data::{Element, Tensor};
 
 pub(super) type Outcome<T> = Result<T, CollectiveError>;
 
-/// One rank of a [`Group`]. Dropping it ends the group.
+/// Lets one rank exchange tensors with the others of its [`Group`]. Dropping it ends the group.
 ///
 /// Operations block, and release the CPU of the calling task while they wait.
 pub struct Communicator {
@@ -36,7 +36,7 @@ impl Communicator {
         Self { member: Member::join(group, rank), route: None, failure }
     }
 
-    /// This rank.
+    /// The number of this rank, from 0.
     #[must_use]
     pub fn rank(&self) -> usize {
         self.member.rank

@@ -58,8 +58,9 @@ impl Dataset {
         whole.limit(rows).collect()
     }
 
-    /// [Materializes](Self::materialize) it, and divides it into the first rows and the others. [Shuffle](Self::shuffle) it first to get
-    /// sets for training and for tests: `shuffle(seed).split(0.8)`.
+    /// Divides the dataset into the first `share` of its rows and the others. It [materializes](Self::materialize) the dataset.
+    ///
+    /// [Shuffle](Self::shuffle) it first to get sets for training and for tests: `shuffle(seed).split(0.8)`.
     ///
     /// # Errors
     /// As [`Dataset::materialize`], and if the share of the first is not from 0 to 1.
@@ -95,7 +96,8 @@ impl Dataset {
         Ok(())
     }
 
-    /// The rows in batches of `rows`; the last one can be smaller. Blocks start only as fast as the program reads.
+    /// Runs the pipeline, and iterates over batches of `rows` rows; the last one can be smaller. Blocks start only as fast as the program
+    /// reads.
     ///
     /// # Errors
     /// As [`Dataset::materialize`]. The iterator gives the errors that occur later. All batches have one schema, so it also fails if a
@@ -111,7 +113,9 @@ impl Dataset {
         Ok(Batches::new(self.clone().progress(false).blocks(Order::OfInputs)?, rows, may_widen))
     }
 
-    /// As [`Dataset::batches`], each row as a struct with fields of the columns' names. A date or a time needs a `cast` to text or a number.
+    /// Runs the pipeline, and iterates over its rows as structs. Each field gets the column with its name.
+    ///
+    /// A date or a time needs a `cast` to text or a number.
     ///
     /// # Errors
     /// As [`Dataset::batches`]. The iterator also fails for a row that does not fit `T`.
@@ -126,8 +130,10 @@ impl Dataset {
         Ok(self.stream(CONVERTED_ROWS, true)?.flat_map(convert))
     }
 
-    /// As [`Dataset::batches`], for a trainer: these columns as matrices of the shape `[rows, columns]`. A null becomes NaN, and integers
-    /// above 2²⁴ are rounded. A column of lists with one length, such as embeddings, gives that many columns.
+    /// Runs the pipeline, and iterates over batches of these columns as matrices of the shape `[rows, columns]`.
+    ///
+    /// A null becomes NaN, and integers above 2²⁴ are rounded. A column of lists with one length, such as embeddings, gives that many
+    /// columns.
     ///
     /// Take features and labels from one call, since a `join` gives its rows in any order.
     ///
@@ -179,7 +185,7 @@ impl Dataset {
         writer.finish().ok_or_else(|| Error::Invalid("a training needs rows, and the dataset has none".to_owned()))
     }
 
-    /// All rows as one batch in this process.
+    /// Runs the pipeline, and returns all rows as one batch. They must fit into the memory of this process.
     ///
     /// # Errors
     /// As [`Dataset::materialize`].
@@ -187,7 +193,7 @@ impl Dataset {
         Ok(concat(&self.blocks(Order::AsCompleted)?.all(table_of)?)?.into())
     }
 
-    /// The number of rows.
+    /// Runs the pipeline, and counts its rows.
     ///
     /// # Errors
     /// As [`Dataset::materialize`].

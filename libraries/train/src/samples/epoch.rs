@@ -59,8 +59,10 @@ pub struct Epoch {
 }
 
 impl Worker {
-    /// One epoch: shuffles the samples by `seed`, and cuts them into steps of `batch` rows *for all ranks together*. The last step has
-    /// the rest. It needs the feature `arrow`.
+    /// Iterates over this rank's batches of rows in one epoch.
+    ///
+    /// It shuffles the samples by `seed`, and cuts them into steps of `batch` rows *for all ranks together*. The last step has the rest. It
+    /// needs the feature `arrow`.
     ///
     /// All ranks get the same number of steps, and together each row once. The rows of a step do not depend on the size of the group,
     /// so a new group can `skip` the steps before its checkpoint.

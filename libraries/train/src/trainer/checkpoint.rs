@@ -19,7 +19,7 @@ const FORMAT: FormatVersion = FormatVersion(1);
 const STEP_AT: usize = 5;
 const STATE_AT: usize = 13;
 
-/// A state that [`Worker::save`](super::Worker::save) has encoded. Clones share its bytes.
+/// The saved state of a training loop, from [`Worker::save`](super::Worker::save). Clones share its bytes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Checkpoint(Bytes);

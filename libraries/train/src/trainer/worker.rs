@@ -17,7 +17,9 @@ use super::{
     Checkpoint, Report, TrainError,
 };
 
-/// One rank of a training. All ranks must make the same collective calls in the same order.
+/// Gives a training loop its rank, its share of the data, checkpoints, and operations together with the other ranks.
+///
+/// All ranks must make the same collective calls, such as [`Worker::allreduce`], in the same order.
 ///
 /// If the group breaks, each operation returns an error. Pass it on with `?`; the trainer finds the cause.
 #[derive(Debug)]
@@ -82,8 +84,10 @@ impl Worker {
         segment(len, self.size(), self.rank())
     }
 
-    /// One epoch: shuffles `len` samples by `seed`, and cuts them into steps of `batch` samples *for all ranks together*. The last
-    /// step has the rest.
+    /// Iterates over this rank's batches of one epoch.
+    ///
+    /// It shuffles `len` samples by `seed`, and cuts them into steps of `batch` samples *for all ranks together*. The last step has the
+    /// rest.
     ///
     /// All ranks get the same number of steps. The samples of a step do not depend on the size of the group, so a new group can
     /// `skip` the steps before its checkpoint.
@@ -151,7 +155,7 @@ impl Worker {
         self.collective(Communicator::barrier)
     }
 
-    /// The state of the checkpoint from which this group starts, on each rank. `None` if the training begins.
+    /// Returns the state of the checkpoint from which this group starts, on each rank. `None` if the training begins.
     ///
     /// # Errors
     /// If the state has another type.
@@ -167,8 +171,10 @@ impl Worker {
         self.send(step, metrics, || Ok(None))
     }
 
-    /// As [`Worker::report`], with a checkpoint of rank 0's `state`. It must have all that the loop needs to continue: the position,
-    /// the model and the optimiser. Keep large arrays in [`Tensor`]s or [`Weights`](crate::Weights); each can have up to 4 GiB.
+    /// Saves rank 0's `state` as a checkpoint, and [reports](Worker::report) the metrics.
+    ///
+    /// The state must have all that the loop needs to continue: the position, the model and the optimiser. Keep large arrays in [`Tensor`]s
+    /// or [`Weights`](crate::Weights); each can have up to 4 GiB.
     ///
     /// # Errors
     /// As [`Worker::report`] and [`Checkpoint::new`].

@@ -84,7 +84,7 @@ impl Relay {
     }
 }
 
-/// Passes the steps of a loop to its search: see [`reporting`].
+/// Lets the loop of a trial report its metrics and its state to the search: see [`reporting`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Reporter {
     relay: RelayHandle,
@@ -133,6 +133,8 @@ impl Reporter {
 
     /// Runs a distributed training as this trial. Each [`Worker::save`](actinic_train::Worker::save) is a step, and the state of the
     /// trial is that [`Checkpoint`](actinic_train::Checkpoint). The workers end with the trial. It needs the feature `train`.
+    ///
+    /// For a loop in Python, pass `PythonLoop::new(python.args(config.to_json()))`.
     ///
     /// A `save` without the score takes the metrics that the loop has reported since the `save` before it. If a loop never saves, its
     /// reports with the score are the steps. They count only at its end, so no scheduler stops such a loop early.
@@ -319,7 +321,9 @@ impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
     }
 }
 
-/// Each trial is a task with a loop of its own. Each report is a step, and the metric with the name `score` is its score.
+/// Runs each trial as a task with a loop of its own, which calls [`Reporter::report`].
+///
+/// Each report is a step, and the metric with the name `score` is its score.
 ///
 /// The trial is finished when the task returns, or after [`Tuner::steps`](crate::Tuner::steps) reports if that is set. If the search
 /// ends the trial, it cancels the task [by force](actinic::Runtime::force_cancel).
