@@ -1,7 +1,138 @@
-//! Actors: creation, handles, names, timers, watches and links.
+//! Actors: values with state that tasks, other actors and request handlers call through a handle.
 //!
-//! `#[remote]` generates a handle for each class, which wraps an [`ActorHandle`]. An actor is in this process or in a worker of the
-//! cluster; its handle is the same in both cases.
+//! Put `#[remote]` on a type and on its `impl`. `fn new` is the constructor. For `Stock`, you get `Stock::remote(..)`, which starts an
+//! actor, and the type `StockHandle` with each method of the actor. A call returns an [`ObjectRef`] at once.
+//!
+//! ```
+//! use actinic::prelude::*;
+//!
+//! #[remote]
+//! struct Stock {
+//!     count: u32,
+//! }
+//!
+//! #[remote]
+//! impl Stock {
+//!     fn new(count: u32) -> Self {
+//!         Self { count }
+//!     }
+//!
+//!     fn take(&mut self, count: u32) -> Result<u32, String> {
+//!         self.count = self.count.checked_sub(count).ok_or("sold out")?;
+//!         Ok(self.count)
+//!     }
+//! }
+//!
+//! let rt = Runtime::init()?;
+//! let stock: StockHandle = Stock::remote(3);
+//! assert_eq!(rt.get(stock.take(2))?, 1);
+//! assert!(rt.get(stock.take(2)).is_err()); // an `Err` goes to the caller, and the actor continues
+//! assert_eq!(rt.get(stock.take(1))?, 0);
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! A handle can be cloned, and passed to tasks and actors in any process. It also has the methods of [`ActorHandle`], such as `stop`, and
+//! the timers of [`Handle`]. `Stock::options()` sets a name, a bound for the mailbox, and the other
+//! [`ClassOptions`](crate::options::ClassOptions).
+//!
+//! # The order of calls
+//!
+//! A *caller* is one task, one actor, or one thread of the program. The calls of one caller start in the order in which it makes them.
+//! A call that waits for an argument delays the later calls of that caller only. A call runs even if you drop its reference.
+//!
+//! | a method | runs |
+//! |---|---|
+//! | on `&mut self`, `async` or not | alone until it returns, so the state needs no lock |
+//! | `async` on `&self` | interleaved with other calls on `&self`, at each `await` |
+//! | synchronous on `&self` | one at a time, unless `max_concurrency` or a concurrency group allows more |
+//!
+//! Here, three calls overlap, since each waits for the other two:
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use tokio::sync::Barrier;
+//!
+//! #[remote]
+//! struct Meeting(Barrier);
+//!
+//! #[remote]
+//! impl Meeting {
+//!     fn new(guests: usize) -> Self {
+//!         Self(Barrier::new(guests))
+//!     }
+//!
+//!     async fn attend(&self) {
+//!         self.0.wait().await;
+//!     }
+//! }
+//!
+//! let rt = Runtime::init()?;
+//! let meeting = Meeting::remote(3);
+//! let calls = [meeting.attend(), meeting.attend(), meeting.attend()];
+//! assert!(rt.get(calls).is_ok());
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! A call on `&mut self` waits for such calls to end. So a method must not wait for a change that a later call on `&mut self` would make.
+//! Keep a [`Reply`](crate::Reply) and answer it later, or put the state behind a lock and change it through `&self`.
+//!
+//! A method may block without delaying other actors.
+//!
+//! # Crashes and restarts
+//!
+//! A panic goes to the caller, and crashes the actor. By default, that ends it. Each of these options preserves more:
+//!
+//! | option | after a crash |
+//! |---|---|
+//! | `max_restarts = n` | the constructor runs again; the name, the handles and the waiting calls remain |
+//! | `checkpoint_every = n` | the state is that of the last checkpoint, which is taken after every `n` calls |
+//! | `replay_calls = true` | the calls since that checkpoint run again, so no answered call is lost |
+//! | `max_task_retries = n` | the interrupted calls run again, before all others |
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[remote(max_restarts = 3, checkpoint_every = 1)]
+//! #[derive(Serialize, Deserialize)]
+//! struct Meter {
+//!     total: u32,
+//! }
+//!
+//! #[remote]
+//! impl Meter {
+//!     fn new() -> Self {
+//!         Self { total: 0 }
+//!     }
+//!
+//!     fn add(&mut self, amount: u32) -> u32 {
+//!         self.total += amount;
+//!         assert!(amount < 100, "implausible reading");
+//!         self.total
+//!     }
+//! }
+//!
+//! let rt = Runtime::init()?;
+//! let meter = Meter::remote();
+//! assert_eq!(rt.get(meter.add(5))?, 5);
+//! assert!(rt.get(meter.add(1_000)).is_err()); // a panic
+//! assert_eq!(rt.get(meter.add(1))?, 6); // the restart has loaded the checkpoint
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! A [`Supervisor`](crate::Supervisor) restarts several actors together. A checkpoint does not outlive its actor. For a state that survives
+//! the end of the program, use a durable entity: see the module `entity`.
+//!
+//! # Hooks
+//!
+//! The runtime calls these methods if they have the attribute `#[hook]`. [`ActorHandle::stop`] and [`Handle::start_interval`] have
+//! examples.
+//!
+//! | hook | runs |
+//! |---|---|
+//! | `started(&mut self)` | at the start of each life, so also after a restart |
+//! | `stopping(&mut self)` | before the state is dropped, unless the actor has crashed or moves to another node |
+//! | `on_child_death(&mut self, child: ActorId, exit: Exit)` | after the death of an actor that this one has created in its present process |
 
 pub(crate) mod call;
 pub(crate) mod class;
@@ -95,7 +226,10 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
     fn checkpoints(every: u64) -> Option<CheckpointFns<Self>>;
 }
 
-/// The handle of an actor class.
+/// What the handle of each actor class has in common: timers, and the access of an actor to itself.
+///
+/// `#[remote]` implements it for the handle type that it generates, such as `StockHandle` for `Stock`. The [module](crate::actor) has an
+/// example.
 ///
 /// If the class has a method with the same name as one of the handle, the method of the class is called. `handle.raw().kill()` and
 /// `Handle::after(&handle, ..)` call that of the handle.
@@ -113,7 +247,10 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// Converts `raw` into the handle of the class.
     fn from_raw(raw: ActorHandle<Self::Actor>) -> Self;
 
-    /// A handle to the actor that runs a method or its constructor on this thread, also after a kill. `None` elsewhere.
+    /// Returns the handle of the actor that is running this code, so that an actor can call, stop or pass on itself.
+    ///
+    /// It works in a method and in the constructor, also after a kill. Elsewhere, it returns `None`. An actor must not wait for a call to
+    /// itself. [`start_interval`](Self::start_interval) has an example.
     ///
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
     /// actor can end itself with [`ActorHandle::stop`].
@@ -201,7 +338,45 @@ pub trait Handle: Clone + Send + Sync + 'static {
         self.raw().named_timer(name, delay, false, move |raw| call(&Self::from_raw(raw.clone())));
     }
 
-    /// As [`Handle::start_timer`], but calls the method every `period`. A tick is skipped while the call of an earlier one has no answer.
+    /// Calls a method of the actor every `period`, until the timer is cancelled or the actor ends.
+    ///
+    /// Set it in the hook `started`: each restart or move then ends the timer and sets it again. A timer with the same name is replaced, as
+    /// by [`Handle::start_timer`]. A tick is skipped while the call of an earlier one has no answer. A timer does not keep its actor alive.
+    ///
+    /// ```
+    /// use actinic::{prelude::*, supervision::Exit};
+    ///
+    /// #[remote]
+    /// struct Countdown {
+    ///     left: u32,
+    /// }
+    ///
+    /// #[remote]
+    /// impl Countdown {
+    ///     fn new(left: u32) -> Self {
+    ///         Self { left }
+    ///     }
+    ///
+    ///     #[hook]
+    ///     fn started(&mut self) {
+    ///         let me = CountdownHandle::current().expect("a hook runs");
+    ///         me.start_interval("tick", Duration::from_millis(5), |me| me.tick());
+    ///     }
+    ///
+    ///     fn tick(&mut self) {
+    ///         self.left = self.left.saturating_sub(1);
+    ///         if self.left == 0 {
+    ///             let me = CountdownHandle::current().expect("a method runs");
+    ///             let _ = me.stop();
+    ///         }
+    ///     }
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let countdown = Countdown::remote(3);
+    /// assert_eq!(rt.get(countdown.watch())?, Exit::Normal);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
     fn start_interval<T: Data>(
         &self,
         name: &str,
@@ -218,16 +393,89 @@ pub trait Handle: Clone + Send + Sync + 'static {
     }
 }
 
-/// A handle to an actor. After its last handle is dropped, the actor answers the remaining calls and ends, unless it is detached.
+/// Controls the life of an actor: stops, kills, restarts, watches or links it.
 ///
-/// On a cluster, a task keeps the handles in its arguments. So does a call with retries or a large argument. If it drops one and
-/// awaits that actor's end, a warning says so. Use `stop` or `kill`.
+/// The handle that `#[remote]` generates dereferences to this type, so you call these methods on that handle.
+///
+/// ```
+/// use actinic::{prelude::*, supervision::Exit};
+///
+/// #[remote(max_restarts = 1)]
+/// struct Counter(u32);
+///
+/// #[remote]
+/// impl Counter {
+///     fn new() -> Self {
+///         Self(0)
+///     }
+///
+///     fn increment(&mut self) -> u32 {
+///         self.0 += 1;
+///         self.0
+///     }
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let counter = Counter::remote();
+/// assert_eq!(rt.get(counter.increment())?, 1);
+///
+/// counter.restart();
+/// assert_eq!(rt.get(counter.increment())?, 1); // the same handle, and a new state
+///
+/// counter.kill();
+/// assert_eq!(rt.get(counter.watch())?, Exit::Killed);
+/// assert!(rt.get(counter.increment()).unwrap_err().is_safe_to_retry()); // the call has not run
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// | the actor ends by | its waiting calls |
+/// |---|---|
+/// | the drop of its last handle | run |
+/// | [`stop`](Self::stop) | run; new ones are refused |
+/// | [`kill`](Self::kill), or a crash with no restart left | fail with `ActorDied` |
+/// | the end of the process that created it | fail with `ActorDied` |
+///
+/// A *detached* actor (the option `lifetime`) outlives both its handles and its creator.
+///
+/// On a cluster, a task keeps the handles in its arguments until it ends. So does a call with retries or a large argument. If such a task
+/// drops a handle and waits for that actor's end, a warning says so. Use `stop` or `kill` there.
 pub struct ActorHandle<A: Send + Sync + 'static>(Referent, PhantomData<fn() -> A>);
 
 /// A handle to an actor of any class.
 pub(crate) type AnyHandle = ActorHandle<()>;
 
-/// A handle that does not keep its actor alive.
+/// A handle that does not keep its actor alive. [`ActorHandle::downgrade`] returns it.
+///
+/// Use it where handles would form a cycle, as from a child to its parent.
+///
+/// ```
+/// # use actinic::prelude::*;
+/// #[remote]
+/// struct Cache;
+///
+/// #[remote]
+/// impl Cache {
+///     fn new() -> Self {
+///         Self
+///     }
+///
+///     fn size(&self) -> usize {
+///         0
+///     }
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let cache = Cache::remote();
+/// let weak = cache.downgrade();
+/// let size = weak.upgrade().map(CacheHandle::from_raw).unwrap().size();
+/// assert_eq!(rt.get(size)?, 0);
+///
+/// let exit = cache.watch();
+/// drop(cache);
+/// rt.get(exit)?;
+/// assert!(weak.upgrade().is_none());
+/// # Ok::<(), actinic::Error>(())
+/// ```
 pub struct WeakHandle<A: Send + Sync + 'static>(WeakPlace, PhantomData<fn() -> A>);
 
 #[derive(Clone)]
@@ -387,8 +635,49 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         })
     }
 
-    /// Ends the actor in order: it refuses further calls with `ActorDied`, completes those that it has accepted, and runs its hook
-    /// `stopping`. The result is ready when the state is dropped, and tells how the actor has ended. A panic in that hook is only logged.
+    /// Ends the actor after the calls that it has accepted. The result is ready when the state is dropped, and tells how the actor has
+    /// ended.
+    ///
+    /// The actor refuses further calls with `ActorDied`. At the end it runs its hook `stopping`; a panic in that hook is only logged.
+    ///
+    /// ```
+    /// use std::sync::mpsc::{channel, Sender};
+    ///
+    /// use actinic::{prelude::*, supervision::Exit};
+    ///
+    /// #[remote]
+    /// struct Batcher {
+    ///     lines: Vec<String>,
+    ///     out: Local<Sender<String>>,
+    /// }
+    ///
+    /// #[remote]
+    /// impl Batcher {
+    ///     fn new(out: Local<Sender<String>>) -> Self {
+    ///         Self { lines: Vec::new(), out }
+    ///     }
+    ///
+    ///     fn write(&mut self, line: String) {
+    ///         self.lines.push(line);
+    ///     }
+    ///
+    ///     #[hook]
+    ///     fn stopping(&mut self) {
+    ///         self.out.send(self.lines.join(",")).unwrap();
+    ///     }
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let (sender, batches) = channel();
+    /// let batcher = Batcher::remote(Local::new(sender));
+    /// batcher.write("a");
+    /// batcher.write("b");
+    /// assert_eq!(rt.get(batcher.stop())?, Exit::Normal);
+    /// assert_eq!(batches.recv().unwrap(), "a,b");
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// # While the actor stops
     ///
     /// It restarts only after a failure, also that of a sibling or a linked actor, to complete the accepted calls.
     /// The timers that it has set itself continue while one of these calls runs. Those from outside end at once.
@@ -482,8 +771,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
     }
 
-    /// Death watch: returns an object that is ready when the actor is dead for ever. Its value tells how the actor ended. All clones
-    /// of a handle return the same object. With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
+    /// Returns a reference that is ready when the actor has ended for good. Its value tells how the actor ended.
+    ///
+    /// A restart does not count as an end. All clones of a handle return the same object.
+    /// With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
     ///
     /// For an entity, each watch ends with the present activation, or at once if there is none. The loss of its host gives
     /// [`Exit::Failed`].
@@ -547,6 +838,31 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// Links two actors: if one fails, the other one is stopped, and restarts or ends by its own policy.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// struct Stage;
+    ///
+    /// #[remote]
+    /// impl Stage {
+    ///     fn new() -> Self {
+    ///         Self
+    ///     }
+    ///
+    ///     fn work(&self, divisor: u32) -> u32 {
+    ///         100 / divisor
+    ///     }
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let reader = Stage::remote();
+    /// let writer = Stage::remote();
+    /// reader.link(&writer)?;
+    /// assert!(rt.get(reader.work(0)).is_err()); // a panic
+    /// assert!(rt.get(writer.watch())?.is_abnormal());
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
     ///
     /// On a cluster, this waits for the nodes that manage the two actors. The link does not depend on this process.
     ///

@@ -33,7 +33,23 @@ use crate::{
     },
 };
 
-/// The settings of a new runtime, with Ray's names.
+/// Configures a [`Runtime`] before it starts. Get one from [`Runtime::builder`], and end with [`init`](Self::init).
+///
+/// ```
+/// use actinic::prelude::*;
+///
+/// #[remote(resource("licence", 1))]
+/// fn render(page: u32) -> String {
+///     format!("page {page}")
+/// }
+///
+/// // With one licence, one `render` runs at a time.
+/// let rt = Runtime::builder().num_cpus(4).resource("licence", 1).init()?;
+/// assert_eq!(rt.get([render.remote(1), render.remote(2)])?, ["page 1", "page 2"]);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// Each setting has a default. Settings that Ray also has keep their names.
 #[derive(Clone, Debug)]
 #[must_use = "nothing starts before init()"]
 pub struct RuntimeBuilder {
@@ -147,7 +163,7 @@ impl Runtime {
         Self::builder().init()
     }
 
-    /// The settings of a new runtime.
+    /// Returns a [`RuntimeBuilder`] with the default settings, to start a runtime with other ones.
     pub fn builder() -> RuntimeBuilder {
         RuntimeBuilder::default()
     }
@@ -195,13 +211,15 @@ impl RuntimeBuilder {
         self
     }
 
-    /// Records the task graph of the whole run, up to this number of tasks.
+    /// Records up to `tasks_max` tasks of the whole run for [`Runtime::graph`], which otherwise has only the living ones.
     pub fn record_graph(mut self, tasks_max: usize) -> Self {
         self.observation.record_graph = Some(tasks_max);
         self
     }
 
-    /// The budget of task events in each process: so many at once, and a quarter of it each second. Tasks beyond it are only counted.
+    /// Limits how many task events each process records. An event has the start, duration and error of a task, for [`Runtime::state`].
+    ///
+    /// A process can record `events` at once, and a quarter of that number each second. Tasks beyond it are only counted.
     /// An embedded runtime also keeps this many, with about 250 bytes each. The default is 10,000; `0` turns events off.
     pub fn task_events(mut self, events: usize) -> Self {
         self.observation.task_events = Some(events);
@@ -224,6 +242,8 @@ impl RuntimeBuilder {
     }
 
     /// The size of the object store in bytes. The default is 30 % of the machine's memory.
+    ///
+    /// If the store is full, objects that are not being read move to disk, and return on demand.
     pub fn object_store_memory(mut self, bytes: usize) -> Self {
         self.object_store_memory = Some(bytes);
         self
@@ -299,6 +319,36 @@ impl RuntimeBuilder {
 
     /// Gives the code of this runtime a value, such as a pool of connections or a mock. [`dependency`](crate::dependency) finds it by
     /// its type, which can be a trait object: `provide::<dyn Mailer>(Arc::new(Smtp))`.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// use actinic::prelude::*;
+    ///
+    /// trait Rates: Send + Sync {
+    ///     fn cents_per_euro(&self) -> u64;
+    /// }
+    ///
+    /// struct FixedRates;
+    ///
+    /// impl Rates for FixedRates {
+    ///     fn cents_per_euro(&self) -> u64 {
+    ///         110
+    ///     }
+    /// }
+    ///
+    /// #[remote]
+    /// fn convert(euros: u64) -> actinic::Result<u64> {
+    ///     let rates = actinic::dependency::<dyn Rates>()?;
+    ///     Ok(euros * rates.cents_per_euro())
+    /// }
+    ///
+    /// let rt = Runtime::builder().provide::<dyn Rates>(Arc::new(FixedRates)).init()?;
+    /// assert_eq!(rt.get(convert.remote(2))?, 220);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// The workers of a cluster do not get the value. Use [`dependency_or_else`](crate::dependency_or_else) there.
     pub fn provide<T: ?Sized + Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
         self.provided.0.insert(TypeId::of::<Arc<T>>(), Arc::new(value));
         self

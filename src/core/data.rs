@@ -1,4 +1,35 @@
-//! Data types for arguments and results of tasks.
+//! The values that tasks and actors take and return.
+//!
+//! Any type with `Clone`, `Serialize` and `Deserialize` that is `Send + Sync + 'static` is [`Data`]. Keep large contents in a [`Tensor`]
+//! or in [`Bytes`], also within your own types.
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Clone, Serialize, Deserialize)]
+//! struct Image {
+//!     name: String,
+//!     pixels: Tensor<f32>,
+//! }
+//!
+//! #[remote]
+//! fn load(name: String) -> Image {
+//!     Image { name, pixels: Tensor::full([512, 512], 0.5) }
+//! }
+//!
+//! let rt = Runtime::init()?;
+//! let image = rt.get(load.remote("cat"))?;
+//! assert_eq!(image.pixels.get([0, 0]), Some(0.5));
+//! assert!(image.pixels.is_view()); // its 1 MiB are read in place
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! A value of up to 100 KiB is cloned for each reader. A larger one is written once to the *object store*, which is shared memory.
+//! A `Tensor` or `Bytes` in it is then read in place, aligned to 64 bytes. It stays valid while you hold it, even after the end of the
+//! runtime. Other types, such as `Vec<f32>`, are decoded for each reader.
+//!
+//! A value that cannot be encoded, such as a connection, can be passed within one process as a [`Local`](crate::Local).
 
 pub(crate) mod local;
 

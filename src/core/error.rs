@@ -1,10 +1,58 @@
-//! Errors of the runtime. The error of a task is a [`TaskError`].
+//! Errors: [`TaskError`] says why a task or call has no value, and [`Error`] why any other operation has failed.
+//!
+//! If a task returns `Err` or panics, a [`TaskError`] takes the place of its result. It reaches each `get`, and each task that depends on
+//! that result. [`TaskError::downcast_ref`] returns your original error.
+//!
+//! ```
+//! use actinic::{prelude::*, TaskErrorKind};
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
+//! #[error("only {left} left")]
+//! struct SoldOut {
+//!     left: u32,
+//! }
+//!
+//! #[remote]
+//! fn reserve(count: u32) -> Result<u32, SoldOut> {
+//!     if count > 3 {
+//!         return Err(SoldOut { left: 3 });
+//!     }
+//!     Ok(count)
+//! }
+//!
+//! #[remote]
+//! fn price(count: u32) -> u32 {
+//!     5 * count
+//! }
+//!
+//! let rt = Runtime::init()?;
+//! let error = rt.get(price.remote(reserve.remote(4))).unwrap_err(); // `price` never runs
+//! assert_eq!(error.downcast_ref::<SoldOut>(), Some(&SoldOut { left: 3 }));
+//! assert!(matches!(error.kind(), TaskErrorKind::Failed { .. }));
+//! assert!(!error.is_safe_to_retry()); // `reserve` has run
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! `downcast_ref` needs a type that implements `std::error::Error`, which `String` does not. Between processes, the type also needs
+//! `Serialize` and `Deserialize`. Within an error of `anyhow` or `eyre`, it then needs [`register_error!`](crate::register_error).
+//!
+//! | to learn whether | call |
+//! |---|---|
+//! | the task has returned `Err` or panicked | [`TaskError::is_exception`] |
+//! | the task was cancelled | [`TaskError::is_cancelled`] |
+//! | a wait has timed out | [`TaskError::is_timeout`] |
+//! | the call has certainly had no effect | [`TaskError::is_safe_to_retry`] |
+//!
+//! [`TaskErrorKind`] lists all causes. An error that is never read is logged.
 
 pub(crate) mod families;
 
 pub use actinic_actors::error::{TaskError, TaskErrorKind};
 
-/// An error of the runtime.
+/// Why an operation of the runtime has failed, such as its start or the search for an actor.
+///
+/// `?` converts a [`TaskError`] and the errors of the other modules into this type. So `main` can return `actinic::Result<()>`.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

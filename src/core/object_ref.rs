@@ -49,9 +49,57 @@ pub trait TypedObject<T>: Object {
     fn slot(&self) -> &ResultSlot<T>;
 }
 
-/// A reference to an object of type `T`, which may not exist yet. References are cheap to clone, send and store.
+/// A handle to the result of a task or call, which may not be ready yet.
 ///
-/// A reference is a future of its value. Its task runs whether or not it is awaited.
+/// Wait for the value with `.await` or [`get`](Self::get). Or pass the reference to another task in place of the value: that task starts
+/// when the value is ready.
+///
+/// ```
+/// use actinic::prelude::*;
+///
+/// #[remote]
+/// fn double(n: u64) -> u64 {
+///     2 * n
+/// }
+///
+/// #[actix::main]
+/// async fn main() -> actinic::Result<()> {
+///     let _rt = Runtime::init()?;
+///     let two: ObjectRef<u64> = double.remote(1);
+///     let four = double.remote(&two); // does not wait
+///     assert_eq!(four.await?, 4);
+///     assert_eq!(two.await?, 2);
+///     Ok(())
+/// }
+/// ```
+///
+/// - The task runs whether or not you await its reference, and also if you drop it. [`cancel_on_drop`](Self::cancel_on_drop) and
+///   [`timeout`](Self::timeout) change that.
+/// - A reference is cheap to clone. The value, an *object*, never changes, and is freed with its last reference.
+/// - A reference can be part of an argument, a result or the state of an actor. It cannot be written to a storage; store its value.
+///
+/// # References as arguments
+///
+/// | parameter | takes | the task |
+/// |---|---|---|
+/// | `T` | a `T` or an `ObjectRef<T>`, owned or borrowed | waits for the value |
+/// | `Vec<T>` | also a vector, slice or array of `ObjectRef<T>` | waits for all values |
+/// | `ObjectRef<T>`, or a type that contains one | the reference | gets the reference, and does not wait |
+///
+/// If the task of an argument fails, the task that waits for it fails with that error.
+///
+/// # Lost objects
+///
+/// On a cluster, all copies of a large result can be lost with their nodes. The next read then computes it again.
+/// [`TaskErrorKind`] lists the cases in which that is impossible.
+///
+/// | lost | what runs again |
+/// |---|---|
+/// | the result of a function | the function |
+/// | an item of a streaming function | the function, up to the item with that number |
+/// | the result of a method with `max_task_retries` | the call, on the new state of its restarted actor |
+///
+/// A call never runs again on a state that may contain its effect: after a checkpoint or a move, its lost result is an error.
 pub struct ObjectRef<T> {
     held: Held<T>,
 }
@@ -125,7 +173,7 @@ impl<T: Data> ObjectRef<T> {
         Self { held: Held::Plain(cell) }
     }
 
-    /// A reference that is ready with `error`.
+    /// Creates a reference that has already failed with `error`, for code that must return a reference but cannot start its task.
     #[must_use]
     pub fn failed(error: TaskError) -> Self {
         Self::of(ObjectCell::filled(ObjectId::of_return(without_task(), 0), Err(error)))
@@ -171,7 +219,7 @@ impl<T: Data> ObjectRef<T> {
         }
     }
 
-    /// The value, if it is ready: see [`ObjectRef::is_ready`].
+    /// Returns the value or the error if it is [ready](ObjectRef::is_ready), and otherwise `None`.
     ///
     /// On a cluster, a ready value over 100 KiB can be on another machine. Then this waits until it is fetched, or computed again
     /// after a loss. [`ObjectRef::get_timeout`] bounds that wait.
@@ -183,7 +231,9 @@ impl<T: Data> ObjectRef<T> {
         self.cell().slot().outcome().map(|outcome| read(outcome, None))
     }
 
-    /// Waits for the value. If the task has not started, the caller runs it.
+    /// Blocks until the value is ready, and returns it. In `async` code, await the reference instead.
+    ///
+    /// If the task has not started, the caller may run it: see [`Runtime::get`](crate::Runtime::get).
     ///
     /// # Errors
     /// The error of the task, or `Deadlock` if the wait would close a cycle. `Cancelled` if the waiting task is

@@ -1,4 +1,32 @@
-//! Option builders with Ray's names. `#[remote]` generates a type for each function and class; the methods are defined here.
+//! The options of tasks and actors: resources, retries, restarts, names and placement.
+//!
+//! [`FunctionOptions`] lists those of a remote function, and [`ClassOptions`] those of an actor. Give an option in the attribute for all
+//! calls, as in `#[remote(max_retries = 5)]`, or in `options()` for one. Options that Ray also has keep their names.
+//!
+//! # Resources
+//!
+//! A task demands one CPU by default, and an actor nothing. Each starts when its whole demand is free. An actor keeps its resources for its
+//! life. A task lends its CPU to other tasks while it waits for a reference, but keeps its other resources.
+//!
+//! ```
+//! use actinic::{prelude::*, TaskErrorKind};
+//!
+//! #[remote(num_gpus = 0.5)]
+//! fn device() -> Vec<u32> {
+//!     actinic::gpu_ids()
+//! }
+//!
+//! let rt = Runtime::builder().num_gpus(1).init()?;
+//! assert_eq!(rt.get(device.remote())?, [0]);
+//!
+//! let error = rt.get(device.options().num_gpus(2).remote()).unwrap_err();
+//! assert!(matches!(error.kind(), TaskErrorKind::Infeasible { .. }));
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! In an embedded runtime, a demand beyond its resources fails at once. On a cluster, it prints a warning and waits for a suitable node.
+//!
+//! Resources are counted. Only a node that was started with `--cgroup` also enforces CPUs and memory.
 
 pub use actinic_gcs::spec::{LabelMatch, LabelSelector};
 
@@ -63,7 +91,7 @@ macro_rules! __task_options {
                 self.options.set_resource("GPU", units_.units());
                 self
             }
-            /// The memory in bytes that the task needs while it runs. It is logical: nothing enforces it.
+            /// The memory in bytes that the task needs while it runs. Only a node with `--cgroup` enforces it.
             pub fn memory(mut self, bytes_: u64) -> Self {
                 self.options.set_resource("memory", bytes_ as f64);
                 self
@@ -168,7 +196,7 @@ macro_rules! __task_options {
                 self
             }
 
-            /// For a streaming task: how many objects it may be ahead of its consumer.
+            /// For a streaming task: how many items it may be ahead of its reader before it pauses. The default is 64.
             pub fn backpressure(mut self, objects_: usize) -> Self {
                 self.options.backpressure = Some(objects_);
                 self
@@ -202,7 +230,7 @@ macro_rules! __actor_options {
                 self.creation.options.set_resource("GPU", units_.units());
                 self
             }
-            /// The memory in bytes that the actor reserves. It is logical: nothing enforces it.
+            /// The memory in bytes that the actor reserves. Only a node with `--cgroup` enforces it.
             pub fn memory(mut self, bytes_: u64) -> Self {
                 self.creation.options.set_resource("memory", bytes_ as f64);
                 self
@@ -369,8 +397,8 @@ macro_rules! __actor_options {
             /// Saves the state after every `calls_` calls. A restart continues from the last saved state. The state can contain
             /// references and handles.
             ///
-            /// If a checkpoint cannot be stored, its call fails. So does each later call on `&mut self`, until one is stored. Their
-            /// changes remain in memory until a restart. Changes by `stopping` are never saved.
+            /// If a checkpoint cannot be stored, its call fails, and the previous checkpoint stays. Each later call on `&mut self` fails,
+            /// too, until one is stored. Their changes remain in memory until a restart. Changes by `stopping` are never saved.
             ///
             /// On a cluster, a saved or logged call is answered when the managing node has that record, or the control
             /// store for a detached actor. A state can have 512 MiB there. The timers of the constructor do not
@@ -402,20 +430,33 @@ macro_rules! __actor_options {
     };
 }
 
-/// The methods of `f.options()` for a remote function `f`. Each function has a type of its own with these methods; this one exists
-/// only in the documentation.
+/// The options of a task, which `f.options()` sets for a remote function `f`.
+///
+/// Each function has a type of its own with these methods; this one exists only in the documentation.
 ///
 /// ```
-/// # use actinic::prelude::*;
+/// use actinic::{prelude::*, TaskErrorKind};
+///
 /// #[remote]
-/// fn load(path: String) -> std::io::Result<String> {
-///     std::fs::read_to_string(path)
+/// fn fetch() -> Result<u32, String> {
+///     match actinic::attempt() {
+///         0 => Err("connection reset".to_owned()),
+///         attempt => Ok(attempt),
+///     }
 /// }
 ///
-/// # let rt = Runtime::init()?;
-/// let options = load.options().num_cpus(0.5).max_retries(2).retry_exceptions(|error| error.is_exception());
-/// let text = options.remote("/etc/hostname");
-/// # let _ = rt.get(&text);
+/// #[remote]
+/// async fn never() {
+///     std::future::pending().await
+/// }
+///
+/// let rt = Runtime::init()?;
+/// assert!(rt.get(fetch.remote()).is_err()); // by default, an `Err` is final
+/// let retried = fetch.options().max_retries(2).retry_exceptions(|error| error.is_exception()).remote();
+/// assert_eq!(rt.get(retried)?, 1);
+///
+/// let limited = never.options().time_limit(Duration::from_millis(10)).remote();
+/// assert!(matches!(rt.get(limited).unwrap_err().kind(), TaskErrorKind::LimitExceeded { .. }));
 /// # Ok::<(), actinic::Error>(())
 /// ```
 #[cfg(doc)]
@@ -426,8 +467,11 @@ pub struct FunctionOptions {
 #[cfg(doc)]
 __task_options!(FunctionOptions);
 
-/// The methods of `Class::options()` for an actor class. Each class has a type of its own with these methods; this one exists only in
-/// the documentation.
+/// The options of an actor, which `Class::options()` sets before its start.
+///
+/// Each class has a type of its own with these methods; this one exists only in the documentation. End with `remote(..)`, which takes the
+/// arguments of the constructor. If the actor cannot be created, the calls of its handle return the error. `try_remote(..)` returns it at
+/// once.
 ///
 /// ```
 /// # use actinic::prelude::*;

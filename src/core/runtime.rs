@@ -51,17 +51,63 @@ use crate::{
     object_ref::{seal, ObjectCell, ObjectRef},
 };
 
-/// A running runtime.
+/// Runs the tasks and actors of a program, and stores their results.
 ///
-/// The runtime ends when the last clone of the value from [`Runtime::init`] is dropped. A value from [`Runtime::current`] does not
-/// keep it running.
+/// Start one at the top of `main`, and keep the value. From then on, any thread can start tasks and call actors. Each call returns an
+/// [`ObjectRef`] at once, and [`get`](Self::get) waits for its value.
+///
+/// ```
+/// use actinic::prelude::*;
+///
+/// #[remote]
+/// fn square(n: u64) -> u64 {
+///     n * n
+/// }
+///
+/// fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let nine = square.remote(3);
+///     assert_eq!(rt.get(nine)?, 9);
+///     Ok(())
+/// }
+/// ```
+///
+/// The runtime has threads of its own, so it also works beside Actix or Tokio. In `async` code, await a reference instead:
+///
+/// ```
+/// # use actinic::prelude::*;
+/// # #[remote]
+/// # fn square(n: u64) -> u64 { n * n }
+/// #[actix::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     assert_eq!(square.remote(3).await?, 9);
+///     assert!(rt.drain_async(Duration::from_secs(30)).await); // finishes the accepted work
+///     Ok(())
+/// }
+/// ```
+///
+/// | to | use |
+/// |---|---|
+/// | start | [`init`](Self::init), or [`builder`](Self::builder) for settings |
+/// | wait for results | [`get`](Self::get), [`get_timeout`](Self::get_timeout), [`wait`](Self::wait), [`as_completed`](Self::as_completed) |
+/// | share a large value | [`put`](Self::put) |
+/// | end tasks | [`cancel`](Self::cancel), [`interrupt`](Self::interrupt), [`force_cancel`](Self::force_cancel) |
+/// | find and supervise [actors](crate::actor) | [`get_actor`](Self::get_actor), [`supervisor`](Self::supervisor) |
+/// | see what runs | [`state`](Self::state), [`explain`](Self::explain), [`stats`](Self::stats) |
+/// | end | [`drain`](Self::drain), [`drain_async`](Self::drain_async), [`shutdown`](Self::shutdown) |
+///
+/// # How long it runs
+///
+/// The runtime ends when the last clone of the value from [`Runtime::init`] is dropped. So write `let _rt = Runtime::init()?;`, since
+/// `let _ =` drops it at once. A value from [`Runtime::current`] does not keep it running.
 #[derive(Clone)]
 pub struct Runtime {
     pub(crate) engine: Arc<Engine>,
     _owner: Option<Arc<Owner>>,
 }
 
-/// The result of [`Runtime::enter`].
+/// Keeps the current thread in a runtime until it is dropped. [`Runtime::enter`] returns it.
 #[must_use = "the thread leaves the runtime when this is dropped"]
 pub struct EnterGuard<'a> {
     _entered: Entered,
@@ -131,12 +177,31 @@ impl Runtime {
         Self { engine, _owner: Some(Arc::new(owner)) }
     }
 
-    /// The runtime of this thread: the one of the current task, the one that the thread has started or [entered](Self::enter), or
-    /// else the one that was started last: within the Tokio runtime of this thread, or else by the thread from which this one
-    /// descends (on Linux), or else in the process.
+    /// Returns the runtime of this thread, for code that has no [`Runtime`] at hand, such as a task or a request handler.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// fn namespace_of_task() -> Result<String, TaskError> {
+    ///     Ok(Runtime::current()?.namespace().to_owned())
+    /// }
+    ///
+    /// let rt = Runtime::builder().namespace("shop").init()?;
+    /// assert_eq!(rt.get(namespace_of_task.remote())?, "shop");
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
     ///
     /// # Errors
     /// `NoRuntime` if no runtime is running.
+    ///
+    /// # Several runtimes in one process
+    /// The first of these applies:
+    ///
+    /// 1. The runtime of the current task.
+    /// 2. The one that this thread has started or [entered](Self::enter).
+    /// 3. The latest one that was started within the Tokio runtime of this thread.
+    /// 4. On Linux, the latest one of the thread from which this thread descends.
+    /// 5. The latest one of the process.
     pub fn current() -> Result<Self, TaskError> {
         context::with_thread(|thread| Self { engine: thread.engine().clone(), _owner: None })
     }
@@ -165,32 +230,23 @@ impl Runtime {
         EnterGuard { _entered: context::enter(&self.engine), _runtime: PhantomData }
     }
 
-    /// Waits for one or several values. The caller may run tasks that have not started.
+    /// Blocks until one or several results are ready, and returns their values.
     ///
-    /// In `async` code, await the reference instead. Within the `block_on` of a tokio runtime, `get` can run another
-    /// task, which fails if it starts such a runtime itself. A panic of the value's `Clone` or `Deserialize` unwinds
-    /// into the caller.
-    ///
-    /// In a recursion, `get` of a list runs the tasks itself, and so it does once 64 threads wait. It then sees a failure only
-    /// between two of them. Give a timeout if they wait for each other.
-    ///
-    /// A detected deadlock has up to 10,000 tasks. Through `await` or across processes, it has up to 1,024 in each of 64 steps, and
-    /// takes about a second to find.
+    /// It takes a reference, a list of references, or a tuple of them: see [`Get`]. In `async` code, await the reference instead.
     ///
     /// ```
     /// use actinic::prelude::*;
     ///
     /// #[remote]
-    /// fn square(x: u64) -> u64 { x * x }
-    ///
-    /// #[remote]
-    /// fn name_and_age() -> (String, u32) { ("Ada".to_owned(), 36) }
+    /// fn square(n: u64) -> u64 {
+    ///     n * n
+    /// }
     ///
     /// let rt = Runtime::init()?;
     /// assert_eq!(rt.get(square.remote(3))?, 9);
     /// assert_eq!(rt.get([square.remote(1), square.remote(2)])?, [1, 4]);
-    /// assert_eq!(rt.get(name_and_age.remote())?, ("Ada".to_owned(), 36));
-    /// // With a borrowed reference, the object lives on.
+    ///
+    /// // Borrow a reference to use it again.
     /// let four = square.remote(2);
     /// assert_eq!(rt.get(&four)?, 4);
     /// assert_eq!(rt.get(square.remote(&four))?, 16);
@@ -200,12 +256,43 @@ impl Runtime {
     /// # Errors
     /// The error of a reference, as soon as any has one. `Deadlock` if the wait is part of a cycle. `Cancelled` if the waiting task is
     /// [interrupted](crate::is_cancelled).
+    ///
+    /// # Panics
+    /// If the value's `Clone` or `Deserialize` panics.
+    ///
+    /// # The caller may run the task
+    /// If a task has not started, `get` can run it on the calling thread. [`get_timeout`](Self::get_timeout) never does.
+    ///
+    /// - Do not keep state in thread-local variables across a `get`.
+    /// - Within the `block_on` of a Tokio runtime, such a task fails if it starts a Tokio runtime itself.
+    /// - In a recursion, and once 64 threads wait, the caller runs the tasks of a list one after the other. It then notices a failure
+    ///   only between two tasks. If these tasks wait for each other, use `get_timeout`.
+    ///
+    /// # Deadlocks
+    /// The runtime detects a cycle of up to 10,000 tasks. Through `await` or across processes, the search takes about a second, and
+    /// follows up to 1,024 tasks in each of 64 steps.
     pub fn get<G: Get>(&self, refs: G) -> Result<G::Value, TaskError> {
         refs.get_until(None)
     }
 
-    /// As [`Runtime::get`], but waits at most `timeout`. `Duration::MAX` means no limit. The caller does not run tasks, since that
-    /// could take longer.
+    /// As [`Runtime::get`], but waits at most `timeout`. `Duration::MAX` means no limit.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// async fn never() {
+    ///     std::future::pending().await
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let result = never.remote();
+    /// let error = rt.get_timeout(&result, Duration::from_millis(10)).unwrap_err();
+    /// assert!(error.is_timeout());
+    /// assert!(rt.cancel(&result)); // the timeout has not ended the task
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// The caller runs no tasks, since that could take longer than the timeout.
     ///
     /// # Errors
     /// As [`Runtime::get`], and `TimedOut`. The tasks continue then.
@@ -217,18 +304,37 @@ impl Runtime {
         })
     }
 
-    /// Waits until `count` of `refs` are ready, or until the timeout (OSDI 2018, Table 1). Returns at most `count` references that
-    /// are ready, and all others, both in the order of `refs` (as Ray does). With `None` it waits without a limit.
+    /// Blocks until `count` of the references are ready, and returns those and the others. A reference with an error counts as ready.
     ///
+    /// After `timeout`, it returns with fewer ready references; `None` means no limit. Both lists keep the order of `refs`, and the first
+    /// has at most `count` references. This is Ray's `wait` (OSDI 2018, Table 1).
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// async fn ask_mirror(delay_secs: u64) -> u64 {
+    ///     tokio::time::sleep(Duration::from_secs(delay_secs)).await;
+    ///     delay_secs
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let answers = vec![ask_mirror.remote(3_600), ask_mirror.remote(0)];
+    /// let (ready, pending) = rt.wait(answers, 1, None)?;
+    /// assert_eq!(rt.get(ready)?, [0]);
+    /// rt.cancel(&pending);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// `NoRuntime` if no runtime is running, `Cancelled` if the waiting task is [interrupted](crate::is_cancelled).
+    ///
+    /// # Costs and limits
     /// A reference that occurs twice counts twice, while Ray refuses it. Borrowed references are cloned into the result. So in a
     /// loop, pass the vector of the pending ones by value, or use [`Runtime::as_completed`].
     ///
     /// Unlike [`Runtime::get`], the caller runs no tasks. So a task that calls this method or `get_timeout` blocks a thread while
     /// it waits. Nesting with `get` or `await` is limited only by memory. Nesting with `wait` or `get_timeout` is limited by the
     /// number of threads ([`worker_threads_max`](crate::RuntimeBuilder::worker_threads_max)).
-    ///
-    /// # Errors
-    /// `NoRuntime` if no runtime is running, `Cancelled` if the waiting task is [interrupted](crate::is_cancelled).
     pub fn wait<'a, T: Data>(
         &self,
         refs: impl Into<Cow<'a, [ObjectRef<T>]>>,
@@ -307,7 +413,23 @@ impl Runtime {
         all
     }
 
-    /// Creates an object from `value`. Small values stay in memory unchanged, others go to the object store.
+    /// Stores a value once, and returns a reference that any number of tasks can take as an argument.
+    ///
+    /// Use it for a large value that many tasks read. The [`data`](crate::data) module explains how values are stored.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// fn row_sum(table: Tensor<f32>, row: usize) -> f32 {
+    ///     table.row(row).iter().sum()
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let table = rt.put(Tensor::<f32>::ones([100, 1_000]))?;
+    /// let sums = [row_sum.remote(&table, 0), row_sum.remote(&table, 99)];
+    /// assert_eq!(rt.get(sums)?, [1_000.0, 1_000.0]);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
     ///
     /// # Errors
     /// If the value cannot be encoded, or the store and its disk are full. Other objects are not affected.
@@ -328,48 +450,82 @@ impl Runtime {
         })?
     }
 
-    /// Cancels the tasks of one or several objects, with all tasks that they have submitted. Returns whether there was a task to
-    /// cancel.
+    /// Cancels tasks, with all tasks that they have submitted. Returns whether there was a task to cancel.
     ///
-    /// A task that has not started never runs. The result of a running function is `Cancelled` at once. Its code is interrupted: its
-    /// waits fail, [`is_cancelled`](crate::is_cancelled) is true, and an `async` one ends at its next `await`. A running method is
-    /// interrupted, too. But what it returns is its result, since it may have changed its actor.
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// async fn never() {
+    ///     std::future::pending().await
+    /// }
     ///
-    /// For a task that has ended, the result is `false` even if its children are cancelled. A task that is submitted
-    /// from `tokio::spawn` or another thread is not a child; cancel it through its own reference.
-    /// A cancelled task or call keeps under 1 KiB
+    /// let rt = Runtime::init()?;
+    /// let result = never.remote();
+    /// assert!(rt.cancel(&result));
+    /// assert!(rt.get(result).unwrap_err().is_cancelled());
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// | the task | its code | its result |
+    /// |---|---|---|
+    /// | has not started | never runs | `Cancelled` |
+    /// | is a running function | is interrupted | `Cancelled`, at once |
+    /// | is a running method | is interrupted | what it returns, since it may have changed its actor |
+    ///
+    /// In *interrupted* code, waits fail with `Cancelled`, and [`is_cancelled`](crate::is_cancelled) is true. Check it in long loops.
+    /// `async` code ends at its next `await`.
+    ///
+    /// # What a cancel reaches
+    /// The *children* of a task are the tasks that it submits. Its calls to actors still run unless it waits for them, so use such calls to
+    /// clean up. A task that is submitted from `tokio::spawn` or another thread is not a child; cancel it through its own reference.
+    ///
+    /// For a task that has ended, the result is `false` even if its children are cancelled. A cancelled task or call keeps under 1 KiB
     /// until the argument or call that it waits for has ended.
     ///
     /// After the loss of an owner, no cancel reaches a recovery that has begun, or its children. The cancel of a child
     /// by another process is forgotten with that owner.
-    ///
-    /// ```
-    /// use actinic::prelude::*;
-    ///
-    /// #[remote]
-    /// fn search(from: u64) -> u64 { from }
-    ///
-    /// let rt = Runtime::init()?;
-    /// let all: Vec<_> = (0..100).map(|from| search.remote(from)).collect();
-    /// let (found, rest) = rt.wait(&all, 1, None)?;
-    /// rt.cancel(&rest);
-    /// # assert_eq!(found.len(), 1);
-    /// # Ok::<(), actinic::Error>(())
-    /// ```
     pub fn cancel<C: Cancel>(&self, refs: C) -> bool {
         refs.cancel()
     }
 
-    /// As [`Runtime::cancel`]. On a cluster, a function that still runs after half a second is killed with its worker, and so are its
-    /// children. Other tasks of that worker run again. An embedded runtime cannot stop code that neither waits nor checks.
+    /// Cancels tasks that may be stuck. On a cluster, a function that still runs after half a second is killed with its worker.
+    ///
+    /// The same holds for its children. Other tasks of that worker run again. In all else, this is [`Runtime::cancel`]. An embedded runtime
+    /// cannot stop code that neither waits nor checks [`is_cancelled`](crate::is_cancelled).
     ///
     /// A running method gets the result `Cancelled`, but only `kill` or `restart` of its actor ends it by force.
     pub fn force_cancel<C: Cancel>(&self, refs: C) -> bool {
         refs.cancel_as(CancelMode::Force)
     }
 
-    /// As [`Runtime::cancel`], but a running function has its result only when it has ended, and that is what it returns. Use it for the
-    /// best value of a search so far, or to wait until a task has cleaned up.
+    /// Asks tasks to end early, and keeps what they return.
+    ///
+    /// As [`Runtime::cancel`], but the result of a running function is its return value. Use it for the best value of a search so far, or
+    /// to wait until a task has cleaned up.
+    ///
+    /// ```
+    /// use std::sync::mpsc::{channel, Sender};
+    ///
+    /// use actinic::prelude::*;
+    ///
+    /// #[remote]
+    /// fn search(started: Local<Sender<()>>) -> u64 {
+    ///     let mut rounds = 1;
+    ///     started.send(()).unwrap();
+    ///     while !actinic::is_cancelled() {
+    ///         rounds += 1;
+    ///     }
+    ///     rounds
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let (sender, receiver) = channel();
+    /// let result = search.remote(Local::new(sender));
+    /// receiver.recv().unwrap(); // a task that has not started would give `Cancelled`
+    /// rt.interrupt(&result);
+    /// assert!(rt.get(result)? >= 1);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
     pub fn interrupt<C: Cancel>(&self, refs: C) -> bool {
         refs.cancel_as(CancelMode::Interrupt)
     }
@@ -381,7 +537,7 @@ impl Runtime {
         graph_of(&self.engine)
     }
 
-    /// Explains in one sentence why `object` has no value yet.
+    /// Explains in one sentence why `object` has no value yet. Use it when a result does not come.
     #[must_use]
     pub fn explain<T: Data>(&self, object: &ObjectRef<T>) -> String {
         let object = object.as_object();
@@ -495,13 +651,16 @@ impl Runtime {
         self.engine.is_down() || CoreWorker::of(&self.engine).is_some_and(|core| core.link.is_gone())
     }
 
-    /// Ends the runtime now. Dropping the last clone does the same, but it first waits up to ten seconds for the calls to durable
-    /// entities, detached actors and named actors of other jobs. Both report such calls that have not ended. The drop also reports
-    /// the program's other tasks and calls that have not started.
+    /// Ends the runtime now, without running the work that waits. [`Runtime::drain`] finishes that work first.
+    ///
+    /// Dropping the last clone ends the runtime in the same way. But it first waits up to ten seconds for the calls to durable entities,
+    /// detached actors and named actors of other jobs. Both report such calls that have not ended. The drop also reports the program's
+    /// other tasks and calls that have not started.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
     /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started
     /// never run; their error is `NoRuntime` or `ActorDied`. [`TaskError::is_safe_to_retry`] distinguishes the two.
+    /// So every `get` returns.
     ///
     /// On a cluster, it does not wait for `stopping` hooks. Use [`Runtime::drain`] if they must complete.
     ///
@@ -514,8 +673,34 @@ impl Runtime {
         }
     }
 
-    /// Ends the runtime in order, within `timeout`. Returns `false` if the time did not suffice; the runtime then ends like
-    /// [`Runtime::shutdown`].
+    /// Finishes all accepted work, and then ends the runtime. Call it at the end of `main`.
+    ///
+    /// Returns `false` if `timeout` did not suffice; the runtime then ends like [`Runtime::shutdown`].
+    ///
+    /// ```
+    /// use std::sync::atomic::{AtomicU32, Ordering};
+    ///
+    /// use actinic::prelude::*;
+    ///
+    /// static SENT: AtomicU32 = AtomicU32::new(0); // an embedded runtime runs all tasks in this process
+    ///
+    /// #[remote]
+    /// fn send_mail() {
+    ///     SENT.fetch_add(1, Ordering::SeqCst);
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// for _ in 0..100 {
+    ///     let _ = send_mail.remote();
+    /// }
+    /// assert!(rt.drain(Duration::from_secs(30)));
+    /// assert_eq!(SENT.load(Ordering::SeqCst), 100);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// It blocks the calling thread, and so the timers and sockets of that thread. In `async` code, use [`Runtime::drain_async`].
+    ///
+    /// # The steps of a drain
     ///
     /// 1. New tasks and calls from the threads of the program are refused with `NoRuntime`, and web requests with status 503.
     ///    Repeating timers and reminders stop. Running tasks, calls and requests can still submit what they need.
@@ -537,8 +722,6 @@ impl Runtime {
     /// On a cluster, values over 100 KiB end with the job. Read them before the drain.
     ///
     /// On a cluster, a drain does not stop detached actors, and it reaches workers a moment after it begins.
-    ///
-    /// It blocks the calling thread, and so the timers and sockets of that thread. In `async` code, use [`Runtime::drain_async`].
     pub fn drain(self, timeout: Duration) -> bool {
         let is_drained = running(&self.engine).is_none_or(|running| running.drain(timeout))
             && !Services::of(&self.engine).has_cut_off.load(Ordering::Relaxed);

@@ -74,7 +74,41 @@ use crate::runtime::Runtime;
 
 type Result<T> = std::result::Result<T, StateError>;
 
-/// The access to the state of one cluster, one embedded runtime, or one history. Clones are cheap.
+/// Lists the tasks, actors, nodes and logs of a runtime or a cluster, and ends those that are stuck. Clones are cheap.
+///
+/// [`Runtime::state`] returns one for the running program, and [`State::open`] one for a history.
+///
+/// ```
+/// use actinic::{
+///     prelude::*,
+///     state::{ActorRow, StateQuery},
+///     supervision::Exit,
+/// };
+///
+/// #[remote]
+/// struct Mailer;
+///
+/// #[remote]
+/// impl Mailer {
+///     fn new() -> Self {
+///         Self
+///     }
+///
+///     fn ping(&self) {}
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let mailer = Mailer::options().name("mail").remote();
+/// rt.get(mailer.ping())?;
+///
+/// let state = rt.state();
+/// let page = state.list::<ActorRow>(&StateQuery::new().filter("name=mail"))?;
+/// assert_eq!(page.rows.len(), 1);
+///
+/// state.kill_actor("mail")?;
+/// assert_eq!(rt.get(mailer.watch())?, Exit::Killed);
+/// # Ok::<(), actinic::Error>(())
+/// ```
 #[derive(Clone)]
 pub struct State(StateSource);
 
@@ -86,7 +120,7 @@ enum StateSource {
 }
 
 impl Runtime {
-    /// The state of this runtime, or of its whole cluster.
+    /// Returns the [`State`] that lists the tasks, actors and nodes of this runtime, or of its whole cluster.
     #[must_use]
     pub fn state(&self) -> State {
         State(match Nodes::of(&self.engine) {
@@ -204,7 +238,9 @@ impl State {
         Ok(Self(StateSource::Files(Arc::new(archive))))
     }
 
-    /// One page of rows.
+    /// Returns one page of the rows that `query` selects. The type of row, such as [`TaskRow`] or [`ActorRow`], says what to list.
+    ///
+    /// [`StateQuery`] describes the filters. For the next page, pass [`RowPage::next`] to [`StateQuery::after`].
     ///
     /// # Errors
     /// If the query is invalid, or no node answers. A process or another node that does not answer is a warning in the page.

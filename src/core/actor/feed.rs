@@ -15,7 +15,35 @@ use actinic_actors::{runtime::actor::AnyActor, supervision::Exit};
 const UNANSWERED_MAX: usize = 16;
 
 impl<A: ActorClass> ActorHandle<A> {
-    /// Makes a call for each item, in order, as in `log.feed(lines, |log, line| log.append(line)).await?`. Returns their number.
+    /// Calls the actor for each item of a stream, in order, and returns the number of calls.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// struct Total(u64);
+    ///
+    /// #[remote]
+    /// impl Total {
+    ///     fn new() -> Self {
+    ///         Self(0)
+    ///     }
+    ///
+    ///     fn add(&mut self, amount: u64) -> u64 {
+    ///         self.0 += amount;
+    ///         self.0
+    ///     }
+    /// }
+    ///
+    /// #[actix::main]
+    /// async fn main() -> actinic::Result<()> {
+    ///     let _rt = Runtime::init()?;
+    ///     let total = Total::remote();
+    ///     let amounts = futures::stream::iter(1..=4_u64);
+    ///     assert_eq!(total.feed(amounts, |total, amount| total.add(amount)).await?, 4);
+    ///     assert_eq!(total.add(0).await?, 10);
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// The stream is not read while 16 of these calls have no answer, or `max_pending_calls` if that is less.
     ///

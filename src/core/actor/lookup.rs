@@ -10,15 +10,45 @@ use crate::{
 };
 
 impl Runtime {
-    /// Finds the actor with this name in the namespace of the runtime.
+    /// Finds the actor that was created with the option `name`, in the [namespace](Runtime::namespace) of the runtime.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// struct Greeter(String);
+    ///
+    /// #[remote]
+    /// impl Greeter {
+    ///     fn new(word: String) -> Self {
+    ///         Self(word)
+    ///     }
+    ///
+    ///     fn greet(&self) -> String {
+    ///         self.0.clone()
+    ///     }
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let _greeter = Greeter::options().name("greeter").remote("hello"); // a name does not keep the actor alive
+    /// let found: GreeterHandle = rt.get_actor("greeter")?;
+    /// assert_eq!(rt.get(found.greet())?, "hello");
+    ///
+    /// let second = Greeter::options().name("greeter").try_remote("hi");
+    /// assert!(matches!(second, Err(actinic::Error::NameTaken { .. })));
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// Within a namespace, a name belongs to one living actor, and is free again when that actor has ended. With the option
+    /// `get_if_exists`, a second creation returns the first actor instead of `NameTaken`.
     ///
     /// # Errors
-    /// If there is none, or it has another class.
+    /// [`Error::NoSuchActor`] if no living actor has the name, and [`Error::WrongClass`] if it has another class. A class is known by its
+    /// crate and module, so two programs must take it from one library crate.
     pub fn get_actor<H: Handle>(&self, name: &str) -> Result<H> {
         self.get_actor_in(&self.engine.config.namespace.clone(), name)
     }
 
-    /// Finds the actor with this name in `namespace`.
+    /// Finds the actor with this name in `namespace`. Namespaces have no access rights, so it can be any of them.
     ///
     /// # Errors
     /// If there is none, or it has another class.

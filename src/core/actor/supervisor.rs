@@ -14,9 +14,11 @@ pub use actinic_actors::{
 
 use crate::{error::Result, runtime::Runtime};
 
-/// A supervisor. It exists until it is stopped, or fails more often than its limit allows. In that case its parent decides.
+/// Restarts a group of actors together when one of them fails, as in Erlang.
 ///
-/// # Examples
+/// Start one with [`Runtime::supervisor`], and create its actors with the option `supervisor`. An actor restarts only within its own
+/// `max_restarts`, which is 0 by default. So give supervised actors `max_restarts(-1)`.
+///
 /// ```
 /// use actinic::{prelude::*, supervision::Strategy};
 ///
@@ -38,7 +40,8 @@ use crate::{error::Result, runtime::Runtime};
 /// fn main() -> actinic::Result<()> {
 ///     let rt = Runtime::init()?;
 ///     let supervisor = rt.supervisor().strategy(Strategy::OneForAll).start()?;
-///     let [first, second] = [(); 2].map(|()| Stage::options().supervisor(&supervisor).max_restarts(-1).remote());
+///     let first = Stage::options().supervisor(&supervisor).max_restarts(-1).remote();
+///     let second = Stage::options().supervisor(&supervisor).max_restarts(-1).remote();
 ///     assert_eq!(rt.get(second.work(1))?, 1);
 ///     assert!(rt.get(first.work(0)).is_err()); // a panic
 ///     rt.get(first.work(1))?; // waits for the restart
@@ -46,13 +49,60 @@ use crate::{error::Result, runtime::Runtime};
 ///     Ok(())
 /// }
 /// ```
+///
+/// | [`Strategy`] | when an actor fails, the supervisor restarts |
+/// |---|---|
+/// | `OneForOne`, the default | that actor |
+/// | `OneForAll` | all its actors |
+/// | `RestForOne` | that actor, and those that were started after it |
+///
+/// Supervisors form a tree: see [`child`](Self::child). A supervisor that exceeds its [limit](SupervisorBuilder::limit) fails, and its
+/// parent treats it like a failed actor. An actor that was ended by `kill` never restarts.
+///
+/// Dropping this value does not end the supervisor; [`stop`](Self::stop) does. Supervised actors can run on any node. They end with the
+/// process that created the supervisor, even if they are detached.
 #[derive(Clone)]
 pub struct Supervisor {
     id: SupervisorId,
     runtime: Runtime,
 }
 
-/// The settings of a new supervisor.
+/// Configures a [`Supervisor`] before it starts. Get one from [`Runtime::supervisor`] or [`Supervisor::child`].
+///
+/// This supervisor allows one restart. After the second failure, it ends with its actors, and reports that to the program.
+///
+/// ```
+/// use actinic::{
+///     prelude::*,
+///     supervision::{RestartLimit, SupervisorFailure},
+/// };
+///
+/// #[remote]
+/// struct Parser;
+///
+/// #[remote]
+/// impl Parser {
+///     fn new() -> Self {
+///         Self
+///     }
+///
+///     fn parse(&self, text: String) -> u32 {
+///         text.parse().expect("a number")
+///     }
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let (sender, failures) = std::sync::mpsc::channel();
+/// let report = move |failure| sender.send(failure).unwrap();
+/// let supervisor = rt.supervisor().limit(RestartLimit::in_all(1)).on_failure(report).start()?;
+/// let parser = Parser::options().supervisor(&supervisor).max_restarts(-1).remote();
+///
+/// assert!(rt.get(parser.parse("one")).is_err());
+/// assert_eq!(rt.get(parser.parse("1"))?, 1); // it has restarted
+/// assert!(rt.get(parser.parse("two")).is_err());
+/// assert!(matches!(failures.recv(), Ok(SupervisorFailure::Ended)));
+/// # Ok::<(), actinic::Error>(())
+/// ```
 #[must_use = "nothing is supervised before start()"]
 pub struct SupervisorBuilder {
     runtime: Runtime,
@@ -68,7 +118,7 @@ impl Supervisor {
         self.id.0
     }
 
-    /// The settings of a supervisor below this one.
+    /// Returns a builder for a supervisor below this one. If that supervisor exceeds its limit, this one handles the failure.
     pub fn child(&self) -> SupervisorBuilder {
         SupervisorBuilder {
             runtime: self.runtime.clone(),
@@ -92,7 +142,7 @@ impl Supervisor {
 }
 
 impl SupervisorBuilder {
-    /// Which actors restart when one fails.
+    /// Sets which actors restart when one fails. The default is [`Strategy::OneForOne`].
     ///
     /// The restarts are requested in start order, but the constructors can overlap. On a cluster, two actors that fail
     /// within the time of one message can each restart twice.
@@ -101,8 +151,10 @@ impl SupervisorBuilder {
         self
     }
 
-    /// The number of failures before the supervisor fails its parent, which restarts it with all its actors (escalation). The
-    /// restart clears failures that were counted within a window, but not those of the whole life.
+    /// Sets how many restarts the supervisor allows before it fails itself. The default is five within ten seconds.
+    ///
+    /// Its parent then restarts it with all its actors (escalation). That restart clears the failures that were counted within a window,
+    /// but not those of the whole life.
     ///
     /// A supervisor directly below the root restarts at most five times within ten seconds. If its limit is for the whole life
     /// ([`RestartLimit::in_all`]), it does not restart. Then it ends with all its actors.
@@ -111,7 +163,7 @@ impl SupervisorBuilder {
         self
     }
 
-    /// The wait before a group restarts.
+    /// Sets the wait before the parent restarts this supervisor with all its actors. The default doubles from 1 ms up to 30 s.
     pub fn backoff(mut self, backoff: Backoff) -> Self {
         self.spec.backoff = backoff;
         self
@@ -134,7 +186,7 @@ impl SupervisorBuilder {
 }
 
 impl Runtime {
-    /// The settings of a supervisor below the root.
+    /// Returns a builder for a [`Supervisor`] at the top of the tree, directly below the root.
     pub fn supervisor(&self) -> SupervisorBuilder {
         let mut runtime = self.clone();
         runtime.disown();

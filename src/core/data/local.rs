@@ -100,6 +100,23 @@ impl<'de, T: ?Sized + Send + Sync + 'static> Deserialize<'de> for Local<T> {
 }
 
 /// As [`Local`], for a value that one receiver takes, such as the receiving end of a channel. The value needs only `Send`.
+///
+/// ```
+/// use actinic::prelude::*;
+/// use tokio::sync::oneshot;
+///
+/// #[remote]
+/// async fn receive(channel: LocalOnce<oneshot::Receiver<u32>>) -> Option<u32> {
+///     channel.take()?.await.ok()
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let (sender, receiver) = oneshot::channel();
+/// let result = receive.remote(LocalOnce::new(receiver));
+/// sender.send(7).unwrap();
+/// assert_eq!(rt.get(result)?, Some(7));
+/// # Ok::<(), actinic::Error>(())
+/// ```
 pub struct LocalOnce<T>(Local<Mutex<Option<T>>>);
 
 impl<T> LocalOnce<T> {

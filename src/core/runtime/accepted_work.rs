@@ -24,7 +24,7 @@ impl AcceptedCounts {
     }
 }
 
-/// From [`Runtime::accept_work`]. A drain waits until it is dropped.
+/// Makes a [drain](Runtime::drain) wait until this value is dropped. [`Runtime::accept_work`] returns it.
 #[derive(Debug)]
 #[must_use = "a drain waits only while it exists"]
 pub struct AcceptedWork(Arc<AtomicUsize>);
@@ -36,7 +36,28 @@ impl Drop for AcceptedWork {
 }
 
 impl Runtime {
-    /// Makes a [drain](Runtime::drain) wait for work that is no task yet. Submit its tasks and calls within [`Runtime::continue_work`].
+    /// Makes a [drain](Runtime::drain) wait for work that is no task yet, such as a message that the program has taken from a broker.
+    ///
+    /// Submit its tasks and calls within [`Runtime::continue_work`], so that the drain does not refuse them.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// fn length(text: String) -> usize {
+    ///     text.len()
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let work = rt.accept_work()?;
+    /// let owner = rt.clone();
+    /// let drain = std::thread::spawn(move || owner.drain(Duration::from_secs(30)));
+    ///
+    /// let result = rt.continue_work(|| length.remote("order"));
+    /// assert_eq!(rt.get(result)?, 5);
+    /// drop(work); // now the drain can end
+    /// assert!(drain.join().unwrap());
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
     ///
     /// # Errors
     /// `NoRuntime` if a drain would refuse a task of this thread.

@@ -22,15 +22,50 @@ pub struct CancelOnDrop<T: Data> {
 }
 
 impl<T: Data> ObjectRef<T> {
-    /// A future of the value that [cancels](crate::Runtime::cancel) the task if it is dropped before the value is ready. So the work for a
-    /// web request ends when its client leaves. But a method on `&mut self` runs to its end once it has started, and can check
-    /// [`is_cancelled`](crate::is_cancelled).
+    /// Returns a future of the value that [cancels](crate::Runtime::cancel) the task if it is dropped before the value is ready.
+    ///
+    /// Use it in a request handler, so that the work ends when the client leaves. A plain reference never cancels its task.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// async fn never() {
+    ///     std::future::pending().await
+    /// }
+    ///
+    /// let rt = Runtime::init()?;
+    /// let result = never.remote();
+    /// let future = result.clone().cancel_on_drop();
+    /// drop(future);
+    /// assert!(rt.get(result).unwrap_err().is_cancelled());
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// A method on `&mut self` runs to its end once it has started. It can check [`is_cancelled`](crate::is_cancelled) to end early.
     pub fn cancel_on_drop(self) -> CancelOnDrop<T> {
         CancelOnDrop { value: self, timeout: None, timer: None }
     }
 
-    /// As [`ObjectRef::cancel_on_drop`]. After `timeout` from its first poll, the future cancels the task and returns `TimedOut`. A task
-    /// that has started may still take effect.
+    /// Returns a future of the value that cancels the task and fails with `TimedOut` after `timeout`.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// #[remote]
+    /// async fn never() {
+    ///     std::future::pending().await
+    /// }
+    ///
+    /// #[actix::main]
+    /// async fn main() -> actinic::Result<()> {
+    ///     let _rt = Runtime::init()?;
+    ///     let result = never.remote().timeout(Duration::from_millis(10)).await;
+    ///     assert!(result.unwrap_err().is_timeout());
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// The time counts from the first poll. A task that has started may still take effect. Dropping the future cancels the task, as with
+    /// [`ObjectRef::cancel_on_drop`].
     pub fn timeout(self, timeout: Duration) -> CancelOnDrop<T> {
         CancelOnDrop { value: self, timeout: Some(timeout), timer: None }
     }

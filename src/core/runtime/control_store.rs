@@ -10,8 +10,19 @@ impl Runtime {
         Ok(blocking::briefly_blocked(&self.engine, ask)?)
     }
 
-    /// Stores a value under a key in the namespace of the runtime. Returns whether it was stored, which is always the case with
-    /// `overwrite`.
+    /// Stores a small value under a key, for all tasks and actors in the namespace of the runtime. Returns whether it was stored.
+    ///
+    /// Without `overwrite`, an existing value stays. The values are in the control store, which by default is in memory.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// let rt = Runtime::init()?;
+    /// assert!(rt.kv_put("model", "v1", false)?);
+    /// assert!(!rt.kv_put("model", "v2", false)?);
+    /// assert_eq!(rt.kv_get("model")?.as_deref(), Some(b"v1".as_slice()));
+    /// assert!(rt.kv_delete("model")?);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
     ///
     /// # Errors
     /// If key or value exceed their maximum size, or the control store cannot be reached.
@@ -20,7 +31,7 @@ impl Runtime {
         self.ask(|| self.engine.gcs.kv_put(&self.engine.config.kv_namespace, key, value, overwrite))
     }
 
-    /// The value of a key.
+    /// Returns the value that [`Runtime::kv_put`] has stored under a key, if any.
     ///
     /// # Errors
     /// If the control store cannot be reached.

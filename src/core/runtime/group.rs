@@ -35,11 +35,44 @@ use crate::{
     runtime::Runtime,
 };
 
-/// A placement group. It exists until [`Runtime::remove_placement_group`]; dropping this value does not remove it.
+/// Resources that are reserved together, all or none, for tasks and actors that must run at the same time.
 ///
-/// It also ends with the process that has created it, and if the function that has created it fails. A constructor or method that runs
-/// again replaces its earlier groups. So a retry finds their resources free. An actor loses its groups if it is killed or fails for good.
-/// It keeps those of a failed or cancelled method, and after a normal end: remove them in `stopping`, or in the `Drop` of a guard.
+/// A group consists of *bundles*. Each bundle is on one node, and the [`PlacementStrategy`] says how the bundles spread over nodes.
+///
+/// ```
+/// use actinic::prelude::*;
+///
+/// #[remote]
+/// fn train(rank: u32) -> u32 {
+///     rank
+/// }
+///
+/// let rt = Runtime::builder().num_cpus(2).init()?;
+/// let bundle = ResourceSet::new().with("CPU", 1.0);
+/// let group = rt.placement_group(vec![bundle; 2], PlacementStrategy::Pack)?;
+/// rt.get(group.ready())?;
+///
+/// let first = train.options().placement_group(&group, 0).remote(0);
+/// let second = train.options().placement_group(&group, 1).remote(1);
+/// assert_eq!(rt.get([first, second])?, [0, 1]);
+/// rt.remove_placement_group(&group);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// The children of a task or actor are in its group only with the option `capture_child_tasks(true)`.
+///
+/// # How long it lasts
+///
+/// A group exists until [`Runtime::remove_placement_group`]; dropping this value does not remove it.
+/// [`Runtime::named_placement_group`] gives a group a name, and [`Runtime::detached_placement_group`] lets it outlive its job.
+///
+/// Unless it is detached, a group also ends with the process that has created it, and if the function that has created it fails.
+/// A constructor or method that runs again replaces its earlier groups. So a retry finds their resources free.
+///
+/// An actor loses its groups if it is killed or fails for good. It keeps those of a failed or cancelled method, and after a normal end:
+/// remove them in `stopping`, or in the `Drop` of a guard.
+///
+/// # Use in other tasks
 ///
 /// This value can be an argument or a result. Each process of the cluster can use the group, wait for it and remove it.
 ///

@@ -151,16 +151,9 @@ impl Drop for Running {
     }
 }
 
-/// The results of `f.map(inputs)` or `f.map_unordered(inputs)`: one for each input. A function with several parameters takes tuples.
-/// `f.map_with(&object, inputs)` and `f.map_unordered_with` pass a clone of one object as the first argument of each call.
+/// Calls a remote function for many inputs in parallel, and yields one result for each input.
 ///
-/// One task handles as many inputs as take about 5 ms. The iterator reads inputs and starts tasks only within `next`, and only a few
-/// tasks for each CPU ahead while tasks end, so the inputs can be endless. Dropping it cancels the rest.
-///
-/// An `Err`, a panic, a crash, or a value that cannot be encoded is the result of its own input.
-///
-/// Options come first: `f.options().num_gpus(1).map(..)`. Each call clones the shared object, so put a large one into an `Arc` or a
-/// `Tensor`.
+/// `f.map(inputs)` yields the results in the order of the inputs, and `f.map_unordered(inputs)` as they are ready.
 ///
 /// ```
 /// use actinic::prelude::*;
@@ -172,6 +165,17 @@ impl Drop for Running {
 /// assert_eq!(square.map(1..=1_000).sum::<Result<u64, _>>()?, 333_833_500);
 /// # Ok::<(), actinic::Error>(())
 /// ```
+///
+/// A function with several parameters takes tuples.
+/// `f.map_with(&object, inputs)` and `f.map_unordered_with` pass a clone of one object as the first argument of each call.
+///
+/// One task handles as many inputs as take about 5 ms. The iterator reads inputs and starts tasks only within `next`, and only a few
+/// tasks for each CPU ahead while tasks end, so the inputs can be endless. Dropping it cancels the rest.
+///
+/// An `Err`, a panic, a crash, or a value that cannot be encoded is the result of its own input.
+///
+/// Options come first: `f.options().num_gpus(1).map(..)`. Each call clones the shared object, so put a large one into an `Arc` or a
+/// `Tensor`.
 ///
 /// # Chunks
 ///

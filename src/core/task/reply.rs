@@ -11,11 +11,6 @@ use crate::task::task_cell::{AnyValue, Given};
 /// A synchronous method without a return type can take a `Reply<T>` as its last parameter. The caller does not pass it, and gets an
 /// `ObjectRef<T>`. The actor runs its next call when the method returns.
 ///
-/// The unanswered call keeps its actor alive, unless that is an entity. A drain waits for it.
-/// If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
-///
-/// The answer is not part of a checkpoint. With the overflow policy `Block` on a cluster, an unanswered call counts for the bound.
-///
 /// ```
 /// use actinic::prelude::*;
 ///
@@ -35,7 +30,9 @@ use crate::task::task_cell::{AnyValue, Given};
 ///     }
 ///
 ///     fn open(&mut self, word: String) {
-///         self.waiting.drain(..).for_each(|reply| reply.send(word.clone()));
+///         for reply in self.waiting.drain(..) {
+///             reply.send(word.clone());
+///         }
 ///     }
 /// }
 ///
@@ -46,6 +43,11 @@ use crate::task::task_cell::{AnyValue, Given};
 /// assert_eq!(rt.get(word)?, "sesame");
 /// # Ok::<(), actinic::Error>(())
 /// ```
+///
+/// The unanswered call keeps its actor alive, unless that is an entity. A drain waits for it.
+/// If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
+///
+/// The answer is not part of a checkpoint. With the overflow policy `Block` on a cluster, an unanswered call counts for the bound.
 pub struct Reply<T> {
     slot: SharedSlot,
     erase: fn(T) -> AnyValue,

@@ -21,11 +21,7 @@ const EARLY_MAX: usize = 10_000;
 /// The interval at which actors without their resources are checked.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// A pool of actors. Each gets a new call when its previous one has ended (Ray's `ActorPool`). An actor that has died leaves the pool.
-/// One that [waits for resources](crate::ActorHandle::waits_for_resources) gets no call until it has them. Neither does one that
-/// waits for its restart on a cluster.
-///
-/// Actors without a demand share workers. If an input can end its process, give each actor a demand, such as `num_cpus(1)`.
+/// Spreads inputs over several actors: each input goes to the next idle actor (Ray's `ActorPool`).
 ///
 /// ```
 /// use actinic::{prelude::*, util::ActorPool};
@@ -45,6 +41,11 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// assert_eq!(doubled, [0, 2, 4, 6, 8]);
 /// # Ok::<(), actinic::Error>(())
 /// ```
+///
+/// An actor that has died leaves the pool. One that [waits for resources](crate::ActorHandle::waits_for_resources) gets no call until it
+/// has them. Neither does one that waits for its restart on a cluster.
+///
+/// Actors without a demand can share workers. If an input can end its process, give each actor a demand, such as `num_cpus(1)`.
 pub struct ActorPool<H> {
     idle: VecDeque<H>,
 }

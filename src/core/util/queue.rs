@@ -309,9 +309,36 @@ impl<T: Data> Drop for Operation<'_, T> {
     }
 }
 
-/// A first-in, first-out queue of `T`. It is an actor, so clones can be passed to tasks and other actors.
+/// A first-in, first-out queue that tasks and actors share. It is an actor, so its clones can be passed to any process.
+///
+/// ```
+/// use actinic::{
+///     prelude::*,
+///     util::{Queue, QueueError},
+/// };
+///
+/// #[remote]
+/// fn produce(queue: Queue<u32>) -> Result<(), QueueError> {
+///     for number in 0..5 {
+///         queue.put(number)?; // waits while the queue has two items
+///     }
+///     Ok(())
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let queue = Queue::<u32>::new(2);
+/// let producer = produce.remote(queue.clone());
+/// for number in 0..5 {
+///     assert_eq!(queue.get()?, number);
+/// }
+/// rt.get(producer)?;
+/// assert!(matches!(queue.get_timeout(Duration::ZERO), Err(QueueError::Empty)));
+/// # Ok::<(), actinic::Error>(())
+/// ```
 ///
 /// Any number of operations can wait for an item or for room. The one that came first is served first.
+///
+/// # Cancels and failures
 ///
 /// Cancelling a task ends its waiting operation with `Cancelled`. After that, `get` and `put` do not wait: they fail with `Empty` or
 /// `Full`. A blocking `put` of a cancelled task succeeds if the queue has room. If it fails, its item is not in the queue.
@@ -325,16 +352,6 @@ impl<T: Data> Drop for Operation<'_, T> {
 /// Killing an actor ends the waiting operations of its methods, its constructor and `started` with `Cancelled`. Their `get` takes no item.
 /// The same holds for a streaming function after the drop of its stream.
 /// The hook `stopping` also runs after a kill, and its waits are not ended: give them a timeout.
-///
-/// ```
-/// use actinic::{prelude::*, util::Queue};
-///
-/// let rt = Runtime::init()?;
-/// let queue = Queue::<String>::new(100);
-/// queue.put("hello".to_owned()).unwrap();
-/// assert_eq!(queue.get().unwrap(), "hello");
-/// # Ok::<(), actinic::Error>(())
-/// ```
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Queue<T> {
