@@ -1,6 +1,25 @@
-//! Fault injection for the tests of an application. This module needs the feature `chaos`.
+//! Injects panics, delays and lost processes into the calls of a real runtime, for the tests of an application. Needs the feature `chaos`.
 //!
 //! A [`Chaos`] plan names calls, and the [`Fault`] that each of them meets. The application itself does not change.
+//!
+//! ```
+//! use actinic::{chaos::{Chaos, Fault}, prelude::*};
+//!
+//! #[remote]
+//! fn cube(n: u64) -> u64 { n * n * n }
+//!
+//! let plan = Chaos::with_seed(7).at_call("cube", 2, Fault::Panic);
+//! let rt = Runtime::builder().chaos(&plan).init()?;
+//! assert_eq!(rt.get(cube.remote(3))?, 27);
+//! assert!(rt.get(cube.remote(3)).is_err()); // the second call
+//! assert_eq!(rt.get(cube.remote(3))?, 27);
+//! assert_eq!(plan.injected(&rt)?.len(), 1);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! For the crashes of a service with durable entities, use the module `simulation` instead.
+//!
+//! On a cluster, a fault can also kill a worker or a node. Here the third task loses its worker, and its retry succeeds:
 //!
 //! ```no_run
 //! use actinic::{chaos::{Chaos, Fault}, cluster::Cluster, prelude::*};
@@ -112,7 +131,26 @@ impl Rule {
     }
 }
 
-/// A plan of faults, for [`RuntimeBuilder::chaos`](crate::RuntimeBuilder::chaos).
+/// A plan of faults, for [`RuntimeBuilder::chaos`](crate::RuntimeBuilder::chaos). Each of its rules has a name of calls, and a fault.
+///
+/// ```
+/// use actinic::{chaos::{Chaos, Fault}, prelude::*};
+///
+/// #[remote]
+/// fn send_mail() {}
+///
+/// let plan = Chaos::with_seed(1).every("send_mail", 3, Fault::Panic).at_call("send_mial", 1, Fault::Panic);
+/// let rt = Runtime::builder().chaos(&plan).init()?;
+/// for number in 1..=6 {
+///     assert_eq!(rt.get(send_mail.remote()).is_err(), number % 3 == 0);
+/// }
+/// assert_eq!(plan.injected(&rt)?.len(), 2);
+/// assert_eq!(plan.unmatched(&rt)?, ["send_mial"]); // finds the misspelt rule
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// The [module](crate::chaos) describes the names and the numbers of calls. The start of the runtime fails if a rule has the number or the
+/// period 0, a probability outside of 0 to 1, or a fault that needs a cluster while there is none.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use = "a plan has no effect before RuntimeBuilder::chaos"]
 pub struct Chaos {
@@ -122,7 +160,7 @@ pub struct Chaos {
     rules: Vec<Rule>,
 }
 
-/// A fault that a call has met.
+/// A fault that a call has met, from [`Chaos::injected`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Injection {
@@ -135,7 +173,7 @@ pub struct Injection {
 }
 
 impl Chaos {
-    /// A plan without faults. The seed decides for [`Chaos::with_probability`].
+    /// A plan without faults. The seed decides which calls meet the faults of [`Chaos::with_probability`].
     pub fn with_seed(seed: u64) -> Self {
         Self { id: RandomState::new().hash_one(std::process::id()), seed, rules: Vec::new() }
     }
@@ -160,7 +198,7 @@ impl Chaos {
         self
     }
 
-    /// The faults so far, ordered by rule and number.
+    /// The faults that calls have met so far, ordered by rule and number.
     ///
     /// # Errors
     /// If the control store cannot be reached.

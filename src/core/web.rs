@@ -1,45 +1,86 @@
-//! Actinic within an Actix-web service: a middleware, extractors, answers and streams. Needs the feature `web`.
+//! Serves entities, actors and tasks through Actix-web, and stops the server without a loss of accepted work. Needs the feature `web`.
 //!
-//! ```no_run
-//! use actinic::{prelude::*, web::{self, Actor, Requests}};
+//! ```toml
+//! [dependencies]
+//! actinic = { package = "actinic-service", path = "../actinic/src/service", features = ["sqlite", "web"] }
+//! actix-web = "4"
+//! serde = { version = "1", features = ["derive"] }
+//! ```
+//!
+//! This program has one durable [entity](crate::entity) for each show. `curl --json 2 127.0.0.1:8080/shows/hamlet` reserves two seats, and
+//! returns the number of free ones. The reservation is stored before the response, so it survives a crash.
+//!
+//! ```rust,no_run,standalone_crate
+//! use std::process::ExitCode;
+//!
+//! use actinic::{prelude::*, web::{self, Of, Requests}};
 //! use actix_web::{web::{get, post, Json}, App, HttpServer};
 //!
-//! #[remote(max_pending_calls = 1_000)]
-//! struct Counter {
-//!     value: u64,
+//! #[remote(durable)]
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Show {
+//!     free: u32,
 //! }
 //!
 //! #[remote]
-//! impl Counter {
-//!     fn new() -> Self {
-//!         Self { value: 0 }
+//! impl Show {
+//!     fn new(_name: String) -> Self {
+//!         Self { free: 100 }
 //!     }
 //!
-//!     #[remote(inline)]
-//!     fn next(&mut self) -> u64 {
-//!         self.value += 1;
-//!         self.value
+//!     fn reserve(&mut self, seats: u32) -> Result<u32, String> {
+//!         self.free = self.free.checked_sub(seats).ok_or("sold out")?; // status 422, with {"error": "sold out"}
+//!         Ok(self.free)
 //!     }
 //! }
 //!
-//! async fn next(counter: Actor<CounterHandle>) -> web::Result<Json<u64>> {
-//!     web::json(counter.next()).await
+//! // `Of` takes the key of the entity from the path.
+//! async fn reserve(show: Of<ShowHandle>, seats: Json<u32>) -> web::Result<Json<u32>> {
+//!     web::json(show.reserve(seats.0)).await
 //! }
 //!
 //! #[actix_web::main]
-//! async fn main() -> actinic::Result<()> {
-//!     let rt = Runtime::init()?;
-//!     let (counter, requests) = (Counter::remote(), Requests::new(&rt).timeout(Duration::from_secs(5)));
+//! async fn main() -> actinic::Result<ExitCode> {
+//!     let stop = web::termination(); // catches SIGTERM and SIGINT from here on
+//!     let rt = Runtime::builder().storage("folder:shows").init()?;
+//!     let requests = Requests::new(&rt).timeout(Duration::from_secs(5));
 //!     let app = move || {
-//!         let app = App::new().wrap(requests.clone()).app_data(counter.clone());
-//!         app.route("/next", post().to(next)).route("/ready", get().to(web::ready))
+//!         App::new()
+//!             .wrap(web::hide_opaque_errors())
+//!             .wrap(requests.clone())
+//!             .route("/shows/{name}", post().to(reserve))
+//!             .route("/ready", get().to(web::ready))
 //!     };
-//!     // Without this setting, Actix-web keeps a handler running after its client has left.
-//!     let server = HttpServer::new(app).h1_allow_half_closed(false).disable_signals().bind("127.0.0.1:8080")?.run();
-//!     web::serve(server, rt, web::termination(), Duration::from_secs(30)).await?;
-//!     Ok(())
+//!     // Without `disable_signals`, Actix-web would stop the server before the drain.
+//!     let server = HttpServer::new(app).disable_signals().bind("127.0.0.1:8080")?.run();
+//!     let is_drained = web::serve(server, rt, stop, Duration::from_secs(30)).await?;
+//!     Ok(if is_drained { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 //! }
 //! ```
+//!
+//! At the signal, [`serve`] [drains](Runtime::drain) the runtime: accepted requests complete, and new ones get status 503. Then it stops
+//! the server.
+//!
+//! A handler needs no extractor. It can also call `Show::of(name).reserve(seats).await?`, and build any response.
+//!
+//! | to | use |
+//! |---|---|
+//! | give requests a timeout, and let a drain wait for them | the middleware [`Requests`] |
+//! | reach an entity or an actor | the extractors [`Of`], [`Actor`], [`Named`] and [`Runtime`] |
+//! | respond with the result of a call | [`json`]; [`Error`] lists the statuses |
+//! | let a repeated request take effect once | [`Requests::first_responses`], or the extractor [`Idempotent`] |
+//! | keep the texts of internal errors from clients | [`hide_opaque_errors`] |
+//! | send server-sent events | [`events`], [`topic_events`] |
+//! | accept a WebSocket | [`Socket`], [`websocket`] |
+//! | answer a readiness probe | [`ready`] |
+//!
+//! # Failed requests
+//!
+//! A status describes the failed call. Earlier calls of the handler keep their effects, and a client that retries repeats them. So change
+//! only one entity in each request, and let that entity [`tell`](crate::Entity::tell) the others.
+//!
+//! After status 502 or 504, or a lost response, the call may have taken effect. Let the client repeat such a request with an
+//! `Idempotency-Key`, and use [`Requests::first_responses`].
 
 mod claims;
 mod errors;
@@ -80,7 +121,7 @@ use crate::{
 /// The time that a server has at least to close its connections after a drain. Actix-web checks them once a second.
 const CLOSE_MIN: Duration = Duration::from_secs(2);
 
-/// The result of a handler.
+/// The result of a handler. Its [`Error`] becomes an HTTP response.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// An error of the runtime as an HTTP response, with the body `{"error": TEXT}`.
@@ -117,11 +158,45 @@ macro_rules! from_errors {
 
 from_errors!(crate::Error, TaskError, TaskErrorKind, AskError, crate::topic::TopicError);
 
-/// Awaits a value, and responds with it as JSON. The task is cancelled if the client leaves, or the request times out.
-/// But a method on `&mut self` runs to its end once it has started.
+/// Awaits the result of a task or a call, and responds with it as JSON.
+///
+/// ```
+/// use actinic::{prelude::*, web::{self, Requests}};
+/// use actix_web::{test::{self, TestRequest}, web::{get, Json, Path}, App};
+///
+/// #[remote]
+/// fn share(people: u32) -> Result<u32, String> {
+///     100_u32.checked_div(people).ok_or("no people".to_owned())
+/// }
+///
+/// async fn handler(people: Path<u32>) -> web::Result<Json<u32>> {
+///     web::json(share.remote(*people)).await
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let app = App::new().wrap(Requests::new(&rt)).route("/shares/{people}", get().to(handler));
+///     let app = test::init_service(app).await;
+///
+///     let response = TestRequest::get().uri("/shares/4").send_request(&app).await;
+///     assert_eq!(test::read_body(response).await, "25");
+///
+///     let response = TestRequest::get().uri("/shares/0").send_request(&app).await;
+///     assert_eq!(response.status(), 422);
+///     assert_eq!(test::read_body(response).await, r#"{"error":"no people"}"#);
+///     Ok(())
+/// }
+/// ```
 ///
 /// # Errors
-/// The error of the task, or `TimedOut` at the timeout of [`Requests`].
+/// The error of the task, or `TimedOut` at the timeout of [`Requests`]. [`Error`] lists the statuses.
+///
+/// # Cancellation
+/// If the request times out or its handler is dropped, the task is cancelled. But a method on `&mut self` runs to its end once it has started.
+///
+/// By default, Actix-web keeps a handler running after its HTTP/1 client has left. With `HttpServer::h1_allow_half_closed(false)`, it drops
+/// the handler.
 #[inline]
 pub fn json<T: Data>(value: ObjectRef<T>) -> impl Future<Output = Result<Json<T>>> {
     match value.live_value() {
@@ -158,7 +233,9 @@ impl<T: Data> Future for JsonFuture<T> {
     }
 }
 
-/// A handler for readiness probes: status 200, or 503 once the runtime is drained, has ended, or has lost its cluster.
+/// A handler for readiness probes: status 200, or 503 once a drain has begun, or the runtime has ended or has lost its cluster.
+///
+/// Mount it with `.route("/ready", get().to(web::ready))`, as the [example of the module](crate::web) does.
 ///
 /// If the program has a storage, each probe reads from it. The status is 503 while that fails or takes over five seconds,
 /// and while the entities of this process cannot run or write.
@@ -172,9 +249,10 @@ pub async fn ready(rt: Runtime) -> Result<&'static str> {
     }
 }
 
-/// Completes at `SIGTERM` or `SIGINT`. It must be awaited within a Tokio or Actix runtime.
+/// A future that completes at `SIGTERM` or `SIGINT`, as the argument `stop` of [`serve`].
 ///
-/// If it is also called within one, it catches the signals from then on. So call it before `Runtime::init` to cover a slow start.
+/// Await it within a Tokio or Actix runtime. If you also call this function within one, it catches the signals from the call on. So call it
+/// before `Runtime::init`: a signal during a slow start then leads to a drain, too.
 pub fn termination() -> impl Future<Output = ()> {
     use tokio::signal::unix::{signal, SignalKind};
     let listen = || signal(SignalKind::terminate()).ok().zip(signal(SignalKind::interrupt()).ok());
@@ -189,10 +267,30 @@ pub fn termination() -> impl Future<Output = ()> {
     }
 }
 
-/// Runs a server until `stop` completes. Then it [drains](Runtime::drain) the runtime within `timeout`, and stops the server. Meanwhile
-/// accepted requests complete, and new ones get status 503. Returns whether the drain was complete, and all connections have closed, in time.
+/// Runs a server until `stop` completes, then [drains](Runtime::drain) the runtime and stops the server.
 ///
-/// After the timeout, running tasks and open connections each get two more seconds. Build the server with `disable_signals()`.
+/// During the drain, accepted requests complete, and [`Requests`] answers new ones with status 503. The result is `true` if the drain was
+/// complete and all connections have closed in time. Build the server with `disable_signals()`, or Actix-web stops it before the drain.
+///
+/// ```
+/// use actinic::{prelude::*, web::{self, Requests}};
+/// use actix_web::{web::get, App, HttpServer};
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::builder().storage("control-store").init()?;
+///     let requests = Requests::new(&rt);
+///     let app = move || App::new().wrap(requests.clone()).route("/ready", get().to(web::ready));
+///     let server = HttpServer::new(app).workers(1).disable_signals().bind("127.0.0.1:0")?.run();
+///
+///     let stop = std::future::ready(()); // a service passes `web::termination()`
+///     let is_drained = web::serve(server, rt, stop, Duration::from_secs(30)).await?;
+///     assert!(is_drained);
+///     Ok(())
+/// }
+/// ```
+///
+/// `timeout` is the time for the drain. After it, running tasks and open connections each get two more seconds.
 ///
 /// # Errors
 /// Those of the server. If the runtime's node ends before `stop`, the server stops with `NotConnected`, so that the process can be replaced.

@@ -1,17 +1,91 @@
-//! Durable steps: a function that continues after a crash, and can wait for days. Needs the feature `workflows`.
+//! A *workflow* is a function that stores the result of each step, continues after a crash, and can wait for days.
+//! Needs the feature `workflows`.
 //!
-//! `#[remote(workflow)]` on `async fn order(mut steps: Steps, input: I) -> Result<T, E>` generates `order(id)`, which returns the
-//! [`Run`] with this id. The option `name = "…"` keeps the stored name when the function gets another one.
-//! With `max_running = N`, so many of its runs are under way in the whole service, and further ones wait in the order of their starts.
+//! ```toml
+//! [dependencies]
+//! actinic = { package = "actinic-service", path = "../actinic/src/service", features = ["sqlite", "workflows"] }
+//! actix = "0.13"
+//! ```
 //!
-//! With `version = N`, a run keeps the [version](Steps::version) at which it has begun. Such a workflow is also strict: a run stops
-//! where a change may have mixed up its results, and calls with other arguments get other [ids](crate::entity::call_id).
+//! This order charges a card, and waits up to a day for an address. Then it ships the parcel, or refunds the money.
 //!
-//! With `retention = DURATION`, a run is [deleted](Run::delete) that long after its end, also if it has failed. So are the signals for
-//! an id that is never started. By default all stay.
+//! ```rust,standalone_crate
+//! use actinic::{
+//!     prelude::*,
+//!     workflow::{StepError, Steps},
+//! };
 //!
-//! A run is a durable [entity](crate::entity). After a wait or a crash, its function starts again, and [`Steps`] returns the stored results.
-//! So all effects belong within steps. `docs/guide/workflows.md` is the guide.
+//! /// Your client of the providers. By the key, a provider recognises a repeated request.
+//! async fn post(path: &str, key: String, body: String) -> Result<String, String> {
+//!     Ok(format!("{path} {key} {body}"))
+//! }
+//!
+//! #[remote(workflow, version = 1)]
+//! async fn order(steps: Steps, cents: u64) -> Result<bool, StepError> {
+//!     let receipt = steps.run("charge", |key| post("/charges", key, cents.to_string())).await?;
+//!     let Some(address) = steps.signal::<String>("address", Duration::from_secs(86_400)).await? else {
+//!         steps.run("refund", |key| post("/refunds", key, receipt)).await?;
+//!         return Ok(false);
+//!     };
+//!     steps.run("ship", |key| post("/parcels", key, address)).await?;
+//!     Ok(true)
+//! }
+//!
+//! #[actix::main]
+//! async fn main() -> actinic::Result<()> {
+//!     // This storage is in memory. With "folder:orders", the runs survive the process.
+//!     let rt = Runtime::builder().storage("control-store").init()?;
+//!     order("A-17").start(500).await?;
+//!     order("A-17").signal("address", "1 Main Street".to_owned()).await?;
+//!     assert!(order("A-17").result().await?);
+//!     assert!(rt.drain_async(Duration::from_secs(30)).await);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! The function takes [`Steps`] and one input, and returns a `Result`. The attribute turns it into `order(id)`, which returns a handle to
+//! the [`Run`] with this id. A run is a durable [entity](crate::entity).
+//!
+//! # Rules for the function
+//!
+//! After a wait or a crash, the function starts again from its first line, and each finished step returns its stored result. That is a *replay*.
+//!
+//! - Put each effect into a [step](Steps::run). A replay repeats all code outside of steps.
+//! - Outside of steps, use [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). Each replay gets the same values
+//!   from them.
+//! - A replay finds a step by its name, and steps with one name by their order. So give each place in the function a name of its own.
+//! - Give a [key](Steps::keyed) to each parallel branch with the same code, and to each turn of a loop that can change its order.
+//!
+//! # Options of the attribute
+//!
+//! | option | effect |
+//! |---|---|
+//! | `version = N` | numbers the changes of the function; see below |
+//! | `max_running = N` | at most `N` runs are under way in the whole service. Further ones wait in the order of their starts |
+//! | `retention = DURATION` | [deletes](Run::delete) a run that long after its end, also a failed one, and the signals for an id that is never started |
+//! | `name = "…"` | keeps the stored name when the function gets another one |
+//!
+//! Without a retention, all runs stay.
+//!
+//! # Change a workflow with open runs
+//!
+//! Raise the `version`, and put the change under `if steps.version() >= 2`. A run keeps the [version](Steps::version) at which it has begun.
+//! Without such a condition, a change also applies to the open runs:
+//!
+//! | change | an open run |
+//! |---|---|
+//! | an added step | runs it at its next replay, even before it undoes its work. Its other results, times and ids stay the same |
+//! | a renamed signal | begins that wait anew, and ignores the signals with the old name |
+//! | a stored step is not reached: after a rename, a removal, a rollback or an early return | stops, and [`Run::status`] gives the reason |
+//!
+//! To tell an added step from a renamed one, the runtime first replays the function with placeholder results for the new steps, and looks
+//! for the stored steps behind them. These replays attempt no step. If the type of a new result accepts no placeholder, the run can stop.
+//! Examples are an internally tagged or flattened type, and a type that parses a special text. So put such a step under a version.
+//!
+//! A workflow with a `version` also stops where a change may have mixed up results or ids; one without gives a warning. With a `version`,
+//! calls with other arguments also get other [ids](crate::entity::call_id).
+//!
+//! Before a deploy, [`stopped_runs`] lists the runs that would stop. [`Run::allow_change`] lets such a run continue.
 
 mod attempt;
 mod change;
@@ -67,7 +141,7 @@ const DELETED: &str = "the run was deleted";
 const OWN_START: &str =
     "a durable method sends the start of a run when it returns, so it cannot await that run; let its caller do that";
 
-/// How far a run has come.
+/// The state of a run, from [`Run::status`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Status<T> {
@@ -91,10 +165,63 @@ pub enum Status<T> {
     Cancelled,
 }
 
-/// A handle to one run of a workflow.
+/// A handle to one run of a workflow, with the input `I` and the result `T`. It starts, signals, inspects and stops that run.
 ///
-/// `start`, `signal`, `cancel` and `delete` are [messages](Entity::tell). Their references are ready when they are stored. Within a durable
-/// method, they are part of its write.
+/// For a workflow `publish`, the call `publish(id)` returns this handle. It starts nothing.
+///
+/// ```rust,standalone_crate
+/// use std::sync::atomic::{AtomicBool, Ordering};
+///
+/// use actinic::{
+///     prelude::*,
+///     workflow::{Status, StepError, Steps},
+/// };
+///
+/// static IS_SITE_UP: AtomicBool = AtomicBool::new(false);
+///
+/// async fn upload(title: String) -> Result<String, &'static str> {
+///     if IS_SITE_UP.load(Ordering::SeqCst) { Ok(format!("/posts/{title}")) } else { Err("the site is down") }
+/// }
+///
+/// #[remote(workflow)]
+/// async fn publish(mut steps: Steps, title: String) -> Result<Option<String>, StepError> {
+///     steps.retries(2, Duration::from_millis(10));
+///     if steps.signal::<bool>("approved", Duration::from_secs(3_600)).await? != Some(true) {
+///         return Ok(None);
+///     }
+///     let path = steps.run("upload", |_key| upload(title)).await?;
+///     Ok(Some(path))
+/// }
+///
+/// #[actix::main]
+/// async fn main() -> actinic::Result<()> {
+///     let _rt = Runtime::builder().storage("control-store").init()?;
+///     let run = publish("post 1");
+///     assert_eq!(run.status().await?, Status::NotStarted);
+///
+///     // The run fails when its step has no attempt left.
+///     run.start("tea".to_owned()).await?;
+///     run.signal("approved", true).await?;
+///     assert!(run.result().await.is_err());
+///     assert!(matches!(run.status().await?, Status::Failed(error) if error.contains("the site is down")));
+///
+///     // A retry continues at that step, and needs no second approval.
+///     IS_SITE_UP.store(true, Ordering::SeqCst);
+///     run.retry().await?;
+///     assert_eq!(run.result().await?.as_deref(), Some("/posts/tea"));
+///
+///     // A cancel ends the wait for a signal.
+///     let other = publish("post 2");
+///     other.start("coffee".to_owned()).await?;
+///     other.cancel().await?;
+///     assert!(other.result().await.is_err());
+///     assert_eq!(other.status().await?, Status::Cancelled);
+///     Ok(())
+/// }
+/// ```
+///
+/// `start`, `signal`, `cancel` and `delete` are [messages](Entity::tell). Their references are ready when the message is stored, which can be
+/// before it takes effect. Within a durable method, they are part of its write.
 pub struct Run<I, T> {
     key: RunKey,
     /// A hash of the idempotency key of its signals.
@@ -115,7 +242,9 @@ impl<I: Data, T: Data> Run<I, T> {
         self.entity.key().map(drop)
     }
 
-    /// A handle through which a signal of each name counts once for this key, as with [`Entity::idempotent`].
+    /// Returns a handle through which a repeated signal counts once, as in `order(id).idempotent(key).signal(name, value)`.
+    ///
+    /// A signal is a repetition if it has the same key and name. See also [`Entity::idempotent`].
     #[must_use]
     pub fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
         Self {
@@ -126,7 +255,9 @@ impl<I: Data, T: Data> Run<I, T> {
         }
     }
 
-    /// Starts the run. It has no effect if a run with this id exists, also one that has ended. Another input then gives a warning.
+    /// Starts the run with this input. [`Run::result`] waits for its end.
+    ///
+    /// It has no effect if a run with this id exists, also one that has ended. So a client can repeat it. Another input then gives a warning.
     pub fn start(&self, input: I) -> ObjectRef<()> {
         Definition::named(&self.key.0)
             .and_then(|_| stored(&input))
@@ -171,7 +302,7 @@ impl<I: Data, T: Data> Run<I, T> {
         self.entity.tell().delete()
     }
 
-    /// The stored status. It does not wait for a running step.
+    /// Returns the stored status of the run. It does not wait for a running step.
     ///
     /// # Errors
     /// If the entity of the run is not available, or its result does not fit `T`.
@@ -186,8 +317,10 @@ impl<I: Data, T: Data> Run<I, T> {
         })
     }
 
-    /// Waits for the start and the end of the run. It works in any executor, and its drop does not affect the run.
-    /// Within a workflow, use [`Steps::child`].
+    /// Waits for the end of the run, and returns the value of its function.
+    ///
+    /// If the run has not been started, it waits for the start, too. So for an id from a client, check [`Run::status`] first.
+    /// It works in any executor, and its drop does not affect the run. Within a workflow, use [`Steps::child`].
     ///
     /// # Errors
     /// `Failed` with the text of the function's error, or if the run is deleted meanwhile. `Cancelled` after a cancel. Also those of [`Run::status`].

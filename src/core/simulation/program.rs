@@ -17,7 +17,9 @@ use super::{process::Process, run::text_of, world::World, Crashed, Simulation, R
 /// Makes one replica run a program.
 pub(super) type Launch = Rc<dyn Fn(&Rc<World>, &Rc<Process>)>;
 
-/// From [`Simulation::start`]. Its requests get the value that the start-up code has returned on their replica.
+/// The replicas of a run with the start-up code of [`Simulation::start`], which has an example.
+///
+/// Each of its requests gets the value `S` that the start-up code has returned on the replica of that request.
 pub struct Program<S> {
     sim: Simulation,
     /// By the number of the replica. A future of that replica owns each value.
@@ -31,10 +33,52 @@ impl<S> Clone for Program<S> {
 }
 
 impl Simulation {
-    /// Runs `start` on each replica, as the beginning of `main`, and again on each one that replaces another.
+    /// Runs the beginning of your `main` on each replica, and again on each one that replaces another.
     ///
-    /// It can start plain Actix actors, spawn futures, and build an `App`. They pause and crash with their replica. If it
-    /// panics, the test fails.
+    /// `start` can start plain Actix actors, spawn futures, and build an `App` with `actix_web::test::init_service`. Within it,
+    /// `Runtime::current()` is the runtime of the replica. Its result goes to the [requests](Program::request) of that replica.
+    /// If it panics, the test fails.
+    ///
+    /// ```
+    /// use actinic::simulation::{Plan, Simulation};
+    /// use actix::prelude::*;
+    ///
+    /// struct Greeter;
+    ///
+    /// impl Actor for Greeter {
+    ///     type Context = Context<Self>;
+    /// }
+    ///
+    /// #[derive(Message)]
+    /// #[rtype(result = "String")]
+    /// struct Greet;
+    ///
+    /// impl Handler<Greet> for Greeter {
+    ///     type Result = String;
+    ///
+    ///     fn handle(&mut self, _greet: Greet, _ctx: &mut Context<Self>) -> String {
+    ///         "hello".to_owned()
+    ///     }
+    /// }
+    ///
+    /// async fn a_client_is_greeted(sim: Simulation) {
+    ///     let service = sim.start(|| async { actinic::restartable(|_ctx| Greeter) });
+    ///     let answer = service.until_ok(|greeter| async move { greeter.send(Greet).await }).await;
+    ///     assert_eq!(answer, "hello");
+    /// }
+    ///
+    /// Plan::default().seeds(3).strict(true).run(a_client_is_greeted);
+    /// ```
+    ///
+    /// Each replica has its own named actors and its own `kv_get`.
+    ///
+    /// # Faults
+    ///
+    /// The requests of the [`Program`], the plain actors and the spawned futures pause with their replica. After a crash they run no further
+    /// line: no hook, and no `Drop` before the end of the run. In a [strict](super::Plan::strict) test, that also holds
+    /// for the methods of entities.
+    ///
+    /// A drain stops the actors of [`start`](crate::start) and its relatives, and those with `stop_at_drain`.
     pub fn start<S: 'static, F: Future<Output = S> + 'static>(&self, start: impl Fn() -> F + 'static) -> Program<S> {
         let program = Program { sim: self.clone(), states: Rc::default() };
         let states = program.states.clone();
@@ -69,8 +113,10 @@ fn fail_start(replica: u32, reason: &str) {
 }
 
 impl<S: 'static> Program<S> {
-    /// As [`Simulation::request`], on a replica that has finished its start-up code. A request can last as long as a connection.
-    /// After a crash, its future is dropped only at the end of the run.
+    /// Runs a handler on a random replica that has finished its start-up code, and passes it the result of that code.
+    ///
+    /// A request can last as long as a connection: give a session actor one end of `tokio::io::duplex`, and play the client on the other.
+    /// After a crash, the future is dropped only at the end of the run, unlike that of [`Simulation::request`].
     ///
     /// # Errors
     /// If that replica ends first.
@@ -98,7 +144,7 @@ impl<S: 'static> Program<S> {
         }
     }
 
-    /// As [`Simulation::until_ok`], with [these requests](Self::request).
+    /// Repeats a [request](Self::request) until it returns `Ok`, as [`Simulation::until_ok`] does.
     ///
     /// # Panics
     /// After 1,000 attempts.

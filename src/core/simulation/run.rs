@@ -49,7 +49,7 @@ impl<E: fmt::Debug> Verdict for Result<(), E> {
 pub struct Failure {
     /// Its seed.
     pub seed: u64,
-    /// The panic or error of the test, or where two runs part.
+    /// The panic or error of the test, or the first difference between two runs of the seed.
     pub message: String,
     /// Whether a second run was the same.
     pub repeats: bool,
@@ -89,7 +89,24 @@ fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}; give a number")))
 }
 
-/// The settings of a simulated test. `#[actinic::test(seeds = 1000, replicas = 5)]` makes one, and runs it.
+/// The settings of a simulated test: its seeds, its replicas, and how strict it is.
+///
+/// `#[actinic::test(seeds = 2)]` on an `async fn` builds a plan, and runs the function with it. The attribute also has the options
+/// `replicas`, `strict` and `ordinary_days`. Without the attribute:
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use actinic::simulation::{Plan, Simulation};
+///
+/// async fn a_month_passes_at_once(sim: Simulation) {
+///     let month = Duration::from_secs(30 * 86_400);
+///     tokio::time::sleep(month).await;
+///     assert_eq!(sim.elapsed(), month);
+/// }
+///
+/// Plan::default().seeds(2).run(a_month_passes_at_once);
+/// ```
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Plan {
@@ -155,13 +172,20 @@ impl Plan {
     ///
     /// By default such a run passes, and the first one is named in a warning. [`Simulation::expect_panics`] declares panics.
     ///
-    /// A strict run also fails once a request is open, and nothing was stored, noted or answered for 100,000 steps.
+    /// A strict run also fails if a request is open, and 100,000 steps pass without a stored change, an answer or a
+    /// [note](super::note).
     pub fn strict(self, is_strict: bool) -> Self {
         Self { is_strict, ..self }
     }
 
-    /// Adds three kinds of fault. A client of `until_ok` is away for up to eight days before an attempt, or repeats an answered request.
-    /// The wall clock steps forward or back by up to an hour.
+    /// Adds the faults of clients and of the clock. It is off by default.
+    ///
+    /// - A client of `until_ok` is away for up to eight days before an attempt.
+    /// - A client of `until_ok` repeats an answered request.
+    /// - The wall clock steps forward or back by up to an hour.
+    ///
+    /// During a long absence, frequent timers of plain actors and spawned futures rest, and catch up at the next request. If an open request or an
+    /// entity keeps the replicas busy, the client returns early.
     pub fn ordinary_days(self, has_ordinary_days: bool) -> Self {
         Self { has_ordinary_days, ..self }
     }
@@ -176,7 +200,19 @@ impl Plan {
         }
     }
 
-    /// As [`Plan::run`], without a panic.
+    /// Runs the test with each seed, and returns the first failure instead of a panic. Use it to show that a test finds a known bug.
+    ///
+    /// ```
+    /// use actinic::simulation::{Plan, Simulation};
+    ///
+    /// async fn always_fails(_sim: Simulation) -> Result<(), &'static str> {
+    ///     Err("the balance is wrong")
+    /// }
+    ///
+    /// let failure = Plan::default().seeds(2).check(always_fails).unwrap_err();
+    /// assert!(failure.message.contains("the balance is wrong"));
+    /// assert!(failure.repeats);
+    /// ```
     ///
     /// # Errors
     /// The first run that fails or does not repeat.

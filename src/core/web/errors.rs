@@ -73,8 +73,36 @@ pub(super) fn task_error(error: &actix_web::Error) -> Option<&TaskError> {
     }
 }
 
-/// A middleware that answers an [error of `anyhow` or `eyre`](TaskError::is_opaque) with status 500 and a fixed text, and logs it.
-/// Without it, the client gets the text of that error, which may name your servers. It does not change the items of streams.
+/// A middleware that keeps the text of an [error of `anyhow` or `eyre`](TaskError::is_opaque) from the client.
+///
+/// Such a text may name your servers. The middleware logs it, and responds with status 500 and a fixed text. Other errors of a method keep
+/// their status 422 and their text. It does not change the items of streams.
+///
+/// ```
+/// use actinic::{prelude::*, web::{self, Requests}};
+/// use actix_web::{test::{self, TestRequest}, web::get, App};
+///
+/// #[remote]
+/// fn load_price() -> anyhow::Result<u32> {
+///     anyhow::bail!("cannot connect to db-7")
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let app = App::new()
+///         .wrap(web::hide_opaque_errors())
+///         .wrap(Requests::new(&rt))
+///         .route("/", get().to(|| web::json(load_price.remote())));
+///     let app = test::init_service(app).await;
+///
+///     let response = TestRequest::get().send_request(&app).await;
+///     assert_eq!(response.status(), 500);
+///     let body = test::read_body(response).await;
+///     assert!(!String::from_utf8_lossy(&body).contains("db-7"));
+///     Ok(())
+/// }
+/// ```
 #[must_use]
 pub fn hide_opaque_errors<B: 'static>() -> ErrorHandlers<B> {
     ErrorHandlers::new().handler(StatusCode::UNPROCESSABLE_ENTITY, |answer: ServiceResponse<B>| {

@@ -36,23 +36,137 @@ impl FromRequest for Runtime {
     }
 }
 
-/// The handle of type `H` that was given to `app_data`.
+/// An extractor for one actor that all requests share: the handle of type `H` that was given to `App::app_data`.
+///
+/// ```
+/// use actinic::{prelude::*, web::{self, Actor, Named, Requests}};
+/// use actix_web::{test::{self, TestRequest}, web::{post, Json}, App};
+///
+/// #[remote]
+/// struct Turnstile {
+///     visitors: u64,
+/// }
+///
+/// #[remote]
+/// impl Turnstile {
+///     fn new() -> Self {
+///         Self { visitors: 0 }
+///     }
+///
+///     fn pass(&mut self) -> u64 {
+///         self.visitors += 1;
+///         self.visitors
+///     }
+/// }
+///
+/// async fn enter(turnstile: Actor<TurnstileHandle>) -> web::Result<Json<u64>> {
+///     web::json(turnstile.pass()).await
+/// }
+///
+/// async fn enter_by_name(turnstile: Named<TurnstileHandle>) -> web::Result<Json<u64>> {
+///     web::json(turnstile.pass()).await
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let turnstile = Turnstile::options().name("north").remote();
+///     let app = App::new()
+///         .wrap(Requests::new(&rt))
+///         .app_data(turnstile.clone())
+///         .route("/enter", post().to(enter))
+///         .route("/enter/{name}", post().to(enter_by_name));
+///     let app = test::init_service(app).await;
+///
+///     let response = TestRequest::post().uri("/enter").send_request(&app).await;
+///     assert_eq!(test::read_body(response).await, "1");
+///     let response = TestRequest::post().uri("/enter/north").send_request(&app).await;
+///     assert_eq!(test::read_body(response).await, "2");
+///     let response = TestRequest::post().uri("/enter/south").send_request(&app).await;
+///     assert_eq!(response.status(), 404);
+///     Ok(())
+/// }
+/// ```
+///
+/// If the application has no such handle, the response has status 500.
 pub struct Actor<H>(pub H);
 
-/// The actor with the path parameter `{name}` as its name. Without one of this class, the response has status 404.
+/// An extractor for the actor that the path parameter `{name}` names. [`Actor`] has an example.
 ///
-/// The client chooses the name, so it can reach every named actor of the class in the namespace.
+/// If no actor of this class has the name, the response has status 404. The client chooses the name, so it can reach every named actor of the
+/// class in the namespace.
 pub struct Named<H>(pub H);
 
-/// The entity with the path parameters as its key, such as `{id}` for a `u64` or `{shop}/{order}` for a tuple. If they do not fit the key, the
-/// response has status 404.
+/// An extractor for the entity that has the path parameters as its key. [`Idempotent`] and the [module](crate::web) have examples.
+///
+/// `/accounts/{id}` suits a key of the type `u64`, and `/{shop}/{order}` suits a tuple. If the parameters do not fit the key, the response has
+/// status 404. For a path with further parameters, call `Account::of(id)` in the handler instead.
 pub struct Of<H>(pub H);
 
-/// As [`Of`], for a durable entity. If the request has the header `Idempotency-Key`, each call through the handle is
-/// [idempotent](crate::Entity::idempotent). So a client that repeats the request gets the first answers, also if the handler adds the
-/// time to an argument. Without [`Requests`](super::Requests), put it before the extractor of the body.
+/// An extractor like [`Of`] for a durable entity, with which a repeated request takes effect once.
+///
+/// If the request has the header `Idempotency-Key`, each call through the handle is [idempotent](crate::Entity::idempotent). A client that
+/// repeats the request gets the first answers, also if the handler adds the time to an argument.
+///
+/// ```rust,standalone_crate
+/// use actinic::{prelude::*, web::{self, Idempotent, Of, Requests}};
+/// use actix_web::{test::{self, TestRequest}, web::{get, post, Json}, App};
+///
+/// #[remote(durable)]
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Account {
+///     cents: u64,
+/// }
+///
+/// #[remote]
+/// impl Account {
+///     fn new(_id: u64) -> Self {
+///         Self { cents: 0 }
+///     }
+///
+///     fn deposit(&mut self, cents: u64) -> u64 {
+///         self.cents += cents;
+///         self.cents
+///     }
+///
+///     fn balance(&self) -> u64 {
+///         self.cents
+///     }
+/// }
+///
+/// async fn deposit(account: Idempotent<AccountHandle>, cents: Json<u64>) -> web::Result<Json<u64>> {
+///     web::json(account.deposit(cents.0)).await
+/// }
+///
+/// async fn balance(account: Of<AccountHandle>) -> web::Result<Json<u64>> {
+///     web::json(account.balance()).await
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::builder().storage("control-store").init()?;
+///     let app = App::new()
+///         .wrap(Requests::new(&rt))
+///         .route("/accounts/{id}/deposits", post().to(deposit))
+///         .route("/accounts/{id}", get().to(balance));
+///     let app = test::init_service(app).await;
+///
+///     for _ in 0..2 {
+///         let request = TestRequest::post().uri("/accounts/7/deposits").insert_header(("Idempotency-Key", "5f1c"));
+///         let response = request.set_json(500).send_request(&app).await;
+///         assert_eq!(test::read_body(response).await, "500");
+///     }
+///     let response = TestRequest::get().uri("/accounts/7").send_request(&app).await;
+///     assert_eq!(test::read_body(response).await, "500");
+///     Ok(())
+/// }
+/// ```
+///
+/// The extractor costs no further write, and suits a handler with one call. For other handlers, use
+/// [`Requests::first_responses`](super::Requests::first_responses).
 ///
 /// All clients of an entity share its keys, so they should be random. An empty key, or one of over 255 bytes, gives status 400.
+/// Without [`Requests`](super::Requests), put this extractor before that of the body.
 pub struct Idempotent<H>(pub H);
 
 macro_rules! deref_to_handle {

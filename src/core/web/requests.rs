@@ -48,7 +48,34 @@ const ID_STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 /// The maximum number of unused timers that a thread of a server keeps.
 const TIMERS_KEPT_MAX: usize = 256;
 
-/// The middleware for an application that uses a runtime:
+/// The middleware that connects an `App` to a runtime. It gives requests a timeout, and lets a drain wait for them.
+///
+/// ```
+/// use actinic::{prelude::*, web::Requests};
+/// use actix_web::{test::{self, TestRequest}, web::get, App};
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let app = App::new()
+///         .wrap(Requests::new(&rt).timeout(Duration::from_millis(50)))
+///         .route("/quick", get().to(|| async { "done" }))
+///         .route("/stuck", get().to(std::future::pending::<String>));
+///     let app = test::init_service(app).await;
+///
+///     let response = TestRequest::get().uri("/quick").send_request(&app).await;
+///     assert_eq!(response.status(), 200);
+///
+///     let stuck = TestRequest::get().uri("/stuck").to_request();
+///     let error = test::try_call_service(&app, stuck).await.unwrap_err();
+///     assert_eq!(error.error_response().status(), 504);
+///
+///     assert!(rt.drain_async(Duration::from_secs(30)).await);
+///     let response = TestRequest::get().uri("/quick").send_request(&app).await;
+///     assert_eq!(response.status(), 503);
+///     Ok(())
+/// }
+/// ```
 ///
 /// - Each request is a caller of its own. So a call that waits for an argument delays no call of another request.
 /// - After its timeout a request gets status 504. Its handler is dropped, which cancels the tasks that it awaits with
@@ -56,16 +83,22 @@ const TIMERS_KEPT_MAX: usize = 256;
 ///   `Request-Timeout`, in seconds. A value that is no such number is ignored.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`. An `EventSource` gets an
 ///   empty stream instead, so that it connects again.
+/// - The header `Idempotency-Key` needs [`Requests::first_responses`], [`Requests::idempotent`] or the extractor
+///   [`Idempotent`](super::Idempotent). Without these, a repeated request takes effect again.
 /// - With the feature `opentelemetry`, a request runs in a server span if it has a `traceparent`, or `export_from_env` exports.
+///
+/// # Timeouts and other middleware
 ///
 /// At the timeout, a waiting [`json`](super::json) first returns `TimedOut`. If the handler then returns, other middleware sees an ordinary
 /// response. Otherwise the 504 is an `Err` of the service, to which `DefaultHeaders` and CORS middleware add no headers.
 ///
 /// A further `Requests` on a scope only adds its timeout, so the shorter one applies.
 ///
-/// A call from `web::block`, from a spawned future or from the body of a response is not part of its request, so a drain refuses it.
+/// # The end of a request
 ///
-/// A request ends here when its handler has returned. The body of a stream can follow later.
+/// For the timeout and the drain, a request ends when its handler has returned. The body of a stream can follow later.
+///
+/// A call from `web::block`, from a spawned future or from the body of a response is not part of its request, so a drain refuses it.
 #[derive(Clone)]
 pub struct Requests {
     engine: Arc<Engine>,
@@ -81,14 +114,11 @@ impl Requests {
         Self { engine: rt.engine.clone(), timeout: None, mode: Mode::Extractor, user: None }
     }
 
-    /// A request that repeats an `Idempotency-Key` gets the first response, and its handler does not run again.
+    /// Stores responses: a request that repeats an `Idempotency-Key` gets the first response, and its handler does not run again.
     ///
-    /// `user` names the user of a request. A key belongs to that user, the method and the path, and lasts for at least a day. With another
-    /// body or query, a repetition gets status 422. A stored response has the header `Idempotent-Replayed: true`. `GET` is never stored.
-    ///
-    /// ```no_run
-    /// use actinic::{web::Requests, Runtime};
-    /// use actix_web::HttpRequest;
+    /// ```
+    /// use actinic::{prelude::*, web::Requests};
+    /// use actix_web::{test::{self, TestRequest}, web::post, App, HttpRequest};
     ///
     /// /// A gateway has checked the login, and has set this header.
     /// fn user_of(request: &HttpRequest) -> String {
@@ -96,9 +126,28 @@ impl Requests {
     ///     user.unwrap_or_default().to_owned()
     /// }
     ///
-    /// let requests = Requests::new(&Runtime::init()?).first_responses(user_of);
-    /// # Ok::<(), actinic::Error>(())
+    /// async fn create_order() -> String {
+    ///     format!("order {}", actinic::new_id())
+    /// }
+    ///
+    /// #[actix_web::main]
+    /// async fn main() -> actinic::Result<()> {
+    ///     let rt = Runtime::builder().storage("control-store").init()?;
+    ///     let app = App::new().wrap(Requests::new(&rt).first_responses(user_of)).route("/", post().to(create_order));
+    ///     let app = test::init_service(app).await;
+    ///
+    ///     let request = || TestRequest::post().insert_header(("x-user", "ada")).insert_header(("Idempotency-Key", "5f1c"));
+    ///     let first = request().send_request(&app).await;
+    ///     let second = request().send_request(&app).await;
+    ///     assert!(second.headers().contains_key("Idempotent-Replayed"));
+    ///     assert_eq!(test::read_body(first).await, test::read_body(second).await);
+    ///     Ok(())
+    /// }
     /// ```
+    ///
+    /// `user` names the user of a request. A key belongs to that user, the method and the path, and lasts for at least a day. With another
+    /// body or query, a repetition gets status 422. A stored response has the header `Idempotent-Replayed: true`. `GET` is never stored.
+    /// A request with a stored response costs two writes.
     ///
     /// A stored response skips the middleware within this one. So wrap the check of a login, and `Compress`, around it.
     ///
@@ -113,12 +162,15 @@ impl Requests {
     /// Until a response is stored, a repetition runs the handler again, as with [`Requests::idempotent`]. It then also sees the same
     /// [`now`](crate::now), [`random`](crate::random) and [`new_id`](crate::new_id). The [id](crate::entity::call_id) of each call depends
     /// on its arguments. Two repetitions at once both get the response that is stored first.
+    ///
+    /// Of an interrupted handler, only the calls to durable entities are stored. So call other services within a durable method.
     #[must_use]
     pub fn first_responses(self, user: fn(&HttpRequest) -> String) -> Self {
         Self { mode: Mode::FirstResponse, user: Some(user), ..self }
     }
 
-    /// The header `Idempotency-Key` applies to all that a handler sends to durable entities: calls, messages, signals and publications.
+    /// Applies the header `Idempotency-Key` to all that a handler sends to durable entities: calls, messages, signals and publications.
+    ///
     /// A repeated request runs its handler again, and the calls that have succeeded give their first answers. Prefer
     /// [`Requests::first_responses`], which also covers the other effects of a handler.
     ///
@@ -140,14 +192,15 @@ impl Requests {
         Self { mode, ..self }
     }
 
-    /// Each user has idempotency keys of their own, also in [`Idempotent`](super::Idempotent). `user` names the user of a request.
+    /// Gives each user separate idempotency keys, also in [`Idempotent`](super::Idempotent). `user` names the user of a request.
+    ///
     /// Without it, two users with the same key and body can get the same answer.
     #[must_use]
     pub fn keys_per_user(self, user: fn(&HttpRequest) -> String) -> Self {
         Self { user: Some(user), ..self }
     }
 
-    /// The longest time for a handler.
+    /// Sets the longest time for a handler, after which its request gets status 504. By default there is no timeout.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }

@@ -55,10 +55,49 @@ type Work = LocalBoxFuture<'static, ()>;
 type OnText = Box<dyn FnMut(String) -> Work>;
 type Texts = LocalBoxStream<'static, String>;
 
-/// A WebSocket with callbacks for its start and its end, as for the presence of a user.
+/// A WebSocket that sends a stream of values, with callbacks for its start, the texts of the client, and its end.
 ///
-/// The callbacks run one after the other, so their calls to an actor keep that order. A drain closes the socket, accepts the calls of
-/// its callbacks, and waits for `on_close`.
+/// This handler connects each client to a chat:
+///
+/// ```
+/// use actinic::{prelude::*, topic::Topic, web::{Requests, Socket}};
+/// use actix_web::{test::{self, TestRequest}, web::{get, Payload}, App, HttpRequest, HttpResponse};
+/// use futures::StreamExt;
+///
+/// async fn say(text: String) {
+///     _ = Topic::<String>::new("chat").publish(text).await;
+/// }
+///
+/// async fn chat(request: HttpRequest, payload: Payload) -> actix_web::Result<HttpResponse> {
+///     let messages = Topic::<String>::new("chat").subscribe_async().await?;
+///     Socket::new()
+///         .on_open(|| say("a user has joined".to_owned()))
+///         .on_text(say)
+///         .on_close(|why| say(format!("a user has left: {why:?}")))
+///         .accept(&request, payload, messages)
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::builder().storage("control-store").init()?;
+///     let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/", get().to(chat))).await;
+///     let mut messages = Topic::<String>::new("chat").subscribe_async().await?;
+///
+///     // This client sends the handshake, and leaves.
+///     let handshake = TestRequest::get()
+///         .insert_header(("Connection", "upgrade"))
+///         .insert_header(("Upgrade", "websocket"))
+///         .insert_header(("Sec-WebSocket-Version", "13"))
+///         .insert_header(("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="));
+///     assert_eq!(handshake.send_request(&app).await.status(), 101);
+///     assert_eq!(messages.next().await.unwrap()?, "a user has joined");
+///     assert_eq!(messages.next().await.unwrap()?, "a user has left: ByClient");
+///     Ok(())
+/// }
+/// ```
+///
+/// The callbacks run one after the other, so their calls to an actor keep that order. `on_close` runs once, however the session ends, unless
+/// the process is killed. A drain closes the socket, accepts the calls of its callbacks, and waits for `on_close`.
 #[must_use]
 pub struct Socket {
     on_open: Work,
@@ -85,20 +124,22 @@ impl Socket {
         Self::default()
     }
 
-    /// Runs after a successful handshake, before any value is sent.
+    /// Sets the callback that runs after a successful handshake, before any value is sent.
     pub fn on_open<F: Future<Output = ()> + 'static>(self, on_open: impl FnOnce() -> F + 'static) -> Self {
         Self { on_open: Box::pin(async move { on_open().await }), ..self }
     }
 
-    /// Runs for each text of the client, which has at most 1 MiB. The texts that have arrived before the close are still
-    /// handled, within the time of [`Socket::patience`].
+    /// Sets the callback for each text of the client. A message of over 1 MiB closes the socket.
     ///
-    /// While a callback runs, the socket answers pings, and reads ahead until 1,024 texts or 1 MiB wait. Then it stops reading.
+    /// While a callback runs, the socket answers pings, and reads ahead until 1,024 texts or 1 MiB wait. Then it stops reading, so a further
+    /// text or ping waits for the callback. That wait never times the client out.
+    ///
+    /// The texts that have arrived before the close are still handled, within the time of [`Socket::patience`].
     pub fn on_text<F: Future<Output = ()> + 'static>(self, mut on_text: impl FnMut(String) -> F + 'static) -> Self {
         Self { on_text: Box::new(move |text| Box::pin(on_text(text))), ..self }
     }
 
-    /// Runs once at the end of the session. It cannot run if the process is killed.
+    /// Sets the callback that runs once at the end of the session, with the reason. It cannot run if the process is killed.
     pub fn on_close<F: Future<Output = ()> + 'static>(self, on_close: impl FnOnce(Closed) -> F + 'static) -> Self {
         Self { on_close: Box::new(|why| Box::pin(on_close(why))), ..self }
     }
@@ -155,11 +196,13 @@ fn texts<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> 
     until_shutdown(texts).boxed_local()
 }
 
-/// Accepts a WebSocket. It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of
-/// the client, which has at most 1 MiB. The socket closes when the stream or the runtime ends, and the stream is dropped when the client leaves.
-/// A client has 30 seconds to answer a ping, and to take a message.
+/// Accepts a WebSocket that sends a stream of values, for a session that needs no cleanup. [`Socket`] has further callbacks, and an example.
 ///
-/// A drain does not wait for the session. For one that must clean up, use [`Socket`].
+/// It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of the client, which has
+/// at most 1 MiB. A client has 30 seconds to answer a ping, and to take a message.
+///
+/// The socket closes when the stream or the runtime ends, and the stream is dropped when the client leaves.
+/// A drain does not wait for the session.
 ///
 /// # Errors
 /// If the request is no WebSocket handshake.

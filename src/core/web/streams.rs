@@ -23,7 +23,9 @@ use crate::{runtime::services::Services, topic::DurableTopic, Data, ObjectRefStr
 /// The longest silence towards a client. A write shows whether it has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// The values of a streaming task, for [`events`] and [`websocket`](super::websocket). The task ends when the stream is dropped.
+/// Turns a streaming task into a stream of its values, for [`events`] and [`websocket`](super::websocket).
+///
+/// The task ends when the stream is dropped. [`events`] has an example.
 pub fn values<T: Data>(stream: ObjectRefStream<T>) -> impl Stream<Item = Result<T, TaskError>> {
     StreamExt::then(stream, IntoFuture::into_future)
 }
@@ -50,19 +52,67 @@ pub(super) fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<St
     serde_json::to_string(&item.map_err(|error| error.into().body())?).map_err(unencodable)
 }
 
-/// Responds with server-sent events: each value as JSON, and each error as an event of the type `failure` with the body of an [`Error`].
-/// The stream is dropped when the client leaves, or the runtime ends. The latter is a `failure`, too.
+/// Responds with a stream of values as server-sent events, each as JSON.
+///
+/// It takes a [`Subscription`](crate::topic::Subscription), the result of [`values`], or any other stream of results.
+///
+/// ```
+/// use actinic::{prelude::*, web::{self, Requests}};
+/// use actix_web::{test::{self, TestRequest}, web::get, App, HttpResponse};
+///
+/// #[remote]
+/// fn countdown() -> impl Iterator<Item = u32> {
+///     (1..=3).rev()
+/// }
+///
+/// async fn launch() -> HttpResponse {
+///     web::events(web::values(countdown.remote()))
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::init()?;
+///     let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/", get().to(launch))).await;
+///
+///     let response = TestRequest::get().send_request(&app).await;
+///     let body = test::read_body(response).await;
+///     assert!(body.ends_with(b"data: 3\n\ndata: 2\n\ndata: 1\n\nevent: end\ndata:{}\n\n"));
+///     Ok(())
+/// }
+/// ```
+///
+/// An error becomes an event of the type `failure`, with the body of an [`Error`]. The stream is dropped when the client leaves, or the
+/// runtime ends. In the latter case, the client gets a `failure`, too.
 ///
 /// An event of the type `end`, with the data `{}`, follows the last value, except during a drain. A browser connects again unless it closes there:
 /// `source.addEventListener("end", () => source.close())`.
-///
-/// It takes a [`Subscription`](crate::topic::Subscription), the result of [`values`], or any other stream of results.
 pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> HttpResponse {
     numbered_events(None, values.map(|item| (None, item)))
 }
 
-/// Responds with the messages of a durable topic as [`events`], each with an id. A new client gets the messages from now on. One that
-/// connects again continues after its `Last-Event-ID`, also at another replica. A client can so request each stored message.
+/// Responds with the messages of a durable topic as [`events`], so that a client misses none when it connects again.
+///
+/// Each event has an id. A new client gets the messages from now on. A client that connects again continues after its `Last-Event-ID`, also at
+/// another replica. With that header, any client can request each stored message.
+///
+/// ```
+/// use actinic::{prelude::*, topic::DurableTopic, web::{self, Requests}};
+/// use actix_web::{test::{self, TestRequest}, web::get, App, HttpRequest, HttpResponse};
+///
+/// async fn news(request: HttpRequest) -> web::Result<HttpResponse> {
+///     web::topic_events(&request, &DurableTopic::<String>::new("news")).await
+/// }
+///
+/// #[actix_web::main]
+/// async fn main() -> actinic::Result<()> {
+///     let rt = Runtime::builder().storage("control-store").init()?;
+///     let app = test::init_service(App::new().wrap(Requests::new(&rt)).route("/", get().to(news))).await;
+///
+///     let response = TestRequest::get().send_request(&app).await;
+///     assert_eq!(response.headers().get("content-type").unwrap(), "text/event-stream");
+///     Ok(())
+/// }
+/// ```
 ///
 /// # Errors
 /// If the topic cannot be reached.

@@ -24,10 +24,7 @@ pub struct StoppedRun {
     pub changed_steps: Vec<String>,
 }
 
-/// The open runs of a service that this build would stop. Call it in the build that you are about to deploy, or to roll back to.
-///
-/// It only reads the storage, attempts no step, and needs no [`Runtime`](crate::Runtime). It does not know the outcomes of new steps, so a
-/// run can still stop if such an outcome leads past its stored steps.
+/// Lists the open runs of a service that this build would stop. Call it in the build that you are about to deploy, or to roll back to.
 ///
 /// ```no_run
 /// let store = actinic::entity::Store::open("folder:actinic-data", "default")?;
@@ -37,6 +34,12 @@ pub struct StoppedRun {
 /// }
 /// # Ok::<(), actinic::Error>(())
 /// ```
+///
+/// For each listed run, keep its steps under [`Steps::version`](super::Steps::version), wait for its end, or call
+/// [`Run::allow_change`](super::Run::allow_change). To undo it, [cancel](super::Run::cancel) it before the deploy.
+///
+/// The check only reads the storage, attempts no step, and needs no [`Runtime`](crate::Runtime). So it lacks the real results of added
+/// steps. A run that it does not list can still stop, if such a result makes the function skip a stored step.
 pub fn stopped_runs(store: &Store) -> impl Iterator<Item = Result<StoppedRun>> + '_ {
     store.examine_runs(|key, run| check(key, &run)).filter_map(Result::transpose)
 }

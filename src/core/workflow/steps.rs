@@ -34,7 +34,10 @@ use actinic_actors::call_policy::CallPolicy;
 /// A longer key of [`Steps::keyed`] is stored as its hash.
 const KEY_BYTES_MAX: usize = 100;
 
-/// A step has no attempt left, a child has failed, a signal does not fit its type, the run is cancelled, or it has over 100,000 steps.
+/// The error of a step. The function can return it with `?`, or undo its earlier steps first, as the example of [`Steps`] does.
+///
+/// It occurs if a step has no attempt left, a child has failed, a signal does not fit its type, or the run is cancelled or has over
+/// 100,000 steps.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("step `{step}`: {message}")]
 #[non_exhaustive]
@@ -59,10 +62,63 @@ impl StepError {
     }
 }
 
-/// The first parameter of a workflow. A step is known by its name, and by its [key](Steps::keyed) or its turn in a loop.
+/// The first parameter of a workflow. It runs steps, waits for times, signals and other runs, and stores each result.
 ///
-/// Steps that are awaited together run in parallel, as with `join!` or `join_all`. A dropped step is interrupted, as by `select!` or
-/// `try_join!`. A clone has retries and a time limit of its own.
+/// The [module](crate::workflow) has a first example and the rules. This trip books a room while a *child*, another run, waits for a visa.
+/// Without the visa, the trip releases the room again.
+///
+/// ```rust,standalone_crate
+/// use actinic::{
+///     prelude::*,
+///     workflow::{StepError, Steps},
+/// };
+///
+/// /// Your client of the hotel.
+/// async fn post(path: &str, key: String) -> Result<String, String> {
+///     Ok(format!("{path} {key}"))
+/// }
+///
+/// #[remote(workflow, max_running = 10)]
+/// async fn visa(steps: Steps, _country: String) -> Result<bool, StepError> {
+///     let decision = steps.signal("decision", Duration::from_secs(30 * 86_400)).await?;
+///     Ok(decision.unwrap_or(false))
+/// }
+///
+/// #[remote(workflow)]
+/// async fn trip(steps: Steps, person: String) -> Result<bool, StepError> {
+///     let booking = steps.run("book", |key| post("/rooms", key));
+///     let application = steps.child(visa(&person), "Peru".to_owned());
+///     let (room, has_visa) = futures::join!(booking, application);
+///     if room.is_ok() && has_visa == Ok(true) {
+///         return Ok(true);
+///     }
+///
+///     let may_have_room = match &room {
+///         Ok(_) => true,
+///         Err(error) => error.attempted_key.is_some(), // a failed attempt may have booked it, too
+///     };
+///     if may_have_room {
+///         // A shielded step also runs after a cancel.
+///         steps.shielded().run("release", |key| post("/cancellations", key)).await?;
+///     }
+///     room?;
+///     has_visa
+/// }
+///
+/// #[actix::main]
+/// async fn main() -> actinic::Result<()> {
+///     let _rt = Runtime::builder().storage("control-store").init()?;
+///     trip("T-1").start("ada".to_owned()).await?;
+///     visa("ada").signal("decision", false).await?;
+///     assert!(!trip("T-1").result().await?);
+///     Ok(())
+/// }
+/// ```
+///
+/// Steps that you await together run in parallel, as with `join!` or `join_all`. `select!` and `try_join!` drop their other steps, which
+/// interrupts them. So use `join!` for steps with effects.
+///
+/// A clone has retries and a time limit of its own.
 #[derive(Clone)]
 pub struct Steps {
     pass: Arc<Mutex<Pass>>,
@@ -78,50 +134,121 @@ impl Steps {
         Self { pass, policy: CallPolicy::default(), is_shielded: false, is_idempotent: false, scope: String::new() }
     }
 
-    /// The attempts of each later step, and the pause after its first failure, which doubles ten times at most.
-    /// The defaults are 20 and 50 ms, which gives about eight minutes. A retry also waits for the running attempts of parallel steps.
+    /// Sets the number of attempts of each later step, and the pause after its first failure.
+    ///
+    /// The pause doubles ten times at most. The defaults are 20 and 50 ms, which gives about eight minutes. A retry also waits for the running
+    /// attempts of parallel steps.
     pub fn retries(&mut self, max_attempts: u32, backoff: Duration) -> &mut Self {
         self.policy = self.policy.max_attempts(max_attempts).backoff(backoff);
         self
     }
 
-    /// The time after which an attempt of a later step counts as failed. The default is a minute.
+    /// Sets the time after which an attempt of a later step counts as failed. The default is a minute.
     pub fn time_limit(&mut self, limit: Duration) -> &mut Self {
         self.policy = self.policy.time_limit(limit);
         self
     }
 
-    /// Steps that a [cancel](Run::cancel) does not stop. Use them to undo earlier steps, and for work that must not end half-way.
+    /// Returns steps that a [cancel](Run::cancel) does not stop.
+    ///
+    /// Use them to undo earlier steps, as the example of [`Steps`] does, and for work that must not end half-way.
     #[must_use]
     pub fn shielded(&self) -> Self {
         Self { is_shielded: true, ..self.clone() }
     }
 
-    /// Steps in which each call to a durable entity takes effect once, however many attempts they need.
+    /// Returns steps in which each call to a durable entity takes effect once, however many attempts they need.
     ///
-    /// A later attempt gets the first answers of the calls that have succeeded, also of reads. So poll an entity in an ordinary step.
-    /// A failed call runs again, unless its attempt has gone on with another change, such as a refund.
+    /// ```rust,standalone_crate
+    /// use actinic::{
+    ///     prelude::*,
+    ///     workflow::{StepError, Steps},
+    /// };
+    ///
+    /// #[remote(durable)]
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Account {
+    ///     cents: u64,
+    /// }
+    ///
+    /// #[remote]
+    /// impl Account {
+    ///     fn new(_id: u64) -> Self {
+    ///         Self { cents: 800 }
+    ///     }
+    ///
+    ///     /// A refusal is a value. After an `Err`, the step would try again.
+    ///     fn try_debit(&mut self, cents: u64) -> bool {
+    ///         let Some(rest) = self.cents.checked_sub(cents) else { return false };
+    ///         self.cents = rest;
+    ///         true
+    ///     }
+    /// }
+    ///
+    /// #[remote(workflow)]
+    /// async fn purchase(steps: Steps, account: u64) -> Result<bool, StepError> {
+    ///     steps.idempotent().run("debit", |_key| Account::of(account).try_debit(500)).await
+    /// }
+    ///
+    /// #[actix::main]
+    /// async fn main() -> actinic::Result<()> {
+    ///     let _rt = Runtime::builder().storage("control-store").init()?;
+    ///     purchase("P-1").start(7).await?;
+    ///     assert!(purchase("P-1").result().await?);
+    ///     purchase("P-2").start(7).await?;
+    ///     assert!(!purchase("P-2").result().await?);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// A later attempt gets the first answers of the calls that have succeeded, also a year later. That includes reads, so poll an entity in
+    /// an ordinary step. If an answer was too large to store, the later attempt gets an error that says that the call has taken effect.
+    ///
+    /// A failed call runs again, unless its attempt has gone on with another change, such as a refund. So give a refund a step of its own.
     #[must_use]
     pub fn idempotent(&self) -> Self {
         Self { is_idempotent: true, ..self.clone() }
     }
 
-    /// Steps that are found by `key`, besides their names. Use it in each branch that has the same steps as another one, and in a loop
-    /// that may change its order. Keys nest.
+    /// Returns steps that a replay finds by `key` and their names, whatever their order is.
     ///
-    /// ```no_run,standalone_crate
-    /// # use std::collections::HashMap;
-    /// # use actinic::{prelude::*, workflow::{StepError, Steps}};
-    /// # async fn reserve(_key: String, _item: &str, _count: u32) -> Result<(), String> { Ok(()) }
+    /// Use it in each parallel branch that has the same steps as another one, and in a loop that may change its order. Keys nest.
+    ///
+    /// ```rust,standalone_crate
+    /// use std::collections::HashMap;
+    ///
+    /// use actinic::{
+    ///     prelude::*,
+    ///     workflow::{StepError, Steps},
+    /// };
+    ///
+    /// /// Your client of the warehouse. It returns the price.
+    /// async fn reserve(_key: String, _item: &str, count: u32) -> Result<u32, String> {
+    ///     Ok(100 * count)
+    /// }
+    ///
     /// #[remote(workflow)]
-    /// async fn order(steps: Steps, items: HashMap<String, u32>) -> Result<(), StepError> {
+    /// async fn order(steps: Steps, items: HashMap<String, u32>) -> Result<u32, StepError> {
+    ///     let mut cents = 0;
+    ///     // In each replay, the map can have another order.
     ///     for (item, count) in &items {
-    ///         steps.keyed(item).run("reserve", |key| reserve(key, item, *count)).await?;
+    ///         cents += steps.keyed(item).run("reserve", |key| reserve(key, item, *count)).await?;
     ///     }
+    ///     Ok(cents)
+    /// }
+    ///
+    /// #[actix::main]
+    /// async fn main() -> actinic::Result<()> {
+    ///     let _rt = Runtime::builder().storage("control-store").init()?;
+    ///     let items = HashMap::from([("tea".to_owned(), 2), ("milk".to_owned(), 1)]);
+    ///     order("A-17").start(items).await?;
+    ///     assert_eq!(order("A-17").result().await?, 300);
     ///     Ok(())
     /// }
-    /// # fn main() {}
     /// ```
+    ///
+    /// A step gives a warning at its first run if its name is used in two places, or without a key in two branches at once. So does a step
+    /// without a key in a loop, if the function has received a `HashMap` or a `HashSet`.
     #[must_use]
     pub fn keyed(&self, key: impl Display) -> Self {
         let mut key = key.to_string();
@@ -133,14 +260,16 @@ impl Steps {
 
     /// The `version` that the workflow had when this run began, or last [started over](Steps::start_over). It is 1 if there was none.
     ///
-    /// Put a change under `if steps.version() >= 2`, and open runs keep their steps.
+    /// To change a workflow, raise its `version` to 2, and put the change under `if steps.version() >= 2`. Open runs then keep their steps.
+    /// The [module](crate::workflow) describes what happens to them without that condition.
     #[must_use]
     pub fn version(&self) -> u32 {
         self.pass.lock().run.version.max(1)
     }
 
-    /// Within a step: is ready once the run is [cancelled](Run::cancel). If the attempt then returns an error, its step ends as cancelled,
-    /// unless it is [shielded](Steps::shielded).
+    /// Waits until the run is [cancelled](Run::cancel). A long step can await it to end early.
+    ///
+    /// If the attempt then returns an error, its step ends as cancelled, unless it is [shielded](Steps::shielded).
     ///
     /// # Panics
     /// Outside of a step, where a replay would see the cancel at another moment.
@@ -165,11 +294,16 @@ impl Steps {
         .await;
     }
 
-    /// Runs `attempt` until it returns `Ok`, and stores that value. For a refusal that needs no retry, return `Ok(Err(..))`.
+    /// Runs a step: calls `attempt` until it returns `Ok`, and stores that value. A replay gets the value without a further attempt.
     ///
-    /// A crash can repeat an attempt. So `attempt` gets an idempotency key, which is the same each time. Its messages to entities are
-    /// stored together with its value. Those of a failed attempt are dropped. A call takes effect at once, so make it in an
-    /// [idempotent](Steps::idempotent) step.
+    /// The [module](crate::workflow) has an example. By default a step has 20 [attempts](Steps::retries) of a [minute](Steps::time_limit)
+    /// each. For a refusal that needs no retry, return `Ok(Err(..))`.
+    ///
+    /// A crash can repeat an attempt that has had its effect. So `attempt` gets an idempotency key, which is the same each time. Pass it
+    /// to the service that the step calls.
+    ///
+    /// The [messages](crate::Entity::tell) of an attempt are stored together with its value, and a failed attempt sends none. A call to an
+    /// entity takes effect at once, so make it in an [idempotent](Steps::idempotent) step.
     ///
     /// # Errors
     /// See [`StepError`].
@@ -202,11 +336,12 @@ impl Steps {
         result
     }
 
-    /// Starts another run unless it exists, and waits for its result, for any time. A cancel or a retry of this run reaches
-    /// the child, too. It is an error if this run has started a child with that id and another input, also before a `start_over`.
+    /// Starts another run unless it exists, and waits for its result without a time limit. [`Steps`] has an example.
+    ///
+    /// A cancel or a retry of this run reaches the child, too.
     ///
     /// # Errors
-    /// See [`StepError`].
+    /// See [`StepError`]. It is also an error if this run has started a child with that id and another input, even before a `start_over`.
     ///
     /// # Panics
     /// As [`Steps::run`].
@@ -259,7 +394,9 @@ impl Steps {
         self.wait::<()>("sleep", name, Want::Time, to_unix_ms(time)).await.map(drop)
     }
 
-    /// The next value of [`Run::signal`] with this name, or `None` after `timeout`. A value of another type is left, with a warning.
+    /// Waits for the next value of [`Run::signal`] with this name. Returns `None` after `timeout`.
+    ///
+    /// It also takes a value that was sent before the wait. A value of another type is left, with a warning. [`Run`] has an example.
     ///
     /// # Errors
     /// If `T` has changed since the run has taken the value, the run is cancelled, or it has too many steps.
@@ -269,7 +406,9 @@ impl Steps {
     }
 
     /// Drops all steps, and calls the function again with another input. The run keeps its id and its waiting signals.
-    /// Each continuation of a run reads all its steps, so use it in a loop without an end.
+    ///
+    /// A run can have 100,000 steps, and each replay reads them all. So in place of a loop without an end, finish each turn with
+    /// `return steps.start_over(input).await`.
     ///
     /// # Errors
     /// It returns only if the input does not fit the workflow, or the run is cancelled.
