@@ -95,6 +95,8 @@ impl Subscription {
     fn renew(&self) {}
 }
 
+// Guarantee: Reminders that are not due within about an hour take no memory, and follow the same rules.
+// Also tested by `far_reminders_are_kept_replaced_and_cancelled`, `reads_that_race_with_changes_agree_with_a_model`.
 #[cfg(feature = "sqlite")]
 #[test]
 fn reminders_that_are_due_in_a_year_take_no_memory() {

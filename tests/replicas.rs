@@ -96,6 +96,8 @@ fn actinic(arguments: &[&str]) -> Result<String, String> {
     output.status.success().then(|| text(output.stdout)).ok_or_else(|| text(output.stderr))
 }
 
+// Guarantee: Replicas share their entities, survive the loss of all but one, and restart without a failed call.
+// Also tested by `the_last_replica_serves_all_entities`, `a_rolling_restart_fails_no_call`, `replicas_that_drain_together_all_end`.
 #[test]
 fn replicas_share_their_entities_and_topics() {
     let folder = tempfile::tempdir().unwrap();
@@ -167,6 +169,8 @@ fn replicas_that_drain_together_all_end() {
     assert_eq!(add_to_all(&start(folder.path(), ["v1"])[0], 0), [4; KEYS as usize]);
 }
 
+// Guarantee: A selected build gets its share of the partitions.
+// Also tested by `the_command_selects_a_build_on_a_cluster`.
 #[test]
 fn the_command_gives_a_canary_its_share_and_rolls_back() {
     let folder = tempfile::tempdir().unwrap();

@@ -130,6 +130,8 @@ fn round(rt: &Runtime, actors: &[FragileHandle], mut seed: u64) -> usize {
     answered
 }
 
+// Guarantee: Under a random mix of nested tasks, panics, cancellations, restarts and streams, every call returns a result. Afterwards
+// no task, actor or object remains.
 #[test]
 fn everything_at_once_is_answered_and_nothing_is_left() {
     let seconds = std::env::var("ACTINIC_SOAK_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(3);

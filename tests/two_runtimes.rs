@@ -139,6 +139,8 @@ async fn runtime_of_a_spawned_future() -> String {
     tokio::spawn(async { Runtime::current().unwrap().node_id().to_string() }).await.unwrap()
 }
 
+// Guarantee: With several runtimes in a process, a task and its spawned futures use their own. After its end they get `NoRuntime`.
+// Also tested by `a_task_that_outlasts_its_runtime_joins_no_other`.
 #[test]
 fn a_spawned_future_uses_the_runtime_of_its_task() {
     test(|| {
@@ -169,6 +171,10 @@ fn a_task_that_outlasts_its_runtime_joins_no_other() {
     });
 }
 
+// Guarantee: The ids of these runtimes differ. `rt.put`, a cancel, a `Queue` and the handle of a class actor use their own runtime,
+// also on a thread of another running one. Entities and topics use that of the thread. A handle or a large object cannot pass from one
+// cluster to another.
+// Also tested by `a_queue_and_a_put_outlast_another_runtime_of_the_thread`.
 #[test]
 fn the_ids_of_two_runtimes_differ() {
     let _serial = SERIAL.lock();
@@ -232,6 +238,7 @@ fn append_runtime(mut ids: Vec<String>) -> Vec<String> {
     ids
 }
 
+// Guarantee: A task or call runs in its own runtime, also if a thread of another runtime waits for it.
 #[test]
 fn a_waiting_thread_runs_no_work_of_another_runtime() {
     let _serial = SERIAL.lock();
@@ -248,6 +255,7 @@ fn a_waiting_thread_runs_no_work_of_another_runtime() {
     }
 }
 
+// Guarantee: The creation of an actor fails if its supervisor belongs to another runtime.
 #[test]
 fn the_supervisor_of_another_runtime_is_refused() {
     let _serial = SERIAL.lock();

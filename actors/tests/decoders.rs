@@ -125,6 +125,7 @@ fn silence_caught_panics() {
     }));
 }
 
+// Guarantee: No input makes a decoder panic or allocate much more than its length. Valid input reads back as it was written.
 #[test]
 fn no_input_makes_a_decoder_panic_or_take_much_memory() {
     let _serial = serial();

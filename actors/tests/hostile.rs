@@ -152,6 +152,11 @@ fn send_slowly(stream: &mut TcpStream, bytes: &[u8]) {
     }
 }
 
+// Guarantee: A peer that sends byte by byte, announces data and does not send it, does not read, or sends invalid data is disconnected.
+// Others are served meanwhile.
+// Also tested by `a_connection_that_sends_a_frame_byte_by_byte_is_closed`, `a_frame_of_four_gigabytes_is_refused_when_it_is_announced`,
+// `a_client_that_does_not_read_is_cut_off`, `random_garbage_harms_no_other_connection`,
+// `an_admitted_connection_with_invalid_frames_is_closed`.
 #[test]
 fn a_handshake_sent_byte_by_byte_is_closed() {
     let victim = Victim::with_short_limits();

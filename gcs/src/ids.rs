@@ -281,6 +281,7 @@ impl fmt::Display for ReplicaId {
 mod tests {
     use super::*;
 
+    // Guarantee: Two runs of the same program give their tasks and objects the same ids.
     #[test]
     fn the_same_program_makes_the_same_ids() {
         let run = || {

@@ -239,6 +239,9 @@ impl fmt::Display for ResourceSet {
 mod tests {
     use super::*;
 
+    // Guarantee: Fractions are exact: ten tenths of a GPU fill one GPU. Quantities are rounded to the nearest 0.0001, so six times `1.0
+    // / 6.0` exceeds one.
+    // Also tested by `fractions_fill_a_device_before_they_open_the_next`.
     #[test]
     fn ten_tenths_fill_one_unit_exactly() {
         let mut free = ResourceSet::new().with(GPU, 1.0);

@@ -42,6 +42,9 @@ const SEEDS: u64 = 300;
 /// The number of seeds within which a deliberate mistake must be found.
 const HUNT_MAX: u64 = 400;
 
+// Guarantee of a replicated control store: Histories of clients are linearizable, no acknowledged write is lost, subscribers miss no
+// change, and replicas converge. This holds under lost, duplicated and reordered messages, partitions, pauses, crashes that lose
+// unsynced data, clock drift, full disks and membership changes.
 #[test]
 fn all_kinds_of_seeded_faults_keep_the_guarantees() {
     if let Some(seed) = setting("ACTINIC_SIM_SEED") {
@@ -72,6 +75,7 @@ fn all_kinds_of_seeded_faults_keep_the_guarantees() {
     }
 }
 
+// Guarantee of a replicated control store: A seed reproduces its run.
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in 0..10 {
@@ -90,6 +94,9 @@ fn hunt(fault: Fault) {
     assert_eq!(run(Plan { fault: None, ..Plan::hunt(seed, fault) }).failure, None, "seed {seed} without {fault:?}");
 }
 
+// Guarantee of a replicated control store: The simulation behind this guarantee also finds known bugs when a test puts them back into
+// the code.
+// Also tested by `the_checks_find_an_acknowledgement_before_it_is_durable`, `the_checks_find_an_entry_applied_before_its_commit`.
 #[test]
 fn the_checks_find_a_vote_before_it_is_durable() {
     hunt(Fault::VoteBeforePersist);

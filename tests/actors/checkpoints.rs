@@ -78,6 +78,9 @@ impl Shelf {
     }
 }
 
+// Guarantee: A checkpoint can contain references and handles. It keeps their objects and actors alive until the next checkpoint, also
+// after the loss of the worker. Actors that this worker has created end with it, unless they are detached.
+// Also tested by `references_in_a_checkpoint_survive_the_loss_of_the_worker`, `references_in_a_checkpoint_outlast_a_late_restart`.
 #[test]
 fn a_checkpoint_keeps_objects_and_actors_until_the_next_one() {
     on_both(|rt, _| {

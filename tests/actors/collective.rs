@@ -96,6 +96,7 @@ fn failure(result: &ObjectRef<()>) -> String {
     result.get_timeout(PATIENCE).unwrap_err().to_string()
 }
 
+// Guarantee: A reduction has the same bits on all ranks, with both algorithms, embedded and on a cluster.
 #[test]
 fn reductions_have_the_same_bits_with_all_algorithms() {
     on_both(|rt, _| {
@@ -111,6 +112,7 @@ fn reductions_have_the_same_bits_with_all_algorithms() {
     });
 }
 
+// Guarantee: `all_gather` and `broadcast` keep the shape of each tensor.
 #[test]
 fn gathers_and_broadcasts_keep_shapes() {
     on_both(|rt, _| {
@@ -119,6 +121,7 @@ fn gathers_and_broadcasts_keep_shapes() {
     });
 }
 
+// Guarantee: Different operations, types or shapes are an error on all ranks.
 #[test]
 fn different_calls_fail_on_all_ranks() {
     on_both(|_rt, _| {
@@ -130,6 +133,7 @@ fn different_calls_fail_on_all_ranks() {
     });
 }
 
+// Guarantee: After the timeout of the group, the error names the late ranks.
 #[test]
 fn a_late_rank_is_named_after_the_timeout() {
     on_both(|rt, _| {
@@ -141,6 +145,8 @@ fn a_late_rank_is_named_after_the_timeout() {
     });
 }
 
+// Guarantee: A rank that is lost after `join` is an error on the others as soon as the loss is detected.
+// Also tested by `a_ring_between_hosts_fails_in_time_if_a_node_is_lost`.
 #[test]
 fn a_killed_rank_fails_the_others_without_a_timeout() {
     on_both(|rt, _| {

@@ -56,6 +56,10 @@ fn three_nodes() -> Cluster {
     Cluster::builder().gcs_replicas(3).start(&[&nodes[0], &nodes[1], &nodes[2]]).unwrap()
 }
 
+// Guarantee: On a cluster, the children of a supervisor run on any nodes. Strategies and limits apply as in one process, and the loss
+// of a worker is a failure.
+// Also tested by `a_supervisor_over_its_limit_ends_its_actors_on_a_cluster`, `a_detached_child_lives_as_long_as_its_supervisor`,
+// `the_loss_of_a_worker_restarts_the_group_on_all_nodes`.
 #[test]
 fn strategies_restart_the_same_actors_on_a_cluster() {
     on_both(|rt, _| {
@@ -130,6 +134,10 @@ fn the_loss_of_a_worker_restarts_the_group_on_all_nodes() {
     assert_eq!(cells[0].value().get().unwrap(), 1, "an actor over its own limit ends alone");
 }
 
+// Guarantee: Actors of any workers can be linked. A failure stops each linked actor once. A link outlasts the process that made it, and
+// the takeover of a detached actor.
+// Also tested by `only_an_abnormal_end_fires_a_link`, `a_link_between_two_managing_nodes_fires_at_a_node_loss`,
+// `links_of_detached_actors_survive_the_loss_of_the_head`.
 #[test]
 fn a_failure_stops_each_actor_of_a_ring_of_links_once() {
     on_both(|rt, _| {
@@ -206,6 +214,7 @@ fn links_of_detached_actors_survive_the_loss_of_the_head() {
     await_restart(&other);
 }
 
+// Guarantee: No call starts that is made after `Supervisor::stop` has returned, in the same process.
 #[test]
 fn no_call_runs_after_its_supervisor_is_stopped() {
     on_both(|rt, _| {

@@ -88,6 +88,8 @@ fn a_plain_actix_actor_answers_send_try_send_and_do_send_in_order() {
     });
 }
 
+// Guarantee: A panic in a handler of a message-style actor reaches the caller. The state is rebuilt and the mailbox is kept.
+// Also tested by `queued_messages_of_a_plain_actix_actor_survive_its_restart`.
 #[test]
 fn a_panic_in_an_actix_handler_reaches_its_caller_and_restarts() {
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();

@@ -48,6 +48,8 @@ fn an_async_timeout_fires_while_children_hold_all_cpus() {
     });
 }
 
+// Guarantee: Later tasks do not starve a placement group.
+// Also tested by `a_waiting_group_gets_resources_before_later_tasks`.
 #[test]
 fn a_steady_flow_of_tasks_does_not_starve_a_group() {
     on_both(|rt, _| {
@@ -134,6 +136,9 @@ impl Echo {
     }
 }
 
+// Guarantee: A shutdown drops the states of the program's actors before it returns. On a cluster, it waits up to two seconds for the
+// actors that the driver has created.
+// Also tested by `a_shutdown_starts_no_queued_call_and_drops_the_state`, `a_shutdown_waits_for_a_handler_and_drops_its_state`.
 #[test]
 fn a_shutdown_waits_for_the_drop_of_actor_states() {
     on_both(|rt, folder| {
@@ -160,6 +165,7 @@ fn ask_later(echo: EchoHandle, folder: PathBuf) -> u64 {
     echo.echo(7).get().unwrap()
 }
 
+// Guarantee: With `Block`, a mailbox that is full of calls without their arguments accepts one more call that can run.
 #[test]
 fn calls_that_wait_for_arguments_block_no_other_caller() {
     on_both(|rt, folder| {
@@ -188,6 +194,7 @@ impl Heartbeat {
     }
 }
 
+// Guarantee: When a constructor runs again, its former timers end, also those for other actors.
 #[test]
 fn a_restart_ends_all_timers_of_the_former_constructor() {
     on_both(|rt, folder| {
@@ -198,6 +205,8 @@ fn a_restart_ends_all_timers_of_the_former_constructor() {
     });
 }
 
+// Guarantee: The timers that a constructor or `started` has set for other actors end with its actor or activation. Those of a method
+// continue.
 #[test]
 fn the_timers_of_a_constructor_end_with_its_actor() {
     on_both(|rt, folder| {
@@ -207,6 +216,7 @@ fn the_timers_of_a_constructor_end_with_its_actor() {
     });
 }
 
+// Guarantee on a cluster: Operations that wait in a `Queue` get items and room in the order of their calls.
 #[test]
 fn waiting_operations_of_a_queue_keep_their_order() {
     use futures::{executor::block_on, future::try_join_all, StreamExt};
@@ -306,6 +316,7 @@ impl Ticker {
     }
 }
 
+// Guarantee: The timers that `started` has set end with each restart, also with one from a checkpoint.
 #[test]
 fn a_restart_from_a_checkpoint_ends_the_timers_of_started() {
     on_both(|rt, _| {
@@ -335,6 +346,7 @@ impl Service {
     fn reload(&mut self) {}
 }
 
+// Guarantee: A cancelled call on `&mut self` that has not started delays no later call.
 #[test]
 fn a_cancelled_exclusive_call_delays_no_later_call() {
     on_both(|rt, _| {
@@ -381,6 +393,7 @@ impl Drop for Sum {
     }
 }
 
+// Guarantee: `drain` waits for actors without a handle to end, and for the calls that their `Drop` makes.
 #[test]
 fn drain_waits_for_calls_from_the_drop_of_an_actor() {
     on_both(|rt, folder| {
@@ -391,6 +404,8 @@ fn drain_waits_for_calls_from_the_drop_of_an_actor() {
     });
 }
 
+// Guarantee: After the last handle of a named actor is dropped, the next actor with that name starts when the state is dropped, or
+// after ten seconds.
 #[test]
 fn a_named_actor_starts_after_the_drop_of_its_predecessor() {
     on_both(|rt, folder| {
@@ -401,6 +416,10 @@ fn a_named_actor_starts_after_the_drop_of_its_predecessor() {
     });
 }
 
+// Guarantee on a cluster: If an actor runs one call at a time, the first loss of its worker takes a retry only of the oldest unanswered
+// call of each process. Lost calls are sent again one at a time. So a call that ends its worker at once does not fail later calls of
+// its process. It can fail the oldest call of another process.
+// Also tested by `a_crash_takes_no_retry_of_the_calls_behind_it`.
 #[test]
 fn a_call_that_ends_its_worker_fails_no_call_behind_it() {
     let cluster = Cluster::local(1).unwrap();
@@ -549,6 +568,9 @@ impl Subscriber {
     fn ping(&self) {}
 }
 
+// Guarantee: A constructor runs even if the last handle is dropped before, and can pass a new handle on. On a cluster, an actor without
+// a handle ends if no node can take it.
+// Also tested by `an_actor_passes_its_own_handle_to_other_processes`.
 #[test]
 fn an_actor_without_a_handle_can_register_in_its_constructor() {
     on_both(|rt, _| {
@@ -581,6 +603,10 @@ fn flow_until(rt: &Runtime, narrow: impl Fn() -> ObjectRef<u32>, mut is_served: 
     });
 }
 
+// Guarantee: Smaller tasks do not starve a larger one, also within a bundle. After half a second, resources are reserved for it during
+// a third of the time, for periods that double. So it starts after a few times the length of the running tasks.
+// Also tested by `later_tasks_leave_resources_to_a_starving_one`, `nothing_is_reserved_for_a_task_behind_an_earlier_one`,
+// `returned_leases_are_kept_for_a_starving_demand`, `a_steady_flow_in_a_bundle_starves_no_other_demand`.
 #[test]
 fn a_steady_flow_of_narrow_tasks_does_not_starve_a_wide_one() {
     on_both(|rt, _| {
@@ -620,6 +646,9 @@ async fn await_child() -> Result<u32, TaskError> {
     work.remote(0).await
 }
 
+// Guarantee: A task or actor with a CPU in a placement group can wait for ordinary tasks, even if the group has all CPUs. They run one
+// at a time on its node. With several nodes, this holds for the tasks that were submitted on that node.
+// Also tested by `an_actor_in_a_group_of_all_cpus_can_await_a_task`.
 #[test]
 fn a_task_in_a_group_of_all_cpus_can_await_a_child() {
     on_both(|rt, _| {
@@ -731,6 +760,8 @@ impl Drop for Phoenix {
     }
 }
 
+// Guarantee: A new actor waits at most 10 s for the `Drop` of the former one with its name. That `Drop` may itself create the new
+// actor. If a helper thread of that `Drop` creates it, the creation waits the full 10 s.
 #[test]
 fn the_drop_of_an_actor_can_use_the_name_again() {
     on_both(|_rt, folder| {

@@ -18,6 +18,7 @@ impl Stepper {
     }
 }
 
+// Guarantee: An `ActorPool` skips an actor that it has seen fail, until its restart.
 #[test]
 fn a_pool_skips_an_actor_that_cannot_restart() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();

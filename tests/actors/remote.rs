@@ -106,6 +106,8 @@ fn twice(n: i64) -> i64 {
     2 * n
 }
 
+// Guarantee on a cluster: Actors are spread over the nodes' workers. Calls of one process run in order.
+// Also tested by `actors_are_spread_over_the_nodes`, `calls_queue_until_the_actor_has_started_and_keep_their_order`.
 #[test]
 fn an_actor_lives_in_a_worker_and_its_calls_run_in_order() {
     let cluster = Cluster::local(1).unwrap();
@@ -144,6 +146,9 @@ fn actors_are_spread_over_the_nodes() {
     }
 }
 
+// Guarantee on a cluster: Handles can be passed to any process. An actor ends when the last handle in any process is dropped. If an
+// actor could not be created, its handle keeps the reason in every process.
+// Also tested by `a_handle_without_an_actor_keeps_its_reason_on_a_cluster`, `an_actor_without_handles_answers_its_calls_and_ends`.
 #[test]
 fn handles_pass_through_tasks_actors_and_objects() {
     let cluster = Cluster::local(2).unwrap();
@@ -196,6 +201,9 @@ fn a_panic_reaches_the_caller_and_the_actor_restarts() {
     wait_until("the control store has the restart", || rt.actor_restarts() == 1);
 }
 
+// Guarantee on a cluster: When a worker is lost, its actors restart from their last checkpoint. Calls under way give
+// `ActorUnavailable`, or are retried with `max_task_retries`.
+// Also tested by `a_checkpointed_state_outlives_its_worker`, `calls_with_retries_are_repeated_after_a_crash`.
 #[test]
 fn an_actor_restarts_in_another_worker_after_an_abort() {
     let cluster = Cluster::local(1).unwrap();
@@ -270,6 +278,8 @@ fn each_call_counts_once_while_workers_are_killed() {
     }
 }
 
+// Guarantee on a cluster: A named actor can be found from any driver. A detached actor outlives its driver.
+// Also tested by `a_detached_actor_outlives_its_driver`.
 #[test]
 fn a_named_actor_is_found_and_shared_and_its_name_freed() {
     let cluster = Cluster::local(2).unwrap();
@@ -309,6 +319,8 @@ fn a_detached_actor_outlives_its_driver() {
     assert!(matches!(error.kind(), TaskErrorKind::ActorDied { .. }), "{error}");
 }
 
+// Guarantee on a cluster: A detached actor restarts on any node, even if the node of its creator is lost.
+// Also tested by `the_managing_node_fetches_a_detached_actor_s_executable_early`.
 /// The nodes of its creator and of the actor itself are lost. The node where it restarts has never run this program.
 #[test]
 fn a_detached_actor_restarts_with_an_executable_of_a_third_node() {
@@ -335,6 +347,7 @@ fn a_detached_actor_restarts_with_an_executable_of_a_third_node() {
     counter.kill();
 }
 
+// Guarantee on a cluster: An actor with a resource demand has its own worker.
 #[test]
 fn an_actor_with_a_cpu_has_its_own_worker() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
@@ -394,6 +407,9 @@ fn two_bundles(rt: &Runtime) -> PlacementGroup {
     group
 }
 
+// Guarantee on a cluster: Actors run in the bundles that their options name. If a bundle is placed on another node, its actors restart
+// there (`max_restarts`).
+// Also tested by `an_actor_follows_its_bundle_after_the_loss_of_a_node`.
 #[test]
 fn actors_run_in_their_bundles_and_end_with_their_group() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
@@ -526,6 +542,8 @@ fn ordinary_tasks_run_on_a_cluster_while_a_wide_one_waits_for_an_actor() {
     crate::lending::ordinary_tasks_run_while_a_wide_one_waits_for_an_actor(&connect(cluster.address()));
 }
 
+// Guarantee on a cluster: Timers and weak handles live as long as a handle in any process.
+// Also tested by `a_weak_handle_is_upgraded_in_a_process_without_a_handle`.
 #[test]
 fn timers_and_weak_handles_on_a_cluster_live_as_long_as_the_last_handle() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
@@ -570,6 +588,8 @@ fn the_calls_of_a_dead_actor_fail_when_its_worker_ends() {
     assert!(rt.get_timeout(&unanswered, Duration::from_secs(4)).is_err_and(|error| !error.is_timeout()));
 }
 
+// Guarantee: A stopped actor restarts only to complete its accepted calls. It ends if its worker is lost, or if its constructor fails.
+// Also tested by `a_stopped_actor_ends_if_its_constructor_fails`.
 #[test]
 fn a_stopped_actor_does_not_restart_in_another_worker() {
     let cluster = Cluster::local(1).unwrap();
@@ -620,6 +640,7 @@ impl Batcher {
     }
 }
 
+// Guarantee: If the worker is lost after a checkpoint that contains a call with a kept `Reply`, that call fails and does not run again.
 #[test]
 fn a_call_with_a_kept_reply_is_not_repeated_after_its_checkpoint() {
     let cluster = Cluster::local(1).unwrap();
@@ -748,6 +769,10 @@ fn a_remote_actor_that_waits_for_its_own_call_gets_an_error() {
     assert_eq!(rt.get_timeout(&idle.answer(), patience).unwrap(), 1);
 }
 
+// Guarantee on a cluster: With the overflow policy `Block`, no call is lost because the mailbox is full. Each calling process has at
+// most `max_pending_calls` unanswered calls, plus as many as can run at once. So the mailbox can hold that many calls from each
+// process.
+// Also tested by `callers_that_wait_for_room_count_calls_in_flight`.
 #[test]
 fn callers_wait_for_room_in_a_remote_mailbox_and_lose_no_call() {
     let cluster = Cluster::local(2).unwrap();
@@ -760,6 +785,9 @@ fn a_method_that_fills_its_own_remote_mailbox_gets_an_error() {
     crate::mailboxes::a_method_that_fills_its_own_mailbox_gets_an_error(&connect(cluster.address()));
 }
 
+// Guarantee on a cluster: A call to an actor that has ended gives `ActorDied` with the cause, even if the caller's process has not been
+// notified of the end yet.
+// Also tested by `a_worker_answers_calls_in_flight_to_an_actor_that_has_ended`.
 #[test]
 fn a_call_after_the_last_crash_of_a_remote_actor_reports_its_cause() {
     let cluster = Cluster::local(2).unwrap();

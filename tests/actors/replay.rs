@@ -54,6 +54,9 @@ impl Ledger {
     }
 }
 
+// Guarantee: With `replay_calls`, a restart also runs the calls again that have followed the checkpoint, in their order. So no answered
+// call is lost, however rare checkpoints are. With `max_task_retries`, each call takes effect once, under the same conditions as above.
+// Also tested by `calls_of_several_callers_count_once_while_hosts_are_killed`, `a_record_keeps_each_acknowledged_call_once`.
 #[test]
 fn a_restart_replays_the_calls_after_the_last_checkpoint() {
     on_both(|rt, _| {
@@ -71,6 +74,11 @@ fn a_restart_replays_the_calls_after_the_last_checkpoint() {
     });
 }
 
+// Guarantee: A call that cannot be logged is followed by a checkpoint: one with references or more than 100 KiB in its arguments, one
+// that can overlap with others, one that was cancelled, and the first one after an interrupted call. So is a call that would take the
+// log beyond 1 MiB, and each call while the last checkpoint has an `ObjectRef`.
+// Also tested by `a_call_that_may_read_a_lost_object_is_not_replayed`, `a_call_with_references_is_saved_by_a_checkpoint`,
+// `no_call_is_logged_behind_a_change_that_is_not_saved`, `a_full_log_is_followed_by_a_checkpoint`.
 #[test]
 fn a_cancelled_call_is_not_replayed() {
     on_both(|rt, folder| {

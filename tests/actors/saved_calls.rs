@@ -121,6 +121,8 @@ both! {
         assert_eq!(result(chain.grow(1_usize)), Ok(101));
     }
 
+    // Guarantee: A call fails if its checkpoint cannot be stored, and the previous one stays.
+    // Also tested by `a_call_fails_if_its_state_is_too_large_for_a_cluster`.
     fn a_call_fails_if_its_state_cannot_be_saved(_rt: Runtime) {
         check_unsaved(false);
     }

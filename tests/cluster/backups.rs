@@ -20,6 +20,9 @@ fn files_of(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.filter(|path| path.is_file()).map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
+// Guarantee on a cluster: A backup has one moment of the control store, with all that was acknowledged before. A cut or altered one is
+// refused.
+// Also tested by `a_restore_after_restarts_and_a_total_loss_has_every_value`, `every_cut_and_every_changed_bit_is_refused`.
 #[test]
 fn a_backup_under_load_has_one_moment_of_the_cluster() {
     let folder = tempfile::tempdir().unwrap();

@@ -86,6 +86,9 @@ fn a_driver() {
     }
 }
 
+// Guarantee: `start`, `status`, `token` and `stop` start nodes, show them with resources and labels, and end them with all their
+// processes, folders and shared memory. `stop` succeeds without a node; `status` fails.
+// Also tested by `a_stopped_node_ends_its_workers_and_notifies_its_driver`.
 #[test]
 fn a_cluster_is_started_shown_used_and_stopped() {
     let machine = Machine::new();
@@ -148,6 +151,8 @@ fn status_shows_the_replicas_and_the_tolerated_failures() {
     machine.is_empty_soon(&all);
 }
 
+// Guarantee: `status` shows waiting demands and whether a loss would be survived. It does not show killed nodes.
+// Also tested by `status_shows_the_replicas_and_the_tolerated_failures`, `a_killed_node_is_not_listed_and_its_files_are_removed`.
 #[test]
 fn status_shows_waiting_demands_until_their_driver_ends() {
     let machine = Machine::new();
@@ -203,6 +208,8 @@ fn a_killed_node_is_not_listed_and_its_files_are_removed() {
     machine.is_empty_soon(&all);
 }
 
+// Guarantee: Commands and drivers report a node that hangs within seconds. A driver then uses another node of its cluster on the same
+// machine.
 #[test]
 fn a_hung_node_is_reported_and_drivers_use_another_one() {
     let machine = Machine::new();

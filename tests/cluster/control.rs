@@ -42,6 +42,8 @@ pub(crate) fn has_replicas(address: &str, count: usize) -> bool {
     !gcs.shards.is_empty() && gcs.shards.iter().all(is_whole)
 }
 
+// Guarantee on a cluster: When the head is lost, tasks complete, rows are kept, new nodes and drivers can join, and another node takes
+// over its replica.
 #[test]
 fn the_cluster_survives_a_killed_head() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
@@ -80,6 +82,9 @@ fn the_cluster_survives_a_killed_head() {
     assert_eq!(another.kv_get("kept").unwrap().as_deref(), Some(&b"row"[..]));
 }
 
+// Guarantee on a cluster: Two nodes have one replica, three have three. A voting replica is removed only when its node is dead or ends,
+// and a new one votes only when it has caught up.
+// Also tested by `a_dead_node_s_replica_is_removed_before_another_is_added`, `a_learner_votes_once_it_has_caught_up`.
 #[test]
 fn the_control_store_has_one_replica_below_three_nodes() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
@@ -91,6 +96,9 @@ fn the_control_store_has_one_replica_below_three_nodes() {
     wait_until("three replicas", || has_replicas(&address, 3));
 }
 
+// Guarantee on a cluster: A killed node is declared dead after about 4 s, and a silent one (paused, disconnected, without power) after
+// about 13 s. The tasks of a killed node run elsewhere at once, those of a silent one when it is declared dead.
+// Also tested by `the_cluster_survives_a_killed_head`.
 #[test]
 fn a_node_paused_for_too_long_ends_itself_and_its_workers() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
@@ -124,6 +132,9 @@ fn memory() -> (f64, f64) {
     (of("MemTotal:") - of("MemAvailable:"), of("MemTotal:"))
 }
 
+// Guarantee on a cluster: Before a node runs out of memory, it kills the worker that most likely caused it. The task is retried by the
+// usual rules, or its caller gets an error with the amounts and what to do.
+// Also tested by `a_small_worker_is_not_killed_for_a_large_one`.
 #[test]
 fn a_task_that_uses_too_much_memory_is_killed_alone() {
     let (used, total) = memory();

@@ -74,6 +74,9 @@ fn blocked(result: Result<(), DrainError>) -> String {
     result.unwrap_err().to_string()
 }
 
+// Guarantee: An actor moves with its state if that implements `Serialize` and `Deserialize`; it needs no checkpoints. No call fails, is
+// lost or runs twice, and the move is no restart.
+// Also tested by `a_detached_actor_moves_again_after_a_takeover`, `an_actor_moves_with_an_object_of_its_constructor`.
 #[test]
 fn actors_move_with_their_state_while_they_are_called() {
     let mut cluster = cluster();
@@ -110,6 +113,8 @@ fn actors_move_with_their_state_while_they_are_called() {
     assert_eq!(rt.get(tallies[0].count()).unwrap(), 1, "a restart without checkpoints runs the constructor");
 }
 
+// Guarantee: Other nodes keep the objects that had no other copy, so no task runs again.
+// Also tested by `a_node_stays_until_a_lasting_node_has_its_objects`.
 #[test]
 fn objects_without_lineage_survive_two_drains() {
     let mut cluster = cluster();
@@ -127,6 +132,7 @@ fn objects_without_lineage_survive_two_drains() {
     [0, 3, 4].into_iter().for_each(|node| nothing_is_left(&cluster.nodes()[node].card));
 }
 
+// Guarantee: A node that is drained lets its running tasks end. It starts only work that is bound to it or to its bundles.
 #[test]
 fn a_drain_waits_for_running_tasks_and_starts_no_others() {
     let (mut cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
@@ -142,6 +148,7 @@ fn a_drain_waits_for_running_tasks_and_starts_no_others() {
     rt.get(running).unwrap();
 }
 
+// Guarantee: If the node crashes or is stopped before its drain is complete, the drain fails with `DrainError::Interrupted`.
 #[test]
 fn a_drain_succeeds_only_if_its_node_has_completed_it() {
     for (via, is_killed) in [(0, true), (2, true), (0, false)] {
@@ -159,6 +166,9 @@ fn a_drain_succeeds_only_if_its_node_has_completed_it() {
     }
 }
 
+// Guarantee: The node does not end while something would be lost, and reports what that is. A drain can be cancelled.
+// Also tested by `an_actor_stays_if_its_state_cannot_be_decoded`, `an_actor_stays_while_a_move_would_lose_its_callbacks`,
+// `the_only_replica_of_the_control_store_is_not_drained`, `a_node_is_drained_by_the_beginning_of_its_id`.
 #[test]
 fn a_drain_names_what_would_be_lost_and_can_be_cancelled() {
     let mut cluster = cluster();
@@ -233,6 +243,8 @@ impl Metronome {
     }
 }
 
+// Guarantee: The timers that `started` has set pause while the state is saved, and `started` sets them again on the new node.
+// Also tested by `the_host_resumes_its_timers_after_a_late_state`.
 #[test]
 fn an_actor_moves_with_the_timers_of_started() {
     let mut cluster = cluster();
@@ -301,6 +313,9 @@ impl Forwarder {
     }
 }
 
+// Guarantee: The calls that an actor has made still run after its move, or after its last handle is dropped. A `Queue` moves while no
+// operation waits in it.
+// Also tested by `a_queue_moves_with_its_items`.
 #[test]
 fn calls_of_an_actor_outlast_its_move_and_its_end() {
     let mut cluster = cluster();

@@ -128,6 +128,8 @@ fn wait_until_stores_are_empty(cluster: &mut Cluster) {
     }
 }
 
+// Guarantee: The objects of workers and the bundles of placement groups move.
+// Also tested by `objects_of_a_moving_actor_outlast_two_drains`, `a_group_moves_twice_with_its_actors_and_tasks`.
 #[test]
 fn objects_that_tasks_return_outlast_two_drains() {
     let (mut cluster, _rt) = apart();

@@ -76,6 +76,8 @@ fn create_rows(rt: &Runtime) -> actinic::Result<()> {
     Ok(())
 }
 
+// Guarantee of an embedded control store on disk: Key-values survive the runtime. The next runtime marks the nodes, jobs, actors and
+// placement groups of the previous one as ended.
 #[test]
 fn values_outlive_their_runtime_and_its_job_is_finished() {
     test(|| {
@@ -100,6 +102,8 @@ fn values_outlive_their_runtime_and_its_job_is_finished() {
     });
 }
 
+// Guarantee of an embedded control store on disk: A folder that cannot be used is refused with an error that says what to do.
+// Also tested by `a_cluster_s_folder_and_a_file_are_refused`.
 #[test]
 fn a_folder_is_refused_while_its_program_runs() {
     test(|| {
@@ -131,6 +135,7 @@ fn a_cluster_s_folder_and_a_file_are_refused() {
     });
 }
 
+// Guarantee of an embedded control store on disk: A killed program loses no acknowledged value.
 #[test]
 fn repeated_kills_lose_no_acknowledged_value() {
     test(|| {
@@ -157,6 +162,7 @@ fn repeated_kills_lose_no_acknowledged_value() {
     });
 }
 
+// Guarantee of an embedded control store on disk: A temporary folder is removed with its runtime, or at the next start.
 #[test]
 fn a_temporary_folder_is_removed_at_exit_or_at_the_next_start() {
     test(|| {

@@ -64,6 +64,8 @@ fn socket_of(cluster: &Cluster) -> PathBuf {
     find().unwrap().into_iter().find(|found| found.card.pid == head).unwrap().socket()
 }
 
+// Guarantee: A node continues to serve while local processes or cluster members send nothing or invalid data.
+// Also tested by `a_node_that_sends_invalid_data_is_disconnected`.
 #[test]
 fn silent_and_invalid_connections_block_no_driver() {
     let cluster = Cluster::local(1).unwrap();
@@ -150,6 +152,8 @@ fn own_ports() -> (u32, Vec<u16>) {
     (std::process::id(), ports.collect())
 }
 
+// Guarantee on a cluster: A worker's listener accepts members of its cluster only. Invalid data closes that connection and nothing
+// else.
 #[test]
 fn a_worker_s_listener_accepts_members_of_its_cluster_only() {
     let mut cluster = Cluster::local(1).unwrap();

@@ -146,6 +146,8 @@ fn at(host: u8, n: i64) -> ObjectRef<i64> {
     add.options().resource(&format!("host{host}"), 1.0).remote(n, 1)
 }
 
+// Guarantee on a cluster: A disconnected node pauses its workers before it is declared dead.
+// Also tested by `an_isolated_node_pauses_before_its_lease_expires`.
 #[test]
 fn an_isolated_host_ends_its_node_and_its_tasks_move() {
     let test = "an_isolated_host_ends_its_node_and_its_tasks_move";
@@ -176,6 +178,8 @@ fn an_isolated_host_ends_its_node_and_its_tasks_move() {
     });
 }
 
+// Guarantee on a cluster: Lost packets, low bandwidth and high latency between hosts delay tasks, but no task is lost.
+// Also tested by `a_slow_link_loses_no_node`, `a_link_with_high_latency_works`.
 #[test]
 fn all_tasks_end_despite_packet_loss() {
     let test = "all_tasks_end_despite_packet_loss";
@@ -230,6 +234,10 @@ fn a_link_with_high_latency_works() {
     });
 }
 
+// Guarantee on a cluster: If a firewall opens only the nodes' ports, the nodes relay tasks and calls. If a firewall drops a connection,
+// no task and no actor is lost.
+// Also tested by `a_connection_dropped_by_a_firewall_loses_no_task_and_no_actor`, `an_ended_process_is_not_reported_as_lost`,
+// `a_new_connection_replaces_a_lost_one_at_once`, `connections_closed_by_the_peer_are_lost_and_others_stay`.
 #[test]
 fn tasks_and_calls_are_relayed_if_only_node_ports_are_open() {
     let test = "tasks_and_calls_are_relayed_if_only_node_ports_are_open";
@@ -249,6 +257,7 @@ fn tasks_and_calls_are_relayed_if_only_node_ports_are_open() {
     });
 }
 
+// Guarantee on a cluster: If two processes cannot connect again, their nodes relay the rest of their session.
 #[test]
 fn a_connection_dropped_by_a_firewall_loses_no_task_and_no_actor() {
     let test = "a_connection_dropped_by_a_firewall_loses_no_task_and_no_actor";

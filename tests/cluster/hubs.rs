@@ -63,6 +63,8 @@ impl Resident {
     }
 }
 
+// Guarantee on a cluster: In a large cluster, nodes connect on demand. Loads and losses still reach them.
+// Also tested by `loads_and_ends_reach_nodes_without_a_connection`.
 #[test]
 fn ordinary_nodes_are_connected_only_for_traffic() {
     let (cluster, _rt) = start(1, 1);
@@ -123,6 +125,8 @@ fn all_hubs_can_be_replaced_while_a_worker_is_idle() {
     assert!(resident.count_nodes().get().unwrap() >= 3);
 }
 
+// Guarantee on a cluster: An idle worker has no connection to the control store, and finds it again after all replicas were replaced.
+// Also tested by `all_hubs_can_be_replaced_while_a_worker_is_idle`.
 #[test]
 fn an_idle_worker_has_no_connection_to_the_control_store() {
     let (cluster, _rt) = start(1, 0);

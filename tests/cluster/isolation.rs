@@ -204,6 +204,7 @@ fn a_task_that_exits_is_retried_up_to_its_limit() {
     }
 }
 
+// Guarantee on a cluster: Drivers with different executables run at the same time, each with its own code.
 #[test]
 fn drivers_with_different_executables_run_their_own_code() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
@@ -223,6 +224,9 @@ fn drivers_with_different_executables_run_their_own_code() {
     }
 }
 
+// Guarantee on a cluster: Tasks run in the driver's working directory if the node has it, with the driver's variables and an empty
+// standard input.
+// Also tested by `a_task_that_reads_its_input_finds_its_end_at_once`.
 #[test]
 fn tasks_have_the_driver_s_directory_and_variables() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -235,6 +239,8 @@ fn tasks_have_the_driver_s_directory_and_variables() {
     assert!(printed.contains("as expected"), "{printed}");
 }
 
+// Guarantee on a cluster: A worker runs its driver's tasks one after another. Idle workers end after 10 s (`idle_worker_timeout`),
+// except for those that are kept ready.
 #[test]
 fn a_worker_is_reused_and_surplus_workers_end() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -274,6 +280,7 @@ fn leave_a_child() -> (u32, u32) {
     (std::process::id(), child.id())
 }
 
+// Guarantee: Processes that a task started end with their worker.
 #[test]
 fn processes_that_tasks_have_started_end_with_their_worker() {
     for ends in ["worker", "driver", "node"] {
@@ -323,6 +330,8 @@ fn a_hanging_process_is_killed_after_its_input_was_closed() {
     assert_eq!(ended.unwrap().signal(), Some(9));
 }
 
+// Guarantee on a cluster: The nodes of a `Cluster` end within seconds of their driver, however it ends, and their workers with them.
+// Also tested by `a_hanging_process_is_killed_after_its_input_was_closed`.
 #[test]
 fn a_killed_drivers_nodes_end_at_once_with_their_busy_workers() {
     let folder = tempfile::tempdir().unwrap();

@@ -68,6 +68,8 @@ fn make() -> Made {
     }
 }
 
+// Guarantee on a cluster: Objects of an idle worker stay available while any process can reach them.
+// Also tested by `a_worker_with_needed_objects_or_new_tasks_stays`, `random_faults_lose_no_task_and_no_lease`.
 #[test]
 fn objects_of_an_idle_worker_live_as_long_as_their_references() {
     let nodes = Cluster::builder().idle_worker_timeout(IDLE);
@@ -91,6 +93,11 @@ fn objects_of_an_idle_worker_live_as_long_as_their_references() {
     wait_until("the worker ends after its objects", || has_ended(worker));
 }
 
+// Guarantee on a cluster: A task with hard affinity to a node waits while the node is busy, and for ten seconds while it is
+// disconnected or has not connected yet. It fails at once if the node is dead or can never meet the demand. With soft affinity it then
+// runs elsewhere.
+// Also tested by `infeasible_hard_affinity_fails_and_soft_affinity_moves`, `hard_affinity_waits_for_a_node_that_has_just_joined`,
+// `an_affinity_demand_is_renewed_and_moves_if_its_node_is_lost`.
 #[test]
 fn a_task_with_affinity_to_the_driver_s_node_waits_for_it() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
@@ -108,6 +115,9 @@ fn a_task_with_affinity_to_the_driver_s_node_waits_for_it() {
     assert!(error.contains("CPU"), "{error}");
 }
 
+// Guarantee on a cluster: A node that cannot start a job's workers (full disk, other architecture, missing library) leaves its tasks to
+// other nodes and tries again after half a minute. If no node can, the tasks fail with the reason.
+// Also tested by `the_error_for_an_unusable_executable_names_a_remedy`, `a_demand_moves_or_fails_if_its_workers_cannot_start`.
 #[test]
 fn tasks_avoid_a_node_that_cannot_start_their_workers() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
@@ -166,6 +176,9 @@ fn the_error_for_an_unusable_executable_names_a_remedy() {
     assert!(ran.iter().all(|worker| parent_of(*worker) == head_node), "{ran:?}");
 }
 
+// Guarantee on a cluster: An actor's name is free when the actor or its managing node is dead. Jobs without a namespace do not share
+// names.
+// Also tested by `jobs_without_a_namespace_have_separate_actor_names`.
 #[test]
 fn a_name_is_free_after_the_death_of_its_managing_node() {
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
@@ -215,6 +228,11 @@ fn pass_on(file: PathBuf, times: u32) {
     }
 }
 
+// Guarantee: At a shutdown, running tasks, their children and the task for which each blocks in `get` have two seconds to end. A
+// streaming task that waits for its consumer does not count as running. `drain` waits for all submitted tasks, and for those that they
+// submit.
+// Also tested by `after_a_shutdown_every_get_ends_with_no_runtime`,
+// `a_running_task_keeps_the_tasks_that_it_waits_for_and_their_inputs`, `a_stream_that_waits_for_its_consumer_does_not_run`.
 #[test]
 fn drain_waits_for_the_tasks_of_tasks_on_a_cluster() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
@@ -282,6 +300,7 @@ fn leave_resident(cluster: &mut Cluster, node: usize) -> std::ffi::OsString {
 const PLACE: &[(&str, f64)] = &[("CPU", 0.0), ("place", 1.0)];
 const BARE: &[(&str, f64)] = &[("CPU", 0.0)];
 
+// Guarantee on a cluster: Every node fetches the executable of a detached actor, also one that joins later.
 #[test]
 fn every_node_gets_the_executable_of_a_detached_actor() {
     let mut cluster = Cluster::with_resources(&[PLACE, BARE, BARE, BARE]).unwrap();
@@ -294,6 +313,7 @@ fn every_node_gets_the_executable_of_a_detached_actor() {
     }
 }
 
+// Guarantee on a cluster: If all copies of that executable are lost, the restart waits until a node or a driver brings it.
 #[test]
 fn a_detached_actor_restarts_once_its_executable_is_back() {
     for node_of_driver in [0, 2] {

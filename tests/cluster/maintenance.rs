@@ -49,6 +49,7 @@ fn the_control_store_moves_to_a_folder_that_joins_later() {
     assert_eq!(connect(&late.card.address).kv_get("kept").unwrap().unwrap().as_ref(), b"row");
 }
 
+// Guarantee on a cluster: A node without a folder hands its replica on before it stops.
 #[test]
 fn nodes_without_folders_hand_the_control_store_on() {
     let mut oldest = NodeBuilder::head().spawn().unwrap();
@@ -61,6 +62,10 @@ fn nodes_without_folders_hand_the_control_store_on() {
     assert_eq!(connect(&oldest.card.address).kv_get("kept").unwrap().unwrap().as_ref(), b"row");
 }
 
+// Guarantee on a cluster: If the control store stalls, work waits and resumes. A node ends after `--gcs-wait`, in which a pause of the
+// node itself does not count.
+// Also tested by `an_outage_of_the_whole_network_only_delays_work`, `a_node_ends_after_its_wait_for_the_control_store`,
+// `a_paused_node_has_time_to_renew_its_lease`.
 #[test]
 fn work_waits_while_the_head_is_paused_beyond_the_lease() {
     let head = NodeBuilder::head().resource("CPU", 0.0).spawn().unwrap();
@@ -91,6 +96,9 @@ fn a_node_ends_after_its_wait_for_the_control_store() {
     assert!(refused.to_string().contains("--lease cannot be 1s"), "{refused}");
 }
 
+// Guarantee on a cluster: A node that was declared dead ends its workers when it learns that. A node of `actinic start` then joins
+// again.
+// Also tested by `a_node_paused_for_too_long_ends_itself_and_its_workers`.
 #[test]
 fn a_node_that_was_declared_dead_joins_again() {
     let machine = Machine::new();

@@ -154,6 +154,11 @@ fn actors(rt: &Runtime) {
     }
 }
 
+// Guarantee on a cluster: The driver prints the output of its workers by line, as `(name worker=NODE/NUMBER) line`. The name is that of
+// the function or actor that started last in that worker. Output before a crash is not lost, and neither are whole lines that were
+// written before the driver exits.
+// Also tested by `an_output_line_has_the_class_and_name_of_its_actor`, `output_right_before_an_abort_is_not_lost`,
+// `worker_output_is_complete_when_the_driver_exits_at_once`.
 #[test]
 fn an_output_line_has_the_name_of_its_function() {
     let printed = printed("functions");
@@ -166,6 +171,8 @@ fn an_output_line_has_the_name_of_its_function() {
     assert_eq!((spoken, grumbled), (400, 200), "{printed}");
 }
 
+// Guarantee on a cluster: A driver that does not read its output delays only itself. `log_to_driver(false)` turns worker output off.
+// Also tested by `the_forwarding_of_worker_output_can_be_disabled`.
 #[test]
 fn worker_output_blocks_no_thread_that_locks_stdout() {
     let printed = printed("held");

@@ -102,6 +102,9 @@ fn addresses(cluster: &mut Cluster) -> Vec<String> {
     cluster.nodes().iter().map(|node| node.card.address.clone()).collect()
 }
 
+// Guarantee: A drain that succeeds keeps what a detached actor holds, and each detached placement group.
+// Also tested by `a_child_that_would_end_keeps_the_node_of_its_detached_parent`,
+// `a_detached_group_outlives_the_node_of_its_creator_and_all_nodes`.
 /// No actor may restart, and none has checkpoints. The driver has a sixth node, since a driver keeps its node.
 #[test]
 fn five_nodes_are_drained_two_at_a_time_under_detached_actors() {
@@ -201,6 +204,8 @@ fn a_detached_group_outlives_the_node_of_its_creator_and_all_nodes() {
     assert!(rt.placement_group(slots(1), PlacementStrategy::Pack).unwrap().wait(PATIENCE).unwrap());
 }
 
+// Guarantee: Overlapping drains leave the control store a majority of healthy replicas.
+// Also tested by `a_replica_with_a_full_disk_counts_as_lost_everywhere`.
 #[test]
 fn only_one_of_three_voters_may_leave() {
     let folder = tempfile::tempdir().unwrap();

@@ -58,6 +58,10 @@ pub(crate) fn kill_all(cluster: &mut Cluster) {
     cluster.nodes().iter_mut().for_each(|node| node.kill().unwrap());
 }
 
+// Guarantee on a cluster: A cluster with folders (`--gcs-folder`) starts again after the end of all its nodes, with its key-values, its
+// jobs, and its detached actors that may restart. A majority of the replicas is enough, and the others can return later.
+// Also tested by `a_cluster_restarts_after_an_orderly_stop`, `a_majority_restarts_and_the_last_node_returns_later`,
+// `the_command_restarts_a_node_by_its_folder_alone`.
 #[test]
 fn a_cluster_restarts_after_all_nodes_were_killed() {
     let folder = tempfile::tempdir().unwrap();
@@ -106,6 +110,7 @@ fn a_majority_restarts_and_the_last_node_returns_later() {
     assert_eq!(count(&driver(&last)), 3);
 }
 
+// Guarantee on a cluster: While its nodes restart one after another, a detached actor with checkpoints and retries runs each call once.
 #[test]
 fn nodes_restart_in_turn_while_calls_go_on() {
     let folder = tempfile::tempdir().unwrap();

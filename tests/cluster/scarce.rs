@@ -104,6 +104,7 @@ fn keys(folder: PathBuf, shuffles: bool) -> impl Iterator<Item = u32> {
     order.into_iter().inspect(move |key| assert!(!is_first || *key != 4))
 }
 
+// Guarantee: A repeatable stream ends with an error if its retry yields other items.
 #[test]
 fn a_repeatable_stream_fails_for_other_items() {
     on_both(|_rt, _| {

@@ -68,6 +68,9 @@ fn kill_during_deposits(cluster: &mut Cluster, node: usize, account: &AccountHan
     assert_eq!(balances, (before + 1..=before + 400).collect::<Vec<u64>>());
 }
 
+// Guarantee on a cluster: A detached actor survives the loss of its managing node. If its own node lives, it continues without a
+// restart.
+// Also tested by `the_node_of_the_host_takes_over_without_a_restart`.
 #[test]
 fn a_detached_actor_continues_after_the_loss_of_the_head() {
     let (mut cluster, rt) = cluster(false);
@@ -91,6 +94,9 @@ fn a_detached_actor_continues_after_the_loss_of_the_head() {
     wait_until("their leases end", || rt.available_resources() == rt.cluster_resources());
 }
 
+// Guarantee on a cluster: If its own node is lost, too, it restarts within `max_restarts`. Its checkpoints are replicated before their
+// calls are answered.
+// Also tested by `a_checkpoint_of_several_megabytes_outlives_the_head`, `a_record_keeps_each_acknowledged_checkpoint`.
 #[test]
 fn a_detached_actor_restarts_after_losing_host_and_manager() {
     let (mut cluster, rt) = cluster(true);

@@ -58,6 +58,8 @@ fn a_cluster_is_encrypted_if_its_head_is() {
     assert!(since.elapsed() < SECONDS, "the errors took {:?}", since.elapsed());
 }
 
+// Guarantee: Beyond loopback every connection is encrypted. A process that cannot encrypt fails with an error.
+// Also tested by `connections_beyond_loopback_are_always_encrypted`.
 #[test]
 fn a_head_beyond_loopback_is_always_encrypted() {
     let Some(at) = beyond_loopback() else {

@@ -353,6 +353,9 @@ fn a_put_waits_for_memory_that_readers_release() {
     });
 }
 
+// Guarantee: While all memory is being read, new objects are written to disk and spilled ones are read from there. So is an object that
+// is larger than the store.
+// Also tested by `objects_beyond_the_memory_are_on_disk`, `remote_objects_beyond_the_memory_are_fetched_to_disk`.
 #[test]
 fn objects_are_put_and_read_while_all_memory_is_being_read() {
     test(|| {

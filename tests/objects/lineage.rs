@@ -32,6 +32,10 @@ fn total_in(inner: Vec<ObjectRef<Vec<u64>>>) -> u64 {
     inner.iter().map(|all| all.get().unwrap().into_iter().sum::<u64>()).sum()
 }
 
+// Guarantee on a cluster: If all nodes with a copy of a task's large result are lost, the task runs again when the result is read. Its
+// inputs are computed again first, if they were lost or freed. Each task runs once for all readers, and before queued tasks.
+// Also tested by `a_task_for_which_others_wait_comes_before_them`, `a_lost_object_is_recovered_for_tasks_that_need_it`,
+// `a_task_runs_once_for_all_that_need_it`, `random_losses_leave_nothing`.
 #[test]
 fn lost_objects_are_computed_again_with_their_freed_inputs() {
     let (mut cluster, rt, there) = two_nodes();
@@ -103,6 +107,8 @@ fn a_lost_object_is_recovered_for_tasks_that_need_it() {
     assert_eq!(runs(&path, "first"), 2, "it ran once more for all readers");
 }
 
+// Guarantee on a cluster: A lost object that cannot be computed again gives `ObjectLost`, with its task, its node and the reason.
+// Also tested by `a_failure_reaches_all_that_wait`, `the_oldest_recipes_are_dropped`.
 #[test]
 fn a_lost_object_without_retries_is_an_error_that_says_why() {
     let (mut cluster, rt, there) = two_nodes();
@@ -160,6 +166,8 @@ fn chains_across_nodes_survive_the_loss_of_each_of_them() {
     }
 }
 
+// Guarantee on a cluster: A task does not hold the resources that the recomputation of its lost argument needs.
+// Also tested by `a_recomputation_holds_no_gpu_after_a_second_loss`.
 #[test]
 fn a_task_does_not_hold_the_gpu_that_its_lost_argument_needs() {
     let gpu: &[(&str, f64)] = &[("CPU", 2.0), ("GPU", 1.0)];

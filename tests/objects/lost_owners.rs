@@ -75,6 +75,12 @@ fn heads_here(rt: &Runtime, chunks: &Chunks) -> Vec<u64> {
     rt.get_timeout(chunks, PATIENCE).unwrap().into_iter().map(|chunk| chunk[0]).collect()
 }
 
+// Guarantee on a cluster: If a worker is lost, a task that has returned references to its objects runs again when one of them is read:
+// once for all of them, and at most `max_retries` times. This covers results of its children and values of `put`, also within other
+// objects.
+// Also tested by `ready_objects_of_a_lost_node_are_recovered_for_tasks`, `references_within_objects_of_a_lost_worker_are_recovered`,
+// `a_task_runs_again_for_lost_owners_within_its_retries`, `other_results_of_a_task_may_differ_between_its_runs`,
+// `two_stages_of_references_survive_two_losses`.
 #[test]
 fn objects_of_a_lost_worker_are_recovered_by_one_run() {
     for length in [SMALL, LARGE] {
@@ -141,6 +147,11 @@ fn split_by_key(folder: PathBuf) -> HashMap<u64, ObjectRef<Vec<u64>>> {
     (0..20).map(|value| (value, filled.remote(value, SMALL))).collect()
 }
 
+// Guarantee on a cluster: A reference is replaced by one to the same function with the same arguments, even in another order. If the
+// new run has none, readers get `OwnerDied` with the task and the reason.
+// Also tested by `objects_of_equal_size_are_not_swapped_by_a_recovery`, `hash_maps_and_hash_sets_are_recovered`,
+// `the_result_of_a_method_is_not_replaced_by_a_guess`, `a_parent_with_other_children_gives_an_error`,
+// `objects_of_a_task_without_retries_are_not_recovered`.
 #[test]
 fn children_in_another_order_are_recovered_correctly() {
     let (_cluster, rt, folder) = one_node();
@@ -221,6 +232,8 @@ fn start_searches(folder: PathBuf) -> Chunks {
     (0..2).map(|_| until_cancelled.remote(folder.clone())).collect()
 }
 
+// Guarantee on a cluster: A task does not run again for a lost owner after its caller has cancelled it or one of the returned
+// references. Those objects give `OwnerDied`.
 #[test]
 fn a_recovery_does_not_undo_a_cancel() {
     for cancels_parent in [true, false] {

@@ -129,6 +129,8 @@ fn a_large_value_is_read_in_place_by_all_processes_of_a_node() {
     nothing_is_left(&card);
 }
 
+// Guarantee on a cluster: Values of any size and number can be passed anywhere. All processes of a node read a large value in place.
+// Also tested by `many_small_values_may_exceed_a_message_together`, `a_large_value_is_read_in_place_by_all_processes_of_a_node`.
 #[test]
 fn values_of_any_size_go_everywhere() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
@@ -186,6 +188,8 @@ fn many_small_values_may_exceed_a_message_together() {
     nothing_is_left(&card);
 }
 
+// Guarantee on a cluster: A killed reader or writer leaves no memory allocated. A node that ends leaves no shared memory.
+// Also tested by `no_shared_memory_outlives_its_node`.
 #[test]
 fn a_killed_reader_or_writer_leaves_no_object() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
@@ -261,6 +265,9 @@ fn remote_objects_beyond_the_memory_are_fetched_to_disk() {
     cards.iter().for_each(nothing_is_left);
 }
 
+// Guarantee on a cluster: If the large arguments of several tasks do not fit into a node's memory together, the tasks run one after
+// another.
+// Also tested by `gathers_that_fit_only_one_after_the_other_all_complete`, `a_read_of_a_running_task_does_not_complete_a_gather`.
 #[test]
 fn tasks_run_in_turn_if_their_arguments_exceed_the_memory() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -310,6 +317,8 @@ fn no_shared_memory_outlives_its_node() {
     }
 }
 
+// Guarantee on a cluster: Nodes of one machine read each other's large objects in place, without a copy.
+// Also tested by `an_object_is_transferred_to_a_machine_once`, `inputs_on_a_node_of_the_same_machine_are_near`.
 #[test]
 fn nodes_of_one_machine_read_each_other_s_objects_in_place() {
     let one = |name| [("CPU", 1.0), (name, 1.0)];
@@ -371,6 +380,9 @@ fn a_tensor_does_not_change_after_the_shutdown_of_its_driver() {
     nothing_is_left(&card);
 }
 
+// Guarantee on a cluster: An object that is being read stays readable and unchanged when the reader's node, the node that holds it, or
+// their connection is lost.
+// Also tested by `no_shared_memory_outlives_its_node`, `mappings_are_held_while_read_and_released_after_any_events`.
 #[test]
 fn a_mapped_object_stays_readable_after_the_loss_of_the_reader_s_node() {
     let lender = [("CPU", 1.0), ("b", 1.0), ("object_store_memory", 64.0 * MIB as f64)];
@@ -391,6 +403,8 @@ fn a_mapped_object_stays_readable_after_the_loss_of_the_reader_s_node() {
     drop((x, rt));
 }
 
+// Guarantee on a cluster: A large argument is transferred once, directly from a node that has it. Receivers send it on to others.
+// Also tested by `a_broadcast_is_forwarded_by_nodes_with_a_copy`.
 #[test]
 fn a_large_value_is_sent_directly_to_the_node_that_needs_it() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -435,6 +449,8 @@ fn a_task_runs_on_the_node_of_its_large_argument() {
     );
 }
 
+// Guarantee on a cluster: If the sending node is lost, another copy replaces it, and received chunks are kept.
+// Also tested by `lost_chunks_and_lost_nodes_are_recovered`, `cancelled_and_repeated_pulls_leave_nothing_behind`.
 #[test]
 fn a_node_lost_while_it_sends_is_replaced_by_another_copy() {
     another_copy_serves_where_the_sender(|node| node.kill().unwrap());

@@ -95,6 +95,8 @@ fn leave(folder: &Path, started: ObjectRef<()>, shift: impl Fn() -> ObjectRef<()
 }
 
 both! {
+    // Guarantee: A caller that leaves interrupts no method on `&mut self` that has started, at any depth.
+    // Also tested by `a_timeout_lets_the_change_of_an_entity_finish`.
     fn a_timeout_lets_a_started_change_finish(_rt: Runtime) {
         let teller = Teller::remote();
         for depth in 0..3 {

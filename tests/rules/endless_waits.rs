@@ -66,6 +66,8 @@ fn is_deadlock(error: &TaskError) -> bool {
     text.contains("a cycle of blocking gets") && text.contains("gpu_child, which needs GPU")
 }
 
+// Guarantee: Embedded, a wait for a resource or a thread that only waiting tasks have fails.
+// Also tested by `a_wait_for_a_gpu_continues_while_another_holder_can_end`, `a_wait_fails_if_no_thread_is_left_for_its_task`.
 #[test]
 fn a_wait_for_a_gpu_that_the_waiting_task_keeps_fails() {
     let _rt = embedded().num_cpus(2).num_gpus(1).init().unwrap();

@@ -224,10 +224,12 @@ fn broken_actors(options: &SpawnOptions) -> [(ActorRef<Plain>, tempfile::TempDir
 }
 
 crate::both! {
+    // Guarantee: Order, stop, kill, restart, watch, timers and drain follow one table for every kind of actor.
     fn each_kind_of_actor_has_the_same_life(rt: Runtime) {
         table::run(rt, &KINDS);
     }
 
+    // Guarantee: What an actor has spawned on its arbiter ends with its life.
     fn what_an_actor_spawns_ends_with_its_life(_rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let gateway = Gateway::remote(folder.path().to_owned());
@@ -246,6 +248,10 @@ crate::both! {
         assert_eq!(crate::result(Gateway::remote(folder.path().to_owned()).request()).unwrap(), b"a page");
     }
 
+    // Guarantee: When its last handle is dropped, an actor completes its remaining calls and then ends. Its own timers continue while
+    // such a call runs. A detached actor stays.
+    // Also tested by `a_crashed_actor_ends_with_its_last_handle`, `an_actor_without_handles_answers_queued_calls_and_ends`,
+    // `a_detached_actor_outlives_its_handles`.
     fn own_timers_do_not_keep_an_ending_actor(_rt: Runtime) {
         for is_stopped in [true, false] {
             let actor = Unbound::remote();
@@ -256,6 +262,8 @@ crate::both! {
         }
     }
 
+    // Guarantee: A panic in `started` reaches a `send`, and names its place under any panic hook.
+    // Also tested by `an_error_names_its_place_after_set_hook`.
     fn a_send_gets_the_panic_of_started(_rt: Runtime) {
         let every = |pause| SpawnOptions::new().backoff(Backoff { first: pause, max: pause, ..Backoff::NONE });
         broken_actors(&SpawnOptions::new().max_restarts(0));

@@ -121,6 +121,8 @@ fn all_are_reported(rt: &Runtime) -> [ObjectRef<u32>; 3] {
     parents
 }
 
+// Guarantee: Other long waits for resources, a stalled `stop`, and the lost children of a finished task are reported.
+// Also tested by `on_a_cluster_they_are_reported_and_end_with_a_new_node`, `children_that_are_lost_after_their_parent_are_reported`.
 #[test]
 fn waits_for_kept_gpus_and_a_stop_are_reported() {
     all_are_reported(&embedded().num_cpus(4).num_gpus(3).init().unwrap());

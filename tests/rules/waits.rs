@@ -134,6 +134,7 @@ fn one_item(folder: PathBuf) -> impl Iterator<Item = u32> {
 }
 
 both! {
+    // Guarantee: The first failure ends the wait for a list, a tuple or the arguments of a function.
     fn a_failure_ends_the_wait_for_a_list(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let path = || folder.path().to_owned();
@@ -147,6 +148,8 @@ both! {
         let_go(folder.path());
     }
 
+    // Guarantee: A cancel ends the waits of its task, and settles the result of a function.
+    // Also tested by `a_cancel_settles_the_result_of_a_function`.
     fn a_cancel_ends_each_kind_of_wait(rt: Runtime) {
         let given = vec![never.remote(), never.remote()];
         for way in 0..4 {
@@ -159,6 +162,9 @@ both! {
         assert!(rt.cancel(&given), "what it was given is no child");
     }
 
+    // Guarantee: After the death of an actor, a wait in its methods or its constructor fails with `Cancelled`. The same holds after
+    // `restart`.
+    // Also tested by `the_get_of_a_killed_actor_is_cancelled`, `a_killed_actor_that_waits_in_get_frees_its_gpu`.
     fn a_kill_or_restart_ends_the_wait_of_a_method(rt: Runtime) {
         let given = vec![never.remote()];
         let peer = Peer::options().share_process(true).remote();
@@ -187,6 +193,8 @@ both! {
         }
     }
 
+    // Guarantee: A cycle of calls gives `Deadlock`, and `explain` shows the chain of waits.
+    // Also tested by `a_cycle_of_entities_is_a_deadlock`, `explain_follows_the_chain_of_waits`.
     fn a_cycle_of_calls_is_a_deadlock(_rt: Runtime) {
         let [a, b] = [Peer::remote(), Peer::remote()];
         let errors = [
@@ -237,6 +245,7 @@ both! {
         assert_eq!(result((first, last)).unwrap().1, [1]);
     }
 
+    // Guarantee: An actor is one caller.
     fn the_calls_of_an_actor_keep_their_order(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let [a, b] = [Peer::remote(), Peer::remote()];
@@ -277,6 +286,7 @@ fn fails_with(text: String) -> Result<u32, String> {
     Err(text)
 }
 
+// Guarantee: An error that is never read is logged.
 #[test]
 fn an_unread_error_is_logged_at_a_bounded_rate() {
     if let Ok(mode) = std::env::var("UNREAD_ERRORS") {

@@ -207,6 +207,9 @@ fn add(sum: &ActorRef<Sum>, number: u64) -> u64 {
 }
 
 both! {
+    // Guarantee: A plain Actix actor takes no further message after a kill, and its old state none after a restart. A stop refuses
+    // those of its recipients, too.
+    // Also tested by `a_stop_ends_despite_a_flood_from_a_recipient`.
     fn a_kill_or_a_restart_interrupts_the_mailbox(rt: Runtime) {
         let (sum, release) = held(Sum::default);
         let before = sum.send(Add(1));
@@ -280,6 +283,9 @@ both! {
         assert_eq!(block_on(answer).unwrap(), 100);
     }
 
+    // Guarantee: Plain Actix actors have names, recipients, supervisors and links, and keep their waiting messages through a crash.
+    // Also tested by `actix_actors_restart_with_their_supervisor_and_links`, `a_remote_actix_actor_keeps_its_mailbox_through_a_crash`,
+    // `a_crash_between_messages_loses_none`.
     fn a_recipient_reaches_local_and_remote_actix_actors(rt: Runtime) {
         let hub = spawn_actor_with(SpawnOptions::new().name("hub"), Sum::default).unwrap();
         let listeners = [spawn_actor(Sum::default).unwrap(), spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap()];
@@ -304,6 +310,7 @@ both! {
         assert!(matches!(block_on(sum.send(Add(1))), Err(AskError::Gone { .. })));
     }
 
+    // Guarantee: An actor from `spawn_remote_actor` handles its notifications before its next message.
     fn notifications_run_before_the_next_remote_message(_rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
         for round in 1..=200 {
@@ -312,6 +319,7 @@ both! {
         }
     }
 
+    // Guarantee: A plain Actix actor handles its waiting messages after a crash, also if no address is left.
     fn a_crash_keeps_the_messages_of_a_dropped_recipient(_rt: Runtime) {
         let (stopped, value) = mpsc::channel();
         let new = move || Sum { stopped: Some(stopped.clone()), ..Sum::default() };
@@ -323,6 +331,8 @@ both! {
         assert_eq!(value.recv_timeout(PATIENCE).unwrap(), 5);
     }
 
+    // Guarantee: An actor from `spawn_remote_actor` answers before the `ctx.wait` of its handler ends, except during a stop.
+    // Also tested by `a_stop_keeps_the_message_behind_a_wait_that_panics`.
     fn an_answer_leaves_before_the_wait_of_its_handler_ends(_rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
         block_on(sum.send(Later::Never)).unwrap();
@@ -338,6 +348,7 @@ both! {
         rt.get(exit).unwrap();
     }
 
+    // Guarantee: The `ctx.address()` of an actor from `spawn_remote_actor` survives a restart in the same process, with its messages.
     fn a_remote_actor_keeps_its_own_messages_through_a_crash(_rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
         sum.do_send(Later::Sent(vec![1, 13, 2, 3]));
@@ -358,6 +369,8 @@ both! {
         }
     }
 
+    // Guarantee: An actor from `spawn_remote_actor` that ends in order completes each `ctx.wait` of a handler. It waits up to ten
+    // seconds for response futures.
     fn a_stop_waits_for_futures_and_a_kill_does_not(rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
         sum.do_send(Later::InWait(5));
@@ -380,6 +393,7 @@ both! {
         }
     }
 
+    // Guarantee: A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
     fn a_kill_during_a_restart_drops_response_futures(rt: Runtime) {
         let options = || SpawnOptions::new().backoff(Backoff { first: PATIENCE * 2, max: PATIENCE * 2, ..Backoff::NONE });
         for sum in [spawn_actor_with(options(), Sum::default).unwrap(), spawn_remote_actor(options(), Sum::default()).unwrap()] {
@@ -392,6 +406,7 @@ both! {
         }
     }
 
+    // Guarantee: A full mailbox refuses no message that `try_send` has accepted.
     fn a_remote_actor_runs_what_try_send_has_accepted(_rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new().max_pending_calls(2), Sum::default()).unwrap();
         add(&sum, 0);
@@ -432,6 +447,7 @@ both! {
 }
 
 both! {
+    // Guarantee: `send` and `do_send` reach a plain actor with a full mailbox. Clones of its reference do not raise the bound.
     fn a_full_mailbox_refuses_only_try_send(_rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new().max_pending_calls(1), Sum::default()).unwrap();
         (0..50).for_each(|_| sum.do_send(Add(1)));
@@ -466,6 +482,8 @@ impl Handler<Add> for NeverStarts {
 }
 
 both! {
+    // Guarantee: After `stop`, a plain Actix actor that crashes before it has handled a message does not restart. Its waiting messages
+    // do not run, and it ends with `Exit::Failed`.
     fn a_stop_ends_a_plain_actor_that_never_starts(rt: Runtime) {
         for actor in [spawn_actor(|| NeverStarts), spawn_remote_actor(SpawnOptions::new(), NeverStarts)] {
             let actor = actor.unwrap();
@@ -505,6 +523,9 @@ impl Handler<PauseFor> for Sum {
 }
 
 both! {
+    // Guarantee: The name of a plain Actix actor is free after the drop of its last address, unless its context keeps it alive. The
+    // next spawn waits up to ten seconds for that end, except on the former actor's thread.
+    // Also tested by `an_actix_actor_starts_after_the_former_one_of_its_name`.
     fn the_name_of_a_dropped_actix_actor_is_free_at_once(rt: Runtime) {
         for round in 0..300 {
             let options = SpawnOptions::new().name("sum").get_if_exists(round % 2 == 1);
@@ -526,6 +547,8 @@ both! {
         }
     }
 
+    // Guarantee: A stop waits up to ten seconds in total for the `ResponseFuture`s and `ResponseActFuture`s of messages from an `Addr`
+    // or a `Recipient`. A drain waits, too. The handler needs `#[remote_message]`.
     fn a_stop_and_a_drain_wait_for_the_responses_to_a_recipient(rt: Runtime) {
         let sums = [(); 3].map(|()| spawn_actor_with(SpawnOptions::new().own_thread(), Sum::default).unwrap());
         let [stopped, dropped, drained] = sums;
@@ -544,6 +567,8 @@ both! {
         assert_eq!(block_on(answer), Ok(0));
     }
 
+    // Guarantee: A `Recipient` of a remote Actix actor has a buffer of 16 messages. While the mailbox is full, it passes on ten a
+    // second. It closes when the actor ends. After its drop, it keeps the actor and its name until the buffer is passed on.
     fn a_remote_recipient_has_a_bound_and_ends_with_its_actor(rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new().max_pending_calls(4).own_thread(), Sum::default()).unwrap();
         let (recipient, pause) = (sum.recipient::<Add>().unwrap(), tempfile::NamedTempFile::new().unwrap());

@@ -444,6 +444,9 @@ fn random_handlers_follow_the_rules_under_actix() {
     arbiter.stop();
 }
 
+// Guarantee: A plain Actix actor handles each accepted message of a sender once and in order, through panics, restarts in its process,
+// and a stop. Its errors tell whether a message has run.
+// Also tested by `random_remote_handlers_follow_the_rules_of_actix`, `a_dropped_recipient_delivers_a_long_backlog`.
 #[test]
 fn random_handlers_follow_the_rules_of_actix() {
     let _rt = crate::embedded();

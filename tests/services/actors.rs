@@ -210,6 +210,9 @@ fn member(name: &str) -> (MemberHandle, NotesHandle) {
 }
 
 both! {
+    // Guarantee: An actor with `Local` values in its constructor stays in its process. A call that would take one to another process
+    // fails, and says why.
+    // Also tested by `a_local_value_that_would_leave_its_process_is_explained`.
     fn an_actor_with_local_values_stays_in_its_process(rt: Runtime) {
         let pump = Pump::options().name("pump").remote(Local::from(Arc::new("ada".to_owned()) as Arc<dyn Greeter>));
         let (sender, receiver) = mpsc::channel();
@@ -220,6 +223,9 @@ both! {
         assert_eq!(HashSet::from([pump.clone(), pump]).len(), 1);
     }
 
+    // Guarantee: `stop` completes the accepted calls, refuses later ones, and runs `stopping`. `started` runs in each life, and
+    // `stopping` not after a panic.
+    // Also tested by `hooks_run_in_each_life_but_not_after_a_panic`.
     fn stop_completes_accepted_calls_and_refuses_later_ones(rt: Runtime) {
         let ((member, notes), folder) = (member("a"), tempfile::tempdir().unwrap());
         let accepted = [member.hold(folder.path().to_owned()), member.note("works")];
@@ -241,6 +247,7 @@ both! {
         assert_eq!(notes.wait_for(4), ["a started", "a started", "a lost a child: true", "a stopping"]);
     }
 
+    // Guarantee: A named timer that is cancelled or set anew withdraws its waiting call, unless that was sent to another process.
     fn a_named_timer_is_set_anew_and_cancelled(rt: Runtime) {
         let (member, notes) = member("a");
         assert!(rt.get(member.cancel_late()).unwrap());
@@ -252,6 +259,7 @@ both! {
         assert!(member.cancel_timer("tick") && !member.cancel_timer("tick"));
     }
 
+    // Guarantee: A full mailbox neither refuses nor drops the calls of a single timer or of `on_child_death`.
     fn a_full_mailbox_takes_timers_and_deaths(rt: Runtime) {
         for overflow in [OverflowPolicy::Fail, OverflowPolicy::DropOldest] {
             let notes = Notes::remote();
@@ -262,6 +270,8 @@ both! {
         }
     }
 
+    // Guarantee: A call with a `Reply` always ends: with its answer, a cancel, or the drop of the reply.
+    // Also tested by `a_timeout_cancels_the_call`.
     fn a_reply_answers_fails_or_reports_its_drop(rt: Runtime) {
         let (member, _notes) = member("a");
         let waits: Vec<_> = (0..4).map(|_| member.wait()).collect();
@@ -294,6 +304,11 @@ both! {
         assert_eq!(rt.get((numbers.total(), numbers.top(), words.top())).unwrap(), (6, Some(3), Some("3".to_owned())));
     }
 
+    // Guarantee: `drain` refuses new calls, stops actors in reverse order of the supervision tree, and tells whether its time has
+    // sufficed.
+    // Also tested by `a_drain_waits_for_an_actor_that_loses_its_last_handle`, `a_drain_reports_its_timeout`,
+    // `a_drain_waits_for_the_messages_of_actix_actors`, `a_drain_waits_for_messages_between_actix_actors`,
+    // `a_drain_passivates_all_entities`.
     fn a_drain_refuses_new_calls_and_stops_in_tree_order(rt: Runtime) {
         let (folder, logs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let log = logs.path().join("log");
@@ -481,6 +496,8 @@ both! {
         assert_eq!(rt.get_timeout(task, crate::processes::PATIENCE).unwrap(), [false, true, false]);
     }
 
+    // Guarantee: If its task is cancelled, a blocking `put` into a `Queue` succeeds unless the queue is full. If it fails, it has not
+    // added its item.
     fn a_cancelled_put_fails_only_without_adding_its_item(rt: Runtime) {
         #[remote]
         fn produce(queue: Queue<usize>) -> (usize, bool) {
@@ -523,6 +540,7 @@ both! {
         assert_eq!(rt.get(last).unwrap(), (50, 50));
     }
 
+    // Guarantee: A full mailbox neither refuses a `stop` nor drops a call for it.
     fn a_stop_passes_the_full_mailbox_of_a_starting_actor(rt: Runtime) {
         for policy in [OverflowPolicy::Fail, OverflowPolicy::DropOldest] {
             let notes = Notes::options().max_pending_calls(1).overflow(policy).remote();
@@ -531,6 +549,7 @@ both! {
         }
     }
 
+    // Guarantee: A watcher learns of `Exit::Normal` after `stopping` and the drop of the state. It can learn of other ends earlier.
     fn a_watch_reports_an_orderly_end_after_the_hook(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let (watch, log) = (Lingerer::remote(folder.path().to_owned()).watch(), folder.path().join("log"));
@@ -551,6 +570,9 @@ both! {
         wait_until("the hook ends", || lines(&log) == ["begun", "ended"]);
     }
 
+    // Guarantee: After `kill`, `is_cancelled` is true in the running methods of the actor, and they take no item from a `Queue`. Their
+    // waits for a queue end with `Cancelled`.
+    // Also tested by `a_kill_ends_a_wait_for_a_queue`.
     fn a_method_of_a_killed_actor_takes_no_item_from_a_queue(_rt: Runtime) {
         let (folder, queue) = (tempfile::tempdir().unwrap(), Queue::new(1));
         let (actor, log) = (Lingerer::options().in_process(true).remote(folder.path().to_owned()), folder.path().join("log"));
@@ -582,6 +604,7 @@ both! {
         rt.get_timeout(actor.check(true), crate::processes::PATIENCE).unwrap();
     }
 
+    // Guarantee: The drop of a stream ends its wait for a `Queue`.
     fn the_drop_of_a_stream_ends_its_wait_for_a_queue(_rt: Runtime) {
         #[remote]
         fn forward(items: Queue<u64>, log: PathBuf) -> impl Iterator<Item = u64> {
@@ -596,6 +619,7 @@ both! {
         wait_until("its wait has ended", || lines(log.path()) == ["begun", "ended"]);
     }
 
+    // Guarantee: A function loses its placement groups if the drop of its stream ends it.
     fn a_dropped_stream_loses_its_groups(rt: Runtime) {
         #[remote(num_cpus = 0)]
         fn reserving() -> impl Iterator<Item = u64> {
@@ -607,6 +631,7 @@ both! {
         rt.get_timeout(Reserver::remote().check(true), crate::processes::PATIENCE).unwrap();
     }
 
+    // Guarantee: An actor loses its placement groups if it is killed or fails for good.
     fn a_killed_actor_loses_its_groups(rt: Runtime) {
         for _ in 0..2 {
             let actor = Reserver::remote();
@@ -622,6 +647,7 @@ both! {
         assert!(rt.get(call).is_err());
     }
 
+    // Guarantee: All handles of a process share one watch of an actor, so repeated watches take no memory.
     fn handles_from_lookups_share_one_watch(rt: Runtime) {
         let notes = Notes::options().name("notes").remote();
         let watch = || rt.get_actor::<NotesHandle>("notes").unwrap().watch();

@@ -114,6 +114,9 @@ async fn a_failure_that_an_extractor_cannot_keep_is_reported() {
 }
 
 both! {
+    // Guarantee: A failed attempt that can be repeated leaves nothing, and a key identifies its request.
+    // Also tested by `a_key_identifies_its_request`, `a_key_with_another_body_changes_no_entity`,
+    // `ordered_retries_keep_the_order_of_their_sender`.
     fn one_key_moves_its_amount_once(rt: Runtime) {
         let log = tempfile::NamedTempFile::new().unwrap();
         let sent = [(); 4].map(|()| Pouch::of(1).idempotent("a").send(2, log.path().to_owned()));

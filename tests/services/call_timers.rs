@@ -126,6 +126,7 @@ archive!(Chronicle,);
 archive!(LazyChronicle, keep_events);
 
 both! {
+    // Guarantee: An undone call sets and cancels no timer.
     fn an_undone_call_changes_no_timer(_rt: Runtime) {
         let limiter = Limiter::of(1);
         limiter.visit("a", 1, false).get().unwrap_err();

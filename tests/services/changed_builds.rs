@@ -210,6 +210,9 @@ macro_rules! old_cart {
 old_cart!(OldCart("cart-of-build-1"));
 old_cart!(RaisedCart("cart-of-build-2", version = 2));
 
+// Guarantee: An older build keeps the unknown fields of a state, and restores nothing that was removed. A new `version` drops them.
+// Also tested by `a_new_version_drops_unknown_fields`, `what_the_program_has_removed_stays_removed`,
+// `a_renamed_field_loads_after_a_rollback`.
 #[test]
 fn a_rollback_loses_no_field() {
     if let Ok(url) = std::env::var(STORAGE) {

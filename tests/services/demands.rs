@@ -101,6 +101,9 @@ impl Drop for DeviceUser {
     }
 }
 
+// Guarantee on a cluster: On a cluster, a killed actor keeps its resources, except CPUs, until its state is dropped or its worker has
+// ended, for about ten seconds at most.
+// Also tested by `a_gpu_is_free_soon_after_the_drop_of_its_killed_actor`.
 #[test]
 fn a_killed_actor_keeps_its_gpu_until_its_state_is_dropped() {
     let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
@@ -160,6 +163,7 @@ fn cpus_of(rt: &Runtime) -> usize {
 }
 
 both! {
+    // Guarantee: The text of a panic is cut after 64 KiB, so its actor still ends and frees its name.
     fn an_actor_with_a_huge_panic_ends_and_frees_its_name(_rt: Runtime) {
         for _ in 0..2 {
             let actor = Parent::options().name("verbose").remote(PathBuf::new());
@@ -181,10 +185,16 @@ both! {
         assert!(!behind.get_timeout(PATIENCE / 2).unwrap_err().is_timeout());
     }
 
+    // Guarantee on a cluster: An actor lends its CPU while its method or constructor waits for a task or at an `await`, and keeps it
+    // while it computes.
+    // Also tested by `an_actor_that_waits_for_a_task_lends_it_the_only_cpu`.
     fn an_actor_keeps_its_cpu_while_it_works(rt: Runtime) {
         assert_eq!(Parent::options().num_cpus(1).remote(PathBuf::new()).works().get(), Ok(cpus_of(&rt) - 1));
     }
 
+    // Guarantee: The children of a task without a CPU wait for free CPUs. Embedded, this ends when half of `worker_threads_max` is in
+    // use. On a node with four such waiting parents for each CPU, further ones start later.
+    // Also tested by `many_parents_without_a_cpu_share_few_workers`.
     fn children_of_tasks_without_a_cpu_wait_for_one(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let parent = |_| coordinates.options().num_cpus(0).remote(folder.path().to_owned());
@@ -224,6 +234,8 @@ both! {
         assert!(matches!(error.kind(), actinic::TaskErrorKind::Cancelled { .. }), "{error}");
     }
 
+    // Guarantee: An actor that is stopped or dropped after a crash, and has not started again, ends with `Exit::Failed`.
+    // Also tested by `an_end_during_a_restart_matches_the_last_life`.
     fn a_stop_after_a_crash_is_no_normal_end(rt: Runtime) {
         let backoff = Backoff { first: PATIENCE, max: PATIENCE, ..Backoff::default() };
         for _ in 0..10 {

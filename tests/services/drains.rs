@@ -200,6 +200,9 @@ both! {
         drain_plain_stages(rt, SLOW_WORK, || SpawnOptions::new().own_thread().max_pending_calls(4));
     }
 
+    // Guarantee: In a drain, the calls and messages of `stopping` and `stopped` reach the actors that stop later. If their receiver
+    // passes work on to another actor, the hook must wait for that.
+    // Also tested by `a_drain_delivers_what_stopped_sends_to_a_recipient`, `a_drain_waits_for_a_slow_receiver_of_a_hook`.
     fn a_drain_delivers_the_calls_of_a_hook(rt: Runtime) {
         let (file, mut stages) = (tempfile::NamedTempFile::new().unwrap(), Vec::<StageHandle>::new());
         for _ in 0..5 {
@@ -262,6 +265,8 @@ both! {
         assert_eq!(lines(file.path()), ["10"]);
     }
 
+    // Guarantee: A drain passivates entities before it stops actors, so their hooks reach these.
+    // Also tested by `a_drain_delivers_the_hook_of_an_entity_to_an_actor`.
     fn a_drain_stops_an_entity_before_its_child(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         rt.get(Batcher::of(file.path().to_owned()).ping()).unwrap();
@@ -346,6 +351,9 @@ impl Actor for Unconnected {
 impl Supervised for Unconnected {}
 
 both! {
+    // Guarantee: A drain ends although plain Actix actors have intervals. Neither a stop nor a drain waits for the back-off of an actor
+    // without calls.
+    // Also tested by `a_drain_does_not_wait_for_a_back_off`.
     fn a_drain_ends_despite_the_intervals_of_actix_actors(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().to_owned();
@@ -393,6 +401,7 @@ impl Sensor {
 }
 
 both! {
+    // Guarantee: Refused calls do not delay a drain, and activate no entity.
     fn refused_calls_do_not_delay_a_drain(rt: Runtime) {
         let (sensor, calling, bystander) = (Sensor::of(1), rt.clone(), Notes::remote());
         let _idle = actinic::spawn_actor(|| Idle).unwrap();

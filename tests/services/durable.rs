@@ -230,6 +230,9 @@ both! {
         assert!(rt.get(Diary::of("bob").entries()).unwrap().iter().map(|entry| entry.parse::<u32>().unwrap()).eq(0..500));
     }
 
+    // Guarantee: A durable call that panics, is cancelled or cannot be stored has no effect.
+    // Also tested by `a_state_too_large_for_the_storage_is_refused`, `a_publication_is_part_of_the_write_of_a_durable_call`,
+    // `an_ack_is_part_of_the_write_of_a_durable_call`.
     fn a_call_that_does_not_complete_has_no_effect(rt: Runtime) {
         let (account, notes) = (Account::of(1), Notes::remote());
         account.deposit(5);
@@ -268,6 +271,8 @@ both! {
         assert_eq!(balance(1), 0);
     }
 
+    // Guarantee: A reminder fires once, not early, and also after a restart.
+    // Also tested by `reminders_survive_a_restart`.
     fn reminders_are_replaced_repeated_and_cancelled(rt: Runtime) {
         let (began, delay) = (Instant::now(), Duration::from_millis(300));
         Account::of(1).remind("interest", Duration::from_secs(3_600)).deposit(1_000);

@@ -119,6 +119,7 @@ both! {
         task.get().unwrap();
     }
 
+    // Guarantee: A drain ends a chain of single timers once no reply is unanswered.
     fn a_drain_ends_a_chain_of_timers_after_its_reply(rt: Runtime) {
         let chained = Chained::remote();
         chained.tick().get().unwrap();
@@ -127,6 +128,8 @@ both! {
         answer.get().unwrap();
     }
 
+    // Guarantee: A drain lets a repeating timer answer a reply, and does not wait for an idle actor without its resources.
+    // Also tested by `a_drain_does_not_wait_for_a_standby`.
     fn a_repeating_timer_can_answer_during_a_drain(rt: Runtime) {
         let chained = Chained::remote();
         let answer = chained.answer_at_interval();
@@ -159,6 +162,7 @@ both! {
         assert_eq!(rt.actor_names(rt.namespace()), ["a", "b"]);
     }
 
+    // Guarantee: With `Running::Continue`, a plain Actix actor can finish its work before it stops.
     fn a_plain_actor_can_flush_while_it_is_stopping(rt: Runtime) {
         let (events, received) = mpsc::channel();
         let actor = actinic::spawn_actor(move || Flushing(events.clone(), false)).unwrap();
@@ -166,6 +170,7 @@ both! {
         assert_eq!(received.try_iter().collect::<Vec<_>>(), ["flushed", "stopped"]);
     }
 
+    // Guarantee: The cancel of a function removes its placement groups that are not placed yet, and their `ready` fails.
     fn a_cancelled_task_does_not_wait_for_its_group(rt: Runtime) {
         rt.placement_group(cpus(1), PlacementStrategy::Pack).unwrap().ready().get().unwrap();
         let notes = Notes::remote();

@@ -161,6 +161,9 @@ both! {
         notes.wait_for(2);
     }
 
+    // Guarantee: An entity has one activation at a time, also when its host is cut off or its node is paused.
+    // Also tested by `activations_of_an_entity_never_overlap`, `no_entity_runs_twice_while_a_host_is_cut_off`,
+    // `no_entity_runs_twice_while_nodes_are_paused_and_killed`, `a_resumed_host_runs_no_hook_of_a_replaced_entity`.
     fn an_entity_has_one_instance_for_all_callers(rt: Runtime) {
         let mut counts = rt.get((0..200).map(|reading| adds.remote(Device::of(reading % 4), reading)).collect::<Vec<_>>()).unwrap();
         counts.sort_unstable();
@@ -189,6 +192,10 @@ both! {
         assert_eq!(rt.get(behind).unwrap(), [1, 2]);
     }
 
+    // Guarantee: The calls of one caller to an entity run in order, through passivations and moves.
+    // Also tested by `a_stop_follows_a_call_that_waits_for_an_argument`,
+    // `direct_calls_and_requests_run_once_and_in_order_through_moves`, `rejected_requests_are_repeated_in_order_before_new_ones`,
+    // `random_programs_agree_with_the_model`.
     fn calls_to_an_entity_keep_their_order_behind_an_argument(rt: Runtime) {
         let (device, folder) = (Device::of(1), tempfile::tempdir().unwrap());
         device.add(late.remote(folder.path().to_owned()));
@@ -274,6 +281,8 @@ both! {
         assert_eq!(rt.get(Device::of(1).add(1)).unwrap(), [1]);
     }
 
+    // Guarantee: A shutdown ends the queued calls of an entity. On a cluster, durable calls, calls with large arguments, and calls
+    // during a start or a move can still run.
     fn a_shutdown_starts_no_queued_call_of_an_entity(rt: Runtime) {
         let logs = tempfile::tempdir().unwrap();
         let log = logs.path().join("log");
@@ -285,6 +294,7 @@ both! {
         assert!(calls[999].get().unwrap_err().is_safe_to_retry());
     }
 
+    // Guarantee: An entity is passivated only while no call runs or waits. A kept `Reply` does not count.
     fn an_idle_entity_is_passivated_and_a_busy_one_is_not(rt: Runtime) {
         let (logs, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (idle, busy) = (logs.path().join("idle"), logs.path().join("busy"));
@@ -337,6 +347,8 @@ both! {
         assert_eq!(lines(&log).len(), 51);
     }
 
+    // Guarantee: `drain` ends the subscriptions of actors, and delivers chains of messages and what entities send from `stopping`.
+    // Also tested by `a_drain_waits_for_a_chain_of_messages`, `a_drain_delivers_what_entities_send_when_they_stop`.
     fn a_drain_ends_the_subscriptions_of_actors(rt: Runtime) {
         let notes = Notes::remote();
         let listening = Listener::remote().listen(&notes);
@@ -446,6 +458,7 @@ impl Partner {
 }
 
 both! {
+    // Guarantee: A timer that an entity has set calls that activation or fails. It never activates the entity again.
     fn a_timer_does_not_activate_its_stopped_entity(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
@@ -459,6 +472,9 @@ both! {
         assert_eq!(lines(&log)[before..], ["refused"]);
     }
 
+    // Guarantee: A `get` in the hook `stopping` of an entity gives `TimedOut` after ten seconds. So entities that wait for each other
+    // there still end. In a drain, the `get` waits another ten seconds if a hook of the same process has ended meanwhile.
+    // Also tested by `a_hook_waits_longer_while_a_drain_makes_progress`.
     fn entities_that_wait_for_each_other_still_stop(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let both = [false, true].map(|side| Partner::of((folder.path().to_owned(), side)));

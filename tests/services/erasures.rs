@@ -99,6 +99,8 @@ fn assert_erased(database: &Database) {
 }
 
 on_each_database! {
+    // Guarantee: An erased entity leaves no byte in the storage, and no tick or message brings it back.
+    // Also tested by `no_tick_brings_an_erased_entity_back`, `an_erased_entity_stays_away_through_faults`.
     fn no_byte_of_an_erased_name_is_in_an_export(database: &Database) {
         let rt = database.start();
         populate(&rt);

@@ -127,6 +127,9 @@ fn import(url: &str, text: &str) -> actinic::Result<actinic::entity::Imported> {
     Store::import(url, "default", text.as_bytes())
 }
 
+// Guarantee: An import restores each byte of an export. An invalid file changes nothing, and a running service refuses each change.
+// Also tested by `a_faulty_import_names_its_line_and_changes_nothing`, `a_running_service_refuses_changes_in_a_folder`,
+// `a_running_service_refuses_changes_in_postgresql`.
 #[test]
 fn an_import_restores_each_byte_of_an_export() {
     let ((source, url), target) = (stopped_service(), tempfile::tempdir().unwrap());

@@ -103,6 +103,8 @@ impl Drop for Raise<'_> {
     }
 }
 
+// Guarantee: On a cluster, a durable call neither fails nor runs twice when nodes join, are drained or are killed.
+// Also tested by `a_second_job_takes_over_the_entities_of_a_drained_one`.
 #[test]
 fn a_bank_on_a_cluster_keeps_every_cent_and_fails_no_call() {
     let mut cluster = Cluster::local(3).unwrap();
@@ -436,6 +438,8 @@ fn a_drain_waits_for_the_timer_of_an_actor_on_an_entity() {
     wait_until("the timer has called", || Bell::of(0).has_rung().get().unwrap());
 }
 
+// Guarantee: The calls that an actor has made to entities also run after its normal end or its move.
+// Also tested by `a_drain_waits_for_the_timer_of_an_actor_on_an_entity`.
 #[test]
 fn the_call_of_an_ended_actor_reaches_its_entity() {
     /// It takes longer than the node needs to end an idle worker.
@@ -482,6 +486,9 @@ impl Guestbook {
     fn sign(&self) {}
 }
 
+// Guarantee: A move of partitions runs the calls that methods and hooks of moving entities wait for. If they call through a task or an
+// actor, the move can need several attempts.
+// Also tested by `an_attempt_runs_fewer_calls_in_each_phase`.
 #[test]
 fn hooks_that_wait_for_entities_do_not_prevent_a_move() {
     let mut cluster = Cluster::local(2).unwrap();

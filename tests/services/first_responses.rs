@@ -73,6 +73,8 @@ impl Disburser {
 }
 
 both! {
+    // Guarantee: With `first_responses`, a repeated request gets its first response.
+    // Also tested by `an_interrupted_request_sees_the_same_ids_times_and_reads`.
     fn a_refund_is_the_answer_to_each_repetition(rt: Runtime) {
         let runs = Rc::new(RefCell::new(0));
         let buy = move || {

@@ -60,6 +60,9 @@ fn ask(actor: ActorRef<Plain>) {
 }
 
 both! {
+    // Guarantee: The hook `stopping` and the `Drop` of a state lend the actor's CPUs while they wait. So does a task that blocks on
+    // `ActorRef::send`, but not on an `Addr` or a `Recipient`.
+    // Also tested by `a_task_lends_its_cpu_while_it_asks_a_plain_actor`.
     fn a_stopping_actor_lends_its_cpus(rt: Runtime) {
         let cpus = rt.cluster_resources().of("CPU").units() as usize;
         let all: Vec<_> = (0..cpus).map(|_| Flusher::options().num_cpus(1).remote()).collect();
@@ -68,6 +71,8 @@ both! {
     }
 }
 
+// Guarantee: `gpu_ids` works in the handlers, response futures and context of a plain Actix actor, but not in spawned threads or tokio
+// tasks.
 #[test]
 fn a_plain_actor_knows_its_gpus() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();

@@ -160,6 +160,9 @@ kettle!(Kettle, entity);
 kettle!(DurableKettle, durable);
 
 both! {
+    // Guarantee: The messages and publications of a durable entity keep their order across its constructor, its hooks and its methods.
+    // So do the changes that any entity makes to its own reminders.
+    // Also tested by `the_latest_change_of_a_reminder_takes_effect`.
     fn messages_of_hooks_and_methods_keep_their_order(rt: Runtime) {
         for seed in seeds(2) {
             let (folder, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(seed));

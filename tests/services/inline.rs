@@ -130,6 +130,8 @@ fn agrees_with_the_model(rt: Runtime) {
     assert!(rt.drain(PATIENCE));
 }
 
+// Guarantee: An inline method gives the results of an ordinary one, with or without task events. A drain waits for it.
+// Also tested by `an_inline_call_gets_a_task_for_its_reply_and_its_children`, `a_drain_waits_for_an_inline_call`.
 #[test]
 fn calls_without_events_agree_with_the_model() {
     agrees_with_the_model(without_events().init().unwrap());

@@ -127,6 +127,7 @@ both! {
         other.stop().get().unwrap();
     }
 
+    // Guarantee: `current()` gives a handle in a constructor, in `started` and in methods, also after a kill. Its calls then fail.
     fn a_killed_actor_has_a_handle_to_itself(_rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("steps");

@@ -224,6 +224,8 @@ fn messages_keep_their_order_through_shutdowns() {
     });
 }
 
+// Guarantee: A shutdown drops the last waiting calls of an actor first, so those that run have no gaps. Only a call that a running task
+// needs, or one made during the shutdown, can follow a dropped one.
 #[test]
 fn a_shutdown_leaves_no_gaps_among_the_calls() {
     in_both_modes(|builder, seed| {
@@ -245,6 +247,9 @@ fn a_shutdown_leaves_no_gaps_among_the_calls() {
     });
 }
 
+// Guarantee: A durable method that outlasts the two seconds of a shutdown writes nothing, as after a crash. A drain delivers messages
+// through short failures of their receiver.
+// Also tested by `a_message_that_a_shutdown_interrupts_runs_again`, `a_drain_delivers_messages_after_failed_activations`.
 #[test]
 fn a_method_that_outlasts_a_shutdown_sends_no_message() {
     let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
@@ -300,6 +305,12 @@ both! {
         }
     }
 
+    // Guarantee: A message to a durable entity takes effect exactly once, and in the order of its sender. Later messages overtake one
+    // that panics. Methods on `&self` that can overlap take effect in any order among themselves.
+    // Also tested by `messages_keep_their_order_among_concurrency_groups`, `no_message_overtakes_one_that_a_restart_interrupts`,
+    // `each_stored_message_takes_effect_once_despite_crashes`, `an_embedded_bank_keeps_every_cent_under_kill_9`,
+    // `messages_between_two_entities_keep_their_order`, `messages_keep_their_order_through_shutdowns`,
+    // `messages_keep_their_order_if_activations_fail`, `a_replayed_event_sends_no_message_again`.
     fn overlapping_messages_pass_one_that_keeps_panicking(_rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         let entity = SlowStarter::of(file.path().to_owned());

@@ -136,6 +136,10 @@ fn run(builder: &RuntimeBuilder, (seed, count): (u64, u64), hooks_max: u64, mean
     );
 }
 
+// Guarantee: Each process runs about 512 `stopping` hooks of entities at once for idle timeouts, as many for `stop`, and as many for
+// moves and drains. Each limit is at most a sixth of `worker_threads_max`. A `stop` by a hook has no limit. One by a task or actor for
+// which the hook waits has, so that wait can time out.
+// Also tested by `passivations_and_moves_under_load_agree_with_the_model`, `the_stop_by_a_hook_passes_the_limit_of_hooks`.
 #[test]
 fn passivations_under_load_agree_with_the_model() {
     let folder = tempfile::tempdir().unwrap();
@@ -248,6 +252,7 @@ impl LongPoll {
     fn ping(&self) {}
 }
 
+// Guarantee: A drain hands its entities over to another job of the namespace, also if that starts during the drain.
 #[test]
 fn a_job_that_starts_during_a_drain_takes_over() {
     let (cluster, file) = (Cluster::local(1).unwrap(), tempfile::NamedTempFile::new().unwrap());

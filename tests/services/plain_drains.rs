@@ -118,6 +118,8 @@ async fn busy_sessions() -> [Addr<Session>; 3] {
     sessions
 }
 
+// Guarantee: The calls of a plain Actix actor's `stopping` take effect in a drain.
+// Also tested by `a_call_from_stopping_takes_effect_in_a_blocking_drain`, `websocket_actors_leave_after_a_panic_and_in_a_drain`.
 #[test]
 fn a_call_from_stopping_takes_effect_in_an_awaited_drain() {
     let folder = tempfile::tempdir().unwrap();

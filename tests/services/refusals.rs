@@ -97,6 +97,8 @@ fn assert_refused(call: ObjectRef<()>) {
 }
 
 on_each_database! {
+    // Guarantee: What a user's index, trigger or lock refuses fails the calls of one entity, and leaves nothing behind.
+    // Also tested by `each_answer_is_true_among_random_refusals`, `a_slow_migration_stops_only_the_writes_of_its_table`.
     fn a_refused_row_fails_only_its_call(database: &Database) {
         let rt = database.start();
         let refused_notes = add_obstacles(database);

@@ -89,12 +89,16 @@ impl Payment {
 }
 
 both! {
+    // Guarantee: During a drain, a reminder can answer a `Reply` that its entity keeps.
     fn a_reminder_answers_a_kept_reply_during_a_drain(rt: Runtime) {
         let calls = [1, 2, 3, 4].map(|id| Payment::of(id).wait_for_drain());
         assert!(rt.drain(PATIENCE));
         calls.iter().for_each(|call| call.get().unwrap());
     }
 
+    // Guarantee: Once the replacement or the cancel of a reminder is part of a write, its due ticks no longer start. A replacement by a
+    // constructor or by `started` lets them run.
+    // Also tested by `a_tick_is_withdrawn_also_after_a_crash`, `the_hook_started_keeps_the_tick_that_has_caused_it`.
     fn a_replaced_or_cancelled_reminder_never_fires(rt: Runtime) {
         for seed in seeds(2) {
             let mut random = fastrand::Rng::with_seed(seed);

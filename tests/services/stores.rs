@@ -50,6 +50,9 @@ pub(crate) fn serves_embedded_runtimes_and_clusters(url: &str) {
     survives_restarts(&builder.namespace("Other/One").address(cluster.address()));
 }
 
+// Guarantee: Durable state survives restarts in each store, and a change of its type.
+// Also tested by `state_survives_restarts_in_postgresql`, `state_survives_its_jobs_in_the_control_store`,
+// `the_journal_of_an_earlier_version_is_upcast`.
 #[test]
 fn state_survives_restarts_in_a_folder() {
     let folder = tempfile::tempdir().unwrap();
@@ -104,6 +107,9 @@ mod postgres {
         serves_embedded_runtimes_and_clusters(&server.url());
     }
 
+    // Guarantee: Calls wait for a store that fails for up to ten seconds. Then they fail, and the entity loads its stored state. A
+    // former owner cannot write.
+    // Also tested by `a_failing_store_fails_the_call_and_keeps_the_old_state`, `a_write_with_an_old_epoch_has_no_effect`.
     #[test]
     fn calls_wait_during_a_crash_of_postgresql() {
         let Some(mut server) = Server::start("calls_wait_during_a_crash_of_postgresql") else { return };
@@ -200,6 +206,8 @@ impl Storage for Controlled {
     }
 }
 
+// Guarantee: No answer, read or message shows a change of a durable entity before it is written.
+// Also tested by `a_reply_of_a_call_that_is_rolled_back_fails`.
 #[test]
 fn answers_and_messages_wait_for_a_write_that_they_share() {
     let (store, rt) = Controlled::with_runtime("controlled:blocks");

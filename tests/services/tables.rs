@@ -104,6 +104,8 @@ fn follows_the_states(url: &str, sql: impl Fn(&str) -> Option<i64>) {
     assert!(Runtime::builder().storage(url).init().err().unwrap().to_string().contains("belongs to another program"));
 }
 
+// Guarantee: A table has the stored states.
+// Also tested by `a_table_follows_the_states_in_postgresql`.
 #[test]
 fn a_table_follows_the_states_in_sqlite() {
     let folder = tempfile::tempdir().unwrap();

@@ -63,6 +63,9 @@ impl Reader {
 }
 
 both! {
+    // Guarantee: A subscriber gets the messages of a topic in order, or learns of the gap.
+    // Also tested by `a_slow_subscriber_blocks_try_publish_and_learns_its_loss`, `a_silent_subscriber_is_removed`,
+    // `a_durable_subscriber_resumes_after_its_last_ack`.
     fn each_subscriber_gets_each_message_in_order(rt: Runtime) {
         let topic = Topic::<u64>::new("numbers");
         let (mut own, others) = (topic.subscribe().unwrap(), [sums.remote(&topic, 500), sums.remote(&topic, 500)]);

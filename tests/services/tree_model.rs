@@ -274,6 +274,9 @@ fn a_plain_actor_survives_the_restart_of_its_group_right_after_its_spawn() {
 }
 
 both! {
+    // Guarantee: In a supervisor tree, each call to a class actor or a plain Actix actor runs at most once and in order, through
+    // panics, restarts, stops and kills.
+    // Also tested by `a_message_right_after_a_kill_does_not_run`.
     fn random_supervisor_trees_agree_with_the_model(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         seeds(60).for_each(|seed| round(&rt, folder.path(), seed));

@@ -104,6 +104,8 @@ impl NewerBuild {
     }
 }
 
+// Guarantee: No entity moves to an older build while a newer one has a host that stays. A job with `host_entities(false)` moves none.
+// Also tested by `no_partition_returns_to_an_older_build`, `a_job_without_hosts_moves_no_entity`.
 #[test]
 fn entities_stay_with_the_newest_build() {
     if let Ok(address) = std::env::var(CLUSTER_ADDRESS) {
@@ -169,6 +171,8 @@ fn upcast_price(price: &mut Price, call: Stored<'_>) -> Result<bool, TaskError> 
     Ok(call.method().ends_with("raise"))
 }
 
+// Guarantee: A call from an earlier version to a synchronous method on `&mut self` passes through `upcast_event`, and takes effect
+// once.
 #[test]
 fn the_calls_of_an_earlier_version_are_upcast_once() {
     let cluster = Cluster::local(1).unwrap();
@@ -196,6 +200,9 @@ fn a_reminder_of_a_later_version_delays_no_message() {
     }
 }
 
+// Guarantee: The calls of a newer build wait up to five seconds for the move of their entity. After a rollback, its messages delay no
+// others.
+// Also tested by `a_reminder_of_a_later_version_delays_no_message`.
 #[test]
 fn calls_between_entities_succeed_during_an_upgrade() {
     let cluster = Cluster::local(2).unwrap();
@@ -237,6 +244,8 @@ counter!(MadeDurable(durable, entity_name = "swap-new-storage"),);
 counter!(WithEvents(durable, entity_name = "swap-old-events"), #[remote(event)]);
 counter!(MadeAsync(durable, entity_name = "swap-new-events"), async);
 
+// Guarantee: A class can become durable during an upgrade. An entity with stored events of a method that has become `async` needs
+// `upcast_event` to load.
 #[test]
 fn a_changed_kind_of_class_or_method_loses_nothing() {
     let cluster = Cluster::local(1).unwrap();
@@ -332,6 +341,8 @@ impl Cashier {
     }
 }
 
+// Guarantee: Jobs that drain at the same time deliver the calls and messages of their hooks.
+// Also tested by `a_host_stays_until_the_last_dependent_has_ended`.
 #[test]
 fn jobs_that_drain_together_deliver_their_hooks() {
     let (cluster, mut expected) = (Cluster::local(1).unwrap(), OPENING_BALANCE);
@@ -357,6 +368,9 @@ fn jobs_that_drain_together_deliver_their_hooks() {
     }
 }
 
+// Guarantee: The new calls and the subscriptions of a job without hosts do not delay the drain of the last job with hosts. They
+// continue with the next one. The drain waits for accepted calls, including kept replies.
+// Also tested by `a_client_reaches_a_closed_host_only_in_its_own_drain`.
 #[test]
 fn a_client_waits_while_the_last_job_drains() {
     let cluster = Cluster::local(1).unwrap();

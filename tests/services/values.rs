@@ -245,6 +245,8 @@ fn all_shapes_pass_through_a_topic() {
 }
 
 both! {
+    // Guarantee: Tagged, untagged and flattened types, nested options, addresses and 128-bit numbers arrive unchanged.
+    // Also tested by `all_shapes_survive_in_checkpoints_and_call_logs`.
     fn all_shapes_pass_through_tasks_errors_and_queues(rt: Runtime) {
         let queue = Queue::new(1);
         for shape in samples() {

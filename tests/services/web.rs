@@ -235,6 +235,9 @@ both! {
         }
     }
 
+    // Guarantee: A task that `web::json` or `cancel_on_drop` awaits ends when its web client leaves or times out. Overload and a drain
+    // give status 503.
+    // Also tested by `overload_and_a_drain_give_503_and_accepted_requests_end`, `a_stalled_request_delays_no_other_request`.
     fn a_task_ends_when_its_client_leaves_or_times_out(rt: Runtime) {
         let service = Service::start(&rt);
         let connection = service.send("/endless", "");
@@ -274,6 +277,9 @@ both! {
         assert_eq!(waiting.try_get(), Some(Ok(true)));
     }
 
+    // Guarantee: Other middleware sees the refusals of `Requests`, and the timeouts of `web::json`. Nested `Requests` accept a request
+    // once.
+    // Also tested by `nested_middleware_keeps_the_caller_through_a_drain`.
     fn outer_middleware_sees_a_timeout(rt: Runtime) {
         let service = Service::start(&rt);
         let (status, head, _) = response(service.send("/joins", "Request-Timeout: 0.01\r\n"));

@@ -145,6 +145,9 @@ fn a_renamed_step_does_not_run_twice() {
     assert_eq!(requests(log.path()), ["charge 1"]);
 }
 
+// Guarantee: A step that is added to a workflow runs in its open runs, and a renamed one does not run again. A dropped signal is
+// logged.
+// Also tested by `a_renamed_step_does_not_run_twice`, `a_signal_that_no_run_takes_is_logged`.
 #[test]
 fn open_runs_make_up_for_added_steps() {
     use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

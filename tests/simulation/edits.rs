@@ -206,6 +206,9 @@ impl Operator<'_> {
     }
 }
 
+// Guarantee: Through edits, rollbacks, retries and cancels, each effect of a workflow happens once, and each result reaches its own
+// step, or the run stops.
+// Also tested by `a_function_that_returns_early_stops_its_run`, `an_added_step_mixes_up_no_branches`.
 #[actinic::test(seeds = 60, strict = true)]
 async fn edited_workflows_keep_their_books(sim: Simulation) {
     // A stopped run keeps its message by a panic.

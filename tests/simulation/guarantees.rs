@@ -110,6 +110,8 @@ fn check_marks(stored: &[u64], outcomes: &[(u64, Option<bool>)]) {
     assert!(answered.is_sorted(), "calls have changed their order: {stored:?}");
 }
 
+// Guarantee: Under crashes, pauses, cuts, drains and storage faults, calls, messages, reminders, topics and workflows keep their rules.
+// Also tested by `a_single_replica_keeps_the_books`, `thirty_days_have_thirty_daily_reminders`.
 #[actinic::test(seeds = 60)]
 async fn entities_keep_their_rules_under_faults(sim: Simulation) {
     shared::<Began>().unwrap();
@@ -160,6 +162,7 @@ async fn a_single_replica_keeps_the_books(sim: Simulation) {
     check_transfers(&join_all((0..ACCOUNTS).map(state)).await);
 }
 
+// Guarantee: A cycle of calls between replicas gives `Deadlock`.
 #[actinic::test(seeds = 10)]
 async fn entities_that_await_each_other_get_a_deadlock(sim: Simulation) {
     sim.heal().await;

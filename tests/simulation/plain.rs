@@ -82,6 +82,8 @@ fn first_stop(start: fn(Probe) -> Addr<Probe>) -> Option<Vec<String>> {
     Some(failure.trace)
 }
 
+// Guarantee: A simulated crash ends the plain actors and spawned futures of its replica, and runs none of their hooks.
+// Also tested by `only_living_replicas_run_their_tasks`, `a_crash_loses_the_mails_of_futures_timers_and_hooks`.
 #[test]
 fn a_crash_runs_no_hook() {
     assert_eq!(first_stop(Probe::start), None);
@@ -164,6 +166,8 @@ async fn a_spawned_future_panics(sim: Simulation) {
     sleep(Duration::from_secs(1)).await;
 }
 
+// Guarantee: A simulation names a hidden panic, what it cannot simulate, and what a stalled run waits for.
+// Also tested by `what_cannot_be_simulated_is_named`, `a_stalled_request_names_its_actor_and_its_calls`.
 #[test]
 fn a_pass_despite_a_panic_is_named_with_its_seed() {
     let mut test = Command::new(std::env::current_exe().unwrap());

@@ -15,6 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::program::Account;
 
+// Guarantee: A slow storage stops no service.
+// Also tested by `replicas_serve_and_take_over_with_answers_a_second_late`.
 #[actinic::test(seeds = 10)]
 async fn calls_complete_while_the_storage_is_slow(sim: Simulation) {
     sim.heal().await;

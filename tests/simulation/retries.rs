@@ -43,6 +43,8 @@ async fn debit(mut steps: Steps, has_own_key: bool) -> Result<(), StepError> {
     steps.run("debit", attempt).await
 }
 
+// Guarantee: An idempotent step keeps its answers until it cannot run again.
+// Also tested by `the_answers_of_a_step_are_deleted_with_its_end`.
 #[actinic::test(seeds = 10)]
 async fn a_retry_after_a_year_debits_once(sim: Simulation) {
     for has_own_key in [false, true] {

@@ -49,6 +49,8 @@ async fn fan_out(steps: Steps, count: i64) -> Result<bool, StepError> {
     Ok(stored == seen && seen.0.iter().all(|(cents, sum)| *sum == 2 * cents))
 }
 
+// Guarantee: Parallel steps, children and cancels take effect once.
+// Also tested by `a_cancel_at_any_moment_undoes_all_children`.
 #[actinic::test(seeds = 20)]
 async fn parallel_steps_replay_in_their_order(sim: Simulation) {
     sim.until_ok(|| async { fan_out("a").start(6).await }).await;

@@ -19,6 +19,8 @@ async fn balance(sim: &Simulation) -> i64 {
     sim.until_ok(|| async { Account::of(1_u64).state().await }).await.balance
 }
 
+// Guarantee: A failing seed of a simulation repeats, and a run that does not repeat fails.
+// Also tested by `a_run_that_does_not_repeat_is_reported`.
 #[test]
 fn a_retry_without_a_key_is_found_with_its_trace() {
     let test = |sim: Simulation| async move {

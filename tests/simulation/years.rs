@@ -63,6 +63,7 @@ async fn stored<T>(sim: &Simulation, read: fn(&Store) -> T) -> T {
     sim.until_ok(|| async { Store::of(&Runtime::current()?).map(|store| read(&store)) }).await
 }
 
+// Guarantee: With retentions, a constant load leaves a store of constant size.
 #[actinic::test(seeds = 1)]
 async fn a_year_of_load_leaves_a_store_of_constant_size(sim: Simulation) {
     let mut sizes = Vec::new();

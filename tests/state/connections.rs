@@ -228,6 +228,8 @@ fn close_code(client: &mut impl Read) -> u16 {
     u16::from_be_bytes(next())
 }
 
+// Guarantee: `on_close` of a socket runs once, and a drain waits for it.
+// Also tested by `a_drain_empties_a_room_despite_stalled_clients`.
 #[test]
 fn each_end_of_a_socket_has_its_reason_and_its_code() {
     let service = Service::start(listener());

@@ -19,6 +19,8 @@ fn submit(machine: &Machine, mebibytes: u64, script: &str) -> CommandOutput {
     output_of(submit)
 }
 
+// Guarantee on a cluster: Uploads and working folders leave room for the control store, and the rows of ended jobs expire.
+// Also tested by `a_job_expires_a_thousand_jobs_after_its_end`.
 #[test]
 fn jobs_cannot_take_the_room_of_the_control_store() {
     let Some(disk) = SmallDisk::mount(300) else { return skip("no tmpfs can be mounted here") };

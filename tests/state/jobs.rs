@@ -272,6 +272,10 @@ fn workers_find_the_libraries_of_a_driver_on_their_machine() {
     assert!(long.output().unwrap().stdout == lines.as_bytes(), "the output has changed");
 }
 
+// Guarantee on a cluster: A program that returns delivers its calls to detached actors, durable entities and the named actors of other
+// jobs, or reports them after ten seconds.
+// Also tested by `a_driver_that_returns_delivers_its_calls_to_durable_entities`,
+// `a_program_that_returns_delivers_its_calls_to_durable_entities`.
 #[test]
 fn a_driver_that_returns_delivers_its_calls_to_what_outlives_it() {
     let machine = Machine::new();
@@ -412,6 +416,8 @@ fn a_submission_over_http_is_retried_after_the_loss_of_its_node() {
     assert_eq!(serde_json::from_str::<Value>(&log).unwrap()["text"], "hello 2\n");
 }
 
+// Guarantee: SIGTERM drains, so no job fails in a rolling upgrade. Scaling down loses nothing.
+// Also tested by `work_gets_nodes_and_scaling_down_loses_no_object`.
 #[test]
 fn no_job_fails_while_each_node_is_replaced_by_the_next_release() {
     let mut team = Team::start(5);

@@ -57,6 +57,9 @@ fn numbers(plan: &Chaos, rt: &Runtime) -> Vec<u64> {
     plan.injected(rt).unwrap().into_iter().map(|injection| injection.number).collect()
 }
 
+// Guarantee: The calls of a rule are numbered across all processes. The same seed gives the same numbers a fault, embedded and on a
+// cluster.
+// Also tested by `calls_are_counted_across_lost_workers`.
 #[test]
 fn panics_and_delays_hit_the_same_calls_on_both_runtimes() {
     let delay = Duration::from_millis(200);
@@ -95,6 +98,8 @@ fn calls_are_counted_across_lost_workers() {
     assert_eq!(numbers(&plan, &rt), [2, 4, 3]);
 }
 
+// Guarantee: A call can lose its worker, its result, its node or its connections. A message can be dropped before or after its handler.
+// Also tested by `lost_connections_lose_and_repeat_no_call`, `a_dropped_message_does_not_run_and_a_dropped_answer_does`.
 #[test]
 fn a_call_loses_its_node_and_runs_on_another() {
     let cluster = Cluster::with_resources(&[&[("CPU", 0.0)], &[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
@@ -147,6 +152,8 @@ fn a_dropped_message_does_not_run_and_a_dropped_answer_does() {
     assert!(matches!(answers, [Err(AskError::Lost { .. }), Err(AskError::Lost { .. }), Ok(2)]), "{answers:?}");
 }
 
+// Guarantee: Chaos reaches a plain actor through its `Addr`, and reports a rule without a call.
+// Also tested by `a_rule_without_a_call_is_reported`.
 #[actix::test]
 async fn faults_reach_an_actor_through_its_addr() {
     type Start = fn() -> Addr<Door>;
@@ -179,6 +186,7 @@ async fn a_message_has_one_number_on_either_way() {
     assert!(matches!(&calls[..], [first, second] if first.ends_with("Knock") && second.ends_with("Door")), "{calls:?}");
 }
 
+// Guarantee: A plan that needs processes is refused by an embedded runtime.
 #[test]
 fn a_plan_without_a_possible_effect_is_refused() {
     let refusal = |plan: Chaos| Runtime::builder().chaos(&plan).init().err().unwrap().to_string();

@@ -81,6 +81,10 @@ fn is_refused<T>(outcome: Result<T, TaskError>) -> bool {
 }
 
 both! {
+    // Guarantee: A child task runs in a group that actors have filled. A captured child that can never fit beside the actors above it
+    // fails.
+    // Also tested by `a_child_uses_the_cpus_of_other_actors`, `a_child_actor_needs_room_beside_its_parent`,
+    // `a_child_cannot_have_its_parents_gpu_on_a_cluster`.
     fn children_use_the_cpus_of_a_full_group(rt: Runtime) {
         for bundles in [1, 2] {
             let group = group_of(&rt, &vec![&[("CPU", 1.0)][..]; bundles]);

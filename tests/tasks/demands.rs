@@ -33,6 +33,8 @@ fn uses_gpu() -> u32 {
     running
 }
 
+// Guarantee: A GPU serves one task at a time, or several that demand parts of it.
+// Also tested by `whole_gpus_are_distinct_and_fractions_share_one`.
 #[test]
 fn a_gpu_serves_one_task_at_a_time() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0), ("GPU", 1.0)]]).unwrap();
@@ -53,6 +55,7 @@ fn trees_of_mixed_demands_do_not_deadlock() {
     }
 }
 
+// Guarantee on a cluster: A demand that no node could ever meet, such as 1.5 GPUs, fails at once.
 #[test]
 fn a_demand_that_no_node_can_ever_meet_fails_at_once() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 2.0)]]).unwrap();
@@ -92,6 +95,7 @@ fn a_task_with_arguments_larger_than_the_memory_is_refused() {
     assert_eq!(rt.get(&length.remote(block.remote(30))).unwrap(), 30 << 20);
 }
 
+// Guarantee on a cluster: When the driver's node has ended, every wait and every new task, call, actor and placement group fails.
 #[test]
 fn once_the_driver_s_node_has_ended_every_wait_ends_with_an_error() {
     let mut cluster = Cluster::local(1).unwrap();

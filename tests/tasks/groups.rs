@@ -63,6 +63,7 @@ fn actors_take_the_best_bundle_of_two_nodes() {
     check_best_fit(&rt, Pack);
 }
 
+// Guarantee: An actor without a bundle index takes the best bundle.
 #[test]
 fn actors_take_the_best_bundle_of_three_nodes() {
     let (_cluster, rt) = cluster(&[&[("CPU", 1.0), ("GPU", 1.0)], &[("CPU", 1.0)], &[("CPU", 1.0)]]);
@@ -99,6 +100,7 @@ fn fits_somehow(free: [u32; 3], sizes: &[u32]) -> bool {
     })
 }
 
+// Guarantee: A group is called impossible only if it is.
 #[test]
 fn the_planner_agrees_with_an_exhaustive_search() {
     let all = (0..5_u32.pow(7)).map(|code| [0, 1, 2, 3, 4, 5, 6].map(|digit| 2 + code / 5_u32.pow(digit) % 5));
@@ -153,6 +155,8 @@ fn children_use_the_whole_group_embedded() {
     check_children(&Runtime::builder().num_cpus(4).num_gpus(1).init().unwrap());
 }
 
+// Guarantee: Children can use the whole group of their waiting parent, which can capture them.
+// Also tested by `a_group_captures_children_on_request`.
 #[test]
 fn children_use_the_whole_group_on_a_cluster() {
     let (_cluster, rt) = cluster(&[&[("CPU", 3.0)], &[("CPU", 1.0), ("GPU", 1.0)]]);
@@ -165,6 +169,8 @@ fn reserve_all() -> PlacementGroup {
 }
 
 both! {
+    // Guarantee: Any process can use and remove a group, and a name has one living group.
+    // Also tested by `one_of_several_groups_gets_a_name`.
     fn a_returned_group_can_be_used_and_removed(rt: Runtime) {
         // Each round needs the name and the resources of the one before.
         for node in rt.list_nodes().unwrap().iter().cycle().take(3) {

@@ -19,6 +19,10 @@ fn leaves_a_task(folder: PathBuf) -> u32 {
     std::process::abort()
 }
 
+// Guarantee on a cluster: A task of a lost process is cancelled, and its worker gets no other task. The worker ends once its objects,
+// and the timers and calls of its earlier tasks, are no longer needed.
+// Also tested by `taken_executions_run_until_they_end`, `a_retired_process_exits_when_nothing_needs_it`,
+// `the_worker_of_a_lost_owner_is_not_reused`, `a_worker_with_tasks_of_a_lost_owner_gets_no_other`.
 #[test]
 fn no_task_waits_behind_one_of_a_lost_owner() {
     let cluster = Cluster::builder().start(&[&[("CPU", 2.0)]]).unwrap();
@@ -61,6 +65,9 @@ impl Starter {
     }
 }
 
+// Guarantee on a cluster: Tasks that an actor has submitted also run after its end. If a method of a killed actor still runs after half
+// a second, its worker ends, and these tasks with it. A shared worker continues, and the method keeps its thread.
+// Also tested by `an_owner_uses_workers_until_its_leases_are_returned`, `a_killed_actor_that_submits_tasks_for_ever_ends`.
 #[test]
 fn tasks_of_an_actor_run_after_its_end() {
     let cluster = Cluster::builder().start(&[&[("CPU", 2.0)]]).unwrap();
@@ -86,6 +93,7 @@ fn a_killed_actor_that_submits_tasks_for_ever_ends() {
     wait_until("its process ends", || has_ended(process));
 }
 
+// Guarantee on a cluster: The loss of a node costs a task one retry, however many of its workers were leased.
 #[test]
 fn the_loss_of_a_node_with_idle_workers_costs_one_retry() {
     let six: &[(&str, f64)] = &[("CPU", 6.0)];

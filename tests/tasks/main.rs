@@ -145,6 +145,9 @@ fn connect(cluster: &Cluster) -> Runtime {
     Runtime::builder().address(cluster.address()).env_var("GREETING", "hello").init().unwrap()
 }
 
+// Guarantee on a cluster: A program that runs embedded also runs on a cluster, with the same values, references, tuples, errors and
+// panics.
+// Also tested by `errors_and_panics_keep_their_type_between_processes`.
 #[test]
 fn tasks_run_in_other_processes_and_return_their_values() {
     let cluster = Cluster::local(1).unwrap();
@@ -184,6 +187,7 @@ fn many_tasks_are_spread_over_the_workers_and_all_return() {
     wait_until("all are counted", || rt.stats().tasks_finished == 20_000);
 }
 
+// Guarantee on a cluster: Nested tasks do not wait for a worker that waits for them, also on one CPU.
 #[test]
 fn nested_tasks_never_deadlock_on_blocked_workers() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -191,6 +195,8 @@ fn nested_tasks_never_deadlock_on_blocked_workers() {
     assert_eq!(rt.get(&fib.remote(12)).unwrap(), 144);
 }
 
+// Guarantee on a cluster: References inside values can be passed to any process. The object lives while any process can reach it.
+// Also tested by `no_order_of_messages_frees_early_or_leaks`, `random_faults_lose_no_task_and_no_lease`.
 #[test]
 fn references_travel_inside_of_values() {
     let cluster = Cluster::local(2).unwrap();
@@ -210,6 +216,9 @@ fn a_large_value_crosses_processes() {
     assert_eq!(rt.get(&many).unwrap().as_slice().len(), 1_000_000);
 }
 
+// Guarantee on a cluster: A task that ends its process (a fault, a stack overflow, `exit`, a signal) ends only its worker. The error
+// says how the worker ended, and the task is retried within its bound.
+// Also tested by `a_task_that_exits_ends_its_worker_only_and_reports_the_exit`, `a_task_that_exits_is_retried_up_to_its_limit`.
 #[test]
 fn a_task_that_aborts_ends_its_worker_only() {
     let cluster = Cluster::local(1).unwrap();
@@ -228,6 +237,11 @@ fn aborts_if(n: i64, fatal: i64) -> i64 {
     n
 }
 
+// Guarantee on a cluster: A task that ends its worker harms no other task, except a parent that waits for it in the same worker, and
+// the tasks that this worker has submitted. The objects that the worker owns must be recovered. If several tasks were at a lost worker,
+// this loss does not count for `max_retries`, and each then runs alone at its worker. Tasks with `max_retries(0)` always do, except
+// that they can run in the worker of a waiting parent. A retry of that parent submits them again.
+// Also tested by `tasks_that_were_lost_together_run_without_others_behind_them`.
 #[test]
 fn a_task_that_aborts_harms_no_other_task() {
     let cluster = Cluster::local(1).unwrap();
@@ -246,6 +260,7 @@ fn leaves_and_panics() -> i64 {
     panic!("on purpose");
 }
 
+// Guarantee on a cluster: What a task creates has other ids in each attempt, so that two attempts do not disturb each other.
 #[test]
 fn what_the_attempts_of_a_task_leave_behind_ends() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
@@ -255,6 +270,8 @@ fn what_the_attempts_of_a_task_leave_behind_ends() {
     wait_until("all CPUs are free", || rt.available_resources() == rt.cluster_resources());
 }
 
+// Guarantee on a cluster: If its worker or node is lost, a task runs again, `max_retries` times (3 by default).
+// Also tested by `a_killed_node_s_tasks_run_elsewhere`.
 #[test]
 fn a_task_runs_again_after_the_loss_of_its_worker() {
     let cluster = Cluster::local(1).unwrap();
@@ -264,6 +281,8 @@ fn a_task_runs_again_after_the_loss_of_its_worker() {
     assert_ne!(rt.get(&aborts_once.remote(marker)).unwrap(), std::process::id());
 }
 
+// Guarantee on a cluster: Tasks that a node cannot run, or cannot run soon, run on another node.
+// Also tested by `tasks_beyond_the_capacity_of_a_node_spill_over`, `spread_tasks_run_on_all_nodes`.
 #[test]
 fn a_task_runs_on_the_only_node_with_its_resource() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0), ("tpu", 1.0)]]).unwrap();
@@ -273,6 +292,10 @@ fn a_task_runs_on_the_only_node_with_its_resource() {
     assert_ne!(here, there);
 }
 
+// Guarantee on a cluster: A task, actor or placement group that the current nodes can never take is reported once, after a second, and
+// starts when suitable nodes join.
+// Also tested by `an_unschedulable_demand_is_reported_once_to_its_owner`,
+// `the_owner_of_a_group_that_no_nodes_can_hold_is_notified_once`.
 #[test]
 fn an_infeasible_demand_starts_when_a_suitable_node_joins() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -305,6 +328,8 @@ fn spread_tasks_run_on_all_nodes() {
     assert_eq!(nodes, cluster.pids().into_iter().collect());
 }
 
+// Guarantee on a cluster: Tasks that queue on full nodes also run on a node that joins.
+// Also tested by `queued_leases_move_to_a_node_that_joins`.
 #[test]
 fn queued_spread_tasks_run_on_a_node_that_joins() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
@@ -335,6 +360,10 @@ fn counts_running(reports: PathBuf, running: PathBuf) -> usize {
     count
 }
 
+// Guarantee on a cluster: A task that has lent its CPU continues without a free one, as in Ray. After 100 ms the node recalls a lease,
+// so the excess ends with the task on that lease. After a long wait, the lease runs only queued tasks of the same function until then.
+// A task lends its CPU while it waits for a large argument only after a quarter of a second.
+// Also tested by `a_lease_that_has_lent_its_cpus_runs_no_other_function`, `a_worker_keeps_its_cpus_during_a_short_transfer`.
 #[test]
 fn after_a_loan_a_node_runs_no_more_tasks_than_it_has_cpus() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -347,6 +376,10 @@ fn after_a_loan_a_node_runs_no_more_tasks_than_it_has_cpus() {
     assert_eq!(rt.get(&tasks[150..]).unwrap(), [1; 50]);
 }
 
+// Guarantee on a cluster: Tasks with `SchedulingStrategy::Spread` go in turn to all nodes with free resources, however short the tasks
+// are. They wait up to ten seconds for a worker to start, but not for a full node.
+// Also tested by `short_spread_tasks_run_on_all_nodes_though_one_starts_first`, `spread_tasks_one_at_a_time_go_to_each_node_in_turn`,
+// `spread_tasks_do_not_wait_for_a_full_node`, `spread_tasks_wait_for_a_worker_no_longer_than_the_limit`.
 #[test]
 fn short_spread_tasks_run_on_all_nodes_of_a_new_cluster() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
@@ -387,6 +420,7 @@ fn two_drivers_have_jobs_of_their_own() {
     assert_eq!(first.get(&first.put(5).unwrap()).unwrap(), 5);
 }
 
+// Guarantee on a cluster: A refused process gets an error with the reason and what to do.
 #[test]
 fn a_refused_driver_receives_the_reason() {
     let cluster = Cluster::local(1).unwrap();

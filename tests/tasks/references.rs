@@ -30,6 +30,9 @@ fn waits_for_its_child(folder: PathBuf, generations: u32) -> bool {
     child.get().unwrap_or_default()
 }
 
+// Guarantee on a cluster: A reference inside a value can be polled, explained and cancelled like any other. The first poll takes a
+// round trip to the owner.
+// Also tested by `a_reference_inside_a_result_can_be_cancelled`.
 #[test]
 fn a_reference_inside_a_result_can_be_polled_without_a_wait() {
     let cluster = Cluster::local(2).unwrap();

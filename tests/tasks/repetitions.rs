@@ -64,6 +64,9 @@ fn a_crash_takes_no_retry_of_the_calls_behind_it() {
     });
 }
 
+// Guarantee: On a cluster, each distinct demand needs a lease of its own, which takes up to a millisecond. The time is linear in their
+// number.
+// Also tested by `similar_classes_send_their_demands_in_turn`.
 #[test]
 fn thousands_of_tasks_can_each_demand_their_own_memory() {
     on_both(|rt, _| {

@@ -363,6 +363,7 @@ fn tasks_and_actors_run_in_the_bundles_of_a_group() {
     });
 }
 
+// Guarantee: An actor without resource demands waits for its placement group, too.
 #[test]
 fn an_actor_without_a_demand_waits_for_its_group() {
     test(|| {
@@ -473,6 +474,9 @@ fn cancelled_tasks_release_their_resources() {
     });
 }
 
+// Guarantee: Embedded, tasks with many different demands are scheduled about as fast as tasks with equal demands, and do not delay
+// other tasks.
+// Also tested by `an_indexed_search_equals_a_linear_search`.
 #[test]
 fn many_different_demands_delay_no_task() {
     test(|| {
@@ -486,6 +490,7 @@ fn many_different_demands_delay_no_task() {
     });
 }
 
+// Guarantee: `ready()` of a placement group fails if the group is removed, or the runtime ends, before it is placed.
 #[test]
 fn a_group_that_is_removed_before_it_is_placed_is_never_ready() {
     test(|| {
@@ -501,6 +506,8 @@ fn a_group_that_is_removed_before_it_is_placed_is_never_ready() {
     });
 }
 
+// Guarantee: A negative, infinite or undefined (NaN) quantity is an error that names the resource.
+// Also tested by `the_error_names_an_invalid_quantity`.
 #[test]
 fn the_error_names_an_invalid_resource_quantity() {
     test(|| {
@@ -578,6 +585,14 @@ fn polls_a_key() -> usize {
     most
 }
 
+// Guarantee: A task that blocks in `get` or `wait` releases its CPU and keeps its accelerators. It also releases its CPU if it awaits
+// references with its own executor (`block_on`) until all these futures have ended, and, on Linux, if a thread that it has started
+// waits for an object. If it blocks on anything else, such as a channel or the control store, it keeps its CPU, except in
+// `actinic::block_in_place`.
+// Also tested by `threads_of_tasks_may_wait_for_other_tasks`, `threads_of_tasks_may_wait_for_tasks_of_other_workers`,
+// `threads_of_nested_tasks_may_wait_for_tasks`, `tasks_that_block_in_their_own_executor_lend_their_cpu`,
+// `an_async_task_that_blocks_in_its_own_executor_lends_the_only_cpu`, `a_task_that_joins_many_others_lends_the_only_cpu`,
+// `a_blocked_worker_releases_its_cpu`, `a_blocked_task_releases_its_cpu_and_keeps_its_gpu`, `tasks_that_block_in_place_lend_their_cpu`.
 #[test]
 fn tasks_that_use_the_control_store_keep_their_cpu() {
     test(|| {
@@ -627,6 +642,7 @@ fn actors_that_compute_do_not_keep_a_thread_each() {
     assert_eq!(CALM.load(Ordering::SeqCst), CALM_ROW);
 }
 
+// Guarantee: The resources of a failed attempt are free while its `retry_exceptions` runs.
 #[test]
 fn a_retry_predicate_can_use_the_resources_of_its_task() {
     #[remote]

@@ -73,6 +73,10 @@ fn a_method_has_its_own_retries_after_an_exit() {
     check_limits(true);
 }
 
+// Guarantee: With `max_task_retries` and `checkpoint_every(1)`, each completed call takes effect on the state exactly once, unless
+// calls overlap. On a cluster, this also holds when workers and nodes are lost.
+// Also tested by `with_retries_and_checkpoints_each_call_counts_exactly_once`, `each_call_counts_once_while_workers_are_killed`,
+// `an_answer_waits_for_the_checkpoint_with_its_call`, `the_next_host_gets_the_results_of_the_latest_calls`.
 #[test]
 fn a_call_with_a_large_result_counts_once() {
     let (_cluster, _rt) = cluster(&[&[("CPU", 2.0)]]);

@@ -4,6 +4,9 @@ use actinic::{options::LabelSelector, PlacementGroup};
 
 use super::*;
 
+// Guarantee on a cluster: If a task waits at a worker behind a long one, its owner takes it back and sends it to another worker. It
+// runs once.
+// Also tested by `each_task_runs_exactly_once_or_is_lost_with_its_worker`.
 #[test]
 fn no_task_waits_behind_an_unexpectedly_long_one() {
     let cluster = Cluster::with_resources(&[&[("CPU", 3.0)]]).unwrap();
@@ -18,6 +21,8 @@ fn no_task_waits_behind_an_unexpectedly_long_one() {
     assert_eq!(workers.len(), 3);
 }
 
+// Guarantee on a cluster: Required labels are met; preferred labels are used where there is room.
+// Also tested by `demands_are_placed_by_labels`.
 #[test]
 fn labels_choose_a_task_s_node() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
@@ -41,6 +46,8 @@ fn labels_choose_a_task_s_node() {
     assert_eq!(node_of(in_zone("b").fallback(&head).remote()), other);
 }
 
+// Guarantee on a cluster: If no node has the labels and resources of a demand, the first fallback applies that a node meets.
+// Also tested by `labels_choose_a_task_s_node`.
 #[test]
 fn an_embedded_task_needs_a_fallback_without_labels() {
     let rt = Runtime::builder().num_cpus(1).init().unwrap();
@@ -63,6 +70,7 @@ impl Submitter {
     }
 }
 
+// Guarantee on a cluster: The tasks of an actor without a CPU run in other workers.
 #[test]
 fn the_tasks_of_an_actor_without_a_cpu_need_a_lease() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -80,6 +88,9 @@ fn computes() -> u32 {
     std::process::id()
 }
 
+// Guarantee on a cluster: A job with a higher priority gets the resources of other jobs as their tasks end, on all nodes.
+// Also tested by `a_demand_behind_an_actor_moves_to_tasks_of_another_job`, `a_higher_priority_takes_all_cpus_for_tasks_of_any_width`,
+// `a_lower_priority_gets_the_cpus_that_a_higher_one_cannot_use`.
 #[test]
 fn a_job_with_priority_takes_all_nodes_from_a_busy_one() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
@@ -118,6 +129,8 @@ impl BacklogOwner {
     }
 }
 
+// Guarantee on a cluster: A suspended driver keeps no idle lease from other jobs, and loses no task.
+// Also tested by `an_expired_lease_frees_its_resources_and_keeps_its_worker`.
 #[test]
 fn a_suspended_owner_does_not_block_another_job() {
     use rustix::process::{kill_process, Pid, Signal};
@@ -143,6 +156,8 @@ fn waits_for_children(together: std::path::PathBuf) {
     while !actinic::is_cancelled() && computes.remote().get().is_ok() {}
 }
 
+// Guarantee on a cluster: Priorities and shares also apply to the children of tasks.
+// Also tested by `a_parent_yields_to_another_job_after_an_old_recall`, `the_share_of_a_job_goes_to_wide_children_before_parents`.
 #[test]
 fn a_job_with_nested_tasks_leaves_other_jobs_their_share() {
     for (priority, share) in [(0, 1), (1, 2)] {
@@ -163,6 +178,7 @@ fn computes_on_node() -> u32 {
     parent_of(computes.call())
 }
 
+// Guarantee on a cluster: If a node with better labels joins, queued tasks leave their fallback within about a second. Actors stay.
 #[test]
 fn a_backlog_leaves_its_fallback_when_a_better_node_joins() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
@@ -262,6 +278,12 @@ fn tasks_that_block_in_place_lend_their_cpu() {
     assert_eq!(rt.get(&all).unwrap(), (1..=5).collect::<Vec<i64>>());
 }
 
+// Guarantee on a cluster: If all tasks of a worker wait and it has no such tasks to run, it lends its CPUs to other workers and keeps
+// its other resources. The more workers do so, the slower further ones start: each after up to 50 ms, 200 ms on a busy machine, or a
+// second while blocked tasks continue. So tasks can nest deeper than the number of CPUs, with any mix of demands.
+// Also tested by `trees_of_mixed_demands_do_not_deadlock`, `random_trees_of_mixed_demands_end_on_two_cpus`,
+// `a_blocked_worker_lends_its_cpu_and_gets_the_next_free_one`, `processes_multiply_slower_while_blocked_tasks_continue`,
+// `a_worker_without_a_lease_is_used_at_once_although_cpus_are_lent`.
 #[test]
 fn nested_waits_deeper_than_the_cpus_do_not_deadlock() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
@@ -277,6 +299,9 @@ fn node_of_bundle(rt: &Runtime, group: &PlacementGroup, bundle: u32) -> u32 {
     parent_of(rt.get_timeout(&task, Duration::from_secs(40)).unwrap())
 }
 
+// Guarantee on a cluster: The bundles of a placement group are reserved all or none, on nodes that its strategy allows. Bundles of a
+// lost node are placed again. The group ends with its job or its managing node.
+// Also tested by `bundles_of_a_killed_node_are_placed_on_another`, `one_refusal_releases_all_bundles_and_the_group_is_retried`.
 #[test]
 fn bundles_are_placed_by_strategy_all_or_none() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
@@ -304,6 +329,13 @@ fn bundles_are_placed_by_strategy_all_or_none() {
     }
 }
 
+// Guarantee on a cluster: After a process has removed a group, none of its tasks starts in it. The group's actors end, and those that
+// the process has created run none of its later calls. Tasks that still run in it after 100 ms end with their worker, as do the tasks
+// that this worker has submitted, and are not retried. If other processes need objects of that worker, or it owns unfinished children
+// of earlier tasks, they are cancelled instead. Embedded, running tasks complete, then the group's resources are free.
+// Also tested by `bundles_are_placed_by_strategy_all_or_none`, `the_actors_of_a_removed_group_end`,
+// `no_task_is_sent_into_a_removed_group`, `a_removed_group_takes_no_objects_of_other_tasks`,
+// `a_removed_group_takes_no_children_of_other_tasks`.
 #[test]
 fn tasks_and_actors_in_a_group_end_with_it() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
@@ -354,6 +386,9 @@ async fn async_fib(folder: PathBuf, n: u32) -> u64 {
     a.await.unwrap() + b.await.unwrap()
 }
 
+// Guarantee on a cluster: While all tasks of a worker wait, it runs ordinary tasks that they have submitted. So a recursive task,
+// synchronous or `async`, does not need a process for each level.
+// Also tested by `a_waiting_worker_runs_its_newest_queued_task`, `a_received_task_continues_beside_one_that_its_worker_runs_itself`.
 #[test]
 fn nested_async_tasks_run_in_few_workers() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
@@ -394,6 +429,10 @@ async fn joins(meeting: MeetingHandle) -> u32 {
     std::process::id()
 }
 
+// Guarantee on a cluster: If no CPU is free, `async` tasks that wait share workers, up to 4,096 in each. They continue without waiting
+// for each other. This applies to tasks that demand only CPUs.
+// Also tested by `async_tasks_continue_beside_a_synchronous_one`, `tasks_share_no_worker_while_cpus_are_free`,
+// `tasks_that_demand_more_than_a_cpu_share_no_worker`.
 #[test]
 fn async_tasks_that_wait_share_few_workers() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();

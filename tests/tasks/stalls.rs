@@ -84,6 +84,8 @@ fn a_change_behind_a_waiting_method_is_logged() {
 }
 
 both! {
+    // Guarantee: A call on `&mut self` that waits for an `async` call on `&self` is explained and logged.
+    // Also tested by `a_change_behind_a_waiting_method_is_logged`.
     fn a_change_behind_a_waiting_method_is_explained(rt: Runtime) {
         let latch = Latch::remote();
         let (wait, set) = (latch.wait(), latch.set());

@@ -38,6 +38,10 @@ fn are_free(rt: &Runtime) -> bool {
     rt.available_resources() == rt.cluster_resources()
 }
 
+// Guarantee on a cluster: A streaming task at a worker obeys back-pressure, and ends when its stream is dropped. After the loss of its
+// worker or node it runs again, and its consumer gets each item once.
+// Also tested by `a_stream_with_a_demand_obeys_back_pressure_and_drop`, `a_stream_continues_after_the_loss_of_its_producer`,
+// `a_lost_stream_without_retries_ends_with_an_error`.
 #[test]
 fn a_stream_with_a_gpu_runs_on_the_node_that_has_one() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 2.0), ("GPU", 1.0)]]).unwrap();

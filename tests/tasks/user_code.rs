@@ -32,6 +32,10 @@ fn open(value: Guarded) -> i64 {
     value.0
 }
 
+// Guarantee on a cluster: `Serialize`, `Deserialize` and `Drop` of arguments may call `get` and `put`, and may wait for a lock while
+// another thread calls `put`.
+// Also tested by `arguments_may_wait_for_objects_while_they_are_decoded`, `an_argument_may_read_an_earlier_result_while_it_is_encoded`,
+// `messages_do_not_wait_for_a_handler_that_waits`, `ready_connections_do_not_wait_for_a_handler_that_waits`.
 #[test]
 fn an_object_is_written_while_an_argument_is_encoded() {
     let cluster = Cluster::local(1).unwrap();
@@ -200,6 +204,9 @@ impl From<Total> for usize {
     }
 }
 
+// Guarantee on a cluster: Arguments may also call the actor that gets the argument, and wait for the result. A call that `Serialize`
+// makes runs before the one that it encodes.
+// Also tested by `an_argument_may_call_its_actor_while_it_is_dropped`.
 #[test]
 fn an_argument_may_call_its_actor_while_it_is_encoded() {
     let cluster = Cluster::local(1).unwrap();
@@ -224,6 +231,7 @@ impl Drop for Tidy {
     }
 }
 
+// Guarantee on a cluster: The `Drop` of a result may wait for a task, whichever thread has the last reference.
 #[test]
 fn the_drop_of_a_result_in_a_worker_may_wait_for_a_task() {
     #[remote]

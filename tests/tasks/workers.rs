@@ -89,6 +89,8 @@ fn processes_of(actors: &[CounterHandle]) -> Vec<u32> {
     result(actors.iter().map(CounterHandle::process).collect::<Vec<_>>()).unwrap()
 }
 
+// Guarantee on a cluster: A crash concerns one actor or task, unless actors share a process.
+// Also tested by `a_parent_gets_the_crash_of_its_child`, `actors_share_processes_on_request_and_beyond_the_budget`.
 #[test]
 fn the_crash_of_an_actor_spares_the_others() {
     let (_cluster, _rt) = cluster(NODE);
@@ -144,6 +146,8 @@ fn a_restart_and_a_kill_end_a_stuck_method() {
     }
 }
 
+// Guarantee on a cluster: Stuck code ends by a forced cancel, a time limit, a kill or a restart.
+// Also tested by `a_time_limit_ends_a_task`, `a_restart_and_a_kill_end_a_stuck_method`.
 #[test]
 fn a_forced_cancel_ends_stuck_tasks_and_children() {
     let (_cluster, rt) = cluster(&[&[("CPU", 1.0)]]);
@@ -291,6 +295,8 @@ fn a_worker_ends_after_max_calls() {
     }
 }
 
+// Guarantee on a cluster: A process has the variables and the GPUs of its task or actor, and runs at most `max_calls` tasks.
+// Also tested by `gpus_are_detected_and_isolated`, `a_worker_ends_after_max_calls`.
 #[test]
 fn variables_belong_to_one_task_or_actor() {
     let (_cluster, _rt) = cluster(NODE);

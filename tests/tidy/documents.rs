@@ -1,4 +1,4 @@
-//! Checks the Markdown pages: their paths, links, code blocks and the tests that they name.
+//! Checks the Markdown pages for their paths, links and code blocks, and the guarantees for the tests that they name.
 
 use std::{collections::BTreeSet, fs};
 
@@ -133,23 +133,23 @@ fn test_names() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_test_named_in_the_guarantees_exists() {
+fn every_test_that_a_guarantee_names_exists() {
     let tests = test_names();
     let mut missing = Vec::new();
-    let mut rows = 0;
-    let text = document("tests/GUARANTEES.md");
-    let tables = text.split("| guarantee | tests |\n|---|---|\n").skip(1);
-    for line in tables.flat_map(|table| table.lines().take_while(|line| line.starts_with("| "))) {
-        rows += 1;
-        let tests_named = line.trim_end_matches(" |").rsplit(" | ").next().unwrap();
-        if tests_named != "no test yet" && quoted(tests_named).next().is_none() {
-            missing.push(format!("neither a test nor \"no test yet\": {line}"));
+    let mut named = 0;
+    for file in rust_files() {
+        for (at, _) in file.text.match_indices(concat!("// Also ", "tested by ")) {
+            let (list, _) = file.text[at..].split_once(".\n").unwrap();
+            for name in quoted(list) {
+                named += 1;
+                if !tests.contains(name) {
+                    missing.push(format!("{}: no test `{name}`", file.path));
+                }
+            }
         }
-        missing
-            .extend(quoted(tests_named).filter(|name| !tests.contains(*name)).map(|name| format!("no test `{name}`")));
     }
-    assert!(rows > 20, "the tables of guarantees were not found");
-    report("each guarantee needs the name of an existing test", &missing);
+    assert!(named > 100, "the guarantees were not found");
+    report("a guarantee must name existing tests", &missing);
 }
 
 #[test]
@@ -212,8 +212,8 @@ fn the_readme_lists_the_crates_of_its_first_example() {
         (name.starts_with(char::is_lowercase) && !example[..start].ends_with("::")).then_some(name)
     });
     let crates: BTreeSet<&str> = crates.filter(|name| !matches!(*name, "std" | "crate" | "self" | "super")).collect();
-    assert!(crates.contains("actinic"), "the crates were not found: {crates:?}");
-    let listed = |name: &str| dependencies.lines().any(|line| line.starts_with(&format!("{name} =")));
+    assert!(crates.contains("actinic_supervise"), "the crates were not found: {crates:?}");
+    let listed = |name: &str| dependencies.lines().any(|line| line.replace('-', "_").starts_with(&format!("{name} =")));
     let missing: Vec<String> = crates.into_iter().filter(|name| !listed(name)).map(str::to_owned).collect();
     report("the README's dependencies lack crates of its first example", &missing);
 }

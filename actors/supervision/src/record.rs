@@ -182,6 +182,7 @@ mod tests {
         assert!(record.recent.is_empty());
     }
 
+    // Guarantee: An actor that fails again and again does not keep a CPU busy, even without back-off.
     #[test]
     fn restarts_without_back_off_are_slowed_when_they_follow_in_a_row() {
         let (mut record, ms) = (RestartStreak::default(), Duration::from_millis(1));

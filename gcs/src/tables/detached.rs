@@ -149,6 +149,9 @@ mod tests {
         matches!(bench.read(ActorRead::Get(ACTOR)), Ok(Reply::Actor(Some(info))) if info.state == ActorState::Dead)
     }
 
+    // Guarantee on a cluster: One node takes over a detached actor, and only after the former one is dead. Writes of the former one are
+    // then refused.
+    // Also tested by `exactly_one_node_takes_over_and_prefers_the_host`.
     #[test]
     fn one_node_takes_over_after_the_death_of_the_manager() {
         let (mut bench, refused) = (registered(), Err(TableError::NotManaged(ACTOR)));

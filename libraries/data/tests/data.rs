@@ -244,6 +244,8 @@ fn after_gate(gate: Queue<()>) -> RecordBatch {
 }
 
 both! {
+    // Guarantee: Pipelines give the rows of a sequential model, with any block size.
+    // Also tested by `each_format_reads_what_it_has_written`.
     fn random_pipelines_agree_with_the_model(_rt: Runtime) {
         for seed in 0..25 {
             let mut random = fastrand::Rng::with_seed(seed);
@@ -272,6 +274,8 @@ both! {
         }
     }
 
+    // Guarantee: A write that resumes after an error or `kill -9` has each row once.
+    // Also tested by `a_write_resumes_after_each_kill`.
     fn a_failed_write_resumes_without_a_row_twice(_rt: Runtime) {
         let (folder, rows) = (tempfile::tempdir().unwrap(), numbers(1_000));
         let (fault, out) = (folder.path().join("fault"), folder.path().join("out"));
@@ -595,6 +599,8 @@ fn dawdle(block: RecordBatch) -> RecordBatch {
     block
 }
 
+// Guarantee: The blocks under way stay within the memory limit while steps are slow or multiply their rows.
+// Also tested by `the_window_follows_the_largest_recent_block`.
 #[test]
 fn memory_stays_bounded_while_operators_misbehave() {
     const LIMIT_MIB: u64 = 64;

@@ -334,6 +334,8 @@ fn a_cancelled_task_ends_its_process() {
     wait_for_end(&[fs::read_to_string(mark.with_extension("pid")).unwrap().parse().unwrap()]);
 }
 
+// Guarantee: A Python process ends with its actor, worker or driver, and its crash restarts the actor.
+// Also tested by `actors_are_supervised_on_a_cluster`, `embedded_actors_see_their_gpus_and_end_with_the_driver`.
 #[test]
 fn actors_are_supervised_in_an_embedded_runtime() {
     let rt = Runtime::init().unwrap();

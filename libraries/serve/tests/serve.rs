@@ -201,6 +201,8 @@ fn under_load(deployment: &Deployment<Request, u32>, rt: &Runtime, changes: impl
 }
 
 both! {
+    // Guarantee: No request fails during an update, a failed update, a scale-down, or the loss of a replica or its node.
+    // Also tested by `no_request_fails_when_a_node_is_killed`, `random_events_lose_no_request_and_leave_no_replica`.
     fn no_request_fails_while_replicas_change(rt: Runtime) {
         let replicas = Arc::new(Mutex::new(Vec::new()));
         let kept = replicas.clone();
@@ -228,6 +230,9 @@ both! {
         assert!(model.call_blocking(Request::Answer).unwrap_err().is_safe_to_retry());
     }
 
+    // Guarantee: A request that makes its batch fail is the only one that gets the error. If it ends its process, the others need two
+    // retries, and its replica must return within ten seconds.
+    // Also tested by `a_request_that_ends_its_process_fails_no_other`.
     fn a_bad_request_fails_no_other_of_its_batch(_rt: Runtime) {
         let batched = Version::batched(4, || Model::remote(1), |replica, requests: Vec<Request>| replica.answer_all(requests));
         let model = Deployment::builder("model", batched.batch_wait(Duration::from_secs(1))).start().unwrap();
@@ -240,6 +245,8 @@ both! {
         assert_eq!(model.call_blocking(Request::Answer), Ok(1));
     }
 
+    // Guarantee: A call or stream ends when its client leaves, or at its timeout.
+    // Also tested by `a_stream_gives_its_items_and_ends_with_its_reader`.
     fn a_call_ends_when_its_client_leaves_or_times_out(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let (file, model) = (folder.path().join("runs"), Deployment::builder("model", version(1)).start().unwrap());
@@ -330,6 +337,10 @@ fn replicas_follow_the_queue_down_to_zero() {
     assert_eq!(model.call_blocking(Request::Answer), Ok(1));
 }
 
+// Guarantee: A caller that stops polling keeps no replica, and its request is still repeated and times out. An abandoned call counts
+// until it returns. A drain waits for open streams.
+// Also tested by `a_request_ends_although_its_caller_stops_polling`, `a_replica_is_busy_until_its_abandoned_call_returns`,
+// `a_drain_waits_for_an_open_stream`.
 #[test]
 fn a_caller_that_stops_polling_keeps_no_replica() {
     let _rt = Runtime::init().unwrap();
@@ -604,6 +615,7 @@ fn a_request_that_ends_its_process_fails_no_other() {
 }
 
 both! {
+    // Guarantee: A stream fails if its method has waited for the reader for the timeout of the deployment.
     fn a_stream_that_is_not_read_frees_its_replica(rt: Runtime) {
         let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
         let model = Deployment::builder("model", streaming).timeout(Duration::from_secs(5)).start().unwrap();

@@ -114,6 +114,8 @@ fn a_call_that_can_start_closes_no_cycle() {
     });
 }
 
+// Guarantee: `async` methods on `&self` interleave at `await`, within `max_concurrency`.
+// Also tested by `max_concurrency_bounds_async_methods`.
 #[test]
 fn async_methods_interleave_at_await() {
     test(|| {
@@ -150,6 +152,7 @@ fn async_methods_that_change_the_state_run_alone_and_in_order() {
     });
 }
 
+// Guarantee: Synchronous calls run one at a time unless `max_concurrency` allows more.
 #[test]
 fn synchronous_methods_run_one_at_a_time_by_default() {
     test(|| {
@@ -174,6 +177,8 @@ fn synchronous_methods_run_one_at_a_time_by_default() {
     });
 }
 
+// Guarantee: A method on `&mut self` runs alone.
+// Also tested by `async_methods_that_change_the_state_run_alone_and_in_order`.
 #[test]
 fn a_method_that_changes_the_state_runs_alone() {
     test(|| {
@@ -186,6 +191,10 @@ fn a_method_that_changes_the_state_runs_alone() {
     });
 }
 
+// Guarantee: Each concurrency group has its own limit. If the options declare groups, they must declare that of each method. If they
+// declare none, all methods share the limit of the actor. Synchronous methods outside of the groups still run one at a time, unless
+// `max_concurrency` allows more.
+// Also tested by `a_method_in_an_undeclared_group_is_an_invalid_setting`.
 #[test]
 fn concurrency_groups_have_limits_of_their_own() {
     test(|| {
@@ -225,6 +234,7 @@ fn a_method_in_an_undeclared_group_is_an_invalid_setting() {
     });
 }
 
+// Guarantee: An actor that blocks in a method delays no other actor.
 #[test]
 fn blocked_actors_delay_no_other() {
     test(|| {
@@ -244,6 +254,7 @@ fn blocked_actors_delay_no_other() {
     });
 }
 
+// Guarantee: Ten thousand idle actors fit into a process and respond.
 #[test]
 fn ten_thousand_idle_actors_fit_and_answer() {
     test(|| {
@@ -259,6 +270,8 @@ fn ten_thousand_idle_actors_fit_and_answer() {
     });
 }
 
+// Guarantee: Synchronous and `async` calls of an actor share one mailbox and start in the order of the calls.
+// Also tested by `a_synchronous_turn_ends_at_an_async_call`, `no_call_outside_of_groups_overtakes_a_synchronous_one`.
 #[test]
 fn methods_of_every_kind_run_in_order_behind_each_other() {
     test(|| {
@@ -278,6 +291,8 @@ fn methods_of_every_kind_run_in_order_behind_each_other() {
     });
 }
 
+// Guarantee: A synchronous `&self` method runs beside `async` methods that wait at an `await`.
+// Also tested by `a_reader_runs_beside_waiting_async_calls_and_otherwise_alone`.
 #[test]
 fn a_synchronous_reader_runs_beside_async_readers_that_wait() {
     test(|| {

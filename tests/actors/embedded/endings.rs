@@ -68,6 +68,8 @@ fn a_weak_handle_keeps_no_actor_alive() {
     });
 }
 
+// Guarantee: A call that cannot be delivered becomes a dead letter.
+// Also tested by `the_oldest_letter_is_dropped_and_the_counts_stay`.
 #[test]
 fn a_killed_actor_fails_its_queued_calls_and_makes_dead_letters() {
     test(|| {
@@ -150,6 +152,8 @@ fn a_queued_call_can_be_cancelled_and_an_async_one_ends_at_its_await() {
     });
 }
 
+// Guarantee: A panic reaches the caller of the method. Without restarts the actor ends, and waiting calls give `ActorDied`.
+// Also tested by `a_panic_between_awaits_ends_the_actor_too`.
 #[test]
 fn a_panic_without_restarts_ends_the_actor() {
     test(|| {
@@ -223,6 +227,9 @@ fn an_actor_without_demands_starts_while_all_cpus_are_busy() {
     });
 }
 
+// Guarantee: An error or panic of the constructor reaches every call. While restarts are left, calls wait, and `explain` shows the last
+// failure.
+// Also tested by `explain_shows_why_an_actor_cannot_start`, `watchers_receive_the_failure_of_a_constructor_until_it_succeeds`.
 #[test]
 fn the_error_or_panic_of_a_constructor_reaches_every_call() {
     test(|| {
@@ -242,6 +249,9 @@ fn the_error_or_panic_of_a_constructor_reaches_every_call() {
     });
 }
 
+// Guarantee: A timer runs until the last handle is dropped, or it is cancelled.
+// Also tested by `timers_and_weak_handles_live_as_long_as_the_last_handle`, `a_timer_ends_when_its_callback_gives_false`,
+// `timers_end_with_their_actor_and_drop_their_callbacks`.
 #[test]
 fn timers_call_methods_until_the_last_handle_is_dropped() {
     test(|| {

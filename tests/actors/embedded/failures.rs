@@ -6,6 +6,9 @@ use super::{
     runtime,
 };
 
+// Guarantee: A failed call leaves no task, actor or object in memory, whatever the kind of the call, its arguments and the cause of the
+// failure.
+// Also tested by `calls_that_fail_in_any_way_leave_nothing_on_a_cluster`.
 #[test]
 fn calls_that_fail_in_any_way_leave_nothing_behind() {
     bounded(10 * PATIENCE, || {

@@ -18,6 +18,8 @@ fn slow() -> Backoff {
     Backoff { first: Duration::from_secs(1_000), factor: 1.0, max: Duration::from_secs(1_000), jitter: 0.0 }
 }
 
+// Guarantee: Several panics in one incarnation cost one restart.
+// Also tested by `crashes_of_a_life_are_reported_once_and_never_hit_the_next`.
 #[test]
 fn panics_close_together_end_one_life_only() {
     test(|| {
@@ -49,6 +51,9 @@ fn a_restart_after_a_panic_abandons_async_calls() {
     });
 }
 
+// Guarantee: With `max_task_retries` the call that crashed the actor is retried before all others, and so are `async` calls that the
+// restart interrupted.
+// Also tested by `max_task_retries_runs_the_crashed_call_again`, `max_task_retries_of_minus_one_is_unlimited`.
 #[test]
 fn async_calls_interrupted_by_a_restart_are_retried_if_set() {
     test(|| {
@@ -106,6 +111,10 @@ fn a_crashed_actor_ends_with_its_last_handle() {
     });
 }
 
+// Guarantee: In a namespace, a name belongs to at most one living actor. `get_if_exists` returns that actor, even while it completes
+// its last calls.
+// Also tested by `an_actor_is_found_by_its_name_in_its_namespace`, `a_name_is_taken_once_and_shared_with_get_if_exists`,
+// `concurrent_requests_for_a_name_give_one_actor`.
 #[test]
 fn a_named_actor_without_handles_is_revived_while_a_call_runs() {
     test(|| {
@@ -177,6 +186,9 @@ impl Holder {
     }
 }
 
+// Guarantee: The state of a dead actor is dropped when its last running call ends. On a cluster, its worker lives until then. After the
+// `kill` of an idle actor, it waits at most ten seconds. After a `kill` during a call, it can end without the drop.
+// Also tested by `the_end_of_an_actor_is_reported_after_the_drop_of_its_state`.
 #[test]
 fn a_dead_actor_drops_its_state_after_the_last_call() {
     test(|| {
@@ -234,6 +246,9 @@ impl Unreliable {
     }
 }
 
+// Guarantee: Each further restart in a row waits longer (`Backoff`: 1 ms, doubling up to 30 s). After the actor has answered a call,
+// the next restart waits 1 ms again; after a loss of its worker, once it has run for ten times the last wait.
+// Also tested by `a_restart_waits_for_its_back_off_which_grows`.
 #[test]
 fn an_actor_that_answers_between_its_crashes_restarts_at_once() {
     test(|| {

@@ -29,6 +29,8 @@ fn is_over_the_limit<T>(result: Result<T, TaskError>) {
     assert!(error.is_safe_to_retry());
 }
 
+// Guarantee: `is_safe_to_retry` is true only if the call certainly had no effect.
+// Also tested by `a_displaced_call_is_safe_to_retry_only_if_it_never_ran`.
 #[test]
 fn a_full_mailbox_refuses_calls() {
     test(|| {
@@ -111,6 +113,7 @@ fn explain_shows_the_state_of_a_mailbox() {
     });
 }
 
+// Guarantee: A call runs even if its result reference is dropped.
 #[test]
 fn calls_with_dropped_results_all_run() {
     bounded(Duration::from_secs(60), || {
@@ -126,6 +129,10 @@ fn calls_with_dropped_results_all_run() {
     });
 }
 
+// Guarantee: A mailbox holds as many waiting calls as its bound. Further calls fail, displace the oldest call, or block the caller, as
+// configured.
+// Also tested by `a_full_mailbox_refuses_calls`, `a_full_mailbox_drops_the_oldest_call_if_set`,
+// `a_full_mailbox_blocks_the_caller_if_set`, `callers_wait_for_room_in_an_embedded_mailbox_and_lose_no_call`.
 #[test]
 fn a_mailbox_holds_as_many_waiting_calls_as_its_bound() {
     test(|| {
@@ -161,6 +168,8 @@ fn callers_wait_for_room_in_an_embedded_mailbox_and_lose_no_call() {
     test(|| callers_wait_for_room_and_lose_no_call(&runtime(2)));
 }
 
+// Guarantee: A method that would wait for room in the mailbox of its own actor gets an error.
+// Also tested by `a_method_that_fills_its_own_remote_mailbox_gets_an_error`.
 #[test]
 fn a_method_that_fills_its_own_embedded_mailbox_gets_an_error() {
     test(|| a_method_that_fills_its_own_mailbox_gets_an_error(&runtime(2)));
@@ -171,11 +180,16 @@ fn a_call_after_the_last_crash_of_an_embedded_actor_reports_its_cause() {
     test(|| a_call_after_the_last_crash_reports_its_cause(&runtime(2)));
 }
 
+// Guarantee: `max_pending_calls(0)` is an invalid setting, and the actor is not created.
+// Also tested by `a_remote_mailbox_without_room_is_an_invalid_setting`.
 #[test]
 fn an_embedded_mailbox_without_room_is_an_invalid_setting() {
     test(|| a_mailbox_without_room_is_an_invalid_setting(&runtime(2)));
 }
 
+// Guarantee: An actor ends, whatever its `max_restarts`, if an argument of its constructor is an error or its checkpoint cannot be
+// loaded.
+// Also tested by `a_remote_actor_with_a_failed_argument_ends_despite_its_restarts`, `an_actor_ends_if_its_checkpoint_cannot_be_loaded`.
 #[test]
 fn an_actor_with_a_failed_argument_ends_despite_its_restarts() {
     test(|| an_actor_ends_if_an_argument_of_its_constructor_is_an_error(&runtime(1)));

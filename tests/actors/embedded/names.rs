@@ -81,6 +81,12 @@ fn a_detached_actor_outlives_its_handles() {
     });
 }
 
+// Guarantee: When an actor has ended, its name is free at once: after `kill`, after a panic without restarts left, and after the last
+// handle is dropped. If such an actor still runs a call, the creation of the next one waits for it for up to a second, then fails with
+// `NameTaken`.
+// Also tested by `an_actor_without_handles_keeps_its_name_during_a_long_call`,
+// `the_name_of_an_ended_actor_is_free_at_once_on_a_cluster`, `a_name_is_free_for_other_processes_after_a_kill`,
+// `a_name_gives_a_new_actor_right_after_a_crash`.
 #[test]
 fn the_name_of_an_ended_actor_is_free_at_once() {
     test(|| {

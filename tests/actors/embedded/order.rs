@@ -9,6 +9,8 @@ use super::{
     pass, runtime, Log, LogHandle,
 };
 
+// Guarantee: Calls of one caller run in order, even if their arguments become ready out of order.
+// Also tested by `arguments_by_reference_keep_the_callers_order`, `each_caller_keeps_its_own_order`.
 #[test]
 fn calls_of_one_caller_run_in_their_order() {
     test(|| {
@@ -45,6 +47,8 @@ fn push_many(log: LogHandle, from: i64, count: i64) -> usize {
     actinic::get(&all).unwrap().len()
 }
 
+// Guarantee: A call that waits for its argument delays no other caller. Outside of tasks, each thread is a caller.
+// Also tested by `outside_of_tasks_each_thread_is_a_caller_of_its_own`.
 #[test]
 fn a_call_that_waits_for_its_argument_delays_no_other_caller() {
     test(|| {
@@ -114,6 +118,8 @@ impl Relay {
     }
 }
 
+// Guarantee: Handles can be passed to tasks and actors and stored in structures. A weak handle keeps no actor alive.
+// Also tested by `a_weak_handle_keeps_no_actor_alive`.
 #[test]
 fn handles_travel_into_tasks_actors_and_structures() {
     test(|| {
@@ -130,6 +136,7 @@ fn handles_travel_into_tasks_actors_and_structures() {
     });
 }
 
+// Guarantee: An `Err` of a method goes to its caller; the actor continues.
 #[test]
 fn an_err_of_a_method_reaches_its_caller_only() {
     test(|| {

@@ -73,6 +73,7 @@ fn timers_end_with_their_actor_and_drop_their_callbacks() {
     });
 }
 
+// Guarantee: A panic in a timer's callback is a crash of the actor.
 #[test]
 fn a_panic_of_a_timers_callback_is_a_crash_of_its_actor() {
     test(|| {
@@ -114,6 +115,8 @@ fn a_single_timer_outlives_a_restart() {
     });
 }
 
+// Guarantee: A timer's callback may block. Ticks do not accumulate behind a slow method.
+// Also tested by `ticks_do_not_pile_up_behind_a_slow_method`.
 #[test]
 fn blocking_callbacks_delay_no_other_timer_and_no_restart() {
     test(|| {

@@ -128,6 +128,10 @@ fn assert_panicked(error: &AskError) {
     assert!(error.to_string().contains("in the future") && !error.is_safe_to_retry(), "{error}");
 }
 
+// Guarantee: The same holds for a panic in a response future, a timer, a stream or `started`. When the restart limit is exceeded, state
+// and timers are dropped.
+// Also tested by `a_panic_in_a_timer_or_stream_restarts_a_message_style_actor`,
+// `a_message_style_actor_over_its_restart_limit_drops_its_state_and_timers`.
 #[test]
 fn a_panic_in_a_response_future_reaches_its_caller_and_restarts_the_actor() {
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();
@@ -173,6 +177,8 @@ fn a_message_style_actor_over_its_restart_limit_drops_its_state_and_timers() {
     assert!(matches!(error, AskError::Gone { .. }) && error.is_safe_to_retry());
 }
 
+// Guarantee: A message-style actor that stops its context has ended. If it has its own thread, the thread ends, too.
+// Also tested by `the_thread_of_an_actor_ends_with_it`.
 #[test]
 fn a_message_style_actor_that_stops_its_context_has_ended() {
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();

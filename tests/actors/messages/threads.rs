@@ -95,6 +95,7 @@ impl Phoenix {
     }
 }
 
+// Guarantee: Message-style actors that block delay no restart of others.
 #[test]
 fn blocked_message_style_actors_delay_no_restart() {
     test(|| {
@@ -172,6 +173,7 @@ fn seven() -> u64 {
     7
 }
 
+// Guarantee: A handler that stops its Actix system ends only message-style actors.
 #[test]
 fn a_handler_that_stops_its_system_ends_no_other_part() {
     let rt = Runtime::builder().num_cpus(2).init().unwrap();

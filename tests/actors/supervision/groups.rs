@@ -28,6 +28,10 @@ fn three(
     (workers.collect(), supervisor)
 }
 
+// Guarantee: One-for-one, one-for-all and rest-for-one restart the right actors in start order, after all of them were told to stop. A
+// synchronous method that still runs delays only the restart of its own actor.
+// Also tested by `one_for_all_restarts_all_actors`, `rest_for_one_restarts_later_actors`,
+// `one_for_all_stops_in_reverse_and_restarts_in_start_order`, `no_actor_restarts_before_all_have_stopped`.
 #[test]
 fn one_for_one_restarts_the_failed_actor_only() {
     test(|| {
@@ -66,6 +70,9 @@ fn rest_for_one_restarts_later_actors() {
     });
 }
 
+// Guarantee: If a supervisor exceeds its restart limit, its parent handles this as the failure of a child (escalation). A stopped
+// supervisor ends its actors.
+// Also tested by `a_stopped_supervisor_ends_its_actors`, `an_escalation_follows_the_strategy_of_the_parent`.
 #[test]
 fn a_supervisor_over_its_limit_fails_its_parent() {
     test(|| {
@@ -93,6 +100,10 @@ fn a_supervisor_over_its_limit_fails_its_parent() {
     });
 }
 
+// Guarantee: A restart by its parent clears the failures that a supervisor has counted within a time window, but not those under a
+// limit for its whole life (`RestartLimit::in_all`). The root restarts a supervisor at most five times within ten seconds, and not at
+// all if the limit is for the whole life. Then the supervisor ends with its actors. `on_failure` reports each exceeded limit.
+// Also tested by `a_limit_over_the_whole_life_is_not_reset_by_escalation`, `a_supervisor_over_the_limit_of_the_root_ends_alone`.
 #[test]
 fn a_supervisor_over_its_lifetime_limit_ends_with_a_reason() {
     test(|| {

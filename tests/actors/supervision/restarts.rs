@@ -15,6 +15,8 @@ use super::{
     panicked, runtime, slow, Worker, WorkerHandle,
 };
 
+// Guarantee: With `max_restarts`, an actor restarts after a panic: its state is rebuilt, then the calls in the mailbox run in order.
+// Also tested by `queued_calls_survive_a_restart_in_their_order`.
 #[test]
 fn a_panic_reaches_the_caller_and_the_state_is_rebuilt() {
     test(|| {
@@ -45,6 +47,8 @@ fn queued_calls_survive_a_restart_in_their_order() {
     });
 }
 
+// Guarantee: An actor that exceeds `max_restarts` is dead, and errors say why. -1 means no limit. Failed constructors count.
+// Also tested by `max_restarts_of_minus_one_is_unlimited`, `a_constructor_that_fails_uses_up_the_restarts`.
 #[test]
 fn an_actor_over_max_restarts_is_dead_with_a_reason() {
     test(|| {
@@ -103,6 +107,7 @@ fn a_constructor_that_fails_uses_up_the_restarts() {
     });
 }
 
+// Guarantee: With checkpoints, a restart continues from the last one.
 #[test]
 fn a_restart_resumes_from_the_last_checkpoint() {
     test(|| {
@@ -230,6 +235,8 @@ fn restarts_are_counted_within_the_window_only() {
     });
 }
 
+// Guarantee: Back-off grows up to its maximum; jitter only shortens it.
+// Also tested by `back_off_grows_by_its_factor_up_to_its_maximum`, `jitter_only_shortens_a_wait_and_comes_from_the_seed`.
 #[test]
 fn a_restart_waits_for_its_back_off_which_grows() {
     test(|| {
@@ -272,6 +279,9 @@ fn a_restart_on_request_rebuilds_the_state_and_abandons_async_calls() {
     });
 }
 
+// Guarantee: A restart waits for a running synchronous method. It interrupts `async` calls, and their errors say that they may have
+// run.
+// Also tested by `a_restart_on_request_rebuilds_the_state_and_abandons_async_calls`, `a_restart_after_a_panic_abandons_async_calls`.
 #[test]
 fn a_restart_waits_for_the_method_that_runs() {
     test(|| {
@@ -291,6 +301,8 @@ fn a_restart_waits_for_the_method_that_runs() {
     });
 }
 
+// Guarantee: Names, handles and timers survive a restart.
+// Also tested by `a_single_timer_outlives_a_restart`.
 #[test]
 fn timers_and_names_outlive_a_restart() {
     test(|| {

@@ -8,6 +8,10 @@ use super::{
     panicked, runtime, Worker,
 };
 
+// Guarantee: An actor fails with the actor that it is linked to, and restarts if its policy allows that. A watcher receives the final
+// death once, also if the actor could not be created.
+// Also tested by `a_linked_actor_without_restarts_dies_with_the_other`, `a_watcher_is_notified_of_the_final_death_once`,
+// `a_watcher_receives_the_cause_of_death`, `a_watcher_is_notified_of_an_actor_that_was_not_created`.
 #[test]
 fn linked_actors_fail_together() {
     test(|| {
@@ -61,6 +65,7 @@ fn a_watcher_is_notified_of_the_final_death_once() {
     });
 }
 
+// Guarantee: Callbacks such as `on_death` may block and use the runtime. They delay no restart.
 #[test]
 fn callbacks_on_deaths_may_block_and_call_the_runtime() {
     test(|| {

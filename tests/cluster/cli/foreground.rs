@@ -18,6 +18,8 @@ fn session_of(pid: u32) -> u32 {
     stat.rsplit_once(')').unwrap().1.split_whitespace().nth(3).unwrap().parse().unwrap()
 }
 
+// Guarantee: A started node has its own session. In the foreground it shuts down on SIGINT and SIGTERM.
+// Also tested by `a_foreground_node_shuts_down_cleanly_on_any_signal`.
 #[test]
 fn an_interrupt_of_a_start_script_does_not_reach_its_node() {
     let machine = Machine::new();

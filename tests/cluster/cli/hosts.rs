@@ -14,6 +14,11 @@ fn network(test: &str) -> Option<Network> {
     Network::make(2).map_err(|why| passed_over(test, &why)).ok()
 }
 
+// Guarantee: A node and its workers advertise an address that other nodes can reach. By default, it is the node's address on the route
+// to the node that it joins. It is never 0.0.0.0, and never loopback in a cluster of several hosts.
+// Also tested by `a_node_that_others_cannot_reach_is_refused_over_loopback`, `the_default_address_is_that_of_the_route_to_the_cluster`,
+// `a_loopback_node_joins_no_cluster_of_other_hosts`, `a_wildcard_listener_advertises_the_node_s_own_address`,
+// `an_invalid_advertised_address_is_refused`.
 #[test]
 fn a_node_started_with_a_join_address_only_is_reachable() {
     let test = "a_node_started_with_a_join_address_only_is_reachable";

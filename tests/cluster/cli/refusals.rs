@@ -7,6 +7,10 @@ use super::*;
 /// The time limit for an error on a busy machine.
 const SOON: Duration = Duration::from_secs(15);
 
+// Guarantee: A start that cannot succeed fails within seconds, says what to do and leaves nothing: a wrong token, an unreachable
+// address, a port in use, invalid options.
+// Also tested by `joining_an_unreachable_cluster_fails_soon`, `a_port_in_use_and_an_unreachable_address_are_refused`,
+// `the_error_names_an_invalid_option`.
 #[test]
 fn a_refused_join_reports_the_reason_and_leaves_no_files() {
     let (machine, other) = (Machine::new(), Machine::new());

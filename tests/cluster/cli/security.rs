@@ -10,6 +10,8 @@ use super::*;
 /// The unprivileged user of Unix systems.
 const OTHER_USER: u32 = 65_534;
 
+// Guarantee: A node's log can be read by its user only, and its size is bounded.
+// Also tested by `a_log_is_private_and_keeps_within_its_bound`, `logs_of_ended_nodes_are_bounded_and_those_of_running_nodes_stay`.
 #[test]
 fn a_log_is_private_and_in_the_run_directory() {
     let machine = Machine::new();
@@ -25,6 +27,9 @@ fn a_log_is_private_and_in_the_run_directory() {
     );
 }
 
+// Guarantee: A set-user-ID program ignores Actinic's environment variables, so they cannot turn it into a worker or node. A program
+// that a task starts is an ordinary program.
+// Also tested by `a_program_that_a_task_starts_is_no_second_worker`.
 #[test]
 fn a_setuid_program_takes_no_role_from_its_environment() {
     let folder = tempfile::tempdir().unwrap();
@@ -49,6 +54,7 @@ fn a_setuid_program_takes_no_role_from_its_environment() {
     output_of(actinic).succeeds_with(&["actinic 0."]);
 }
 
+// Guarantee: If nodes of several clusters run, `status` reports that, and `token` and `stop` require a choice.
 #[test]
 fn commands_report_and_choose_among_several_clusters() {
     let machine = Machine::new();

@@ -185,6 +185,8 @@ fn cause_faults(
     (count, seen)
 }
 
+// Guarantee on a cluster: With retries and checkpoints, nested tasks, chains of large objects and actor calls give the right results
+// while workers and other nodes than the driver's are killed, paused and cut off. No object, lease or process remains.
 #[test]
 fn results_are_right_under_kills_pauses_and_cuts() {
     let setting = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);

@@ -76,6 +76,10 @@ fn last_for(seconds: u64) {
     thread::sleep(Duration::from_secs(seconds));
 }
 
+// Guarantee on a cluster: A cut of up to 8 s, in one or both directions, and a reset connection lose and repeat no message. No task
+// runs again, no actor restarts, and no object is lost.
+// Also tested by `cuts_in_one_direction_lose_nothing`, `reset_connections_lose_and_repeat_nothing`,
+// `lost_packets_and_resets_together_lose_nothing`, `bytes_arrive_once_and_in_order_over_failing_paths`.
 #[test]
 fn cuts_of_up_to_eight_seconds_lose_nothing() {
     survives(
@@ -153,6 +157,7 @@ impl Rank {
     }
 }
 
+// Guarantee: A broken connection between living ranks is resumed.
 #[test]
 fn a_collective_outlasts_reset_connections() {
     let test = "a_collective_outlasts_reset_connections";

@@ -28,6 +28,8 @@ impl Press {
     }
 }
 
+// Guarantee on a cluster: The lost result of a retried call is computed again, but never on a state that contains its effect.
+// Also tested by `a_lost_result_has_no_second_effect_on_a_saved_state`.
 #[test]
 fn a_lost_result_is_computed_again_on_a_new_state() {
     let (mut cluster, _rt) = apart();

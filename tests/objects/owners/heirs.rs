@@ -81,6 +81,8 @@ fn unfinished_blocks(folder: PathBuf, given: Blocks) -> (u32, Blocks) {
     (std::process::id(), vec![incremented.remote(incremented.remote(large)), total, small])
 }
 
+// Guarantee on a cluster: A returned object outlives the worker that has created it.
+// Also tested by `an_inherited_object_is_freed_with_its_last_reference`.
 #[test]
 fn unfinished_children_outlive_their_worker() {
     let (_cluster, rt) = apart();

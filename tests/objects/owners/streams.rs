@@ -15,6 +15,8 @@ fn blocks() -> impl Iterator<Item = Vec<u64>> {
     (0..12).map(|number| vec![number; LARGE])
 }
 
+// Guarantee on a cluster: Streams run at workers, and their lost items are computed again.
+// Also tested by `lost_items_are_computed_again_by_their_numbers`.
 #[test]
 fn hundreds_of_paused_streams_share_workers() {
     #[remote(backpressure = 1)]
@@ -108,6 +110,8 @@ fn the_stream_of_a_lost_caller_frees_its_actor() {
 }
 
 crate::both! {
+    // Guarantee: A method can stream, and the end of its stream frees its actor.
+    // Also tested by `a_dropped_or_cancelled_stream_frees_its_actor`.
     fn a_method_streams_from_its_state(_rt: Runtime) {
         let tape = Tape::remote();
         assert_eq!(values(tape.unwind(3_usize)), [499, 498, 497]);

@@ -113,6 +113,9 @@ fn the_same_seed_gives_the_same_run() {
     assert_ne!(one.unwrap().digest, other.unwrap().digest);
 }
 
+// Guarantee on a cluster: Under random loss of processes, nodes and connections, no task of a living driver is lost and no lease is
+// leaked.
+// Also tested by `a_late_demand_of_an_ended_owner_is_ignored`.
 #[test]
 fn random_faults_lose_no_task_and_no_lease() {
     for seed in 1..=40 {
@@ -122,6 +125,9 @@ fn random_faults_lose_no_task_and_no_lease() {
     }
 }
 
+// Guarantee on a cluster: In a simulation with Raft, takeovers, moves and lineage, each answered call takes effect once, in its
+// caller's order, and each task graph gives its known answers. Nothing is left afterwards.
+// Also tested by `each_known_bug_of_recovery_is_found`.
 #[test]
 fn histories_and_results_are_right_after_random_losses() {
     // In the further seeds, a session begins between a dropped call and the notice of its loss.

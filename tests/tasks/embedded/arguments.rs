@@ -9,6 +9,7 @@ use super::{
     length, pass, runtime, sum,
 };
 
+// Guarantee: `remote` returns references at once and does not block. Arguments can be values and references in any combination.
 #[test]
 fn values_and_references_mix_as_arguments() {
     test(|| {
@@ -22,6 +23,7 @@ fn values_and_references_mix_as_arguments() {
     });
 }
 
+// Guarantee: For a parameter that is a vector of values, the caller can pass a vector of references. The task receives the values.
 #[test]
 fn a_vector_of_references_is_passed_as_a_vector_of_values() {
     test(|| {
@@ -64,6 +66,9 @@ fn is_ready(object: ObjectRef<i64>) -> bool {
     object.is_ready()
 }
 
+// Guarantee: If a parameter is itself a reference, or a structure that contains one, the task receives the reference and does not wait
+// for the object.
+// Also tested by `a_reference_in_an_untagged_enum_stays_a_reference`.
 #[test]
 fn a_reference_inside_a_structure_stays_a_reference_and_is_no_data_edge() {
     test(|| {
@@ -87,6 +92,8 @@ fn divide_whole(a: i64, b: i64) -> (i64, i64) {
     (a / b, a % b)
 }
 
+// Guarantee: A tuple result becomes one object for each element; `num_returns` splits a vector.
+// Also tested by `num_returns_splits_a_vector_into_as_many_objects`.
 #[test]
 fn a_tuple_gives_an_object_for_each_of_its_elements() {
     test(|| {

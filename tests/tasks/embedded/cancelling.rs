@@ -34,6 +34,7 @@ async fn wait_for_ever(gate: Gate) -> i64 {
     std::future::pending::<i64>().await
 }
 
+// Guarantee: A task that is cancelled before it starts never runs.
 #[test]
 fn a_queued_task_that_is_cancelled_never_runs() {
     test(|| {
@@ -56,6 +57,8 @@ fn a_queued_task_that_is_cancelled_never_runs() {
     });
 }
 
+// Guarantee: A cancelled `async` task ends at its next `await`. A synchronous one must check `is_cancelled` and return.
+// Also tested by `an_async_task_ends_at_its_await`.
 #[test]
 fn a_running_task_sees_its_cancellation() {
     test(|| {
@@ -90,6 +93,13 @@ fn with_children(gate: Gate) -> i64 {
     actinic::get(&children).map_or(-1, |all| all.iter().sum())
 }
 
+// Guarantee: Cancelling a task also cancels the tasks that it has submitted, even if the task itself has ended. Below a task that has
+// ended and to which no reference is left, others are not found. If a task with several results has ended, cancel one of its results to
+// reach its children. Only the owner reaches the children of an ended task. The cost is proportional to their number. On a cluster,
+// this is limited to the last 16,384 tasks of each process that ended before their children.
+// Also tested by `a_cancel_of_a_task_that_has_ended_reaches_its_children`, `a_cancel_reaches_the_children_of_an_ended_pair`,
+// `many_tasks_are_cancelled_at_once`, `a_cancel_reaches_children_in_other_workers`,
+// `a_cancelled_task_that_waits_for_children_ends_with_them`, `a_cancelled_remote_task_that_waits_for_children_ends_with_them`.
 #[test]
 fn cancelling_a_task_cancels_what_it_submitted() {
     test(|| {
@@ -124,6 +134,9 @@ fn a_cancel_of_a_task_that_has_ended_reaches_its_children() {
     });
 }
 
+// Guarantee: After a shutdown every `get` returns. Tasks that have not run give an error, and the error of a task that has begun says
+// so.
+// Also tested by `after_a_shutdown_every_get_ends_with_no_runtime`, `after_a_shutdown_nothing_waits_for_the_cluster`.
 #[test]
 fn tasks_that_have_not_run_at_shutdown_fail() {
     test(|| {
@@ -165,6 +178,10 @@ fn many_tasks_are_cancelled_at_once() {
     });
 }
 
+// Guarantee: A cancellation takes effect even while the task is being sent to a worker. If the worker of a cancelled task is lost, the
+// task counts as cancelled.
+// Also tested by `a_cancel_right_after_the_submission_ends_a_remote_task`, `a_cancel_reaches_a_task_that_is_being_sent`,
+// `a_cancelled_task_with_a_lost_worker_counts_as_cancelled`.
 #[test]
 fn a_cancel_right_after_the_submission_ends_the_task() {
     test(|| super::cancels::a_cancel_right_after_the_submission_ends_the_task(&runtime(2)));
@@ -175,11 +192,16 @@ fn a_cancelled_task_that_waits_for_children_ends_with_them() {
     test(|| super::cancels::a_cancelled_task_that_waits_for_children_ends_with_them(&runtime(2)));
 }
 
+// Guarantee: A task that a cancelled task submits later is cancelled as well. Calls to actors are not, so use them to clean up.
+// Also tested by `a_task_that_a_cancelled_remote_one_submits_is_cancelled`.
 #[test]
 fn a_task_that_a_cancelled_one_submits_is_cancelled() {
     test(|| super::cancels::a_task_that_a_cancelled_one_submits_is_cancelled(&runtime(2)));
 }
 
+// Guarantee: Calls that a cancelled task has made to actors run, unless the task waits for their results.
+// Also tested by `the_calls_of_a_cancelled_remote_task_run`, `a_cancelled_task_does_not_wait_for_a_call`,
+// `a_cancelled_remote_task_does_not_wait_for_a_call`.
 #[test]
 fn the_calls_of_a_cancelled_task_run() {
     test(|| super::cancels::the_calls_of_a_cancelled_task_run(&runtime(2)));
@@ -197,6 +219,7 @@ fn fails_once_cancelled(gate: Gate) -> Result<(), String> {
     Err("on purpose".to_owned())
 }
 
+// Guarantee: If a cancellation prevents a retry, the result is `Cancelled`.
 #[test]
 fn a_cancellation_instead_of_a_retry_is_reported() {
     test(|| {

@@ -25,6 +25,8 @@ fn arrive(gate: Gate) {
     gate.arrive();
 }
 
+// Guarantee: A task runs even if the thread that submitted it or made it ready has ended.
+// Also tested by `a_task_made_ready_by_a_thread_that_ends_runs`.
 #[test]
 fn the_last_task_of_a_thread_that_ends_runs() {
     test(|| {

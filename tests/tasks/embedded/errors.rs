@@ -47,6 +47,9 @@ fn main_program(amount: u32) -> actinic::Result<u32> {
     Ok(buy_for_another.remote(amount).get()?)
 }
 
+// Guarantee: `TaskError::downcast_ref` returns the original error value. Between processes, the type must implement `Serialize` and
+// `Deserialize`, and the value must have at most 256 KiB and no references or handles. Otherwise only the text is sent.
+// Also tested by `an_error_of_another_process_comes_back_as_its_type`.
 #[test]
 fn an_error_keeps_its_type() {
     test(|| {
@@ -69,6 +72,9 @@ fn the_type_of_an_error_decides_about_retries() {
     });
 }
 
+// Guarantee: If a task returns the error of another task, the error keeps its type and text, and `is_cancelled` and `is_timeout` still
+// hold.
+// Also tested by `timeouts_and_cancellations_inside_a_task_reach_its_caller`.
 #[test]
 fn an_error_passed_on_by_tasks_keeps_type_and_text() {
     test(|| {

@@ -46,6 +46,7 @@ fn halve(a: i64) -> Result<i64, String> {
     }
 }
 
+// Guarantee: An `Err` reaches every `get`, with the task's name, its node, the message and the causes.
 #[test]
 fn an_err_reaches_every_get_with_task_message_and_causes() {
     test(|| {
@@ -63,6 +64,8 @@ fn an_err_reaches_every_get_with_task_message_and_causes() {
     });
 }
 
+// Guarantee: A panic reaches every `get` and all dependent tasks, with its message and location. The process continues.
+// Also tested by `a_panic_of_an_async_task_reaches_its_caller`.
 #[test]
 fn a_panic_reaches_every_get_and_all_dependents_with_message_and_location() {
     test(|| {
@@ -113,6 +116,9 @@ fn flaky_panic(tries: Gate, good_at: usize) -> usize {
     tries.arrived()
 }
 
+// Guarantee: A task that returns an `Err` or panics is retried only if `retry_exceptions` allows it, and at most `max_retries` times.
+// -1 means no limit.
+// Also tested by `the_predicate_and_the_bound_decide_about_retries`, `retries_of_minus_one_are_unlimited`.
 #[test]
 fn an_err_or_panic_is_retried_only_if_set() {
     test(|| {
@@ -146,6 +152,8 @@ fn the_predicate_and_the_bound_decide_about_retries() {
     });
 }
 
+// Guarantee: A retry has the same demand, and starves no task that waits for these resources.
+// Also tested by `endless_retries_starve_no_task_that_needs_their_resources`.
 #[test]
 fn a_wide_task_is_retried_with_its_resources() {
     test(|| {

@@ -42,6 +42,8 @@ fn the_same_program_makes_the_same_ids() {
     assert!(first.contains("Knot.value") && first == second, "{first}\n\n{second}");
 }
 
+// Guarantee: A task starts when all objects that it depends on are ready.
+// Also tested by `explain_gives_the_reason_for_a_missing_result`.
 #[test]
 fn the_recorded_graph_has_data_control_and_stateful_edges() {
     test(|| {
@@ -69,6 +71,7 @@ fn the_recorded_graph_has_data_control_and_stateful_edges() {
     });
 }
 
+// Guarantee: The graph can be exported as DOT and JSON.
 #[test]
 fn the_graph_is_written_as_dot_and_as_json() {
     test(|| {
@@ -91,6 +94,8 @@ fn the_graph_is_written_as_dot_and_as_json() {
     });
 }
 
+// Guarantee: The graph has data, control and stateful edges. The record of a run is bounded.
+// Also tested by `the_recorded_graph_has_data_control_and_stateful_edges`.
 #[test]
 fn the_record_of_a_run_is_bounded() {
     test(|| {
@@ -103,6 +108,9 @@ fn the_record_of_a_run_is_bounded() {
     });
 }
 
+// Guarantee: An object lives until its last reference is dropped, in any variable, task, actor or other object.
+// Also tested by `a_finished_call_with_retries_keeps_no_arguments`, `an_object_that_a_task_put_outlives_the_task`,
+// `refs_inside_of_a_value_travel_beside_it`.
 #[test]
 fn nothing_stays_alive_when_all_references_are_dropped() {
     test(|| {
@@ -128,6 +136,7 @@ fn nothing_stays_alive_when_all_references_are_dropped() {
     });
 }
 
+// Guarantee: The option `name` sets the task's name in graphs and errors.
 #[test]
 fn options_give_a_task_its_name() {
     test(|| {
@@ -138,6 +147,8 @@ fn options_give_a_task_its_name() {
     });
 }
 
+// Guarantee: `explain` names the missing input, the missing resource, or the object that a blocked task waits for.
+// Also tested by `explain_names_what_a_blocked_task_waits_for`.
 #[test]
 fn explain_gives_the_reason_for_a_missing_result() {
     test(|| {

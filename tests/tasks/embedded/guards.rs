@@ -107,6 +107,12 @@ fn assert_panicked<T>(result: Result<T, TaskError>, text: &str) {
     assert!(error.to_string().contains(text), "{error}");
 }
 
+// Guarantee: A panic in `Clone`, `Drop`, `Serialize`, the text of an error or `retry_exceptions` fails the task, or is logged if the
+// task has ended. The task still releases its CPU, and its waiters still get a result.
+// Also tested by `a_panic_in_a_result_loses_no_cpu`, `a_panic_in_the_drop_of_unused_arguments_loses_no_cpu`,
+// `a_panic_in_the_text_of_an_error_is_the_tasks_error`, `a_panic_in_retry_exceptions_is_the_tasks_error_and_names_the_first`,
+// `a_panic_in_the_drop_of_a_future_leaves_its_task_cancelled`, `a_panic_in_a_waker_does_not_keep_the_result_from_others`,
+// `user_code_that_panics_costs_no_worker_and_no_result`.
 #[test]
 fn a_panic_in_an_argument_is_the_tasks_error() {
     test(|| {

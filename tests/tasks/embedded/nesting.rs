@@ -19,6 +19,8 @@ fn nest(depth: u32) -> u32 {
     }
 }
 
+// Guarantee: Nested tasks never exhaust the worker threads, even ten thousand levels deep on one CPU.
+// Also tested by `a_tree_of_nested_tasks_ends_on_any_number_of_cpus`.
 #[test]
 fn tasks_nest_ten_thousand_deep_on_one_cpu() {
     test(|| {
@@ -71,6 +73,9 @@ fn results_of_tasks_that_their_callers_have_run_are_dropped() {
     });
 }
 
+// Guarantee: A chain of dependent tasks, or of objects that refer to each other, can be as long as memory allows.
+// Also tested by `a_task_waits_for_a_long_chain_behind_a_running_one`, `a_linked_list_of_objects_of_any_length_is_dropped`,
+// `each_object_of_a_long_list_may_wait_for_tasks_in_its_drop`.
 #[test]
 fn a_chain_of_data_edges_may_be_a_hundred_thousand_long() {
     test(|| {
@@ -106,6 +111,9 @@ fn a_tree_of_nested_tasks_ends_on_any_number_of_cpus() {
     });
 }
 
+// Guarantee: A cycle of blocking gets is an error that names the tasks and actors in the cycle.
+// Also tested by `a_remote_actor_that_waits_for_its_own_call_gets_an_error`,
+// `actors_that_wait_for_each_other_receive_a_deadlock_error`, `a_cycle_through_a_stream_is_a_deadlock_error`.
 #[test]
 fn an_actor_that_gets_its_own_result_receives_a_deadlock_error() {
     test(|| {
@@ -203,6 +211,8 @@ fn a_blocked_worker_releases_its_cpu() {
     });
 }
 
+// Guarantee: Without retries, a submitted task runs exactly once, on a worker thread or on the thread of a caller that waits for it.
+// Also tested by `only_one_claim_wins`.
 #[test]
 fn a_hundred_thousand_tasks_all_run_once() {
     static RUNS: AtomicU32 = AtomicU32::new(0);
@@ -246,6 +256,7 @@ impl Spawner {
     }
 }
 
+// Guarantee: Synchronous tasks and methods can call `tokio::spawn`, whichever thread runs them.
 #[test]
 fn synchronous_code_may_spawn_futures_on_any_thread() {
     test(|| {

@@ -24,6 +24,7 @@ fn licensed() -> i64 {
     1
 }
 
+// Guarantee: Options on the attribute, such as `#[remote(num_cpus = 2)]`, apply to every call that does not override them.
 #[test]
 fn options_of_the_attribute_are_the_defaults_of_each_call() {
     test(|| {

@@ -30,6 +30,8 @@ fn broken_numbers(n: u64) -> impl Iterator<Item = u64> {
     (0..=n).inspect(move |at| assert!(*at < n, "no more than {n}"))
 }
 
+// Guarantee: Items arrive in the order in which they were yielded, from iterators and from async streams.
+// Also tested by `an_async_stream_streams_in_order_to_async_and_blocking_consumers`.
 #[test]
 fn a_synchronous_iterator_streams_in_order() {
     test(|| {
@@ -57,6 +59,7 @@ fn an_async_stream_streams_in_order_to_async_and_blocking_consumers() {
     });
 }
 
+// Guarantee: The task runs ahead of its consumer by no more items than `backpressure` allows, and one more that waits for room.
 #[test]
 fn a_stream_is_never_further_ahead_than_its_back_pressure_allows() {
     test(|| {
@@ -80,6 +83,8 @@ fn a_stream_is_never_further_ahead_than_its_back_pressure_allows() {
     });
 }
 
+// Guarantee: An error is the last item.
+// Also tested by `an_item_that_cannot_be_encoded_is_the_last_one`.
 #[test]
 fn the_error_of_a_stream_is_its_last_item() {
     test(|| {
@@ -95,6 +100,10 @@ fn the_error_of_a_stream_is_its_last_item() {
     });
 }
 
+// Guarantee: When the consumer drops the stream, the task ends: before its next value, or at once if it waits at an `await`. It is not
+// retried.
+// Also tested by `a_dropped_consumer_ends_a_task_that_waits_for_its_next_value`,
+// `a_dropped_consumer_ends_a_task_that_waits_before_its_stream`, `a_failing_stream_is_not_retried_without_a_consumer`.
 #[test]
 fn a_dropped_consumer_ends_the_stream_s_task() {
     test(|| {
@@ -193,6 +202,7 @@ fn two_and_a_late_one(gate: Gate) -> impl Iterator<Item = Noted> {
     })
 }
 
+// Guarantee: A dropped stream frees its queued items at once.
 #[test]
 fn a_dropped_consumer_frees_the_queued_items_at_once() {
     test(|| {
@@ -206,6 +216,7 @@ fn a_dropped_consumer_frees_the_queued_items_at_once() {
     });
 }
 
+// Guarantee: A task that waits for its consumer holds neither a CPU nor a thread.
 #[test]
 fn paused_streams_hold_no_worker_thread() {
     test(|| {
@@ -225,6 +236,7 @@ async fn numbers_of_page(n: u64, gate: Gate) -> impl Iterator<Item = u64> {
     numbers.call(n, gate)
 }
 
+// Guarantee: When the consumer takes an item, an iterator that waited for it continues, even if no CPU is free.
 #[test]
 fn a_paused_iterator_continues_without_a_free_cpu() {
     test(|| {
@@ -289,6 +301,8 @@ fn a_gpu_is_free_after_the_drop_of_the_stream_s_iterator() {
     });
 }
 
+// Guarantee: The iterator is dropped before its stream ends and before its task returns its resources.
+// Also tested by `a_gpu_is_free_after_the_drop_of_the_stream_s_iterator`.
 #[test]
 fn a_stream_ends_after_the_drop_of_its_iterator() {
     test(|| {
@@ -308,6 +322,7 @@ fn sums_by_an_executor_of_its_own(n: i64) -> impl Iterator<Item = i64> {
     (0..n).map(|at| block_on(async { add.remote(at, 1).await.unwrap() }))
 }
 
+// Guarantee: An iterator can block, like any other synchronous task.
 #[test]
 fn an_iterator_with_its_own_executor_lends_the_only_cpu() {
     test(|| {
@@ -390,6 +405,8 @@ fn leave_endless(gate: Gate) -> usize {
     items.count()
 }
 
+// Guarantee: The task of a stream can be cancelled between any two values.
+// Also tested by `a_stream_that_is_always_ready_can_be_cancelled`.
 #[test]
 fn a_cancelled_stream_ends_with_an_error_even_while_blocked() {
     test(|| {
@@ -508,6 +525,9 @@ fn interrupted_async(tries: Gate, shorter: bool) -> impl Stream<Item = u64> {
     })
 }
 
+// Guarantee: If the task is retried, the stream still delivers each item once. The new attempt starts at the first item, and the stream
+// skips the items that it has delivered. If the new attempt yields fewer items than that, the stream fails.
+// Also tested by `a_retried_stream_that_is_shorter_fails`.
 #[test]
 fn a_retried_stream_gives_each_item_once() {
     test(|| {
@@ -600,6 +620,7 @@ fn numbers_after_arrival(gate: Gate) -> impl Iterator<Item = u64> {
     0..10
 }
 
+// Guarantee: If the stream of a function is dropped before the task has started, the task is cancelled.
 #[test]
 fn a_stream_that_is_dropped_early_never_starts() {
     test(|| {
@@ -626,6 +647,7 @@ fn results_of_children(gate: Gate) -> impl Stream<Item = bool> {
     stream::once(async move { runs_until_cancelled.remote(gate).await.is_ok() })
 }
 
+// Guarantee: `ObjectRefStream::cancel` cancels the task and its children. A drop leaves the children running.
 #[test]
 fn a_cancelled_stream_ends_its_children() {
     test(|| {

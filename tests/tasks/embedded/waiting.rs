@@ -11,6 +11,8 @@ use super::{
     length, pass, runtime,
 };
 
+// Guarantee: `get` accepts one reference, several, or a tuple, by value or borrowed, and returns the values in their order.
+// Also tested by `get_accepts_references_by_value`.
 #[test]
 fn get_accepts_single_references_lists_and_tuples() {
     test(|| {
@@ -45,6 +47,7 @@ fn get_accepts_references_by_value() {
     });
 }
 
+// Guarantee: A `get` that times out leaves the task running.
 #[test]
 fn a_get_that_times_out_leaves_the_task_running() {
     test(|| {
@@ -60,6 +63,9 @@ fn a_get_that_times_out_leaves_the_task_running() {
     });
 }
 
+// Guarantee: `wait` returns at most the requested number of references as ready, and all others as pending. Both lists keep the given
+// order.
+// Also tested by `wait_returns_tasks_as_they_end`.
 #[test]
 fn wait_returns_a_bounded_number_of_ready_references_in_order() {
     test(|| {
@@ -81,6 +87,7 @@ fn wait_returns_a_bounded_number_of_ready_references_in_order() {
     });
 }
 
+// Guarantee: `wait` counts a failed task as ready.
 #[test]
 fn wait_counts_failed_tasks_as_ready() {
     test(|| {
@@ -160,6 +167,7 @@ fn a_get_of_a_list_inside_of_tokio_runs_no_other_task() {
     });
 }
 
+// Guarantee: References can be awaited in tasks, and on any executor outside of the runtime.
 #[test]
 fn references_are_awaited_in_tasks_and_outside_of_the_runtime() {
     test(|| {
@@ -179,6 +187,9 @@ async fn meet_async(gate: Gate, count: usize) -> usize {
     count
 }
 
+// Guarantee: An `async` task holds no CPU while it waits. If it is woken and finds no free CPU for 200 ms, it continues without one;
+// one such task runs at a time.
+// Also tested by `an_async_timeout_fires_while_children_hold_all_cpus`.
 #[test]
 fn async_tasks_that_wait_hold_no_cpu() {
     test(|| {
@@ -189,6 +200,7 @@ fn async_tasks_that_wait_hold_no_cpu() {
     });
 }
 
+// Guarantee: `as_completed` returns references as their values become ready. Its total cost is linear in their number.
 #[test]
 fn as_completed_gives_each_reference_once_as_its_value_comes() {
     test(|| {
@@ -211,6 +223,7 @@ fn as_completed_gives_each_reference_once_as_its_value_comes() {
     });
 }
 
+// Guarantee: `Duration::MAX` as a timeout waits for ever.
 #[test]
 fn the_longest_duration_waits_forever() {
     test(|| {
@@ -276,6 +289,7 @@ fn polls_its_child() -> i64 {
     child[0].get().unwrap()
 }
 
+// Guarantee: A task that polls with a timeout of zero lends its CPU for a millisecond, if other tasks wait for one.
 #[test]
 fn tasks_that_poll_let_their_children_run() {
     test(|| {
@@ -285,6 +299,10 @@ fn tasks_that_poll_let_their_children_run() {
     });
 }
 
+// Guarantee: A task that only polls for 50 ms lends its CPU until the object is ready. It *only polls* if it uses under a tenth of a
+// processor between three or more failed calls of `is_ready`, `try_get`, `get_timeout` or `wait`. `now_or_never` and the timeouts of a
+// `Queue` count as such calls. A loop over `is_ready` or `try_get` must sleep.
+// Also tested by `a_task_that_computes_between_polls_keeps_its_cpu`.
 #[test]
 fn tasks_that_only_poll_let_the_producer_run() {
     #[remote]

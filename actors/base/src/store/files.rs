@@ -68,6 +68,10 @@ mod tests {
 
     use super::*;
 
+    // Guarantee: Files, links and pipes that another user creates in a shared folder are refused at once. No process follows such a
+    // link or blocks on such a pipe.
+    // Also tested by `a_planted_pipe_does_not_block_reclaiming`, `a_secret_that_others_can_read_is_refused`,
+    // `a_file_of_another_user_is_refused`.
     #[test]
     fn planted_pipes_links_and_folders_are_refused_at_once() {
         let folder = tempfile::tempdir().unwrap();

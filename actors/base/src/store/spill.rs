@@ -283,6 +283,7 @@ pub fn header(len: usize, checksum: &Checksum) -> [u8; HEADER_BYTES] {
 mod tests {
     use super::*;
 
+    // Guarantee: Spilling leaves 5 % of the disk free, 2 GiB at most.
     #[test]
     fn spilling_leaves_a_part_of_the_disk_free() {
         const GIB: u64 = 1 << 30;
@@ -293,6 +294,7 @@ mod tests {
         assert!(has_space(0, 0, 5), "the size of the disk is unknown");
     }
 
+    // Guarantee: A spill file that was changed or truncated is always detected.
     #[test]
     fn a_changed_or_truncated_spill_file_is_always_detected() {
         let base = tempfile::tempdir().unwrap();

@@ -66,6 +66,8 @@ fn assert_holds(object: &StoredObject, n: u32, bytes: usize) {
     assert_eq!(decode::<Vec<u8>>(&object.parts().unwrap()).unwrap(), vec![n as u8; bytes]);
 }
 
+// Guarantee: Tensors and bytes are read in place, aligned to 64 bytes, and are never encoded element by element.
+// Also tested by `a_tensor_is_neither_copied_on_the_way_out_nor_on_the_way_in`.
 #[test]
 fn a_value_is_read_in_place_with_its_buffers_aligned() {
     let fixture = Fixture::new(8 * MIB);
@@ -111,6 +113,8 @@ fn handles_and_views_may_be_dropped_in_any_order() {
     assert_eq!((used(), fixture.store.stats().pinned_bytes), (0, 0));
 }
 
+// Guarantee: A view stays valid while it is held, even after its reference and the store are gone.
+// Also tested by `handles_and_views_may_be_dropped_in_any_order`.
 #[test]
 fn a_view_outlives_the_store_itself() {
     let fixture = Fixture::new(8 * MIB);
@@ -119,6 +123,9 @@ fn a_view_outlives_the_store_itself() {
     assert!(view.iter().all(|byte| *byte == 3));
 }
 
+// Guarantee: Objects that do not fit into memory are spilled to disk and restored on demand. An object that is being read is not
+// spilled.
+// Also tested by `an_object_that_is_being_read_is_never_spilled`.
 #[test]
 fn objects_beyond_the_memory_are_spilled_and_restored() {
     let fixture = Fixture::new(4 * MIB);
@@ -166,6 +173,10 @@ fn a_large_object_is_put_while_small_ones_take_its_room() {
     });
 }
 
+// Guarantee: If both the store and the disk are full, `put` waits for room. After a timeout it returns an error that says what to do.
+// Stored objects are not lost.
+// Also tested by `a_put_that_times_out_reports_the_reason_and_a_remedy`,
+// `at_the_bound_on_spilled_bytes_a_put_fails_and_nothing_is_lost`.
 #[test]
 fn a_put_waits_until_a_view_is_dropped() {
     let fixture = Fixture::new(4 * MIB);

@@ -109,6 +109,9 @@ pub(super) fn net_limits() -> NetLimits {
 mod tests {
     use super::*;
 
+    // Guarantee: A node has the labels `host`, `arch` and `os` unless others are given. Its memory is that of the machine or of its
+    // cgroup.
+    // Also tested by `the_lowest_memory_limit_of_all_parent_cgroups_applies`.
     #[test]
     fn a_node_has_default_labels_and_given_ones_override_them() {
         let found = labels(&BTreeMap::new());

@@ -480,6 +480,7 @@ mod tests {
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
+    // Guarantee on a cluster: An executable that was truncated or changed in transfer is refused.
     #[test]
     fn a_truncated_executable_is_refused_and_leaves_no_file() {
         let folder = tempfile::tempdir().unwrap();

@@ -12,6 +12,8 @@ fn silence_warnings() {
     log::set_max_level(log::LevelFilter::Error);
 }
 
+// Guarantee: Until its first panic, an actor of `start` or `create` has the hooks and answers that it has in Actix.
+// Also tested by `create_has_the_histories_of_actix_under_a_runtime`.
 #[test]
 fn create_has_the_histories_of_actix() {
     silence_warnings();

@@ -265,6 +265,7 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
+    // Guarantee: Every crash is followed by a restart or a death.
     #[test]
     fn every_end_is_followed_by_a_restart_or_a_death(
         seed in any::<u64>(),
@@ -275,6 +276,7 @@ proptest! {
         model.settle();
     }
 
+    // Guarantee: The same events, times and seed lead to the same decisions of the supervisor.
     #[test]
     fn the_same_events_give_the_same_effects(seed in any::<u64>(), exits in proptest::collection::vec(0..8_u128, 1..60)) {
         let run = || {

@@ -3,6 +3,8 @@
 use super::*;
 use crate::Refusal;
 
+// Guarantee: Restart policies, limits and time windows behave as documented.
+// Also tested by `restarts_are_counted_within_the_window_only`, `a_restart_policy_of_never_overrides_max_restarts`.
 #[test]
 fn each_policy_handles_each_exit_as_documented() {
     for policy in [RestartPolicy::Never, RestartPolicy::OnFailure, RestartPolicy::Always] {
@@ -95,6 +97,9 @@ fn a_start_that_fails_counts_as_a_failure() {
     assert_eq!(shell.pending(), "dead 1 OverLimit");
 }
 
+// Guarantee: A killed actor is dead under every policy, and no call starts that the killing process has made after `kill` returned.
+// Other processes can wait for `watch` first. Its `async` calls are interrupted, and their errors say that they may have run.
+// Also tested by `no_call_runs_that_follows_a_kill`, `a_killed_actor_abandons_its_async_calls`.
 #[test]
 fn a_killed_actor_is_dead_whatever_its_policy() {
     let mut shell = Shell::new(0);

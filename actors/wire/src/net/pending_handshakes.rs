@@ -101,6 +101,8 @@ impl<C: Origin> PendingHandshakes<C> {
 mod tests {
     use super::*;
 
+    // Guarantee: Silent connections, in any number, do not keep others from connecting, even with slow handshakes.
+    // Also tested by `thousands_of_silent_connections_block_no_client`, `an_encrypted_listener_withstands_the_same_attacks`.
     #[actix::test]
     async fn a_new_handshake_replaces_the_oldest_of_the_largest_origin() {
         let mut pending_handshakes = PendingHandshakes::new();

@@ -123,6 +123,10 @@ mod tests {
         }
     }
 
+    // Guarantee: The token is never sent. Both ends of a connection prove that they have it, and the proof is valid for this connection
+    // only: it cannot be reflected, replayed or relayed.
+    // Also tested by `a_listener_without_the_token_is_rejected_and_never_receives_it`,
+    // `a_listener_that_relays_a_handshake_to_a_node_is_not_trusted`.
     #[test]
     fn a_proof_is_valid_for_its_token_side_connection_and_body_only() {
         let sealed = challenge().seal(Side::Caller, Some(&Token::new("open sesame").unwrap()), b"body");

@@ -78,6 +78,9 @@ impl Leadership {
 mod tests {
     use super::*;
 
+    // Guarantee on a cluster: No node is declared dead because the leader of the control store was paused, or because the clock of its
+    // machine was set.
+    // Also tested by `the_clock_follows_forward_steps_and_ignores_backward_steps`.
     #[test]
     fn leases_are_not_checked_right_after_an_election_or_a_pause() {
         const HOUR: u64 = 3_600_000;

@@ -77,6 +77,8 @@ fn entries_of_a_newer_term_replace_those_behind_them() {
     assert_eq!(terms, [2, 2, 3, 3]);
 }
 
+// Guarantee of a replicated control store: The log is truncated only up to the last entry that is durable in the tables.
+// Also tested by `tables_behind_the_beginning_of_their_log_are_refused`.
 #[test]
 fn the_log_is_dropped_up_to_what_is_applied() {
     let (mut disk, _) = open(MemoryStore::new()).unwrap();
@@ -109,6 +111,9 @@ fn dropped_entries_that_a_crash_has_left_are_removed_at_the_next_start() {
     disk.sanity_check().unwrap();
 }
 
+// Guarantee of a replicated control store: Table rows that a crash removed are restored from the log, and the tables are then
+// identical.
+// Also tested by `all_kinds_of_seeded_faults_keep_the_guarantees`.
 #[test]
 fn tables_behind_the_log_are_applied_again_and_come_out_the_same() {
     let (mut disk, _) = open(MemoryStore::new()).unwrap();
@@ -150,6 +155,8 @@ fn tables_behind_the_beginning_of_their_log_are_refused() {
     assert!(error.contains("it starts after entry 15, but the tables are at entry 8"), "{error}");
 }
 
+// Guarantee of a replicated control store: A log that is damaged, or that lost committed entries, is refused by name.
+// Also tested by `a_log_without_its_acknowledged_entries_is_refused`.
 #[test]
 fn a_damaged_entry_is_refused_by_name() {
     let (mut disk, _) = open(MemoryStore::new()).unwrap();

@@ -102,6 +102,8 @@ fn change(sequence: u64, key: &'static str, value: Option<&'static str>) -> (u64
     (sequence, Bytes::from_static(key.as_bytes()), value.map(|value| Bytes::from_static(value.as_bytes())))
 }
 
+// Guarantee: A write is applied at most once, however often it is retried.
+// Also tested by `writes_delivered_repeatedly_are_applied_once`.
 #[test]
 fn a_retried_write_is_answered_and_not_applied_again() {
     let mut bench = Bench::new();
@@ -338,6 +340,7 @@ impl Store for Failing {
     }
 }
 
+// Guarantee of a replicated control store: Writes that share a log entry have the same result as single writes.
 #[test]
 fn batched_writes_have_the_results_of_single_ones() {
     let put = |key: &'static str, value: &'static str, overwrite| KeyValueWrite::Put {
@@ -430,6 +433,7 @@ proptest! {
         prop_assert_eq!(once.core.store(), often.core.store());
     }
 
+    // Guarantee: A subscriber that resumes receives every changed row.
     #[test]
     fn a_subscriber_that_reconnects_receives_every_row(
         steps in prop::collection::vec((any_write(), any::<bool>(), any::<bool>()), 0..40),

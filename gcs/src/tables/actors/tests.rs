@@ -181,6 +181,8 @@ fn any_step() -> impl Strategy<Value = ActorStep> {
 }
 
 proptest! {
+    // Guarantee: Actors follow legal state transitions only; writes of an older incarnation are refused.
+    // Also tested by `a_step_for_an_incarnation_that_is_over_is_refused`.
     #[test]
     fn no_sequence_of_steps_leaves_the_legal_paths(steps in prop::collection::vec((any_step(), 0..4_u32), 0..20)) {
         let mut bench = Bench::new();

@@ -118,6 +118,8 @@ fn run(bench: &mut Bench, model: &mut BTreeMap<u8, u8>, action: &Action) -> (Rep
 }
 
 proptest! {
+    // Guarantee: Key-values behave as a map with compare-and-swap.
+    // Also tested by `key_values_support_put_get_swap_list_and_delete`.
     #[test]
     fn values_behave_as_a_map_does(actions in prop::collection::vec(any_action(), 0..40)) {
         let (mut bench, mut model) = (Bench::new(), BTreeMap::new());

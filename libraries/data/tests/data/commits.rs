@@ -167,6 +167,8 @@ fn writes_as_child() -> bool {
     true
 }
 
+// Guarantee: A table has exactly the writes that have committed.
+// Also tested by `writers_readers_failures_and_kills_interleave_on_s3`, `a_commit_with_a_lost_answer_counts_once`.
 #[test]
 fn writers_readers_failures_and_kills_interleave_in_a_folder() {
     let _rt = Runtime::builder().num_cpus(2).init().unwrap();

@@ -97,6 +97,7 @@ fn compare(seeds: std::ops::Range<u64>) {
     assert!(Command::new(python).arg(script).arg(folder.path()).status().unwrap().success());
 }
 
+// Guarantee: SQL and the methods give DuckDB's answer, or an error.
 #[test]
 fn generated_queries_give_the_answers_of_duckdb() {
     let _rt = Runtime::builder().num_cpus(2).init().unwrap();

@@ -28,6 +28,8 @@ both! {
     }
 }
 
+// Guarantee: Skewed joins and sparse JSON stay within the memory limit.
+// Also tested by `a_join_gives_its_rows_in_small_blocks_for_any_keys`.
 /// `ACTINIC_SKEW_SCALE=10` gives ten times the rows.
 #[test]
 fn memory_stays_bounded_in_skewed_joins_and_sparse_json() {

@@ -9,6 +9,8 @@ fn evaluate<T: DeserializeOwned + 'static>(process: &mut PythonProcess, code: &s
     process.call("evaluate", (code,))
 }
 
+// Guarantee: Python's values arrive exactly, or give an error.
+// Also tested by `data_frames_cross_as_arrow_with_their_labels`.
 #[test]
 fn arrays_of_texts_times_and_numbers_become_json() {
     let Some(mut process) = start_with_numpy("ordinary_values::arrays_of_texts_times_and_numbers_become_json") else {

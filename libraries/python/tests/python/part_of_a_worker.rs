@@ -35,6 +35,7 @@ fn deploy() -> Deployment<String, i32> {
     Deployment::builder("model", version).start().unwrap()
 }
 
+// Guarantee: A client that leaves does not interrupt Python.
 #[test]
 fn a_client_that_leaves_or_times_out_does_not_interrupt_python() {
     in_both_modes(|gate| {
@@ -64,6 +65,8 @@ fn crash_once(mark: PathBuf) -> Result<i32, Error> {
     start().call("crash_once", (mark,))
 }
 
+// Guarantee: A Python process is a part of its worker.
+// Also tested by `the_memory_of_python_counts_for_its_worker`, `threads_follow_the_cpus`.
 #[test]
 fn a_killed_process_is_a_lost_worker() {
     in_both_modes(|folder| {

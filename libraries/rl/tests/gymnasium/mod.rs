@@ -62,6 +62,7 @@ fn compare(id: &str, settings: Value) -> (usize, usize) {
     ends
 }
 
+// Guarantee: Environments of Gymnasium step as they do there.
 #[test]
 fn steps_equal_those_of_gymnasiums_vector_environment() {
     if !is_installed("steps_equal_those_of_gymnasiums_vector_environment") {

@@ -108,6 +108,8 @@ impl Algorithm for Scripted {
     }
 }
 
+// Guarantee: Evaluations have a bounded share, and survive a panic of their simulator.
+// Also tested by `an_evaluation_survives_a_panic_of_its_simulator`.
 #[test]
 fn evaluations_keep_their_share_and_their_instances() {
     let _rt = Runtime::init().unwrap();
@@ -131,6 +133,7 @@ fn an_evaluation_survives_a_panic_of_its_simulator() {
     assert_eq!((outcome.curve.points[0].mean_return, COUNTS[1][0].load(SeqCst)), (250.0, 8));
 }
 
+// Guarantee: The best policy is kept.
 #[test]
 fn the_best_policy_is_kept_also_through_a_resume() {
     let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
@@ -195,6 +198,8 @@ impl Env for Stuck {
 
 register_env!(EnvSpec::of::<Stuck>("Stuck", &[(-1.0, 1.0)], PUSH, 1));
 
+// Guarantee: PPO drops old rollouts, and can repeat its result.
+// Also tested by `repeatable_ppo_is_the_same_embedded_and_on_a_cluster`.
 #[test]
 fn a_late_rollout_delays_no_update_and_is_dropped() {
     let _rt = Runtime::builder().num_cpus(4).init().unwrap();

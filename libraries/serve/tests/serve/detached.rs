@@ -81,6 +81,8 @@ fn has_ended(process: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{process}/stat")).ok().is_none_or(|stat| stat.contains(") Z "))
 }
 
+// Guarantee: A detached deployment outlives its program, and its update fails no request.
+// Also tested by `no_request_fails_during_a_detached_update`.
 #[test]
 fn later_programs_call_update_and_delete_a_deployment() {
     let (cluster, this) = (Cluster::local(2).unwrap(), std::env::current_exe().unwrap());

@@ -214,6 +214,8 @@ both! {
         assert_eq!(long.next(), None);
     }
 
+    // Guarantee: A hung replica is replaced. A streaming one is not, and a slow call costs only a few.
+    // Also tested by `a_stream_that_outlasts_the_health_check_keeps_its_replica`, `a_slower_call_costs_only_a_few_replicas`.
     fn a_hung_replica_is_replaced_without_a_health_check(_rt: Runtime) {
         let model = Deployment::builder("model", blocking()).timeout(Duration::from_secs(1)).start().unwrap();
         let (gate, patient) = (Gate::new(), Duration::from_secs(100));
@@ -233,6 +235,7 @@ both! {
         assert_eq!(model.status().last_failure, None);
     }
 
+    // Guarantee: The load of a model outlives its request.
     fn a_load_outlives_its_request_and_blocks_no_other_model(_rt: Runtime) {
         let spawned = Version::new(Slow::remote, |replica, gate: PathBuf| replica.with_spawned_load(gate));
         let borrowed = Version::new(Slow::remote, |replica, gate: PathBuf| replica.with_borrowed_load(gate));

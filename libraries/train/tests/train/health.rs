@@ -58,6 +58,8 @@ impl TrainLoop for Silent {
 }
 register!(Silent);
 
+// Guarantee: A training neither hangs in silence nor loses its last finite checkpoint.
+// Also tested by `the_last_finite_checkpoint_stays_until_the_training_recovers`.
 #[cfg(target_os = "linux")]
 #[test]
 fn ranks_that_all_hang_end_the_run_and_a_long_step_does_not() {

@@ -54,6 +54,8 @@ fn a_killed_rank_is_replaced_and_an_error_names_its_cause() {
     });
 }
 
+// Guarantee: A Python loop continues after a loss, and an error names its cause.
+// Also tested by `a_killed_rank_is_replaced_and_an_error_names_its_cause`.
 #[test]
 fn a_loop_continues_after_the_loss_of_a_node() {
     if !has_numpy("a_loop_continues_after_the_loss_of_a_node") {

@@ -121,6 +121,7 @@ fn each_sample_counts_once_in_a_group_of_any_size() {
     }
 }
 
+// Guarantee: The fault of one rank is the error of the run.
 #[test]
 fn a_fault_of_one_rank_is_the_error_of_the_run() {
     embedded_and_on_a_cluster(|_| {
@@ -154,6 +155,8 @@ fn a_loop_that_always_crashes_ends_after_its_failures() {
     assert!(matches!(&error, TrainError::Lost { groups: 2, reason } if reason.contains("rank 1")), "{error}");
 }
 
+// Guarantee: The folder of a trainer resumes, or is refused unchanged.
+// Also tested by `a_used_or_damaged_folder_is_refused`.
 #[test]
 fn a_stopped_run_frees_its_resources_and_resumes() {
     embedded_and_on_a_cluster(|_| {
@@ -294,6 +297,8 @@ fn a_group_shrinks_to_the_resources_that_are_free() {
     assert_eq!(Trainer::new(3).min_workers(1).num_cpus(1).run(&Devices).unwrap().output.unwrap().1, 11);
 }
 
+// Guarantee: A training continues after a lost or drained node.
+// Also tested by `lost_and_drained_nodes_do_not_change_the_parameters`.
 #[test]
 fn a_run_follows_lost_drained_and_new_nodes() {
     let node: &[(&str, f64)] = &[("slot", 1.0)];

@@ -113,6 +113,8 @@ fn on_the_gpu() -> f64 {
     1.0
 }
 
+// Guarantee: A time limit loses no good trial.
+// Also tested by `a_trial_at_its_time_limit_beats_a_worse_finished_one_also_after_a_resume`.
 #[test]
 fn the_wait_for_the_gpu_of_another_trial_does_not_count() {
     let cluster = Cluster::with_resources(&[&[("CPU", 12.0), ("GPU", 1.0)]]).unwrap();

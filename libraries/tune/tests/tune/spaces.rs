@@ -136,6 +136,7 @@ fn with_formulas(config: Config, mut reporter: Reporter) -> Result<(), String> {
     Err("no\n=1+1".to_owned())
 }
 
+// Guarantee: The results of a search have no formulas.
 #[test]
 fn texts_in_the_csv_are_no_formulas() {
     let _rt = Runtime::init().unwrap();

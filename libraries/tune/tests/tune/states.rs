@@ -10,6 +10,8 @@ fn large_files(folder: &Path) -> Vec<String> {
     names.filter(|name| name.starts_with("checkpoint-") || name.starts_with("winner-")).collect()
 }
 
+// Guarantee: A search keeps the state of its winner, and ends stuck trials.
+// Also tested by `stuck_trials_end_at_their_limit_and_free_their_cpus`.
 #[test]
 fn the_winners_state_is_in_the_results_and_on_disk() {
     let _rt = Runtime::init().unwrap();

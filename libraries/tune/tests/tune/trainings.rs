@@ -71,6 +71,7 @@ fn search(rt: &Runtime, tuner: &Tuner) -> Results {
     results
 }
 
+// Guarantee: A search over trainings does not deadlock.
 #[test]
 fn a_search_over_trainings_needs_no_spare_cpus() {
     let run = |rt: Runtime| {

@@ -215,6 +215,8 @@ fn recover(teller: &Teller) -> BTreeMap<u64, Transfer> {
     ids.into_iter().map(|id| (id, teller.transfer(id))).collect()
 }
 
+// Guarantee of a replicated control store: While `kill -9` ends one, most or all replica processes, transfers by compare-and-swap are
+// neither lost nor applied twice.
 #[test]
 fn transfers_preserve_the_total_while_replicas_are_killed() {
     let mut rng = Rng::new(seed("bank"));

@@ -51,6 +51,8 @@ fn key(number: u32) -> String {
     format!("{number:06}")
 }
 
+// Guarantee of a replicated control store: A replica with a full disk steps down and reports why. The others continue, and it returns
+// when there is room.
 #[test]
 fn a_replica_with_a_full_disk_stops_and_recovers() {
     let mut cluster = Cluster::prepare(PROGRAM, 1);

@@ -34,6 +34,10 @@ fn refused(cluster: &Cluster, membership: &Membership) -> String {
     }
 }
 
+// Guarantee of a replicated control store: Callers with another protocol version, cluster or token are refused, and so are oversized
+// values, a folder in use, and a store of a newer version. The error says what to do.
+// Also tested by `a_folder_in_use_or_of_another_owner_is_refused`, `a_store_of_a_newer_version_is_refused_with_a_remedy`,
+// `an_oversized_request_is_refused_and_its_client_continues`.
 #[test]
 fn a_refused_client_receives_a_remedy() {
     let cluster = Cluster::start(PROGRAM, 1);

@@ -113,6 +113,7 @@ fn work(contacts: &Contacts, mut rng: Rng, shared: &Shared) -> Vec<(Key, Operati
     history
 }
 
+// Guarantee of a replicated control store: Under the same faults, histories of registers are linearizable.
 #[test]
 fn replies_are_linearizable_while_replicas_are_killed() {
     let mut rng = Rng::new(seed("registers"));

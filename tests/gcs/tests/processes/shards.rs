@@ -132,6 +132,8 @@ fn all_objects(client: &Client) -> Vec<ObjectId> {
     }
 }
 
+// Guarantee of a replicated control store: A client reads and lists several shards as one.
+// Also tested by `a_read_of_many_ids_keeps_their_order_across_shards`.
 #[test]
 fn a_client_reads_all_shards_while_replicas_are_killed() {
     let mut rng = Rng::new(seed("shards"));

@@ -96,6 +96,12 @@ fn control_store(options: &Options) -> Result<(), Box<dyn Error>> {
 mod tests {
     use super::*;
 
+    // Guarantee on a cluster: Once a node has a folder, only such nodes vote. No order of stops, restarts and losses of power loses an
+    // acknowledged write.
+    // Also tested by `a_head_with_a_folder_restarts_without_its_plain_nodes`, `the_control_store_moves_to_a_folder_that_joins_later`.
+    // Guarantee on a cluster: Overlapping and cancelled drains lose nothing of a detached actor: its state, its children, its
+    // references and its group.
+    // Also tested by `five_nodes_are_drained_two_at_a_time_under_detached_actors`.
     #[test]
     fn maintenance_loses_nothing_and_wrong_rules_are_found() {
         let options = Options { seed: 1, nodes: 0, seeds: 200, plots: ".".into() };

@@ -239,6 +239,8 @@ fn a_shape_that_its_buffer_does_not_fill_is_an_error() {
 }
 
 proptest! {
+    // Guarantee: Damaged bytes decode to an error or to a value, and never panic.
+    // Also tested by `a_damaged_value_decodes_to_a_value_or_an_error`, `decoding_never_panics`.
     #[test]
     fn arbitrary_bytes_decode_to_a_value_or_an_error(
         meta in prop::collection::vec(any::<u8>(), 0..200),

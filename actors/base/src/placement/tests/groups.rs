@@ -113,6 +113,7 @@ fn a_waiting_group_reports_the_missing_resource_and_its_bundle() {
     assert_eq!(shell.core.explain(G), Some(GroupStatus::Placed));
 }
 
+// Guarantee: Small placement groups can overtake a large one, but not for ever.
 #[test]
 fn later_groups_may_overtake_a_bounded_number_of_times() {
     let mut shell = Shell::new([cpus(2.0)]);

@@ -51,6 +51,7 @@ fn more_than_one_device_is_a_whole_number() {
     assert!(pool.try_allocate(&cpus(1.5)).is_ok(), "CPUs are not numbered");
 }
 
+// Guarantee: A demand that can never be met fails at once. The error names the resource, the demand and the total.
 #[test]
 fn an_infeasible_error_names_resource_demand_and_total() {
     let pool = NodeResources::new(gpus(2.5));

@@ -157,6 +157,7 @@ fn void(leases: &mut [(Lease, bool)], node: NodeId) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: random_cases(1_500), ..ProptestConfig::default() })]
 
+    // Guarantee: No resource is granted twice.
     #[test]
     fn resources_are_conserved_by_any_sequence_of_events(
         nodes in proptest::collection::vec(total(), 1..4),
@@ -167,6 +168,8 @@ proptest! {
         model.settle();
     }
 
+    // Guarantee: A placement group is reserved as a whole or not at all.
+    // Also tested by `each_strategy_places_bundles_as_documented`.
     #[test]
     fn a_group_that_stays_is_placed_whole_or_not_at_all(
         nodes in proptest::collection::vec(total(), 1..5),

@@ -63,6 +63,7 @@ fn lock_of(segment: &str) -> PathBuf {
     shm::folder().join(format!("{segment}.lock"))
 }
 
+// Guarantee: The next start reclaims the shared memory and spill files of a killed process.
 #[test]
 #[cfg(target_os = "linux")]
 fn files_of_killed_processes_are_reclaimed_and_live_ones_stay() {
@@ -145,6 +146,8 @@ impl Drop for TinyDisk {
     }
 }
 
+// Guarantee: A full disk is an error, and a damaged spill file is detected.
+// Also tested by `a_damaged_file_is_detected_and_the_others_are_read`.
 #[test]
 fn a_full_disk_is_a_clear_error_and_the_objects_stay_in_memory() {
     let Some(disk) = TinyDisk::mount() else {

@@ -38,6 +38,7 @@ impl Wake for Wakes {
     }
 }
 
+// Guarantee: An object is immutable and is set once.
 #[test]
 fn a_slot_is_filled_once_and_wakes_all_waiters() {
     check(|| {
@@ -102,6 +103,8 @@ fn a_future_that_is_woken_finds_the_value() {
     });
 }
 
+// Guarantee: A waiter is woken even if the value becomes ready while it registers.
+// Also tested by `a_slot_is_filled_once_and_wakes_all_waiters`.
 #[test]
 fn a_late_waiter_finds_the_slot_filled() {
     check(|| {

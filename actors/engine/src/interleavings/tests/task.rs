@@ -116,6 +116,7 @@ fn an_async_task_sees_what_was_written_before_each_wake() {
     });
 }
 
+// Guarantee: An error states that a task has not run only if that is certain.
 #[test]
 fn only_a_task_that_has_never_begun_ends_unstarted() {
     check(|| {

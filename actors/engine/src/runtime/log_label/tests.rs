@@ -51,6 +51,8 @@ fn a_worker_is_notified_of_its_output() {
     assert_eq!(current_label.page.words()[PRINTED].load(Ordering::Relaxed), 1);
 }
 
+// Guarantee on a cluster: A line can have the name of a later task in two cases only: the node takes over 200 ms to read it, or it is
+// the first output of a worker after 4,096 tasks.
 #[test]
 fn a_changing_label_is_read_whole_or_not_at_all() {
     const NAMES: [&str; 2] = ["a_short_name", "a_name_that_is_so_long_that_it_takes_several_words_of_the_page"];

@@ -402,6 +402,8 @@ mod tests {
         assert_eq!(spawned, 1);
     }
 
+    // Guarantee: Actors that compute do not get a thread each. While all CPUs compute, a thread is added only if no call has started
+    // for about 10 ms.
     #[test]
     fn workers_that_use_all_cpus_get_help_only_after_a_long_stall() {
         for (parked, help) in [(0, ThreadPoolEffect::Spawn), (1, ThreadPoolEffect::Wake)] {
@@ -468,6 +470,7 @@ mod tests {
         assert_eq!(view.threads, 3);
     }
 
+    // Guarantee: The number of worker threads is bounded.
     #[test]
     fn threads_are_bounded_and_the_bound_is_logged_once() {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits { threads_max: 2, ..ThreadPoolLimits::default() });

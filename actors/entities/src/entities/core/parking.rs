@@ -182,6 +182,9 @@ mod tests {
         assert!(!parking.begin(ms(4_999), |_| true) && parking.begin(ms(5_000), |_| true));
     }
 
+    // Guarantee: A long call or hook delays the move of its partition. The other entities of that partition wait half a second at a
+    // time, and run in between. That time doubles after every two failed tries, up to 16 s.
+    // Also tested by `a_drain_of_a_node_reports_its_busy_entities`.
     #[test]
     fn only_slow_entities_are_parked_while_one_of_them_is_busy() {
         let mut parking = Parking::default();

@@ -98,6 +98,7 @@ mod tests {
         assert_eq!(core.judge(60_000, &[]), LeaseHealth::CutOff, "the first wait does not count");
     }
 
+    // Guarantee on a cluster: While the control store has provably lost its majority, no node can be declared dead, and workers run on.
     #[test]
     fn a_node_runs_on_for_a_while_if_no_other_can_lead() {
         assert_eq!(after(12).judge(60_000, &[(3, 1)]), LeaseHealth::Waits);

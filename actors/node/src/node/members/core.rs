@@ -129,6 +129,9 @@ mod tests {
     }
 
     proptest! {
+        // Guarantee on a cluster: Nodes are notified when another node joins or is declared dead, and do not poll. A dead node never
+        // counts as alive again.
+        // Also tested by `the_node_list_is_read_once_and_after_missed_changes`.
         #[test]
         fn lists_and_changes_give_the_same_in_any_order(words in proptest::collection::vec((0..5_u128, any::<bool>()), 0..20)) {
             let alive_after = |words: &mut dyn Iterator<Item = &(u128, bool)>| {

@@ -229,6 +229,9 @@ fn a_group_that_waits_for_busy_nodes_is_not_reported() {
     assert_eq!(effects, []);
 }
 
+// Guarantee on a cluster: On a cluster, a waiting placement group has priority over later groups that the same node manages, unless
+// their job has a higher priority. It loses this priority after 16 refusals, or while more than 32 groups wait.
+// Also tested by `a_refused_group_is_not_overtaken_by_a_larger_one`, `a_group_that_is_always_refused_does_not_block_later_ones`.
 #[test]
 fn a_group_between_two_attempts_is_tried_before_a_later_one() {
     let mut kit = kit(&[(1, 4.0), (2, 2.0)]);

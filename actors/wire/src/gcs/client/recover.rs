@@ -202,6 +202,8 @@ mod tests {
         }
     }
 
+    // Guarantee of an embedded control store on disk: Of earlier runs, the latest 1,024 actors and placement groups remain listed.
+    // Older ones are deleted with their checkpoints.
     #[test]
     fn a_folder_does_not_grow_with_each_run() {
         let store = SingleReplica::open(MemoryStore::new(), ClientId(1), ShardLimits::default()).unwrap();

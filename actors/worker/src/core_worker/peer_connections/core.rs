@@ -158,6 +158,11 @@ mod tests {
         ActorStatus::Unavailable { reason: reason.to_owned() }
     }
 
+    // Guarantee on a cluster: Results, answers and values that a process has sent before its end arrive. So a task that is done does
+    // not run again.
+    // Also tested by `messages_that_have_arrived_are_read_after_a_shutdown`,
+    // `statuses_of_an_actor_follow_the_end_of_its_host_in_order`, `the_end_of_a_worker_is_reported_once_after_its_messages`,
+    // `the_last_frames_of_an_ended_process_arrive`.
     #[test]
     fn the_end_of_a_process_waits_for_its_connections() {
         let mut core = ProcessEndsCore::default();

@@ -250,6 +250,8 @@ mod tests {
         assert_eq!([must_wake(), must_wake()], [true, false]);
     }
 
+    // Guarantee on a cluster: If a process ends while it writes into a ring, the reader gets its whole messages and nothing else.
+    // Also tested by `a_ring_delivers_all_whole_messages_before_its_end`, `a_kill_during_a_flood_of_calls_loses_none`.
     #[test]
     fn bytes_of_an_unfinished_write_are_never_read() {
         let (mut writer, mut reader, _) = ring();

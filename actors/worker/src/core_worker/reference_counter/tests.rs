@@ -232,6 +232,7 @@ fn no_order_of_messages_frees_early_or_leaks() {
     }
 }
 
+// Guarantee on a cluster: A lost process keeps no object alive.
 #[test]
 fn lost_processes_leak_no_references() {
     for seed in 0..2_000 {

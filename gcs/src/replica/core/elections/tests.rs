@@ -120,6 +120,7 @@ impl Group {
     }
 }
 
+// Guarantee of a replicated control store: A write that takes less than two seconds on the disks of the followers causes no election.
 #[test]
 fn a_leader_outlasts_slow_disks_but_not_stalled_ones() {
     let mut group = Group::new(3);

@@ -120,6 +120,9 @@ impl Group {
     }
 }
 
+// Guarantee of a replicated control store: For 4 ms after a majority has confirmed it, a leader answers reads alone. No other leader is
+// elected meanwhile. The leader's clock may be up to 20 % slower than the others.
+// Also tested by `no_successor_is_elected_before_both_promises_end`, `the_checks_find_a_vote_during_a_read_lease`.
 #[test]
 fn a_leader_answers_alone_only_during_its_lease() {
     let mut group = Group::leased();

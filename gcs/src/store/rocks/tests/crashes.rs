@@ -180,6 +180,8 @@ fn batches_survive_tables_and_many_logs() {
     }
 }
 
+// Guarantee of a replicated control store: A crash removes only unsynced table rows, in whole batches and the newest first.
+// Also tested by `the_store_on_disk_passes_the_store_suite`.
 #[test]
 fn rebuildable_batches_go_to_tables_whole_or_not_at_all() {
     // Small buffers, so RocksDB writes tables at any time.
@@ -251,6 +253,7 @@ fn left_after_a_crash(durability: Durability, batches: usize) -> usize {
     left
 }
 
+// Guarantee of a replicated control store: A store on disk keeps acknowledged writes when its process is killed.
 #[test]
 fn a_store_that_syncs_to_the_operating_system_loses_nothing_with_its_process() {
     assert_eq!(left_after_a_crash(Durability::Buffered, 300), 300);

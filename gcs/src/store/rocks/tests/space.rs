@@ -37,6 +37,7 @@ fn deleted_rows_leave_the_disk() {
     assert!(store.scan(Column::Tasks, b"", b"", 1).unwrap().is_empty());
 }
 
+// Guarantee of a replicated control store: Deleted rows are removed from the disk without further action.
 #[test]
 fn deleted_rows_that_can_be_rebuilt_leave_the_disk_once_they_are_persisted() {
     let root = TempDir::new().unwrap();

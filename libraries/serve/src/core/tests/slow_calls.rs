@@ -78,6 +78,9 @@ fn one_model_spreads_over_idle_replicas() {
     assert!(took <= Duration::from_millis(3_200) + TICK, "{took:?}");
 }
 
+// Guarantee: A slow request waits in the queue, and not at a busy replica.
+// Also tested by `a_replica_gets_only_the_calls_that_it_can_run`, `a_method_with_a_reply_gets_further_calls`,
+// `new_replicas_take_the_requests_of_a_burst`, `short_streams_pass_a_long_one`, `requests_for_one_model_use_all_replicas`.
 #[test]
 fn no_replica_is_idle_while_a_slow_request_waits() {
     for seed in 0..50 {

@@ -124,6 +124,9 @@ impl World {
     }
 }
 
+// Guarantee: Each change of a deployment ends, also with scarce resources and lost replicas. A lasting overload does not stop all
+// answers.
+// Also tested by `a_lasting_overload_leaves_most_of_the_capacity_for_answers`.
 #[test]
 fn each_change_ends_and_each_request_gets_a_replica() {
     for seed in 0..200 {

@@ -51,6 +51,8 @@ fn returned(core: &mut Core, count: u32) -> Effects {
     effects
 }
 
+// Guarantee: A task can read the ids of its devices.
+// Also tested by `two_halves_share_a_device`.
 #[test]
 fn each_task_gets_its_own_device() {
     let mut core = core(2.0, 2.0);
@@ -61,6 +63,8 @@ fn each_task_gets_its_own_device() {
     assert_eq!(started(&finish(&mut core, second[0].1, false))[0].2, vec![1]);
 }
 
+// Guarantee: Embedded, a task that waits in `get` also runs a queued synchronous task with a demand, if its own CPUs suffice and the
+// other resources are free. So such a recursion holds resources for its depth, not for its size.
 #[test]
 fn a_helper_takes_a_task_that_lacks_only_its_cpu() {
     let mut core = core(1.0, 1.0);
@@ -88,6 +92,8 @@ fn two_halves_share_a_device() {
     assert_eq!(all, vec![vec![0], vec![0]]);
 }
 
+// Guarantee: Ordinary tasks and tasks with other demands do not starve each other.
+// Also tested by `the_run_queue_gets_a_cpu_between_two_tasks_of_all_cpus`, `an_ordinary_task_starts_between_two_tasks_of_all_cpus`.
 #[test]
 fn a_wide_task_gets_cpus_back_from_the_run_queue() {
     let mut core = core(2.0, 0.0);
@@ -222,6 +228,7 @@ fn strict_spread_over_one_node_is_refused_with_its_reason() {
     assert!(error.to_string().contains("different nodes"), "{error}");
 }
 
+// Guarantee: Cancelled tasks do not accumulate in memory while the resources that they have waited for are busy.
 #[test]
 fn cancelled_tasks_leave_the_queue_while_their_resource_is_busy() {
     const TASKS: u32 = 10_000;

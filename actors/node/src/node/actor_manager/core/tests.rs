@@ -163,6 +163,7 @@ fn light_actors_are_spread_over_the_nodes() {
     assert_eq!(leases.iter().filter(|lease| lease.node == HERE).count(), 5);
 }
 
+// Guarantee on a cluster: Actors that wait for resources delay no actor with other requirements.
 #[test]
 fn actors_that_no_node_can_serve_delay_no_others() {
     let mut world = World::new();
@@ -300,6 +301,7 @@ fn restarts_within_the_worker_count_as_well() {
     assert!(matches!(&statuses_for(&world.take(), owner())[..], [ActorStatus::Dead { .. }]));
 }
 
+// Guarantee: If a constructor ends its worker, each restart waits longer, as after other failures.
 #[test]
 fn the_back_off_grows_if_a_constructor_ends_its_worker() {
     let mut world = World::new();

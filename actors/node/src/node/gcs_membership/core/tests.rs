@@ -114,6 +114,8 @@ fn a_learner_votes_once_it_has_caught_up() {
     assert_eq!(next(&mut core, 3, &group(&[1], &[(2, 990)]), &[1, 2, 3]), [voter]);
 }
 
+// Guarantee on a cluster: A node that cannot start a replica of the control store is replaced after 30 s by another node, if there is
+// one.
 #[test]
 fn a_node_that_cannot_start_its_replica_is_replaced() {
     let mut core = GcsMembershipCore::default();
@@ -200,6 +202,11 @@ fn spread_over(node_count: u64, shards: usize, wanted: usize) -> (Vec<ReplicaSta
     panic!("{shards} shards with {wanted} replicas on {node_count} nodes do not come to rest");
 }
 
+// Guarantee on a cluster: Several shards spread over the folders, and outlast the same maintenance as one. Their backup has one moment,
+// and a restore can change their number.
+// Also tested by `four_shards_spread_and_outlast_restarts_and_a_restore`, `the_runbook_works_with_four_shards`,
+// `four_shards_are_maintained_and_restored_as_two`, `a_backup_of_four_shards_has_one_moment`,
+// `nodes_without_folders_hand_all_shards_on`.
 #[test]
 fn votes_and_leaders_are_spread_over_the_folders() {
     for (wanted, shards) in [1, 3, 5].into_iter().flat_map(|wanted| [1, 2, 3, 4, 8].map(|shards| (wanted, shards))) {

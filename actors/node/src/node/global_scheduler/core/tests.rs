@@ -77,6 +77,7 @@ fn a_waiting_demand_goes_to_a_node_with_free_resources() {
     assert_eq!(placed(&mut core, 0), [(2, 1), (3, 3)]);
 }
 
+// Guarantee on a cluster: An actor that waits on a full node goes to another one when that has room.
 #[test]
 fn an_actor_leaves_a_full_node_for_one_that_joins() {
     let mut core = core(&[(1, 0.0), (2, 1.0)]);
@@ -258,6 +259,10 @@ fn with_inputs(at: u128, bytes: u64, task_us: u64) -> SpilledDemand {
     SpilledDemand { work, ..spilled(1, 1.0, SchedulingStrategy::Default, 1) }
 }
 
+// Guarantee on a cluster: A task goes to the node where it can start first, given the queues and the transfer times of its inputs. A
+// long queue outweighs locality.
+// Also tested by `a_long_queue_wins_over_locality`, `local_inputs_delay_spilling_by_their_transfer_time`,
+// `inputs_are_weighted_by_transfer_time`.
 #[test]
 fn locality_wins_where_a_transfer_costs_more_than_the_wait() {
     let mut core = core(&[(1, 0.0), (2, 1.0), (3, 1.0)]);

@@ -105,6 +105,8 @@ fn leases_never_exceed_the_free_resources() {
     assert!(matches!(granted[..], [LocalSchedulerEffect::Grant { worker, .. }] if worker == process(1, 50)));
 }
 
+// Guarantee on a cluster: Lent CPUs go first to the tasks of their lender, if these have no worker. So a recursion with demands needs
+// about one process for each level and CPU.
 #[test]
 fn a_lent_cpu_goes_to_the_demand_of_its_lender_first() {
     let mut kit = kit(1.0);
@@ -194,6 +196,9 @@ fn hard_affinity_goes_to_its_node_only() {
     assert_eq!(needed(&effects).len(), 1);
 }
 
+// Guarantee on a cluster: A demand that the global scheduler has placed on a node expires unless it is renewed. Then the node grants no
+// further leases for it.
+// Also tested by `an_expired_demand_with_leases_gets_no_further_ones`.
 #[test]
 fn a_placed_demand_expires_unless_it_is_renewed() {
     let mut kit = kit(0.0);
@@ -277,6 +282,8 @@ fn an_owner_that_returns_a_lease_is_served_last() {
     );
 }
 
+// Guarantee on a cluster: If a driver or actor waits for a CPU, the node recalls a lease from the owner with the most leases. If that
+// lease is not returned within 500 ms, the node recalls another one.
 #[test]
 fn a_starving_owner_gets_a_lease_of_the_largest_holder() {
     let mut kit = kit(2.0);

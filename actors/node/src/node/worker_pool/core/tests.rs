@@ -202,6 +202,11 @@ fn start_without_code(core: &mut WorkerPoolCore, effects: &mut Vec<WorkerPoolEff
     done
 }
 
+// Guarantee on a cluster: A job continues while its driver's node is disconnected. It ends when that node is dead, or reconnects after
+// the driver has ended.
+// Also tested by `an_executable_is_fetched_from_another_driver_s_node_if_needed`,
+// `without_the_driver_s_node_other_nodes_provide_the_executable`, `a_job_ends_with_its_driver_s_node_but_not_with_a_lost_connection`,
+// `a_node_that_connects_is_notified_of_ended_jobs`.
 #[test]
 fn failed_starts_are_repeated_when_the_driver_s_node_returns() {
     let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());

@@ -140,6 +140,8 @@ fn requests_to_a_silent_shard_time_out() {
     assert_eq!(cluster.client.unanswered(), 0);
 }
 
+// Guarantee: Records of states, such as the death of an actor, are sent to the control store until it answers, however long it has no
+// leader.
 #[test]
 fn a_record_is_sent_until_it_is_answered() {
     let mut cluster = Cluster::new(1);
@@ -320,6 +322,7 @@ fn subscribed(sent: &[(usize, Vec<Frame>)]) -> Vec<(SubscriptionId, Option<u64>)
     sent.iter().flat_map(|(_, frames)| frames).filter_map(number).collect()
 }
 
+// Guarantee of a replicated control store: A subscriber ignores late messages from an earlier connection.
 #[test]
 fn messages_of_an_older_connection_are_ignored() {
     let mut cluster = Cluster::new(1);

@@ -45,6 +45,7 @@ fn a_replica_joins_and_another_leaves_while_clients_write() {
     assert_eq!(value(&client, "b"), Some(Bytes::from_static(b"3")));
 }
 
+// Guarantee on a cluster: A cluster can shrink to one node while it works, if its nodes are stopped by `actinic stop` or SIGTERM.
 #[test]
 fn the_last_replica_works_after_the_others_have_left() {
     let mut cluster = Cluster::start(3, 1, NetLimits::default());

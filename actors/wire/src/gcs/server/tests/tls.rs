@@ -56,6 +56,8 @@ fn failure_of(address: SocketAddr, membership: &Membership) -> NetError {
     connected
 }
 
+// Guarantee: Replicas, clients, nodes and drivers encrypt if their cluster does.
+// Also tested by `a_cluster_is_encrypted_if_its_head_is`.
 #[test]
 fn replicas_and_clients_use_encrypted_connections() {
     let identity = Identity::make().unwrap();
@@ -73,6 +75,10 @@ fn replicas_and_clients_use_encrypted_connections() {
     assert_eq!(value(&client, "a"), Some(Bytes::from_static(b"2")), "the client finds the new leader");
 }
 
+// Guarantee: An unencrypted caller, a wrong or expired certificate and an incomplete token lead to an error within seconds that says
+// what to do.
+// Also tested by `an_expired_certificate_is_refused`, `a_certificate_for_another_host_is_refused`,
+// `a_join_token_round_trips_and_a_truncated_one_is_refused`.
 #[test]
 fn an_unencrypted_client_is_refused_and_logged() {
     let cluster = single_replica(encrypted(Identity::make().unwrap()));
@@ -82,6 +88,8 @@ fn an_unencrypted_client_is_refused_and_logged() {
     logs_refusal(&cluster, "speaks TLS and the caller does not");
 }
 
+// Guarantee: If the token names a certificate, no other certificate is accepted.
+// Also tested by `the_error_names_an_unencrypted_listener`.
 #[test]
 fn a_certificate_that_differs_from_the_token_s_is_refused() {
     let cluster = single_replica(encrypted(Identity::make().unwrap()));
@@ -133,6 +141,8 @@ fn by_files(issued: Issued) -> Membership {
     Membership::new(7, None).unwrap().with_tls(Tls::of_files(files).unwrap())
 }
 
+// Guarantee: With certificates of an operator's PKI both ends present one, and a token is optional.
+// Also tested by `an_operator_s_pki_works_without_a_token`.
 #[test]
 fn certificates_of_a_pki_work_without_a_token() {
     let pki = Pki::new();
@@ -220,6 +230,7 @@ fn a_join_token_round_trips_and_a_truncated_one_is_refused() {
     assert!(matches!(whole[6..].parse::<JoinToken>(), Err(TokenError::Empty)));
 }
 
+// Guarantee: The file with key and certificate can be read by its user only.
 #[test]
 fn the_certificate_file_is_private_and_outlives_its_process() {
     let folder = tempfile::tempdir().unwrap();

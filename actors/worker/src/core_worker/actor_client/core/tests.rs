@@ -130,6 +130,8 @@ fn calls_queue_until_the_actor_has_started_and_keep_their_order() {
     assert_eq!(sent(&mut effects), [1, 2, 3]);
 }
 
+// Guarantee on a cluster: If a call has waited behind another one, and either takes `&mut self`, the first loss of the worker does not
+// count as its retry.
 #[test]
 fn lost_calls_behind_an_exclusive_one_have_not_started() {
     let limits = CallLimits { waiting: 10, running: 1_000, overflow: OverflowPolicy::Fail };

@@ -149,6 +149,9 @@ fn an_owner_uses_workers_until_its_leases_are_returned() {
     assert!(!kit.core.uses_workers());
 }
 
+// Guarantee on a cluster: Idle leases of an owner do not keep its other tasks from running, even on a full node.
+// Also tested by `a_resource_shortage_is_reported_once_to_an_owner`, `an_owner_that_returns_a_lease_is_served_last`,
+// `a_shortage_returns_a_lease_only_once_it_is_idle`.
 #[test]
 fn an_idle_lease_is_returned_on_a_resource_shortage() {
     let mut kit = kit();
@@ -615,6 +618,8 @@ fn stalled_workers_with_a_small_demand_are_replaced_singly() {
     }
 }
 
+// Guarantee on a cluster: Tasks that wait for children with a scarce resource, such as a GPU, each keep a worker process. Their number
+// grows by up to five a second on each node, and more slowly beside other jobs. They use almost no CPU time.
 #[test]
 fn an_owner_without_leases_rests_until_something_changes() {
     use super::ticks::{Activity, TickPace};

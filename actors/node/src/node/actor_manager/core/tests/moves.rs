@@ -33,6 +33,8 @@ fn moved() -> World {
     world
 }
 
+// Guarantee: An actor with resources or labels keeps running until another node has reserved a worker for it.
+// Also tested by `a_reservation_ends_with_its_move`.
 #[test]
 fn an_actor_moves_only_to_a_reserved_host() {
     let mut world = moved();

@@ -186,6 +186,8 @@ fn check_pairs(priority: i32, is_fair: fn(f64, f64) -> bool) {
     assert!(unfair.is_empty(), "{unfair}");
 }
 
+// Guarantee on a cluster: Priorities and shares also apply to new actors and placement groups.
+// Also tested by `equal_jobs_share_the_node_for_any_kind_of_work`, `an_actor_leaves_a_node_on_which_its_job_has_its_share`.
 #[test]
 fn a_higher_priority_gets_the_node_for_any_kind_of_work() {
     check_pairs(1, |low, high| low < 0.1 && high > 0.75);

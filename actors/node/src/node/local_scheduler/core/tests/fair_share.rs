@@ -57,6 +57,9 @@ impl Busy {
     }
 }
 
+// Guarantee on a cluster: Jobs of one priority share each node by their weights, however many processes each has.
+// Also tested by `a_job_gains_no_share_by_more_owners`, `jobs_of_one_priority_take_turns_on_one_cpu`,
+// `turns_follow_the_past_use_of_jobs`, `a_greater_weight_never_gets_less_among_several_jobs`.
 #[test]
 fn jobs_hold_cpus_in_the_ratio_of_their_weights() {
     for (weight, expected) in [(1, [4.0, 4.0]), (3, [2.0, 6.0]), (1_000, [1.0, 7.0])] {
@@ -135,6 +138,7 @@ fn a_parent_yields_to_another_job_after_an_old_recall() {
     assert_eq!(owners, [process(1, 200), parent]);
 }
 
+// Guarantee on a cluster: A placement group takes no resources that the tasks of a job with a higher priority hold.
 #[test]
 fn a_group_takes_no_resources_from_a_higher_priority() {
     for (priority, expected) in [(0, 2.0), (1, 0.0), (2, 0.0)] {
@@ -279,6 +283,10 @@ fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_group() {
     assert!(busy.run(9)[0] > 1.0);
 }
 
+// Guarantee on a cluster: A blocked task or actor inherits the priority of a job that lacks its resources. This applies to the tasks
+// and new actors of its job, also on other nodes.
+// Also tested by `new_actors_inherit_a_priority_one_after_the_other`, `a_placed_demand_gets_one_lease_by_its_inherited_priority`,
+// `the_children_of_a_placed_task_inherit_its_priority`, `a_demand_inherits_the_priority_that_another_node_reports`.
 #[test]
 fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_task() {
     let (mut busy, parent, spec) = with_starved_parent();

@@ -127,6 +127,9 @@ fn a_waiting_group_prefers_nodes_without_old_actors() {
     assert_eq!(Vec::from_iter(nodes.kits.iter().map(is_notified)), [false, true, true]);
 }
 
+// Guarantee on a cluster: A group of a higher priority is placed beside a stream of long actors or tasks. It keeps no node idle for an
+// actor that does not end.
+// Also tested by `a_group_that_waits_for_an_old_actor_holds_no_other_node`.
 #[test]
 fn a_group_gets_its_nodes_from_a_stream_of_long_work() {
     for (owner, life_ms) in [(ACTORS, 12_000), (ACTORS, 300_000), (process(1, 1), 300_000)] {

@@ -100,6 +100,9 @@ fn a_writer_that_ends_before_sealing_leaves_no_reservation() {
     assert_eq!(bench.core.on_reserved(maker, 100), None, "the process has ended");
 }
 
+// Guarantee on a cluster: After a driver has shut its runtime down, it can still read the tensors that it holds. Their memory is not
+// given to others.
+// Also tested by `a_disconnected_process_locks_the_memory_that_it_views`, `a_tensor_does_not_change_after_the_shutdown_of_its_driver`.
 #[test]
 fn a_disconnected_process_keeps_what_it_reads_and_writes() {
     let mut bench = Bench::new();
@@ -208,6 +211,9 @@ fn unread_copies_are_evicted_oldest_first_and_reported() {
     assert_eq!(bench.core.len(), 1, "a pinned copy stays");
 }
 
+// Guarantee on a cluster: If the node where a large object was created is lost, other nodes keep their copies until the owner frees
+// them. When memory is short, they spill the copies.
+// Also tested by `copies_without_readers_are_not_spilled_in_the_background`.
 #[test]
 fn a_copy_of_a_lost_node_is_freed_only_by_its_owner() {
     let (reader, owner) = (process(1), process(2));

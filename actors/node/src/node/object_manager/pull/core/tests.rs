@@ -318,6 +318,8 @@ fn pulls_fetch_their_chunks_in_turn() {
     assert_eq!(next, [2, 3, 1, 2]);
 }
 
+// Guarantee on a cluster: The transfer of a stopped process's object delays others by two seconds at most.
+// Also tested by `a_gather_with_a_stalled_transfer_delays_no_other`.
 #[test]
 fn a_stopped_owner_delays_no_transfer_of_others() {
     let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
