@@ -10,8 +10,6 @@ use std::{
 mod documents;
 #[path = "tidy/layers.rs"]
 mod layers;
-#[path = "tidy/words.rs"]
-mod words;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
 const UNSAFE_ALLOWED: [&str; 14] = [
