@@ -156,7 +156,7 @@ compatible: setup ## The examples and the public API of earlier releases against
 crates: ## One program with each of the three crates, both providers of TLS, and each feature alone.
 	@CARGO="$(CARGO)" tests/crates/check.py $(ONLY)
 
-publishable: setup ## The checks before a release: packages, the first example as a user builds it, macOS, licences, size of the command.
+publishable: setup ## The checks before a release: packages, the README's task graph as a user builds it, macOS, licences, size of the command.
 	@CARGO="$(CARGO)" scripts/publishable.sh
 
 failover: setup #benches# What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.

@@ -46,8 +46,7 @@
 //! | run a service in several processes that share a storage | [`service`] |
 //! | run tasks and actors on several machines | [`cluster`] |
 //!
-//! The front page of [`actinic_core`] has the whole map of the modules, and the Cargo features. The page of `#[remote]` in that crate has
-//! all options, with examples.
+//! The front page of [`actinic_core`] has the whole map of the modules, and the Cargo features.
 //!
 //! This crate is `actinic-core` with the features `entities` and `cluster`. Its default features are `sqlite`, `topics`, `rocksdb`, and
 //! `cli` for the command `actinic`. RocksDB takes long to compile, and only control stores on disk need it. To omit it, set

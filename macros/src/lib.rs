@@ -1,7 +1,7 @@
 //! The attributes of Actinic: `#[remote]`, `#[remote_message]` and `#[actinic::test]`.
 //!
 //! Do not depend on this crate. Its generated code refers to `actinic`, so use the attributes through `actinic`, `actinic-service` or
-//! `actinic-core`. The documentation of `actinic-core` has whole programs, and the options of `#[remote]`.
+//! `actinic-core`. Their documentation has whole programs, and the options of `#[remote]`.
 //!
 //! - On a function, `#[remote]` generates a value with the name of the function, which has the methods `remote(..)`, `options()`
 //!   and `call(..)`.
@@ -22,7 +22,7 @@ mod signature;
 mod simulated;
 mod workflow;
 
-/// Makes a function remote, or a type a class of actors. The crate `actinic-core` documents all options, with examples.
+/// Use this attribute through the crate `actinic`, `actinic-service` or `actinic-core`, not through `actinic-macros`.
 #[proc_macro_attribute]
 pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
     let arguments = parse_macro_input!(attributes as arguments::Arguments);
@@ -43,7 +43,7 @@ pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
     expanded.unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
-/// Lets an `ActorRef` send the message of an `impl Handler<Message> for Actor`. The crate `actinic-core` has an example.
+/// Use this attribute through the crate `actinic`, `actinic-service` or `actinic-core`, not through `actinic-macros`.
 #[proc_macro_attribute]
 pub fn remote_message(_attributes: TokenStream, item: TokenStream) -> TokenStream {
     let expanded = match parse_macro_input!(item as Item) {

@@ -67,8 +67,8 @@
 //! | handle failures | [`TaskError`] for a call, [`error`] for the others |
 //! | see what runs | [`state`], [`metrics`], [`telemetry`] |
 //!
-//! This crate is [`actinic_core`] with its feature `entities`, so it also has tasks and other actors. The page of `#[remote]` in that crate
-//! has all options, with examples. For a cluster, change the line in your manifest to the crate `actinic`.
+//! This crate is [`actinic_core`] with its feature `entities`, so it also has tasks and other actors. For a cluster, change the line in your
+//! manifest to the crate `actinic`.
 //!
 //! # Cargo features
 //!
