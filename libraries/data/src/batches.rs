@@ -20,7 +20,7 @@ use crate::{
 pub struct Batches {
     blocks: Blocks,
     rows: usize,
-    /// Parts of blocks, with fewer rows together than a batch before the last one.
+    /// Rows that were read but are in no batch yet. All tables but the last have fewer rows together than one batch.
     pending: VecDeque<Table>,
     widening: Widening,
     /// Whether a batch can have wider types than those before it.

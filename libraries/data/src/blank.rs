@@ -1,6 +1,7 @@
 //! A *blank* block stands for the result of a function that was not called, since its batch had no rows.
 //!
-//! Its true columns are unknown. So it has those of the batch without their types, and a later step that needs others does not fail.
+//! The function's output columns are unknown. So a blank block has the columns of the input batch, without their types, and a later step
+//! that needs other columns does not fail.
 
 use std::{collections::HashMap, sync::Arc};
 

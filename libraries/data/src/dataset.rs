@@ -51,7 +51,7 @@ type Start = dyn Fn(&Keepers) -> Result<Map> + Send + Sync;
 /// A function of the program.
 #[derive(Clone)]
 pub(crate) struct Function {
-    /// Prepares it for one run. What it starts ends with the last clone of the result.
+    /// Prepares the function for one run. Actors that it starts end with the last clone of the returned `Map`.
     pub(crate) start: Arc<Start>,
     pub(crate) batching: Batching,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Function {
 pub(crate) enum Stage {
     Op(Op),
     Map(Function),
-    /// A later step has this filter.
+    /// A filter that a later step applies. The source can use it to skip files and row groups.
     Hint(Condition),
     /// A later step asks for all columns, so a further field in a file is an error.
     NeedsAll,
@@ -353,7 +353,7 @@ impl Dataset {
     /// `limit`, [`skip`](Self::skip) and [`split`](Self::split) of one dataset agree on the order of its rows, whichever columns are read.
     /// For that, they compute a large join in full, and sort it.
     pub fn limit(mut self, rows: u64) -> Self {
-        // Other rows of a block cannot be among the first ones.
+        // Before a sort, each block keeps only its best `rows` rows: no other row can be among the first `rows` of the result.
         if let (Source::Sort(all, keys), []) = (&*self.source, &self.stages[..]) {
             let best = all.clone().then(Op::Sort(keys.clone(), Some(usize::try_from(rows).unwrap_or(usize::MAX))));
             self.source = Arc::new(Source::Sort(best, keys.clone()));

@@ -36,7 +36,7 @@ pub(crate) enum Purpose {
 
 struct Partition {
     blocks: Vec<Block>,
-    /// Of a join.
+    /// The blocks of a join's right side. Empty for other purposes.
     right: Vec<Block>,
     seed: u64,
     stalls: u32,
@@ -45,7 +45,7 @@ struct Partition {
 pub(crate) struct Exchange {
     purpose: Purpose,
     limits: Limits,
-    /// The next one last.
+    /// A stack of the remaining partitions: the last one is processed next.
     partitions: Vec<Partition>,
 }
 
@@ -161,7 +161,7 @@ impl Exchange {
         }
     }
 
-    /// The next one that one task can take, or that no division makes smaller.
+    /// The next partition that fits into one task, or that no division makes smaller. Larger partitions are divided first.
     fn next_partition(&mut self) -> Option<Result<Partition>> {
         loop {
             let next = self.partitions.pop()?;

@@ -30,7 +30,7 @@ use crate::{
 
 /// How often a chain starts again after the loss of a block.
 const RESTARTS_MAX: u32 = 3;
-/// No object shows that an actor has got its resources.
+/// The interval at which pools are polled for actors that have got their resources. There is no object to wait on for that.
 const PLACEMENT_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type BlockRef = ObjectRef<RecordBatch>;
@@ -100,7 +100,7 @@ pub(crate) struct Blocks {
     /// By the numbers of their inputs.
     chains: BTreeMap<u64, Chain>,
     next_index: u64,
-    /// The earliest one.
+    /// The error of the earliest input that has failed. It is returned after the blocks before it.
     failure: Option<Error>,
     keepers: Keepers,
 }
@@ -124,7 +124,7 @@ impl Blocks {
         })
     }
 
-    /// For blocks that outlive the demand of their plan.
+    /// Holds these actor handles as long as the iterator lives, for an iterator that outlives the `Demand` of its plan.
     pub(crate) fn keeping(mut self, keepers: Keepers) -> Self {
         self.keepers = keepers;
         self

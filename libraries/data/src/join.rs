@@ -21,7 +21,7 @@ pub enum JoinKind {
 }
 
 impl JoinKind {
-    /// Whether a task needs all left rows that can match its right rows.
+    /// Whether the result has the right rows without a match. A task then needs all left rows that can match its right rows.
     pub(crate) fn keeps_right(self) -> bool {
         matches!(self, Self::Right | Self::Full)
     }

@@ -37,21 +37,21 @@ pub(crate) const MANIFEST: &str = "_manifest";
 pub(crate) const FORMAT: &str = "_format";
 pub(crate) const FOLDER_FORMAT: FormatVersion = FormatVersion(2);
 
-/// A write that counts.
+/// A committed write: readers see its files.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Commit {
-    /// Of the run that has committed it.
+    /// Identifies the run that has committed this write.
     pub(crate) token: String,
     /// Paths below the folder.
     pub(crate) files: Vec<String>,
-    /// Whether it has no rows. Its file only shows the columns, and goes when the table gets another one.
+    /// Whether the write has no rows. Its file only records the columns, and is dropped once the table has another file.
     pub(crate) is_empty: bool,
 }
 
 /// A write that has begun.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct OpenWrite {
-    /// Of the only run that may commit it.
+    /// Identifies the only run that may commit this write.
     pub(crate) token: String,
     /// Begins the names of its files.
     pub(crate) prefix: String,
@@ -70,7 +70,8 @@ pub(crate) struct Manifest {
     pub(crate) columns: TableColumns,
     pub(crate) commits: Vec<Commit>,
     pub(crate) open: Vec<OpenWrite>,
-    /// The prefixes without the id that have garbage.
+    /// The prefixes of dropped or replaced files that may still be in the folder. A prefix with the table's `id` needs no entry, since the
+    /// id already shows that this table has made its files.
     discarded: BTreeSet<String>,
 }
 
@@ -121,7 +122,7 @@ impl Manifest {
         })
     }
 
-    /// For a file that is not among [`Manifest::files`]: whether it can never count.
+    /// For a file that is not among [`Manifest::files`]: whether a write of this table has made it and can no longer commit it.
     pub(crate) fn is_garbage(&self, path: &str) -> bool {
         self.has_made(path) && Name::parse(path).is_some_and(|name| !self.is_open(name.prefix))
     }
@@ -176,7 +177,7 @@ impl Manifest {
         }
     }
 
-    /// Ends the open write of the commit's run. `replaces`: the earlier commits go.
+    /// Replaces the open write with the same token by this commit. With `replaces`, the earlier commits become garbage.
     pub(crate) fn commit(&mut self, commit: Commit, replaces: bool) {
         self.open.retain(|write| write.token != commit.token);
         let goes = |earlier: &mut Commit| replaces || (earlier.is_empty && earlier.files.len() <= commit.files.len());

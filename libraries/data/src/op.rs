@@ -24,7 +24,7 @@ pub(crate) enum Op {
     Rename(Vec<(String, String)>),
     Filter(Expr),
     WithColumn(String, Expr),
-    /// Gives the columns of this table without rows.
+    /// Converts the block to the schema of this empty table. Missing columns get nulls.
     Conform(RecordBatch),
     Reduce(Vec<String>, Vec<Reduction>),
     Merge(Vec<String>, Vec<Reduction>),
@@ -37,11 +37,11 @@ pub(crate) enum Op {
     /// With the number of rows to keep.
     Sort(Vec<SortKey>, Option<usize>),
     Slice(Range<u64>),
-    /// One of so many equal parts.
+    /// `(index, count)`: keeps part `index` of `count` equal parts of the rows.
     Share(u64, u64),
     /// An encoded plan of DataFusion.
     Plan(Bytes),
-    /// As `Join`, for some of its rows, and one of so many equal parts of those.
+    /// As `Join`, but gives only the rows that `JoinRows` selects, and of those only part `index` of `count` equal parts.
     JoinPart(Vec<String>, JoinKind, JoinRows, (u64, u64)),
     /// Arrow orders a NaN by its sign.
     PositiveNans,

@@ -34,7 +34,7 @@ pub(crate) struct Demand {
     pub(crate) is_signed: bool,
     /// Whether rows are chosen by their position. Their order then must not depend on `needed`.
     pub(crate) keeps_order: bool,
-    /// The consumer holds them as long as it needs the blocks.
+    /// Collects the actor handles that lost blocks would need. The consumer holds them as long as it needs the blocks.
     pub(crate) keepers: Keepers,
 }
 

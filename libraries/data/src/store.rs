@@ -46,7 +46,7 @@ pub(crate) struct Stamp {
 pub(crate) struct Revision(object_store::UpdateVersion);
 
 impl Revision {
-    /// One that no object has. It is a number, as GCS demands.
+    /// A revision that no object has. It is a number, as Google Cloud Storage demands.
     pub(crate) fn unknown() -> Self {
         Self(object_store::UpdateVersion { e_tag: Some("\"1\"".to_owned()), version: Some("1".to_owned()) })
     }

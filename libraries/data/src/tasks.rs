@@ -32,7 +32,7 @@ pub(crate) struct Stats {
     /// The files that it was written to.
     pub(crate) files: Vec<String>,
     pub(crate) skipped: Skipped,
-    /// After a write, those of its files. `None` for a piece of a block.
+    /// The columns of the block, or after a write the columns that were written. `None` for a piece from an exchange.
     pub(crate) columns: Option<BlockColumns>,
 }
 

@@ -25,7 +25,7 @@ impl Window {
         self.footprints.push_front(footprint);
     }
 
-    /// `started` counts the blocks that run, or wait for their reader. The reader has a further one.
+    /// `started` counts the blocks that run, or wait for their reader. The memory check adds the block that the reader holds.
     pub(crate) fn may_start(&self, started: usize) -> bool {
         started == 0 || (started < self.blocks_max && !self.footprints.is_empty() && !self.lacks_memory(started))
     }

@@ -44,7 +44,8 @@ const THREAD_COUNTS: [&str; 6] = [
     "RAYON_NUM_THREADS",
 ];
 
-/// The libraries read `OMP_NUM_THREADS` only without a variable of their own. So it stands for all, if the user has set it.
+/// The thread limits to set in the child's environment. It sets none if the user has set `OMP_NUM_THREADS`, since a library reads that
+/// variable only while its own is unset.
 fn thread_counts(python: &Python) -> Vec<(&'static str, String)> {
     let is_set = |name: &str| python.variables.contains_key(name) || std::env::var_os(name).is_some();
     let Some(threads) =
@@ -59,7 +60,7 @@ fn thread_counts(python: &Python) -> Vec<(&'static str, String)> {
 struct Life {
     /// Set at the end.
     status: Option<String>,
-    /// The actor that crashes at the end, with the name of the object.
+    /// The actor that crashes when the process ends, with the name of the Python object.
     owner: Option<(ActorLife, String)>,
 }
 

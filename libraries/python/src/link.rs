@@ -128,7 +128,7 @@ impl Link {
                     }
                 }
             };
-            // Python waits for an answer, also if this one is none that it can get.
+            // Python waits for an answer. If the answer cannot be encoded, Python gets that error instead.
             sent = encode(&answer(question), String::new)
                 .or_else(|error| encode(&Err::<(), _>(error.to_string()), String::new))?;
         }
@@ -157,7 +157,7 @@ impl Link {
                     return Err(cause.error(turn.call, None));
                 }
             }
-            // Each time, since the runner ignores a signal before it has begun the call. It raises one exception at most.
+            // The signal is repeated, since the runner ignores it before the call has begun. The runner raises one exception at most.
             if turn.has_runner && turn.interrupted.is_some() {
                 self.child.interrupt();
             }

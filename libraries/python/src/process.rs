@@ -151,7 +151,7 @@ impl PythonProcess {
         method: &str,
         request: &(impl Serialize + 'static),
     ) -> Result<R> {
-        // During a call, the call reports the end. So its caller learns that it may have run.
+        // If the process ends during the call, the call itself reports that. So the caller learns that the call may have run.
         self.link.child.set_owner(None);
         let result = self.request(Some(method), request);
         self.join_actor();

@@ -45,7 +45,8 @@ const SKIPPED_MAX: usize = 64;
 /// How long a request waits for a busy replica that has its model, before another replica loads the model.
 const MODEL_PATIENCE: Duration = Duration::from_millis(20);
 
-/// The same wait if that load would evict a model in use. Otherwise each load would delay further requests, and so cause the next one.
+/// Replaces `MODEL_PATIENCE` if the load would evict a model in use. With a short wait, each load would delay further requests, and so
+/// cause the next load.
 const EVICTION_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a request waits for a busy canary while a main replica is idle.
 const CANARY_PATIENCE: Duration = Duration::from_secs(1);
@@ -122,7 +123,7 @@ struct LoadedModel {
     name: Arc<str>,
     loaded_at: Duration,
     used_at: Duration,
-    /// Its first call, until that ends.
+    /// The call that loads this model at the replica. `None` once that call has ended.
     load: Option<Load>,
 }
 
@@ -149,7 +150,8 @@ struct Replica {
     open_at: Option<(usize, Rank)>,
 }
 
-/// The calls of a replica, the turn of its last change, and its id. The least one gets the next call.
+/// Orders the replicas with room: by their open calls, then by `RouterCore::turns` at their last change, then by id. The replica with the
+/// least rank gets the next call.
 type Rank = (usize, u64, ReplicaId);
 
 impl Replica {
@@ -162,7 +164,7 @@ impl Replica {
         overload.calls_max(ongoing_max).min(if is_fixed || self.pace.is_quick() { usize::MAX } else { concurrency })
     }
 
-    /// Whether it runs nothing but calls without a caller, and can start no other.
+    /// Whether stragglers, the calls without a caller, use all of the replica's concurrency, so that no other call can start.
     fn is_blocked(&self) -> bool {
         self.health.stragglers >= self.intake.concurrency
     }
@@ -445,8 +447,9 @@ impl<T> RouterCore<T> {
         !can_grow || now.saturating_sub(head.since) >= intake.batch_wait
     }
 
-    /// The request that a replica takes before `head`, so that it need not load a model that another one has.
-    /// If no replica has it, only those requests go first that waited for the load of their model. So one load serves all of them.
+    /// A request for a model that this replica has loaded, to serve before `head`, for which the replica would have to load a model.
+    /// If no replica has the model of `head`, a request goes first only if it was queued when its own model began to load. So one load
+    /// serves all requests that waited for it.
     fn own_head(&self, id: ReplicaId, head: &Head) -> Option<Head> {
         let (Lane { is_canary, model }, replica) = (&head.ticket.lane, &self.replicas[&id]);
         let model = model.as_ref().filter(|model| !replica.has_model(model))?;
@@ -518,7 +521,7 @@ impl<T> RouterCore<T> {
             .min_by_key(|id| (replicas[id].models.len(), replicas[id].calls, replicas[id].last_load, *id))
     }
 
-    /// The pool that takes the requests for the canary, or the others.
+    /// The pool for a request that has waited so long: 0 for the main replicas, 1 for those of the canary.
     fn pool_for(&self, is_canary: bool, waited: Duration) -> usize {
         let is_main_idle = || !self.open[0].is_empty() && self.queue.head_from(0, [true, false]).is_none();
         if self.open[1].is_empty() && waited >= CANARY_PATIENCE.min(self.limits.patience_max()) && is_main_idle() {

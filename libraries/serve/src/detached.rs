@@ -92,7 +92,7 @@ impl Link {
         self.hosts()?.pop().ok_or_else(|| Error::NotFound(self.name.clone()))
     }
 
-    /// The host for a request that `refuser` has not taken. One request looks it up for all.
+    /// The host for a request, other than `refuser`, which has refused it. Concurrent requests share one lookup.
     async fn host(self: &Arc<Self>, refuser: Option<&HostHandle>) -> Result<Found, TaskError> {
         let is_new = |found: &Found| refuser.is_none_or(|refuser| refuser.raw() != found.host.raw());
         let mut latest = self.latest.lock().await;

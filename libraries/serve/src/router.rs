@@ -112,7 +112,8 @@ pub(crate) struct Router<Q, R> {
     /// An entry for each shared call. It is empty once the controller has taken the call.
     pub(crate) calls: Mutex<Slab<Option<WeakCall<R>>>>,
     pub(crate) requests: request::Entries<Q, R>,
-    /// Requests that were lost twice take turns. So one that ends each replica does not use up the retries of the others.
+    /// Requests that have lost their replica twice take turns under this lock. So a request that crashes each replica does not use up the
+    /// retries of the other requests.
     pub(crate) suspects: tokio::sync::Mutex<()>,
 }
 
@@ -301,7 +302,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             Ok(Err(error)) => error,
             Err(_) => self.fault("the clone of its answer has panicked".to_owned()),
         };
-        // Before the requests are repeated, and before the place of this call is free.
+        // The core must learn of a dead replica before the requests are sent again, and before this call frees its place there.
         if self.is_lost(&*replica, &error).boxed().await {
             self.decide(|state, now, effects| state.core.on_broken(now, id, &error.to_string(), effects));
         }

@@ -17,7 +17,7 @@ use crate::{
     Deployment, Version,
 };
 
-/// The items that wait in a pipe before its sender does.
+/// With this many items buffered in a pipe, a send waits for the reader.
 const BUFFERED_MAX: usize = 16;
 
 #[remote]
@@ -391,7 +391,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         }
     }
 
-    /// The next items. None at the end of the stream.
+    /// The next items. The vector is empty at the end of the stream.
     async fn pull(&mut self) -> Result<Vec<Bytes>, TaskError> {
         let router = self.deployment.router();
         let attempt = self.attempt.as_mut().ok_or_else(|| router.ended())?;

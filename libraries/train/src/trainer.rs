@@ -239,7 +239,7 @@ impl fmt::Debug for TrainError {
     }
 }
 
-/// Fails if the current task is interrupted. Its waits do not, if they are for calls that it has made since.
+/// Fails if the current task is interrupted. A wait for a call that was made after the interruption would not fail by itself.
 fn check_cancel() -> Result<(), TaskError> {
     match actinic::is_cancelled() {
         true => Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into()),

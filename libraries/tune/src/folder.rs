@@ -54,7 +54,7 @@ pub(crate) struct Checkpoint {
     pub(crate) state: Bytes,
     /// Whether the trial waits for the rest of its population.
     pub(crate) is_waiting: bool,
-    /// Fields are known by their position, so this is `None` only if `best` is.
+    /// The metrics of each step. MessagePack stores fields by position, so this field must be `Some` whenever `best` is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) metrics: Option<Vec<Metrics>>,
     /// If the score of an earlier step counts: the steps up to that one, and the state after it.

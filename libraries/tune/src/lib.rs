@@ -137,7 +137,7 @@ impl Study {
 #[must_use]
 pub struct Tuner {
     study: Study,
-    /// Replaces those of the study when the trainable is known.
+    /// The steps that the program has set. A run puts them, or else the trainable's default, into `Study::steps`.
     steps: Option<usize>,
     trials: Option<usize>,
     concurrency: Option<usize>,

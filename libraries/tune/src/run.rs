@@ -43,7 +43,7 @@ const WAITS_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Default)]
 struct Queues {
     ready: VecDeque<OpenTrial>,
-    /// They wait for their last start. Each takes the place of a running trial.
+    /// Trials that were lost too often, and wait to run once more alone. Each counts against the concurrency.
     suspects: VecDeque<OpenTrial>,
     /// They wait for the rest of their population.
     waiting: Vec<OpenTrial>,
@@ -209,7 +209,8 @@ impl<T: Trainable> Run<'_, T> {
         self.active.insert(active.open.record.trial.id, active);
     }
 
-    /// Gives the trials that wait for resources the time since `since` back. If no trial runs, the resources may never come.
+    /// Does not count the time after `since` against trials that wait for resources. If all trials wait, the time counts, since the
+    /// resources may never come.
     fn excuse_waits(&mut self, since: Instant) {
         let waits: Vec<bool> = self
             .active

@@ -55,7 +55,7 @@ fn input(function: Function, values: &ArrayRef) -> Result<ArrayRef> {
     cast(values, &to)
 }
 
-/// The inverse of the type of the function's first state.
+/// The input type of a function, derived from the type of its first state column in a partial result.
 fn input_type(function: Function, state: &DataType) -> DataType {
     match (function, state) {
         (Function::Sum, &SUM_OF_INTEGERS) => INTEGERS,

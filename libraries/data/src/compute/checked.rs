@@ -39,7 +39,7 @@ pub(super) fn checked(sign: Operator, left: &Expr, right: &Expr) -> Option<Expr>
     Some(FUNCTIONS[at].call(vec![left.clone(), right.clone()]))
 }
 
-/// The expression with each of its columns of floats multiplied by one.
+/// Wraps each float column of the expression in a checked multiplication by one, which makes each NaN positive.
 pub(super) fn reading_positive_nans(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let read = |part: Expr| match matches!(part, Expr::Column(_)).then(|| part.get_type(schema)).transpose()? {
         Some(of) if of.is_floating() => {

@@ -308,7 +308,7 @@ fn values(operand: &Operand, table: &Table) -> Result<ArrayRef> {
     computed(operand.expr.evaluate(table).and_then(|values| values.into_array(table.num_rows())))
 }
 
-/// The expression, and the table with the columns of its deep parts.
+/// Translates the expression. Subexpressions deeper than `DEPTH_MAX` are evaluated now, and become extra columns of the returned table.
 fn translate_all(expr: &Expr, table: &Table) -> Result<(Operand, Table)> {
     let mut operands = Vec::new();
     let mut widened = table.clone();

@@ -109,7 +109,8 @@ fn wanted_pairs(keys: &[[ArrayRef; 2]], kind: JoinKind, rows: JoinRows) -> Resul
     Ok([wanted(0)?, wanted(1)?])
 }
 
-/// Of these `rows`, it gives one of `count` equal shares. The columns depend only on `kind`.
+/// Joins two tables. Of the result rows that `rows` selects, it returns share `index` of `count` equal shares. The columns depend only on
+/// `kind`.
 pub(crate) fn join(
     [left, right]: [&Table; 2],
     names: &[String],

@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::{comparable_keys, sort::encoded};
 use crate::{types::used_bytes, Result, Table};
 
-/// The numbers of its two rows, while a pair is joined.
+/// The memory for the two row numbers of one matching pair during a join.
 const PAIR_BYTES: u64 = 8;
 
-/// Left rows of which the result is about one block, or `shares` blocks for a single row.
+/// A range of left rows that gives about one block of the join. A single row with a larger result gives `shares` blocks.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct JoinCut {
     pub(crate) rows: Range<u64>,
@@ -79,12 +79,12 @@ fn largest(matches: &HashMap<&[u8], Matches>) -> Matches {
     matches.values().fold(Matches::default(), larger)
 }
 
-/// No key has more rows, or more bytes.
+/// An upper bound on the right rows of any one key, and on their bytes.
 pub(crate) fn most_matches(right: &Table, keys: &[String]) -> Result<Matches> {
     with_matches(right, keys, largest)
 }
 
-/// None if the result has up to twice `block_bytes`.
+/// Divides the left rows so that each cut gives about one block. Returns no cuts if the whole result has at most twice `block_bytes`.
 pub(crate) fn join_cuts(left: &Table, right: &Table, keys: &[String], block_bytes: u64) -> Result<Vec<JoinCut>> {
     let mut sizes = row_bytes(left.columns().iter(), left.num_rows());
     with_matches(right, keys, |matches| {

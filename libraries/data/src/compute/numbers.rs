@@ -63,7 +63,8 @@ fn align_compared(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()>
     align(operands, schema)
 }
 
-/// Converts the decimals among operands that get one type. A constant float of a method means its digits, and converts none.
+/// Prepares operands that will get one common type: aligns durations and time zones, and casts decimals to a float if an operand is a
+/// float. A float literal does not cause that cast.
 fn align(mut operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     let types = types_of(&operands, schema)?;
     times::align_durations(&mut operands, &types);

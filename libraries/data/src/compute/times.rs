@@ -195,7 +195,8 @@ impl ExprPlanner for ScaledIntervals {
     }
 }
 
-/// Leaves `extract` only the last hour or minute of a difference of times. Arrow would count all its minutes or seconds.
+/// Reduces a duration modulo an hour before `extract` takes its minutes, and modulo a minute for its seconds. Arrow would return the total
+/// minutes or seconds.
 pub(super) fn align_part(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
     let ("date_part", [part, difference]) = (call.func.name(), &mut call.args[..]) else { return Ok(()) };
     let DataType::Duration(unit) = difference.get_type(schema)? else { return Ok(()) };

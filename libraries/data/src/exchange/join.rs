@@ -71,7 +71,7 @@ impl Join {
         Ok(meetings)
     }
 
-    /// `None` if the result is no larger than the blocks.
+    /// Starts the task that finds the cuts for this meeting. `None` if the join only selects rows of one side, and so cannot multiply them.
     fn count(&self, Meeting { left, right, rows }: &Meeting) -> Option<ObjectRef<Vec<JoinCut>>> {
         (matches!(rows, JoinRows::All | JoinRows::Pairs) && !self.kind.is_filter()).then(|| {
             let options = cut_join.options().num_cpus(self.limits.task_cpus());

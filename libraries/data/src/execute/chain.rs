@@ -45,7 +45,7 @@ enum State {
     New,
     /// The function waits for the size of its block.
     Measuring(Map, Batching, u64, BlockRef),
-    /// With the batches that wait for an actor, and the results of the others.
+    /// A function runs on batches: the batches that wait for a free actor, and the results of the submitted batches.
     Mapping(Map, VecDeque<BlockRef>, Vec<BlockRef>),
     Finishing(BlockRef),
 }
@@ -56,9 +56,10 @@ pub(super) struct Chain {
     /// The number of steps that are submitted.
     submitted: usize,
     state: State,
-    /// Of the tasks that have not ended, in their order, with the names of their steps.
+    /// The pending `Stats` of the submitted tasks, in their order, each with the names of its steps.
     open: VecDeque<(ObjectRef<Stats>, String)>,
-    /// The results of the program's functions. None is a block of the source, which others may need.
+    /// The results of the program's functions, which a cancel of the chain cancels. An input block that a function returns unchanged is
+    /// left out, since other readers may need it.
     mapped: Vec<BlockRef>,
     /// Of the last task that has ended.
     stats: Stats,

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::BlockRef;
 use crate::tasks::Stats;
 
-/// One call runs, and one hides the way of the next.
+/// The open calls for each actor: one runs, and a second is queued so that the actor does not wait for a round trip.
 const CALLS_MAX: usize = 2;
 
 type Call = dyn Fn(usize, BlockRef) -> BlockRef + Send + Sync;
@@ -42,7 +42,7 @@ impl Map {
     }
 }
 
-/// The handles of the actors that a lost block would need again. The runtime does not keep those for it.
+/// Keeps alive the actors that are needed to compute a lost block again. The block's lineage does not keep their handles.
 #[derive(Clone, Default)]
 pub(crate) struct Keepers(Arc<Mutex<Vec<Box<dyn Any + Send>>>>);
 

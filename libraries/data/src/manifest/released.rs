@@ -26,7 +26,7 @@ fn text_of(folder: &Location, name: &str) -> Result<Option<String>> {
 }
 
 impl Marks {
-    /// Read them before the manifest: they are removed after it is written.
+    /// Load the marks before the manifest: a writer removes the marks after it has stored the manifest.
     pub(crate) fn load(folder: &Location) -> Result<Option<Self>> {
         let Some(plan) = text_of(folder, PLAN)? else { return Ok(None) };
         Ok(Some(Self { plan, is_complete: folder.join(SUCCESS).read()?.is_some() }))

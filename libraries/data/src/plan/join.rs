@@ -16,7 +16,7 @@ use crate::{
     Dataset, Error, JoinKind, Result,
 };
 
-/// A join that cannot make a block larger than so many times is not counted first.
+/// If a join can grow a block by at most this factor, it runs without a task that counts its result first.
 const GROWTH_MAX: u64 = 5;
 /// The assumed size of a text, and of a row after a function.
 const TEXT_BYTES: u64 = 16;
@@ -61,7 +61,7 @@ fn streamed(left: Prepared, right: Vec<BlockRef>, join: Join, needed: &Needed) -
     }
     let signature = format!("{} {:?} divided", plan.signature, Op::Join(keys, kind));
     let Plan { has_functions, blocks, .. } = plan;
-    // The blocks of the join need the greater part.
+    // The left side gets a third of the memory limit, since the joined blocks are larger.
     let of_left = Limits { memory_bytes: Some(limits.memory_bytes(&Runtime::current()?) / 3), ..limits };
     let inputs = join.of_stream(Blocks::new(plan, of_left, Order::OfInputs, false)?, right)?;
     Ok(Plan { inputs, signature, has_functions, growth: None, blocks })

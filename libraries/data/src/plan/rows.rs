@@ -10,7 +10,8 @@ use crate::{
     Error, Result,
 };
 
-/// Of each `count` inputs, the one at `index`. Fewer inputs at the end are divided, each among some of the shards.
+/// Takes the input at `index` from each round of `count` inputs. If the last round has fewer inputs, several shards share the rows of one
+/// input.
 fn shard_of(mut inputs: Inputs, index: u64, count: u64) -> Inputs {
     Box::new(std::iter::from_fn(move || {
         let round = inputs.by_ref().take(count as usize).collect::<Result<Vec<_>>>();

@@ -143,7 +143,7 @@ fn is_loss(error: &TaskError) -> bool {
     matches!(error.kind(), ActorDied { .. } | ActorUnavailable { .. } | WorkerLost { .. } | ObjectLost { .. })
 }
 
-/// With a boxed error, that of the worker keeps its kind.
+/// Runs one batch on a worker of the pool. The error type is a box, so that the worker's `TaskError` keeps its kind.
 #[remote]
 fn map_python(
     pool: PythonPoolHandle,

@@ -31,7 +31,7 @@ pub(super) struct Span {
 /// A record, with the position after it.
 pub(super) enum Record {
     Fields(usize),
-    /// It ends with its first line.
+    /// A record with a bad quote, and the reason. It is taken to end with its first line.
     Broken(usize, &'static str),
     /// Its end is beyond the text.
     Incomplete,
@@ -106,7 +106,7 @@ impl Dialect {
         start
     }
 
-    /// The field with its content at `start`. `None` if it is not closed.
+    /// Reads a quoted field; `start` is the position after its opening quote. `None` if the closing quote is missing.
     fn quoted(&self, text: &[u8], start: usize, quote: u8) -> Option<Span> {
         let mut at = start;
         loop {

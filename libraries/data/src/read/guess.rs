@@ -28,7 +28,7 @@ const DATES: [&str; 11] = [
 
 pub(super) type Reading = (DataType, Spelling);
 
-/// With the option of `Files` that chooses a reading.
+/// A column has two possible readings. The text names the option of `Files` that chooses one.
 pub(super) struct Ambiguous(pub(super) &'static str);
 
 /// What else is known about the marks in the numbers of a file.

@@ -134,7 +134,7 @@ impl<'a, 'f> Columns<'a, 'f> {
         Self { positions, values: vec![Vec::new(); fields.len()] }
     }
 
-    /// Returns the reason for a field with a value that has no column.
+    /// Adds an object as one row. With `is_strict`, returns an error message if a field has a value but no column.
     pub(super) fn push(&mut self, object: Option<Object<'a>>, is_strict: bool) -> Option<String> {
         self.values.iter_mut().for_each(|values| values.push(None));
         let mut unknown = None;
@@ -150,7 +150,7 @@ impl<'a, 'f> Columns<'a, 'f> {
     }
 }
 
-/// The position of each is the number of its row.
+/// The values that do not fit their column. Here, `Fault::at` is the index of the row, and not a position in the text.
 type Misfits = Vec<Fault>;
 
 pub(super) fn convert(values: &[Raw<'_>], field: &Field, spelling: &Spelling) -> Result<(ArrayRef, Misfits)> {

@@ -9,7 +9,7 @@ use crate::types::map_of;
 
 /// Deeper values stay JSON texts. Arrow's format for blocks allows 64 levels.
 const LEVELS_MAX: usize = 50;
-/// Objects with more keys become a map, if each has under a tenth of them.
+/// Objects with more distinct keys than this become a map, if the average object has under a tenth of those keys.
 const RARE_KEYS_MAX: usize = 256;
 
 /// The shapes of the fields of objects, by their names.

@@ -24,7 +24,8 @@ pub(super) struct Layout {
     /// The position of the first row in the text.
     pub(super) start: u64,
     pub(super) names: Vec<String>,
-    /// Whether `""` is an empty text. A program that quotes each field writes null in that way, and so does each one for a single column.
+    /// Whether `""` means an empty text, and not null. It means null if the first row has only quoted fields, or the file has a single
+    /// column.
     has_empty_texts: bool,
     pub(super) seen_marks: SeenMarks,
     /// Whether its numbers have decimal points, although those of other files have commas.
@@ -74,7 +75,8 @@ impl<'a> Reading<'a> {
         self.values(row).any(|value| guess::is_typed(&value))
     }
 
-    /// The number of rows before the header. They count only with a second sign, since a wrong guess would lose rows.
+    /// The number of title rows before the header. A sparse row counts as a title only with further evidence, such as a blank line before
+    /// the header, since a wrong guess would lose rows.
     fn titles(&'a self) -> usize {
         let widths = || self.rows[self.rows.len() / 2..].iter().map(|row| row.fields.len());
         let usual = widths().max_by_key(|width| (widths().filter(|other| other == width).count(), *width));

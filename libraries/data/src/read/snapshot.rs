@@ -134,7 +134,7 @@ impl Snapshot {
         self.listed.contains(path) || !self.manifest_of(path).is_some_and(|manifest| manifest.has_made(path))
     }
 
-    /// Those of its table, if a write has committed the file.
+    /// The columns of the table that contains this file, if a write has committed the file.
     pub(super) fn columns_of(&self, path: &str) -> Option<&TableColumns> {
         Some(&self.manifest_of(path).filter(|_| self.listed.contains(path))?.columns)
     }

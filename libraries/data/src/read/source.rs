@@ -65,7 +65,7 @@ pub(crate) struct Opened {
     spellings: Vec<Spelling>,
     /// An estimate.
     pub(crate) rows: u64,
-    /// Divides the text of a block, if its columns are much larger.
+    /// `block_bytes` is divided by this number. It exceeds 1 if the decoded columns of JSON are much larger than their text.
     divisor: u64,
     /// Whether the fields of JSON have been sorted into another order.
     is_reordered: bool,
@@ -239,7 +239,7 @@ impl Opened {
         bytes.sum::<u64>().div_ceil(block_bytes)
     }
 
-    /// One at least. They omit files and row groups in which no row meets all `conditions`.
+    /// Divides the files into splits, at least one. Files and row groups in which no row can meet all `conditions` are left out.
     pub(crate) fn splits(
         self: Arc<Self>,
         needed: &Needed,

@@ -33,7 +33,7 @@ const BINARY_BYTES_MAX: u64 = 1 << 30;
 pub(super) struct Columns {
     pub(super) empty: RecordBatch,
     pub(super) spellings: Vec<Spelling>,
-    /// Whether a further field of JSON would be lost.
+    /// Whether the pipeline needs all columns. A field of JSON that has no column is then an error, since its values would be lost.
     pub(super) needs_all: bool,
     pub(super) settings: Settings,
 }
@@ -41,7 +41,7 @@ pub(super) struct Columns {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Portion {
     Whole,
-    /// Without its text, the range is that in the file.
+    /// A chunk of a text file. If `text` is `None`, the task reads `range` from the file itself.
     Text {
         range: Range<u64>,
         line: u64,

@@ -119,7 +119,7 @@ impl Scan {
             EmissionType::Incremental,
             Boundedness::Bounded,
         );
-        // No operator needs to be added for that: the query has a thread of its own.
+        // Declared cooperative, so that DataFusion adds no operator that yields: the query has a thread of its own.
         let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
         Self { source, columns, operators, rows, properties }
     }

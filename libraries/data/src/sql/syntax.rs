@@ -22,7 +22,7 @@ fn flow(result: Result<(), String>) -> ControlFlow<String> {
     result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
 }
 
-/// DataFusion 56 plans them as semi and anti joins, which do not count the duplicates.
+/// Refuses `INTERSECT ALL` and `EXCEPT ALL`. DataFusion 56 plans them as semi and anti joins, which do not count the duplicates.
 fn check_sets(body: &SetExpr) -> Result<(), String> {
     let mut open = vec![body];
     while let Some(body) = open.pop() {

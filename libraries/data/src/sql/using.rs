@@ -1,7 +1,7 @@
 //! The key of an outer join with `USING`. DataFusion takes it from one side, even for rows that only the other side has. After two inner
 //! joins with the same key, it has that key twice, and in `WHERE` it finds each key ambiguous.
 //!
-//! So the query is rewritten before it is planned: the name of such a key, and `*`, name their sides.
+//! So the query is rewritten before it is planned: each use of such a key is qualified with its table, and `*` is expanded for each table.
 
 use std::{collections::HashSet, ops::ControlFlow};
 

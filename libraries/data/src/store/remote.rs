@@ -220,7 +220,7 @@ impl Object {
     }
 }
 
-/// The client has no type for this cause.
+/// Whether the connection was cut within a response body. `object_store` has no error variant for that.
 fn is_cut(error: &object_store::Error) -> bool {
     error.to_string().contains("response body")
 }
@@ -257,7 +257,7 @@ fn unless_missing<T>(result: StoreResult<T>) -> StoreResult<Option<T>> {
     }
 }
 
-/// Azure has the quotes only in its headers.
+/// The ETag without its quotes, or else the time of the last change. Azure quotes an ETag in headers, but not in listings.
 fn version_of(meta: &ObjectMeta) -> String {
     meta.e_tag.as_ref().map_or_else(|| meta.last_modified.to_string(), |tag| tag.trim_matches('"').to_owned())
 }

@@ -13,7 +13,7 @@ use crate::{
     Error, Result, Table,
 };
 
-/// The values in the type that the table has. `None` if the table must take theirs.
+/// Converts appended values to `to`, the type of the table's column. `None` if they keep their own type.
 fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
     let from = plain_type(values.data_type());
     let exactly = || {
@@ -35,7 +35,8 @@ fn converted(values: &ArrayRef, to: &DataType) -> Option<Result<ArrayRef>> {
     }
 }
 
-/// `is_typed`: the files keep their types. They then get nulls for the columns that the rows lack.
+/// Converts appended rows to the `earlier` columns of the table. `is_typed`: the format stores types, as Parquet does. The rows then get
+/// nulls for the stored columns that they lack.
 pub(super) fn fitted(table: &Table, earlier: &TableColumns, is_typed: bool) -> Result<Table> {
     let mut columns = columns_of(table);
     // An empty file of JSON has no columns.

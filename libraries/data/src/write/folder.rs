@@ -100,7 +100,7 @@ impl Folder {
             has_strays: false,
         };
         if let Err(complete) = folder.check_mode(&folder.survey.manifest) {
-            // Its run may have been killed after the commit.
+            // The run that has committed may have been killed before it removed its garbage and wrote `_SUCCESS`.
             folder.tidy();
             return Err(complete);
         }
@@ -326,7 +326,7 @@ impl Folder {
         Ok((kept.into_iter().map(str::to_owned).collect(), Some(manifest)))
     }
 
-    /// Lets the folder show the table to other tools, unless another write is open.
+    /// Removes the garbage. Then writes `_SUCCESS` for other tools, if the table has a commit and no write is open.
     fn tidy(&self) {
         let tidied = self.sweep().and_then(|(_, manifest)| {
             match manifest.is_some_and(|manifest| manifest.open.is_empty() && !manifest.commits.is_empty()) {
@@ -340,7 +340,7 @@ impl Folder {
     }
 }
 
-/// The complete blocks with this prefix, and whether there are others.
+/// The blocks with this prefix that have all their files, and whether any block has only some of its files.
 fn complete_blocks(paths: &[String], prefix: &str) -> (Done, bool) {
     let mut blocks = Done::new();
     for (path, name) in paths.iter().filter_map(|path| Some((path, Name::parse(path)?))) {

@@ -32,7 +32,7 @@ pub(crate) struct Part {
     earlier: TableColumns,
     prefix: String,
     block: u64,
-    /// Whether an earlier run has written it. It is only compared then.
+    /// Whether an earlier run has written this block. Its files are then compared with the new content, and not written again.
     is_written: bool,
 }
 

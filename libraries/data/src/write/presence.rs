@@ -46,7 +46,8 @@ pub(super) fn sign_of(folder: &Location, token: &str) -> Location {
     folder.join(&format!("{RUNNING}{token}"))
 }
 
-/// Some servers accept a condition, and ignore it. `sign` exists.
+/// Whether the store enforces conditional puts; some servers ignore the condition. `sign` must exist, so that both test puts should be
+/// refused.
 fn checks_conditions(sign: &Location) -> Result<bool> {
     let is_refused = |expected| Ok::<_, crate::Error>(sign.put_if(b"0".into(), expected)? == Conditional::Refused);
     // MinIO closes its connection after a refusal, and the client repeats no conditional put that meets a closed one.
@@ -86,7 +87,8 @@ impl Presence {
         Ok(presence)
     }
 
-    /// Those of these runs that have ended. It waits for a sign of each other one.
+    /// The tokens of the runs that have ended. In an object store, it watches the object of each run until that changes or disappears, for
+    /// `SILENCE_MAX` at most.
     pub(super) fn ended(&self, tokens: &[String]) -> Result<Vec<String>> {
         let has_ended = |token: &String| {
             let sign = sign_of(&self.folder, token);

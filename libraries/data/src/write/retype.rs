@@ -36,11 +36,12 @@ fn widened(columns: &Schema, file: &Stamp, found: &Schema) -> Result<SchemaRef> 
 pub(super) struct OwnFiles<'a> {
     pub(super) folder: &'a Location,
     pub(super) all: &'a [String],
-    /// The number of first ones that an earlier run has written.
+    /// How many files at the start of `all` an earlier run has written.
     pub(super) resumed: usize,
 }
 
-/// `columns` are those of this run's blocks. Returns those of all files.
+/// Rewrites the files that lack the common column types, and returns an empty table with those types. `columns` has the types of this run's
+/// blocks; resumed files can widen them.
 pub(super) fn retype(files: OwnFiles<'_>, part: &Part, columns: &Table, limits: Limits) -> Result<Table> {
     let own: HashSet<&String> = files.all.iter().collect();
     let resumed: HashSet<&String> = files.all[..files.resumed].iter().collect();

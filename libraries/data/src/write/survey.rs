@@ -36,11 +36,11 @@ pub(super) fn own_paths(entries: &[Entry]) -> Vec<&str> {
 }
 
 pub(super) struct Survey {
-    /// The stored one, or else the one with which the table begins.
+    /// The manifest in the folder. If there is none yet, a new one that describes the files found there.
     pub(super) manifest: Manifest,
-    /// The files of partitions that a person has removed.
+    /// Files that the manifest lists in partitions that a user has deleted as a whole. The commit drops them from the manifest.
     pub(super) removed: HashSet<String>,
-    /// The discarded prefixes without garbage.
+    /// The manifest's discarded prefixes that have no garbage file left in the folder. The manifest can forget them.
     pub(super) swept: BTreeSet<String>,
     pub(super) entries: Vec<Entry>,
     is_stored: bool,
@@ -90,7 +90,7 @@ impl Survey {
         !self.is_stored || self.entries.iter().any(|entry| entry.name == SUCCESS)
     }
 
-    /// Gives a first manifest the columns of the files that an append keeps.
+    /// If the folder has no stored manifest yet, fills in the new manifest's columns from the existing files that an append keeps.
     pub(super) fn read_columns(&mut self, format: Format) -> Result<()> {
         if self.is_stored {
             return Ok(());

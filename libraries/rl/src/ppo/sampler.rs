@@ -22,7 +22,7 @@ pub(super) enum End {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Rollout {
     pub(super) instances: usize,
-    /// Those before each step, and those after the last one.
+    /// The observations before each step, and then those after the last step.
     pub(super) observations: Observations,
     /// Empty if all actions are allowed.
     pub(super) masks: Vec<bool>,

@@ -16,7 +16,7 @@ pub(super) struct Autoscaler {
     load: (usize, Duration),
     /// The start of the window, and the integral of the load since then, in request seconds.
     window: (Duration, f64),
-    /// Since when the need is on one side of the target, and the need that was closest to it.
+    /// Since when the needed replicas have stayed above, or below, the target, and the needed number closest to the target since then.
     trend: Option<(Duration, usize)>,
     /// When a request was last refused, and the number of replicas that ran then.
     refusal: Option<(Duration, usize)>,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{Effect, Phase, ReplicaId, RouterCore};
 
-/// The least time for a straggler. On a busy machine, even a cancel can take longer than a short timeout.
+/// The least time that a straggler gets to end. On a busy machine, even a cancel can take longer than a short timeout.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// A raised patience lasts for this time after its last cause.
 pub(super) const MEMORY: Duration = Duration::from_secs(3_600);
@@ -25,7 +25,7 @@ pub(super) struct Health {
     pub(super) is_hung: bool,
 }
 
-/// The time that replicas get if it exceeds the configured one.
+/// A temporarily raised time limit for stragglers and health checks. It applies if it exceeds the configured limit.
 #[derive(Default)]
 pub(super) struct Patience {
     raised: Duration,
@@ -68,7 +68,7 @@ impl<T> RouterCore<T> {
         Vigil { replica, since: now, limit: least.max(self.patience.at(now)) }
     }
 
-    /// A replica was silent for this time, and may have worked.
+    /// Raises the patience to twice `silence`, up to `start_timeout`: a replica was silent for so long, and may only have been slow.
     fn allow_for(&mut self, now: Duration, silence: Duration) {
         let (needed, present) = (silence.saturating_mul(2).min(self.limits.start_timeout), self.patience.at(now));
         if needed >= present / 2 {

@@ -4,16 +4,16 @@
 //! the others, as with adaptive LIFO (Maurer, *Fail at Scale*, ACM Queue, 2015). It needs no deadlines, since only a client may know its own.
 //!
 //! The mailbox of a synchronous replica is such a queue, too. So if the overload persists, those replicas get fewer calls at a time.
-//! That can itself cause an overload, so answers undo it. Batches keep their size for the same reason.
+//! A lower limit can itself cause an overload, so it rises again while calls are answered. Batches keep their size for the same reason.
 
 use std::time::Duration;
 
 /// The abandoned requests that show an overload, in addition to the ongoing ones.
 const ABANDONED_MAX: usize = 4;
-/// A relief lasts for so many times the wait at its start, and for [`LIFETIME_MIN`].
+/// A `Relief` lasts for this multiple of the wait in the queue at its start, and at least for [`LIFETIME_MIN`].
 const LIFETIME: u32 = 10;
 const LIFETIME_MIN: Duration = Duration::from_secs(30);
-/// It ends earlier if no request is lost for that wait and this time.
+/// A `Relief` ends earlier if no request is refused or abandoned for this time plus the wait in the queue at its start.
 const CALM: Duration = Duration::from_secs(2);
 
 /// The calls with answers after which the limit of calls doubles again.

@@ -63,14 +63,15 @@ impl Retries {
             _ if is_loss(&error) || requests == 1 || self.shares_errors => return Err(self.final_error(error)),
             // Another request of the batch may be the cause.
             _ if error.is_safe_to_retry() => self.part = Some(1),
-            // Halves need fewer calls. With a panic, each would cost a replica.
+            // Halving the batch finds the bad request in fewer calls. It is not used after a panic, since each failing half would end a
+            // replica.
             Kind::Failed { .. } => (self.may_have_run, self.part) = (Some(error), Some(requests.div_ceil(2))),
             _ => (self.may_have_run, self.part) = (Some(error), Some(1)),
         }
         Ok(())
     }
 
-    /// The error for the caller. It does not deny the effect of an earlier call.
+    /// The error for the caller. If `last` is safe to retry but an earlier call may have run, it is the error of that earlier call.
     pub(crate) fn final_error(&mut self, last: TaskError) -> TaskError {
         self.may_have_run.take().filter(|_| last.is_safe_to_retry()).unwrap_or(last)
     }

@@ -42,7 +42,8 @@ struct Version {
     intake: Intake,
     /// Failed starts in a row.
     failures: u32,
-    /// The latest replica at the last of them. Replicas that start together count as one attempt.
+    /// The newest replica at the last counted failure. Failed starts up to this id are not counted again, so replicas that start together
+    /// count as one attempt.
     counted: ReplicaId,
     /// Running replicas that were lost since the last change began.
     losses: usize,
@@ -63,7 +64,8 @@ pub(super) struct Rollout {
     next_replica: u64,
     /// The resources of the cluster, as last seen by the present update.
     cluster: ResourceSet,
-    /// How often it has given up a replica since a new one has started. Each time doubles the next wait.
+    /// How often the present update has lowered its number of replicas since a replica last began to run. Each time doubles the wait before
+    /// it does so again.
     shrinks: u32,
 }
 
@@ -603,7 +605,7 @@ impl<T> RouterCore<T> {
             match self.rollout.can_start() {
                 true => self.scale(now, self.rollout.main, 1, effects),
                 false if self.pool_for(false, Duration::ZERO) == 1 => {}
-                // It takes no requests, but may have the resources.
+                // The canary takes no requests here, but may hold the resources that a main replica needs.
                 false if self.has_canary() => self.on_canary_removed(now, effects),
                 false => effects.push(Effect::Refuse(self.queue.take_all())),
             }

@@ -24,7 +24,7 @@ const CLAIM_DELAY: Duration = Duration::from_secs(1);
 const HANDOVER: Duration = Duration::from_secs(2);
 /// If a replica takes longer to end, another one may give way instead.
 const END_PATIENCE: Duration = Duration::from_secs(3);
-/// With so many such replicas, a deployment ends no further one.
+/// A deployment with so many replicas that exceed `END_PATIENCE` offers no further spare replica.
 const OVERDUE_MAX: usize = 2;
 const ATTEMPTS_MAX: u32 = 2;
 /// The next attempt for a claim follows after this many times its wait.
@@ -54,7 +54,7 @@ pub(crate) struct Claim {
     id: ClaimId,
     pub(super) demand: ResourceSet,
     pub(super) waited: Duration,
-    /// Otherwise it is for a change.
+    /// Whether the pool lacks its guaranteed replicas. Otherwise the claim is for an update or another change.
     is_for_minimum: bool,
 }
 
@@ -94,9 +94,9 @@ pub(crate) struct Usage {
     holdings: Vec<Holding>,
     /// The number of spare replicas in each pool.
     spare: [usize; 2],
-    /// Whether one of them ends for a claim, or has just ended.
+    /// Whether a replica of this deployment ends for a claim, or has just ended for one.
     is_handing_over: bool,
-    /// The claims to which it has given way in vain.
+    /// The claims that still wait although this deployment has ended replicas for them `ATTEMPTS_MAX` times.
     given_up: Vec<ClaimId>,
 }
 

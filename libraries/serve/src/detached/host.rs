@@ -27,7 +27,7 @@ use crate::{deployment::outcome, stream::Items, Status};
 /// The same for all jobs, so that a later program needs only the name.
 pub(super) const NAMESPACE: &str = "actinic-serve";
 
-/// Of two hosts, the greater one gets the requests.
+/// The phase of a host. Of two hosts, the one with the greater role gets the requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Role {
     Retiring,
@@ -92,7 +92,7 @@ impl Host {
             }
             Err(reason) => (None, ready(Err(reason)).boxed(), None, super::ANSWER_TIMEOUT),
         };
-        // In the first life, the program makes this call.
+        // After a restart, the host calls `take_over` itself. At the first start, the creating program calls it.
         if let Some(me) = HostHandle::current().filter(|_| actinic::attempt() > 0) {
             me.take_over();
         }

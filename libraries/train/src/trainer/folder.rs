@@ -58,7 +58,7 @@ impl Folder {
         Ok((Self { path: path.to_owned(), events, _lock: lock }, checkpoint.map(|last| Kept::new(Some(last), finite))))
     }
 
-    /// A group starts. The points after its checkpoint are void.
+    /// A group starts from this checkpoint. Marks the metrics of later steps in the event file as void.
     pub(super) fn on_start(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), TrainError> {
         let step = checkpoint.map_or(0, |checkpoint| checkpoint.step().saturating_add(1));
         self.events.start_at(step).map_err(|cause| error(&self.path, cause))

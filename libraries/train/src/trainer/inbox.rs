@@ -19,7 +19,8 @@ impl Inbox {
         Self { unread: None, sender: None, reader: None, culprit: None }
     }
 
-    /// Keeps the first error that is a cause, or else the first one.
+    /// Records the error of a rank. The inbox keeps the first error that cannot be an effect of another rank's failure, or else the first
+    /// error of all.
     pub(super) fn blame(&mut self, rank: usize, error: TaskError, may_be_an_effect: bool) {
         if self.culprit.as_ref().is_none_or(|(is_effect, ..)| *is_effect && !may_be_an_effect) {
             self.culprit = Some((may_be_an_effect, rank, error));

@@ -18,7 +18,7 @@ pub(super) struct Pulses {
     began: Instant,
     asked: Vec<ObjectRef<Pulse>>,
     stall: Stall,
-    /// The tasks of the ranks that had started last when the ranks last seemed to hang.
+    /// The ranks' latest finished child task, as of the last suspected stall. A change shows that the ranks make progress.
     latest_tasks: Vec<TaskId>,
 }
 

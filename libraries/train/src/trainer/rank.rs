@@ -145,7 +145,8 @@ impl Activity {
 }
 
 impl Pulse {
-    /// An operation has a timeout of its own, or waits for the caller of the trainer.
+    /// Whether the rank is inside an operation of its `Worker`. That is no stall: the operation has a timeout of its own, or waits for the
+    /// caller of the trainer.
     pub(super) fn is_in_operation(&self) -> bool {
         self.events % 2 == 1
     }

@@ -161,7 +161,8 @@ impl<'a> Run<'a> {
             .collect()
     }
 
-    /// The ranks of other trainings end by themselves, and an idle actor may not. Returns whether there is such an actor.
+    /// Warns if idle actors hold resources that the workers need, and returns whether it has warned. Unlike the ranks of other trainings,
+    /// an idle actor may never end.
     fn warn_of_idle_holders(&self) -> bool {
         let demand = &self.settings.demand;
         let idle = StateQuery::new().filter("state=alive").filter("running=0").filter("waiting=0");

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use super::{rank::Pulse, Checkpoint, Report};
 use actinic::library::ThreadTimes;
 
-/// A thread that polls leaves the processor sooner.
+/// The least mean time on the processor for each turn of a computing thread. A thread that only polls has shorter turns.
 const COMPUTING_TURN_MIN: Duration = Duration::from_micros(300);
 
 /// Whether a thread computes on a crowded machine. It then mostly waits for a processor, and uses each turn that it gets.
@@ -56,7 +56,8 @@ impl Kept {
         Self { is_last_finite: finite.is_none(), last, finite, not_finite: BTreeSet::new() }
     }
 
-    /// Returns the name of a metric if this is the first checkpoint after the last finite one.
+    /// Records a report. If its checkpoint is the first with a metric that is not finite after a finite checkpoint, returns the name of
+    /// that metric.
     pub(super) fn on_report(&mut self, report: &Report) -> Option<String> {
         for (name, value) in &report.metrics {
             match value.is_finite() {

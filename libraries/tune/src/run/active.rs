@@ -45,7 +45,7 @@ impl OpenTrial {
 /// What a running trial waits for.
 pub(super) enum Awaited {
     Score(ObjectRef<f64>),
-    /// The trial then has this status. Until then, only its first `sure_steps` count.
+    /// The saved state. Once it arrives, the trial has `status`. If the trial is interrupted before, it keeps only its first `sure_steps`.
     State {
         state: ObjectRef<Bytes>,
         status: Status,
@@ -57,7 +57,7 @@ pub(super) enum Awaited {
 pub(super) struct ActiveTrial<I> {
     pub(super) open: OpenTrial,
     pub(super) instance: I,
-    /// Its start, later by the waits that do not count.
+    /// The start of the instance, moved later by the waits for resources that do not count against its time limit.
     pub(super) began: Instant,
     pub(super) awaited: Awaited,
     /// See [`Trainable::end`].

@@ -46,7 +46,8 @@ impl Plan<'_> {
         self.ending.iter().any(|(_, holding)| holding.tenure == Tenure::Overdue)
     }
 
-    /// No wait for a long call. Then few replicas, of deployments with many spare ones, with few calls.
+    /// Orders plans, the best first. A plan is better if it waits for no long call, then if it ends fewer replicas, then if their
+    /// deployments keep more spare replicas, and then if those replicas have fewer calls.
     fn cost(&self) -> impl Ord + use<> {
         let spare = self.evicted().map(|holder| self.spare(holder)).min();
         let calls: usize = self.evicted().map(|(_, holding)| holding.calls).sum();
