@@ -91,7 +91,7 @@ pub struct GroupCore<P, W> {
     arrived: SortedMap<usize, Arrival<P, W>>,
     /// The latest step that a rank has reported as complete.
     completed: u64,
-    /// In the order of their reports, each with the last step that it spares.
+    /// The failures in the order of their reports, each with the last step that can still complete.
     failures: Vec<(u64, CollectiveError)>,
 }
 
@@ -143,7 +143,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         self.answer(|_, arrived| (arrived <= step).then(|| Ok(Vec::new())))
     }
 
-    /// Answers the arrivals for the steps of which there is an answer.
+    /// Answers and removes each arrival for which `of_step` returns an answer.
     fn answer(&mut self, of_step: impl Fn(&Self, u64) -> Option<Received<P>>) -> Vec<(W, Received<P>)> {
         let mut answers = Vec::new();
         for (rank, arrival) in std::mem::take(&mut self.arrived) {
@@ -180,7 +180,7 @@ impl<P: Clone, W> GroupCore<P, W> {
         let mut missing: Vec<usize> =
             others().filter(|other| self.arrived.get(other).is_none_or(|other| other.step < *step)).collect();
         if missing.is_empty() {
-            // All have begun, and any of them may have stopped since.
+            // All ranks have begun the step, and any of them may have stalled since, so all others count as missing.
             missing.extend(others());
         }
         self.on_failure(CollectiveError::TimedOut { operation: operation.clone(), missing, timeout })

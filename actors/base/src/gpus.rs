@@ -5,7 +5,7 @@ use std::{path::Path, process::Command, sync::LazyLock};
 /// The variable by which CUDA hides GPUs from a process. It is read once, when CUDA starts.
 pub const VISIBLE_DEVICES: &str = "CUDA_VISIBLE_DEVICES";
 
-/// Their names for [`VISIBLE_DEVICES`], in the order of their indices.
+/// The names of this process's GPUs for [`VISIBLE_DEVICES`], in the order of their indices.
 pub static DEVICES: LazyLock<Vec<String>> =
     LazyLock::new(|| detect(std::env::var(VISIBLE_DEVICES).ok().as_deref(), "/dev".as_ref(), WSL_LISTER.as_ref()));
 

@@ -50,7 +50,8 @@ pub struct TaskOptions {
 }
 
 impl TaskOptions {
-    /// Whether a task runs again that has failed with `error` after `retries` retries. Without an error: whether it may. Runs user code.
+    /// Whether a task runs again after it has failed with `error` and was retried `retries` times. If `error` is `None`: whether any error
+    /// could cause a retry. Runs user code.
     #[must_use]
     pub fn retries(&self, retries: u32, error: Option<&TaskError>) -> bool {
         let Some(predicate) = &self.retry_exceptions else { return false };

@@ -81,7 +81,7 @@ const PRETOUCH_STEP_BYTES: usize = 4 << 20;
 const SPILL_PAUSE: Duration = Duration::from_secs(1);
 /// A put without room tries the disk again at this interval.
 const DISK_AGAIN: Duration = Duration::from_millis(100);
-/// The longest wait for objects that others spill, where no other wait is allowed.
+/// How long a request that must not wait for room still waits for objects that other threads are spilling.
 const SPILLING_MAX: Duration = Duration::from_secs(1);
 /// A request spills objects this many times. If others take the room each time, the object is put into a file or read from there.
 const SPILL_ROUNDS_MAX: u32 = 3;
@@ -90,7 +90,7 @@ const SPILL_LINE_EVERY: Duration = Duration::from_secs(60);
 /// The approximate amount that a background step spills.
 const SPILL_STEP_BYTES: usize = 64 << 20;
 
-/// See the module. Dropped with its last object and view.
+/// The thread-safe handle of the object store. It is dropped with its last object and view.
 pub struct ObjectStore {
     config: StoreConfig,
     core: Mutex<Core>,

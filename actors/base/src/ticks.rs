@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, SpawnHandle};
 
-/// A little over half a second, so that jitter skips no check that is due twice a second.
+/// The period of the ticks without work. It is a little over half a second, so that jitter skips no check that is due twice a second.
 pub const IDLE_PERIOD: Duration = Duration::from_millis(520);
 
 /// The timer, and its period.

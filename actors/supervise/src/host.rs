@@ -53,7 +53,7 @@ trait Body {
     fn begin(&mut self, is_restart: bool);
     /// Polls the context. Ready when it has stopped.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
-    /// Prepares a stopped context to start again with its state, unless the actor has no address. Returns whether it has.
+    /// Prepares a stopped context to start again with its state, unless the actor has no address. Returns whether the context restarts.
     fn resume(&mut self) -> bool;
     /// As `ctx.stop()`.
     fn request_stop(&mut self);
@@ -298,7 +298,7 @@ impl Host {
     }
 
     fn end_life(&mut self, runs_hooks: bool) {
-        // A context in its back-off has run them.
+        // A context that waits in its back-off has already run `stopping` and `stopped`.
         let is_paused = self.stops.pause.take().is_some();
         if runs_hooks && !is_paused {
             self.contain("in `stopping` or `stopped`", |body| body.run_last_hooks());

@@ -209,8 +209,8 @@ impl SupervisionCore {
         Ok(())
     }
 
-    /// `actor` was to be linked to `dead`, which had ended before. If that was a failure, it has the effect that it would have had
-    /// with the link.
+    /// Handles a link from `actor` to `dead`, which has already ended. If that end was a failure, `actor` is treated as if the link had
+    /// existed then.
     pub fn link_to_dead(&mut self, actor: MemberId, dead: MemberId, effects: &mut Vec<Effect>) {
         let exit = self.exit_of(dead).filter(|exit| exit.is_abnormal()).cloned();
         let Some(exit) = exit.filter(|_| self.is_alive(actor)) else { return };
@@ -317,8 +317,8 @@ impl SupervisionCore {
         true
     }
 
-    /// Stops `actor` because of `origin`, an actor of another process. It counts as failed, unless `origin` is itself:
-    /// then its supervisor restarts its group.
+    /// Stops `actor` because of `origin`, an actor of another process. `actor` counts as failed, unless `origin` equals `actor`, which
+    /// means that its supervisor restarts its group.
     pub fn stop_for(&mut self, actor: MemberId, origin: MemberId, effects: &mut Vec<Effect>) {
         if self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
             self.request_stop(actor, Fate::Linked(origin), effects);

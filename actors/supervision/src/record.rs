@@ -95,8 +95,8 @@ impl Record {
         allowed
     }
 
-    /// Clears the restarts within the window, but not the back-off: when a supervisor restarts, for it and the actors below it.
-    /// Restarts in the whole life still count.
+    /// Forgets the restarts within the window, for a restarting supervisor and the actors below it. The back-off and the count for the
+    /// whole life remain.
     pub(super) fn pardon_window(&mut self) {
         self.recent.clear();
     }
@@ -136,7 +136,7 @@ impl RestartCounter {
         self.record.allow(now, &self.spec.limit);
     }
 
-    /// The limit for the supervisor in the next worker.
+    /// The number of restarts that are left, as the limit for the supervisor in the next worker. `None` without a limit.
     pub fn left(&self) -> Option<u32> {
         Some(self.spec.limit.max_restarts? - self.record.counted)
     }

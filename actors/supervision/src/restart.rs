@@ -25,7 +25,7 @@ use super::{
 };
 
 impl SupervisionCore {
-    /// The failure of `actor`, which is down, with `exit`. `fire` tells whether its links fire.
+    /// Handles the end of `actor` with `exit`: restarts the actor, or ends it for ever. `fire` tells whether its links fire.
     pub(super) fn fail(&mut self, now: Duration, actor: MemberId, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         let (spec, supervisor) = (Arc::clone(&member.spec), member.supervisor);

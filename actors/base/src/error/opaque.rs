@@ -52,7 +52,7 @@ impl<E> ErrorBoxer<E> {
     }
 }
 
-// A `Box` or an `Arc` has only one of these two conversions.
+// For opaque errors. A `Box` or an `Arc` implements only one of these two `AsRef`s, so it does not match.
 impl<E: AsRef<AnyError> + AsRef<dyn Error> + Send + Sync + 'static> ErrorBoxer<E> {
     pub fn box_error(self, error: E) -> Box<AnyError> {
         Box::new(OpaqueError(Box::new(error)))

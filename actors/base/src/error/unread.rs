@@ -16,11 +16,11 @@ use crate::{
     text::{shortened, REASON_BYTES_MAX},
 };
 
-/// The second limit is for panics, so that other errors cannot hide them.
+/// The rate limits for other errors and for panics. They are separate, so that other errors cannot hide a panic.
 static LINES: LazyLock<[LogRateLimit; 2]> =
     LazyLock::new(|| [(); 2].map(|()| LogRateLimit::new(10, Duration::from_secs(10))));
 
-/// Several calls can share one error, and so its readers.
+/// Whether any code has read an error. Several calls can share one error, and then share these flags.
 #[derive(Default)]
 pub(super) struct Reading {
     /// Whether it has had no reader since it last became a result.

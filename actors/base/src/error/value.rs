@@ -53,7 +53,8 @@ impl ErrorCodec {
         }
     }
 
-    /// The events of a worker have no subscriber, but its error output appears at the driver.
+    /// Warns once that this type is sent as text only. It prints, since a worker has no `tracing` subscriber, but its error output appears
+    /// at the driver.
     fn warn(&self, why: &str) {
         self.warning.call_once(|| {
             eprintln!(

@@ -20,7 +20,7 @@ const VARIABLES_BYTES_MAX: usize = 64 << 10;
 /// Environment variables by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// Records of detached actors contain it, so its names never change.
+/// The settings of one task or actor. The stored records of detached actors contain them, so the field names never change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -108,7 +108,7 @@ pub struct GroupContext {
     pub id: PlacementGroupId,
     /// See [`RunSettings::captures`].
     pub captures: bool,
-    /// Those of its children.
+    /// The ancestors of this task's or actor's children. An actor is among them itself.
     #[serde(default)]
     pub ancestors: Ancestors,
 }

@@ -126,14 +126,14 @@ pub fn plan_beside_gpus(
     }
     let mut others = nodes.clone();
     others.retain(|_, node| !has_gpu(node));
-    // Spreading comes first.
+    // With `Spread`, separate nodes matter more than avoiding GPUs, so this plan must be a strict spread.
     let strategy = if strategy == PlacementStrategy::Spread { PlacementStrategy::StrictSpread } else { strategy };
     let plan = plan_bundles(&mut others, strategy, bundles, placed)?;
     nodes.extend(others);
     Some(plan)
 }
 
-/// Whether a demand on a node with these `resources` takes what work for its GPUs may need, without using a GPU.
+/// Whether `demand` needs no GPU, but would take other resources from a node with GPUs. Work for these GPUs may need them.
 #[must_use]
 pub fn blocks_gpus(resources: &ResourceSet, demand: &ResourceSet) -> bool {
     !resources.of(GPU).is_zero() && demand.of(GPU).is_zero() && !demand.is_empty()
@@ -180,7 +180,7 @@ impl Plan<'_> {
 
     /// Prepares all bundles or none, after the method of their strategy has failed.
     fn tight(&mut self, strategy: PlacementStrategy, bundles: &[(usize, &ResourceSet)]) -> Result<(), NoPlan> {
-        // A matching misses nothing, and neither does any order of equal bundles.
+        // The failed method was exact for `StrictSpread`, which uses a matching, and for equal bundles, where the order does not matter.
         let was_exact =
             strategy == PlacementStrategy::StrictSpread || bundles.windows(2).all(|two| two[0].1 == two[1].1);
         if was_exact || !self.has_enough(bundles) {

@@ -6,7 +6,8 @@
 /// The first reservation begins after this wait.
 pub const STARVING_MS: u64 = 480;
 
-/// The latest reservation of a demand that has waited so long, as waiting times. `None` before the first one.
+/// For a demand that has waited `waited_ms`: the waiting times at which its latest reservation begins and ends. `None` before the first
+/// one.
 fn latest(waited_ms: u64) -> Option<std::ops::Range<u64>> {
     let start = STARVING_MS << (waited_ms / STARVING_MS).checked_ilog2()?;
     Some(start..start.saturating_add(start / 3))

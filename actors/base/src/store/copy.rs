@@ -41,7 +41,8 @@ fn copy_by(threads: usize, from: &[u8], into: &mut [u8]) {
     });
 }
 
-/// An ordinary store reads its cache line first, which takes a third of the bandwidth. `memcpy` avoids that only for much larger parts.
+/// Copies with streaming stores. An ordinary store reads its cache line first, which takes a third of the bandwidth. `memcpy` avoids that
+/// only for much larger parts.
 #[cfg(target_arch = "x86_64")]
 fn copy_past_caches(from: &[u8], into: &mut [u8]) {
     use std::arch::x86_64::{__m128i, _mm_sfence, _mm_stream_si128};

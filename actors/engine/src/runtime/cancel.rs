@@ -45,7 +45,8 @@ pub fn on_caller_left(task: &Arc<dyn Task>) {
     on_caller_ended(task, true);
 }
 
-/// The caller has left, or else the program has cancelled it.
+/// Cancels `task` for its caller, unless it has started and outlasts that caller. `has_left` is `false` if the program has cancelled the
+/// caller.
 fn on_caller_ended(task: &Arc<dyn Task>, has_left: bool) {
     if !task.outlasts_caller(has_left) {
         if has_left {
@@ -84,7 +85,8 @@ fn cancel_below(mut parents: Vec<Arc<dyn Task>>) {
         let head = parent.head();
         let runs = head.state() != TaskState::Done;
         cancel_children(head.children_or_default(), head.id, runs, head.is_forced(), head.is_withdrawn(), &mut parents);
-        // Only now, since a task that no longer waits would spare its call.
+        // The parent is interrupted after its children are cancelled. Otherwise its wait would end first, and the awaited call would not be
+        // cancelled.
         if let Some(engine) = runs.then(|| context::engine_of(head)).flatten() {
             wait::interrupt(&engine, || [head.id]);
         }

@@ -6,7 +6,8 @@ use std::time::Duration;
 pub const DURATION: Duration = Duration::from_millis(5);
 const BYTES_MAX: usize = 1 << 20;
 const LEN_MAX: usize = 1 << 16;
-/// A few inputs say little about the next thousand. But with a slow setup, each cautious step would repeat it.
+/// The largest factor by which a chunk may exceed the previous one, since a few inputs say little about the next thousand. It does not
+/// apply after a slow setup, which each small chunk would repeat.
 const GROWTH_MAX: usize = 8;
 
 /// The submitted chunks for each one that can run.
@@ -33,7 +34,8 @@ pub struct Ahead {
 }
 
 impl Ahead {
-    /// Calls may wait for each other, or for nodes that only their demand brings. So each stall doubles the chunks.
+    /// Whether the map may submit another chunk. Each stall doubles the limit, since calls may wait for each other, or for nodes that only
+    /// a larger demand starts.
     pub fn may_submit(self) -> bool {
         self.running < (CHUNKS_PER_SLOT * self.slots).max(STALLED_MAX.min(2 * self.stalled))
     }

@@ -87,8 +87,8 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// This thread is about to wait. Other threads go on with the messages that it handles, and its own are sent.
     fn before_wait(&self);
 
-    /// Asks the other processes of this job whether they still work. `None` if one does. Otherwise, the job is over if two answers in
-    /// a row are equal.
+    /// Asks the other processes of this job whether they still have work, and returns `None` if one has. The job is over if two calls in a
+    /// row return the same number.
     fn work_elsewhere(self: Arc<Self>) -> Option<u64>;
 
     /// Requests the value of a reference from its owner.

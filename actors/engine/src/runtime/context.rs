@@ -108,7 +108,7 @@ pub struct ThreadState {
     pub(super) await_streak: RefCell<AwaitStreak>,
 }
 
-/// The number of such tasks that a thread reports at once.
+/// The number of tasks in `ThreadState::helped` at which a thread reports them to the run queue.
 const HELPED_BATCH: usize = 256;
 
 impl ThreadState {

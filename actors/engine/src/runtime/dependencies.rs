@@ -45,7 +45,8 @@ struct Edge {
 }
 
 impl Edge {
-    /// Ends the function unless this is its last argument, which takes the usual path. At a worker, the owner may recover the argument.
+    /// An argument has failed: fails the function now, without waiting for its other arguments. The last argument takes the usual path. A
+    /// task from another process does not fail here, since its owner may recover the argument.
     fn fail_early(&self, error: TaskError) {
         let head = self.task.head();
         let waits =

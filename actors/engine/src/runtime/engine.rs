@@ -265,8 +265,8 @@ impl Engine {
         self.observer.statistics.record(head);
     }
 
-    /// When the runtime's own actors must learn that an actor has started, or has lost its last handle. Nothing waits for that of an
-    /// ordinary actor, except after a restart. So the monitor passes these events on in batches.
+    /// How soon the system actors must learn that an actor has started, or has lost its last handle. For an ordinary actor, nothing waits
+    /// for these events, except after a restart. So the monitor passes them on in batches.
     #[must_use]
     pub fn urgency_of(&self, options: &ActorOptions, is_restart: bool) -> Due {
         let is_ordinary = options.name.is_none() && options.supervisor.is_none() && options.lifetime == Lifetime::Job;

@@ -62,7 +62,7 @@ fn demand_of(head: &TaskHead) -> ResourceSet {
     head.options.as_ref().map_or_else(|| ResourceSet::new().with(CPU, 1.0), |options| options.resources())
 }
 
-/// The resources for which a task waits, or the actor of a call.
+/// The resources that a queued task waits for. For a call or a constructor, those of its actor.
 pub(super) fn lacking(engine: &Engine, task: &dyn Task) -> Option<ResourceSet> {
     let head = task.head();
     match head.kind() {

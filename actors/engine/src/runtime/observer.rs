@@ -103,7 +103,8 @@ pub struct Observer {
     engine: Weak<Engine>,
     pub(super) statistics: TaskStatistics,
     starts: Budget,
-    /// The share of `starts` for such inline calls. Without this limit, a busy web server would leave no event for other tasks.
+    /// The share of `starts` for inline calls from outside of tasks. Without this limit, a busy web server would leave no event for other
+    /// tasks.
     inline_starts: Budget,
     failures: Budget,
     has_timer: AtomicBool,

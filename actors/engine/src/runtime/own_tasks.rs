@@ -14,7 +14,7 @@ pub fn spawn<T: Send + 'static>(executor: &Handle, task: impl Future<Output = T>
     executor.spawn(task)
 }
 
-/// The number of them that this thread has spawned.
+/// The number of the runtime's Tokio tasks that this thread has spawned.
 #[must_use]
 pub fn spawned() -> usize {
     SPAWNED.get()

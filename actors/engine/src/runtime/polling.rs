@@ -24,7 +24,7 @@ use super::{
 /// The least time and number of polls for a decision.
 const WINDOW_MIN: Duration = Duration::from_millis(50);
 const POLLS_MIN: u32 = 3;
-/// A task computes if it uses more than this part of the time.
+/// A task counts as computing if its processor time exceeds the elapsed time divided by this number.
 const COMPUTING_PART: u32 = 10;
 /// The processor time that a wait with a timeout may need itself.
 pub const WAIT_COST: Duration = Duration::from_micros(20);
@@ -54,7 +54,7 @@ impl PollWindow {
     }
 }
 
-/// Only the polled objects keep it, so their drop ends the loan, too.
+/// The loan of a CPU while a task polls objects. Only these objects hold it, so dropping them ends the loan, too.
 struct PollLoan(Mutex<PendingAwait>);
 
 impl Dependent for PollLoan {
@@ -106,7 +106,8 @@ pub fn on_attempt(has_succeeded: bool) {
     }
 }
 
-/// The new parts exist before the former ones end, so a loan continues without a gap.
+/// Replaces this thread's registrations and pending attempt. The new ones exist before the former ones end, so the CPU stays lent without a
+/// gap.
 fn replace_loan(registered: Registrations, attempts: Option<PendingAwait>) {
     let _ = ATTEMPTS.try_with(|former| former.replace(attempts));
     for (object, key) in REGISTERED.try_with(|former| former.replace(registered)).unwrap_or_default() {

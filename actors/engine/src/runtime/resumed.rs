@@ -29,9 +29,9 @@ struct WakeUp {
 
 #[derive(Default)]
 struct WakeUps {
-    /// Those since the last check.
+    /// The wake-ups since the last check.
     recent: Vec<WakeUp>,
-    /// Those from before it.
+    /// The wake-ups from before the last check.
     older: Vec<WakeUp>,
     checked: Option<Instant>,
 }

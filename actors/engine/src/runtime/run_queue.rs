@@ -111,7 +111,7 @@ impl LifoSlot {
 /// The permits that the scheduler has reclaimed.
 struct PermitDebt {
     permits: AtomicI64,
-    /// Whether one task may start first. Otherwise a permit that is lent and reclaimed at once would never be used.
+    /// Whether one task may start before the debt is paid. Otherwise a permit that is lent and reclaimed at once would never be used.
     is_deferred: AtomicBool,
 }
 

@@ -95,7 +95,8 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
         sort_latest_first(&mut tasks);
         let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(engine, task)).collect();
         let needless = needless(&views);
-        // All end before the first gets its error. That error can fail the argument of a call, which would let the later calls start.
+        // All needless tasks are ended before any of them gets its error. Such an error can fail the argument of a call, which would let
+        // later calls start.
         let (unstarted, others): (Vec<_>, Vec<_>) = tasks
             .iter()
             .filter(|task| needless.contains(&task.head().id))

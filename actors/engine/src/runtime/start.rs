@@ -352,7 +352,7 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
             let store = move || engine.store_if_open().filter(|_| !engine.is_down()).cloned();
             start_on(&Arbiter::new().handle(), || StoreMaintenance::new(store));
         }
-        // A request alternates between the two, so they share a thread and need no wake-ups.
+        // A request alternates between the `GcsClient` and a shard, so they share a thread and need no wake-ups.
         let control = Arbiter::new();
         let shards = shards(&control.handle(), ClientId(engine.id.0));
         start_on(&control.handle(), || GcsClient::new(engine.clone(), shards));

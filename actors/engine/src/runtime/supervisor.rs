@@ -64,7 +64,7 @@ enum SupervisorEvent {
     Served(ActorId),
     /// A child was created in another process.
     AddedRemote(ActorId, Option<SupervisorId>, Arc<ActorSpec>),
-    /// Such a child is dead for good.
+    /// A child in another process is dead for good.
     RemoteDead(ActorId),
     Notice(ActorId, ActorNotice),
     Exited(ActorId, Exit),
@@ -125,7 +125,7 @@ impl SupervisorPort {
         self.events.push(SupervisorEvent::AddedRemote(actor, supervisor, options.restarts.spec(Role::Alone).into()));
     }
 
-    /// Such a child is dead for good.
+    /// A child in another process is dead for good.
     pub fn remote_dead(&self, actor: ActorId) {
         self.events.push(SupervisorEvent::RemoteDead(actor));
     }

@@ -80,7 +80,7 @@ pub trait RemoteStream {
     fn on_credit(&self, credit: StreamCredit, send: SendItem);
     /// At the owner: an argument or an item cannot leave its process.
     fn mark_local(&self) {}
-    /// Whether that is known.
+    /// Whether `mark_local` was called.
     fn is_local(&self) -> bool {
         false
     }
@@ -168,7 +168,8 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Wakes a suspended `async` task, so that it notices its cancellation. Also notifies a worker that runs or ran the task.
     fn nudge(self: Arc<Self>) {}
 
-    /// Whether the call runs to its end once it has started, if its caller leaves, or else if the program cancels its caller.
+    /// Whether the call, once started, runs to its end although its caller has ended. `_has_left` is `true` if the caller has left, and
+    /// `false` if the program has cancelled it.
     fn outlasts_caller(&self, _has_left: bool) -> bool {
         false
     }

@@ -20,7 +20,7 @@ pub(crate) struct RareTaskFields {
     pub children: Children,
     /// A retry gets a new grant.
     pub grant: Mutex<Option<Arc<Grant>>>,
-    /// Saves the lock for each call of an actor without resources.
+    /// Set with the first grant, so that the calls of an actor without resources need not lock `grant`.
     pub(crate) was_granted: AtomicBool,
     pub(crate) inflight: Mutex<Option<Arc<Inflight>>>,
     /// The fields of `RunMark::Timed`.
@@ -31,7 +31,7 @@ pub(crate) struct RareTaskFields {
     pub(crate) rarest: OnceBox<RarestTaskFields>,
 }
 
-/// Without these, glibc frees the other fields without a lock. It does so for up to 120 bytes.
+/// A separate allocation keeps `RareTaskFields` within 120 bytes, the size up to which glibc frees memory without a lock.
 #[derive(Default)]
 pub(crate) struct RarestTaskFields {
     pub trace: Option<Box<TraceContext>>,

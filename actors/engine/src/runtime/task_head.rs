@@ -95,7 +95,7 @@ enum Flag {
     Counted = 1 << 11,
     /// Its cancel may end its process.
     Forced = 1 << 12,
-    /// Its cancel is its result, whatever it returns.
+    /// Its result is the error `Cancelled`, whatever its function returns.
     Overruled = 1 << 13,
     /// Its caller has left, so it must not start.
     Withdrawn = 1 << 14,
@@ -449,7 +449,7 @@ impl TaskHead {
         self.has(Flag::Cleanup)
     }
 
-    /// The cancel that follows becomes the result.
+    /// Makes the error of the cancel that follows the task's result, whatever its function returns.
     pub fn overrule(&self) {
         self.set(Flag::Overruled);
     }

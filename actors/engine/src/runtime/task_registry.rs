@@ -152,7 +152,7 @@ impl Children {
         self.0.lock().is_empty()
     }
 
-    /// Moves them out.
+    /// Moves all children into a new list, and leaves this one empty.
     #[must_use]
     pub fn take(&self) -> Self {
         Self(Mutex::new(std::mem::take(&mut self.0.lock())))

@@ -59,7 +59,7 @@ pub(super) struct Wait {
     pub(super) objects: Vec<Arc<dyn Object>>,
     /// The methods and constructors that wait, with their actors.
     pub(super) calls: Vec<(TaskId, ActorId)>,
-    /// The tasks that keep resources meanwhile. Empty on a cluster, and unless only its objects can end the wait.
+    /// The waiting tasks that keep resources other than CPUs. Empty on a cluster, for an `await`, and for a wait with a deadline.
     pub(super) holders: Vec<Holder>,
     /// Whether it blocks a worker thread.
     pub(super) blocks_worker: bool,
@@ -126,7 +126,7 @@ pub fn has_lost_caller(task: &dyn Task) -> bool {
     task.head().is_withdrawn() && task.outlasts_caller(true) && !task.outlasts_caller(false)
 }
 
-/// Ends the waits of those of these tasks that are interrupted. They are listed under the lock of the graph.
+/// Ends the wait of each interrupted task among `tasks`. That closure is called under the lock of the wait graph.
 pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl FnOnce() -> T) {
     let graph = engine.waits.lock();
     let waits: Vec<_> = tasks().into_iter().filter_map(|task| Some(graph.of(task).next()?.1.clone())).collect();

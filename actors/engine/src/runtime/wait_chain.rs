@@ -179,7 +179,7 @@ impl Walk<'_> {
     }
 }
 
-/// All within this process that `start` waits for. `object` is the object that it names.
+/// The vertices of this process that `start` waits for, directly or not. If `start` is the id of an object, `object` is that object.
 #[must_use]
 pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) -> Chains {
     let mut walk = Walk { engine, open: Vec::new() };
@@ -276,7 +276,7 @@ fn search(engine: &Engine, calls: &[Watched]) {
         let has_queue = || actor.and_then(|actor| engine.actors.get(actor)).is_some_and(|actor| actor.load().0 > 0);
         let is_hook = actor.map(id_of_stopping) == Some(*call);
         if is_due && (is_holder || is_hook || has_queue()) {
-            // It stays due.
+            // The age of this wait does not grow, so it is due again in the next search.
             if examined == CALLS_MAX {
                 continue;
             }

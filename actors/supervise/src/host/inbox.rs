@@ -97,7 +97,8 @@ impl<A: Actor<Context = Context<A>>> Inbox<A> {
         self.queue.borrow().is_empty()
     }
 
-    /// Whether nothing needs the actor but its own futures. The futures of a closed actor may still be answering.
+    /// Whether the actor has no address and no message, so that only its own futures need it. `false` for a closed actor, since its futures
+    /// may still be answering messages.
     pub(super) fn is_unused(&self) -> bool {
         // In this order, since a sender adds its message before it drops its address.
         !self.has_address() && self.is_empty() && !self.keeper.is_closing()
@@ -168,7 +169,8 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
             return Poll::Ready(());
         }
         if ctx.waiting() && ctx.state() == ActorState::Running {
-            // Actix swaps a future that has begun a wait with the last one. So the successor becomes the first.
+            // Actix swaps a future that has begun a wait with the last future of the context. So a successor that is spawned now becomes
+            // the first one.
             ctx.spawn(Self { inbox: inbox.clone(), found_none: found_none.take() });
         }
         Poll::Pending

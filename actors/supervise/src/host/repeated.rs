@@ -63,14 +63,15 @@ impl<A: Actor<Context = Context<A>>> Life<A> {
 
     /// The actor has no address and no message. Lets Actix stop it if it has no future either.
     fn end_if_done(&mut self, inbox: &Inbox<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
-        // Actix moves its last future to the place of one that ends. So this follows a poll in which the others had their order.
+        // When a future ends, Actix moves the last future to its place. So `TakeMessages` ends in an extra poll, after the other futures
+        // were polled in their order.
         if self.takes_messages() {
             inbox.is_leaving.set(true);
             if self.poll_context(cx).is_ready() {
                 return Poll::Ready(());
             }
         }
-        // A weak address, or the context, can create a new one.
+        // A weak address, or the context, can still create a new address.
         inbox.listen(cx);
         drop_quietly(self.stand_in.take());
         let is_done = !self.running.alive() && inbox.is_unused() && inbox.keeper.confirm_no_address();

@@ -20,7 +20,7 @@ use super::{
     Body, Keeper, Record,
 };
 
-/// After so many polls with work, a closed actor counts as idle. Its addresses and streams could keep it busy for ever.
+/// After this many polls with work, a closed actor counts as idle. Its addresses and streams could keep it busy for ever.
 const CLOSING_POLLS_MAX: u32 = 200;
 
 /// Creates new parts for a context, with its mailbox.
@@ -78,7 +78,7 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
             watch.closing_polls += u32::from(self.keeper.is_closing());
         }
         let cx = &mut TaskContext::from_waker(watch.waker.for_poll(cx));
-        // The first poll does the work. The second one finds out whether that has left a wait.
+        // The first poll does the work. The second one reaches the marker future, unless that work has left a `ctx.wait`.
         if Pin::new(&mut **running).poll(cx).is_ready() {
             return Poll::Ready(());
         }
@@ -126,7 +126,7 @@ impl<A: Actor<Context = Context<A>>> Body for Single<A> {
         false
     }
 
-    /// Actix ends the actor without one, so the host need not.
+    /// Always `true`: Actix itself ends an actor without an address, so the host need not.
     fn has_address(&self) -> bool {
         true
     }

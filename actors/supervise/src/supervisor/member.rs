@@ -36,7 +36,7 @@ impl Orders {
         self.host.wake();
     }
 
-    /// With the number of the latest permitted life.
+    /// What the host must do, and the number of the latest permitted life.
     fn read(&self) -> (Wanted, u32) {
         let word = self.word.load(Ordering::Acquire);
         let life = word as u32;
@@ -81,7 +81,7 @@ pub(crate) struct MemberKeeper {
     orders: Arc<Orders>,
     tree: Addr<Tree>,
     has_life: Cell<bool>,
-    /// The last life with an end that the tree has been sent.
+    /// The latest life for which `Event::Exited` was sent to the tree.
     reported: Cell<Option<u32>>,
     /// The supervisors above the actor end only after its host, also if the tree ends first or has never heard of the actor.
     _supervisor: Option<Arc<Alive>>,

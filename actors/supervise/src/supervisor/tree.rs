@@ -142,7 +142,7 @@ impl Tree {
                 Effect::SupervisorFailed { supervisor } => {
                     warn(&format!("{supervisor} has exceeded its limit of restarts, and ends with all its actors"));
                 }
-                // They are about links, watches and other processes.
+                // These effects concern links, watches and other processes, which this crate does not use.
                 Effect::Report { .. } | Effect::Notify { .. } | Effect::LinkFailed { .. } => {}
             }
         }

@@ -42,7 +42,7 @@ pub(super) fn order_of(bytes: &[u8], starts: &[usize]) -> Vec<usize> {
     order
 }
 
-/// Brings those items into that order.
+/// Sorts the items that begin at `starts` by their bytes, in place.
 pub(super) fn sort_items(bytes: &mut [u8], starts: &[usize]) {
     let sorted = Vec::from_iter(order_of(bytes, starts).into_iter().map(|at| item(bytes, starts, at))).concat();
     let first = bytes.len() - sorted.len();

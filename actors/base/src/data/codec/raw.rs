@@ -51,7 +51,7 @@ impl<T: bytemuck::NoUninit> AsRef<[u8]> for AsBytes<Vec<T>> {
     }
 }
 
-/// Whether it is one of these types.
+/// Whether the type is `String`, or a vector of numbers or `bool`s.
 #[inline]
 pub(super) fn has_form(of: TypeId) -> bool {
     macro_rules! is_vector {

@@ -23,9 +23,9 @@ type TakeAsText = fn(&mut &[u8]) -> Option<String>;
 #[derive(Default)]
 pub(super) struct Places {
     pub(super) ignored: BTreeSet<usize>,
-    /// Within a `Some`.
+    /// The places of values within a `Some`.
     pub(super) optional: BTreeSet<usize>,
-    /// Maps and enums. Unlike those of a struct, their keys come and go.
+    /// The places of maps and enums. Unlike the fields of a struct, their keys can change between writes.
     pub(super) keyed: BTreeSet<usize>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Reader<'de> {
     pub(super) has_untyped: bool,
     /// Whether the type has ignored a value.
     pub(super) has_ignored: bool,
-    /// Filled if it is set.
+    /// If this is `Some`, the reader records places in it.
     pub(super) places: Option<Box<Places>>,
     is_human_readable: bool,
     /// The visitors that get one `Some` less than a mark has; see [`Reader::run`].

@@ -95,7 +95,8 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
     Ok(())
 }
 
-/// Such a type loads the same way from any format, and a refusal would make its stored values read-only.
+/// Warns once for a type with values that load as other values. They are still stored: such a type loads the same way from any format, and
+/// a refusal would make its stored values read-only.
 #[cold]
 fn warn_of_ambiguity(name: &'static str) {
     static WARNED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());

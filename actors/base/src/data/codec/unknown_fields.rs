@@ -35,10 +35,10 @@ pub struct UnknownFields {
 /// The unknown fields within one value.
 #[derive(Clone, Default)]
 struct Kept {
-    /// Its own, as encoded keys and values.
+    /// The unknown fields of this value itself, as encoded keys and values.
     fields: Vec<(Bytes, Bytes)>,
     entries: BTreeMap<Bytes, Kept>,
-    /// All elements with the same known content, by its hash.
+    /// The unknown fields within the elements of a sequence, by the hash of each element's known content.
     items: BTreeMap<u64, Vec<Kept>>,
     /// The hash of its known content, if a program can remove the value and add another one in its place.
     removable: Option<u64>,
@@ -135,7 +135,7 @@ impl Kept {
         kept
     }
 
-    /// Returns the fields that have found their struct.
+    /// Adds the unknown fields to `node`. Returns those that were added, because their struct still exists.
     fn add_to<'a>(&'a self, node: &mut Node<'a>, has_gap: bool) -> Self {
         let mut kept = Self { removable: self.removable.map(|_| node.hash()), ..Self::default() };
         if has_gap && kept.removable != self.removable {
@@ -179,7 +179,7 @@ impl Kept {
     }
 }
 
-/// The value in the encoding that begins with `prefix`, without that.
+/// The value in the encoding that begins with `prefix`, without the prefix itself.
 fn body_of<T: Serialize>(value: &T, prefix: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     value.serialize(&mut Writer::new(&mut body, !prefix.is_empty())).ok()?;

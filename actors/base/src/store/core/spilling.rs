@@ -122,7 +122,8 @@ impl Core {
         Key(self.entries.insert(entry))
     }
 
-    /// Counted before it is written, so that the limit also holds meanwhile.
+    /// Returns the id of a new spill file. Its size is counted before it is written, so that the limit on spilled bytes also holds
+    /// meanwhile.
     fn count_file(&mut self, len: usize) -> FileId {
         self.files_made += 1;
         self.totals.files += 1;

@@ -28,7 +28,7 @@ use tokio::{
 
 use crate::runtime::{blocking, context, engine::Engine, run_queue::Turn, thread_origin};
 
-/// As that of a worker thread.
+/// The same stack size as a worker thread.
 const STACK_BYTES: usize = 8 << 20;
 
 thread_local! {
@@ -50,7 +50,8 @@ enum ArbiterThread {
 pub struct OwnArbiter(Mutex<ArbiterThread>);
 
 impl OwnArbiter {
-    /// Queues a turn. Without a thread a worker runs it: the actor has ended then, or its constructor fails.
+    /// Queues a turn. If the arbiter has ended or cannot start, a worker thread runs the turn instead. The actor is dead then, or its
+    /// constructor fails.
     pub(super) fn push_turn(&self, engine: &Arc<Engine>, turn: Arc<dyn Turn>) {
         let mut thread = self.0.lock();
         if matches!(*thread, ArbiterThread::Missing) {

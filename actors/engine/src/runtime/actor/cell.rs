@@ -180,7 +180,8 @@ pub trait AnyActor: Send + Sync {
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize>;
     /// The constructor, as a task.
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
-    /// The part of its start that runs now. It owns the timers that it sets, for this actor or another one.
+    /// The phase of the actor's start that runs now: the constructor, or else the replay or the hook `started`. That phase owns the timers
+    /// that it sets, for this actor or another one.
     fn running_start(&self) -> TimerOwner;
     /// The timers that end with the present life, such as those of the hook `started`. They do not prevent a move.
     fn timers_of_life(&self) -> Vec<TimerHandle>;
@@ -253,7 +254,7 @@ pub trait AnyActor: Send + Sync {
 struct MethodRules {
     /// Whether synchronous `&self` methods run one at a time.
     one_reader: bool,
-    /// Whether those without a group run one at a time, beside other calls.
+    /// Whether synchronous `&self` methods without a concurrency group run one at a time, beside other calls.
     separates_synchronous: bool,
     has_async_readers: bool,
 }
@@ -476,7 +477,7 @@ impl ActorCell {
     /// Encodes the state of an actor without calls, so that it can continue in another process. Runs user code.
     ///
     /// # Errors
-    /// Why something would be lost.
+    /// The reason why the actor cannot move: it has calls, timers or watches that would be lost, or its state cannot be encoded.
     pub fn save_for_move(&self, codec: &dyn StateCodec) -> Result<Parts, String> {
         let busy = || "it has calls from its own process".to_owned();
         let idle_since = || {
@@ -546,7 +547,7 @@ impl ActorCell {
             false => inner.core.offer(call, caller, group, access, ready),
         };
         if let Offer::Full(call) | Offer::Dead(call) = &offered {
-            // The next call gets the number. A cancel of this one must not find that call.
+            // The next accepted call gets this sequence number. A cancel of the refused call must not find that other call by it.
             call.head().sequence.store(0, Ordering::Relaxed);
         }
         match offered {

@@ -164,7 +164,7 @@ impl Directory {
     /// Whether an actor is about to drop its state, or does so. That can submit further work.
     #[must_use]
     pub fn has_ending(&self) -> bool {
-        // In the order in which an actor passes through both.
+        // The directory is checked before `dropping`, since an ending actor passes through them in this order.
         self.all().iter().any(|actor| !actor.is_held() || actor.is_ending()) || !self.tables.lock().dropping.is_empty()
     }
 

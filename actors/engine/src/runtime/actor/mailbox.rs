@@ -98,7 +98,7 @@ pub enum Offer<C> {
     Dead(C),
 }
 
-/// How a call waits that returns to the mailbox.
+/// The place in the mailbox of a call that is put back.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     pub access: Access,
@@ -217,7 +217,8 @@ impl<C> MailboxCore<C> {
         self.pending >= self.limit
     }
 
-    /// Calls that wait for arguments do not block a call that can run: its caller may compute these arguments.
+    /// Whether a full mailbox with the policy `Block` still accepts this call. It does if the call can run and all waiting calls lack
+    /// arguments, since this caller may be the one that computes them.
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
         let all_are_stalled =
@@ -339,7 +340,7 @@ impl<C> MailboxCore<C> {
         self.wants_turn()
     }
 
-    /// Removes the waiting calls that are `over` and have a result, because they were cancelled.
+    /// Removes and returns the waiting calls that `over` selects, such as cancelled ones.
     pub fn remove_ended(&mut self, over: impl Fn(&C) -> bool) -> Vec<C> {
         let mut ended = Vec::new();
         for group in &mut self.groups {
@@ -514,7 +515,7 @@ impl<C> MailboxCore<C> {
     pub fn start_more(&mut self, group: usize, most: usize, into: &mut VecDeque<C>) {
         self.begun = 0;
         let others_wait = self.groups.iter().enumerate().any(|(at, other)| at != group && !other.queue.is_empty());
-        // A call outside of the queue could not be dropped as the oldest.
+        // With `DropOldest`, all calls stay in the queue, since a call in a batch could not be displaced.
         let keeps_all = self.overflow == Overflow::DropOldest;
         if others_wait || keeps_all || !self.exclusive || self.holders.killed || self.phase != ActorPhase::Alive {
             return;

@@ -34,7 +34,7 @@ const DROP_BRIEF: Duration = Duration::from_millis(100);
 
 thread_local! {
     static DROPPING: Cell<Option<ActorId>> = const { Cell::new(None) };
-    /// Whether that actor is the activation of an entity.
+    /// Whether the actor in `DROPPING` is the activation of an entity.
     static HAS_SUCCESSOR: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -56,7 +56,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The actor that a timer calls.
 pub struct TimerTarget {
     pub owner: TimerOwner,
-    /// Whether calls with this id go to it. An entity has another one in each activation.
+    /// Whether a call to this actor id goes to the timer's actor. An entity has a new id in each activation.
     pub has_id: Box<dyn Fn(ActorId) -> bool + Send + Sync>,
     /// For an actor in another process: how many `async` calls it runs at a time.
     pub remote_concurrency: Option<usize>,
@@ -81,7 +81,8 @@ struct Calls {
     open: OpenCalls,
     /// The round of the move, and the end of the pause.
     pause: Option<(u32, Instant)>,
-    /// Set while its [call](CallTimers) may still be undone: whether a tick has become due.
+    /// `Some` while the [call](CallTimers) that has set the timer may still be undone. The value is whether a tick has become due
+    /// meanwhile.
     hold: Option<bool>,
 }
 
@@ -102,7 +103,7 @@ struct Timer {
     id: TaskId,
     calls: Mutex<Calls>,
     target: TimerTarget,
-    /// The start of an actor that has set it, and sets it again.
+    /// Set if an actor has set the timer while it started: the constructor or life with which the timer ends.
     set_by: Option<TimerOwner>,
     engine: Weak<Engine>,
     keeps_time: OnceLock<AbortHandle>,

@@ -80,14 +80,14 @@ impl Seat {
         work.len()
     }
 
-    /// Drops them, after the end of the engine.
+    /// Drops all turns and tasks that have not run, after the end of the engine.
     pub fn clear(&self) {
         while self.work_len() > 0 {
             actinic_actors_base::panics::contain_drop(self.work.take());
         }
     }
 
-    /// Runs one of them.
+    /// Runs the turn or task with this index.
     ///
     /// # Panics
     /// If `index` is not below [`Seat::work_len`].

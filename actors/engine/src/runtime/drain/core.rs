@@ -91,7 +91,8 @@ pub(super) enum TasksLeft {
     Some,
 }
 
-/// Decides that all tasks have ended. Work can move between tasks, actors and processes during a look, so it takes two equal ones.
+/// Decides that all tasks have ended. Work can move between tasks, actors and processes during a check, so two checks in a row must find no
+/// work and the same number of submitted tasks.
 #[derive(Default)]
 pub(super) struct Lull {
     busy_at: Duration,

@@ -32,9 +32,9 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// The searches of a worker before it sleeps.
 const SPIN_SEARCHES: usize = 32;
-/// If they take longer, another thread has used the processor.
+/// If the searches before a sleep take longer than this, another thread has used the processor.
 const SPIN_ALONE_MAX: Duration = Duration::from_micros(100);
-/// The number of sleeps without these searches that follow.
+/// After such slow searches, the worker goes to sleep this many times without searching first.
 const SPINS_SKIPPED: u32 = 256;
 
 /// The size of a worker's stack, that of a program's main thread. Only what is used takes memory.
@@ -60,7 +60,7 @@ pub struct Threads {
     down: AtomicBool,
     computing: ComputingWorkers,
     pub(in crate::runtime) resumed: ResumedTasks,
-    /// Whether there are none, since a [seat](context::seat) runs the work.
+    /// Whether the engine has no worker threads, since a [seat](context::seat) runs its work.
     pub are_simulated: bool,
 }
 

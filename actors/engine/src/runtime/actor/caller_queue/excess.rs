@@ -24,7 +24,7 @@ use crate::runtime::{
 };
 use actinic_gcs::TaskId;
 
-/// The calls of a batch, and those among them with a dropped result. A larger mailbox raises both to its limit.
+/// The most calls in a batch, and the most calls with a dropped result among them. If the limit of the mailbox is larger, it replaces both.
 const BATCH_MAX: usize = 1_024;
 const DROPPED_MAX: usize = 16;
 
@@ -121,7 +121,8 @@ impl ExcessCalls {
         true
     }
 
-    /// For a thread that blocks: a test whether the first excess call that it finds has run. Later ones could keep the mailbox full.
+    /// For a thread that blocks: returns a check whether the excess call ahead of the thread has run. The thread may then exceed the limit,
+    /// too, since later excess calls could keep the mailbox full.
     pub fn turn_of_thread(&self) -> impl FnMut() -> bool + '_ {
         let waits = |call: &Weak<dyn Task>| call.upgrade().as_ref().is_some_and(is_unfinished);
         let mut ahead = None;

@@ -12,7 +12,7 @@ use crate::runtime::{context, task::TaskKind};
 
 #[derive(Default)]
 pub(super) struct Admission {
-    /// The own timers that tick now, and whether the actor was ending before that tick.
+    /// The actor's own timers that are in a tick now, each with whether the actor was ending when the tick began.
     ticking: Vec<(TaskId, bool)>,
     /// The late calls that may not have ended.
     late: Vec<TaskId>,

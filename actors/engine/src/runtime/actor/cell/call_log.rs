@@ -76,7 +76,8 @@ impl CallLog {
         Some(StateUpdate::Call { position: position as u32, call })
     }
 
-    /// A checkpoint contains all calls. Unless it `takes_calls`, the next call is followed by another one.
+    /// A checkpoint was taken, so the log is cleared. Without `takes_calls`, the next call is not logged, but followed by another
+    /// checkpoint.
     pub(super) fn on_checkpoint(&mut self, takes_calls: bool) {
         *self = Self { has_gap: !takes_calls, ..Self::default() };
     }

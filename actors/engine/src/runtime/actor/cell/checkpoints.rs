@@ -33,7 +33,7 @@ pub(super) struct Checkpoints {
     pub(super) is_overdue: AtomicBool,
     /// `None` if calls are not replayed.
     log: Option<Mutex<CallLog>>,
-    /// Of the methods that have returned, until their calls have ended.
+    /// The update to save for each call, from the return of its method until the end of the call.
     prepared: Mutex<Vec<(TaskId, Prepared)>>,
 }
 

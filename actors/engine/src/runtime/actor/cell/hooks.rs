@@ -47,7 +47,7 @@ pub trait Companion: Any + Send + Sync {
     fn allows_stopping(&self) -> bool;
     /// The state is about to be dropped, and has not crashed. This may run user code.
     fn before_stopping(&self, _state: &dyn Any) {}
-    /// As [`Companion::before_stopping`], after that hook has returned.
+    /// As [`Companion::before_stopping`], after the hook `stopping` has returned.
     fn after_stopping(&self, _state: &dyn Any) {}
     /// The actor that must end before this one starts.
     fn predecessor(&self) -> Option<ActorId> {
@@ -65,7 +65,7 @@ pub struct Extras {
 }
 
 impl Extras {
-    /// `None` if there is nothing.
+    /// `None` if the actor has no hook, no arbiter and no companion.
     #[must_use]
     pub fn of(
         hooks: &'static Hooks<dyn Any>,

@@ -99,7 +99,7 @@ impl ActorCell {
             inner.core.created(failure.is_none())
         };
         match failure {
-            // Its death has ended only the earlier timers.
+            // The actor has died during its start. Its death has not ended the timers that were set since.
             _ if !counts && self.phase() == ActorPhase::Dead => self.end_timers(),
             _ if !counts => {}
             None => match self.engine.managing_worker(self.id()) {
@@ -184,7 +184,7 @@ impl ActorCell {
         let replayed = self.framed(&self.head, false, self.clone(), replay);
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         self.running.clear_only();
-        // The next life may not replay these calls. So only duplicates of surviving timers end with this one.
+        // The next life may not replay these calls, so their timers outlast this life. Only duplicates of surviving timers end with it.
         let has_lived_here = checkpoints.on_replayed();
         self.engine.actors.timers.disown(TimerOwner::Life(self.address()), has_lived_here);
         replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
@@ -428,7 +428,7 @@ impl Task for ActorCell {
     }
 
     fn execute(self: Arc<Self>, _engine: &Arc<Engine>) {
-        // In a worker, a large argument may be missing only there.
+        // In a worker, an argument's error does not end the actor here: a large argument may be missing only in this process.
         let is_own = self.engine.managing_worker(self.id()).is_none();
         let failed = self.constructor.dependencies().iter().filter(|_| is_own).find_map(|object| object.error());
         if let Some(error) = failed {
@@ -612,7 +612,8 @@ impl AnyActor for ActorCell {
             inner.core.calls().for_each(post::list);
             (self.batch(&inner), inner.core.die())
         };
-        // The call before them may run for any time. A worker answers all calls of a killed actor itself.
+        // Unstarted calls of the batch fail now, since the running call before them may take any time. For a hosted actor, the core worker
+        // answers them.
         let is_own = self.engine.managing_worker(self.id()).is_none();
         batch.retain(|call| is_own && call.head().end_unstarted());
         for call in batch.into_iter().chain(calls) {
@@ -620,7 +621,7 @@ impl AnyActor for ActorCell {
         }
         self.running.abandon(reason);
         wait::interrupt(&self.engine, || self.running.ids());
-        // Returns resources that are granted only now.
+        // The constructor counts as cancelled, so that a grant that arrives after the death is returned.
         self.head.request_cancel();
         self.head.finish();
         if self.head.options.is_some() && self.head.grant().is_none() {

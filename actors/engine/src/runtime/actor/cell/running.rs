@@ -44,8 +44,8 @@ pub(super) struct Batch {
 #[derive(Default)]
 pub(super) struct RunningCalls {
     pub(super) batch: OnceBox<BriefMutex<Batch>>,
-    /// The halves of the id of the call that runs alone, or zero. Only the turn writes them.
-    /// A read between two writes gives the id of no task. That is harmless: readers look for waiting calls, and those write nothing.
+    /// The two halves of the id of the call that runs alone, or zero. Only the turn writes them. A read between the two writes gives the id
+    /// of no task. That is harmless: readers look for blocked calls, and the id does not change while its call is blocked.
     only: [AtomicU64; 2],
     /// The number of started calls of the current batch. The mailbox is informed only when necessary.
     begun: AtomicU8,

@@ -128,7 +128,7 @@ impl ActorCell {
             .for_each(|cluster| cluster.clone().discard_checkpoint(unsent));
     }
 
-    /// A call has ended. Saves the state if that is due; there is none if another call changes it.
+    /// A call has ended. Saves the state if that is due. `state` is `None` if another call is changing it.
     pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&dyn Any>) {
         let Some(checkpoints) = &self.checkpoints else { return };
         let Prepared { done, update } =

@@ -402,7 +402,7 @@ impl Turn for ActorCell {
     }
 }
 
-/// A durable entity, which outlasts any caller, undoes such a change.
+/// Warns if a cancel has interrupted a method on `&mut self`. A durable entity needs no warning, since it undoes the partial change.
 fn warn_if_change_was_cut(call: &dyn Call) {
     if call.outlasts_caller(true) && !call.outlasts_caller(false) && !call.head().is_withdrawn() {
         let class = call.method().name.split('.').next().unwrap_or_default();

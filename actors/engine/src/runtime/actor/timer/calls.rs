@@ -43,7 +43,8 @@ impl OpenCalls {
         goes_on
     }
 
-    /// The mailbox of another process is unknown, so a call without an answer counts as waiting, unless it can run beside others.
+    /// Whether a call of an earlier tick still waits. The mailbox of a remote actor is not visible, so there each unanswered call counts as
+    /// waiting, unless the next call could run beside it.
     pub(super) fn has_waiting(&mut self, target: &TimerTarget) -> bool {
         let is_open = |call: &dyn Task| match call.head().state() {
             TaskState::Done => false,

@@ -21,7 +21,7 @@ pub struct CallTimers {
 }
 
 impl CallTimers {
-    /// Changes those of the call that runs on this thread. `None` unless that call can be undone.
+    /// Applies `change` to the `CallTimers` of the call that runs on this thread. `None` unless that call can be undone.
     pub(super) fn of_current_call<R>(change: impl FnOnce(&mut Self) -> R) -> Option<R> {
         let call = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Method(_)))?;
         let companion = call.local_actor()?.companion()?;

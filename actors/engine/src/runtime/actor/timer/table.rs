@@ -100,7 +100,7 @@ impl TimerTable {
             .all(|calls| calls.is_paused() && calls.frame.is_some())
     }
 
-    /// The timers of a start no longer end with it: all, or only those with names.
+    /// Removes `start`, a constructor or a life, as an owner of its timers, so that they outlast it. With `only_named`, only named timers.
     pub(crate) fn disown(&self, start: TimerOwner, only_named: bool) {
         for timer in self
             .with_each(start, Arc::clone)
