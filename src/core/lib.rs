@@ -6,7 +6,7 @@
 //! Give this crate the name `actinic` in your manifest, since its macros refer to that name:
 //!
 //! ```toml
-//! actinic = { package = "actinic-core", version = "0.1" }
+//! actinic = { package = "actinic-core", path = "../actinic/src/core" }
 //! ```
 //!
 //! ```

@@ -88,7 +88,7 @@
 //!   `ctx.address().do_send`.
 //! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
 //! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
-//! - After a panic, `stopping` and `stopped` do not run, as for a class.
+//! - After a panic, `stopping` and `stopped` do not run for these actors, unlike for those of [`restartable`].
 
 mod backlog;
 mod caller_thread;

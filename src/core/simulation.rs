@@ -59,8 +59,8 @@
 //! }
 //! ```
 //!
-//! The test stands for the clients of the service. It calls entities only within [requests](Simulation::request), and joins futures for several
-//! clients. The options of the attribute are the settings of a [`Plan`]. [`Simulation::start`] runs plain Actix actors and an `App` on each
+//! Your test stands for the clients of the service. So call entities only within [requests](Simulation::request), and join futures for
+//! several clients. The options of the attribute are the settings of a [`Plan`]. [`Simulation::start`] runs plain Actix actors and an `App` on each
 //! replica, and [`Simulation::provide`] replaces a dependency with a mock.
 //!
 //! # Faults

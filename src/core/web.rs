@@ -80,7 +80,8 @@
 //! only one entity in each request, and let that entity [`tell`](crate::Entity::tell) the others.
 //!
 //! After status 502 or 504, or a lost response, the call may have taken effect. Let the client repeat such a request with an
-//! `Idempotency-Key`, and use [`Requests::first_responses`].
+//! `Idempotency-Key`. If the handler makes one call, as above, replace [`Of`] by [`Idempotent`]. Otherwise use
+//! [`Requests::first_responses`].
 
 mod claims;
 mod errors;

@@ -5,7 +5,7 @@
 //! Give this crate the name `actinic` in your manifest, since its macros refer to that name:
 //!
 //! ```toml
-//! actinic = { package = "actinic-service", version = "0.1", features = ["sqlite", "web"] }
+//! actinic = { package = "actinic-service", path = "../actinic/src/service", features = ["sqlite", "web"] }
 //! actix-web = "4"
 //! serde = { version = "1", features = ["derive"] }
 //! ```

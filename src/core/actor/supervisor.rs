@@ -17,7 +17,7 @@ use crate::{error::Result, runtime::Runtime};
 /// Restarts a group of actors together when one of them fails, as in Erlang.
 ///
 /// Start one with [`Runtime::supervisor`], and create its actors with the option `supervisor`. An actor restarts only within its own
-/// `max_restarts`, which is 0 by default. So give supervised actors `max_restarts(-1)`.
+/// `max_restarts`. For a `#[remote]` class that is 0 by default, so give its supervised actors `max_restarts(-1)`.
 ///
 /// ```
 /// use actinic::{prelude::*, supervision::Strategy};

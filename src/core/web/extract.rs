@@ -166,6 +166,8 @@ pub struct Of<H>(pub H);
 /// [`Requests::first_responses`](super::Requests::first_responses).
 ///
 /// All clients of an entity share its keys, so they should be random. An empty key, or one of over 255 bytes, gives status 400.
+/// A request without the header is an ordinary call, so refuse it in your handler if each client must send a key.
+///
 /// Without [`Requests`](super::Requests), put this extractor before that of the body.
 pub struct Idempotent<H>(pub H);
 
