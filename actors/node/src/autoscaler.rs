@@ -52,7 +52,7 @@ pub struct AutoscalerSettings {
     pub idle_ms: u64,
     /// A launch has failed if its node has not joined after this time.
     pub start_ms: u64,
-    /// A part of the names of instances. It must differ from that of earlier autoscalers.
+    /// A part of every instance name. It must differ from the `run` of earlier autoscalers, so that names stay unique.
     pub run: String,
 }
 

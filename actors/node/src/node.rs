@@ -322,7 +322,7 @@ pub fn run_with(
     options: NodeOptions,
     ready: impl FnOnce(&NodeCard) -> io::Result<()>,
 ) -> Result<Option<NodeSettings>, NodeError> {
-    // First, because a start can take long, too.
+    // Watch the standard input before anything else, because the start of a node can take long.
     let input = settings.attached.then(|| InputMonitor::start(io::stdin(), || ()));
     let input = input.transpose().map_err(NodeError::Folder)?;
     let (shared, server, callers) = assemble(settings.clone(), options)?;
@@ -353,7 +353,7 @@ pub fn run_with(
     served.and(ended)
 }
 
-/// The settings with which a node takes the place of this one. One with a folder finds its cluster there.
+/// The settings for the node that replaces this one. A successor with a `gcs_folder` finds its cluster there, and needs no `join`.
 fn successor(shared: &NodeShared, settings: NodeSettings) -> NodeSettings {
     let mut nodes = shared.gcs_addresses().concat();
     nodes.extend(shared.card_now().nodes.into_iter().take(CONTACTS_MAX));
@@ -421,7 +421,7 @@ async fn serve(
     input: Option<&InputMonitor>,
     ready: impl FnOnce(&NodeCard) -> io::Result<()>,
 ) -> Result<[Arbiter; 2], NodeError> {
-    // First, so that a signal during the start ends the node in order.
+    // Install the signal handlers first, so that a signal during the start ends the node in order.
     let mut asked = signal(SignalKind::terminate()).map_err(NodeError::Folder)?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::Folder)?;
     let (scheduling, processes, bulk) = (Arbiter::new(), Arbiter::new(), Arbiter::new());

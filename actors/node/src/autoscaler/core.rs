@@ -232,7 +232,7 @@ impl AutoscalerCore {
             let due = self.kinds.get_mut(&name).map_or(0, |kind| kind.on_needed(now, count));
             (0..due).for_each(|_| self.launch(now, &name, WHY, effects));
         }
-        // A node that has not answered might meet it.
+        // Only a complete answer shows that a demand is impossible: a node that has not answered might meet it.
         if cluster.is_complete {
             self.report(now, impossible, effects);
         }

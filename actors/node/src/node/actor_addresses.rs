@@ -127,7 +127,7 @@ impl ActorAddresses {
 
     /// Requests the return of all leases, and collects what the actors still have. `None` once the node ends.
     pub(super) async fn survey(&self) -> Option<Survey> {
-        // In the order in which work passes through them.
+        // The components are surveyed in the order in which work passes through them.
         let mut leases = self.local.get()?.send(Vacate).await.ok()?;
         leases.extend(self.global.get()?.send(GetManagedGroups).await.ok()?.into_iter().map(|group| (None, group)));
         Some(Survey {

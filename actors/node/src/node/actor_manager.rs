@@ -200,7 +200,7 @@ fn to_manager(shared: &NodeShared, LinkedActor { id, owner }: LinkedActor, reque
     }
 }
 
-/// Adds the host's socket if the receiver can reach it.
+/// Sets the endpoints of a host on this node as the process `to` can use them. The Unix socket is included only if `to` can reach it.
 fn seen_by(shared: &NodeShared, to: ProcessId, place: ActorStatus) -> ActorStatus {
     match place {
         ActorStatus::Alive { process, .. } if process.node == shared.spec.id => {

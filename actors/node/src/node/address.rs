@@ -125,7 +125,7 @@ pub(super) fn each_of(nodes: &str) -> impl Iterator<Item = &str> {
     nodes.split(',').map(str::trim).filter(|node| !node.is_empty())
 }
 
-/// Those results of a name that belong to this machine.
+/// The socket addresses to which `address` resolves and that belong to this machine.
 pub(super) fn own_addresses(address: &str) -> impl Iterator<Item = SocketAddr> + use<> {
     found(address).into_iter().filter(|at| UdpSocket::bind((at.ip(), 0)).is_ok())
 }

@@ -40,7 +40,7 @@ pub struct Assembly {
     pub has_listen: bool,
 }
 
-/// The place of this node among the heads. It keeps the port.
+/// This node's entry in the list of heads. Its listener keeps the port bound while the node waits.
 struct Place {
     address: String,
     _listener: TcpListener,

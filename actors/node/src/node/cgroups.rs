@@ -91,7 +91,7 @@ fn enable_controllers(root: &Path) -> io::Result<()> {
         fs::create_dir_all(root.join("actinic-node"))?;
         fs::write(root.join("actinic-node/cgroup.procs"), pid)?;
     }
-    // Those of a killed node. The kernel removes only cgroups without processes.
+    // Remove the worker cgroups that a killed node has left. The kernel removes only cgroups without processes.
     for entry in fs::read_dir(root)?.flatten() {
         if entry.file_name().to_string_lossy().starts_with(WORKER_PREFIX) {
             let _ = fs::remove_dir(entry.path());

@@ -42,7 +42,7 @@ impl ClusterView {
         Self { nodes, row, topology }
     }
 
-    /// The state of the control store's replicas. `healthy` has those of each shard.
+    /// The state of the control store's replicas. `healthy` has the healthy replicas of each shard.
     fn gcs_status(&self, healthy: &[SortedSet<ReplicaId>]) -> GcsStatus {
         let voting: Vec<_> = self.nodes.iter().filter(|info| votes(&self.row, info)).collect();
         let node_of = |replica: &ReplicaId| voting.iter().copied().find(|info| replica_of(info.spec.id) == *replica);

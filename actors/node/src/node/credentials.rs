@@ -174,7 +174,7 @@ pub(super) fn with_previous(
 /// The label with the beginnings of the fingerprints in a node's tokens, separated by a dot. They are no secret.
 pub const TOKENS_LABEL: &str = "actinic/tokens";
 
-/// Labels a new node with its tokens, and refuses it if it has none in common with a living node. That one would be cut off.
+/// Labels a new node with its tokens. Refuses the node if it shares no token with some living node, which would be cut off from it.
 pub(super) fn announce_tokens(spec: &mut NodeSpec, tokens: [Option<&str>; 2], gcs: &GcsPort) -> Result<(), NodeError> {
     let name = |token: &str| Some(format!("{:.8}", token.parse::<JoinToken>().ok()?.fingerprint?.to_string()));
     let own: Vec<String> = tokens.into_iter().flatten().filter_map(name).collect();

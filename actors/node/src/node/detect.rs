@@ -63,7 +63,7 @@ pub(super) fn is_machine_busy() -> bool {
         stat.lines().filter(|line| line.starts_with("cpu")).count().saturating_sub(1)
     });
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    // Includes this thread.
+    // The count of runnable threads includes this thread, hence the `+ 1`.
     cpus > 0 && runnable(&load).is_some_and(|threads| threads > cpus + 1)
 }
 

@@ -138,7 +138,7 @@ impl FrameHandler for WorkerHandler {
 
     fn closed(&mut self, reason: &str) {
         actinic_actors_base::log!(debug, process = %self.process, reason, "the connection to a process has closed");
-        // After all messages of the process.
+        // The object manager gets the end of the process here, so that it follows all messages of that process.
         self.shared.objects(ObjectEvent::ProcessDied(self.process));
         if self.process != self.code.driver {
             // The worker pool reports the end of the process, with its exit status.
@@ -194,7 +194,7 @@ impl RemoteNodeHandler {
                 shared.local(LocalSchedulerEvent::ProcessDied(process));
                 shared.global(GlobalSchedulerEvent::ProcessDied(process));
                 shared.objects(ObjectEvent::ProcessDied(process));
-                // Before the new statuses of actors, for which the processes first read the last answers of the ended one.
+                // Report the end before the new statuses of its actors, so that callers first read the last answers of the ended process.
                 shared.router.to_all_processes(&NodeToWorker::ProcessDied { process, reason: reason.clone() });
                 shared.actors(ActorManagerEvent::ProcessDied(process, reason));
             }

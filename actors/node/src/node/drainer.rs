@@ -126,7 +126,7 @@ async fn ask_to_leave(shared: &Arc<NodeShared>, is_ready: bool) -> Leave {
 
 /// Collects what this node still has. `None` once it ends.
 async fn survey(shared: &Arc<NodeShared>, is_ready: bool) -> Option<Survey> {
-    // First, since the node gets further work while the control store answers.
+    // Request the permit before the survey, since the node can get further work while it waits for the control store.
     let leave = ask_to_leave(shared, is_ready).await;
     let survey = shared.addresses.survey().await?;
     let (leases, _) = shared.addresses.workers().await?;

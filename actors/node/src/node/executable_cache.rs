@@ -34,7 +34,7 @@ impl ExecutableCache {
         Ok(Self { folder: std::path::absolute(folder)? })
     }
 
-    /// Unlike the time of modification, that of the last change cannot be set back.
+    /// The cache entry for one version of a file. Its name uses the ctime, which cannot be set back, unlike the mtime.
     fn entry_of(&self, original: &Metadata) -> PathBuf {
         let file = format!("{}-{}-{}", original.dev(), original.ino(), original.size());
         self.folder.join(format!("{file}-{}.{}", original.ctime(), original.ctime_nsec()))

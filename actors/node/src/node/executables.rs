@@ -59,9 +59,9 @@ pub struct ExecutableStore {
 /// The executables that no job has taken up.
 #[derive(Default)]
 struct Unused {
-    /// The oldest first, each with its size and that of its folder.
+    /// The released executables, the oldest first. Each has the size of its file plus that of its unpacked folder.
     released: VecDeque<(ExecutableHash, u64)>,
-    /// Those of an earlier node. They stay until this one has learned which of them are still needed.
+    /// The executables that an earlier node has left. They stay until this node has learned which of them are still needed.
     inherited: SortedSet<ExecutableHash>,
 }
 
@@ -220,7 +220,7 @@ impl ExecutableStore {
         !self.unused.lock().inherited.is_empty()
     }
 
-    /// Of the executables of earlier nodes, only these are needed.
+    /// Marks the executables of earlier nodes as unused, except those in `needed`.
     pub(super) fn release_inherited(&self, needed: &SortedSet<ExecutableHash>) {
         let mut unused = self.unused.lock();
         for exe in std::mem::take(&mut unused.inherited).into_iter().filter(|exe| !needed.contains(exe)) {

@@ -45,7 +45,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
             }
         }
         if health == LeaseHealth::CutOff {
-            // At each check, since workers can still be started.
+            // The signal is repeated at each check, since the pool can still start new workers.
             signal_workers(&shared, Signal::STOP).await;
         } else if before == LeaseHealth::CutOff {
             signal_workers(&shared, Signal::CONT).await;

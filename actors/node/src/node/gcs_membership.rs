@@ -204,7 +204,7 @@ pub(super) struct LocalReplicas {
     predecessor: Option<NodeId>,
     /// By shard: held while its replica is being started.
     opening: [Mutex<()>; SHARDS_MAX as usize],
-    /// The leader repeats its request several times a second.
+    /// Limits the log lines about replicas that fail to start, since the leader repeats its request several times a second.
     failures: LogRateLimit,
     is_ending: AtomicBool,
 }
@@ -344,7 +344,7 @@ fn report_progress(shared: &NodeShared, server: &GcsServer, groups: &mut SortedM
 
 /// Checks the group of one shard.
 fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGroup) {
-    // Otherwise the other nodes would count on its vote.
+    // A node ends itself if its replica has crashed. Otherwise the other nodes would count on the vote of that replica.
     if server.shard(shard).is_some_and(|replica| !replica.connected()) {
         return shared.lifecycle.fence(Fenced::ReplicaCrashed);
     }

@@ -93,7 +93,7 @@ pub struct GlobalScheduler {
     ticks: Ticks,
     /// Whether a node has freed resources since the last pass.
     has_more_room: bool,
-    /// The last node with a load from a hub.
+    /// The last node in the latest `Loads` from a hub. The next request continues after this node.
     loads_after: NodeId,
 }
 
@@ -162,7 +162,7 @@ impl GlobalScheduler {
                 }
                 PlacementGroupEffect::Record(group) => self.shared.gcs.record(GroupWrite::Remove(group)),
                 PlacementGroupEffect::RecordMove { group, from, nodes } => {
-                    // A row gets new nodes only while it lacks one.
+                    // The row of a group accepts new nodes only while it lacks a node. So a move is written as a loss, then a placement.
                     self.shared.gcs.group_lost_node(group, from);
                     self.shared.gcs.group_placed(group, nodes);
                 }

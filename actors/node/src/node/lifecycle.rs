@@ -39,7 +39,7 @@ pub(super) struct Lifecycle {
     renewed: AtomicU64,
     stop: Notify,
     fenced: OnceLock<Fenced>,
-    /// They outlast the actors of the node, since a tool can connect while it ends.
+    /// The tools that wait for the end of a drain. This list outlasts the node's actors, since a tool can connect while the node ends.
     pub(super) drains: Mutex<DrainObservers>,
     /// The nodes that are drained, possibly including this one.
     pub(super) draining: Mutex<SortedSet<NodeId>>,

@@ -123,7 +123,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
         Ok(code) => {
             let process = code.0;
             let welcome = welcome(&shared, process, &code.1);
-            // Before the process is in the router: otherwise a message to all processes could arrive first, as an invalid reply.
+            // Send `Accepted` before the process is in the router. Otherwise another message could arrive first, as an invalid reply.
             let _ = sender.send(&NodeToWorker::Accepted(Box::new(welcome)));
             shared.router.add_process(process.worker, sender.clone());
             let handler = WorkerHandler::new(shared, process, code.1);
@@ -163,8 +163,8 @@ fn known_worker(shared: &NodeShared, worker: WorkerId) -> Admitted {
     Ok((ProcessId { node: shared.spec.id, worker }, code))
 }
 
-/// The executable of the driver with this process id, even if its file was replaced in the meantime. A driver in another
-/// container may have no id here, and under qemu the id leads to the emulator: then the path that it has sent.
+/// The executable of the driver with this process id, even if its file was replaced in the meantime. Falls back to the path that the driver
+/// has `sent`: a driver in another container may have no id here, and under qemu the id leads to the emulator.
 fn executable_of(pid: Option<i32>, sent: &str) -> PathBuf {
     let running = pid.filter(|pid| *pid > 0).map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
     // The folders can differ between containers.
@@ -236,7 +236,7 @@ fn welcome(shared: &NodeShared, process: ProcessId, code: &JobCode) -> HelloRepl
         token: (!shared.card.token.is_empty()).then(|| shared.card.token.clone()),
         tls_files: shared.tls_files.clone(),
         gcs: shared.gcs_addresses(),
-        // A lost head is declared dead only some seconds later.
+        // The router must have a session with the head, since a lost head is declared dead only some seconds later.
         head: shared.head_node().filter(|head| shared.router.has_node(*head)).unwrap_or(shared.spec.id),
         identity: shared.membership.tls.identity().map(|identity| identity.to_pem().to_owned()),
         host: shared.processes.host(),

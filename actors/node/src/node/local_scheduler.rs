@@ -124,7 +124,7 @@ pub struct LocalScheduler {
     reported: NodeLoad,
     reported_to: Option<NodeId>,
     same: u32,
-    /// The node that received the last report in turn.
+    /// In a mesh, the other nodes get the load report in turn. This is the node that had the last turn.
     turn: Option<NodeId>,
     drain_obstacles: Vec<String>,
 }

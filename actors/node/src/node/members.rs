@@ -101,7 +101,7 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
                 if !shards.is_empty() {
                     return Ok((cluster, shards));
                 }
-                // It has only begun to found the cluster, or to join it.
+                // That node lists no replicas yet: it has only begun to found the cluster, or to join it.
                 starting.get_or_insert((cluster, vec![vec![node.to_owned()]]));
             }
             // The refusal of a running node is more useful than the absence of another one.
@@ -157,7 +157,8 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     shared.gcs.write(register).map_err(|error| NodeError::Refused(error.to_string()))?;
     shared.lifecycle.on_renewed(sent);
     if let Some(node) = shared.replicas.predecessor() {
-        // Only now, so that the replica always belongs to a living node. After an error, the predecessor's lease expires.
+        // The predecessor is declared dead only after this node has registered, so that their replica always belongs to a living node.
+        // After an error, the predecessor's lease expires.
         let _ = shared.gcs.write(NodeWrite::MarkDead { node, cause: NodeDeath::ConnectionLost, lease_until: None });
     }
     let (wake, woken) = mpsc::channel();
@@ -327,7 +328,8 @@ fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, u
         }
         let first = !unconnected.contains_key(&node);
         let since = *unconnected.entry(node).or_insert_with(Instant::now);
-        // A dormant end has not noticed the end of its session.
+        // If two nodes do not stay connected, the node with the larger id connects too: the other end may be dormant, and unaware that the
+        // session has ended.
         if (me < node || !is_kept) && (first || since.elapsed() > LOOK) {
             call(shared, arbiter, info);
         }

@@ -245,7 +245,7 @@ impl ObjectManager {
         self.notify(process, ObjectUpdate::Checked { request, refused: room.err() });
     }
 
-    /// Pins what had to wait for other gathers.
+    /// Pins the arguments that were deferred behind other gathers.
     fn pin_released(&mut self, released: Vec<PinRequest>, ctx: &mut Context<Self>) {
         for PinRequest { process, request, stored, owner, bytes } in released {
             let mut effects = Vec::new();

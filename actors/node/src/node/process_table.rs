@@ -27,7 +27,7 @@ pub(super) struct ProcessTable {
     workers: AtomicU32,
     /// The latest jobs that have ended with their driver on this node.
     ended: Mutex<Recent<JobId, (), 1_024>>,
-    /// What drivers have announced for the end of their connection. `None` after that end.
+    /// The outcome that the driver of each job has announced. `None` once the driver's connection has closed.
     outcomes: Mutex<Recent<JobId, Option<JobOutcome>, 4_096>>,
 }
 

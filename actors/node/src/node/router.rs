@@ -42,7 +42,7 @@ const ENDS_MAX: usize = 1_024;
 /// The sessions that have carried at most broadcasts.
 #[derive(Default)]
 struct UnusedSessions {
-    /// The drop of a sender signals the first message.
+    /// The nodes with an unused session. The sender is dropped at the first message to that node, which wakes the session.
     nodes: SortedMap<NodeId, Option<oneshot::Sender<()>>>,
     ends: VecDeque<NodeToNode>,
 }
@@ -96,7 +96,7 @@ impl Router {
         self.nodes.write().insert(node, sender);
     }
 
-    /// The session that is added next for this node has no connection. The result ends at its first message.
+    /// Marks the next session with this node as unused: it has no connection. The receiver completes at the first message to the node.
     pub(super) fn mark_unused(&self, node: NodeId) -> oneshot::Receiver<()> {
         let (signal, first_use) = oneshot::channel();
         self.unused.lock().nodes.insert(node, Some(signal));

@@ -53,7 +53,7 @@ use super::{
     fence, NodeShared,
 };
 
-/// The reason why the session with a node has ended that was stopped.
+/// The reason for the end of a session if the other node was stopped in order.
 pub(super) const LEFT: &str = "it has left the cluster";
 /// Time limit for connecting to another node.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -380,7 +380,7 @@ impl NodeSession {
         };
         let limit = Duration::from_millis(SUSPENDED_MS_MAX).max(shared.lifecycle.options.lease + 2 * TICK);
         let expiry = async {
-            // The end of a process is found sooner, and delays nothing.
+            // Wait before the suspension is reported. If the other process has ended, `attempts` finds that first, and no report is sent.
             sleep(PAUSE_MAX).await;
             shared.router.to_all_processes(&NodeToWorker::SessionSuspended);
             report_unreachable(shared, other);
@@ -411,7 +411,7 @@ fn may_sleep(shared: &NodeShared, other: &NodeSpec) -> bool {
     !shared.cluster_view().topology.keeps_connected(shared.spec.id, other.id)
 }
 
-/// A dormant end would not notice that messages are late, or that the session ends.
+/// Notifies the other node through the hubs. If its end of the session is dormant, it would not notice late messages or the end.
 fn report_unreachable(shared: &NodeShared, other: &NodeSpec) {
     let (from, to) = (shared.spec.id, other.id);
     for hub in shared.cluster_view().topology.hubs_between(from, to) {

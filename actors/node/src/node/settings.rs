@@ -74,8 +74,8 @@ pub struct NodeOptions {
 impl Default for NodeOptions {
     fn default() -> Self {
         Self {
-            // It allows for a cut of eight seconds: the last renewal is a second older than the cut, and the next one needs a new
-            // connection and perhaps an election.
+            // This lease survives a network cut of eight seconds: the last renewal is a second older than the cut, and the next renewal
+            // needs a new connection and perhaps an election.
             lease: Duration::from_secs(13),
             gcs_wait: None,
             election_timeout: Duration::from_millis(200),
@@ -96,7 +96,8 @@ impl NodeOptions {
         self.lease.as_millis() as u64
     }
 
-    /// How long the node waits for a majority of the control store. One in folders can return after a reboot.
+    /// How long the node waits for a majority of the control store. The default is longer with folders, since their replicas can return
+    /// after a reboot.
     pub(super) fn gcs_wait(&self, has_folders: bool) -> Duration {
         self.gcs_wait.unwrap_or(if has_folders { super::restart::MAJORITY_WAIT_MAX } else { Duration::from_secs(60) })
     }

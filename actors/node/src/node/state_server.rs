@@ -59,7 +59,7 @@ const LAST_FLUSH_MAX: Duration = Duration::from_millis(150);
 /// The time between SIGTERM and SIGKILL for the driver of a job that is stopped.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// Lower, since requests wait behind the output.
+/// Output has a lower limit than batches, since requests wait behind it in the mailbox.
 const OUTPUT_BACKLOG_BYTES_MAX: usize = 4 << 20;
 const OPEN_REQUESTS_MAX: usize = 128;
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -114,7 +114,7 @@ pub(super) struct ToolRequest(pub(super) Bytes);
 #[rtype(result = "()")]
 pub(super) struct SaveTables;
 
-/// The node is drained: gives its records to this node.
+/// This node is drained: sends its records to the given node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct HandOver(pub(super) NodeId);
@@ -152,7 +152,7 @@ type Answers = mpsc::UnboundedSender<(Reporter, Option<Bytes>)>;
 struct ServerState {
     shared: Arc<NodeShared>,
     history: RefCell<History>,
-    /// The records of drained nodes. They are in the files and the counters of those.
+    /// The records that drained nodes have handed over. They are already in the files and the counters of those nodes.
     inherited: RefCell<History>,
     archive: RefCell<Option<ArchiveWriter>>,
     open: RefCell<SortedMap<u64, Answers>>,
@@ -430,7 +430,7 @@ impl ServerState {
         };
         let processes = processes.into_iter().map(|worker| Reporter::Process(ProcessId { node, worker })).collect();
         let (mut report, missing) = self.gather(processes, want, PROCESSES_WAIT_MAX).await;
-        // After the processes, which send their last batch before their answer.
+        // The history is read after the processes have answered, since each sends its last batch before its answer.
         report.merge(self.history.borrow().report(want), want);
         report.merge(self.inherited.borrow().report(want), want);
         if *want == Want::Demand {

@@ -192,7 +192,7 @@ impl SubmissionRunner {
     fn pass(&mut self) -> io::Result<()> {
         let shared = self.shared.clone();
         let open = table::open(&shared.gcs)?;
-        // Before the view, so that a package is either present in it, or causes another pass.
+        // Store the records before the view is built. Then a package that arrives is either in the view, or causes another pass.
         shared.submissions.open.lock().clone_from(&open);
         let view = self.view(&open)?;
         *shared.submissions.unplaceable.lock() = self.unplaceable(&open);

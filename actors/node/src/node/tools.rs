@@ -144,7 +144,7 @@ fn answer(shared: &NodeShared, request: ToolRequest, stream: &mut dyn Read) -> i
             ToolReply::State(block_on(shared.addresses.report(want)).ok_or(io::ErrorKind::BrokenPipe)?)
         }
         ToolRequest::Submit(request) => {
-            // With the headers of the files.
+            // The limit is doubled, since the stream also has the headers of the files.
             let mut upload = UploadReader { from: stream, left: Some(0) }.take(2 * UPLOAD_BYTES_MAX);
             let submitted = intake::submit(shared, &request, &mut upload);
             // The tool reads a refusal only after it has sent everything.

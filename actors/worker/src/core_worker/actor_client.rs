@@ -704,7 +704,7 @@ fn no_room(actor: String, method: String, limit: usize, attempts: u32) -> TaskEr
     TaskErrorKind::ActorUnavailable { actor, method, reason }
 }
 
-/// The next calls of this caller wait until its current one is sent. `None` if this thread runs its code.
+/// The caller to hold back: its next calls wait until its current call is sent. `None` if this thread runs the caller's own code.
 fn held(caller: Option<TaskId>) -> Option<TaskId> {
     caller.filter(|caller| !context::runs_caller(*caller))
 }

@@ -224,7 +224,7 @@ impl ActorClient {
             }
             actor
         });
-        // Only now: before, no handle would keep the actor alive.
+        // The effects are carried out only after the handle exists. Before that, nothing would keep the actor alive.
         self.values.carry_out_refs(effects);
         actor
     }
@@ -238,7 +238,7 @@ impl ActorClient {
         (actor, new)
     }
 
-    /// The actor, if it lives and this process has a handle, or has sent one to another process than `besides`.
+    /// The actor, if it lives, and if this process has a handle to it or has sent one to any process except `besides`.
     fn held_actor(&self, actor: ActorId, besides: Option<ProcessId>) -> Option<Arc<RemoteActor>> {
         let known = self.live_actor(actor)?;
         let is_held = known.has_handles() || self.values.references.is_lent(known.object(), besides);
@@ -313,8 +313,8 @@ impl ActorClient {
         self.requested_death(actor).is_some()
     }
 
-    /// Lets the managing node of an actor without arguments look whether it exists. Its creator may have ended after it had registered
-    /// the name; then the node frees the name.
+    /// If the constructor's arguments of an actor have not arrived, makes its managing node check whether the actor exists. Its creator may
+    /// have ended after it had registered the name; then the node frees the name.
     ///
     /// # Errors
     /// If the control store does not answer.

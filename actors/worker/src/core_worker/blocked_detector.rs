@@ -5,9 +5,9 @@ use actinic_actors_wire::protocol::{LeaseId, ProcessId, WorkerToNode};
 
 /// Consecutive checks that must find all tasks blocked.
 const LOOKS: u32 = 2;
-/// The same if the oldest task waits for a large argument, about a quarter of a second. A transfer usually ends before.
+/// As `LOOKS`, if the oldest task waits for a large argument: about a quarter of a second. A transfer usually ends sooner.
 pub(super) const LOOKS_FOR_ARGUMENT: u32 = 8;
-/// After so many, a worker that makes no progress is checked less often.
+/// After this many checks that find all tasks blocked, a worker that makes no progress is checked less often.
 const LOOKS_UNTIL_SLOW: u32 = 4;
 
 /// The findings of one check.

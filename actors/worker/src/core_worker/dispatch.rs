@@ -182,7 +182,8 @@ impl CoreWorker {
             let then = move |outcome| core.values.references.on_value(object, &outcome);
             self.lineage.recover_orphan(object, None, reason.to_owned(), Box::new(then));
         }
-        // No process reads their results. A worker that has lent objects could otherwise run them for ever.
+        // No process reads the results of the dead owner's tasks, so they are cancelled. A worker that has lent objects could otherwise run
+        // them for ever.
         let orphans = self.runner.receiver.take_tasks(process);
         self.children.remember_orphans(&orphans);
         for task in orphans.into_iter().chain(self.runner.receiver.streams_of(process)) {
@@ -205,7 +206,7 @@ impl CoreWorker {
             self.on_end_reported(process, format!("its node was lost: {reason}"), true);
         }
         self.managing_node_died(node, reason);
-        // Only this process may have lost the node, so that other nodes report no change of their actors.
+        // The node may be lost only from this process's point of view. Then no managing node reports a change of its actors by itself.
         for actor in self.actors.uncertain(node) {
             if matches!(actor.place(), ActorStatus::Alive { .. }) {
                 let reason = format!("the connection to its node was lost: {reason}");

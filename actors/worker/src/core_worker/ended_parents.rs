@@ -42,7 +42,7 @@ pub(super) struct EndedParents {
     warned_owners: Mutex<SortedSet<ProcessId>>,
     /// The tasks that ended functions have left behind. One that this process runs itself is unknown to its submitter.
     left_behind: Mutex<Vec<Weak<dyn Task>>>,
-    /// The workers that have sent one, with the name of the parent.
+    /// The workers that have sent `UnreturnedChildren` to this process, each with the name of the parent function.
     unreturned: Mutex<SortedMap<ProcessId, String>>,
 }
 
@@ -124,7 +124,7 @@ impl ChildCancels {
         has_tasks.then(|| head.function())
     }
 
-    /// The result of such a function has no reference.
+    /// The function `parent` has left unfinished tasks behind, and its result contains no reference. Notifies its owner, once.
     pub(super) fn on_unreturned(&self, parent: &str, owner: ProcessId) {
         let mut owners = self.ended_parents.warned_owners.lock();
         if owners.insert(owner) {
@@ -164,7 +164,8 @@ impl ChildCancels {
         }
     }
 
-    /// Returns those that are not done.
+    /// If a child of the task `id` is unfinished, keeps the children and sends `HasChildren` to `notified`. Returns the unfinished
+    /// children.
     fn keep_children(&self, id: TaskId, children: &Children, notified: &[ProcessId]) -> Vec<Arc<dyn Task>> {
         let mut unfinished = children.of(id);
         unfinished.retain(|child| child.head().state() != TaskState::Done);

@@ -130,7 +130,7 @@ impl TaskRunner {
     /// A caller repeats a call after it has lost the connection to a host of the actor. Returns false if the state does not contain the
     /// call, so that it must run. Otherwise the caller gets the results of the first run, now or when it ends.
     pub(super) fn repeat_answer(&self, caller: ProcessId, actor: ActorId, call: TaskId) -> bool {
-        // A call runs first and is held later. It may pass from one to the other between these two checks.
+        // A call is first running, then held. The checks follow that order, so they find a call that changes its state between them.
         let running = self.receiver.task(call, ReplyTo::Call(actor));
         if let Some(streaming) = running.as_ref().filter(|call| call.stream().is_some()) {
             // Items may be lost with the connection, and the method cannot yield them again.

@@ -82,8 +82,8 @@ impl RetiredProcess {
         // The hook `stopping` and the `Drop` of a killed actor get a limited time.
         let is_dropping = self.has_state && !self.runs_call && self.questions < RUNS_ON_MAX;
         let is_needed = self.is_owner || self.has_unsent || is_used || is_dropping;
-        // A killed actor can run on in a method that never ends. Until then, its objects can be read. Those of a worker for tasks
-        // belong to other tasks, too.
+        // A killed actor can run on in a method that never ends, so its worker exits after a limit, even if it owns objects. A worker for
+        // tasks stays while it owns objects, since they may belong to other tasks.
         let runs_on = self.runs_call || (self.runs_task && !self.is_owner);
         !is_needed || (runs_on && self.questions >= RUNS_ON_MAX)
     }
@@ -191,7 +191,7 @@ impl IdleMonitor {
 
     /// Sends `Vacated` to the node if the user code of this retired worker has ended. Returns whether it has.
     fn report_if_vacated(&self, process: &RetiredProcess) -> bool {
-        // In the order in which a state passes through them.
+        // The hosted actors are checked before the side work, in the order in which the state of an actor passes through them.
         let builds_or_drops = !self.runner.hosted.is_empty()
             || self.link.engine().is_some_and(|engine| engine.actors.port.has_side_work());
         let has_vacated = process.has_vacated(builds_or_drops);
@@ -219,7 +219,7 @@ impl IdleMonitor {
             let _ = self.peers.send(owner, &WorkerToWorker::LongLoan(lease));
         }
         if let Some((owner, lease, count)) = checked.for_owner {
-            // Without this message, the owner only sends fewer tasks.
+            // An error is ignored: without this message, the owner only sends fewer tasks.
             let _ = self.peers.send(owner, &WorkerToWorker::WaitingTasks { lease, count });
         }
         let retired = self.runner.hosted.questions_while_vacating().map(|questions| self.retired_process(questions));

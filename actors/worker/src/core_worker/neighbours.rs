@@ -36,7 +36,7 @@ use super::{
     node_link::NodeLink, peer_connections::PeerConnections, poller::tcp::TcpChannel, remote_connections::RemoteListener,
 };
 
-/// More than the buffers of two sockets hold.
+/// The most sent bytes that are kept for a resumed stream: more than the buffers of two sockets hold.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// The pause between two attempts to resume a stream.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -267,7 +267,7 @@ struct Streams {
     /// `None` while it is being resumed.
     incoming: Mutex<Result<Option<TcpChannel>, ErrorKind>>,
     outgoing: Mutex<Outgoing>,
-    /// Changes whenever one of them has.
+    /// Notified whenever the incoming or the outgoing stream is resumed.
     resumed: watch::Sender<()>,
 }
 

@@ -137,7 +137,7 @@ impl PeerConnections {
         self.listener.address()
     }
 
-    /// The socket of that address, the first time.
+    /// Takes the listening socket for processes of other nodes. `None` after the first call.
     pub(super) fn take_listener(&self) -> Option<std::net::TcpListener> {
         self.listener.take()
     }

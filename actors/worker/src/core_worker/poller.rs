@@ -317,7 +317,7 @@ impl Poller {
                 break Some(true);
             }
             let left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
-            // Also without time left: a loop that asks for results again and again must receive them.
+            // Poll even if the deadline has passed. Otherwise a loop of waits with a zero timeout would never receive its results.
             let ready = self.poll(left.unwrap_or(ROUND_MAX));
             if !ready.is_empty() {
                 self.on_message(ready);

@@ -19,7 +19,7 @@ use super::{
     node_link::NodeLink, peer_connections::PeerConnections, reference_counter::ReferenceEffect, serialize::Values,
 };
 
-/// The thread that reads the connection answers, so running tasks do not delay the answer.
+/// How long to wait for the answer to a query. Running tasks do not delay it, since the thread that reads the connection answers.
 pub(super) fn time_limit(query: Query) -> Duration {
     match query {
         Query::Ready | Query::Explain(_) | Query::Work(..) | Query::Waits(_) | Query::HasEnded(_) => {

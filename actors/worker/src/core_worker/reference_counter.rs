@@ -276,7 +276,7 @@ impl ReferenceCounter {
 
     // --- queries -----------------------------------------------------------------------------------------------------
 
-    /// Whether this process has sent a reference to another one than `besides` that is not released. A lost process may have passed
+    /// Whether any process except `besides` has an unreleased reference from this process. A lost child counts, since it may have passed
     /// its reference on.
     #[must_use]
     pub fn is_lent(&self, object: ObjectId, besides: Option<ProcessId>) -> bool {

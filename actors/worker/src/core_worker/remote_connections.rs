@@ -56,7 +56,7 @@ const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct PeerSessions {
     open: SortedMap<ProcessId, Vec<(ConnectionId, Weak<PeerConnection>)>>,
-    /// These must not open again: the other process would repeat messages that were handled.
+    /// The latest sessions that have ended. They must not open again: the other process would repeat messages that were handled.
     ended: Recent<ConnectionId, (), CALLERS_MAX>,
 }
 

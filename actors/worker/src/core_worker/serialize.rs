@@ -113,7 +113,7 @@ impl PeerEncoder<'_> {
     fn remote(&self, remote: &RemoteObject, locator: impl FnOnce() -> Locator) -> Result<WireValue, TaskError> {
         self.check_cluster(remote.cluster())?;
         let (refs, actors) = self.references(remote.refs())?;
-        // After the last error: the locator may pass the object to the receiver.
+        // The locator is built after the last step that can fail, since building it may pass the object to the receiver.
         Ok(WireValue { refs, actors, remote: Some(Box::new(locator())), ..WireValue::default() })
     }
 
@@ -247,7 +247,7 @@ impl Values {
             let encoded = Encoded { meta: meta.into(), buffers, refs: Vec::new() };
             moved.push((value, self.objects.put(&engine, id(place), encoded)?));
         }
-        // Only now: an error above drops the objects that were moved before.
+        // The objects are passed on only after all are stored, so that an error above drops those that were already moved.
         let mut kept = Vec::new();
         for (value, stored) in moved {
             if to.is_manager() {

@@ -65,7 +65,8 @@ impl ActorHost {
         });
     }
 
-    /// Lets the callers send the calls in the mailbox to the next host. Those of a detached actor may be builds without this message.
+    /// Lets the callers send the unstarted calls in the mailbox to the next host. Skipped for a detached actor, since its callers may be
+    /// builds without the message `NotStarted`.
     fn return_calls(&self, actor: ActorId) {
         if self.linked_hosted(actor).is_none_or(|hosted| hosted.owner.is_manager()) {
             return;

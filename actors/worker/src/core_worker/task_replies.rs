@@ -114,7 +114,7 @@ impl Dependent for TaskReply {
             return;
         }
         let times = self.came.map(|came| (came, Instant::now()));
-        // First: from `on_done` on, a cancel finds the children only here.
+        // The children are remembered before `on_done`, since after it a cancel can find them only in that list.
         let parent = self.runner.children.remember_children(&self.task, self.owner);
         if let ReplyTo::Call(actor) = self.to {
             self.runner.hosted.on_results(actor, self.id);

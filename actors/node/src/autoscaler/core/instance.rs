@@ -10,7 +10,7 @@ use crate::autoscaler::{AutoscalerEffect, Instance};
 const LOST_MS_MAX: u64 = 10_000;
 /// A node that is lost sooner after its join counts as a failed launch.
 const STABLE_MS: u64 = 60_000;
-/// A drain is cancelled after this time, and the next one of that node begins no sooner after it.
+/// A drain that lasts this long is cancelled. The next drain of that node begins only after the same time again.
 const DRAIN_MS_MAX: u64 = 60_000;
 /// The pause after a failed stop. It doubles with each further one.
 const STOP_PAUSE_MS: u64 = 2_000;
@@ -91,7 +91,8 @@ impl InstanceState {
         self.joined().is_some_and(|node| matches!(node.drain, DrainState::Requested(_)))
     }
 
-    /// An answer has its node. `inherits`: a drain that is under way is taken for that of an earlier autoscaler.
+    /// An answer of the cluster lists the node of this instance. With `inherits`, a drain under way counts as requested by an earlier
+    /// autoscaler, so this one may cancel it.
     pub(super) fn on_present(
         &mut self,
         now: Millis,

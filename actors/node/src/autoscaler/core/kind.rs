@@ -62,7 +62,7 @@ impl KindState {
         self.resources = node.resources.clone();
         self.labels = node.labels.clone();
         self.labels.remove(INSTANCE_LABEL);
-        // The host says something about the next node only if nodes share it.
+        // The label `host` is expected of the next node only if the kind declares it, or the last two nodes have the same host.
         let host = self.labels.get(HOST_LABEL).cloned();
         if host != self.last_host && !self.declared.labels.contains_key(HOST_LABEL) {
             self.labels.remove(HOST_LABEL);

@@ -334,7 +334,7 @@ impl ActorManagerCore {
 
     /// A process requests the status of an actor, now and after each change.
     pub fn on_watch(&mut self, now: Millis, actor: ActorId, from: ProcessId, effects: &mut Vec<ActorManagerEffect>) {
-        // A request can wait for a takeover beyond the end of its process. Each move would wait for that watcher.
+        // A watch request can be delayed by a takeover until its sender has ended. Each move of the actor would wait for that dead watcher.
         if self.gone.contains(&from) {
             return;
         }

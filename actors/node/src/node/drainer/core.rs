@@ -17,7 +17,7 @@ const OBSTACLES_MAX: usize = 20;
 const ANNOUNCE_TICKS: u64 = 10;
 /// The node ends after so many surveys in a row without obstacles. Work that passes between two components escapes one survey.
 const CLEAR_SURVEYS_MIN: u32 = 3;
-/// After so many it ends even if a node that has requested the drain has not acknowledged its completion.
+/// After this many clear surveys, the node ends even if a requester of the drain has not acknowledged its completion.
 const CLEAR_SURVEYS_MAX: u32 = 30;
 
 /// An object with its owner and its size in bytes.
@@ -26,7 +26,7 @@ pub type NeededObject = (StoredId, ProcessId, u64);
 /// Whether the control store lets the node leave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leave {
-    /// Nothing speaks against it so far.
+    /// The permit was not requested, or the request has no result. No hindrance is known.
     #[default]
     NotRequested,
     Hindered(Hindrance),
@@ -124,7 +124,7 @@ impl DrainerCore {
 
     pub fn on_message(&mut self, from: NodeId, message: DrainMessage, effects: &mut Vec<DrainEffect>) {
         match message {
-            // Other nodes would move their work to this one.
+            // Too late to cancel the drain: other nodes would move their work to a node that is ending.
             DrainMessage::Request(false) if self.has_ended => {}
             DrainMessage::Request(is_on) => {
                 self.set_draining(self.me, is_on, effects);
@@ -237,7 +237,7 @@ impl DrainerCore {
             lease.and_then(|lease| self.staying.get(&lease)).unwrap_or(text).clone()
         };
         all.extend(survey.leases.iter().take(OBSTACLES_MAX).map(text));
-        // These follow from the others, as long as there are any.
+        // Workers and managed actors are reported only when no other obstacle is left, since the other obstacles explain them.
         if all.is_empty() && survey.workers > 0 {
             all.push(format!("{} workers own objects, actors or timers that are in use", survey.workers));
         }

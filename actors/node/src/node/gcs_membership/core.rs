@@ -70,7 +70,7 @@ pub struct Roster<'a> {
     pub in_folders: &'a SortedSet<ReplicaId>,
     /// Whether the leader's node waits to end.
     pub is_ending: bool,
-    /// The shard among the others.
+    /// This shard and the voters of all shards, for spreading votes and leaders over the nodes.
     pub spread: Spread<'a>,
 }
 
@@ -90,7 +90,7 @@ pub struct GcsMembershipCore {
     requested: SortedSet<NodeId>,
     /// The learner that has no entries and does not answer, and the number of rounds for which this is so.
     silent: Option<(ReplicaId, u32)>,
-    /// The end of the log before the learner was added. An answer up to there can be from an earlier membership.
+    /// The last log index before the learner was added. A matched index up to this one can be from an earlier membership of that replica.
     added_after: u64,
     /// Nodes that could not start a replica.
     refused: SortedSet<NodeId>,

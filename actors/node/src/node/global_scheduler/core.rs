@@ -96,7 +96,7 @@ pub(super) struct PendingDemand {
 }
 
 impl PendingDemand {
-    /// Whether the owner's node serves it only if it is placed there.
+    /// Whether the owner's node serves this demand only if a global scheduler places it there.
     fn needs_placement_at_home(&self) -> bool {
         self.last.spec.strategy == SchedulingStrategy::Spread || self.has_fallen_back
     }
@@ -359,7 +359,7 @@ fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>)
     asked.placed.retain(|node, _| nodes.get(node).is_none_or(|known| known.can_hold(&asked.last.spec)));
 }
 
-/// Withdraws an actor that waits on a full node, if another node has room. Other actors may keep the full one for ever.
+/// Withdraws the demand of an actor from a full node, if another node has room. Other actors may occupy the full node for ever.
 fn leave_full_node(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
     let SpilledDemand { owner, code, spec, .. } = &asked.last;
     let is_full =

@@ -55,7 +55,7 @@ pub const UNFIT_LOOKS: u32 = 30;
 const RETIRED_MS: u64 = 900;
 /// Why the demand of an ended job gets no worker.
 const JOB_ENDED: &str = "its job has ended";
-/// How often this time is doubled if further starts fail.
+/// The maximum number of times that the pause of `UNFIT_LOOKS` ticks is doubled while starts keep failing.
 const ROUNDS_MAX: u32 = 5;
 /// Workers of a job that start at the same time, for each CPU of the node. Short tasks without a demand for CPUs then end in
 /// the first workers, and need no further ones.
@@ -100,7 +100,7 @@ enum WorkerPhase {
     Hosting(LeaseId),
     /// Hosts one actor without resource demands.
     Alone(LeaseId),
-    /// That actor has ended. Its code may still run, or other processes may need its objects.
+    /// Its actor without resource demands has ended. The actor's code may still run, or other processes may need its objects.
     Clearing,
     /// Hosts actors without resource demands; empty since this time.
     Sharing(SortedSet<LeaseId>, Millis),
@@ -293,7 +293,7 @@ impl WorkerPoolCore {
         let is_spent = match worker.phase {
             // Another task or actor must not find state that the actor left in its process.
             WorkerPhase::Hosting(_) => true,
-            // Nor must it wait for tasks that still run there.
+            // Nor must another task or actor wait for abandoned tasks that still run in the worker.
             WorkerPhase::Serving(_) => end == LeaseEnd::Abandoned,
             _ => false,
         };

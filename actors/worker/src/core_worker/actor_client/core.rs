@@ -114,7 +114,7 @@ impl CallLimits {
 pub const BATCH_MAX: usize = 64;
 /// Beyond this size of calls without an answer, no further ones leave through the nodes, which have limited queues.
 pub const RELAYED_BYTES_MAX: usize = 32 << 20;
-/// After this number of checks one more call leaves, since those without an answer may wait for it.
+/// After this many checks for room, one more call is sent anyway, since the calls in flight may wait for it.
 pub const RELAYED_CHECKS_MAX: u32 = 50;
 
 /// Adapts the calls that leave to the speed of the actor's process.
@@ -145,7 +145,7 @@ pub struct ActorCallCore<T> {
     stalled: SortedMap<TaskId, VecDeque<T>>,
     stalled_calls: usize,
     under_way: CallsInFlight<T>,
-    /// Those of them that their host will not start.
+    /// The calls in flight that the host has reported as not started.
     unstarted: SortedSet<TaskId>,
     sent: u64,
     /// Calls up to this number were lost with the actor.

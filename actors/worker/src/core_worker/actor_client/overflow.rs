@@ -102,7 +102,7 @@ impl RemoteActor {
         no_room(self.wire.label.clone(), call.name().to_owned(), self.limit(), call.attempts()).into()
     }
 
-    /// The host has answered a call. If that was withdrawn for lack of room, this is the error for the case that it has not run.
+    /// The host has answered a call. If the call was withdrawn for lack of room, returns the error to use in case it has not run.
     pub fn take_refusal(&self, call: &TaskHead) -> Option<TaskError> {
         let is_overdue = self.inner.lock().overdue.remove(&call.id);
         is_overdue.then(|| self.refusal(call))

@@ -159,7 +159,7 @@ impl ActorClient {
         true
     }
 
-    /// An actor is alive in this process. A process of a lost node can connect again.
+    /// An actor is alive in the process `host`. That process no longer counts as ended, since a process of a lost node can connect again.
     pub(in crate::core_worker) fn on_host_alive(&self, host: ProcessId) {
         self.state.lock().ended_hosts.remove(&host);
     }
@@ -189,7 +189,7 @@ impl ActorClient {
         self.state.lock().ended.insert(actor, death);
     }
 
-    /// How an actor dies that this process has ended.
+    /// The cause of death that this process has requested for the actor, if it has ended it.
     pub(in crate::core_worker) fn requested_death(&self, actor: ActorId) -> Option<ActorDeath> {
         self.state.lock().ended.get(&actor).cloned()
     }

@@ -182,7 +182,8 @@ impl ActorHost {
                 self.values.objects.check_inputs(&imported.task, &inputs);
                 let call = imported.task.clone();
                 self.runner.answer_when_done(from, ReplyTo::Call(actor), imported);
-                // Only now: a call that ended before would be answered at once, without its checkpoint.
+                // The call goes to the actor only after its reply is registered. If it ended earlier, it would be answered without its
+                // checkpoint.
                 call.pass_to_actor();
             }
             Err(_) if self.hosted.is_abandoned(actor) => {}
@@ -278,7 +279,8 @@ impl ActorHost {
         }
     }
 
-    /// A drain stops the next actor after this report. That stop must not overtake the calls of the hook `stopping`.
+    /// Reports the end of an actor. During a drain, waits first for the calls that its hook `stopping` has made: the drain stops the next
+    /// actor after this report, and that stop must not overtake those calls.
     pub(in crate::core_worker) fn report_down_after_calls(
         self: &Arc<Self>,
         actor: ActorId,

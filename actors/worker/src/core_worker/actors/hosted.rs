@@ -51,7 +51,7 @@ pub(in crate::core_worker) struct HostedActors {
     pub(super) classes: Classes,
     pub(super) state: Mutex<HostedState>,
     pub(super) has_abandoned: AtomicBool,
-    /// Whether any of them has had checkpoints. Other processes take no lock for an answer.
+    /// Whether any hosted actor has had checkpoints. While this is false, holding an answer needs no lock.
     pub(super) has_checkpoints: AtomicBool,
 }
 

@@ -18,7 +18,7 @@ pub struct HeldAnswers<T> {
     new: FxHashMap<TaskId, T>,
     /// The answers that wait for a checkpoint, by its number.
     covered: SortedMap<u64, (TaskId, T)>,
-    /// Those of them that no checkpoint contains.
+    /// The keys of `covered` with an answer that has not been saved with a checkpoint yet.
     unsaved: SortedSet<u64>,
     /// The latest checkpoint that the managing node has.
     saved: u64,

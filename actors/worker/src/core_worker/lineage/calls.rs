@@ -22,7 +22,7 @@ const SURVIVED: &str =
 pub(super) struct RepeatableCall {
     pub(super) actor: ActorId,
     pub(super) retries_max: u32,
-    /// It has received each move of the actor since the call.
+    /// The handle at the time of the call. While it lives, it has received each move of the actor since then.
     handle: Option<Weak<dyn SharedActor>>,
     /// The process of the last run.
     host: Mutex<ProcessId>,

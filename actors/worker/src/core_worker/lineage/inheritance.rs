@@ -57,7 +57,7 @@ impl Inheritance {
         self.0.lock().get(&object)?.call.clone()
     }
 
-    /// The first value stays. It replaces the call, which keeps its inputs.
+    /// Sets the value, unless the object has one. Drops the inherited call, which would keep its inputs alive.
     pub(super) fn set_value(&self, object: ObjectId, value: &Result<WireForm, TaskError>) {
         let call = self.0.lock().get_mut(&object).and_then(|entry| {
             entry.value.get_or_insert_with(|| value.clone());

@@ -36,7 +36,8 @@ impl LostItems {
     /// # Errors
     /// Why the task does not run again now.
     pub(super) fn of(lineage: &Arc<Lineage>, task: TaskId) -> Result<Self, &'static str> {
-        // The first run may wait for the very reader that waits for this one, and lends only its CPUs.
+        // An open stream lends only its CPUs, and may wait for the very reader that needs the lost item. So a second run could wait for
+        // ever for its other resources.
         let options =
             lineage.port.upgrade().and_then(|port| port.open_stream(task)).and_then(|open| open.head().options.clone());
         if options.is_some_and(|options| options.resources().iter().any(|(name, _)| name != CPU)) {

@@ -148,7 +148,7 @@ impl Draft {
                 unused.push(std::mem::replace(value, unkept));
                 continue;
             }
-            // The task of a value of `put` would not return it.
+            // An object of `put` is always kept: running its task again would not return it.
             if object.is_put() || !is_computed(object) {
                 kept.insert(object, remote.size_bytes());
                 continue;

@@ -30,7 +30,7 @@ pub(super) struct Recomputation {
     items: Option<LostItems>,
 }
 
-/// The id from which those of the task's results derive.
+/// The id of the task's first run, from which the ids of its results derive.
 pub(in crate::core_worker) fn first_run_of(task: &dyn Task) -> TaskId {
     (task as &dyn Any).downcast_ref::<Recomputation>().map_or(task.head().id, |again| again.original)
 }

@@ -107,7 +107,7 @@ impl<L: Clone> ProcessEndsCore<L> {
         None
     }
 
-    /// The end of a process is handled, or the status that this method has returned last. Returns the next status.
+    /// Call this after the end of the process is handled, and again after each returned status is handled. Returns the next held status.
     pub(in crate::core_worker) fn next_status(&mut self, process: ProcessId) -> Option<(ActorId, ActorStatus)> {
         let ending = self.ending.get_mut(&process)?;
         if std::mem::take(&mut ending.is_first_in_use)

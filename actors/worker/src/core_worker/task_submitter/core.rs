@@ -106,7 +106,8 @@ pub trait QueuedTask {
     fn runs_alone(&self) -> bool {
         false
     }
-    /// Whether tasks at workers wait for it. Then it comes before all others: behind them, it could wait for the tasks that wait for it.
+    /// Whether tasks at workers wait for this task. It then goes to the front of the queue, so it cannot wait behind the tasks that need
+    /// it.
     fn is_urgent(&self) -> bool {
         false
     }
@@ -343,7 +344,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         *passed_at = *cancelled;
         for (id, of) in self.classes.iter_mut().filter(|(_, of)| !of.queue.is_empty()) {
             let searched = searched.entry(*id).or_insert(0);
-            // So the cost is constant on average, and a short queue is searched at once.
+            // A queue is searched once the cancels reach half its length. So the cost of a cancel is constant on average.
             if 2 * (*cancelled - *searched) < of.queue.len() {
                 continue;
             }

@@ -55,7 +55,7 @@ impl ProgressWatch {
             let is_silent = leader.silent.contains(replica);
             let has_reached = !is_silent && *matched >= goal.index;
             goal.rounds = if has_reached { 0 } else { goal.rounds.saturating_add(1) };
-            // One that returns must get all that it has missed.
+            // A silent follower that answers again must get all entries that were committed meanwhile.
             if has_reached || is_silent {
                 goal.index = leader.committed;
             }

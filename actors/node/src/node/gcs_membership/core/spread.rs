@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A vote moves only while all shards have all their voters, and only one at a time.
-//! - A vote moves only to a node with at least two fewer. So the moves come to an end, and the only shard of a cluster has none.
+//! - A vote moves only to a node with at least two fewer votes. So the moves come to an end, and with one shard no vote moves.
 //! - The intended leaders follow from the voters alone, so a restart of a node changes none.
 
 use std::cmp::Reverse;
@@ -50,7 +50,7 @@ impl Spread<'_> {
             && self.voters.iter().enumerate().filter_map(gap).max().is_some_and(|(_, shard)| shard == self.shard)
     }
 
-    /// The voter that should lead this shard. `None` if it is the only one, which any voter may lead.
+    /// The voter that should lead this shard. `None` if the cluster has only one shard, which any voter may lead.
     pub(super) fn leader(&self) -> Option<ReplicaId> {
         let mut leaders: Vec<ReplicaId> = Vec::new();
         for (shard, voters) in self.voters.iter().enumerate().take(self.shard + 1) {

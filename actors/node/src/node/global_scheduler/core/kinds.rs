@@ -74,7 +74,7 @@ impl Kinds {
         }
     }
 
-    /// Whether no node is worth it for a further lease, because of an equal demand that has waited as long.
+    /// Whether a search for a node can be skipped: in this pass, an equal demand that has waited at least as long has found no node.
     pub(super) fn is_in_vain(&self, asked: &PendingDemand) -> bool {
         let last = &asked.last;
         self.unplaced.iter().any(|other| {

@@ -28,7 +28,8 @@ const CLAIM_AFTER_MS: u64 = 100;
 /// The order of nodes for the next lease; the smallest is the best.
 type Rank = (bool, u64, u64, bool, u64, NodeId);
 
-/// With a `sample`, only free and preferred nodes get leases, since a better one may be among the others.
+/// Places the missing leases of a demand. With a `sample`, only preferred nodes with free resources get leases, since a better node may be
+/// outside the sample.
 pub(super) fn grow(
     now: Millis,
     asked: &mut PendingDemand,

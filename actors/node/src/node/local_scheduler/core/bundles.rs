@@ -167,7 +167,8 @@ impl LocalSchedulerCore {
                 bundles.into_iter().for_each(|index| self.release_bundle(now, (group, index)))
             }
             PlacementGroupMessage::Where(site) => {
-                // Its node sends no location after the removal of a group. So only the connection to that node was lost.
+                // A group's home sends no location after the removal of the group. So if it counts as gone here, only the connection was
+                // lost.
                 self.groups.gone.remove(&site.group);
                 self.groups.end_wait(site.group);
                 if site.is_detached {

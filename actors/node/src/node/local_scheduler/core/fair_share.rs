@@ -49,11 +49,11 @@ use super::{
 
 /// The longest time for which the node keeps resources idle while it waits for a recalled lease.
 pub(super) const EXPECT_MS_MAX: u64 = 10_000;
-/// The same for a lease of a lower priority.
+/// As `EXPECT_MS_MAX`, if the recalled lease has a lower priority than the waiting demand.
 pub(super) const URGENT_EXPECT_MS_MAX: u64 = 60_000;
 /// The time between two leases of a deferred demand, for each of its blocked leases and divided by the number of CPUs.
 const DEFERRAL_MS: u64 = 1_000;
-/// A job with running tasks takes a leftover lease once it is behind by its own use of this time.
+/// A job with running tasks takes a leftover lease once its past use is behind the holder's by its own share times this duration.
 const ROTATION_MS: u128 = 1_000;
 /// The time between two new actors with an inherited priority.
 const INHERITED_ACTOR_MS: u64 = 1_000;
@@ -235,7 +235,7 @@ struct Victim<'a> {
     number: u64,
     job: JobId,
     demand: &'a ResourceSet,
-    /// Whether a job with an equal share may wait for it: its turn is over, and its task is not known to be long.
+    /// Whether a job with an equal share may recall this lease: the turn of the lease is over, and its task is not known to be long.
     gives_turn: bool,
 }
 
@@ -424,7 +424,7 @@ impl LocalSchedulerCore {
                 let worst = helpful.max_by_key(|(at, victim)| (shares.rank(victim.job, false), Reverse(*at)));
                 let Some(victim) = worst.map(|(at, _)| at).map(|at| victims.remove(at)) else { break 'leases };
                 shares.on_returned(victim.job, victim.demand);
-                // An actor would never end its turn.
+                // An actor cannot claim a turn from a job with an equal share, since the actor would never end that turn.
                 if !claim.beats(shares.rank(victim.job, false), !is_actor && victim.gives_turn) {
                     // A job with a smaller share but more leases may still be above its share.
                     shares.on_granted(victim.job, victim.demand, false);

@@ -4,8 +4,7 @@
 //! - The CPUs of a lease are allocated separately from its other resources, on the same node or in the same bundle, so that the
 //!   lease can lend them.
 //! - Leases that wait to get their CPUs back come before new ones.
-//! - A lease on a spare CPU waits for a real one, like a lease after a loan. So it is recalled soon. So is one on the
-//!   CPUs of actors.
+//! - A lease on a spare CPU, or on the CPUs of actors, waits for a CPU of its own, like a lease after a loan. So it is recalled soon.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -95,7 +94,7 @@ impl LocalSchedulerCore {
 
     /// Ends the excess use of CPUs after a loan. An owner keeps a lease as long as it has tasks, so no CPU would become free.
     ///
-    /// A lease for tasks that runs without its CPUs is recalled. For an actor, a lease for tasks with CPUs is.
+    /// If a lease for tasks runs without its CPUs, it is recalled. If an actor does, a lease for tasks that holds CPUs is recalled instead.
     pub(super) fn recall_for_debts(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         for number in self.loans.take_overdue(now) {
             let (Some(debtor), candidates) = (self.leases.get(&number), self.recalls.candidates()) else { continue };
@@ -251,7 +250,7 @@ impl LocalSchedulerCore {
     ) -> bool {
         let Some(wanted) = self.wanted.get(&key) else { return false };
         let (demand, group, job) = (wanted.spec.demand.clone(), group_of(wanted), wanted.code.job);
-        // Actors do not come back again and again.
+        // Only leases for tasks are paced on lent CPUs: actors are not requested again and again, as tasks are.
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
         let is_paused =
@@ -341,7 +340,8 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// As [`LocalSchedulerCore::end`]. Only the CPUs are free before `user` has [vacated](LocalSchedulerCore::on_vacated) the resources.
+    /// As [`LocalSchedulerCore::end`], but frees only the CPUs at once. The other resources stay allocated until the worker `user` has
+    /// [vacated](LocalSchedulerCore::on_vacated) them.
     pub(super) fn end_in_use(&mut self, number: u64, user: Option<ProcessId>) -> bool {
         let Some(granted) = self.leases.remove(&number) else { return false };
         if granted.key.owner.is_manager() && granted.has_node_resources() {
@@ -367,7 +367,8 @@ impl LocalSchedulerCore {
         if let Some(wanted) = self.wanted.change(&granted.key) {
             wanted.held -= 1;
             if granted.recalled.is_some() {
-                // The recalled lease is for another demand. This one can cause a recall itself only after it has waited as long.
+                // The freed resources are meant for another demand. So this demand goes to the end of the line, and its waiting time starts
+                // anew.
                 (wanted.recalled, wanted.ticket, wanted.unmet_since) = (false, last_in_line, None);
             }
         }
@@ -437,8 +438,8 @@ impl LocalSchedulerCore {
         demands.flat_map(|demand| demand.iter().map(|(name, _)| name)).collect()
     }
 
-    /// For each demand that has waited too long without a lease, recalls one lease: of the job with the worst claim, and of its demand
-    /// with the most. Leases that were recalled long ago do not count: they may have long tasks.
+    /// For each demand that has waited too long without a lease, recalls one lease: from the job with the worst claim, and within that job
+    /// from the demand with the most leases. Leases that were recalled long ago do not count as pending, since their tasks may be long.
     pub(super) fn recall(&mut self, now: Millis, shares: &Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         if self.recalls.candidates().is_empty() {
             return;

@@ -90,11 +90,11 @@ pub(super) struct CpuLoans {
     next_grant: Millis,
     /// The same for a blocking demand.
     next_blocking_grant: Millis,
-    /// Whether a lease that has lent its CPUs has continued or ended since such a grant.
+    /// Whether a lender has continued or ended since the last grant on lent CPUs that needed another process.
     is_moving: bool,
-    /// Whether that has happened since the last pass.
+    /// Whether a lender has continued or ended since the last pass.
     has_just_moved: bool,
-    /// The later one of the last such event and the last such grant.
+    /// When a lender last continued or ended, or a grant on lent CPUs last needed another process, whichever is later.
     still_since: Millis,
     /// Whether all CPUs of the machine are in use.
     is_machine_busy: bool,
@@ -252,14 +252,14 @@ pub(super) struct Recalls {
     pending: SortedMap<u64, Millis>,
     /// The latest lease of each job. Of jobs with equal claims, the one with the oldest has the next turn.
     pub(super) latest_leases: Recent<JobId, u64, JOBS_MAX>,
-    /// Decides between tasks. It counts only the time in which a job runs some, so that its actors cannot starve them.
+    /// The past use that decides between tasks. It counts only the time in which a job runs tasks, so its actors cannot starve them.
     pub(super) task_use: PastUse,
     /// Decides about new actors and bundles.
     pub(super) total_use: PastUse,
     pub(super) expiry: Expiry,
-    /// For the lives of actors and bundles.
+    /// How long actors and bundles are expected to live.
     pub(super) pinned_patience: Patience,
-    /// For the time from a recall to the end of its lease.
+    /// How long a recalled lease is expected to take until it ends.
     pub(super) task_patience: Patience,
     /// The jobs that inherit a priority through their blocked leases, as of the last pass.
     pub(super) inheriting: Vec<(JobId, i32)>,

@@ -135,7 +135,8 @@ impl LocalSchedulerCore {
         all
     }
 
-    /// Actors keep their leases, and blocked tasks may wait for anything.
+    /// The leases that a recall can free. Leases of actors, in bundles, or with lent CPUs are left out: actors keep their leases, and
+    /// blocked tasks may wait for anything.
     pub(super) fn recallable_leases(&self) -> impl Iterator<Item = (u64, &GrantedLease, &ResourceSet)> {
         let is_recallable =
             |lease: &GrantedLease| !lease.key.owner.is_manager() && lease.bundle.is_none() && !lease.lends;

@@ -116,7 +116,7 @@ struct Entry {
     /// For a reservation, the process that writes it; for a copy, the owner of the object.
     owner: ProcessId,
     bytes: u64,
-    /// Living processes that have, or had, to do with the object.
+    /// The living processes that are or were involved with the object: as its owner, writer, holder or reader, or in a pass.
     processes: Vec<ProcessId>,
     holds: SortedMap<ProcessId, u32>,
     passed: Vec<Passed>,
@@ -167,7 +167,7 @@ pub struct LocalObjectsCore {
     /// Objects that were sealed here, and have lost their files. For this node they count as objects of another one.
     lost: SortedSet<StoredId>,
     gone: DeadProcesses,
-    /// Those of them that still map memory.
+    /// The processes in `gone` that still map shared memory.
     mapping: SortedSet<ProcessId>,
 }
 
