@@ -208,7 +208,7 @@ pub fn json<T: Data>(value: ObjectRef<T>) -> impl Future<Output = Result<Json<T>
 
 enum JsonFuture<T: Data> {
     Ready(Option<T>),
-    /// One that begins after the timeout of its request gets no error, so that a loop of retries ends.
+    /// The wait for the value. A wait that begins after the timeout of its request gets no error, so that a loop of retries ends.
     Waiting {
         value: CancelOnDrop<T>,
         is_late: bool,

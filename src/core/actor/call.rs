@@ -87,7 +87,7 @@ impl Route {
     }
 }
 
-/// The answers to the engine's questions: see the methods of `Task` with these names.
+/// The envelope's part of the trait `Task`: see the methods with the same names there.
 impl Envelope {
     /// The actor of this process that runs the call.
     fn actor(&self) -> Option<&Arc<ActorCell>> {

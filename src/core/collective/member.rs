@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{object_ref::ObjectRef, util::presence::Presence};
 
-/// A rank polls with its CPU for the first time, and without it for the second. A sleep and its end take a tenth of that.
+/// A rank polls for `POLL_WITH_CPU` while it holds its CPU, then without it up to `POLL_MAX`. Sleeping and waking take a tenth of that.
 const POLL_WITH_CPU: Duration = Duration::from_micros(50);
 const POLL_MAX: Duration = Duration::from_millis(2);
 /// A longer yield has given a whole time slice to a thread that computes. On such a busy machine a sleep ends sooner, so the next waits

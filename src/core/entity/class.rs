@@ -99,7 +99,7 @@ pub struct RegisteredEntity(pub fn() -> &'static EntityType);
 
 inventory::collect!(RegisteredEntity);
 
-/// A built-in class that counts as one of the program, so that its stored messages are sent from the start.
+/// A built-in class that the program uses. It is treated like the program's own classes, so its stored messages are sent from the start.
 pub struct UsedClass(pub fn() -> &'static EntityType);
 
 inventory::collect!(UsedClass);
@@ -134,7 +134,7 @@ pub struct EntitySettings {
     pub(super) has_skipped_fields: bool,
     /// Set if the class is not durable, and its states can be encoded.
     pub(super) carried: Option<CarriedCodec>,
-    /// The property of the type for which a move carries no state without the option `movable`.
+    /// What keeps a move from carrying the state unless the class is `movable`: a `Drop`, or fields that serde skips.
     pub(super) obstacle: Option<&'static str>,
     pub(super) is_movable: bool,
     pub(super) is_atomic: bool,
@@ -184,7 +184,7 @@ impl EntitySettings {
         Self { carried: Some(CarriedCodec::of::<A>()), is_movable: true, ..self }
     }
 
-    /// A move carries the state if it has a codec, and if no code can rely on a new one.
+    /// Lets a move carry the state if it has a codec, no `Drop` and no skipped fields. Those two may rely on a newly constructed state.
     pub fn carried_if_safe(self, (carried, has_drop, has_skipped_fields): (Option<CarriedCodec>, bool, bool)) -> Self {
         let obstacle = has_drop.then_some("a `Drop`").or(has_skipped_fields.then_some("fields that serde skips"));
         Self { carried, obstacle, ..self }
@@ -312,7 +312,7 @@ impl EntityType {
         panics::catch(|| (self.key_as_json)(stored)).ok()?.map(key_text::of_json)
     }
 
-    /// Whether each key certainly has its readable form in the tables of all releases.
+    /// Whether the key is a `String` or a common integer. All releases write such keys into SQL tables in the same readable form.
     pub(super) fn has_plain_keys(&self) -> bool {
         let name = (self.key_type)();
         name == std::any::type_name::<String>() || ["u16", "u32", "u64", "usize", "i16", "i32", "i64"].contains(&name)

@@ -217,18 +217,18 @@ pub(crate) struct Host {
     is_stored: AtomicBool,
     pub(super) journal: Journal,
     pub(super) clock: Clock,
-    /// Those of the components for orders and for the retention of runs.
+    /// The bells that wake the components `Orders` and `Sweeper`.
     pub(super) orders: Arc<Bell>,
     pub(super) sweeper: Arc<Bell>,
     trials: Trials,
     slowness: Slowness,
     tables: TableStatus,
-    /// Among other hosts: the way to all, and the lease.
+    /// The route to the other hosts, and the lease of this host. `None` in an embedded runtime.
     pub(super) routed: Option<(Arc<dyn Peers>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
     /// Whether an older build still owns partitions, so a message that does not fit its receiver may soon do so.
     pub(super) is_upgrading: AtomicBool,
-    /// Among other hosts: the latest read.
+    /// The directory as this host has last read it. Unused in an embedded runtime.
     pub(super) directory: Mutex<Arc<Directory>>,
     is_closed: AtomicBool,
 }
@@ -329,7 +329,8 @@ impl Host {
 
     /// Blocks while another host may be about to take the partitions. Returns `false` if this one has ended.
     ///
-    /// The lease of a replica needs the storage, so it waits no longer than a request to that.
+    /// A replica renews its lease through the storage, so it gives up `PATIENCE` after the lease has expired, like a request to the
+    /// storage.
     #[inline]
     pub(super) fn wait_for_lease(&self) -> bool {
         if self.has_lease() {
@@ -676,7 +677,7 @@ impl Host {
         self.load(&storage, &store.url, &missing)
     }
 
-    /// Starts those that need the storage.
+    /// Starts the components that need the storage: orders, retention and the writer of the journal.
     fn start_components(self: &Arc<Self>, engine: &Arc<Engine>, storage: &Arc<dyn Storage>) -> Result<(), TaskError> {
         if storage.inbox().is_some() && !self.orders.is_served() {
             pace::start(engine, "orders", &self.orders, Orders::new(self.clone()))?;
@@ -768,7 +769,7 @@ impl Host {
         }
     }
 
-    /// Gives up a partition without activations. Its queued changes that are not written are only of its ledger.
+    /// Gives up a partition without activations. Only changes of its ledger may still be unwritten.
     pub(super) fn disown(&self, partition: u16) {
         let _no_open = self.store.lock();
         let partition = &self.partitions[usize::from(partition)];
@@ -791,7 +792,7 @@ impl Host {
         if self.drain_outboxes() {
             return false;
         }
-        // Without room the search ends, so that its cost does not grow with the number of entities.
+        // Stops when no further hook `stopping` may start, so that the cost does not grow with the number of entities.
         let with_room = self.partitions.iter().take_while(|_| self.passivations.lock().has_room(Cause::Release));
         for activation in with_room.flat_map(Partition::activations) {
             let _ = activation.has_room(Cause::Release) && activation.close_if_idle(Cause::Release);
@@ -804,7 +805,7 @@ impl Host {
         wait_until(until, || self.passivate_idle())
     }
 
-    /// Ends all activations now, and the components after the queued changes. Waits for these, but not after `until`.
+    /// Kills all activations, and ends the components once the queued changes are written. Waits for the components until `until`.
     pub(super) fn close(&self, reason: &str, until: Instant) {
         self.is_closed.store(true, Ordering::Release);
         let bells = [&self.clock.bell, &self.orders, &self.sweeper];
@@ -817,7 +818,7 @@ impl Host {
             let activations = std::mem::take(&mut *partition.activations.write());
             let activations = activations.into_values().map(|listed| listed.activation).collect();
             for activation in pace::ordered(activations, |activation: &Arc<Activation>| activation.address.as_bytes()) {
-                // The actor outlives its activation, so it cannot ask that for the lease.
+                // The actor outlives its activation, so it could not check the lease through the activation later.
                 if !self.has_lease() {
                     activation.cell.on_moved();
                 }

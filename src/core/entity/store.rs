@@ -116,7 +116,7 @@ const TABLES_OF_ENTITIES: [&[u8]; 3] = [STATE, REMINDER, LOG];
 /// A list has no order, and is read page by page. So it can miss what changes meanwhile. It ends after an error of the storage.
 pub struct Store {
     storage: Arc<dyn Storage>,
-    /// Its URL, if it keeps runtimes out of the namespace.
+    /// The URL of the storage, if it was opened for a stopped service and so keeps runtimes out of the namespace.
     stopped: Option<StorageUrl>,
 }
 
@@ -231,7 +231,7 @@ impl Store {
         Ok(Self { storage: storage.into(), stopped: (role == Role::Embedded).then_some(url) })
     }
 
-    /// It ends after an error.
+    /// The rows with these keys in these partitions. The iterator ends after an error.
     pub(super) fn rows(
         &self,
         partitions: Range<u16>,
@@ -255,7 +255,7 @@ impl Store {
             .collect())
     }
 
-    /// It ends after an error.
+    /// The pages of rows with these keys in these partitions. The iterator ends after an error.
     fn pages(&self, partitions: Vec<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<(u16, Page)>> + '_ {
         let mut firsts = None;
         let mut further: Option<(u16, Vec<u8>)> = None;
@@ -380,7 +380,7 @@ impl Store {
     }
 
     fn messages_if(&self, is_wanted: fn(bool) -> bool) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
-        // Those of the partition of the last row.
+        // The partition of the last row, and the failure records of that partition.
         let mut failures = (None, SortedMap::new());
         let mut message = move |(partition, (key, value)): (u16, Row)| {
             if failures.0 != Some(partition) {
@@ -395,7 +395,7 @@ impl Store {
         self.rows(0..PARTITIONS, starting_with(OUTBOX)).filter_map(move |row| row.and_then(&mut message).transpose())
     }
 
-    /// By the numbers of their messages.
+    /// The failure records of a partition, by the numbers of their messages.
     fn failures(&self, partition: u16) -> Result<SortedMap<u64, FailureRecord>> {
         let rows = self.rows(partition..partition + 1, starting_with(FAILURES));
         rows.map(|row| {

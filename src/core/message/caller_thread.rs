@@ -16,7 +16,7 @@ use super::{keeper::KeptHost, lives::Lives};
 struct SharedHost {
     /// `None` after its end.
     host: Option<KeptHost>,
-    /// That of its task in the executor.
+    /// The waker of the host's task in the executor.
     waker: Waker,
     /// Its address is the key in `HOSTS`.
     lives: Arc<Lives>,

@@ -61,7 +61,7 @@ struct ProxyKeeper {
     is_from_value: bool,
     /// The proxy of the present life.
     proxy: RefCell<Option<Weak<dyn AnyActor>>>,
-    /// The same, while the life takes messages.
+    /// A strong reference to `proxy`, held while the life takes messages.
     held_proxy: RefCell<Option<Arc<dyn AnyActor>>>,
     responses: Rc<OpenResponses>,
     backlog: RefCell<Backlog>,

@@ -118,7 +118,7 @@ pub struct Lives {
     pub(super) killed: Semaphore,
     /// The latest life that has panicked in its start, and the reason.
     pub(super) failed_start: watch::Sender<Option<(u32, String)>>,
-    /// Set if the actor has any.
+    /// The GPUs of the actor, if it has any.
     pub(super) gpus: OnceLock<Arc<[u32]>>,
 }
 
@@ -230,7 +230,7 @@ impl Lives {
         self.is_in_program() && (self.is_on_this_thread() || self.engine.upgrade().is_none_or(is_ending))
     }
 
-    /// The host has dropped so many messages.
+    /// Reports `count` messages that the host has dropped as dead letters.
     pub(super) fn on_dead_letters(&self, count: usize) {
         let Some((engine, proxy)) = self.engine.upgrade().zip(self.proxy()) else { return };
         let message = format!("a message to `{}`", self.type_name);

@@ -166,7 +166,7 @@ impl<T> MessageProbe<T> {
 
 /// Types that can be encoded.
 pub trait Portable<Codec> {
-    /// Their functions.
+    /// The functions that encode and decode the values.
     fn codec(&self) -> Option<Codec>;
 }
 

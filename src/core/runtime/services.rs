@@ -132,7 +132,7 @@ pub(crate) type Dependencies = SortedMap<TypeId, Arc<dyn Any + Send + Sync>>;
 
 pub(crate) struct Services {
     engine: Weak<Engine>,
-    /// Each of these two is set by its first use.
+    /// `entities` and `messages` are each set at their first use.
     pub(crate) entities: OnceLock<Box<dyn Entities>>,
     pub(crate) messages: OnceLock<Box<dyn Messages>>,
     /// The actors of the components of entities. The first component starts them.

@@ -9,7 +9,7 @@ use super::{faults, world::World, Crashed, RETRY};
 const ATTEMPTS_MAX: u32 = 1_000;
 /// After so many steps of an absence, the replicas [doze](World::is_dozing). Days of a frequent timer would take minutes.
 const STEPS_BEFORE_DOZE: u64 = 5_000;
-/// After so many, it ends early.
+/// After this many steps, the absence of a client ends early.
 const ABSENCE_STEPS_MAX: u64 = 30_000;
 /// The longest time between two counts of those steps.
 const PIECE_MAX: Duration = Duration::from_secs(3_600);

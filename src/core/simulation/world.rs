@@ -108,9 +108,9 @@ pub(super) struct World {
     seeds: RefCell<fastrand::Rng>,
     events: RefCell<(BTreeMap<EventKey, Event>, u64)>,
     unrest: Cell<Unrest>,
-    /// Those that have not ended, or have a turn that blocks.
+    /// The processes that have not ended, or that still have a blocked turn.
     pub(super) processes: RefCell<Vec<Rc<Process>>>,
-    /// Those that have ended. They keep their futures until the verdict.
+    /// The processes that have ended. They keep their futures until the verdict.
     pub(super) ended: RefCell<Vec<Rc<Process>>>,
     pub(super) programs: RefCell<Vec<Launch>>,
     /// The thread of the replicas' control stores.

@@ -93,7 +93,7 @@ impl Drop for Postgres {
     }
 }
 
-/// A reader creates none.
+/// Creates the tables if they are missing. A reader gets an error instead.
 async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
     let client = database.connection().await?;
     // A user without the right to create tables can use existing ones.

@@ -61,7 +61,7 @@ pub(crate) enum RowAction {
 #[derive(Clone, Debug)]
 pub struct Refusal {
     pub(crate) cause: RefusalCause,
-    /// That of the database.
+    /// The error message of the database.
     pub(crate) message: String,
 }
 

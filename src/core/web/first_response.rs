@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::{claims, errors::task_error};
 use crate::{entity::handle::request_key::RequestKey, TaskError, TaskErrorKind};
 
-/// Of its body and its headers. The stored answer of a read has at most 64 KiB.
+/// The maximum size of the body and the headers of a stored response. The stored answer of a read has at most 64 KiB.
 const BYTES_MAX: u64 = 60 << 10;
 /// What the storage needs for a header, besides its name and value.
 const HEADER_BYTES: usize = 8;

@@ -28,9 +28,9 @@ pub(super) enum Mode {
 #[derive(Clone)]
 pub(super) struct Keys {
     shared: Arc<Request>,
-    /// For the entity that the path names.
+    /// The key for calls to the entity that the path names.
     pub(super) of_entity: Arc<RequestKey>,
-    /// For all others. Requests to other paths reach them, too, so it includes the path.
+    /// The key for calls to all other entities. It includes the path, since requests to other paths reach those entities, too.
     pub(super) of_path: Arc<RequestKey>,
 }
 

@@ -56,7 +56,7 @@ pub(super) struct Hold {
     older_steps: u64,
     /// Whether the stored steps behind the inserted ones are those of twins. Their inserted steps may still differ in name or key.
     has_twins_ahead: bool,
-    /// That of the inserted step that has ended last.
+    /// The path of the inserted step that has ended last.
     current: Path,
     /// Whether the last outcome was of a step that is not inserted, and newer than the hold. No older step can follow it.
     is_after_newer_outcome: bool,

@@ -67,7 +67,7 @@ pub(super) struct Slot {
     pub(super) is_shielded: bool,
     pub(super) stage: Stage,
     pub(super) waker: Waker,
-    /// Those of its running attempt.
+    /// The stored answers to the keyed calls of its running attempt.
     pub(super) answers: BTreeSet<LastingAnswer>,
 }
 
@@ -166,7 +166,7 @@ impl Pass {
         }
     }
 
-    /// `bytes` is the size of the values in both.
+    /// Applies `entry` to the run, and queues it with `order` as one write. `bytes` is the size of the values in both.
     pub(super) fn write(&mut self, entry: Option<Entry>, order: Order, bytes: usize) {
         entry.iter().for_each(|entry| self.run.apply(entry.clone()));
         self.writes.waiting.push_back((entry, order, bytes));

@@ -11,9 +11,9 @@ use crate::{remote, Entity};
 #[derive(Serialize, Deserialize)]
 pub(super) struct RunQueue {
     workflow: String,
-    /// Their tickets.
+    /// The tickets of the admitted runs.
     running: BTreeSet<String>,
-    /// The id and the ticket of each.
+    /// The id and the ticket of each waiting run.
     waiting: VecDeque<(String, String)>,
 }
 

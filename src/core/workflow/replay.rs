@@ -40,7 +40,7 @@ pub(super) struct Uses {
     pub(super) count: usize,
     /// The lowest number that is not matched, less one.
     matched: usize,
-    /// The higher numbers that are.
+    /// The matched numbers above the lowest unmatched one.
     matched_ahead: BTreeSet<usize>,
     pub(super) first_site: Site,
     /// How many of them the function awaits.

@@ -9,7 +9,7 @@ use actinic_actors::entities::core::run::{kind_and_name, Entry, RunKey, RunState
 
 use super::player::{Player, Returned};
 
-/// Each costs a replay.
+/// The maximum number of failed steps that are tried one at a time. Each try costs a replay.
 const SINGLE_TRIES_MAX: usize = 1_000;
 
 struct Tried {

@@ -29,7 +29,7 @@ pub enum Next {
     Now,
     /// After this time, and not at an earlier ring.
     Sleep(Duration),
-    /// At a ring, or after the shorter time.
+    /// At a ring of the bell, or when the shorter of `due` and `routine` has passed.
     Wait {
         due: Option<Duration>,
         /// For a step that changes nothing while the service has no fault. A simulation leaves such steps out.

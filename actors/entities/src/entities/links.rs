@@ -30,7 +30,7 @@ pub type LinkId = u64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     pub address: String,
-    /// That of its certificate.
+    /// The fingerprint of the replica's certificate.
     pub fingerprint: String,
 }
 

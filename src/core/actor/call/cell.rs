@@ -43,7 +43,7 @@ pub(crate) trait Draft {
     }
     /// Allocates the call.
     fn create(&mut self, ids: &NewCall, actor: ActorId, route: Route) -> Arc<dyn AnyCall>;
-    /// Takes the arguments of that call again, for another route.
+    /// Takes the arguments back from a call that `create` has allocated, so that the draft can try another route.
     fn take_back(&mut self, _args: &dyn AnyArgs) {}
 }
 

@@ -123,7 +123,7 @@ pub(crate) fn offer(thread: &ThreadState, actor: &Arc<ActorCell>, call: Arc<dyn 
     enqueue(call, |call, is_ready| actor.offer(call, is_ready, Some(thread)));
 }
 
-/// The call gets its place by `add` before its arguments are watched, so that an argument that becomes ready finds it there.
+/// Queues the call by `add`, and only then watches its arguments. So the call is already queued when an argument becomes ready.
 fn enqueue(call: Arc<dyn AnyCall>, add: impl FnOnce(Arc<dyn AnyCall>, bool)) {
     let waiting = call.head().dependencies().map(|_| call.clone());
     add(call, waiting.is_none());

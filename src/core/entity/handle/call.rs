@@ -79,7 +79,7 @@ impl EntityRef {
             self.call_activation(thread, &own, draft);
             return Ok(());
         }
-        // Such a change belongs to the activation of its caller, also if that has a successor.
+        // A change through `&self` goes to the activation that calls it, even if the entity already has a newer activation.
         let caller = draft.method().is_shared_change().then(Activation::current).flatten();
         if let Some((own, _)) = caller.filter(|(own, _)| own.address == self.address) {
             let _entered =
@@ -135,7 +135,7 @@ fn call_if_open(thread: &ThreadState, actor: &Arc<ActorCell>, draft: &mut dyn Dr
     }
     actor.leave_service();
     draft.take_back(call.args());
-    // Several results keep their call until they are filled.
+    // A call with several results is referenced by them until they are filled, so fill them to free the call.
     call.output().store_error(call.head().cancelled_error());
     false
 }

@@ -133,7 +133,7 @@ impl HeldCalls {
         });
     }
 
-    /// The first entry, if it can be sent now, and the refusal.
+    /// Takes the first entry if it can be sent now. Also returns the reason to refuse it, if there is one.
     fn claim_next(&self) -> Option<(Held, Option<String>)> {
         let mut queue = self.queue.lock();
         let lacks_arguments =

@@ -19,7 +19,7 @@ use crate::entity::{host::activation::Activation, record::address::Address};
 type BoundTimer = (TaskId, Weak<Activation>, Address);
 
 thread_local! {
-    /// The latest one that has ticked on this thread.
+    /// The bound timer that has most recently ticked on this thread.
     static LATEST: RefCell<Option<BoundTimer>> = const { RefCell::new(None) };
 }
 

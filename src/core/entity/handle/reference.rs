@@ -61,7 +61,7 @@ pub(crate) struct EntityRef {
 
 actinic_actors::thread_safe!(EntityRef { actor, class, address, idempotency_key, target, made_in, timers });
 
-/// The engines that have such timers.
+/// The engines in which a handle has set timers from outside of its entity.
 #[derive(Default)]
 struct HandleTimers(parking_lot::Mutex<Vec<Weak<Engine>>>);
 

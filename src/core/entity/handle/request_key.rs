@@ -98,7 +98,7 @@ pub(crate) struct RequestKey {
 thread_local! {
     /// The request of which all calls are idempotent, while its code runs on this thread. A step runs within a task.
     static CURRENT: RefCell<Option<(Arc<RequestKey>, Option<TaskId>)>> = const { RefCell::new(None) };
-    /// Set while the handler of a request runs that has an idempotency key, if no middleware applies that.
+    /// Set while the handler of a request with an idempotency key runs, if no middleware applies that key.
     pub(crate) static IS_KEY_IGNORED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -192,7 +192,7 @@ impl RequestKey {
         method.info.exclusive || (self.request.keeps_reads && self.request.content.get().is_some())
     }
 
-    /// While the result exists, it applies to each handle without a key of its own.
+    /// Until the returned guard is dropped, this key applies to each durable handle that has no key of its own.
     pub(crate) fn enter(self: &Arc<Self>) -> impl Drop + use<> {
         struct Leave(Option<(Arc<RequestKey>, Option<TaskId>)>);
         impl Drop for Leave {
@@ -267,7 +267,7 @@ impl RequestKey {
 }
 
 impl Numbered {
-    /// The retry may have other arguments. Their answer must not pass for that of the first ones, so its key names no request.
+    /// The key for a retry of this call. It has no request hash, since a retry with other arguments must not get the first call's answer.
     fn key_of_retry(&self) -> CallKey {
         let CallKey { hash: own, first, .. } = self.key;
         match self.is_failure_stored {

@@ -65,9 +65,9 @@ use crate::{
 const CLOSED: usize = 1 << (usize::BITS - 1);
 /// No call has this number, so the next check for idleness finds a use.
 const IN_USE: u64 = u64::MAX;
-/// Events are replaced by a snapshot when they are larger than the last one, and than this.
+/// Events are replaced by a snapshot when their total size exceeds both the last snapshot and this size.
 const EVENT_BYTES_MIN: usize = 4 << 10;
-/// A passivation that rewrites a snapshot of this size for events of a sixteenth gives a warning.
+/// A passivation warns if it rewrites a snapshot of at least this size for events smaller than a sixteenth of it.
 const LARGE_SNAPSHOT_BYTES: usize = 256 << 10;
 /// The number of subscribers of which an activation remembers the position.
 const ACKS_MAX: usize = 1_024;
@@ -82,7 +82,7 @@ type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), NotStored>) + Send>;
 #[cfg_attr(not(feature = "workflows"), allow(dead_code))]
 pub(crate) enum StateWrite {
     Snapshot,
-    /// The row of an event. It is added however many there are.
+    /// Appends this row of an event, regardless of the size of the earlier events.
     Event(Vec<u8>),
     /// The call has reset the state itself, so the entity does not restart.
     Delete,
@@ -319,14 +319,14 @@ impl Activation {
         }
     }
 
-    /// Whether the limit of hooks allows its passivation now.
+    /// Whether this activation can be passivated now without exceeding the limit of running `stopping` hooks.
     pub(crate) fn has_room(&self, cause: Cause) -> bool {
         !self.class.has_stopping_hook || self.host.passivations.lock().has_room(cause)
     }
 
     /// As [`Activation::close`], unless a call waits or runs. Returns whether the activation is closed.
     pub(crate) fn close_if_idle(&self, cause: Cause) -> bool {
-        // A caller that cannot enter looks again under this lock, so it never acts on the first step alone.
+        // A caller that cannot enter checks again under this lock, so it never acts on a `CLOSED` that is taken back below.
         let no_successor = self.host.partitions[usize::from(self.address.partition())].lock();
         if let Err(callers) = self.callers.compare_exchange(0, CLOSED, Ordering::AcqRel, Ordering::Acquire) {
             return callers & CLOSED != 0;
@@ -345,7 +345,7 @@ impl Activation {
         true
     }
 
-    /// Without the lock of the partition, it can also be true during a check for idleness.
+    /// Whether the activation is closed. Without the lock of the partition, a concurrent `close_if_idle` can make this briefly true.
     #[inline]
     pub(crate) fn is_closed(&self) -> bool {
         self.callers.load(Ordering::Acquire) & CLOSED != 0

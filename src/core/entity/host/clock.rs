@@ -45,7 +45,7 @@ pub(crate) enum Check {
 
 pub(super) type Watched = (Weak<Activation>, Check);
 
-/// By the time of the next check, and a number that makes the key unique.
+/// The pending checks, keyed by their due time and a number that makes the key unique.
 type IdleChecks = SortedMap<(Instant, u64), Watched>;
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ pub(crate) struct Clock {
     /// The time of the next wake-up.
     next: AtomicU64,
     pub(crate) bell: Arc<Bell>,
-    /// With the next number for a key.
+    /// The pending checks, and the last number that was used in their keys.
     idle_checks: Mutex<(IdleChecks, u64)>,
 }
 

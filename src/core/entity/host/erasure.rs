@@ -49,7 +49,7 @@ use crate::{
 // They travel as the methods of an `Action::Call`, so that a host of an older build answers with an error.
 const PURGE: &str = "(purge)";
 const ERASE: &str = "(erase)";
-/// The name of both in errors.
+/// The name of `PURGE` and `ERASE` in errors.
 pub(crate) const NAME: &str = "erase";
 
 /// The partition and the number of each dropped message.

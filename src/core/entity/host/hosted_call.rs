@@ -396,7 +396,7 @@ impl<'a> Run<'a> {
         let committed = match body {
             Body::Now(Err(error)) if hosted.is_of_outbox() && is_sent_again() => {
                 attempt.undo();
-                // As a text, so that the error of an inner call counts as a failure of this message.
+                // Converted to text, so that the error of an inner call counts as a failure of this message.
                 Err(errors::failed(call.head(), engine, sentence(&*error).into()))
             }
             // As for any actor, a panic while the result is stored is a crash. A direct call writes nothing, so its answer need not wait.

@@ -98,7 +98,7 @@ struct Queue {
 #[derive(Default)]
 pub(crate) struct Journal {
     queue: Mutex<Queue>,
-    /// That of its writer.
+    /// Wakes the `Writer`.
     pub(crate) bell: Arc<Bell>,
     has_progress: Condvar,
     /// All tickets up to this one are written or have failed.
@@ -120,9 +120,9 @@ type Parts = SortedMap<(u16, u64), Part>;
 struct Commit {
     parts: Vec<Part>,
     batches: Vec<Batch>,
-    /// They have their changes only if a table can refuse the commit.
+    /// The entries of this commit. They keep their changes only if a table can refuse the commit.
     entries: Vec<Entry>,
-    /// That of its last entry.
+    /// The ticket of the last entry.
     ticket: u64,
     bytes: usize,
     patience: Patience,
@@ -134,7 +134,7 @@ pub(super) struct Writer {
     host: Arc<Host>,
     storage: Arc<dyn Storage>,
     commit: Option<Commit>,
-    /// While it divides a refused commit: the last tickets of its parts, the next one last.
+    /// While a refused commit is being divided: a stack with the last ticket of each remaining part. The next part is on top.
     parts: Vec<u64>,
 }
 

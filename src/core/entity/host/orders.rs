@@ -24,7 +24,7 @@ const HOST_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Orders {
     host: Arc<Host>,
-    /// By their keys. An outcome stays until it is written.
+    /// The orders that have begun, by the key of their row, each with its outcome once it has one. It stays until the row is deleted.
     begun: SortedMap<Vec<u8>, Arc<Mutex<Option<Found>>>>,
 }
 

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Default)]
 pub(super) struct WriteChain {
     activation: Weak<Activation>,
-    /// With the ticket of the refused write.
+    /// The ticket of the refused write, and the refusal.
     refusal: OnceLock<(u64, Refusal)>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct WriteChain {
 #[derive(Clone)]
 pub(super) struct Link {
     pub(crate) chain: Arc<WriteChain>,
-    /// False for a write without a caller, which is stored without a refused row.
+    /// False for a write without a caller. If the table refuses its row, the rest of the write is still stored.
     pub(super) needs_row: bool,
 }
 
@@ -36,9 +36,9 @@ pub(super) struct Link {
 #[derive(Clone)]
 pub(super) enum NotStored {
     Uncertain(String),
-    /// They are not, and a repetition can succeed.
+    /// The changes are not written, and a repetition of the call can succeed.
     Undone(String),
-    /// They are not, and a repetition would be refused, too.
+    /// The changes are not written, and a repetition of the call would be refused, too.
     Refused(String),
 }
 
@@ -73,7 +73,7 @@ impl WriteChain {
         }
     }
 
-    /// Whether the writes up to `ticket` have been spared. For `is_own`, see [`Written::is_own`].
+    /// Fails if a write up to `ticket` was refused. For `is_own`, see [`Written::is_own`].
     pub(crate) fn check(&self, ticket: u64, is_own: bool) -> Result<(), NotStored> {
         let Some((first, Refusal { cause, message })) = self.refusal.get().filter(|(first, _)| *first <= ticket) else {
             return Ok(());

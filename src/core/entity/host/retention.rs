@@ -58,7 +58,7 @@ pub(super) struct Sweeper {
     began: Instant,
     /// The epochs of the partitions that it has read since `began`.
     swept: SortedMap<u16, u64>,
-    /// Each with its retention.
+    /// The runs that are due for an `expire` call, each with its retention in milliseconds.
     due: Vec<(Address, u64)>,
     /// The number of calls without an answer.
     open: Arc<AtomicUsize>,

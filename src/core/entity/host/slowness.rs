@@ -13,7 +13,7 @@ use crate::entity::pace;
 
 /// After a longer read, the next ones lend their CPUs. For shorter ones, another thread would cost more than it saves.
 const READ_MAX: Duration = Duration::from_millis(20);
-/// Each such read keeps a thread.
+/// The maximum number of reads that lend their CPU at once. Each of them occupies a thread.
 const LENDERS_MAX: usize = 256;
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Host {
         result
     }
 
-    /// Why its entities have made no progress for this time.
+    /// Why the entities of this host have made no progress for longer than `time`. `None` if they are not stalled.
     #[cfg(feature = "web")]
     pub(crate) fn standstill(&self, time: Duration) -> Option<&'static str> {
         if self.routed.iter().any(|(_, lease)| !lease.is_valid(time)) {

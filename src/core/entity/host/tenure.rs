@@ -578,7 +578,7 @@ impl Step {
         }
     }
 
-    /// The reminder on the schedule of which its effect depends.
+    /// The name of the reminder whose current schedule decides the effect of this step.
     fn depends_on(&self) -> Option<&Bytes> {
         match self {
             Self::Remind { name, if_absent: true, .. }

@@ -157,7 +157,7 @@ impl CallId {
         rows.first().is_some_and(|(_, value)| value.starts_with(&FAILURE))
     }
 
-    /// The numbers of messages repeat in a restored storage, so their content counts, too.
+    /// The id of a message, from its receipt and its content. The numbers of messages alone repeat after a restore of the storage.
     pub(crate) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
         let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
         let (sender, number) = (receipt.sender.to_be_bytes(), receipt.number.to_be_bytes());

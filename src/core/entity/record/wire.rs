@@ -172,7 +172,7 @@ impl Delivery {
         self.waiter.get().is_some_and(|waiter| std::ptr::addr_eq(waiter.as_ptr(), call))
     }
 
-    /// This call carries the message on, or runs it. The search for deadlocks follows it.
+    /// Records that `call` forwards or runs the message, so that the search for deadlocks can follow the waiter to it.
     pub(crate) fn continue_in(&self, call: Weak<dyn Task>) {
         if let Some(waiter) = self.waiter.get().and_then(Weak::upgrade) {
             waiter.head().set_stand_in(call);

@@ -95,7 +95,7 @@ pub(crate) struct Client {
     any_is_stalled: AtomicBool,
     /// The partitions of which a request may wait for a route.
     waiting: Mutex<SortedSet<u16>>,
-    /// That of its router.
+    /// Wakes the `Router`.
     bell: Arc<Bell>,
     /// `None` on a cluster.
     pub(crate) replica: Option<Arc<Replica>>,
@@ -278,7 +278,7 @@ impl Client {
         send(self.replica.as_ref().expect("invariant: only a replica has links"));
     }
 
-    /// Returns the outcome, unless the exchange reports it.
+    /// Sends a request. Returns the reference to its outcome, or `None` among replicas, where the exchange reports the outcome.
     fn send(
         &self,
         (peer, generation): &Route,

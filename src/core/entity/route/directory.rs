@@ -53,7 +53,7 @@ pub(crate) fn release_of_environment() -> Option<String> {
     actinic_actors::environment::variable(RELEASE_VARIABLE)?.into_string().ok().filter(|name| !name.is_empty())
 }
 
-/// The name of a build without one.
+/// The default release name of a build, from the hash of its executable.
 pub(crate) fn release_of(executable: u64) -> String {
     format!("{:012x}", executable >> 16)
 }

@@ -71,7 +71,7 @@ pub(super) struct Keeper {
 /// The component of a keeper.
 struct Rounds {
     keeper: Arc<Keeper>,
-    /// Whether the directory has its job among those with a keeper.
+    /// Whether the directory already lists this job among the jobs with a keeper.
     is_recorded: bool,
 }
 
@@ -273,7 +273,7 @@ impl Keeper {
         }
     }
 
-    /// A drain refuses the calls of this thread, but not those of a callback.
+    /// Calls the hosts from a callback, since a drain would refuse calls from this thread.
     fn call_hosts(engine: &Arc<Engine>, hosts: Vec<EntityHostHandle>, call: fn(&EntityHostHandle) -> ObjectRef<()>) {
         if hosts.is_empty() {
             return;

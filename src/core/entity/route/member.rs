@@ -82,7 +82,7 @@ struct Gate {
     /// Whether it admits only [`PRIVILEGED`] requests.
     is_closed: bool,
     parked: Option<Vec<Arrival>>,
-    /// If there are any, only the requests for these entities are parked.
+    /// If set, only the requests for these entities stay parked.
     slow: Option<SortedSet<Address>>,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Member {
     open: Box<[Mutex<OpenRequests>]>,
     ended: Mutex<EndedCalls>,
     view: Mutex<View>,
-    /// That of its mover.
+    /// Wakes the `Mover`.
     bell: Arc<Bell>,
     /// See [`MoveCore::plan`](actinic_actors::entities::core::moves::MoveCore::plan).
     pub(crate) peers: AtomicUsize,
@@ -374,7 +374,7 @@ impl Gates<Address> for Member {
             self.admit(&mut gate, arrival);
         }
         if generation.is_none() {
-            // Deferred answers that were kept outside of the state. Their senders wait for them before they go on.
+            // Fails the open requests, such as those with a `Reply` kept outside of the state. Their senders would otherwise keep waiting.
             let open = std::mem::take(&mut *self.open[usize::from(partition)].lock());
             open.values().filter_map(Weak::upgrade).for_each(|delivery| delivery.end(Outcome::Lost));
         }
@@ -399,7 +399,7 @@ impl Gates<Address> for Member {
         is_done
     }
 
-    /// The earlier requests for the same entities run before them, so each caller keeps its order.
+    /// Also runs the earlier parked requests for the same entities first, so that each caller keeps its order.
     fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool) {
         let mut gate = self.gate(partition);
         let Some(mut parked) = gate.parked.take() else { return };

@@ -64,7 +64,7 @@ impl Mover {
         let Ok(directory) = self.roster.update(engine, |directory| handover.apply(directory)) else {
             self.phase = Phase::Publish(handover);
             let is_repeated = std::mem::replace(&mut self.has_failed, true);
-            // A change fails those of others that are under way. On a slow storage, these take as much longer as the lease does.
+            // Changing the directory fails the concurrent changes of other hosts. A slow storage lengthens those, as it does the lease.
             let slowness = self.member.view().lease.saturating_sub(LEASE / 2);
             let most = if is_repeated || slowness > LEASE / 2 { slowness } else { RETRY_MAX };
             return Next::Sleep(pace::jitter(self.member.actor.0, most.max(RETRY_MAX)));

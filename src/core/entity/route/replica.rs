@@ -117,7 +117,7 @@ pub(crate) struct Replica {
     stage: Mutex<Stage>,
     /// The current length of its lease.
     lease: Mutex<Duration>,
-    /// That of its presence.
+    /// Wakes the `Presence`.
     bell: Arc<Bell>,
 }
 
@@ -219,7 +219,7 @@ impl Replica {
         self.member().is_some_and(|member| member.host.has_lease())
     }
 
-    /// As a crash does. No hook `stopping` runs afterwards.
+    /// Expires the lease at once, as a crash would. No hook `stopping` runs afterwards.
     #[cfg(feature = "simulation")]
     pub(crate) fn end_lease(&self) {
         self.member().iter().flat_map(|member| &member.host.routed).for_each(|(_, lease)| lease.renew(Duration::ZERO));

@@ -70,7 +70,7 @@ impl Router {
             }
         }
         engine.config.cluster.as_ref()?.flush();
-        // Only a worker of this job uses entities, as with a topic that it has named itself.
+        // The driver has started no hosts, so this worker does. That happens if only workers use entities, such as a topic.
         if now - *self.waits_since.get_or_insert(now) > KEEPER_WAIT && !directory.kept_jobs.contains(&job.origin()) {
             let _ = EntitySystem::of(engine).keeper(engine);
         }

@@ -69,7 +69,7 @@ pub(crate) struct EntitySystem {
     pub(crate) hosted: Mutex<Option<Arc<Host>>>,
     /// Admits the direct calls for that host.
     pub(crate) member: Mutex<Weak<Member>>,
-    /// Few workers ever have a second member. This one is found without a lock.
+    /// The first member of this worker, which is found without a lock. Few workers ever have a second one.
     pub(crate) first_member: OnceLock<Arc<Member>>,
 }
 
@@ -182,7 +182,7 @@ pub(crate) fn request_with<T: Data>(
         let on_outcome =
             move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(value).map(Stored::Live));
         let access = access(thread.engine())?;
-        // A hook may wait for its request, so neither the limit of hooks nor a move must delay that.
+        // A hook may wait for its request, so neither the limit of running hooks nor a move may delay the request.
         let origin =
             matches!(access, Access::Routed(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
         let urgency = Urgency { is_essential: dropping_here().is_some(), origin, is_suspect: false };

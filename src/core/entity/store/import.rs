@@ -65,7 +65,7 @@ fn text_of(bytes: Vec<u8>) -> Result<String, ImportError> {
 
 #[derive(Default)]
 struct Input {
-    /// Each with its line, by its partition and its first key.
+    /// The records with their line numbers, keyed by partition and first key.
     records: SortedMap<(u16, Vec<u8>), (usize, Record)>,
     is_whole: bool,
     /// From the last line of a whole export.

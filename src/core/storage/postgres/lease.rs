@@ -65,7 +65,7 @@ pub(super) struct Lease {
 #[derive(Default)]
 struct Serials {
     sent: i64,
-    /// That of the last confirmed write, with its time. `None` while the lease is not held.
+    /// The serial and the time of the last confirmed write. `None` while the lease is not held.
     confirmed: Option<(i64, Instant)>,
 }
 

@@ -9,7 +9,7 @@ use crate::storage::tables::{Refusal, RefusalCause};
 
 /// The classes of SQLSTATE for data, constraints, the size of an index entry, and `RAISE`.
 const OF_ROWS: [&str; 4] = ["22", "23", "54", "P0"];
-/// Those for the connection, a standby, resources, a shutdown or timeout, and the system.
+/// The classes of SQLSTATE for the connection, a standby, resources, a shutdown or timeout, and the system.
 const OF_SERVER: [&str; 6] = ["08", "25", "53", "57", "58", "XX"];
 
 /// The refusal, if a statement that changes the table of a class has got this error.

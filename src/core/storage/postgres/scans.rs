@@ -18,7 +18,7 @@ type Waiting = (Vec<Scan>, oneshot::Sender<Result<Vec<Page>, String>>);
 pub(super) struct Scans {
     database: Database,
     waiting: Mutex<Vec<Waiting>>,
-    /// They leave one connection for the writes.
+    /// Limits the concurrent queries, so that one connection stays free for writes.
     queries: Semaphore,
 }
 

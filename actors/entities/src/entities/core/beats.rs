@@ -23,7 +23,7 @@ use super::{
 
 /// The time between two rounds.
 pub const ROUND: Duration = Duration::from_millis(250);
-/// The same while partitions move.
+/// The time between two rounds while partitions move.
 pub const ROUND_OF_MOVES: Duration = Duration::from_millis(50);
 const LEASE_MAX: Duration = Duration::from_secs(30);
 /// The bits of a count below the length of the lease in milliseconds. A replica of 5ac21ebe announces none.
@@ -97,7 +97,7 @@ impl BeatCore {
         present().filter(|replica| *replica != self.own && is_silent(&self.seen[replica])).collect()
     }
 
-    /// When the lease of a host has certainly ended that the latest round has shown as removed.
+    /// The time by which the lease of `host` has certainly ended. The latest round must have shown that host as removed.
     #[must_use]
     pub fn end_of_lease(&self, host: ActorId) -> Duration {
         self.seen.get(&replica_of(host)).map_or(Duration::MAX, |seen| seen.since + with_margin(announced(seen.count)))

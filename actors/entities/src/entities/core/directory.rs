@@ -97,7 +97,7 @@ pub struct Directory {
     generation: u64,
     /// The latest jobs in which the driver starts the hosts.
     pub kept_jobs: SortedSet<JobId>,
-    /// In the order in which their first hosts have joined.
+    /// The hashes of the executables, in the order in which their first hosts have joined.
     #[serde(default)]
     executables: Vec<u64>,
     /// The draining jobs that have handed over. Their tasks and hooks can still call entities.

@@ -62,11 +62,11 @@ const SESSION_MS: u64 = 600_000;
 const FIRED_MAX: usize = 512;
 /// The length of the outbox at which reminders wait.
 const BACKLOG_MAX: usize = 4_096;
-/// The time until they are checked again.
+/// The time until reminders are checked again while the outbox is at `BACKLOG_MAX`.
 const BACKLOG_MS: u64 = 10;
 /// A reminder that fires with a longer delay counts as late.
 const LATE_MS: u64 = 1_000;
-/// Each restart leaves out ticks of a shorter period, so those are not reported.
+/// Missed ticks are reported only for reminders with at least this period, since any restart misses ticks of a shorter one.
 const RARE_PERIOD_MS: u64 = 3_600_000;
 
 /// The figures of a ledger for its metrics.
@@ -198,7 +198,7 @@ struct Outbox {
     released: u64,
     messages: SortedMap<u64, Message>,
     by_partition: SortedSet<(u16, u64)>,
-    /// It has no ticks, and no message that has caused its own failure.
+    /// The order of the messages. It leaves out ticks, and messages that later ones may overtake after their own failure.
     order: Order,
     /// The ticks that can be withdrawn, by their reminder.
     ticks: SortedSet<(Bytes, u64)>,
@@ -209,7 +209,7 @@ struct Outbox {
     retries: SortedSet<(UnixMs, u64)>,
     /// When messages that were set aside reach their retention.
     expiries: SortedSet<(UnixMs, u64)>,
-    /// The rows of failures that have got their time at the load.
+    /// Pending writes of failure records that got their `set_aside_ms` only when they were loaded.
     stamped: Vec<Change>,
     /// The number of delayed messages.
     delayed: usize,
@@ -402,7 +402,7 @@ impl LedgerCore {
 
     /// Returns a message for its next attempt. A method on `&self` may wait for later messages, so those follow at once.
     fn retry(&mut self, number: u64) -> Vec<Outgoing> {
-        // Otherwise it was released with an earlier message.
+        // A message that is no longer delayed was already sent together with an earlier one.
         let Some(message) = self.outbox.messages.get(&number).filter(|message| message.is_delayed) else {
             return Vec::new();
         };
@@ -547,7 +547,7 @@ impl LedgerCore {
         reminder.into_iter().chain(others.into_iter().flatten()).fold(expiry, u64::min)
     }
 
-    /// The clock has stepped back to `now`. What waits for a period or a pause keeps its pace.
+    /// The clock has stepped back to `now`. Adjusts repeating reminders and retries, so that the step does not delay them.
     pub fn on_clock_back(&mut self, step_ms: u64, now: UnixMs) {
         self.reminders.on_clock_back(now);
         let retries = self.outbox.retries.iter().map(|(due, number)| (due.saturating_sub(step_ms), *number));

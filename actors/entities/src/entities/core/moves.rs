@@ -25,7 +25,7 @@ use super::{
 
 /// The time between two steps while requests are parked.
 const PARKED_TICK: Duration = Duration::from_millis(5);
-/// The same between the attempts of a move.
+/// The time between two steps while a move waits for its next attempt.
 const TICK: Duration = Duration::from_millis(50);
 
 /// The requests and activations of a host. `E` identifies an entity.
@@ -89,7 +89,7 @@ pub struct MoveCore<E> {
     moves: SortedMap<u16, Parking<E>>,
     directory: Arc<Directory>,
     assignment: Vec<Option<ActorId>>,
-    /// An earlier read may lack the host's latest change.
+    /// When the host has last changed the directory. A read that began earlier may lack that change.
     published_at: Option<Duration>,
     is_settled: bool,
 }

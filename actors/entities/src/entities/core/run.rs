@@ -50,12 +50,12 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The code of a step within its executable: a hash of each. Zero for a wait, which has no code.
+/// Identifies the code of a step: a hash of the executable, and a hash of the code. Zero for a wait, which has no code.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site(pub u32, pub u32);
 
 impl Site {
-    /// The sites of different builds cannot be compared.
+    /// Whether both sites are from the same build, but name different code. Sites of different builds cannot be compared.
     #[must_use]
     pub fn differs_within_build(self, other: Self) -> bool {
         self.0 == other.0 && self.1 != other.1
@@ -110,7 +110,7 @@ pub struct Origin {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepState {
-    /// Its place among the begins.
+    /// The position of this step in the order in which the steps have begun.
     pub number: u64,
     pub began_ms: UnixMs,
     /// The end of its wait, or of the pause before its next attempt.
@@ -138,10 +138,10 @@ pub struct StepState {
     /// `None` if release 44262130 or an earlier one has begun it.
     #[serde(skip_serializing_if = "is_default")]
     pub position: Option<Position>,
-    /// Those of its failed attempts.
+    /// The stored answers to the keyed calls of its failed attempts.
     #[serde(skip_serializing_if = "is_default")]
     pub answers: BTreeSet<LastingAnswer>,
-    /// Its place among the ends, the time, and the outcome.
+    /// Once the step has ended: its position in the order of ends, the time, and the outcome.
     pub end: Option<(u64, UnixMs, StepOutcome)>,
 }
 
@@ -292,7 +292,7 @@ pub struct RunState {
     /// Whether the text of its failure is from an error of `anyhow` or `eyre`.
     #[serde(skip_serializing_if = "is_default")]
     pub has_opaque_error: bool,
-    /// The time from which its retention counts. If its end has not stored that, the first search for expired runs does.
+    /// The time from which the retention of the run counts. If the run has ended without it, the first search for expired runs sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub kept_since_ms: Option<UnixMs>,
 }
@@ -505,7 +505,7 @@ impl RunState {
         }
     }
 
-    /// The name and the error of the step that says most: an open one that fails, or else the latest.
+    /// The name and the error of the step to display. It prefers an open step that fails, then any open step, then the latest step.
     #[must_use]
     pub fn progress(&self) -> (String, Option<String>) {
         let latest = self

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The number of builds to which a service can return without a refusal.
 const BUILDS_MAX: usize = 16;
 
-/// By their stored names.
+/// The schemas of classes, by their stored names.
 pub type Classes = SortedMap<String, ClassSchema>;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub struct MethodSchema {
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
-    /// Each as in the last build that had it.
+    /// The schema of each class, from the last build that had that class.
     classes: Classes,
     /// The hashes of the classes of the last builds, the latest first.
     builds: Vec<u64>,

@@ -205,7 +205,7 @@ impl Attempt {
         Some(xxhash_rust::xxh3::xxh3_128(&bytes))
     }
 
-    /// Most methods check first, and change nothing before an `Err`. Their entity then needs no restart. Runs user code.
+    /// Hashes the state before the call, so that an `Err` that has changed nothing needs no restart. Runs user code.
     pub(in crate::entity::host) fn remember(&mut self, state: &dyn Any) {
         /// The cost of an event must not grow with its state.
         const BYTES_MAX: usize = 64 << 10;
@@ -330,7 +330,7 @@ impl Attempt {
         Ok(Some(written))
     }
 
-    /// The timers of the call tick once it is stored, or may be.
+    /// Releases the timers that the call has set, once its write has succeeded or has an unknown outcome.
     fn start_timers(&self, mut timers: CallTimers, written: &Written) {
         let engine = self.activation.cell.engine();
         if timers.on_returned(&engine.actors.timers) {
@@ -413,7 +413,7 @@ fn warn_of_discarded_change(method: &str) {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
-            // Otherwise a restart or a shutdown has interrupted it.
+            // If the method has neither returned nor panicked, a restart or a shutdown has interrupted the call.
             let is_own = self.has_returned || std::thread::panicking();
             let is_overtaken = is_own && !(self.method.of_entity().policy)().is_ordered;
             tenure.forget(receipt, if is_overtaken { Failure::OfMessage } else { Failure::Interrupted });

@@ -13,7 +13,7 @@ impl Activation {
         self.host.has_lease() && self.saved.lock().tenure.as_ref().is_none_or(|tenure| !tenure.is_lost())
     }
 
-    /// It grows with each restart and move.
+    /// The epoch of the entity's partition. It grows with each restart of the host and each move.
     pub(crate) fn epoch(&self) -> u64 {
         self.saved.lock().tenure.as_ref().map_or(0, |tenure| tenure.epoch)
     }

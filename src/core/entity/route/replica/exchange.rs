@@ -104,7 +104,7 @@ pub(crate) struct Exchange {
     links: Mutex<Links>,
     /// The number of open links from other replicas.
     callers: AtomicUsize,
-    /// Whether there has ever been one.
+    /// Whether another replica has ever opened a link to this one.
     was_called: AtomicBool,
 }
 

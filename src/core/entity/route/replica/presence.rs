@@ -45,7 +45,7 @@ struct Round {
 struct Hosted {
     member: Arc<Member>,
     lease: LeaseCore,
-    /// Its entry, until that is certainly in the directory.
+    /// The directory entry of this host. `None` once the entry is known to be in the directory.
     joins_as: Option<core::Member>,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Presence {
     count: u64,
     epoch: u64,
     forgotten: Vec<JobId>,
-    /// It is read in one step, and judged in the next.
+    /// The round that one step has read, and that the next step judges.
     round: Option<Round>,
     hosted: Option<Hosted>,
     /// The latest directory in which no partition had to move.

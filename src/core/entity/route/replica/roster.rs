@@ -33,7 +33,7 @@ pub(crate) struct StoredRoster {
     url: StorageUrl,
     /// The latest read, with its bytes.
     latest: Mutex<(Vec<u8>, Arc<Directory>)>,
-    /// Held during a change, since two of one process would make each other fail.
+    /// Held during a change of the directory, since two concurrent changes by one process would make each other fail.
     changing: Mutex<()>,
 }
 

@@ -78,7 +78,7 @@ pub struct Reminders {
     /// `None` if no reminder is far.
     far_due: Option<UnixMs>,
     sweep: Option<Sweep>,
-    /// Each with the last ticket before its change.
+    /// The names of the unsettled reminders, each with the last ticket before its change.
     unsettled: SortedMap<Bytes, u64>,
     by_ticket: SortedSet<(u64, Bytes)>,
     /// The tickets of the last queued and of the last written change.
@@ -239,7 +239,7 @@ impl Reminders {
             self.far_due = None;
             Sweep { next: REMINDER.to_vec(), not_before: now }
         });
-        // It stays so if the read fails.
+        // If the read fails, this pause delays the next attempt. Otherwise `end_page` resets it.
         sweep.not_before = now.saturating_add(RETRY_MS);
         let keys = sweep.next.clone()..vec![REMINDER[0], REMINDER[1] + 1];
         Some((self.begin_read(), keys))

@@ -135,7 +135,7 @@ impl<'de> de::Deserializer<'de> for &mut MadeUp<'_> {
 struct Parts<'s, 'a> {
     source: &'s mut MadeUp<'a>,
     left: usize,
-    /// Those of the variants.
+    /// The names of the variants of an enum.
     names: &'static [&'static str],
 }
 
