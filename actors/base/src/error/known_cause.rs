@@ -51,7 +51,7 @@ impl KnownCause {
         }
     }
 
-    /// Whether the reason for the end of an actor has this cause.
+    /// Whether a text of an error, such as the reason for the end of an actor, has this cause.
     #[must_use]
     pub fn is_in(self, reason: &str) -> bool {
         match self {

@@ -150,7 +150,7 @@ impl SupervisorPort {
         self.events.push(SupervisorEvent::CannotStart(actor, reason));
     }
 
-    /// The state of an actor was built again.
+    /// The state of an actor was built, at its start or after a restart.
     pub fn alive(&self, actor: ActorId, due: Due) {
         self.events.push_due(SupervisorEvent::Alive(actor), due);
     }

@@ -77,7 +77,7 @@ impl Recomputation {
         lineage.port.upgrade().inspect(|port| port.submit_again(again));
     }
 
-    /// Ends the task. Returns the core worker, unless the outcome is reported already.
+    /// Ends the task. Returns the lineage, unless the outcome is reported already.
     fn finish(&self) -> Option<Arc<Lineage>> {
         let is_due = self.head.finish() && !self.items.as_ref().is_some_and(LostItems::is_complete);
         self.lineage.upgrade().filter(|_| is_due)
