@@ -52,7 +52,9 @@ extern "C" fn start(argc: c_int, argv: *const *const c_char, envp: *const *const
 
 /// Returns only if this process has no role.
 pub fn play_role() {
-    inventory::iter::<Start>.into_iter().for_each(|start| start.0());
+    for start in inventory::iter::<Start> {
+        start.0();
+    }
 }
 
 /// Whether this program has rights that its caller lacks: it is set-user-ID or set-group-ID, or has file capabilities.

@@ -164,7 +164,9 @@ impl<P: Clone, W> GroupCore<P, W> {
                     Target::Rank(rank) => received[rank].push(part),
                     Target::Others => {
                         let others = received.iter_mut().enumerate().filter(|(rank, _)| *rank != sender);
-                        others.for_each(|(_, parts)| parts.push(part.clone()));
+                        for (_, parts) in others {
+                            parts.push(part.clone());
+                        }
                     }
                 }
             }

@@ -320,7 +320,8 @@ impl TaskError {
             _ if full => more = more.saturating_add(1),
             _ => through.push((task.to_owned(), 1)),
         }
-        let (message, causes) = (of.to_string(), Vec::new());
+        let message = of.to_string();
+        let causes = Vec::new();
         let kind = TaskErrorKind::Failed { task: task.to_owned(), node: node.to_owned(), message, causes };
         Self(Arc::new(Failure {
             kind,

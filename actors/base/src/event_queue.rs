@@ -41,7 +41,8 @@ pub struct EventQueue<E> {
 
 impl<E> Default for EventQueue<E> {
     fn default() -> Self {
-        let (rung, closed) = (AtomicBool::new(false), AtomicBool::new(false));
+        let rung = AtomicBool::new(false);
+        let closed = AtomicBool::new(false);
         Self { queue: SegQueue::new(), rung, closed, doorbell: RwLock::new(None) }
     }
 }

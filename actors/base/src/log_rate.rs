@@ -28,7 +28,8 @@ impl LogRateLimit {
     pub fn on_event(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
         if state.since.is_none_or(|since| now.saturating_duration_since(since) >= self.period) {
-            (state.since, state.lines) = (Some(now), 0);
+            state.since = Some(now);
+            state.lines = 0;
         }
         if state.lines == self.lines_max {
             state.omitted += 1;

@@ -42,7 +42,8 @@ impl ProcessTree {
 
     /// Removes the direct and indirect children of a process.
     fn take_descendants(&mut self, id: u32) -> Vec<Process> {
-        let (mut all, mut parents) = (Vec::new(), vec![id]);
+        let mut all = Vec::new();
+        let mut parents = vec![id];
         while let Some(parent) = parents.pop() {
             let children = self.0.remove(&parent).unwrap_or_default();
             parents.extend(children.iter().map(|child| child.id));

@@ -26,7 +26,9 @@ impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
     pub fn insert(&mut self, key: K, value: V) -> Option<K> {
         self.remove(&key);
         let oldest = if self.entries.len() >= MAX { self.order.pop_first().map(|(_, oldest)| oldest) } else { None };
-        oldest.iter().for_each(|oldest| drop(self.entries.remove(oldest)));
+        if let Some(oldest) = &oldest {
+            self.entries.remove(oldest);
+        }
         self.entries.insert(key, (self.next, value));
         self.order.insert(self.next, key);
         self.next += 1;
@@ -74,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_list_is_pruned_rarely_also_if_all_items_remain() {
-        let (mut all, mut examined) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut examined = 0;
         for item in 0..100_000 {
             push_pruned(&mut all, item, |all| examined += all.len());
         }

@@ -148,8 +148,8 @@ impl ObjectStore {
     /// [`StoreError::TooLarge`], [`StoreError::Full`], [`StoreError::Memory`], [`StoreError::Closed`]. Only this put fails.
     pub fn put(self: &Arc<Self>, id: ObjectId, encoded: Encoded) -> Result<Arc<StoredObject>, StoreError> {
         let len = Layout::room_bytes(&encoded);
-        let (in_memory, on_disk) =
-            (|longest| self.put_in_memory(len, &encoded, longest), || self.put_on_disk(len, &encoded));
+        let in_memory = |longest| self.put_in_memory(len, &encoded, longest);
+        let on_disk = || self.put_on_disk(len, &encoded);
         let (key, layout) = self.in_memory_or_on_disk(len, in_memory, on_disk)?;
         Ok(Arc::new(StoredObject::new(Arc::clone(self), key, id, layout, encoded.refs.into())))
     }
@@ -161,7 +161,8 @@ impl ObjectStore {
         in_memory: impl Fn(Duration) -> Result<R, StoreError>,
         on_disk: impl Fn() -> Result<R, StoreError>,
     ) -> Result<R, StoreError> {
-        let (start, longest) = (Instant::now(), self.config.put_timeout);
+        let start = Instant::now();
+        let longest = self.config.put_timeout;
         let mut pause = Duration::ZERO;
         loop {
             let no_memory = match in_memory(pause) {
@@ -348,7 +349,8 @@ impl ObjectStore {
     fn reserve(&self, len: usize, longest: Duration, rounds_max: u32) -> Result<Extent, StoreError> {
         let mut deadline = None;
         let mut expired = false;
-        let (mut spill_error, mut rounds) = (None, 0);
+        let mut spill_error = None;
+        let mut rounds = 0;
         let mut core = self.core.lock();
         loop {
             let room = core.reserve(len, spill_error.is_none() && rounds < rounds_max);
@@ -429,7 +431,9 @@ impl ObjectStore {
 
     fn delete(&self, files: Vec<FileId>) {
         if let Some(folder) = self.spill_folder.get() {
-            files.into_iter().for_each(|file| folder.delete(file));
+            for file in files {
+                folder.delete(file);
+            }
         }
     }
 

@@ -16,7 +16,8 @@ pub fn own_input() -> io::Result<std::fs::File> {
 
 /// Kills the other processes of the group that this worker leads. The node does so, too, unless it was killed.
 pub fn end_own_group() {
-    let (me, group) = (getpid(), getpgrp());
+    let me = getpid();
+    let group = getpgrp();
     if me != group {
         return;
     }

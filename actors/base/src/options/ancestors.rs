@@ -37,7 +37,9 @@ impl Ancestors {
         let mut held = ResourceSet::new();
         for (at, bundle) in suitable(index, demand) {
             held = ResourceSet::new();
-            certain.iter().filter(|(of, _)| *of == at).for_each(|(_, demand)| held.add(demand));
+            for (_, demand) in certain.iter().filter(|(of, _)| *of == at) {
+                held.add(demand);
+            }
             if !is_actor {
                 held.set(CPU, Quantity::default());
             }

@@ -75,7 +75,8 @@ impl Lease {
 /// ```
 /// # use actinic_gcs::{resources::CPU, NodeId, ResourceSet};
 /// # use actinic_actors_base::placement::{NodeResources, PlacementCore};
-/// let (mut core, mut effects) = (PlacementCore::new(), Vec::new());
+/// let mut core = PlacementCore::new();
+/// let mut effects = Vec::new();
 /// core.add_node(NodeId(1), NodeResources::new(ResourceSet::new().with(CPU, 2.0)), &mut effects);
 /// let lease = core.try_allocate(&ResourceSet::new().with(CPU, 1.5))?;
 /// assert_eq!(core.node(lease.node()).map(|node| node.free().of(CPU).units()), Some(0.5));
@@ -240,7 +241,9 @@ impl PlacementCore {
     /// # Panics
     /// If one does not hold.
     pub fn sanity_check(&self) {
-        self.nodes.values().for_each(|node| node.resources.sanity_check());
+        for node in self.nodes.values() {
+            node.resources.sanity_check();
+        }
         self.sanity_check_groups();
     }
 }

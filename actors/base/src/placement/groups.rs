@@ -41,7 +41,8 @@ impl GroupRequest {
     /// # Errors
     /// Why it is invalid.
     pub fn check(&self) -> Result<(), GroupError> {
-        let (asked, max) = (self.bundles.len(), PlacementCore::BUNDLES_MAX);
+        let asked = self.bundles.len();
+        let max = PlacementCore::BUNDLES_MAX;
         if asked == 0 {
             return Err(GroupError::NoBundles);
         }
@@ -232,7 +233,9 @@ impl PlacementCore {
         let mut free = ResourceSet::new();
         let bundles = group.bundles.iter().enumerate();
         let asked = bundles.filter(|(index, _)| bundle.is_none_or(|bundle| bundle as usize == *index));
-        asked.filter_map(|(_, bundle)| bundle.place.as_ref()).for_each(|place| free.max_with(place.pool.free()));
+        for place in asked.filter_map(|(_, bundle)| bundle.place.as_ref()) {
+            free.max_with(place.pool.free());
+        }
         Some(free)
     }
 
@@ -290,7 +293,9 @@ impl PlacementCore {
                 effects.push(PlacementEffect::BundlesLost { group: *id, bundles: lost });
             }
         }
-        idle.into_iter().for_each(|id| self.bury_if_idle(id, effects));
+        for id in idle {
+            self.bury_if_idle(id, effects);
+        }
     }
 
     fn bury_if_idle(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementEffect>) {
@@ -335,7 +340,9 @@ impl PlacementCore {
             let mut held = node.resources.free().clone();
             let places =
                 self.groups.values().flat_map(|group| &group.bundles).filter_map(|bundle| bundle.place.as_ref());
-            places.filter(|place| place.node == *id).for_each(|place| held.add(place.reserved.demand()));
+            for place in places.filter(|place| place.node == *id) {
+                held.add(place.reserved.demand());
+            }
             assert!(node.resources.total().covers(&held), "free and reserved are within the total");
         }
     }

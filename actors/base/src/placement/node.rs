@@ -140,7 +140,9 @@ impl NodeResources {
     pub fn emptied(&self) -> Self {
         let mut empty = self.clone();
         empty.free = empty.total.clone();
-        empty.devices.values_mut().flatten().for_each(|device| device.free = device.capacity);
+        for device in empty.devices.values_mut().flatten() {
+            device.free = device.capacity;
+        }
         empty
     }
 

@@ -202,7 +202,9 @@ impl Plan<'_> {
     fn has_enough(&self, bundles: &[(usize, &ResourceSet)]) -> bool {
         let pools = || self.nodes.values().map(|node| &node.resources);
         let mut free = ResourceSet::new();
-        pools().for_each(|pool| free.add(pool.free()));
+        for pool in pools() {
+            free.add(pool.free());
+        }
         bundles.iter().all(|(_, demand)| free.take(demand).is_ok() && pools().any(|pool| pool.fits(demand)))
     }
 

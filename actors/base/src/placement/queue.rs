@@ -33,7 +33,8 @@ impl PlacementCore {
         if !std::mem::take(&mut self.retry_due) {
             return;
         }
-        let (mut failed, mut last) = (0, Bound::Unbounded);
+        let mut failed = 0;
+        let mut last = Bound::Unbounded;
         while let Some((age, id)) = self.waiting.range((last, Bound::Unbounded)).next().map(|(age, id)| (*age, *id)) {
             last = Bound::Excluded(age);
             if failed >= Self::TRIES_MAX || self.overdue_before(age).is_some() {
@@ -92,7 +93,8 @@ impl PlacementCore {
             reason.map_err(|reason| GroupInfeasible::Bundle { bundle: index as u32, reason })?;
         }
         if strategy == PlacementStrategy::StrictSpread && self.nodes.len() < bundles.len() {
-            let (bundles, nodes) = (bundles.len() as u32, self.nodes.len() as u32);
+            let bundles = bundles.len() as u32;
+            let nodes = self.nodes.len() as u32;
             return Err(GroupInfeasible::TooFewNodes { bundles, nodes });
         }
         let empty = self.nodes.iter().map(|(id, node)| (*id, node.resources.emptied()));
@@ -134,7 +136,8 @@ impl PlacementCore {
         let wanted = wanted(group);
         for (index, demand) in &wanted.bundles {
             if !self.nodes.values().any(|node| node.resources.fits(demand)) {
-                let (bundle, reason): (u32, Refusal) = (*index as u32, self.refusal(demand));
+                let bundle: u32 = *index as u32;
+                let reason: Refusal = self.refusal(demand);
                 return Some(GroupStatus::WaitsForResources { bundle, reason });
             }
         }

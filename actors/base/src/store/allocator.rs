@@ -138,7 +138,9 @@ impl ExtentAllocator {
         let mut tiles: Vec<_> = self.holes.iter().map(|(offset, len)| (*offset, *len, false)).collect();
         tiles.extend(in_use.map(|(offset, len)| (offset, len, true)));
         tiles.sort_unstable();
-        let (mut end, mut used, mut after_hole) = (0, 0, false);
+        let mut end = 0;
+        let mut used = 0;
+        let mut after_hole = false;
         for (offset, len, is_used) in tiles {
             assert_eq!(offset, end, "a gap or an overlap");
             assert!(len > 0 && len % ALIGNMENT_BYTES == 0);

@@ -44,7 +44,9 @@ mod tests {
         whole.add(b"123456789");
         assert_eq!(whole.sum(), check);
         let mut parts = Checksum::new();
-        b"123456789".chunks(2).for_each(|part| parts.add(part));
+        for part in b"123456789".chunks(2) {
+            parts.add(part);
+        }
         assert_eq!(parts.sum(), check);
     }
 }

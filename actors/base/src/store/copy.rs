@@ -52,7 +52,9 @@ fn copy_past_caches(from: &[u8], into: &mut [u8]) {
     tail.copy_from_slice(rest);
     // SAFETY: x86-64 has SSE2. Each word is aligned and exclusively borrowed. The fence precedes any other access to them.
     unsafe {
-        words.iter_mut().zip(sources).for_each(|(word, source)| _mm_stream_si128(word, bytemuck::cast(*source)));
+        for (word, source) in words.iter_mut().zip(sources) {
+            _mm_stream_si128(word, bytemuck::cast(*source));
+        }
         _mm_sfence();
     }
 }

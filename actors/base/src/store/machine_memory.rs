@@ -43,7 +43,8 @@ fn machine() -> Option<Memory> {
         let line = text.lines().find_map(|line| line.strip_prefix(name))?;
         line.trim_end_matches("kB").trim().parse::<u64>().ok().map(|kib| kib * 1_024)
     };
-    let (total, available) = (bytes("MemTotal:")?, bytes("MemAvailable:")?);
+    let total = bytes("MemTotal:")?;
+    let available = bytes("MemAvailable:")?;
     Some(Memory { used: total.saturating_sub(available), total })
 }
 
@@ -88,7 +89,8 @@ const VERSION_2: &CgroupNames = &CgroupNames {
 fn around(root: &str, path: &str, CgroupNames { bound, usage, cached, unwritten }: &CgroupNames) -> Vec<Memory> {
     let number = |path: &Path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
     let of = |folder: &Path| {
-        let (total, used) = (number(&folder.join(bound))?, number(&folder.join(usage))?);
+        let total = number(&folder.join(bound))?;
+        let used = number(&folder.join(usage))?;
         let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
         let field =
             |name| stat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()).unwrap_or(0);

@@ -112,8 +112,8 @@ mod tests {
     fn a_mapping_lock_is_free_after_the_last_guard_and_stays_closed() {
         let folder = tempfile::tempdir().unwrap();
         let mapping_lock = MappingLock::invite(folder.path(), "guests-1").unwrap();
-        let (first, second) =
-            (MappingGuard::enter(&mapping_lock.path()).unwrap(), MappingGuard::enter(&mapping_lock.path()).unwrap());
+        let first = MappingGuard::enter(&mapping_lock.path()).unwrap();
+        let second = MappingGuard::enter(&mapping_lock.path()).unwrap();
         assert!(!mapping_lock.is_unused());
         drop(first);
         assert!(!mapping_lock.is_unused());

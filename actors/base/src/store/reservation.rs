@@ -89,7 +89,8 @@ impl Reservation {
     ///
     /// [`StoreError::Spill`] if its file cannot be mapped.
     pub fn fill(mut self) -> Result<Arc<ObjectWriter>, StoreError> {
-        let (store, len) = (self.store.clone(), self.len);
+        let store = self.store.clone();
+        let len = self.len;
         let target = match self.room.take().expect("invariant: a reservation has its room until it is sealed") {
             Room::Memory(extent) => Target::Memory(Shares::new(extent)),
             Room::File(file, path) => {

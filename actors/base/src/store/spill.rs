@@ -200,7 +200,9 @@ fn has_space(free: u64, total: u64, len: u64) -> bool {
 
 fn checksum_of(object: &[u8]) -> Checksum {
     let mut checksum = Checksum::new();
-    object.chunks(STEP_BYTES).for_each(|step| checksum.add(step));
+    for step in object.chunks(STEP_BYTES) {
+        checksum.add(step);
+    }
     checksum
 }
 

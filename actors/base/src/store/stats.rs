@@ -34,7 +34,8 @@ pub struct StoreStats {
 
 impl StoreStats {
     pub(super) fn of(core: &Core) -> Self {
-        let (extents, totals) = (core.extents(), core.totals());
+        let extents = core.extents();
+        let totals = core.totals();
         let free = extents.capacity() - extents.used();
         let fragmentation = if free == 0 { 0.0 } else { 1.0 - extents.longest_free() as f64 / free as f64 };
         Self {

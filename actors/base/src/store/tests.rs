@@ -101,7 +101,8 @@ fn handles_and_views_may_be_dropped_in_any_order() {
     let fixture = Fixture::new(8 * MIB);
     let used = || fixture.store.stats().used_bytes;
     let object = fixture.put(1, MIB);
-    let (first, second) = (object.parts().unwrap(), object.parts().unwrap());
+    let first = object.parts().unwrap();
+    let second = object.parts().unwrap();
     let buffer = first.buffers[0].slice(10..20);
     drop(object);
     drop(first);
@@ -155,7 +156,8 @@ fn an_object_that_is_being_read_is_never_spilled() {
 fn a_large_object_is_put_while_small_ones_take_its_room() {
     let fixture = Fixture::new(MIB);
     let _small: Vec<_> = (0..10).map(|n| fixture.put(n, 100_000)).collect();
-    let (start, is_put) = (Barrier::new(2), AtomicBool::new(false));
+    let start = Barrier::new(2);
+    let is_put = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
             let mut taken = Vec::new();
@@ -249,12 +251,14 @@ fn many_threads_put_read_and_drop_in_a_store_that_is_too_small() {
     let start = Barrier::new(4);
     thread::scope(|scope| {
         for thread in 0..4_u32 {
-            let (fixture, start) = (&fixture, &start);
+            let fixture = &fixture;
+            let start = &start;
             scope.spawn(move || {
                 start.wait();
                 let mut kept = Vec::new();
                 for round in 0..60_u32 {
-                    let (n, bytes) = (thread * 60 + round, 1000 + (round as usize * 7919) % (MIB / 2));
+                    let n = thread * 60 + round;
+                    let bytes = 1000 + (round as usize * 7919) % (MIB / 2);
                     kept.push((n, bytes, fixture.put(n, bytes)));
                     let (n, bytes, object) = &kept[(round as usize * 31) % kept.len()];
                     assert_holds(object, *n, *bytes);
@@ -262,7 +266,9 @@ fn many_threads_put_read_and_drop_in_a_store_that_is_too_small() {
                         kept.swap_remove((round as usize * 17) % kept.len());
                     }
                 }
-                kept.iter().for_each(|(n, bytes, object)| assert_holds(object, *n, *bytes));
+                for (n, bytes, object) in &kept {
+                    assert_holds(object, *n, *bytes);
+                }
             });
         }
     });

@@ -106,7 +106,8 @@ mod tests {
     use super::*;
 
     fn letter(message: &str) -> DeadLetter {
-        let (message, caller) = (message.to_owned(), "caller".to_owned());
+        let message = message.to_owned();
+        let caller = "caller".to_owned();
         DeadLetter { actor: ActorId(1), message, caller, reason: DeadLetterReason::ActorDead }
     }
 

@@ -92,7 +92,8 @@ impl Drop for Encoding {
 
 fn collected() -> Collected {
     ENCODING.with_borrow_mut(|context| {
-        let (buffers_base, refs_base) = (context.buffers_base, context.refs_base);
+        let buffers_base = context.buffers_base;
+        let refs_base = context.refs_base;
         Collected {
             buffers: split_off(&mut context.buffers, buffers_base),
             refs: split_off(&mut context.refs, refs_base),

@@ -33,7 +33,8 @@ impl<'a> Node<'a> {
     }
 
     fn take(rest: &mut &'a [u8], depth_left: u16) -> Option<Self> {
-        let (start, depth_left) = (*rest, depth_left.checked_sub(1)?);
+        let start = *rest;
+        let depth_left = depth_left.checked_sub(1)?;
         let content = match Marker::from_u8(*rest.first()?) {
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
                 let mut items = Vec::new();
@@ -66,7 +67,9 @@ impl<'a> Node<'a> {
             Content::Leaf => into.extend(self.bytes),
             Content::Array(items) => {
                 let _ = encode::write_array_len(into, items.len() as u32);
-                items.iter().for_each(|item| item.write(into));
+                for item in items {
+                    item.write(into);
+                }
             }
             Content::Map(entries) => {
                 let _ = encode::write_map_len(into, entries.len() as u32);
@@ -109,10 +112,16 @@ impl<'a> Node<'a> {
     pub(super) fn each_map(&mut self, depth: usize, visit: &mut impl FnMut(&mut Vec<(&'a [u8], Self)>, usize)) {
         match &mut self.content {
             Content::Leaf => {}
-            Content::Array(items) => items.iter_mut().for_each(|item| item.each_map(depth + 1, visit)),
+            Content::Array(items) => {
+                for item in items.iter_mut() {
+                    item.each_map(depth + 1, visit);
+                }
+            }
             Content::Map(entries) => {
                 visit(entries, depth);
-                entries.iter_mut().for_each(|(_, value)| value.each_map(depth + 1, visit));
+                for (_, value) in entries.iter_mut() {
+                    value.each_map(depth + 1, visit);
+                }
             }
         }
     }

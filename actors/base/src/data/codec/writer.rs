@@ -74,7 +74,8 @@ impl<'a> Writer<'a> {
 
     /// The indices of `len` keys, in the order of their bytes.
     fn order_of(&mut self, len: usize, write_key: WriteKey<'_, 'a>) -> Result<Vec<usize>, Error> {
-        let (end, mut starts) = (self.bytes.len(), Vec::with_capacity(len));
+        let end = self.bytes.len();
+        let mut starts = Vec::with_capacity(len);
         for at in 0..len {
             starts.push(self.bytes.len());
             write_key(at, self)?;

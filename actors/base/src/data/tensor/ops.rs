@@ -30,7 +30,8 @@ impl<T: Element> Tensor<T> {
             let pairs = self.as_slice().iter().zip(other.as_slice());
             return Ok(Tensor::from_checked(self.shape.clone(), pairs.map(|(a, b)| f(*a, *b)).collect()));
         }
-        let (left, right) = (self.view(), other.view());
+        let left = self.view();
+        let right = other.view();
         if let Some(right) = right.broadcast(left.raw_dim()) {
             let pairs = left.iter().zip(right.iter());
             return Ok(Tensor::from_checked(self.shape.clone(), pairs.map(|(a, b)| f(*a, *b)).collect()));

@@ -57,7 +57,8 @@ fn a_smaller_shape_is_broadcast_and_an_unfit_one_refused() {
 
 #[test]
 fn products_of_vectors_and_matrices_have_the_expected_shapes() {
-    let (x, v) = (matrix(), Tensor::from(vec![1.0, 1.0, 1.0]));
+    let x = matrix();
+    let v = Tensor::from(vec![1.0, 1.0, 1.0]);
     assert_eq!(v.dot(&v).item(), Some(3.0));
     assert_eq!(x.dot(&v).as_slice(), [6.0, 15.0]);
     assert_eq!(Tensor::from(vec![1.0, 1.0]).dot(&x).as_slice(), [5.0, 7.0, 9.0]);

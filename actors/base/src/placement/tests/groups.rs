@@ -155,13 +155,17 @@ fn one_retry_overtakes_a_group_no_more_often_than_allowed() {
     let most = shell.core.try_allocate(&cpus(40.0)).expect("it fits");
     assert_eq!(shell.create(1, &[cpus(40.0)], Pack), Ok(false));
     let rest = 2..42_u128;
-    rest.clone().for_each(|id| assert_eq!(shell.create(id, &[cpus(1.0)], Pack), Ok(false)));
+    for id in rest.clone() {
+        assert_eq!(shell.create(id, &[cpus(1.0)], Pack), Ok(false));
+    }
     shell.core.release(most, &mut shell.effects);
     let one = shell.core.try_allocate(&cpus(1.0)).expect("it is free");
     shell.core.retry(&mut shell.effects);
     let placed = |shell: &Shell| rest.clone().filter(|id| shell.nodes_of(*id) == [0]).count();
     assert_eq!(placed(&shell), PlacementCore::PASSES_MAX as usize);
-    (2..18).for_each(|id| shell.remove(id, false));
+    for id in 2..18 {
+        shell.remove(id, false);
+    }
     shell.release(one);
     assert_eq!(shell.nodes_of(1), [0]);
     shell.remove(1, true);

@@ -39,7 +39,9 @@ fn free_fractions_on_different_devices_do_not_add_up() {
     let parts = [0.6, 0.6].map(|part| pool.try_allocate(&gpus(part)).expect("it fits"));
     let refusal = pool.try_allocate(&gpus(0.8)).expect_err("0.4 are free on each");
     assert_eq!(refusal.to_string(), "0.8 GPU are requested, but 0.8 are free in one place");
-    parts.into_iter().for_each(|part| pool.release(part));
+    for part in parts {
+        pool.release(part);
+    }
     assert_eq!(pool, NodeResources::new(gpus(2.0)));
 }
 

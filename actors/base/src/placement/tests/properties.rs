@@ -84,7 +84,9 @@ impl Model {
                 let id = PlacementGroupId(id);
                 if shell.core.remove_group(id, force, &mut shell.effects) && force {
                     let inside = |lease: &Lease| lease.bundle().is_some_and(|(group, _)| group == id);
-                    leases.iter_mut().filter(|(lease, _)| inside(lease)).for_each(|(_, valid)| *valid = false);
+                    for (_, valid) in leases.iter_mut().filter(|(lease, _)| inside(lease)) {
+                        *valid = false;
+                    }
                 }
             }
             Step::Join { node, total } => {
@@ -120,7 +122,9 @@ impl Model {
                     continue;
                 };
                 let here = asked.iter().zip(places).filter(|(_, place)| *place == Some(id));
-                here.for_each(|(demand, _)| held.add(demand));
+                for (demand, _) in here {
+                    held.add(demand);
+                }
             }
             assert_eq!(&held, node.total(), "free, leased and reserved make up node {id}");
             assert!(on_device.values().all(|taken| *taken <= Quantity::UNIT), "a device is allocated twice");
@@ -151,7 +155,9 @@ impl Model {
 }
 
 fn void(leases: &mut [(Lease, bool)], node: NodeId) {
-    leases.iter_mut().filter(|(lease, _)| lease.node() == node).for_each(|(_, valid)| *valid = false);
+    for (_, valid) in leases.iter_mut().filter(|(lease, _)| lease.node() == node) {
+        *valid = false;
+    }
 }
 
 proptest! {
@@ -164,7 +170,9 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..80),
     ) {
         let mut model = Model { shell: Shell::new(nodes), leases: Vec::new(), bundles: SortedMap::new() };
-        steps.into_iter().for_each(|step| model.take(step));
+        for step in steps {
+            model.take(step);
+        }
         model.settle();
     }
 
@@ -191,7 +199,9 @@ proptest! {
             let placed = |id: &u128| shell.core.explain(PlacementGroupId(*id)) == Some(GroupStatus::Placed);
             let held = ids.clone().find(placed);
             prop_assert!(held.is_some(), "the nodes are empty, and a group waits");
-            held.into_iter().for_each(|id| shell.remove(id, false));
+            if let Some(id) = held {
+                shell.remove(id, false);
+            }
         }
     }
 }

@@ -113,8 +113,13 @@ impl Core {
     pub(in crate::store) fn insert_spilled(&mut self, file: FileId, len: usize) -> Key {
         let last_used = self.next_use();
         let phase = SpillPhase::Settled;
-        let (pins, file_pins, is_checked, is_copy, released) = (0, 0, false, false, false);
-        let (extent, file) = (None, Some(file));
+        let pins = 0;
+        let file_pins = 0;
+        let is_checked = false;
+        let is_copy = false;
+        let released = false;
+        let extent = None;
+        let file = Some(file);
         let entry = Entry { len, last_used, pins, extent, file, file_pins, is_checked, is_copy, phase, released };
         self.totals.objects += 1;
         self.totals.spilled_objects += 1;

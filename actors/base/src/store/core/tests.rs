@@ -54,12 +54,16 @@ fn copies_without_readers_are_not_spilled_in_the_background() {
         core.insert(extent, 128)
     };
     let keys: Vec<Key> = (0..7).map(|_| insert(&mut core)).collect();
-    keys[..2].iter().for_each(|key| core.mark_copy(*key));
+    for key in &keys[..2] {
+        core.mark_copy(*key);
+    }
     assert_eq!(core.excess_bytes(), 3 * 128);
     let spilled: Vec<Key> = core.over_high_water(1_024).into_iter().map(|order| order.key).collect();
     assert_eq!(spilled, keys[2..3], "the copies make up for the rest");
     assert_eq!(core.excess_bytes(), 2 * 128);
-    keys[..2].iter().for_each(|key| core.unmark_copy(*key));
+    for key in &keys[..2] {
+        core.unmark_copy(*key);
+    }
     let spilled: Vec<Key> = core.over_high_water(1_024).into_iter().map(|order| order.key).collect();
     assert_eq!(spilled, keys[..2], "copies of a lost node are spilled");
 }
@@ -263,7 +267,9 @@ fn the_least_recently_used_object_is_spilled_first() {
 fn a_restored_object_is_evicted_without_a_second_write() {
     let mut core = Core::new(limits(128, u64::MAX));
     let key = insert(&mut core, 128);
-    spill_orders(core.reserve(128, true)).into_iter().for_each(|order| core.spilled(order));
+    for order in spill_orders(core.reserve(128, true)) {
+        core.spilled(order);
+    }
     assert!(matches!(core.pin(key), Pinned::Restore { .. }));
     let ReserveOutcome::Granted(extent) = core.reserve(128, true) else { panic!("there is room") };
     drop(core.restored(key, extent));
@@ -278,7 +284,9 @@ fn at_the_disk_bound_spare_copies_are_deleted_first() {
     let mut core = Core::new(limits(256, 128));
     let first = insert(&mut core, 128);
     let second = insert(&mut core, 128);
-    spill_orders(core.reserve(128, true)).into_iter().for_each(|order| core.spilled(order));
+    for order in spill_orders(core.reserve(128, true)) {
+        core.spilled(order);
+    }
     assert!(matches!(core.pin(first), Pinned::Restore { .. }));
     let ReserveOutcome::Granted(extent) = core.reserve(128, true) else { panic!("there is room") };
     drop(core.restored(first, extent));

@@ -86,7 +86,8 @@ fn files_of_killed_processes_are_reclaimed_and_live_ones_stay() {
 fn two_concurrent_stores_are_independent_and_leave_no_files() {
     use std::os::unix::fs::PermissionsExt;
 
-    let (first, second) = (Fixture::new(2 * MIB), Fixture::new(2 * MIB));
+    let first = Fixture::new(2 * MIB);
+    let second = Fixture::new(2 * MIB);
     let objects: Vec<_> = (0..4).map(|n| (n, first.put(n, MIB - 100), second.put(n + 100, MIB - 100))).collect();
     let segments = [&first, &second].map(|fixture| fixture.store.segment().unwrap().name().to_owned());
     drop(Fixture::new(MIB));
@@ -164,7 +165,9 @@ fn a_full_disk_is_a_clear_error_and_the_objects_stay_in_memory() {
     let background = fixture.store.spill_over_high_water().unwrap_err();
     assert!(matches!(background, StoreError::Spill(SpillError::DiskFull { .. })), "{background:?}");
     let in_memory = objects.iter().enumerate().skip(1);
-    in_memory.for_each(|(n, object)| assert_holds(object, n as u32, 700_000));
+    for (n, object) in in_memory {
+        assert_holds(object, n as u32, 700_000);
+    }
     drop(objects);
     assert_holds(&fixture.put(7, 3 * MIB), 7, 3 * MIB);
 }

@@ -81,7 +81,8 @@ fn what_the_program_has_removed_stays_removed() {
         json!({ "new": [1], "old_note": "a", "total": line(1, 7), "by_name": { "a": line(1, 8), "b": line(2, 9) } }),
     );
     let written: Value = older.write(|cart| {
-        (cart.note, cart.total) = (None, None);
+        cart.note = None;
+        cart.total = None;
         cart.by_name = [("b".to_owned(), Line { count: 3 })].into();
     });
     assert_eq!(written, json!({ "new": [1], "by_name": { "b": line(3, 9) } }));
