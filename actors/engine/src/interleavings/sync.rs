@@ -176,7 +176,8 @@ struct Shared<T> {
 
 impl<T> Queue<T> {
     pub(crate) fn new() -> Self {
-        let (pushed, removed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let pushed = AtomicUsize::new(0);
+        let removed = AtomicUsize::new(0);
         Self(Arc::new(Shared { pushed, removed, elements: std::sync::Mutex::default() }))
     }
 
@@ -228,7 +229,9 @@ impl<T> Queue<T> {
     pub(crate) fn steal_batch_and_pop(&self, own: &Self) -> deque::Steal<T> {
         let mut batch = self.take(2);
         let first = batch.pop_front();
-        batch.into_iter().for_each(|element| own.push(element));
+        for element in batch {
+            own.push(element);
+        }
         first.map_or(deque::Steal::Empty, deque::Steal::Success)
     }
 }

@@ -138,7 +138,9 @@ fn cancel_children(
 pub fn on_wait(objects: &[Arc<dyn Object>]) {
     // First: either a cancel finds the call among the children, or this thread sees the cancel.
     for call in objects.iter().filter_map(|object| object.clone().producer()) {
-        call.unlinked_caller().into_iter().for_each(|actor| actor.into_cell().link_to_parent(&call));
+        if let Some(actor) = call.unlinked_caller() {
+            actor.into_cell().link_to_parent(&call);
+        }
     }
     if !context::runs_cancelled(|_| true) {
         return;

@@ -80,7 +80,9 @@ impl Frame {
     #[inline(always)] // Built in place: the struct is large, and each task creates one.
     pub fn of(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) -> Self {
         let head = task.head();
-        let (id, name, seed) = (head.id, head.function(), head.seed());
+        let id = head.id;
+        let name = head.function();
+        let seed = head.seed();
         Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0, is_in_batch: false }
     }
 }
@@ -120,7 +122,8 @@ impl ThreadState {
 
     fn new(engine: &Arc<Engine>, is_of_task: bool) -> Self {
         let caller = engine.driver.id().child(NEXT_CALLER.fetch_sub(1, Ordering::Relaxed));
-        let (lifo_slot, counters) = (engine.run_queue.add_lifo_slot(), engine.add_counters());
+        let lifo_slot = engine.run_queue.add_lifo_slot();
+        let counters = engine.add_counters();
         Self {
             node: engine.clone(),
             deferred_start: RefCell::default(),
@@ -458,7 +461,9 @@ fn push_new_frame(frame: impl FnOnce() -> Frame) {
             if stack.len() < stack.capacity() {
                 stack.push(frame());
             }
-            stack.last().into_iter().for_each(log_label::begins);
+            if let Some(label) = stack.last() {
+                log_label::begins(label);
+            }
         },
     );
 }
@@ -513,7 +518,9 @@ impl Callback {
             fn drop(&mut self) {
                 with_stack(|stack| {
                     if let Some(frame) = stack.pop() {
-                        (self.0.children, self.0.puts, self.0.groups) = (frame.children, frame.puts, frame.groups);
+                        self.0.children = frame.children;
+                        self.0.puts = frame.puts;
+                        self.0.groups = frame.groups;
                     }
                 });
                 log_label::ends();
@@ -666,12 +673,17 @@ pub fn next_call(thread: &ThreadState) -> NewCall {
     let number = with_stack(|stack| {
         let frame = stack.last_mut()?;
         frame.children += 1;
-        (call.id, call.parent) = (frame.seed, frame.id);
+        call.id = frame.seed;
+        call.parent = frame.id;
         match frame.task.as_ref().map(|task| task.head()) {
             Some(head) if frame.is_in_batch && head.is_plain_call() => {
-                (call.caller, call.link) = (TaskId(head.actor().0), ParentLink::OnWait)
+                call.caller = TaskId(head.actor().0);
+                call.link = ParentLink::OnWait;
             }
-            Some(_) => (call.caller, call.link) = (frame.caller(), ParentLink::AtOnce),
+            Some(_) => {
+                call.caller = frame.caller();
+                call.link = ParentLink::AtOnce;
+            }
             None if frame.id != driver.id() => call.caller = frame.id,
             None => {}
         }
@@ -733,8 +745,12 @@ mod tests {
         let head = |received: Option<u32>, local: u32| {
             let driver = TaskId::driver(JobId(1));
             let head = TaskHead::new(driver.child(1), driver, &"f", TaskKind::Function, None, None);
-            received.iter().for_each(|attempts| head.set_attempts(*attempts));
-            (0..local).for_each(|_| head.mark_requeued());
+            if let Some(attempts) = &received {
+                head.set_attempts(*attempts);
+            }
+            for _ in 0..local {
+                head.mark_requeued();
+            }
             head.seed()
         };
         let all = [

@@ -148,7 +148,9 @@ impl TaskStatistics {
     pub(super) fn functions(&self) -> FunctionCounts {
         let all = self.counters.lock();
         let mut sums = all.gone_functions.clone();
-        all.threads.iter().for_each(|counters| counters.functions.sum_into(&mut sums));
+        for counters in &all.threads {
+            counters.functions.sum_into(&mut sums);
+        }
         sums
     }
 

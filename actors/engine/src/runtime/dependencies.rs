@@ -90,6 +90,8 @@ pub fn arm(engine: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
         }
         failure = failure.take().or_else(|| object.error());
     });
-    failure.into_iter().for_each(|error| edge.fail_early(error));
+    if let Some(error) = failure {
+        edge.fail_early(error);
+    }
     edge.missing.one_ready()
 }

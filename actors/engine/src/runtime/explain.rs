@@ -19,7 +19,8 @@ pub fn explain(engine: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
         return format!("it is ready, with an error: {error}");
     }
     if let Some(remote) = object.remote().filter(|remote| is_elsewhere(engine, remote)) {
-        let (bytes, place) = (remote.size_bytes(), remote.locator().stored.node.short());
+        let bytes = remote.size_bytes();
+        let place = remote.locator().stored.node.short();
         return format!(
             "it is ready on node {place}; a read from another machine waits for {bytes} free bytes in the local store, \
              and for a new run if all copies are lost"
@@ -116,7 +117,8 @@ fn queued(engine: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
 
 /// Describes an actor, and why it has not started.
 fn mailbox(engine: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String {
-    let ((waiting, running), phase) = (actor.load(), actor.phase());
+    let (waiting, running) = actor.load();
+    let phase = actor.phase();
     let mut text = format!("{} ({phase:?}; {running} calls run, {waiting} wait)", actor.label());
     if let Some(blocked) = actor.blocked_write() {
         text = format!("{text}; {blocked}");

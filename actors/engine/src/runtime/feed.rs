@@ -35,7 +35,12 @@ impl<T: Send + 'static> Feed<T> {
             // In this order, so that the channel is closed before the last ring, also after a panic.
             let bell = Bell(ring);
             let sender = sender;
-            inputs.map_while(|input| sender.send(input).ok()).for_each(|()| (bell.0)());
+            for input in inputs {
+                if sender.send(input).is_err() {
+                    break;
+                }
+                (bell.0)();
+            }
         };
         Self { inputs: receiver, first: RefCell::default(), thread: Some(thread::spawn(read)) }
     }

@@ -55,7 +55,9 @@ pub(super) fn blocking(engine: &Engine, task: &dyn Task) -> Option<(Vec<TaskId>,
         graph.all().flat_map(|(_, wait)| &wait.holders).map(|holder| (holder.owner, holder.clone())).collect()
     };
     let mut needed = needs.clone();
-    holders.values().for_each(|holder| needed.add(&holder.resources));
+    for holder in holders.values() {
+        needed.add(&holder.resources);
+    }
     let (lacking, _) = needs.iter().find(|(name, _)| needed.of(name) > engine.config.resources.of(name))?;
     let of_lacking = holders.values().filter(|holder| !holder.resources.of(lacking).is_zero());
     Some((of_lacking.map(|holder| holder.task).collect(), lacking.to_owned()))

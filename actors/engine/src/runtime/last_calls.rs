@@ -30,7 +30,8 @@ pub fn on_return(engine: &Arc<Engine>) {
     if !is_of_program(engine) {
         return;
     }
-    let (until, calls) = (Instant::now() + LAST_CALLS_WAIT, lasting_calls(engine));
+    let until = Instant::now() + LAST_CALLS_WAIT;
+    let calls = lasting_calls(engine);
     let of_workers = engine.config.cluster.as_ref().map(|cluster| cluster.left_in_workers()).unwrap_or_default();
     let mut left = deliver(engine, calls, until);
     for worker in of_workers {

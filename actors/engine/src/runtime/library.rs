@@ -146,7 +146,8 @@ impl Call {
     /// How many calls like this one its actor runs at a time. `None` unless the call runs now, or has a `Reply`.
     #[must_use]
     pub fn concurrency(&self) -> Option<usize> {
-        let (call, head) = (&self.0, self.0.head());
+        let call = &self.0;
+        let head = self.0.head();
         if call.has_reply() {
             return Some(usize::MAX);
         }

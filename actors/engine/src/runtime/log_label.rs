@@ -78,7 +78,8 @@ struct CurrentLabel {
 /// If the page cannot be mapped. Log lines then have only the worker's name.
 pub fn take_up(socket: &Path, worker: WorkerId) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path_of(socket, worker))?;
-    let (page, actors) = (Page::of(&file)?, SortedMap::new());
+    let page = Page::of(&file)?;
+    let actors = SortedMap::new();
     let current_label =
         CurrentLabel { page, running: Vec::new(), shown: None, actors, pipe_checks: 0, process_name: String::new() };
     let fresh = CURRENT_LABEL.set(Mutex::new(current_label)).is_ok();
@@ -94,7 +95,9 @@ fn current_label() -> Option<&'static Mutex<CurrentLabel>> {
 /// A task starts or continues on this thread.
 #[inline]
 pub(crate) fn begins(frame: &Frame) {
-    current_label().into_iter().for_each(|label| push_label(label, frame));
+    if let Some(label) = current_label() {
+        push_label(label, frame);
+    }
 }
 
 #[inline(never)] // An embedded runtime has no label.
@@ -112,7 +115,9 @@ fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
 /// The task that started last on this thread has ended or was suspended.
 #[inline]
 pub fn ends() {
-    current_label().into_iter().for_each(pop_label);
+    if let Some(label) = current_label() {
+        pop_label(label);
+    }
 }
 
 #[inline(never)]
@@ -197,7 +202,8 @@ impl CurrentLabel {
 /// Waits until the node has read all output of this process, up to the maximum time.
 fn until_all_is_read() {
     let unread = |pipe: &dyn AsFd| rustix::io::ioctl_fionread(pipe.as_fd()).is_ok_and(|bytes| bytes > 0);
-    let (stdout, stderr) = (io::stdout(), io::stderr());
+    let stdout = io::stdout();
+    let stderr = io::stderr();
     let is_unread = || unread(&stdout) || unread(&stderr);
     if !is_unread() {
         return;

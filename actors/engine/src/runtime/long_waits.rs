@@ -90,14 +90,17 @@ fn starved(engine: &Arc<Engine>, before: &Waits) -> SortedMap<&'static str, Task
     let mut tasks = task_registry::listed(engine.tag);
     tasks.retain(|task| task.head().state() != TaskState::Done);
     let mut used = ResourceSet::new();
-    tasks.iter().filter_map(|task| in_use(engine, &**task)).for_each(|resources| used.add(&resources));
+    for resources in tasks.iter().filter_map(|task| in_use(engine, &**task)) {
+        used.add(&resources);
+    }
     let is_starved = |task: &&Arc<dyn Task>| {
         lacking(engine, &***task)
             .is_some_and(|demand| !demand.is_empty() && demand.iter().all(|(name, _)| used.of(name).is_zero()))
     };
     let mut starved = SortedMap::new();
     for task in tasks.iter().filter(is_starved) {
-        let (id, function) = (task.head().id, *task.head().function());
+        let id = task.head().id;
+        let function = *task.head().function();
         let least = starved.entry(function).or_insert(id);
         *least = id.min(*least);
         // The libraries show what their own tasks and actors wait for. A chunk of a map has the name of its function.
@@ -142,7 +145,8 @@ fn watchers(engine: &Engine, before: &Waits) -> SortedSet<TaskId> {
         engine.waits.lock().all().filter(|(_, wait)| wait.objects.iter().any(is_watch)).map(|(task, _)| task).collect();
     for task in waiting.iter().filter(|task| before.watchers.contains(task)).filter_map(|task| cluster.received(*task))
     {
-        let (function, name) = (*task.head().function(), task.head().name());
+        let function = *task.head().function();
+        let name = task.head().name();
         if !report::is_built_in(function) {
             report::warn_once_for(&format!("the watch of {function}"), || {
                 format!(

@@ -229,7 +229,8 @@ impl Observer {
     /// A call runs again after a crash or the loss of its actor's process.
     pub fn on_call_retried(&self, head: &TaskHead) {
         let (actor, method) = head.function().split_once('.').unwrap_or((head.function(), head.function()));
-        let (actor, method) = (actor.to_owned(), method.to_owned());
+        let actor = actor.to_owned();
+        let method = method.to_owned();
         let reason = "it has crashed or was lost; the call runs again".to_owned();
         self.on_end_elsewhere(head, Ending::Retried(&TaskErrorKind::ActorUnavailable { actor, method, reason }.into()));
     }
@@ -368,7 +369,9 @@ impl Observer {
         let is_idle = !is_in_cluster && budgets.into_iter().all(Budget::is_full);
         self.has_timer.store(!is_idle, Relaxed);
         self.flush();
-        budgets.into_iter().for_each(Budget::refill);
+        for budget in budgets {
+            budget.refill();
+        }
         log_label::name_process();
         !is_idle
     }

@@ -43,7 +43,8 @@ struct PollWindow {
 impl PollWindow {
     /// At the end of a window, returns whether the task has only polled. `used` reads the processor time of the thread.
     fn on_poll(&mut self, now: Instant, cost: Duration, used: impl FnOnce() -> Duration) -> Option<bool> {
-        (self.polls, self.excused) = (self.polls + 1, self.excused + cost);
+        self.polls += 1;
+        self.excused += cost;
         if self.polls < POLLS_MIN || now < self.began + WINDOW_MIN {
             return None;
         }
@@ -82,7 +83,8 @@ fn count_poll(cost: Duration) -> Option<bool> {
     if context::cpu() == Cpu::None {
         return None;
     }
-    let (task, now) = (context::current_task().map(|task| task.head().id), Instant::now());
+    let task = context::current_task().map(|task| task.head().id);
+    let now = Instant::now();
     WINDOW.with_borrow_mut(|window| {
         window.take_if(|window| window.task != task);
         let new = || PollWindow { task, began: now, excused: processor_time(), polls: 0 };
@@ -111,7 +113,9 @@ pub fn on_attempt(has_succeeded: bool) {
 fn replace_loan(registered: Registrations, attempts: Option<PendingAwait>) {
     let _ = ATTEMPTS.try_with(|former| former.replace(attempts));
     for (object, key) in REGISTERED.try_with(|former| former.replace(registered)).unwrap_or_default() {
-        object.upgrade().into_iter().for_each(|object| object.unregister(key));
+        if let Some(object) = object.upgrade() {
+            object.unregister(key);
+        }
     }
 }
 
@@ -140,7 +144,8 @@ mod tests {
 
     /// The first decision about polls at this interval, each of which uses this processor time.
     fn only_polls(interval_us: u64, used_us: u64, cost: Duration) -> Option<bool> {
-        let (began, us) = (Instant::now(), Duration::from_micros);
+        let began = Instant::now();
+        let us = Duration::from_micros;
         let mut window = PollWindow { task: None, began, excused: Duration::ZERO, polls: 0 };
         (1..100_000).find_map(|poll| window.on_poll(began + us(poll * interval_us), cost, || us(poll * used_us)))
     }

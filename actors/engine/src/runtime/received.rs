@@ -120,7 +120,8 @@ mod tests {
     fn an_encoded_argument_keeps_all_parts() {
         for value in [vec![1.5_f64; 3], vec![0.5; 100_000]] {
             let parts = Parts::from(codec::encode(&value).unwrap());
-            let (meta, buffers) = (parts.meta.clone(), parts.buffers.clone());
+            let meta = parts.meta.clone();
+            let buffers = parts.buffers.clone();
             let encoded = EncodedArg::from(parts);
             assert_eq!(matches!(encoded, EncodedArg::Plain(_)), buffers.is_empty());
             let parts = Parts::from(encoded.clone());

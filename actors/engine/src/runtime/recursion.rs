@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn a_queued_wake_up_runs_before_its_thread_sleeps() {
         let woken = Rc::new(Cell::new(0));
-        let (ours, seen) = (woken.clone(), Rc::new(Cell::new(false)));
+        let ours = woken.clone();
+        let seen = Rc::new(Cell::new(false));
         let dropped = seen.clone();
         in_the_deepest_step(1, move || {
             let wake = ours.clone();

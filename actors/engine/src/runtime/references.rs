@@ -64,7 +64,8 @@ impl BorrowedRef {
 
     /// Creates a received reference. Its core worker has registered it.
     pub fn new(wire: WireRef, core: Weak<dyn ClusterPort>) -> Arc<Self> {
-        let (looked, is_restored) = (AtomicBool::new(false), AtomicBool::new(false));
+        let looked = AtomicBool::new(false);
+        let is_restored = AtomicBool::new(false);
         Arc::new(Self { wire, core, fetch: Mutex::new(Fetch::Not), looked, is_restored })
     }
 
@@ -125,7 +126,9 @@ impl BorrowedRef {
     pub fn fetched(&self, outcome: Result<WireForm, TaskError>) {
         let before = std::mem::replace(&mut *self.fetch.lock(), Fetch::Done(outcome.clone()));
         if let Fetch::UnderWay(waiting) = before {
-            waiting.into_iter().for_each(|then| then(outcome.clone()));
+            for then in waiting {
+                then(outcome.clone());
+            }
         }
     }
 }

@@ -106,7 +106,9 @@ impl RemoteObject {
         refs: Arc<[AnyRef]>,
         sender: Option<ProcessId>,
     ) -> Arc<Self> {
-        let (view, recovered, kept) = (Mutex::default(), Mutex::default(), OnceLock::new());
+        let view = Mutex::default();
+        let recovered = Mutex::default();
+        let kept = OnceLock::new();
         Arc::new(Self { locator, refs, client, sender, view, recovered, kept, content_hash: OnceLock::new() })
     }
 
@@ -187,7 +189,8 @@ impl RemoteObject {
         let mut locator = self.locator.clone();
         if self.is_held() && self.client.has_sealed(&locator) {
             self.client.pass(locator.stored, to);
-            (locator.given, locator.owner) = (true, to);
+            locator.given = true;
+            locator.owner = to;
         }
         locator
     }

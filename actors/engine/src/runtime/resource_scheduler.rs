@@ -210,7 +210,8 @@ impl SchedulerPort {
     /// Why the group can never be placed.
     pub fn create_group(&self, request: GroupRequest, on_placed: OnPlaced) -> Result<(), GroupError> {
         let (reply, answer) = reply::channel();
-        let (id, bundles) = (request.id, request.bundles.clone());
+        let id = request.id;
+        let bundles = request.bundles.clone();
         self.groups.lock().insert(id, bundles);
         self.events.push(SchedulerEvent::CreateGroup(request, on_placed, reply));
         let result = answer.recv().unwrap_or(Err(GroupError::NoBundles));
@@ -261,7 +262,8 @@ impl SchedulerPort {
 pub fn invalid_demand(task: &str, demand: &ResourceSet) -> Option<TaskError> {
     let invalid = demand.check().err().map(|invalid| invalid.to_string());
     let reason = invalid.or_else(|| Some(check_demand(demand).err()?.to_string()))?;
-    let (task, demand) = (task.to_owned(), demand.to_string());
+    let task = task.to_owned();
+    let demand = demand.to_string();
     Some(TaskErrorKind::Infeasible { task, demand, reason }.into())
 }
 
@@ -277,7 +279,8 @@ fn role_of(task: &dyn Task) -> Role {
 /// The error for a placement group that can never be placed.
 #[must_use]
 pub fn group_refused(group: PlacementGroupId, why: &str) -> TaskError {
-    let (task, demand) = (format!("placement group {group}"), "its bundles".to_owned());
+    let task = format!("placement group {group}");
+    let demand = "its bundles".to_owned();
     TaskErrorKind::Infeasible { task, demand, reason: why.to_owned() }.into()
 }
 
@@ -410,7 +413,8 @@ impl ResourceScheduler {
                 SchedulerEffect::Fail { task, reason } => {
                     let head = task.head();
                     let demand = head.options.as_ref().map(|options| options.resources().to_string());
-                    let (name, demand) = (head.name().to_owned(), demand.unwrap_or_default());
+                    let name = head.name().to_owned();
+                    let demand = demand.unwrap_or_default();
                     let error = TaskErrorKind::Infeasible { task: name, demand, reason }.into();
                     // Drops the arguments, which runs user code.
                     self.engine.call_back("a task's end", move |_| task.fail(error));

@@ -60,7 +60,9 @@ impl ResumedTasks {
         self.is_polling.store(true, Ordering::Release);
         engine.call_back("an async task", move |engine| {
             let tasks = overdue.into_iter().filter(WakeUp::is_waiting).filter_map(|wake_up| wake_up.task.upgrade());
-            tasks.take_while(|_| !engine.is_down()).for_each(|task| task.poll_without_free_cpu());
+            for task in tasks.take_while(|_| !engine.is_down()) {
+                task.poll_without_free_cpu();
+            }
             engine.threads.resumed.is_polling.store(false, Ordering::Release);
         });
     }

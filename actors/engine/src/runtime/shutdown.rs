@@ -72,7 +72,8 @@ pub(super) fn unfinished(engine: &Engine) -> Vec<Arc<dyn Task>> {
 
 fn look(engine: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     let head = task.head();
-    let (begun, mut needs) = (head.has_begun(), Vec::new());
+    let begun = head.has_begun();
+    let mut needs = Vec::new();
     let mut need = |object: Arc<dyn Object>| needs.extend(object.producer().map(|task| task.head().id));
     if begun {
         let awaited: Vec<_> = engine.waits.lock().waits_for(head.id).collect();
@@ -101,11 +102,17 @@ pub(crate) fn let_running_end(engine: &Engine, until: Instant) {
             .iter()
             .filter(|task| needless.contains(&task.head().id))
             .partition(|task| task.head().end_unstarted());
-        unstarted.into_iter().for_each(|task| task.fail(not_run()));
-        others.into_iter().for_each(|task| end_if_unstarted(&**task, Some(engine)));
+        for task in unstarted {
+            task.fail(not_run());
+        }
+        for task in others {
+            end_if_unstarted(&**task, Some(engine));
+        }
         if running.is_none() {
             // The unsent calls have ended, so none can follow the withdrawal.
-            engine.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
+            if let Some(cluster) = &engine.config.cluster {
+                cluster.clone().withdraw_calls();
+            }
         }
         // A task may have started since the look, so that it could not be ended. It gets its time like the others.
         for (view, task) in views.iter_mut().zip(&tasks) {
@@ -197,7 +204,8 @@ pub(crate) fn not_run() -> TaskError {
 
 /// The error of a task that had started, and has no known result. `engine` is its engine, if that still exists.
 pub(crate) fn interrupted(head: &TaskHead, engine: Option<&Engine>, reason: &str) -> TaskError {
-    let (name, reason) = (head.name().to_owned(), reason.to_owned());
+    let name = head.name().to_owned();
+    let reason = reason.to_owned();
     match head.kind() {
         TaskKind::Method(id) => {
             let actor = engine.and_then(|engine| engine.actors.get(id));

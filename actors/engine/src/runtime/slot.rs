@@ -115,8 +115,12 @@ impl Waiters {
 
     fn wake(&self, error: Option<&TaskError>) {
         let Some(mut list) = self.0.lock().take() else { return };
-        list.first.iter_mut().filter_map(Option::take).for_each(|waiter| waiter.wake(error));
-        list.others.into_iter().flat_map(|others| *others).for_each(|(_, waiter)| waiter.wake(error));
+        for waiter in list.first.iter_mut().filter_map(Option::take) {
+            waiter.wake(error);
+        }
+        for (_, waiter) in list.others.into_iter().flat_map(|others| *others) {
+            waiter.wake(error);
+        }
     }
 
     fn is_awaited(&self) -> bool {

@@ -202,7 +202,9 @@ impl RunningEngine {
         self.engine.scheduler.disconnect();
         self.engine.supervisor.disconnect();
         self.engine.gcs.disconnect();
-        self.engine.store_if_open().into_iter().for_each(|store| store.close());
+        if let Some(store) = self.engine.store_if_open() {
+            store.close();
+        }
         crate::runtime::task_registry::release_spent();
     }
 
@@ -357,7 +359,8 @@ fn run_system(engine: &Arc<Engine>, shards: StartShards, ready: &ReplySender<Sta
         let shards = shards(&control.handle(), ClientId(engine.id.0));
         start_on(&control.handle(), || GcsClient::new(engine.clone(), shards));
         if let Some(cluster) = engine.config.cluster.clone() {
-            let (engine, (done, is_done)) = (engine.clone(), oneshot::channel());
+            let engine = engine.clone();
+            let (done, is_done) = oneshot::channel();
             let _ = Arbiter::new().handle().spawn_fn(move || {
                 context::attach(&engine);
                 cluster.attach(&engine);

@@ -419,7 +419,8 @@ impl NodeSupervisor {
     }
 
     fn on_notice(&mut self, actor: ActorId, notice: ActorNotice) {
-        let (now, effects) = (self.now(), &mut self.effects);
+        let now = self.now();
+        let effects = &mut self.effects;
         match notice {
             ActorNotice::Stop(origin) => self.core.stop_for(member_of(actor), member_of(origin), effects),
             ActorNotice::Restart => self.core.start_again(now, member_of(actor), effects),
@@ -573,7 +574,8 @@ fn bury(engine: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exi
     // Drops the state and the arguments of waiting calls, which is user code.
     engine.call_back("drop", move |engine| {
         cell.clone().die(&reason);
-        let (engine, id) = (engine.clone(), cell.id());
+        let engine = engine.clone();
+        let id = cell.id();
         let state = engine.actors.port.begin_side_work();
         cell.after_drop(Box::new(move || drop(state)));
         let waits_for_drop = hosted.is_some() && exit == Exit::Normal;

@@ -242,7 +242,9 @@ pub(crate) fn release_spent() {
 #[must_use]
 pub fn snapshot(engine: u32) -> Vec<Arc<dyn Task>> {
     // Each actor is listed, as its constructor.
-    listed(engine).into_iter().for_each(|task| task.list_calls());
+    for task in listed(engine) {
+        task.list_calls();
+    }
     listed(engine)
 }
 
@@ -268,7 +270,8 @@ pub(super) fn listed(engine: u32) -> Vec<Arc<dyn Task>> {
 pub fn has_work_beside(engine: u32, tasks: &[Arc<dyn Task>]) -> bool {
     // Listed first, so that a later child does not count as other work.
     let all = snapshot(engine);
-    let (mut family, mut parents) = (SortedSet::new(), tasks.to_vec());
+    let mut family = SortedSet::new();
+    let mut parents = tasks.to_vec();
     while let Some(task) = parents.pop() {
         if family.insert(task.head().id) {
             parents.extend(task.head().children().into_iter().flat_map(|children| children.of(task.head().id)));

@@ -131,7 +131,9 @@ pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl Fn
     let graph = engine.waits.lock();
     let waits: Vec<_> = tasks().into_iter().filter_map(|task| Some(graph.of(task).next()?.1.clone())).collect();
     drop(graph);
-    waits.iter().for_each(|wait| wait.end_if_interrupted());
+    for wait in &waits {
+        wait.end_if_interrupted();
+    }
 }
 
 thread_local! {

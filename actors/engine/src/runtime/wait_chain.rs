@@ -209,7 +209,11 @@ fn all_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) 
         let Some(&next) = edges.find(|next| !chains.contains_key(next) && !silent.contains(&next.1)) else { break };
         match chains_at(next) {
             // The owner of an unsent task knows more about it than a lookup by its id.
-            Some(more) => more.into_iter().for_each(|(at, vertex)| _ = chains.entry(at).or_insert(vertex)),
+            Some(more) => {
+                for (at, vertex) in more {
+                    chains.entry(at).or_insert(vertex);
+                }
+            }
             None => _ = silent.insert(next.1),
         }
     }
@@ -286,7 +290,11 @@ fn search(engine: &Engine, calls: &[Watched]) {
         aged.push((wait, age + 1));
     }
     // Only now, since several calls on one thread share a wait.
-    aged.into_iter().for_each(|(wait, age)| _ = wait.upgrade().inspect(|wait| wait.age.store(age, Ordering::Relaxed)));
+    for (wait, age) in aged {
+        if let Some(wait) = wait.upgrade() {
+            wait.age.store(age, Ordering::Relaxed);
+        }
+    }
 }
 
 fn examine(engine: &Engine, call: TaskId, wait: &Weak<Wait>) {

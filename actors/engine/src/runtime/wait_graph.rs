@@ -78,7 +78,9 @@ impl Search {
     }
 
     fn add_objects(&mut self, wait: &Wait, from: Option<usize>) {
-        wait.objects.iter().take(VISITS_MAX).for_each(|object| self.add_object(object.clone(), from));
+        for object in wait.objects.iter().take(VISITS_MAX) {
+            self.add_object(object.clone(), from);
+        }
     }
 
     fn add_step(&mut self, name: &'static str, from: Option<usize>) -> Option<usize> {
@@ -277,7 +279,9 @@ mod tests {
 
         fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
             self.visits.fetch_add(1, Ordering::Relaxed);
-            self.arguments.iter().cloned().for_each(visit);
+            for object in self.arguments.iter().cloned() {
+                visit(object);
+            }
         }
 
         fn help(self: Arc<Self>, _engine: &Arc<Engine>) -> bool {

@@ -27,7 +27,8 @@ fn receive(events: &EventQueue<u32>, doorbell: &Recipient<Doorbell>, batch: usiz
 #[test]
 fn an_event_without_a_doorbell_is_drained_by_the_running_drain() {
     check(|| {
-        let (events, doorbell) = (Arc::new(EventQueue::default()), Recipient::default());
+        let events = Arc::new(EventQueue::default());
+        let doorbell = Recipient::default();
         events.connect(doorbell.clone());
         let senders = [1, 2].map(|event| {
             let events = events.clone();
@@ -43,7 +44,8 @@ fn an_event_without_a_doorbell_is_drained_by_the_running_drain() {
 #[test]
 fn events_beyond_a_batch_ring_again() {
     check(|| {
-        let (events, doorbell) = (Arc::new(EventQueue::default()), Recipient::default());
+        let events = Arc::new(EventQueue::default());
+        let doorbell = Recipient::default();
         events.connect(doorbell.clone());
         events.push(1);
         let sender = thread::spawn({
@@ -61,7 +63,8 @@ fn events_beyond_a_batch_ring_again() {
 #[test]
 fn events_pushed_while_the_actor_connects_are_drained() {
     check(|| {
-        let (events, doorbell) = (Arc::new(EventQueue::default()), Recipient::default());
+        let events = Arc::new(EventQueue::default());
+        let doorbell = Recipient::default();
         let sender = thread::spawn({
             let events = events.clone();
             move || {
@@ -81,7 +84,8 @@ fn an_event_pushed_after_the_actors_end_is_dropped() {
         let events = Arc::new(EventQueue::default());
         let question = Arc::new(());
         let sender = thread::spawn({
-            let (events, question) = (events.clone(), question.clone());
+            let events = events.clone();
+            let question = question.clone();
             move || events.push(question)
         });
         events.disconnect();

@@ -179,7 +179,8 @@ fn a_worker_that_falls_asleep_is_woken_for_a_task() {
     check(|| {
         let pool = Pool::expecting(1);
         let worker = beside(&pool, |pool| {
-            let (run_queue, own) = (&pool.run_queue, Deque::new_fifo());
+            let run_queue = &pool.run_queue;
+            let own = Deque::new_fifo();
             loop {
                 run_queue.start_search();
                 let found = run_queue.find_task(1, &own).is_some();

@@ -143,7 +143,8 @@ fn a_free_list_entry_is_reused() {
     check(|| {
         let slot = ResultSlot::<i32>::default();
         let wait = || slot.register(Arc::new(Wakes::default()).waiter()).expect("the slot is open");
-        let (_first, second) = (wait(), wait());
+        let _first = wait();
+        let second = wait();
         for _ in 0..100 {
             slot.unregister(second);
             assert_eq!(wait(), second);
@@ -161,7 +162,8 @@ fn a_waker_that_panics_does_not_keep_the_others_asleep() {
     }
     panics::install_hook();
     check(|| {
-        let (slot, signal) = (ResultSlot::<i32>::default(), Latch::after(1));
+        let slot = ResultSlot::<i32>::default();
+        let signal = Latch::after(1);
         slot.register(Waiter::Waker(Arc::new(Broken).into()));
         slot.register(Waiter::Latch(signal.clone()));
         assert!(slot.fill(Ok(Stored::Live(1))));

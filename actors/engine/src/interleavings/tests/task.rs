@@ -92,7 +92,8 @@ fn an_async_task_sees_what_was_written_before_each_wake() {
         let events = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
         let worker = current();
         let wakers = [0, 1].map(|event| {
-            let (events, worker) = (events.clone(), worker.clone());
+            let events = events.clone();
+            let worker = worker.clone();
             beside(&head, move |head| {
                 events[event].store(true, Ordering::Relaxed);
                 if head.wake() {

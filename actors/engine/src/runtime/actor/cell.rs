@@ -494,7 +494,8 @@ impl ActorCell {
         if self.engine.actors.open_watches.lock().contains_key(&self.id()) {
             return Err("it waits for `on_death` or `on_child_death`, which end with its process".to_owned());
         }
-        let (before, state) = (idle_since().ok_or_else(busy)?, self.state.slot().try_read().ok_or_else(busy)?);
+        let before = idle_since().ok_or_else(busy)?;
+        let state = self.state.slot().try_read().ok_or_else(busy)?;
         let state = state.state().ok_or_else(busy)?;
         let saved =
             actinic_actors_base::panics::catch(|| codec.save(state)).unwrap_or_else(|panic| Err(panic.message))?;
@@ -525,7 +526,8 @@ impl ActorCell {
         }
         let method = call.method();
         let caller = call.caller();
-        let (group, access) = (self.group_of(method), self.rules.access_of(method));
+        let group = self.group_of(method);
+        let access = self.rules.access_of(method);
         // Dropped after the lock, since a destructor is user code.
         let _cancelled;
         let mut inner = self.inner.lock();
@@ -579,7 +581,8 @@ impl ActorCell {
     pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call) {
         self.signals.on_cancelled();
         // The number is read under the lock, since a refused call has one for a moment.
-        let (group, sequence) = (self.group_of(call.method()), || call.head().sequence.load(Ordering::Relaxed));
+        let group = self.group_of(call.method());
+        let sequence = || call.head().sequence.load(Ordering::Relaxed);
         if !self.engine.is_down() && self.inner.lock().core.on_cancelled(sequence(), call.caller(), group) {
             self.queue_turn(None);
         }
@@ -587,7 +590,9 @@ impl ActorCell {
 
     fn fail_dead(&self, call: &dyn Task, reason: &str) {
         self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::ActorDead);
-        let (actor, method, reason) = (self.label().to_owned(), call.head().function().to_string(), reason.to_owned());
+        let actor = self.label().to_owned();
+        let method = call.head().function().to_string();
+        let reason = reason.to_owned();
         // A retried call has already run in part.
         let error = match call.head().attempts() {
             0 => TaskErrorKind::ActorDied { actor, method, reason },

@@ -115,8 +115,10 @@ impl Inflight {
     }
 
     fn take_cpus_back(&self) {
-        if self.has_lent.swap(false, Ordering::Relaxed) {
-            self.grant().into_iter().for_each(|grant| self.engine.scheduler.unblocked(grant));
+        if self.has_lent.swap(false, Ordering::Relaxed)
+            && let Some(grant) = self.grant()
+        {
+            self.engine.scheduler.unblocked(grant);
         }
     }
 

@@ -448,11 +448,13 @@ impl<C> MailboxCore<C> {
             ActorPhase::Alive => self.next_call(),
             _ if !self.can_change_state() => None,
             ActorPhase::Creating => {
-                (self.creating, self.exclusive) = (true, true);
+                self.creating = true;
+                self.exclusive = true;
                 Some(Start::Create)
             }
             ActorPhase::Pending | ActorPhase::Crashed | ActorPhase::Dead => {
-                (self.life.is_discarding, self.exclusive) = (true, true);
+                self.life.is_discarding = true;
+                self.exclusive = true;
                 Some(Start::Discard)
             }
         }
@@ -600,7 +602,8 @@ impl<C> MailboxCore<C> {
     /// The drop from [`Start::Discard`] has ended.
     pub fn discarded(&mut self) {
         self.exclusive = false;
-        (self.life.has_state, self.life.is_discarding) = (false, false);
+        self.life.has_state = false;
+        self.life.is_discarding = false;
     }
 
     /// Whether the actor is dead, and neither its state nor a running call is left.

@@ -265,7 +265,8 @@ impl Timer {
         let goes_on = panics::catch(|| context::with_cpu(Cpu::None, tick));
         let frame = context::pop_frame();
         let mut calls = self.calls.lock();
-        (calls.frame, calls.open) = (frame, open);
+        calls.frame = frame;
+        calls.open = open;
         drop(calls);
         if !goes_on.as_ref().copied().unwrap_or(self.repeat) {
             self.end();

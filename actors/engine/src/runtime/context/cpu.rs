@@ -181,7 +181,9 @@ fn suspend_loan() -> Option<OwnLoan> {
 
 #[cold]
 fn resume_loan(loan: Option<OwnLoan>) {
-    loan.iter().for_each(|own| own.0.update(|state| state.is_suspended = false));
+    if let Some(own) = &loan {
+        own.0.update(|state| state.is_suspended = false);
+    }
     drop(replace_loan(loan));
 }
 
@@ -299,7 +301,8 @@ mod tests {
         let engine = engine();
         let free = engine.run_queue.free_permits();
         with_permit(|| {
-            let (mut first, second) = (pending(&engine), pending(&engine));
+            let mut first = pending(&engine);
+            let second = pending(&engine);
             first.end();
             assert_eq!((cpu(), engine.run_queue.free_permits()), (Cpu::Lent, free + 1));
             drop(second);

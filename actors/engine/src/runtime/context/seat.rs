@@ -72,7 +72,8 @@ impl Seat {
 
     /// The number of turns and tasks that can run.
     pub fn work_len(&self) -> usize {
-        let (queue, mut work) = (&self.state.node.run_queue, self.work.borrow_mut());
+        let queue = &self.state.node.run_queue;
+        let mut work = self.work.borrow_mut();
         work.extend(std::iter::from_fn(|| queue.find_turn()).map(Work::Turn));
         if queue.has_tasks() {
             work.extend(std::iter::from_fn(|| queue.find_task(0, &self.stolen)).map(Work::Task));
@@ -92,7 +93,8 @@ impl Seat {
     /// # Panics
     /// If `index` is not below [`Seat::work_len`].
     pub fn run(&self, index: usize) {
-        let (engine, work) = (&self.state.node, self.work.borrow_mut().remove(index));
+        let engine = &self.state.node;
+        let work = self.work.borrow_mut().remove(index);
         let run = || match work {
             Work::Turn(turn) => turn.run(engine),
             Work::Task(task) if task.head().claim() => {

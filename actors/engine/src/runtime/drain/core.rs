@@ -16,9 +16,11 @@ const PAUSE_FIRST: Duration = Duration::from_secs(1);
 
 /// The end of the present pause, if there is one. Both times count from the beginning of the drain.
 pub(crate) fn end_of_pause(elapsed: Duration) -> Option<Duration> {
-    let (mut begin, mut length) = (BETWEEN_PAUSES, PAUSE_FIRST);
+    let mut begin = BETWEEN_PAUSES;
+    let mut length = PAUSE_FIRST;
     while elapsed >= begin + length {
-        (begin, length) = (begin + length + BETWEEN_PAUSES, 2 * length);
+        begin += length + BETWEEN_PAUSES;
+        length = 2 * length;
     }
     (elapsed >= begin).then_some(begin + length)
 }

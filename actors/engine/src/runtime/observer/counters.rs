@@ -78,11 +78,9 @@ impl FunctionCounters {
         let tables = std::iter::successors(self.0.get(), |table| table.1 .0.get());
         for slot in tables.flat_map(|table| &table.0) {
             let Some(name) = slot.name.get() else { continue };
-            sums.entry(name)
-                .or_default()
-                .iter_mut()
-                .zip(&slot.cells)
-                .for_each(|(sum, cell)| *sum += cell.load(Relaxed));
+            for (sum, cell) in sums.entry(name).or_default().iter_mut().zip(&slot.cells) {
+                *sum += cell.load(Relaxed);
+            }
         }
     }
 }
@@ -93,10 +91,13 @@ mod tests {
 
     #[test]
     fn many_functions_have_separate_counts() {
-        let (counters, mut sums) = (FunctionCounters::default(), FunctionCounts::new());
+        let counters = FunctionCounters::default();
+        let mut sums = FunctionCounts::new();
         let text: &'static str = "x".repeat(300).leak();
         for _ in 0..2 {
-            (0..300).for_each(|at| counters.of(&text[at..]).add(Tally::Failed, at as u64));
+            for at in 0..300 {
+                counters.of(&text[at..]).add(Tally::Failed, at as u64);
+            }
         }
         counters.sum_into(&mut sums);
         assert!((0..300).all(|at| sums[&text[at..]][Tally::Failed as usize] == 2 * at as u64));

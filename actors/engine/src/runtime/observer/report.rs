@@ -55,7 +55,9 @@ impl Engine {
             Want::Flush(_) => {
                 self.abandon_unfinished();
                 self.observer.flush();
-                self.observer.on_job_end.get().into_iter().for_each(|flush| flush());
+                if let Some(flush) = self.observer.on_job_end.get() {
+                    flush();
+                }
             }
             Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand | Want::JobOutcome(..) => {}
         }
@@ -109,16 +111,20 @@ impl Engine {
 
     fn unfinished_tasks(self: &Arc<Self>, query: &StateQuery) -> RowPage<TaskRow> {
         let Ok(mut selection) = Selection::new(query) else { return RowPage::default() };
-        let (tasks, now) = (task_registry::snapshot(self.tag), query.at_us());
+        let tasks = task_registry::snapshot(self.tag);
+        let now = query.at_us();
         for head in tasks.iter().map(|task| task.head()) {
-            self.status_of(head).into_iter().for_each(|status| selection.offer(&self.task_row(head, status, now)));
+            if let Some(status) = self.status_of(head) {
+                selection.offer(&self.task_row(head, status, now));
+            }
         }
         let mut page = selection.finish();
         let explained = if query.uses("detail") { 0 } else { EXPLAINED_MAX };
         let mut shown: SortedMap<_, _> = page.rows.iter_mut().take(explained).map(|row| (row.id, row)).collect();
         for task in tasks.iter().filter(|task| task.head().state() != TaskState::Done) {
             if let Some(row) = shown.remove(&task.head().id) {
-                let (why, name) = (explain_task(self, task, 0), format!("`{}` ", task.head().name()));
+                let why = explain_task(self, task, 0);
+                let name = format!("`{}` ", task.head().name());
                 let why = why.strip_prefix(&name).unwrap_or(&why);
                 row.detail = (why != "runs").then(|| shortened(why, DETAIL_BYTES_MAX));
             }
@@ -139,7 +145,9 @@ impl Engine {
         all.retain(|(held, _)| held.strong_count() > 0);
         // A process can have received the same object several times.
         let mut rows = SortedMap::new();
-        all.iter().for_each(|(_, row)| _ = rows.entry(row.id).or_insert_with(|| row.clone()));
+        for (_, row) in all.iter() {
+            rows.entry(row.id).or_insert_with(|| row.clone());
+        }
         rows.into_values().collect()
     }
 
@@ -160,8 +168,10 @@ impl Engine {
         }
         if *want == Want::Actors {
             for actor in self.actors.all() {
-                let ((waiting, running), constructor_failure) = (actor.load(), actor.constructor_failure());
-                let (waiting, running) = (waiting as u64, running as u64);
+                let (waiting, running) = actor.load();
+                let constructor_failure = actor.constructor_failure();
+                let waiting = waiting as u64;
+                let running = running as u64;
                 let has_arguments = actor.clone().creation().head().state() != TaskState::Waiting;
                 report.actors.push(ActorUsage {
                     has_arguments,

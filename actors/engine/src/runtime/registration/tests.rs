@@ -47,7 +47,8 @@ fn the_node_and_its_job_are_registered_at_start() {
 fn concurrent_registrations_of_a_name_create_one_actor() {
     let running = start();
     let barrier = Barrier::new(8);
-    let (engine, barrier) = (running.engine(), &barrier);
+    let engine = running.engine();
+    let barrier = &barrier;
     let given: Vec<(ActorId, bool)> = thread::scope(|scope| {
         let register = |number| {
             scope.spawn(move || {
@@ -151,7 +152,9 @@ fn key_values_support_put_get_swap_list_and_delete() {
     assert!(gcs.kv_delete("a", "key/1").unwrap());
     assert!(!gcs.kv_delete("a", "key/1").unwrap());
     assert!(matches!(gcs.kv_put("a", "", "", true), Err(GcsError::Refused(TableError::EmptyName))));
-    (0..2_500).for_each(|n| drop(gcs.kv_put("many", n.to_string(), "", true)));
+    for n in 0..2_500 {
+        drop(gcs.kv_put("many", n.to_string(), "", true));
+    }
     assert_eq!(gcs.kv_keys("many", "").unwrap().len(), 2_500);
 }
 

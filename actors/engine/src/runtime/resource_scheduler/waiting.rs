@@ -146,7 +146,9 @@ impl<T> Waiting<T> {
             let node = ticket >> (BITS * level as u32);
             let mut below = self.least[level - 1].range(children(node)).map(|(_, least)| least);
             let least = below.next().cloned().map(|mut least| {
-                below.for_each(|other| least.min_with(other));
+                for other in below {
+                    least.min_with(other);
+                }
                 least
             });
             let unchanged = self.least[level].get(&node) == least.as_ref();

@@ -39,7 +39,8 @@ struct RunningSystem {
 
 impl RunningSystem {
     fn start(engine: &Arc<Engine>) -> Result<Self, StartError> {
-        let ((ready, started), engine) = (reply::channel(), engine.clone());
+        let (ready, started) = reply::channel();
+        let engine = engine.clone();
         let thread = thread::Builder::new().name("actinic-messages".into()).spawn(move || {
             let system = System::new();
             // System services run on this thread, and may call actors.
@@ -82,7 +83,8 @@ impl MessageSystem {
         };
         let starter = thread::Builder::new().name("actinic-start".into()).spawn(start)?;
         let arbiter = starter.join().map_err(|_| StartError::System)??;
-        let (engine, counted) = (engine.clone(), self.threads.clone());
+        let engine = engine.clone();
+        let counted = self.threads.clone();
         arbiter.spawn_fn(move || {
             COUNTED.set(Some(counted));
             // Timers and callbacks that run there may call actors.

@@ -203,7 +203,8 @@ mod tests {
     fn no_thread_follows_without_a_leader() {
         let mut random = 7_u64;
         let mut core = with_a_connection();
-        let (mut leads, mut followers) = (false, Vec::new());
+        let mut leads = false;
+        let mut followers = Vec::new();
         for _ in 0..10_000 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             match (random >> 33) % 5 {

@@ -18,7 +18,8 @@ pub(super) fn end_a_wait(engine: &Engine) {
     if engine.config.cluster.is_some() {
         return;
     }
-    let (mut blocked, mut waits) = (SortedSet::new(), SortedMap::new());
+    let mut blocked = SortedSet::new();
+    let mut waits = SortedMap::new();
     for (task, wait) in engine.waits.lock().all().filter(|(_, wait)| wait.kind != WaitKind::Await) {
         blocked.insert(task);
         waits.entry(Arc::as_ptr(wait).addr()).or_insert_with(|| wait.clone());

@@ -336,7 +336,8 @@ impl WorkerLoop<'_> {
             self.spins_to_skip -= 1;
             return false;
         }
-        let (run_queue, began) = (&self.engine.run_queue, Instant::now());
+        let run_queue = &self.engine.run_queue;
+        let began = Instant::now();
         run_queue.start_search();
         let found = (0..SPIN_SEARCHES).any(|_| {
             thread::yield_now();
@@ -360,7 +361,9 @@ impl WorkerLoop<'_> {
         let mut retracted = false;
         if !self.poll(&mut retracted) {
             // Sends waiting messages now, and not at the next tick of the monitor.
-            self.engine.config.cluster.iter().for_each(|cluster| cluster.flush());
+            if let Some(cluster) = &self.engine.config.cluster {
+                cluster.flush();
+            }
             run_queue.announce_sleep(self.worker, None);
             if self.is_wanted() {
                 run_queue.retract_sleep(self.worker);

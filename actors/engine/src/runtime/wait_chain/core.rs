@@ -20,7 +20,9 @@ fn stuck(mut chains: Chains) -> Chains {
         if ending.is_empty() {
             return chains;
         }
-        ending.iter().for_each(|at| _ = chains.remove(at));
+        for at in &ending {
+            chains.remove(at);
+        }
     }
 }
 

@@ -86,8 +86,12 @@ impl ActorCell {
         let mut inner = self.inner.lock();
         inner.life_end().admission.refused = Some((method, error.clone()));
         let calls = inner.core.remove_ended(|call| call.method().name == method);
-        calls.iter().for_each(super::post::list);
+        for call in &calls {
+            super::post::list(call);
+        }
         drop(inner);
-        calls.iter().for_each(|call| call.fail(error.clone()));
+        for call in &calls {
+            call.fail(error.clone());
+        }
     }
 }

@@ -44,7 +44,8 @@ impl CallLog {
     }
 
     pub(super) fn on_unlogged_change(&mut self) {
-        (self.has_gap, self.unlogged) = (true, None);
+        self.has_gap = true;
+        self.unlogged = None;
     }
 
     /// A call starts. `encoded` is `None` if it cannot be logged.
@@ -59,7 +60,8 @@ impl CallLog {
     pub(super) fn on_end(&mut self, call: TaskId, every: u64) -> bool {
         let has_room = |encoded: &Bytes| self.bytes + encoded.len() <= LOG_BYTES_MAX;
         let entry = self.running.take().filter(|(id, encoded)| *id == call && !self.has_gap && has_room(encoded));
-        (self.has_gap, self.unlogged) = (true, entry.map(|(_, call)| call));
+        self.has_gap = true;
+        self.unlogged = entry.map(|(_, call)| call);
         (every == 0 || self.calls.len() as u64 + 1 < every) && self.can_append()
     }
 
@@ -69,7 +71,8 @@ impl CallLog {
 
     /// Logs the call that has just ended, if that is possible.
     pub(super) fn append_latest(&mut self) -> Option<StateUpdate> {
-        let (call, position) = (self.unlogged.take()?, self.calls.len());
+        let call = self.unlogged.take()?;
+        let position = self.calls.len();
         self.has_gap = false;
         self.bytes += call.len();
         self.calls.push(call.clone());

@@ -99,7 +99,9 @@ impl Checkpoints {
         }
         record();
         let takes_calls = state.as_ref().is_ok_and(|state| !has_objects(state));
-        self.log.iter().for_each(|log| log.lock().on_checkpoint(takes_calls));
+        if let Some(log) = &self.log {
+            log.lock().on_checkpoint(takes_calls);
+        }
         std::mem::replace(&mut *saved, (done, Some(state))).1
     }
 
@@ -143,7 +145,9 @@ impl Checkpoints {
 
     /// The state changes outside of a call, so the next call is followed by a checkpoint.
     pub(super) fn on_unlogged_change(&self) {
-        self.log.iter().for_each(|log| log.lock().on_unlogged_change());
+        if let Some(log) = &self.log {
+            log.lock().on_unlogged_change();
+        }
     }
 
     /// A call starts. `encode` runs user code, and gives `None` if the call cannot be logged.
@@ -156,7 +160,8 @@ impl Checkpoints {
 
     /// A call has ended. Returns the number of calls so far, and what must be saved.
     pub(super) fn on_call(&self, call: TaskId) -> (u64, Due) {
-        let (done, every) = (self.calls_done.fetch_add(1, Ordering::Relaxed) + 1, self.functions.every());
+        let done = self.calls_done.fetch_add(1, Ordering::Relaxed) + 1;
+        let every = self.functions.every();
         let due = match &self.log {
             Some(log) if log.lock().on_end(call, every) => Due::Entry,
             Some(_) => Due::Checkpoint,

@@ -54,7 +54,9 @@ impl ActorCell {
         {
             let mut inner = self.inner.lock();
             // Before the constructor, since a caller may see its effects before it has returned.
-            inner.life_end.iter_mut().for_each(|life_end| life_end.admission.refused = None);
+            if let Some(life_end) = &mut inner.life_end {
+                life_end.admission.refused = None;
+            }
             self.signals.is_restarted.store(false, Ordering::SeqCst);
             // The supervisor may have stopped the actor again.
             self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating || inner.core.is_killed());
@@ -79,7 +81,11 @@ impl ActorCell {
             self.run_started().err()
         });
         let failure = failure.map(|reason| shortened(&reason, REASON_BYTES_MAX));
-        self.arbiter().into_iter().filter(|_| failure.is_some()).for_each(|arbiter| arbiter.end_life());
+        if failure.is_some()
+            && let Some(arbiter) = self.arbiter()
+        {
+            arbiter.end_life();
+        }
         let has_companion = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         is_final |= has_companion;
         if self.is_built_once() && !has_companion && self.checkpoints.is_none() {
@@ -138,7 +144,9 @@ impl ActorCell {
     }
 
     fn end_timers(&self) {
-        self.timer_owners().into_iter().for_each(|owner| self.engine.actors.timers.end(owner));
+        for owner in self.timer_owners() {
+            self.engine.actors.timers.end(owner);
+        }
     }
 
     /// Builds the state from the last checkpoint, or else by the constructor. Returns the reason if that fails.
@@ -194,12 +202,18 @@ impl ActorCell {
     fn run_started(self: &Arc<Self>) -> Result<(), String> {
         self.signals.skips_stopping.store(false, Ordering::Relaxed);
         let Some(started) = self.extras.as_ref().and_then(|extras| extras.hooks.started) else { return Ok(()) };
-        self.checkpoints.iter().for_each(|checkpoints| checkpoints.on_unlogged_change());
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.on_unlogged_change();
+        }
         self.running.set_only(self.head.id);
         // What the hook creates must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
         let ran = self.framed(&self.head, false, self.clone(), || {
-            panics::catch(|| self.state.slot().write().state_mut().into_iter().for_each(started))
+            panics::catch(|| {
+                if let Some(state) = self.state.slot().write().state_mut() {
+                    started(state);
+                }
+            })
         });
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
         self.running.clear_only();
@@ -241,8 +255,12 @@ impl ActorCell {
                 .unwrap_or_default()
         };
         self.engine.task_done(&self.head);
-        self.arbiter().into_iter().for_each(|arbiter| arbiter.end());
-        self.companion().into_iter().for_each(Companion::on_gone);
+        if let Some(arbiter) = self.arbiter() {
+            arbiter.end();
+        }
+        if let Some(companion) = self.companion() {
+            companion.on_gone();
+        }
         let saved = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.clear());
         if let Some(saved) = saved.filter(|saved| !saved.refs.is_empty()).map(Contained::new) {
             self.engine.call_back("the drop of a checkpoint", move |_| drop(saved));
@@ -284,7 +302,9 @@ impl ActorCell {
                 panics::contain("the encoding of a state that moves", || companion.after_stopping(&*state));
             }
             panics::contain_drop(state);
-            self.arbiter().into_iter().for_each(|arbiter| arbiter.end_life());
+            if let Some(arbiter) = self.arbiter() {
+                arbiter.end_life();
+            }
         };
         self.with_resources(|| names::dropping(self.id(), has_successor, end));
     }
@@ -312,7 +332,8 @@ impl ActorCell {
             self.report_crash(&format!("`{method}` panicked at {location}: {message}"));
         }
         if !again {
-            let (actor, method) = (self.label().to_owned(), method.to_owned());
+            let actor = self.label().to_owned();
+            let method = method.to_owned();
             let kind = match is_loss {
                 true => TaskErrorKind::ActorUnavailable { actor, method, reason: message },
                 false => TaskErrorKind::Panicked { task: method, node: self.engine.name.clone(), message, location },
@@ -450,7 +471,9 @@ impl Task for ActorCell {
     }
 
     fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
-        self.constructor.dependencies().into_iter().for_each(visit);
+        for object in self.constructor.dependencies() {
+            visit(object);
+        }
     }
 
     fn list_calls(&self) {
@@ -609,7 +632,9 @@ impl AnyActor for ActorCell {
             let mut inner = self.inner.lock();
             self.signals.set_taken_down(true);
             inner.life_end().died_of.get_or_insert_with(|| reason.into());
-            inner.core.calls().for_each(post::list);
+            for call in inner.core.calls() {
+                post::list(call);
+            }
             (self.batch(&inner), inner.core.die())
         };
         // Unstarted calls of the batch fail now, since the running call before them may take any time. For a hosted actor, the core worker
@@ -633,10 +658,11 @@ impl AnyActor for ActorCell {
     fn clear(self: Arc<Self>, here: bool) {
         match here {
             true => self.end_timers(),
-            false => self
-                .timer_owners()
-                .into_iter()
-                .for_each(|owner| self.engine.actors.timers.end_on_workers(owner, &self.engine)),
+            false => {
+                for owner in self.timer_owners() {
+                    self.engine.actors.timers.end_on_workers(owner, &self.engine);
+                }
+            }
         }
         if here && self.arbiter().is_none() {
             let mut inner = self.inner.lock();
@@ -718,7 +744,9 @@ impl AnyActor for ActorCell {
     }
 
     fn stop(self: Arc<Self>) {
-        self.engine.managing_worker(self.id()).into_iter().for_each(|cluster| cluster.hosted_stopping(self.id()));
+        if let Some(cluster) = self.engine.managing_worker(self.id()) {
+            cluster.hosted_stopping(self.id());
+        }
         {
             let mut inner = self.inner.lock();
             inner.core.close();

@@ -58,7 +58,9 @@ impl ActorCell {
             let blocked = actor.find_blocked_write();
             let calls = blocked.as_ref().map(|BlockedWrite { write, read }| [write.head().id, read.head().id]);
             let lasts = blocked.filter(|_| calls == earlier);
-            lasts.iter().filter(|_| !is_logged).for_each(|blocked| actor.log(blocked));
+            if !is_logged && let Some(blocked) = &lasts {
+                actor.log(blocked);
+            }
             // Reset first, so that a read that starts now is not missed.
             actor.signals.has_watched_reads.store(false, Ordering::SeqCst);
             if actor.running.oldest_future().is_some() && !actor.signals.has_watched_reads.swap(true, Ordering::SeqCst)

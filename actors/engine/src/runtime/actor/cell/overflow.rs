@@ -57,14 +57,18 @@ impl ActorCell {
         blocking::blocked(&self.engine, || {
             self.signals.callers.wait(blocking::deadline_after(longest), || {
                 let is_turn = is_turn();
-                refused.iter().filter(|_| is_turn).for_each(|call| call.head().mark_essential());
+                if is_turn && let Some(call) = &refused {
+                    call.head().mark_essential();
+                }
                 if is_turn || self.has_room(caller, ready) {
                     refused = refused.take().and_then(|call| self.offer_unless_full(call, ready, None));
                 }
                 refused.is_none()
             });
         });
-        refused.iter().for_each(|call| self.refuse(call.as_ref()));
+        if let Some(call) = &refused {
+            self.refuse(call.as_ref());
+        }
     }
 
     fn has_room(&self, caller: TaskId, ready: bool) -> bool {
@@ -84,7 +88,9 @@ impl ActorCell {
             return Vec::new();
         }
         let cancelled = inner.core.remove_ended(|call| call.head().state() == TaskState::Done);
-        cancelled.iter().for_each(post::list);
+        for call in &cancelled {
+            post::list(call);
+        }
         cancelled
     }
 
@@ -92,7 +98,8 @@ impl ActorCell {
         self.engine.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
         if call.head().attempts() > 0 {
             // A retried call has already run in part.
-            let (actor, method) = (self.label().to_owned(), call.head().function().to_string());
+            let actor = self.label().to_owned();
+            let method = call.head().function().to_string();
             let reason = "a newer call took its place in the full mailbox".to_owned();
             return call.fail(TaskErrorKind::ActorUnavailable { actor, method, reason }.into());
         }

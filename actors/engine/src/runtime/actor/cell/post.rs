@@ -100,7 +100,9 @@ impl ActorCell {
         let group = self.group_of(call.method());
         context::with_io(&self.engine, || {
             let inner = self.run_step(inner, Start::Call(call.clone(), access, group), Some(head));
-            inner.into_iter().for_each(|inner| self.end_turn(inner));
+            if let Some(inner) = inner {
+                self.end_turn(inner);
+            }
             self.end_if_drained();
         });
     }
@@ -128,7 +130,9 @@ impl ActorCell {
         let mut calls = self.batch(&inner);
         calls.extend(inner.core.calls().filter(|call| call.head().live().is_unlisted()).cloned());
         drop(inner);
-        calls.iter().for_each(list);
+        for call in &calls {
+            list(call);
+        }
     }
 
     /// The calls of the batch that still exist. Drop them without the lock, since the last reference to a call runs user code.

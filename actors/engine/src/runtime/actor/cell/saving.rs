@@ -122,10 +122,9 @@ impl ActorCell {
     }
 
     fn discard_export(&self, unsent: &Bytes) {
-        self.engine
-            .managing_worker(self.id())
-            .into_iter()
-            .for_each(|cluster| cluster.clone().discard_checkpoint(unsent));
+        if let Some(cluster) = self.engine.managing_worker(self.id()) {
+            cluster.clone().discard_checkpoint(unsent);
+        }
     }
 
     /// A call has ended. Saves the state if that is due. `state` is `None` if another call is changing it.
@@ -144,7 +143,9 @@ impl ActorCell {
         };
         if let Some(cluster) = self.engine.managing_worker(self.id()) {
             cluster.hosted_call_ended(self.id(), head.id, (entry.is_some() || checkpoint.is_some()).then_some(done));
-            entry.into_iter().for_each(|entry| cluster.hosted_checkpoint(self.id(), done, entry));
+            if let Some(entry) = entry {
+                cluster.hosted_checkpoint(self.id(), done, entry);
+            }
         }
         if let Some((state, bytes)) = checkpoint {
             self.set_checkpoint(checkpoints, done, state, bytes);
@@ -160,6 +161,8 @@ impl ActorCell {
             (None, _) => {}
         };
         actinic_actors_base::panics::contain_drop(checkpoints.set(done, state, record));
-        unsent.iter().for_each(|unsent| self.discard_export(unsent));
+        if let Some(unsent) = &unsent {
+            self.discard_export(unsent);
+        }
     }
 }

@@ -55,7 +55,8 @@ impl ActorCell {
     /// The running calls for which `call` waits.
     #[must_use]
     pub fn calls_before(&self, call: &dyn Call) -> CallsBefore {
-        let (group, Place { access, sequence, .. }) = (self.group_of(call.method()), self.place_of(call));
+        let group = self.group_of(call.method());
+        let Place { access, sequence, .. } = self.place_of(call);
         let inner = self.inner.lock();
         match inner.core.blocked_by(group, access, sequence) {
             BlockedBy::EachCall => CallsBefore::Each(self.running.ids()),
@@ -197,7 +198,9 @@ impl ActorCell {
         let mut rest = std::mem::take(&mut batch.lock().waiting);
         inner.core.give_back(group, &mut rest, |call| self.place_of(call.as_ref()));
         // Only a dead actor takes no call back.
-        rest.iter().for_each(post::list);
+        for call in &rest {
+            post::list(call);
+        }
         let reason = inner.died_of().map(str::to_owned);
         drop(inner);
         for call in rest.into_iter().filter(|call| call.head().claim()) {
@@ -336,7 +339,9 @@ impl ActorCell {
         let on_end = Box::new(move |end: End| actor.async_ended(&ended, end, access, group));
         let frame = Frame::of(call.clone(), self.gpus());
         let inflight = Inflight::new(self.engine.clone(), frame, future, on_end, Some(self.cpu()));
-        self.arbiter().into_iter().for_each(|arbiter| inflight.bind(arbiter));
+        if let Some(arbiter) = self.arbiter() {
+            inflight.bind(arbiter);
+        }
         call.head().keep_future(inflight.clone());
         self.running.add_future(&inflight);
         if !access.is_exclusive() {

@@ -47,7 +47,8 @@ impl<C> MailboxCore<C> {
 
     /// The actor was killed: it gets no new holder, and no further call starts.
     pub fn kill(&mut self) {
-        (self.holders.ending, self.holders.killed) = (true, true);
+        self.holders.ending = true;
+        self.holders.killed = true;
     }
 
     #[must_use]

@@ -67,7 +67,9 @@ impl NamedTimer {
         self.latest.lock().is_cancelled = true;
         self.timer.cancel();
         let call = self.waiting_call().filter(|call| !call.head().has_begun());
-        call.iter().for_each(withdraw);
+        if let Some(call) = &call {
+            withdraw(call);
+        }
         was_set || call.is_some()
     }
 }

@@ -56,7 +56,9 @@ impl TimerTable {
     }
 
     pub(super) fn remove(&self, timer: &Timer) {
-        keys_of(timer).for_each(|key| _ = self.timers.lock().remove(&key));
+        for key in keys_of(timer) {
+            self.timers.lock().remove(&key);
+        }
     }
 
     fn with_each<T>(&self, owner: TimerOwner, map: impl Fn(&Arc<Timer>) -> T) -> Vec<T> {
@@ -113,7 +115,9 @@ impl TimerTable {
 
     /// Ends timers. This thread drops their callbacks.
     pub fn end(&self, owner: TimerOwner) {
-        self.with_each(owner, Arc::clone).into_iter().for_each(end_here);
+        for timer in self.with_each(owner, Arc::clone) {
+            end_here(timer);
+        }
     }
 
     /// Ends timers. Worker threads drop their callbacks.
@@ -126,6 +130,8 @@ impl TimerTable {
 
     pub fn end_all(&self) {
         let all = std::mem::take(&mut *self.timers.lock());
-        all.into_values().for_each(end_here);
+        for timer in all.into_values() {
+            end_here(timer);
+        }
     }
 }

@@ -56,7 +56,8 @@ impl<T> SchedulerCore<T> {
 
     /// A tick: begins and ends reservations. A pass follows.
     pub fn on_time(&mut self, now: Millis) {
-        let (candidates, free) = (self.oldest_demands(), self.free());
+        let candidates = self.oldest_demands();
+        let free = self.free();
         let since = &self.reservations.since;
         let overtaken = self.overtaken_in_bundles();
         let since: SortedMap<u64, Millis> = candidates
@@ -70,7 +71,9 @@ impl<T> SchedulerCore<T> {
         let current = starving.map(|(ticket, demand)| {
             let mut reserved = ResourceSet::new();
             let lacking = demand.iter().filter(|(name, units)| free.of(name) < *units);
-            lacking.for_each(|(name, units)| reserved.set(name, units));
+            for (name, units) in lacking {
+                reserved.set(name, units);
+            }
             (ticket, reserved)
         });
         // In reverse, so that the oldest task of a bundle remains.
@@ -106,7 +109,9 @@ impl<T> SchedulerCore<T> {
                         running.iter().filter(|(number, held)| *number > ticket && !held.covers(demand)).peekable();
                     smaller.peek()?;
                     let mut free = self.placement.free_in_group(group, Some(bundle))?;
-                    smaller.for_each(|(_, held)| free.add(held));
+                    for (_, held) in smaller {
+                        free.add(held);
+                    }
                     free.covers(demand).then_some((group, bundle))
                 };
                 let found: &mut Option<_> = overtaken.entry(ticket).or_default();
@@ -137,7 +142,9 @@ impl<T> SchedulerCore<T> {
     fn free_without_later(&self, ticket: u64, mut free: ResourceSet) -> ResourceSet {
         for (_, granted) in self.grants.range(ticket..).rev().take(GRANTS_MAX) {
             if granted.pool == Pool::Node && granted.waiting == 0 {
-                granted.cpu.iter().chain([&granted.rest]).for_each(|lease| free.add(lease.demand()));
+                for lease in granted.cpu.iter().chain([&granted.rest]) {
+                    free.add(lease.demand());
+                }
             }
         }
         free

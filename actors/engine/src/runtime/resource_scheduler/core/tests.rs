@@ -68,7 +68,8 @@ fn each_task_gets_its_own_device() {
 #[test]
 fn a_helper_takes_a_task_that_lacks_only_its_cpu() {
     let mut core = core(1.0, 1.0);
-    let (with_gpu, wide) = (gpu(1.0).with(CPU, 1.0), ResourceSet::new().with(CPU, 1.0).with(MEMORY, 1.0));
+    let with_gpu = gpu(1.0).with(CPU, 1.0);
+    let wide = ResourceSet::new().with(CPU, 1.0).with(MEMORY, 1.0);
     for (task, demand) in [(1, &with_gpu), (2, &with_gpu), (3, &wide)] {
         assert!(started(&submit(&mut core, task, demand.clone())).is_empty(), "the run queue has the CPU");
     }

@@ -62,7 +62,8 @@ impl Width {
         self.limit = match self.before.take() {
             Some(before) => Some(self.judge(before, (limit, rate))),
             None if rate < BRIEF_RATE * limit as f64 => {
-                (self.windows_left, self.tries_more) = (0, false);
+                self.windows_left = 0;
+                self.tries_more = false;
                 None
             }
             None if self.windows_left > 0 || limit.max(cpus) == 1 => {
