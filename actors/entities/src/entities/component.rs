@@ -71,7 +71,9 @@ impl Bell {
     }
 
     fn wake(&self) {
-        self.wake.lock().iter().for_each(|wake| wake());
+        if let Some(wake) = self.wake.lock().as_ref() {
+            wake();
+        }
     }
 
     /// Whether the component has started and not ended.
@@ -144,7 +146,9 @@ impl Handler<Step> for Driver {
             return;
         }
         self.sleeps_until = None;
-        self.timer.take().into_iter().for_each(|timer| timer.abort());
+        if let Some(timer) = self.timer.take() {
+            timer.abort();
+        }
         while let Some(component) = &mut self.component {
             self.bell.reset();
             match component.step(&self.engine) {
@@ -154,7 +158,10 @@ impl Handler<Step> for Driver {
                     return self.wake_after(delay);
                 }
                 Next::Wait { due, routine } => {
-                    return due.into_iter().chain(routine).min().into_iter().for_each(|delay| self.wake_after(delay));
+                    if let Some(delay) = due.into_iter().chain(routine).min() {
+                        self.wake_after(delay);
+                    }
+                    return;
                 }
                 Next::End => self.end(),
             }
@@ -198,10 +205,12 @@ impl Components {
         bell: Arc<Bell>,
         component: Box<dyn Component>,
     ) -> io::Result<()> {
-        let (engine, timers) = (engine.clone(), self.timers.clone());
+        let engine = engine.clone();
+        let timers = self.timers.clone();
         let component = Some(component);
         let driver = Driver { engine, component, bell: bell.clone(), timers, timer: None, sleeps_until: None };
-        let (driver, name) = (Mutex::new(Some(driver)), format!("actinic-{name}"));
+        let driver = Mutex::new(Some(driver));
+        let name = format!("actinic-{name}");
         let (ready, started) = reply::channel();
         self.arbiter().spawn(async move {
             let thread = move || thread::Builder::new().name(name.clone());

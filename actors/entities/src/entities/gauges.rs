@@ -29,7 +29,9 @@ struct Earliest(Metric, SortedMap<UnixMs, usize>);
 impl Earliest {
     fn replace(&mut self, old: Option<UnixMs>, new: Option<UnixMs>) {
         let Self(metric, counts) = self;
-        new.into_iter().for_each(|new| *counts.entry(new).or_default() += 1);
+        if let Some(new) = new {
+            *counts.entry(new).or_default() += 1;
+        }
         if let Some((old, count @ 1..)) = old.and_then(|old| Some((old, counts.remove(&old)? - 1))) {
             counts.insert(old, count);
         }

@@ -158,7 +158,9 @@ impl Directory {
             (None, true) => self.leave_unless_needed(job),
             // It is the last one, or its successor was lost.
             (None, false) => {
-                self.members.iter_mut().filter(|member| member.job == job).for_each(|own| own.is_leaving = false);
+                for own in self.members.iter_mut().filter(|member| member.job == job) {
+                    own.is_leaving = false;
+                }
             }
         }
     }
@@ -220,7 +222,9 @@ impl Directory {
     }
 
     pub fn leave(&mut self, job: JobId) {
-        self.members.iter_mut().filter(|member| member.job == job).for_each(|member| member.is_leaving = true);
+        for member in self.members.iter_mut().filter(|member| member.job == job) {
+            member.is_leaving = true;
+        }
     }
 
     /// Makes a draining job a dependent, unless `successor` has left meanwhile.
@@ -357,7 +361,9 @@ mod tests {
 
     fn directory(hosts: u128) -> Directory {
         let mut directory = Directory::default();
-        (1..=hosts).for_each(|id| directory.join(member(id, 9)));
+        for id in 1..=hosts {
+            directory.join(member(id, 9));
+        }
         directory
     }
 
@@ -367,16 +373,21 @@ mod tests {
 
     #[test]
     fn no_partition_returns_to_an_older_build() {
-        let (mut directory, new) = (directory(1), member(2, 5));
+        let mut directory = directory(1);
+        let new = member(2, 5);
         assert!(directory.has_older_owner(new.build));
         directory.take(ActorId(1), 0);
         directory.join(new.clone());
         assert!(directory.is_upgrading());
         // The old program ends and starts again, and a node joins.
         directory.remove(ActorId(1));
-        [member(3, 5), member(4, 9)].into_iter().for_each(|member| directory.join(member));
+        for member in [member(3, 5), member(4, 9)] {
+            directory.join(member);
+        }
         assert_eq!((assigned(&directory), directory.is_upgrading()), ([2, 3].into(), false));
-        (100..400).for_each(|executable| directory.join(member(5, executable)));
+        for executable in 100..400 {
+            directory.join(member(5, executable));
+        }
         directory.remove(ActorId(5));
         assert_eq!((assigned(&directory), directory.executables.len()), ([2, 3].into(), EXECUTABLES_MAX + 2));
     }
@@ -384,8 +395,11 @@ mod tests {
     #[test]
     fn a_host_stays_until_the_last_dependent_has_ended() {
         for seed in 0..200 {
-            let (mut directory, mut random) = (Directory::default(), fastrand::Rng::with_seed(seed));
-            (0..3).for_each(|job| directory.join(Member { job: JobId(job), ..member(job.into(), 9) }));
+            let mut directory = Directory::default();
+            let mut random = fastrand::Rng::with_seed(seed);
+            for job in 0..3 {
+                directory.join(Member { job: JobId(job), ..member(job.into(), 9) });
+            }
             for _ in 0..20 {
                 let job = JobId(random.u32(..3));
                 match random.u8(..3) {
@@ -401,7 +415,9 @@ mod tests {
 
     #[test]
     fn a_client_reaches_a_closed_host_only_in_its_own_drain() {
-        let (mut directory, own, client) = (directory(1), JobId(1), JobId(2));
+        let mut directory = directory(1);
+        let own = JobId(1);
+        let client = JobId(2);
         let generations = |directory: &Directory| [own, client].map(|job| Some(directory.route(job, 0)?.generation));
         directory.take(ActorId(1), 0);
         assert_eq!(generations(&directory), [Some(1 | PRIVILEGED), Some(1)]);
@@ -455,16 +471,21 @@ mod tests {
     fn a_rollback_of_replicas_takes_effect_with_the_first_one() {
         let replica = |id: u32, executable| Member { job: JobId(id), ..member(id.into(), executable) };
         let mut directory = Directory::default();
-        [replica(1, 9), replica(2, 5), replica(3, 9)].into_iter().for_each(|member| directory.join_as_replica(member));
+        for member in [replica(1, 9), replica(2, 5), replica(3, 9)] {
+            directory.join_as_replica(member);
+        }
         assert_eq!(assigned(&directory), [2].into());
-        [1, 3].into_iter().for_each(|id| directory.evict(JobId(id)));
+        for id in [1, 3] {
+            directory.evict(JobId(id));
+        }
         directory.join_as_replica(replica(4, 9));
         assert_eq!(assigned(&directory), [4].into());
     }
 
     #[test]
     fn a_new_host_takes_only_its_own_share() {
-        let (before, after) = (directory(3).assignment(), directory(4).assignment());
+        let before = directory(3).assignment();
+        let after = directory(4).assignment();
         let moved: Vec<_> = before.iter().zip(&after).filter(|(before, after)| before != after).collect();
         assert!(moved.iter().all(|(_, after)| **after == Some(ActorId(4))));
         assert!((16..=48).contains(&moved.len()), "{}", moved.len());
@@ -472,8 +493,11 @@ mod tests {
 
     #[test]
     fn a_partition_passes_on_after_its_release_or_the_lease() {
-        let (mut directory, none) = (directory(2), SortedSet::new());
-        (0..PARTITIONS).for_each(|partition| directory.take(ActorId(1), partition));
+        let mut directory = directory(2);
+        let none = SortedSet::new();
+        for partition in 0..PARTITIONS {
+            directory.take(ActorId(1), partition);
+        }
         assert!(directory.free_for(ActorId(2), &none).is_empty());
         directory.remove(ActorId(1));
         assert!(directory.free_for(ActorId(2), &none).is_empty());

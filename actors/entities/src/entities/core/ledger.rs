@@ -252,7 +252,8 @@ impl LedgerCore {
     /// Adds a stored row. `None` if it is damaged.
     pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         if let Some(key) = key.strip_prefix(RECEIPT) {
-            let (sender, number) = (u128::from_be_bytes(*key.first_chunk()?), rows::number_of(key)?);
+            let sender = u128::from_be_bytes(*key.first_chunk()?);
+            let number = rows::number_of(key)?;
             let (floor, answer) = Floor::from_bytes(value)?;
             let sender = self.senders.entry(sender).or_default();
             sender.floor.merge(&floor);
@@ -301,10 +302,12 @@ impl LedgerCore {
 
     /// A message has taken effect. `entity` has given the answer.
     pub fn record(&mut self, receipt: &Receipt, answer: Bytes, entity: Option<u128>, changes: &mut Vec<Change>) {
-        let (sender, id) = (self.senders.entry(receipt.sender).or_default(), receipt.sender.to_be_bytes());
+        let sender = self.senders.entry(receipt.sender).or_default();
+        let id = receipt.sender.to_be_bytes();
         sender.floor.merge(&receipt.floor);
         sender.failed.remove(&receipt.number);
-        let (below, mut closed) = (sender.receipts.range(..sender.floor.limit()), None::<std::ops::Range<u64>>);
+        let below = sender.receipts.range(..sender.floor.limit());
+        let mut closed = None::<std::ops::Range<u64>>;
         let below: Vec<u64> = below.map(|(number, _)| *number).collect();
         // Consecutive receipts are deleted as one range.
         let mut delete = |numbers: Option<_>| {
@@ -378,7 +381,9 @@ impl LedgerCore {
             return false;
         }
         let firsts: SortedSet<u64> = held.values().map(|(first, _)| *first).collect();
-        firsts.iter().for_each(|first| _ = messages.entry(*first).and_modify(|message| message.attempts = 0));
+        for first in &firsts {
+            messages.entry(*first).and_modify(|message| message.attempts = 0);
+        }
         *retries =
             retries.iter().map(|&(due, number)| (if firsts.contains(&number) { now } else { due }, number)).collect();
         !firsts.is_empty()
@@ -388,7 +393,9 @@ impl LedgerCore {
     pub fn retry_for_drain(&mut self, now: UnixMs) -> Vec<Outgoing> {
         let due = self.outbox.retries.range(..(now + 1, 0)).copied();
         let due: Vec<_> = due.filter(|(_, number)| self.outbox.delays_drain(*number)).collect();
-        due.iter().for_each(|retry| _ = self.outbox.retries.remove(retry));
+        for retry in &due {
+            self.outbox.retries.remove(retry);
+        }
         due.into_iter().flat_map(|(_, number)| self.retry(number)).collect()
     }
 
@@ -461,7 +468,9 @@ impl LedgerCore {
         let held =
             receiver.filter(|receiver| self.outbox.held.get(receiver).is_some_and(|(first, _)| *first == number));
         let (_, waiting) = held.and_then(|receiver| self.outbox.held.remove(&receiver)).unwrap_or_default();
-        waiting.iter().for_each(|number| self.outbox.set_delayed(*number, false));
+        for number in &waiting {
+            self.outbox.set_delayed(*number, false);
+        }
         waiting
     }
 
@@ -564,7 +573,9 @@ impl LedgerCore {
             let Some((name, reminder)) = self.reminders.first_if_due(now).filter(|_| !self.has_backlog()) else {
                 break;
             };
-            let (name, message, &Reminder { due, period_ms, .. }) = (name.clone(), reminder.message.clone(), reminder);
+            let name = name.clone();
+            let message = reminder.message.clone();
+            let &Reminder { due, period_ms, .. } = reminder;
             self.late_reminders += u64::from(now - due > LATE_MS);
             let last_tick = self.outbox.last_ticks.get(&name).and_then(|number| self.outbox.messages.get(number));
             // A tick is skipped while the last one is not delivered.

@@ -57,7 +57,9 @@ pub struct Handover {
 impl Handover {
     /// It can be applied again after an unknown outcome.
     pub fn apply(&self, directory: &mut Directory) {
-        self.released.iter().for_each(|partition| directory.release(self.actor, *partition));
+        for partition in &self.released {
+            directory.release(self.actor, *partition);
+        }
         for partition in directory.free_for(self.actor, &self.expired) {
             if self.taken.contains(&partition) {
                 directory.take(self.actor, partition);
@@ -127,7 +129,8 @@ impl<E: Ord> MoveCore<E> {
         if self.is_settled {
             return Plan::Settled;
         }
-        let (actor, directory) = (self.actor, self.directory.clone());
+        let actor = self.actor;
+        let directory = self.directory.clone();
         if (0..PARTITIONS).any(|at| directory.generation_of(actor, at) != self.held.get(&at).copied()) {
             return Plan::End;
         }
@@ -141,7 +144,9 @@ impl<E: Ord> MoveCore<E> {
         let is_leaving = directory.member(actor).is_some_and(|member| member.is_leaving);
         if !released.is_empty() || !taken.is_empty() || (is_leaving && self.moves.is_empty()) {
             // A sender may read the new owner before this host does.
-            taken.iter().for_each(|partition| gates.park(*partition));
+            for partition in &taken {
+                gates.park(*partition);
+            }
             return Plan::Publish(Handover { actor, released, taken, expired: view.expired.clone() });
         }
         self.is_settled = lacks_none && self.moves.is_empty();
@@ -161,7 +166,9 @@ impl<E: Ord> MoveCore<E> {
     ) -> Vec<(u16, Option<u64>)> {
         self.published_at = Some(now);
         self.adopt(directory);
-        handover.released.iter().for_each(|partition| _ = self.held.remove(partition));
+        for partition in &handover.released {
+            self.held.remove(partition);
+        }
         let taken: Vec<_> = handover.taken.iter().map(|at| (*at, directory.generation_of(self.actor, *at))).collect();
         self.held.extend(taken.iter().filter_map(|(partition, generation)| Some((*partition, (*generation)?))));
         taken

@@ -90,7 +90,9 @@ impl<E: Ord> Parking<E> {
         let is_due = !self.is_active && (now >= self.since || is_free());
         if is_due {
             self.slow.retain(is_busy);
-            (self.is_active, self.since, self.unblocked_at) = (true, now, now);
+            self.is_active = true;
+            self.since = now;
+            self.unblocked_at = now;
             self.window = self.slow.is_empty().then_some(now);
         }
         is_due
@@ -103,15 +105,18 @@ impl<E: Ord> Parking<E> {
         active: impl FnOnce() -> Vec<E>,
         is_busy: impl Fn(&E) -> bool,
     ) -> ParkingStep {
-        let (elapsed, window_len) = (now.saturating_sub(self.since), self.window_len());
+        let elapsed = now.saturating_sub(self.since);
+        let window_len = self.window_len();
         match self.window {
             Some(start) if now < start + window_len => return self.phase(now, now.saturating_sub(start), window_len),
             Some(_) => {
-                (self.window, self.failed_windows) = (None, self.failed_windows + 1);
+                self.window = None;
+                self.failed_windows += 1;
                 self.slow.extend(active().into_iter().filter(&is_busy));
             }
             None if !self.slow.iter().any(&is_busy) => {
-                (self.window, self.unblocked_at) = (Some(now), now);
+                self.window = Some(now);
+                self.unblocked_at = now;
                 return ParkingStep::Keep;
             }
             None => {}
@@ -120,7 +125,8 @@ impl<E: Ord> Parking<E> {
             return self.phase(now, elapsed, self.patience);
         }
         // After a shorter pause, a slow entity could still be busy with the requests that this attempt has parked.
-        (self.is_active, self.since) = (false, now + self.patience.min(elapsed));
+        self.is_active = false;
+        self.since = now + self.patience.min(elapsed);
         self.patience = (4 * self.patience).min(PATIENCE.1);
         ParkingStep::GiveUp
     }

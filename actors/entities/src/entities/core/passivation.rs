@@ -62,7 +62,9 @@ impl<E, W> PassivationCore<E, W> {
     pub fn on_closed(&mut self, actor: ActorId, entity: E, hook: Option<Cause>) {
         if let Entry::Vacant(entry) = self.stopping.entry(actor) {
             entry.insert((entity, hook));
-            hook.into_iter().for_each(|cause| self.shares[cause as usize].hooks += 1);
+            if let Some(cause) = hook {
+                self.shares[cause as usize].hooks += 1;
+            }
         }
     }
 

@@ -50,7 +50,8 @@ impl<V: Clone> Ring<V> {
 
     /// A batch from `offset` on, or from the oldest message, with the offset of its first one.
     pub fn read(&self, offset: u64) -> (u64, Vec<V>) {
-        let (first, mut bytes) = (offset.clamp(self.first, self.end()), 0);
+        let first = offset.clamp(self.first, self.end());
+        let mut bytes = 0;
         let fits = |(_, size): &&(V, usize)| {
             let fits = bytes < BATCH_MAX.1;
             bytes += size;
@@ -87,7 +88,9 @@ impl<'de, V: Clone + Deserialize<'de>> Deserialize<'de> for RingCore<V> {
         let (first, messages, subscribers) = Unread::<V>::deserialize(deserializer)?;
         let bytes = messages.iter().map(|(_, bytes)| bytes).sum();
         let mut core = Self { ring: Ring { first, messages: messages.into(), bytes }, ..Self::default() };
-        subscribers.into_iter().for_each(|(id, offset)| core.place(id, offset, 0));
+        for (id, offset) in subscribers {
+            core.place(id, offset, 0);
+        }
         Ok(core)
     }
 }
@@ -149,7 +152,9 @@ impl<V: Clone> RingCore<V> {
     pub fn expire(&mut self, now_ms: u64) -> Vec<u128> {
         let silent = self.by_time.iter().take_while(|(seen_ms, _)| seen_ms + SILENCE_MS_MAX < now_ms);
         let silent: Vec<u128> = silent.map(|(_, id)| *id).collect();
-        silent.iter().for_each(|id| self.unsubscribe(*id));
+        for id in &silent {
+            self.unsubscribe(*id);
+        }
         silent
     }
 
@@ -189,7 +194,9 @@ mod tests {
         let mut core = RingCore::default();
         core.publish('x', 1, 2);
         assert_eq!((core.subscribe(1, 0), core.subscribe(2, 0)), (0, 0));
-        "ab".chars().for_each(|message| core.publish(message, 1, 2));
+        for message in "ab".chars() {
+            core.publish(message, 1, 2);
+        }
         assert_eq!(core.read(1, 0), Some((0, vec!['a', 'b'])));
         assert!(core.is_full(1, 2));
         core.publish('c', 1, 2);

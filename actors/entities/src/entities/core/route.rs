@@ -109,7 +109,8 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
 
     /// Adds a request. Returns its number, and the route if it must be sent now.
     pub fn submit(&mut self, call: C, may_repeat: bool) -> (u64, Option<R>) {
-        let (number, route) = (self.next, self.route.clone().filter(|_| self.is_open));
+        let number = self.next;
+        let route = self.route.clone().filter(|_| self.is_open);
         let entry = Entry { call, is_sent: route.is_some(), is_cancelled: false, losses: 0, waits_since_ms: None };
         self.next += 1;
         self.repeatable.extend(may_repeat.then_some(number));
@@ -179,9 +180,13 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         if !self.needs_route() {
             return Vec::new();
         }
-        (self.route, self.is_open, self.sent) = (Some(route), true, self.calls.len());
+        self.route = Some(route);
+        self.is_open = true;
+        self.sent = self.calls.len();
         self.admitted_end = 0;
-        self.calls.values_mut().for_each(|entry| entry.is_sent = true);
+        for entry in self.calls.values_mut() {
+            entry.is_sent = true;
+        }
         self.calls.iter().map(|(number, entry)| (*number, entry.call.clone())).collect()
     }
 
@@ -210,7 +215,10 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
 
     /// Removes all requests and the route.
     pub fn close(&mut self) -> Vec<Abandoned<C>> {
-        (self.route, self.is_open, self.sent, self.repeatable) = (None, false, 0, SortedSet::new());
+        self.route = None;
+        self.is_open = false;
+        self.sent = 0;
+        self.repeatable = SortedSet::new();
         std::mem::take(&mut self.calls).into_values().map(Entry::abandoned).collect()
     }
 }
@@ -221,7 +229,9 @@ mod tests {
 
     fn with_sent(calls: &[(char, bool)]) -> RouteCore<char, u8> {
         let mut core = RouteCore::default();
-        calls.iter().for_each(|(call, may_repeat)| assert_eq!(core.submit(*call, *may_repeat).1, None));
+        for (call, may_repeat) in calls {
+            assert_eq!(core.submit(*call, *may_repeat).1, None);
+        }
         assert_eq!(core.on_route(1).len(), calls.len());
         core
     }

@@ -71,7 +71,9 @@ pub fn range(table: &[u8], owner: &[u8], numbers: Range<u64>) -> Range<Vec<u8>> 
 /// The keys that begin with `prefix`, which has a byte below 255.
 pub fn starting_with(prefix: &[u8]) -> Range<Vec<u8>> {
     let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
-    end.last_mut().into_iter().for_each(|last| *last += 1);
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
     prefix.to_vec()..end
 }
 

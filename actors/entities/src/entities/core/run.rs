@@ -451,10 +451,9 @@ impl RunState {
                 }
             }
         }
-        self.steps
-            .values_mut()
-            .filter(|step| step.end.is_none() && step.halted_in.is_some())
-            .for_each(StepState::reopen);
+        for step in self.steps.values_mut().filter(|step| step.end.is_none() && step.halted_in.is_some()) {
+            step.reopen();
+        }
     }
 
     fn finish(&mut self, phase: Phase) {

@@ -131,7 +131,8 @@ impl<'a> Parser<'a> {
         if error.is_eof() {
             return Err((text.trim_end().lines().count(), "the input ends within a record".to_owned()));
         }
-        let (cause, column) = (error.to_string(), error.column());
+        let cause = error.to_string();
+        let column = error.column();
         let cause = cause.rsplit_once(" at line ").map_or(&*cause, |(cause, _)| cause);
         let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default().as_bytes();
         let (before, rest) = line.split_at(column.saturating_sub(1).min(line.len()));
@@ -145,7 +146,8 @@ impl<'a> Parser<'a> {
             }
             _ => cause,
         };
-        let (column, rest) = (before.chars().count() + 1, rest.escape_debug().to_string().replace("\\\"", "\""));
+        let column = before.chars().count() + 1;
+        let rest = rest.escape_debug().to_string().replace("\\\"", "\"");
         Err((error.line(), format!("invalid JSON in column {column}, at `{rest:.20}`: {cause}")))
     }
 

@@ -337,7 +337,9 @@ mod tests {
             (stored(&Ok::<_, ()>(Some(None::<u8>))), r#"{"$v2":{"Ok":{"$some":1}}}"#),
             (Ok(Bytes::from_static(&[0x92, 1])), r#"{"$raw":"9201"}"#),
         ];
-        cases.into_iter().for_each(|(bytes, text)| assert_eq!(text_of(&bytes.unwrap()), text));
+        for (bytes, text) in cases {
+            assert_eq!(text_of(&bytes.unwrap()), text);
+        }
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..5_000 {
             let floats = (f64::from_bits(random.u64(..)), f32::from_bits(random.u32(..)));

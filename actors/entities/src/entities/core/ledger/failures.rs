@@ -63,7 +63,8 @@ impl LedgerCore {
         let failures = message.failures.get_or_insert_default();
         failures.set_aside_ms = record.set_aside_ms;
         if record.is_lasting {
-            (failures.count, failures.is_set_aside) = (record.count, record.is_set_aside);
+            failures.count = record.count;
+            failures.is_set_aside = record.is_set_aside;
             if !record.keeps_place {
                 self.outbox.order.remove(message.receiver, number);
             }
@@ -141,7 +142,8 @@ impl LedgerCore {
             return false;
         };
         if retries {
-            (message.failures, message.attempts) = (None, 0);
+            message.failures = None;
+            message.attempts = 0;
             changes.push(Change::delete(key_of(number)));
             self.outbox.update_waiting(number);
             self.outbox.retries.insert((0, number));

@@ -91,7 +91,8 @@ pub struct Reminders {
 impl Reminders {
     /// Adds a stored row, unless memory has a later version. `None` if it is damaged.
     pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
-        let (name, ((due, period_ms), message)) = (key.strip_prefix(REMINDER)?, split_row(value)?);
+        let name = key.strip_prefix(REMINDER)?;
+        let ((due, period_ms), message) = split_row(value)?;
         // A build without calendars has added the period to the due time.
         let due = (due >= BY_CALENDAR).then(|| self.next_date(period_ms, message, now)).flatten().unwrap_or(due);
         let due = within_period((due, period_ms), now);
@@ -318,7 +319,9 @@ mod tests {
                 }
                 Some((read, _, Some(rows))) => {
                     if !fails {
-                        rows.iter().for_each(|(key, value)| self.core.load(key, value, self.now).unwrap());
+                        for (key, value) in &rows {
+                            self.core.load(key, value, self.now).unwrap();
+                        }
                         self.core.end_page(rows.get(1).map(|(key, _)| [key, &[0][..]].concat()), self.now);
                     }
                     self.core.end_read(read, self.now);
@@ -354,7 +357,8 @@ mod tests {
     #[test]
     fn reads_that_race_with_changes_agree_with_a_model() {
         for seed in 0..200 {
-            let (mut world, mut random) = (World::default(), fastrand::Rng::with_seed(seed));
+            let mut world = World::default();
+            let mut random = fastrand::Rng::with_seed(seed);
             for _ in 0..1_000 {
                 let name = Bytes::from(vec![random.u8(..8)]);
                 match random.u8(..20) {
@@ -375,13 +379,18 @@ mod tests {
 
     #[test]
     fn a_far_reminder_leaves_the_memory_and_returns_in_time() {
-        let (mut world, due) = (World::default(), 365 * 24 * HOUR_MS);
-        (0..9).for_each(|name| world.change(vec![name].into(), Some(due + u64::from(name) * HOUR_MS)));
+        let mut world = World::default();
+        let due = 365 * 24 * HOUR_MS;
+        for name in 0..9 {
+            world.change(vec![name].into(), Some(due + u64::from(name) * HOUR_MS));
+        }
         world.write();
         assert_eq!((world.core.held.len(), world.core.unsettled.len()), (0, 0));
         world.now = world.core.next_sweep().unwrap();
         assert_eq!(world.now, due - LEAD_MS);
-        (0..15).for_each(|_| world.sweep(false));
+        for _ in 0..15 {
+            world.sweep(false);
+        }
         assert_eq!((world.core.held.len(), world.core.first_due()), (2, Some(due)));
         assert_eq!(world.core.next_sweep(), Some(due + 2 * HOUR_MS - LEAD_MS));
     }

@@ -54,7 +54,9 @@ fn loaded(partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
 fn loaded_at(now: UnixMs, partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
     let mut core =
         LedgerCore::new(partition, epoch, now, |message| Addressee { entity: message[0].into(), lane: lane(message) });
-    disk.iter().for_each(|(key, value)| core.load(key, value, now).unwrap());
+    for (key, value) in disk {
+        core.load(key, value, now).unwrap();
+    }
     core
 }
 
@@ -85,7 +87,8 @@ impl World {
             node.effects.extend(effect);
             self.network.extend(node.core.release(end));
             let Some(receipt) = receipt else { continue };
-            let (sender, mut changes) = (receipt.sender as usize, Vec::new());
+            let sender = receipt.sender as usize;
+            let mut changes = Vec::new();
             let core = &mut self.nodes[sender].core;
             self.network.extend(match loses_answers {
                 true if receipt.number % 3 == 0 => core.on_failed(receipt.number, Failure::Interrupted, self.now).1,
@@ -98,7 +101,8 @@ impl World {
     }
 
     fn deliver(&mut self, Outgoing { receipt, message }: Outgoing) {
-        let (at, mut changes) = (usize::from(message[0]), Vec::new());
+        let at = usize::from(message[0]);
+        let mut changes = Vec::new();
         let seen = self.nodes[at].core.begin(&receipt, self.now);
         if seen == Seen::Early {
             let sender = &mut self.nodes[receipt.sender as usize].core;
@@ -123,7 +127,8 @@ impl World {
     }
 
     fn step(&mut self, random: &mut fastrand::Rng, step: u32) {
-        let (at, mut changes) = (random.usize(..self.nodes.len()), Vec::new());
+        let at = random.usize(..self.nodes.len());
+        let mut changes = Vec::new();
         self.now += random.u64(..100);
         match random.u8(..20) {
             0..5 => {
@@ -163,18 +168,28 @@ fn each_stored_message_takes_effect_once_despite_crashes() {
             effects: Vec::new(),
             unwritten: Vec::new(),
         };
-        let (mut world, mut random) =
-            (World { nodes: (0..3).map(node).collect(), ..World::default() }, fastrand::Rng::with_seed(seed));
-        (0..400).for_each(|step| world.step(&mut random, step));
+        let mut world = World { nodes: (0..3).map(node).collect(), ..World::default() };
+        let mut random = fastrand::Rng::with_seed(seed);
+        for step in 0..400 {
+            world.step(&mut random, step);
+        }
         // Without a crash, only the retries can deliver the rest.
-        (0..3).filter(|_| seed % 2 == 0).for_each(|at| world.crash(at));
+        for at in (0..3).filter(|_| seed % 2 == 0) {
+            world.crash(at);
+        }
         for _ in 0..50 {
             world.now += RETRY_MS.1;
             world.network.extend(world.nodes.iter_mut().flat_map(|node| node.core.on_time(world.now, &mut Vec::new())));
-            std::mem::take(&mut world.network).into_iter().for_each(|message| world.deliver(message));
-            (0..3).for_each(|at| world.write(at, false));
+            for message in std::mem::take(&mut world.network) {
+                world.deliver(message);
+            }
+            for at in 0..3 {
+                world.write(at, false);
+            }
         }
-        world.nodes.iter().for_each(|node| assert_order(&node.effects, seed));
+        for node in &world.nodes {
+            assert_order(&node.effects, seed);
+        }
         let mut effects: Vec<&Bytes> = world.nodes.iter().flat_map(|node| &node.effects).collect();
         effects.sort();
         assert_eq!(effects, world.stored.iter().collect::<Vec<_>>(), "seed {seed}");
@@ -184,22 +199,22 @@ fn each_stored_message_takes_effect_once_despite_crashes() {
 
 #[test]
 fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
-    let (mut core, mut disk, caller) = (loaded(0, 1, &Rows::new()), Rows::new(), u128::MAX);
+    let mut core = loaded(0, 1, &Rows::new());
+    let mut disk = Rows::new();
+    let caller = u128::MAX;
     for number in 0..100 {
-        let (receipt, mut changes) = (
-            Receipt {
-                sender: caller,
+        let receipt = Receipt {
+            sender: caller,
+            number,
+            previous: Vec::new(),
+            floor: Floor::of(
                 number,
-                previous: Vec::new(),
-                floor: Floor::of(
-                    number,
-                    [(3, true), (number.saturating_sub(1), false)]
-                        .into_iter()
-                        .filter(|(open, _)| *open == 3 && number > 4 || *open + 1 == number),
-                ),
-            },
-            Vec::new(),
-        );
+                [(3, true), (number.saturating_sub(1), false)]
+                    .into_iter()
+                    .filter(|(open, _)| *open == 3 && number > 4 || *open + 1 == number),
+            ),
+        };
+        let mut changes = Vec::new();
         assert_eq!(core.begin(&receipt, 0), Seen::Never);
         assert_eq!(core.begin(&receipt, 0), Seen::Running);
         core.record(&receipt, vec![number as u8].into(), None, &mut changes);
@@ -224,7 +239,8 @@ fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
 
 #[test]
 fn a_repeating_reminder_skips_missed_ticks_and_keeps_its_phase() {
-    let (mut core, mut changes) = (loaded(0, 1, &Rows::new()), Vec::new());
+    let mut core = loaded(0, 1, &Rows::new());
+    let mut changes = Vec::new();
     core.remind("a".into(), 50, 0, "early".into(), &mut changes);
     core.remind("a".into(), 100, 30, "tick".into(), &mut changes);
     assert_eq!(core.next_due(0), 100);
@@ -240,7 +256,9 @@ fn a_repeating_reminder_skips_missed_ticks_and_keeps_its_phase() {
 #[test]
 fn a_far_reminder_skips_a_tick_while_the_last_one_waits() {
     const DAY_MS: u64 = 86_400_000;
-    let (mut core, mut disk, mut changes) = (loaded(0, 1, &Rows::new()), Rows::new(), Vec::new());
+    let mut core = loaded(0, 1, &Rows::new());
+    let mut disk = Rows::new();
+    let mut changes = Vec::new();
     core.remind("a".into(), DAY_MS, DAY_MS, "tick".into(), &mut changes);
     for day in 1..4 {
         apply(&mut disk, std::mem::take(&mut changes));
@@ -248,7 +266,9 @@ fn a_far_reminder_skips_a_tick_while_the_last_one_waits() {
         core.reminders.on_stored(day, (day - 1) * DAY_MS);
         assert_eq!(core.backlog().first_reminder, None);
         let (read, keys) = core.reminders.begin_page(day * DAY_MS).unwrap();
-        disk.range(keys).for_each(|(key, value)| core.reminders.load(key, value, day * DAY_MS).unwrap());
+        for (key, value) in disk.range(keys) {
+            core.reminders.load(key, value, day * DAY_MS).unwrap();
+        }
         core.reminders.end_page(None, day * DAY_MS);
         core.reminders.end_read(read, day * DAY_MS);
         core.on_time(day * DAY_MS, &mut changes);
@@ -258,9 +278,12 @@ fn a_far_reminder_skips_a_tick_while_the_last_one_waits() {
 
 #[test]
 fn the_backlog_follows_failures_retries_and_late_reminders() {
-    let (mut core, mut changes) = (loaded(0, 1, &Rows::new()), Vec::new());
+    let mut core = loaded(0, 1, &Rows::new());
+    let mut changes = Vec::new();
     let figures = |core: &LedgerCore| (core.backlog().waiting, core.backlog().set_aside, core.backlog().waiting_since);
-    [10, 20].into_iter().for_each(|now| core.post(1, "a".into(), now, &mut changes));
+    for now in [10, 20] {
+        core.post(1, "a".into(), now, &mut changes);
+    }
     let first = core.release(core.outbox_end())[0].receipt.number;
     assert_eq!(figures(&core), (2, 0, Some(10)));
     core.on_own_failure(
@@ -276,11 +299,13 @@ fn the_backlog_follows_failures_retries_and_late_reminders() {
     assert_eq!(figures(&loaded(0, 2, &disk)), (1, 1, Some(0)));
     core.resolve(first, true, &mut changes);
     assert_eq!(figures(&core), (2, 0, Some(10)));
-    [first, first + 1].into_iter().for_each(|number| drop(core.on_delivered(number, &mut changes)));
+    for number in [first, first + 1] {
+        drop(core.on_delivered(number, &mut changes));
+    }
     assert_eq!(core.backlog(), Backlog::default());
-    [("late", 50), ("timely", 60)]
-        .into_iter()
-        .for_each(|(name, due)| core.remind(name.into(), due, 0, "a".into(), &mut changes));
+    for (name, due) in [("late", 50), ("timely", 60)] {
+        core.remind(name.into(), due, 0, "a".into(), &mut changes);
+    }
     core.on_time(60 + LATE_MS, &mut changes);
     assert_eq!(core.backlog().late_reminders, 1);
 }
@@ -289,7 +314,9 @@ fn the_backlog_follows_failures_retries_and_late_reminders() {
 fn a_failing_message_is_retried_a_bounded_number_of_times() {
     let mut core = loaded(0, 1, &Rows::new());
     core.post(1, "poison".into(), 0, &mut Vec::new());
-    let (number, mut now, mut attempts) = (core.release(core.outbox_end())[0].receipt.number, 0, 1);
+    let number = core.release(core.outbox_end())[0].receipt.number;
+    let mut now = 0;
+    let mut attempts = 1;
     while core.on_failed(number, Failure::OfMessage, now).0 {
         now += RETRY_MS.1;
         attempts += core.on_time(now, &mut Vec::new()).len();
@@ -301,10 +328,16 @@ fn a_failing_message_is_retried_a_bounded_number_of_times() {
 fn messages_wait_in_order_for_an_unavailable_entity() {
     let mut core = loaded(0, 1, &Rows::new());
     let texts = |sent: &[Outgoing]| sent.iter().map(|outgoing| outgoing.message.clone()).collect::<Vec<_>>();
-    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
+    for message in ["a1", "a2"] {
+        core.post(1, message.into(), 0, &mut Vec::new());
+    }
     let first = core.release(core.outbox_end());
-    first.iter().rev().for_each(|sent| assert!(core.on_failed(sent.receipt.number, Failure::Unavailable, 0).0));
-    ["a3", "b1"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
+    for sent in first.iter().rev() {
+        assert!(core.on_failed(sent.receipt.number, Failure::Unavailable, 0).0);
+    }
+    for message in ["a3", "b1"] {
+        core.post(1, message.into(), 0, &mut Vec::new());
+    }
     assert_eq!(texts(&core.release(core.outbox_end())), ["b1"]);
     assert_eq!(texts(&core.on_time(RETRY_MS.1, &mut Vec::new())), ["a1"]);
     assert_eq!(texts(&core.on_delivered(first[0].receipt.number, &mut Vec::new())), ["a2", "a3"]);
@@ -313,7 +346,9 @@ fn messages_wait_in_order_for_an_unavailable_entity() {
 #[test]
 fn a_message_overtakes_only_one_that_has_failed_by_itself() {
     let [mut sender, mut receiver] = [0, 1].map(|partition| loaded(partition, 1, &Rows::new()));
-    ["a1", "a2", "b1", "b2"].into_iter().for_each(|message| sender.post(1, message.into(), 0, &mut Vec::new()));
+    for message in ["a1", "a2", "b1", "b2"] {
+        sender.post(1, message.into(), 0, &mut Vec::new());
+    }
     let sent: Vec<_> = sender.release(sender.outbox_end()).into_iter().map(|outgoing| outgoing.receipt).collect();
     // The method of `a1` is interrupted. In its second attempt, it panics.
     assert_eq!(receiver.begin(&sent[0], 0), Seen::Never);
@@ -330,13 +365,18 @@ fn a_message_overtakes_only_one_that_has_failed_by_itself() {
 
 #[test]
 fn an_interrupted_reader_is_sent_early_and_with_its_followers() {
-    let (mut core, mut now) = (loaded(0, 1, &Rows::new()), 0);
-    ["a1\0", "a2\0", "a3\0"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
+    let mut core = loaded(0, 1, &Rows::new());
+    let mut now = 0;
+    for message in ["a1\0", "a2\0", "a3\0"] {
+        core.post(1, message.into(), 0, &mut Vec::new());
+    }
     let numbers = |sent: Vec<Outgoing>| sent.iter().map(|sent| sent.receipt.number).collect::<Vec<_>>();
     let all = numbers(core.release(core.outbox_end()));
     for expected in [&all[..], &all[..], &all[1..]] {
         core.on_failed(all[0], Failure::OfMessage, now);
-        all[1..].iter().for_each(|number| drop(core.on_failed(*number, Failure::Interrupted, now)));
+        for number in &all[1..] {
+            drop(core.on_failed(*number, Failure::Interrupted, now));
+        }
         now = core.next_due(now);
         assert_eq!(numbers(core.on_time(now, &mut Vec::new())), expected);
     }
@@ -345,13 +385,20 @@ fn an_interrupted_reader_is_sent_early_and_with_its_followers() {
 #[test]
 fn a_drain_waits_for_a_bounded_number_of_retries() {
     let mut core = loaded(0, 1, &Rows::new());
-    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
-    let (mut sent, mut now, mut attempts) = (core.release(core.outbox_end()), 0, 0);
+    for message in ["a1", "a2"] {
+        core.post(1, message.into(), 0, &mut Vec::new());
+    }
+    let mut sent = core.release(core.outbox_end());
+    let mut now = 0;
+    let mut attempts = 0;
     let first = sent[0].receipt.number;
     while !sent.is_empty() {
         assert!(core.is_sending());
-        sent.iter().for_each(|sent| drop(core.on_failed(sent.receipt.number, Failure::Unavailable, now)));
-        (now, attempts) = (now + RETRY_MS.1, attempts + 1);
+        for sent in &sent {
+            drop(core.on_failed(sent.receipt.number, Failure::Unavailable, now));
+        }
+        now += RETRY_MS.1;
+        attempts += 1;
         sent = core.retry_for_drain(now);
     }
     assert_eq!((attempts, core.is_sending()), (1 + DRAIN_RETRIES_MAX, false));
@@ -363,19 +410,27 @@ fn a_drain_waits_for_a_bounded_number_of_retries() {
 
 #[test]
 fn a_tick_is_withdrawn_also_after_a_crash() {
-    let (mut core, mut disk, mut changes) = (loaded(0, 1, &Rows::new()), Rows::new(), Vec::new());
-    ["running", "waiting"].into_iter().for_each(|name| core.remind(name.into(), 5, 0, name.into(), &mut changes));
+    let mut core = loaded(0, 1, &Rows::new());
+    let mut disk = Rows::new();
+    let mut changes = Vec::new();
+    for name in ["running", "waiting"] {
+        core.remind(name.into(), 5, 0, name.into(), &mut changes);
+    }
     core.on_time(5, &mut changes);
     apply(&mut disk, std::mem::take(&mut changes));
     let mut core = loaded(0, 2, &disk);
     let ticks = core.release(core.outbox_end());
     assert_eq!(core.begin(&ticks[0].receipt, 5), Seen::Never);
-    ticks.iter().for_each(|tick| core.withdraw_ticks(&tick.message, 5, &mut changes));
+    for tick in &ticks {
+        core.withdraw_ticks(&tick.message, 5, &mut changes);
+    }
     apply(&mut disk, std::mem::take(&mut changes));
     let mut core = loaded(0, 3, &disk);
     let seen: Vec<_> = ticks.iter().map(|tick| core.begin(&tick.receipt, 5)).collect();
     assert_eq!(seen, [Seen::Never, Seen::Done(Bytes::new())]);
-    ticks.iter().for_each(|tick| drop(core.on_delivered(tick.receipt.number, &mut changes)));
+    for tick in &ticks {
+        drop(core.on_delivered(tick.receipt.number, &mut changes));
+    }
     apply(&mut disk, changes);
     assert!(core.outbox.ticks.is_empty() && disk.keys().all(|key| key.starts_with(RECEIPT)));
 }
