@@ -348,7 +348,9 @@ pub fn run_with(
     let served = served.map(|arbiters| arbiters.map(Arbiter::join));
     drop(server);
     // An ending thread may still hold a reference to `shared`, so its drop is not awaited.
-    shared.replicas.kept().into_iter().for_each(restart::NodeFolder::release);
+    if let Some(folder) = shared.replicas.kept() {
+        folder.release();
+    }
     shared.folder.remove();
     served.and(ended)
 }
@@ -372,7 +374,8 @@ fn assemble(
     let Connected { id, address, folder, trusted, server, gcs, replicas, cgroups } =
         entry::connect(&mut settings, &options, &callers)?;
     let (membership, token, given) = trusted;
-    let (cluster, is_head) = (membership.cluster, settings.join.is_none());
+    let cluster = membership.cluster;
+    let is_head = settings.join.is_none();
     let head = settings.join.clone().unwrap_or_else(|| address.clone());
     let mut spec = detect::spec(&settings, id, &address);
     credentials::announce_tokens(&mut spec, [Some(&token), options.previous_token.as_deref()], &gcs)?;
@@ -424,7 +427,9 @@ async fn serve(
     // Install the signal handlers first, so that a signal during the start ends the node in order.
     let mut asked = signal(SignalKind::terminate()).map_err(NodeError::Folder)?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::Folder)?;
-    let (scheduling, processes, bulk) = (Arbiter::new(), Arbiter::new(), Arbiter::new());
+    let scheduling = Arbiter::new();
+    let processes = Arbiter::new();
+    let bulk = Arbiter::new();
     let mut config = store_config(Some(shared.spec.object_store_bytes as f64));
     config.spill_dir.clone_from(&shared.lifecycle.options.spill_dir);
     let objects = ObjectManager::new(shared.clone(), config)?;
@@ -433,7 +438,9 @@ async fn serve(
     let observing = Arbiter::new();
     let create = |root: &PathBuf| ArchiveWriter::create(root, NodeId(shared.membership.cluster), shared.spec.id);
     let archive = settings.history_folder.as_ref().map(create).transpose().map_err(NodeError::Folder)?;
-    archive.iter().for_each(|archive| shared.submissions.keep_history(archive.submissions()));
+    if let Some(archive) = &archive {
+        shared.submissions.keep_history(archive.submissions());
+    }
     shared.addresses.start_state_server(&shared, &observing.handle(), archive);
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);
     // Before the node registers: other nodes may then place demands here, and their workers connect to this socket.

@@ -94,8 +94,12 @@ impl AutoscalerCore {
 
     /// The cluster does not answer. This time counts neither as idle nor as a time of demand.
     pub fn on_silence(&mut self, now: Millis) {
-        self.instances.values_mut().for_each(|state| state.touch(now));
-        self.kinds.values_mut().for_each(|kind| _ = kind.on_needed(now, 0));
+        for state in self.instances.values_mut() {
+            state.touch(now);
+        }
+        for kind in self.kinds.values_mut() {
+            let _ = kind.on_needed(now, 0);
+        }
     }
 
     pub fn on_answer(&mut self, now: Millis, cluster: &ClusterDemand, effects: &mut Vec<AutoscalerEffect>) {
@@ -164,7 +168,9 @@ impl AutoscalerCore {
         for (kind, min) in minimums {
             let missing = min.saturating_sub(self.active(&kind));
             let drained = self.instances.values_mut().filter(|state| state.id.kind == kind && state.is_drained());
-            drained.take(missing).for_each(|state| state.cancel_drain(now, WHY, effects));
+            for state in drained.take(missing) {
+                state.cancel_drain(now, WHY, effects);
+            }
             for _ in 0..min.saturating_sub(self.active(&kind)).min(self.launchable(now, &kind)) {
                 self.launch(now, &kind, WHY, effects);
             }
@@ -230,7 +236,9 @@ impl AutoscalerCore {
         }
         for (name, count) in new {
             let due = self.kinds.get_mut(&name).map_or(0, |kind| kind.on_needed(now, count));
-            (0..due).for_each(|_| self.launch(now, &name, WHY, effects));
+            for _ in 0..due {
+                self.launch(now, &name, WHY, effects);
+            }
         }
         // Only a complete answer shows that a demand is impossible: a node that has not answered might meet it.
         if cluster.is_complete {

@@ -66,7 +66,10 @@ impl ActorAddresses {
         processes: &ArbiterHandle,
         idle_max: Duration,
     ) {
-        let (local, global, pool, actors) = (shared.clone(), shared.clone(), shared.clone(), shared.clone());
+        let local = shared.clone();
+        let global = shared.clone();
+        let pool = shared.clone();
+        let actors = shared.clone();
         let local = LocalScheduler::start_in_arbiter(scheduling, move |_| LocalScheduler::new(local));
         let global = GlobalScheduler::start_in_arbiter(scheduling, move |_| GlobalScheduler::new(global));
         let actor_processes = shared.lifecycle.options.actor_processes;

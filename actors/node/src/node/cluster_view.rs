@@ -244,7 +244,9 @@ impl NodeShared {
         self.submissions.on_nodes_changed(self.voters().contains(&self.spec.id));
         if let Some(server) = self.replicas.server() {
             let shards = self.cluster_view().row.addresses().into_iter().enumerate();
-            shards.for_each(|(shard, addresses)| server.set_known(shard, addresses));
+            for (shard, addresses) in shards {
+                server.set_known(shard, addresses);
+            }
         }
         if let Some(Err(error)) =
             self.replicas.kept().map(|kept| kept.save_replicas(self.gcs_addresses().swap_remove(0)))

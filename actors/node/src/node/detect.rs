@@ -101,7 +101,8 @@ pub(super) fn net_limits() -> NetLimits {
         // After an error, the former limit applies.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
     }
-    let (files, usual) = (getrlimit(Resource::Nofile).current.unwrap_or(FILES_MAX), NetLimits::default());
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(FILES_MAX);
+    let usual = NetLimits::default();
     NetLimits { connections_max: usual.connections_max.max(files.min(FILES_MAX) as usize / 2), ..usual }
 }
 

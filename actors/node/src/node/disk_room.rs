@@ -57,7 +57,8 @@ impl DiskRoom {
 
 /// The bytes that a file or a folder takes on its disk. Links are not followed.
 pub(super) fn bytes_in(path: &Path) -> u64 {
-    let (mut bytes, mut open) = (0, vec![path.to_owned()]);
+    let mut bytes = 0;
+    let mut open = vec![path.to_owned()];
     while let Some(path) = open.pop() {
         let Ok(meta) = fs::symlink_metadata(&path) else { continue };
         // stat(2) counts in these units on every file system.

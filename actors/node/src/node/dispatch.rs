@@ -96,9 +96,9 @@ impl FrameHandler for WorkerHandler {
                 WorkerToNode::Expendable(lease) => self.shared.local(LocalSchedulerEvent::Expendable(lease)),
                 WorkerToNode::FlushLogs => {
                     let nodes = self.shared.router.nodes();
-                    nodes
-                        .iter()
-                        .for_each(|node| self.shared.router.to_node(*node, &NodeToNode::FlushLogs(self.process)));
+                    for node in &nodes {
+                        self.shared.router.to_node(*node, &NodeToNode::FlushLogs(self.process));
+                    }
                     self.shared.pool(WorkerPoolEvent::Flush { driver: self.process, others: Some(nodes) });
                 }
                 WorkerToNode::MayExit { question, may } => {
@@ -162,7 +162,9 @@ impl RemoteNodeHandler {
     pub(super) fn start(self, session: (Reading, Writing)) {
         let Self { shared, spec, sender } = &self;
         shared.router.on_session_started(spec.id);
-        shared.processes.first_messages().iter().for_each(|message| shared.router.to_node(spec.id, message));
+        for message in &shared.processes.first_messages() {
+            shared.router.to_node(spec.id, message);
+        }
         shared.send_replica_reports(spec.id);
         Connection::start_on(session, sender.clone(), self);
     }
@@ -210,7 +212,8 @@ impl RemoteNodeHandler {
             NodeToNode::FlushLogs(driver) => shared.pool(WorkerPoolEvent::Flush { driver, others: None }),
             NodeToNode::Spread(exe, message) => shared.pool(WorkerPoolEvent::Spread(self.spec.id, exe, message)),
             NodeToNode::FetchExecutable { exe, offset } => {
-                let (shared, sender) = (shared.clone(), self.sender.clone());
+                let shared = shared.clone();
+                let sender = self.sender.clone();
                 spawn::blocking(move || {
                     let bytes = shared.exes.part(exe, offset).map_err(|error| error.to_string());
                     let _ = sender.send(&NodeToNode::ExecutableChunk { exe, offset, bytes });

@@ -79,7 +79,8 @@ pub(super) async fn drain_for_grace(shared: &NodeShared) {
     );
     shared.lifecycle.is_terminating.store(true, Ordering::Release);
     shared.to_drainer(shared.spec.id, DrainMessage::Request(true));
-    let (end, mut stopped) = (Instant::now() + grace.min(GRACE_MAX), pin!(shared.lifecycle.stopped().fuse()));
+    let end = Instant::now() + grace.min(GRACE_MAX);
+    let mut stopped = pin!(shared.lifecycle.stopped().fuse());
     let _ = timeout_at(end - STOP_GRACE.min(grace / 2), &mut stopped).await;
     if shared.lifecycle.fenced().is_none() && !shared.submissions.running().is_empty() {
         let _ = timeout_at(end, shared.submissions.evict()).await;

@@ -133,7 +133,9 @@ pub(super) fn connect(
         gcs = reach(given)?;
     }
     if let Some(kept) = &kept {
-        let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());
+        let advertise = settings.advertise.clone();
+        let address = address.clone();
+        let token = token.clone();
         let replicas = given[0].clone();
         kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
     }

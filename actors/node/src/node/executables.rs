@@ -290,7 +290,9 @@ impl ExecutableStore {
         let draft = self.folder.join(format!("draft-{}-{}", std::process::id(), meta.ino()));
         let exe = self.take_in(&mut file, &draft)?;
         self.known.lock().insert(state, exe);
-        self.cache.iter().for_each(|cache| cache.insert(&meta, exe, &self.path(exe)));
+        if let Some(cache) = &self.cache {
+            cache.insert(&meta, exe, &self.path(exe));
+        }
         Ok((exe, meta.size()))
     }
 
@@ -378,7 +380,8 @@ impl ExecutableStore {
         if bytes.is_empty() {
             let found = hash_of(&arriving.hasher);
             if found != arriving.exe {
-                let (bytes, exe) = (arriving.offset, arriving.exe);
+                let bytes = arriving.offset;
+                let exe = arriving.exe;
                 return Err(io::Error::other(format!(
                     "the {bytes} received bytes have the hash {found}, not {exe}: the executable was cut short or \
                      changed during the transfer; start the driver again"
@@ -426,8 +429,10 @@ mod tests {
 
     #[test]
     fn an_executable_received_in_chunks_equals_the_original() {
-        let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (here, there) = (ExecutableStore::open(here.path()).unwrap(), ExecutableStore::open(there.path()).unwrap());
+        let here = tempfile::tempdir().unwrap();
+        let there = tempfile::tempdir().unwrap();
+        let here = ExecutableStore::open(here.path()).unwrap();
+        let there = ExecutableStore::open(there.path()).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), vec![7; PART_BYTES + 10]).unwrap();
         let (exe, bytes) = here.adopt(file.path()).unwrap();
@@ -456,7 +461,8 @@ mod tests {
                 Ok(10)
             }
         }
-        let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
         let store = ExecutableStore::open(folder.path()).unwrap();
         let draft = folder.path().join("draft");
         assert!(store.take_in(&mut Fails(false), &draft).is_err());

@@ -349,7 +349,9 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
         return shared.lifecycle.fence(Fenced::ReplicaCrashed);
     }
     let status = server.replica(shard);
-    status.iter().for_each(|status| record_election(shared, server, shard, status, &mut group.led_term));
+    if let Some(status) = &status {
+        record_election(shared, server, shard, status, &mut group.led_term);
+    }
     let Some(status) = status.filter(|status| status.leads) else {
         group.changing_until = None;
         return group.core.on_lost();
@@ -384,7 +386,9 @@ fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGr
         }
         match step {
             MembershipStep::Transfer(to) => {
-                server.shard(shard).into_iter().for_each(|own| own.do_send(TransferLeadership(Some(to))));
+                if let Some(own) = server.shard(shard) {
+                    own.do_send(TransferLeadership(Some(to)));
+                }
             }
             MembershipStep::Hold(node) => shared.router.to_node(node, &NodeToNode::HostReplica { shard }),
             MembershipStep::Change(change) => {

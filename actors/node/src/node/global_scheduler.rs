@@ -125,7 +125,8 @@ impl GlobalScheduler {
     }
 
     fn on_group(&mut self, event: GlobalSchedulerEvent) {
-        let (now, effects) = (self.shared.now(), &mut self.group_effects);
+        let now = self.shared.now();
+        let effects = &mut self.group_effects;
         match event {
             GlobalSchedulerEvent::GroupRequest(asker, ask) => match *ask {
                 PlacementGroupRequest::Create(request) => self.groups.on_create(asker, request, effects),
@@ -167,7 +168,8 @@ impl GlobalScheduler {
                     self.shared.gcs.group_placed(group, nodes);
                 }
                 PlacementGroupEffect::RecordHome(group, home) => {
-                    let (namespace, key) = (CLUSTER_NAMESPACE.into(), GroupHome::key(group).into());
+                    let namespace = CLUSTER_NAMESPACE.into();
+                    let key = GroupHome::key(group).into();
                     self.shared.gcs.record(match home {
                         Some(home) => KeyValueWrite::Put { namespace, key, value: home.encode(), overwrite: true },
                         None => KeyValueWrite::Delete { namespace, key },

@@ -106,10 +106,10 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
                 return reply(stream, NodeToWorker::Status(Box::default()));
             }
             Caller::ObserveDrain(node) => {
-                return stream
-                    .into_std()
-                    .into_iter()
-                    .for_each(|stream| shared.lifecycle.drains.lock().add(node, stream));
+                if let Ok(stream) = stream.into_std() {
+                    shared.lifecycle.drains.lock().add(node, stream);
+                }
+                return;
             }
             Caller::State(want) => match shared.addresses.report(want).await {
                 Some(report) => return reply(stream, NodeToWorker::State(StateMessage::Report { number: 0, report })),
@@ -261,7 +261,8 @@ mod tests {
 
     #[test]
     fn the_path_replaces_the_id_of_a_driver_in_another_container_or_an_emulator() {
-        let (own, exe) = (std::process::id() as i32, std::env::current_exe().unwrap());
+        let own = std::process::id() as i32;
+        let exe = std::env::current_exe().unwrap();
         for sent in [exe.display().to_string(), format!("/elsewhere/{} (deleted)", exe.file_name().unwrap().display())]
         {
             assert_eq!(executable_of(Some(own), &sent), PathBuf::from(format!("/proc/{own}/exe")));

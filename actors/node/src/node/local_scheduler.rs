@@ -134,7 +134,8 @@ impl LocalScheduler {
     pub fn new(shared: Arc<NodeShared>) -> Self {
         let resources = NodeResources::new(shared.spec.resources.clone());
         let core = LocalSchedulerCore::new(shared.spec.id, resources).with_labels(shared.spec.labels.clone());
-        let (effects, reported) = (Vec::new(), NodeLoad::default());
+        let effects = Vec::new();
+        let reported = NodeLoad::default();
         Self {
             shared,
             core,
@@ -262,12 +263,16 @@ impl LocalScheduler {
         self.core.dispatch(self.shared.now(), &mut self.effects);
         self.carry_out();
         self.arm(ctx);
-        self.core.urgent_load_receiver(self.shared.now()).into_iter().for_each(|node| self.report_at_once(node));
+        if let Some(node) = self.core.urgent_load_receiver(self.shared.now()) {
+            self.report_at_once(node);
+        }
     }
 
     fn load(&mut self) -> NodeLoad {
         let mut load = self.core.load(self.shared.now(), self.shared.processes.workers(), self.reported.revision);
-        load.draining.iter_mut().for_each(|obstacles| obstacles.clone_from(&self.drain_obstacles));
+        if let Some(obstacles) = &mut load.draining {
+            obstacles.clone_from(&self.drain_obstacles);
+        }
         load
     }
 
@@ -277,7 +282,8 @@ impl LocalScheduler {
         if load.free == self.reported.free {
             return;
         }
-        (self.reported, self.reported_to) = (NodeLoad { revision: load.revision + 1, ..load }, None);
+        self.reported = NodeLoad { revision: load.revision + 1, ..load };
+        self.reported_to = None;
         match node == self.shared.spec.id {
             true => self.shared.global(GlobalSchedulerEvent::Load(node, self.reported.clone())),
             false => self.shared.router.to_node(node, &NodeToNode::Load(self.reported.clone())),
@@ -289,12 +295,14 @@ impl LocalScheduler {
     fn report(&mut self) {
         let load = self.load();
         let me = self.shared.spec.id;
-        let (in_charge, view) = (self.shared.scheduler_node(), self.shared.cluster_view());
+        let in_charge = self.shared.scheduler_node();
+        let view = self.shared.cluster_view();
         let known = load == self.reported && self.reported_to == Some(in_charge);
         if (known && self.same < SAME_MAX) || self.same < skipped_reports_min(view.nodes.len()) {
             self.same += if self.ticks.is_slow() { IDLE_PERIOD.div_duration_f32(REPORT) as u32 } else { 1 };
         } else {
-            (self.same, self.reported_to) = (0, Some(in_charge));
+            self.same = 0;
+            self.reported_to = Some(in_charge);
             self.reported = NodeLoad { revision: load.revision + 1, ..load };
             self.shared.global(GlobalSchedulerEvent::Load(me, self.reported.clone()));
             for node in view.topology.load_receivers(&in_charge).iter().filter(|node| **node != me) {

@@ -133,7 +133,8 @@ mod tests {
     #[test]
     fn a_link_in_the_place_of_a_log_is_not_followed() {
         let run = tempfile::tempdir().unwrap();
-        let (target, path) = (run.path().join("target"), path_of(run.path(), 7));
+        let target = run.path().join("target");
+        let path = path_of(run.path(), 7);
         fs::write(&target, "").unwrap();
         std::os::unix::fs::symlink(&target, &path).unwrap();
         writeln!(LogFile::at(path, 100).unwrap(), "line").unwrap();

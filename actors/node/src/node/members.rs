@@ -162,7 +162,8 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
         let _ = shared.gcs.write(NodeWrite::MarkDead { node, cause: NodeDeath::ConnectionLost, lease_until: None });
     }
     let (wake, woken) = mpsc::channel();
-    let (mut node_list, news) = (NodeList::default(), ClusterUpdate::of(&shared, &wake));
+    let mut node_list = NodeList::default();
+    let news = ClusterUpdate::of(&shared, &wake);
     if let Err(error) = learn(&shared, &mut node_list, &news) {
         actinic_actors_base::log!(warn, %error, "cannot list the nodes of the cluster");
     }
@@ -205,7 +206,8 @@ struct ClusterUpdate {
 impl ClusterUpdate {
     fn of(shared: &NodeShared, wake: &mpsc::Sender<Wake>) -> Arc<Self> {
         let news = Arc::new(Self { nodes: Mutex::default(), row: AtomicBool::new(true) });
-        let (received, wake) = (news.clone(), wake.clone());
+        let received = news.clone();
+        let wake = wake.clone();
         shared.gcs.subscribe(Filter::table(Table::Nodes), move |change| match change.update() {
             Ok(Some(Update::Node(info))) => {
                 let mut nodes = received.nodes.lock();
@@ -226,12 +228,15 @@ impl ClusterUpdate {
 
 /// Applies received changes, and lists all nodes if that is due.
 fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) -> Result<(), VotersError> {
-    let (now, missed) = (shared.now(), shared.gcs.missed());
+    let now = shared.now();
+    let missed = shared.gcs.missed();
     let is_due = node_list.is_list_due(now, missed);
     let mut changed = false;
     if is_due {
         let nodes = shared.gcs.nodes()?;
-        nodes.iter().for_each(|info| shared.cluster.on_node(&info.spec));
+        for info in &nodes {
+            shared.cluster.on_node(&info.spec);
+        }
         changed = node_list.on_list(now, missed, nodes);
     }
     for info in std::mem::take(&mut *news.nodes.lock()) {
@@ -245,7 +250,8 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
         shared.sessions.on_declared_dead(node_list.dead());
         shared.local(LocalSchedulerEvent::DeclaredDead(node_list.dead().clone()));
     }
-    let (mut row, mut failed) = (None, None);
+    let mut row = None;
+    let mut failed = None;
     if news.row.swap(false, Ordering::AcqRel) || is_due {
         match GcsMembers::read(&shared.gcs) {
             Ok(read) => row = Some(read),
@@ -270,7 +276,9 @@ fn keep(
     news: &ClusterUpdate,
     mut unconnected: Unconnected,
 ) {
-    let (mut renewed, mut renewed_at, mut reported_at) = (Instant::now(), Instant::now(), Instant::now());
+    let mut renewed = Instant::now();
+    let mut renewed_at = Instant::now();
+    let mut reported_at = Instant::now();
     while matches!(woken.recv_timeout(LOOK), Ok(Wake::News) | Err(mpsc::RecvTimeoutError::Timeout)) {
         if renewed.elapsed() >= RENEW {
             renewed = Instant::now();
@@ -307,7 +315,8 @@ fn keep(
 }
 
 fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, unconnected: &mut Unconnected) {
-    let (me, nodes) = (shared.spec.id, &view.nodes);
+    let me = shared.spec.id;
+    let nodes = &view.nodes;
     let Unconnected { since: unconnected, checked } = unconnected;
     unconnected.retain(|node, _| nodes.binary_search_by_key(node, |info| info.spec.id).is_ok());
     let mut silent = Vec::new();
@@ -322,7 +331,8 @@ fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, u
             continue;
         }
         if !is_kept && !shared.sessions.is_lost(node) {
-            let (shared, spec) = (shared.clone(), info.spec.clone());
+            let shared = shared.clone();
+            let spec = info.spec.clone();
             arbiter.spawn_fn(move || drop(spawn::local(sessions::open_dormant(shared, spec))));
             continue;
         }
@@ -364,6 +374,7 @@ fn leads(shared: &NodeShared) -> bool {
 
 /// Connects to another node. After an error, the next check tries again.
 fn call(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, info: &NodeInfo) {
-    let (shared, spec) = (shared.clone(), info.spec.clone());
+    let shared = shared.clone();
+    let spec = info.spec.clone();
     arbiter.spawn_fn(move || drop(spawn::local(sessions::open(shared, spec))));
 }

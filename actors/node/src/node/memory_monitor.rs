@@ -62,6 +62,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>, threshold: f64) {
 fn resident(pid: u32) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/statm")).unwrap_or_default();
     let mut pages = text.split_whitespace().skip(1).map_while(|pages| pages.parse::<u64>().ok());
-    let (resident, shared) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
+    let resident = pages.next().unwrap_or(0);
+    let shared = pages.next().unwrap_or(0);
     resident.saturating_sub(shared) * PAGE_BYTES
 }

@@ -233,12 +233,14 @@ impl ObjectManager {
 
     /// The arguments of a task are admitted to this node's memory, or refused.
     fn gather(&mut self, process: ProcessId, request: u64, inputs: &[(StoredId, u64)], ctx: &mut Context<Self>) {
-        let (shared, here) = (&self.shared, self.shared.spec.id);
+        let shared = &self.shared;
+        let here = self.shared.spec.id;
         let room = self.pulls.room_for(here, inputs, |node| shared.object_store_bytes(node));
         if let Ok(bytes) = room {
             let is_pinned = |stored| self.table.is_pinned_by(stored, Reader::Process(process));
             let missing = inputs.iter().map(|(stored, _)| *stored).filter(|stored| !is_pinned(*stored)).collect();
-            let (now, mut released) = (self.now(), Vec::new());
+            let now = self.now();
+            let mut released = Vec::new();
             self.gathers.on_gather(now, process, missing, bytes, &mut released);
             self.pin_released(released, ctx);
         }
@@ -276,9 +278,12 @@ impl ObjectManager {
             let mut effects = Vec::new();
             self.table.on_memory_shortage(bytes as u64, &mut effects);
             // At once, so that the reservation finds the memory free.
-            effects.into_iter().for_each(|effect| self.carry_out_object(effect, ctx));
+            for effect in effects {
+                self.carry_out_object(effect, ctx);
+            }
         }
-        let (store, me) = (self.store.clone(), ctx.address());
+        let store = self.store.clone();
+        let me = ctx.address();
         spawn::blocking(move || {
             let room = match requester {
                 For::Process(..) => store.room_or_file(bytes),
@@ -437,12 +442,14 @@ impl ObjectManager {
         match reader {
             Reader::Process(process) => {
                 self.notify(process, ObjectUpdate::Pinned { request, place });
-                let (now, mut released) = (self.now(), Vec::new());
+                let now = self.now();
+                let mut released = Vec::new();
                 self.gathers.on_answered(now, process, stored, &mut released);
                 self.pin_released(released, ctx);
             }
             Reader::Loan(loan) => {
-                let (from, number) = (self.shared.spec.id, loan.number);
+                let from = self.shared.spec.id;
+                let number = loan.number;
                 let frame = ObjectMessage::Lent { stored, from, number, place };
                 self.shared.router.to_node(loan.to, &NodeToNode::Object(frame));
             }
@@ -460,7 +467,8 @@ impl ObjectManager {
     // --- the store -------------------------------------------------------------------------------------------------
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        let (now, mut effects) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut effects = Vec::new();
         self.table.on_time(now, &mut effects);
         for process in self.loans.process_locks.take_unmapped() {
             self.table.on_process_died(now, process, &mut effects);
@@ -471,7 +479,9 @@ impl ObjectManager {
     }
 
     fn check_stalls(&mut self, ctx: &mut Context<Self>) {
-        let (now, mut pulling, mut released) = (self.now(), Vec::new(), Vec::new());
+        let now = self.now();
+        let mut pulling = Vec::new();
+        let mut released = Vec::new();
         let stalled = self.pulls.on_time(now, self.gathers.is_waiting(), &mut pulling);
         self.gathers.on_stalled(now, &stalled.into_iter().collect(), &mut released);
         self.carry_out(pulling, ctx);

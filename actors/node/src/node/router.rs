@@ -108,7 +108,9 @@ impl Router {
         let sender = self.nodes.read().get(&node).cloned()?;
         let mut unused = self.unused.lock();
         if unused.nodes.remove(&node).is_some() {
-            [&NodeToNode::Uses].into_iter().chain(&unused.ends).for_each(|message| _ = sender.send(message));
+            for message in [&NodeToNode::Uses].into_iter().chain(&unused.ends) {
+                let _ = sender.send(message);
+            }
         }
         Some(sender)
     }
@@ -130,7 +132,9 @@ impl Router {
     }
 
     pub fn remove_node(&self, node: NodeId) {
-        self.processes().into_iter().for_each(|process| self.losses.write().on_notice(process, node));
+        for process in self.processes() {
+            self.losses.write().on_notice(process, node);
+        }
         self.nodes.write().remove(&node);
         self.unused.lock().nodes.remove(&node);
     }
@@ -246,12 +250,15 @@ impl Router {
 
     /// Sends a message to every other node.
     pub fn to_all_nodes(&self, frame: &NodeToNode) {
-        self.nodes().into_iter().for_each(|node| self.to_node(node, frame));
+        for node in self.nodes() {
+            self.to_node(node, frame);
+        }
     }
 
     /// Reports the end of a process to the nodes that may depend on it.
     pub(super) fn report_end(&self, process: ProcessId, reason: String) {
-        let (end, mut unused) = (NodeToNode::ProcessDied { process, reason }, self.unused.lock());
+        let end = NodeToNode::ProcessDied { process, reason };
+        let mut unused = self.unused.lock();
         for (_, sender) in self.nodes.read().iter().filter(|(node, _)| !unused.nodes.contains_key(node)) {
             let _ = sender.send(&end);
         }
@@ -275,7 +282,8 @@ mod tests {
 
     #[test]
     fn a_request_to_an_owner_that_has_ended_is_answered() {
-        let (router, reader) = (Router::new(NodeId(1)), FrameSender::new());
+        let router = Router::new(NodeId(1));
+        let reader = FrameSender::new();
         router.add_node(NodeId(2), reader.clone());
         let stored = StoredId { node: NodeId(1), serial: 1 };
         let locate = ObjectUpdate::Locate { stored, to: NodeId(2), failed: None, near: vec![] };
@@ -285,7 +293,8 @@ mod tests {
 
     #[test]
     fn ends_of_processes_wait_for_the_first_use_of_a_session() {
-        let (router, sender) = (Router::new(NodeId(1)), FrameSender::new());
+        let router = Router::new(NodeId(1));
+        let sender = FrameSender::new();
         let mut first_use = router.mark_unused(NodeId(2));
         router.add_node(NodeId(2), sender.clone());
         router.report_end(process(1, 1), String::new());
@@ -306,7 +315,8 @@ mod tests {
     #[test]
     fn a_full_queue_returns_work_and_accepts_answers() {
         let router = Router::new(NodeId(1));
-        let (sender, other_node) = (FrameSender::new(), FrameSender::new());
+        let sender = FrameSender::new();
+        let other_node = FrameSender::new();
         router.add_process(WorkerId(1), sender.clone());
         router.add_node(NodeId(2), other_node.clone());
         let body = Bytes::from(vec![0; 30 << 20]);

@@ -153,7 +153,8 @@ impl NodeSessions {
 
 /// Opens a session with a node, unless an attempt is in progress.
 pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
-    let (node, table) = (other.id, &shared.sessions.0);
+    let node = other.id;
+    let table = &shared.sessions.0;
     if shared.router.has_node(node) || !table.lock().connecting.insert(node) {
         return;
     }
@@ -249,7 +250,8 @@ impl NodeSession {
         handler: RemoteNodeHandler,
     ) -> Self {
         let (own_end, handler_end) = tokio::io::duplex(PAYLOAD_BYTES_MAX);
-        let ((written, received), (reading, writing)) = (tokio::io::split(own_end), tokio::io::split(handler_end));
+        let (written, received) = tokio::io::split(own_end);
+        let (reading, writing) = tokio::io::split(handler_end);
         handler.start((Box::new(reading), Box::new(writing)));
         Self { shared, other, number, core: SessionCore::default(), steps, written, received }
     }
@@ -291,8 +293,12 @@ impl NodeSession {
     async fn exchange(&mut self, stream: Stream) -> io::Result<SessionStep> {
         let Self { shared, other, core, steps, written, received, .. } = self;
         let (mut reading, mut writing) = stream.split();
-        let (mut incoming, mut outgoing, mut payload) = (BytesMut::new(), BytesMut::new(), vec![0; PAYLOAD_BYTES_MAX]);
-        let (mut has_received, mut is_sending, mut can_send) = (true, false, true);
+        let mut incoming = BytesMut::new();
+        let mut outgoing = BytesMut::new();
+        let mut payload = vec![0; PAYLOAD_BYTES_MAX];
+        let mut has_received = true;
+        let mut is_sending = false;
+        let mut can_send = true;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         core.on_new_path();
@@ -312,7 +318,8 @@ impl NodeSession {
                 }
                 // After an error, the last messages of a node that has ended can still be read.
                 sent = send(&mut writing, &mut outgoing), if is_sending && can_send => {
-                    (is_sending, can_send) = (sent.is_err(), sent.is_ok());
+                    is_sending = sent.is_err();
+                    can_send = sent.is_ok();
                 }
                 read = written.read(&mut payload[..room]), if room > 0 => match read {
                     Ok(count @ 1..) => _ = core.write(&payload[..count]),
@@ -364,7 +371,8 @@ impl NodeSession {
     async fn suspend(&mut self, reason: &str) -> SessionStep {
         let Self { shared, other, number, steps, .. } = self;
         let attempts = async {
-            let (mut pause, began) = (PAUSE_MIN, Instant::now());
+            let mut pause = PAUSE_MIN;
+            let began = Instant::now();
             while !fence::has_ended(&other.address).await {
                 // Before the attempt: a node that is starting accepts connections and closes them.
                 sleep(pause).await;
@@ -413,7 +421,8 @@ fn may_sleep(shared: &NodeShared, other: &NodeSpec) -> bool {
 
 /// Notifies the other node through the hubs. If its end of the session is dormant, it would not notice late messages or the end.
 fn report_unreachable(shared: &NodeShared, other: &NodeSpec) {
-    let (from, to) = (shared.spec.id, other.id);
+    let from = shared.spec.id;
+    let to = other.id;
     for hub in shared.cluster_view().topology.hubs_between(from, to) {
         shared.router.to_node(*hub, &NodeToNode::Unreachable { from, to });
     }

@@ -171,7 +171,8 @@ pub(super) struct StateServer(Rc<ServerState>);
 impl StateServer {
     pub(super) fn new(shared: Arc<NodeShared>, archive: Option<ArchiveWriter>) -> Self {
         let (open, requests, drivers, last_line, saving, has_saved_last) = Default::default();
-        let (history, archive) = (RefCell::new(History::new(NODE_TASKS_MAX)), RefCell::new(archive));
+        let history = RefCell::new(History::new(NODE_TASKS_MAX));
+        let archive = RefCell::new(archive);
         Self(Rc::new(ServerState {
             shared,
             history,
@@ -222,15 +223,19 @@ impl Handler<StateEvent> for StateServer {
                 spawn::local(state.save_soon());
             }
             StateEvent::Ended(reporter) => {
-                state.open.borrow().values().for_each(|answers| _ = answers.send((reporter, None)));
+                for answers in state.open.borrow().values() {
+                    let _ = answers.send((reporter, None));
+                }
                 if matches!(reporter, Reporter::Process(process) if state.drivers.borrow_mut().remove(&process.worker).is_some())
                 {
                     spawn::local(state.save_soon());
                 }
             }
             StateEvent::WorkerDied(worker, reason) => {
-                let (severity, label) = ("WARNING".to_owned(), "WORKER_DIED".to_owned());
-                let (subject, message) = (worker.to_string(), format!("worker {worker} has died: {reason}"));
+                let severity = "WARNING".to_owned();
+                let label = "WORKER_DIED".to_owned();
+                let subject = worker.to_string();
+                let message = format!("worker {worker} has died: {reason}");
                 let events = vec![EventRow { occurred_at_us: now_us(), severity, label, subject, message }];
                 state.add(Batch { events, ..Batch::default() });
             }
@@ -291,7 +296,8 @@ impl Handler<HandOver> for StateServer {
 
 impl ServerState {
     fn add(&self, batch: Batch) {
-        let (mut history, mut archive) = (self.history.borrow_mut(), self.archive.borrow_mut());
+        let mut history = self.history.borrow_mut();
+        let mut archive = self.archive.borrow_mut();
         if let Some(Err(error)) = archive.as_mut().map(|archive| archive.append(&batch, &history)) {
             actinic_actors_base::log!(warn, %error, "cannot write the history; it is kept in memory from now on");
             *archive = None;
@@ -300,12 +306,16 @@ impl ServerState {
     }
 
     fn add_output(&self, job: JobId, output: &WorkerOutput) {
-        let (WorkerOutput { worker, name, stderr, text }, now) = (output, now_us());
+        let WorkerOutput { worker, name, stderr, text } = output;
+        let now = now_us();
         let row = |text: &str| {
             let (line, written_at_us) = self.last_line.get();
-            let (line, written_at_us) = (line + 1, now.max(written_at_us + 1));
+            let line = line + 1;
+            let written_at_us = now.max(written_at_us + 1);
             self.last_line.set((line, written_at_us));
-            let (node, name, text) = (worker.node, name.clone(), shortened(text, LINE_BYTES_MAX));
+            let node = worker.node;
+            let name = name.clone();
+            let text = shortened(text, LINE_BYTES_MAX);
             LogRow { written_at_us, node, line, worker: *worker, job, name, is_stderr: *stderr, text }
         };
         let dropped_logs = self.shared.addresses.backlog.dropped_lines.swap(0, Relaxed);
@@ -335,7 +345,8 @@ impl ServerState {
             return;
         }
         self.has_saved_last.set(is_last);
-        let (own, at) = (is_last.then_some(self.shared.spec.id), Millis(now_us() / 1_000));
+        let own = is_last.then_some(self.shared.spec.id);
+        let at = Millis(now_us() / 1_000);
         for node in rows.nodes.iter_mut().filter(|node| Some(node.spec.id) == own) {
             node.state = NodeState::Dead { at, cause: NodeDeath::Left };
         }
@@ -371,8 +382,8 @@ impl ServerState {
                 SortedSet::new(),
             );
         }
-        let (number, (answers, mut received)) =
-            (self.requests.replace(self.requests.get() + 1), mpsc::unbounded_channel());
+        let number = self.requests.replace(self.requests.get() + 1);
+        let (answers, mut received) = mpsc::unbounded_channel();
         self.open.borrow_mut().insert(number, answers);
         let request = StateMessage::Request { number, want: want.encode() };
         for reporter in &missing {
@@ -383,7 +394,8 @@ impl ServerState {
                 Reporter::Node(node) => self.shared.router.to_node(node, &NodeToNode::State(request.clone())),
             }
         }
-        let (mut report, until) = (Report::default(), Instant::now() + within);
+        let mut report = Report::default();
+        let until = Instant::now() + within;
         while !missing.is_empty() {
             let Ok(Some((from, answer))) = timeout_at(until, received.recv()).await else { break };
             if let (true, Some(answer)) = (missing.remove(&from), answer) {
@@ -417,7 +429,8 @@ impl ServerState {
     }
 
     async fn node_report(self: &Rc<Self>, want: &Want) -> Report {
-        let (shared, node) = (&self.shared, self.shared.spec.id);
+        let shared = &self.shared;
+        let node = self.shared.spec.id;
         let is_found = self.carry_out(want);
         let processes = match want {
             Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) | Want::Demand => Vec::new(),
@@ -449,7 +462,8 @@ impl ServerState {
                 report.warnings.push(format!("the --gcs-folder of node {} is gone; replace the node", node.short()));
             }
             if !shared.folder.socket().exists() {
-                let (node, folder) = (node.short(), shared.folder.path().display());
+                let node = node.short();
+                let folder = shared.folder.path().display();
                 report.warnings.push(format!(
                     "the run directory {folder} of node {node} is gone, so it can start no program; restart the node"
                 ));
@@ -513,7 +527,8 @@ impl ServerState {
     }
 
     async fn add_usage(&self, report: &mut Report, missing: SortedSet<Reporter>) {
-        let (shared, node) = (self.shared.clone(), self.shared.spec.id);
+        let shared = self.shared.clone();
+        let node = self.shared.spec.id;
         let mut pids: SortedMap<WorkerId, u32> =
             shared.addresses.workers().await.into_iter().flat_map(|(_, pids)| pids).collect();
         pids.extend(self.drivers.borrow().iter().filter_map(|(driver, pid)| Some((*driver, (*pid)? as u32))));
@@ -531,8 +546,8 @@ impl ServerState {
             .find(|status| status.spec.id == node)
             .map(|status| status.load)
             .unwrap_or_default();
-        let (is_draining, waiting) =
-            (load.draining.is_some(), load.draining.into_iter().flatten().chain(status.waiting));
+        let is_draining = load.draining.is_some();
+        let waiting = load.draining.into_iter().flatten().chain(status.waiting);
         report.nodes.push(NodeUsage {
             node,
             free: load.free,
@@ -542,7 +557,8 @@ impl ServerState {
             demand: None,
         });
         let replicas = spawn::blocking(move || {
-            let (server, shards) = (shared.replicas.server()?, shared.gcs_addresses().len());
+            let server = shared.replicas.server()?;
+            let shards = shared.gcs_addresses().len();
             Some((0..shards).filter_map(|shard| shard_row(&shared, shard, &server.replica(shard)?)).collect())
         });
         report.shards =

@@ -155,7 +155,9 @@ impl Submissions {
     pub(super) async fn evict(&self) {
         self.close();
         let runs: Vec<Arc<Run>> = self.runs.lock().values().cloned().collect();
-        runs.iter().for_each(|run| run.must_stop.store(true, SeqCst));
+        for run in &runs {
+            run.must_stop.store(true, SeqCst);
+        }
         while !runs.iter().all(|run| run.has_ended.load(SeqCst)) {
             actix_rt::time::sleep(attempt::POLL).await;
         }
@@ -183,7 +185,11 @@ pub(super) fn start(shared: &Arc<NodeShared>) -> Arbiter {
     let runner = SubmissionRunner { shared: shared.clone(), kept: SortedSet::new() };
     let _ = shared.submissions.runner.set(SubmissionRunner::start_in_arbiter(&arbiter.handle(), |_| runner));
     let weak = Arc::downgrade(shared);
-    shared.gcs.subscribe(table::changes(), move |_| weak.upgrade().iter().for_each(|shared| shared.submissions.wake()));
+    shared.gcs.subscribe(table::changes(), move |_| {
+        if let Some(shared) = &weak.upgrade() {
+            shared.submissions.wake();
+        }
+    });
     shared.submissions.wake();
     arbiter
 }
@@ -198,9 +204,13 @@ impl SubmissionRunner {
         *shared.submissions.unplaceable.lock() = self.unplaceable(&open);
         let plan = self::core::plan(&view, &open);
         let unneeded = self.kept.iter().filter(|package| !plan.packages.contains_key(package));
-        unneeded.for_each(|package| shared.pool(WorkerPoolEvent::Release(*package)));
+        for package in unneeded {
+            shared.pool(WorkerPoolEvent::Release(*package));
+        }
         self.kept.retain(|package| plan.packages.contains_key(package));
-        plan.packages.into_iter().for_each(|(package, source)| self.keep(package, source));
+        for (package, source) in plan.packages {
+            self.keep(package, source);
+        }
         for (before, after) in plan.changes {
             table::change(&shared.gcs, before.id, |stored| (*stored == before).then(|| after.clone()))?;
         }
@@ -210,7 +220,9 @@ impl SubmissionRunner {
             self.start_attempt(record)?;
         }
         let runs = shared.submissions.runs.lock();
-        plan.stops.iter().filter_map(|id| runs.get(id)).for_each(|run| run.must_stop.store(true, SeqCst));
+        for run in plan.stops.iter().filter_map(|id| runs.get(id)) {
+            run.must_stop.store(true, SeqCst);
+        }
         Ok(())
     }
 
@@ -280,7 +292,8 @@ impl SubmissionRunner {
         let (group, must_stop, has_ended, failure) = Default::default();
         let run = Arc::new(Run { package: record.spec.package, group, must_stop, has_ended, failure });
         submissions.runs.lock().insert(record.id, run.clone());
-        let (shared, own) = (self.shared.clone(), record.clone());
+        let shared = self.shared.clone();
+        let own = record.clone();
         let thread = std::thread::Builder::new().name("actinic-attempt".to_owned());
         let started = thread.spawn(move || attempt::run(&shared, &own, &run));
         started.map(drop).inspect_err(|_| _ = submissions.runs.lock().remove(&record.id))

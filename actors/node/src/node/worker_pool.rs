@@ -129,8 +129,10 @@ pub struct WorkerPool {
 impl WorkerPool {
     #[must_use]
     pub fn new(shared: Arc<NodeShared>, idle_max: Duration, actor_processes: Option<usize>) -> Self {
-        let (running, pipes, killed, arriving) =
-            (SortedMap::new(), SortedMap::new(), SortedMap::new(), SortedMap::new());
+        let running = SortedMap::new();
+        let pipes = SortedMap::new();
+        let killed = SortedMap::new();
+        let arriving = SortedMap::new();
         let cpus = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
         let core = WorkerPoolCore::new(shared.spec.id)
             .with_hosts_max(cpus)

@@ -75,7 +75,9 @@ impl<'a> Room<'a> {
         let most = class.demand.iter().map(|(name, each)| self.free.free().of(name).0 / each.0).fold(count, u64::min);
         let taken = if class.demand.of(GPU).is_zero() {
             let mut all = ResourceSet::new();
-            class.demand.iter().for_each(|(name, each)| all.set(name, Quantity(each.0 * most)));
+            for (name, each) in class.demand.iter() {
+                all.set(name, Quantity(each.0 * most));
+            }
             self.free.try_allocate(&all).map_or(0, |_| most)
         } else {
             // Each lease must fit on its own devices.
@@ -258,7 +260,10 @@ impl<'a> Packing<'a> {
             while !too_few.is_empty() {
                 counts[at] = too_few.start.midpoint(too_few.end);
                 match place_with(&counts) {
-                    Some(rooms) => (placed, too_few.end) = (rooms, counts[at]),
+                    Some(rooms) => {
+                        placed = rooms;
+                        too_few.end = counts[at];
+                    }
                     None => too_few.start = counts[at] + 1,
                 }
             }
@@ -288,6 +293,8 @@ fn place<'a: 'r, 'r>(group: &WaitingGroup, rooms: impl Iterator<Item = &'r Room<
     for (_, at) in plan_bundles(&mut pools, group.strategy, &bundles, &placed)? {
         rooms[at.0 as usize].is_needed = true;
     }
-    rooms.iter_mut().zip(pools.into_values()).for_each(|(room, free)| room.free = free);
+    for (room, free) in rooms.iter_mut().zip(pools.into_values()) {
+        room.free = free;
+    }
     Some(rooms)
 }

@@ -295,7 +295,8 @@ impl ActorManagerCore {
         code: JobCode,
         effects: &mut Vec<ActorManagerEffect>,
     ) -> Record {
-        let (actor, is_detached) = (new.spec.id, new.spec.lifetime == Lifetime::Detached);
+        let actor = new.spec.id;
+        let is_detached = new.spec.lifetime == Lifetime::Detached;
         let mut watchers = self.unknown.remove(&actor).map(|(_, waiting)| waiting).unwrap_or_default();
         watchers.retain(|watcher| !self.gone.contains(watcher) && !self.lost_nodes.contains(&watcher.node));
         self.of_process.extend(watchers.iter().chain([&new.owner]).map(|process| (*process, actor)));
@@ -394,7 +395,9 @@ impl ActorManagerCore {
 
     /// An actor was told to stop. The request itself travels to its host behind the earlier calls.
     pub fn on_stopping(&mut self, actor: ActorId) {
-        self.actors.get_mut(&actor).into_iter().for_each(|record| record.ties.is_stopping = true);
+        if let Some(record) = self.actors.get_mut(&actor) {
+            record.ties.is_stopping = true;
+        }
     }
 
     // --- events: hosts -------------------------------------------------------------------------------------------------
@@ -419,7 +422,8 @@ impl ActorManagerCore {
     }
 
     fn start_in_host(&mut self, actor: ActorId, grant: Grant, effects: &mut Vec<ActorManagerEffect>) {
-        let (Grant { lease, host, endpoints, gpus }, managing_node) = (grant, self.me);
+        let Grant { lease, host, endpoints, gpus } = grant;
+        let managing_node = self.me;
         let Some(record) = self.actors.get_mut(&actor) else { return effects.push(ActorManagerEffect::Return(lease)) };
         if !record.requirements.demand.is_empty() && record.watchers.contains(&record.declared_by) {
             effects.push(ActorManagerEffect::Notify(record.declared_by, actor, ActorNotice::Granted(gpus.clone())));
@@ -605,7 +609,8 @@ impl ActorManagerCore {
             .collect();
         for actor in in_vain {
             let Some((_, waiting)) = self.unknown.remove(&actor) else { continue };
-            let (reason, exit) = ("it ended long ago, or was never created".to_owned(), Exit::Normal);
+            let reason = "it ended long ago, or was never created".to_owned();
+            let exit = Exit::Normal;
             let told = |watcher| ActorManagerEffect::Tell(watcher, actor, dead(&reason, &exit));
             effects.extend(waiting.into_iter().map(told));
             // Its creator may have ended after it registered the name.
@@ -682,7 +687,8 @@ fn requirements_of(new: &NewActor) -> ClassSpec {
         SchedulingStrategy::PlacementGroup { group, .. } => SchedulingStrategy::PlacementGroup { group, bundle: None },
         strategy => strategy,
     };
-    let (demand, labels) = (new.spec.resources.clone(), new.options.labels.clone());
+    let demand = new.spec.resources.clone();
+    let labels = new.options.labels.clone();
     ClassSpec { demand, strategy, labels, ..ClassSpec::default() }
 }
 
@@ -691,7 +697,8 @@ fn class_of(record: &Record, on: Option<NodeId>) -> ClassSpec {
         Some(node) => SchedulingStrategy::NodeAffinity { node, soft: true },
         None => record.new.options.strategy.clone(),
     };
-    let (demand, labels) = (record.new.spec.resources.clone(), record.new.options.labels.clone());
+    let demand = record.new.spec.resources.clone();
+    let labels = record.new.options.labels.clone();
     let retriable = record.new.options.restarts.max.is_none_or(|max| max > 0);
     ClassSpec { demand, strategy, labels, near: None, retriable }
 }

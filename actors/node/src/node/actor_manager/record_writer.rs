@@ -53,7 +53,8 @@ impl RecordWriter {
             return;
         }
         let batch: Vec<Save> = self.saves.drain(..self.saves.len().min(WRITES_MAX)).collect();
-        let (shared, announces) = (self.shared.clone(), std::mem::take(&mut self.announces));
+        let shared = self.shared.clone();
+        let announces = std::mem::take(&mut self.announces);
         // Requests to the control store block their thread.
         let written = spawn::blocking(move || {
             if announces && shared.gcs.flush().is_ok() {
@@ -98,7 +99,8 @@ fn write_next(shared: &NodeShared, batch: Vec<Save>) -> (Vec<Save>, bool) {
         Some((actor, writes, shared.gcs.submit(Request::Write(write.into()))))
     };
     let submitted: Vec<_> = batch.into_iter().filter_map(submit).collect();
-    let (mut unfinished, mut has_failed) = (Vec::new(), false);
+    let mut unfinished = Vec::new();
+    let mut has_failed = false;
     for (actor, mut writes, pending) in submitted {
         match pending.wait() {
             Ok(_) => drop(writes.pop_front()),

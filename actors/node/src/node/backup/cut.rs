@@ -107,7 +107,8 @@ impl<'a> LedShard<'a> {
     /// A view with every write of which a client can have learned.
     fn view(&self, within: Duration) -> io::Result<Box<dyn View>> {
         let too_slow = || io::Error::other(format!("it has not read its store within {within:?}"));
-        let (began, committed) = (Instant::now(), self.status()?.committed);
+        let began = Instant::now();
+        let committed = self.status()?.committed;
         while self.status()?.applied < committed {
             thread::sleep(within.checked_sub(began.elapsed()).map(|_| LOOK).ok_or_else(too_slow)?);
         }

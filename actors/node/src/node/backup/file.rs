@@ -242,7 +242,9 @@ mod tests {
     fn written(format: u32) -> Vec<u8> {
         let mut writer = BackupWriter { to: Vec::new(), hasher: blake3::Hasher::new() };
         writer.put(&[&MAGIC[..], &format.to_be_bytes()].concat()).unwrap();
-        parts().iter().for_each(|part| writer.part(part).unwrap());
+        for part in &parts() {
+            writer.part(part).unwrap();
+        }
         writer.finish().unwrap();
         writer.to
     }
@@ -254,7 +256,8 @@ mod tests {
     #[test]
     fn a_backup_keeps_the_bytes_of_its_format() {
         let bytes = written(FORMAT);
-        let (mut copy, mut found) = (Vec::new(), Vec::new());
+        let mut copy = Vec::new();
+        let mut found = Vec::new();
         let keep = |part| {
             found.push(part);
             Ok(())

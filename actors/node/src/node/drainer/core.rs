@@ -96,7 +96,9 @@ pub struct DrainerCore {
 impl DrainerCore {
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        let (draining, adopters, staying) = (SortedSet::new(), SortedMap::new(), SortedMap::new());
+        let draining = SortedSet::new();
+        let adopters = SortedMap::new();
+        let staying = SortedMap::new();
         Self {
             me,
             draining,
@@ -202,7 +204,8 @@ impl DrainerCore {
     fn request_adoptions(&mut self, survey: &Survey, effects: &mut Vec<DrainEffect>) -> usize {
         let mut able: Vec<NodeId> = survey.nodes.iter().filter(|node| !self.draining.contains(node)).copied().collect();
         able.order();
-        let (mut earlier, mut missing) = (std::mem::take(&mut self.adopters), 0);
+        let mut earlier = std::mem::take(&mut self.adopters);
+        let mut missing = 0;
         for object in &survey.objects {
             let mut adopter = earlier.remove(&object.0).filter(|(node, _)| able.binary_search(node).is_ok());
             if !matches!(adopter, Some((_, Some(Adoption::Done)))) {
@@ -284,10 +287,13 @@ mod tests {
     #[test]
     fn a_node_stays_until_the_requester_has_its_completion() {
         for is_acknowledged in [true, false] {
-            let (mut core, mut effects) = (DrainerCore::new(NodeId(1)), Vec::new());
+            let mut core = DrainerCore::new(NodeId(1));
+            let mut effects = Vec::new();
             let survey = Survey { nodes: vec![NodeId(2)], leave: Leave::Permitted, ..Survey::default() };
             core.on_message(NodeId(2), DrainMessage::Request(true), &mut effects);
-            (1..CLEAR_SURVEYS_MAX).for_each(|_| core.on_survey(&survey, &mut effects));
+            for _ in 1..CLEAR_SURVEYS_MAX {
+                core.on_survey(&survey, &mut effects);
+            }
             assert!(effects.contains(&DrainEffect::Send(NodeId(2), DrainMessage::Completed)));
             assert!(!effects.contains(&DrainEffect::End));
             match is_acknowledged {

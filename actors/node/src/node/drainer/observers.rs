@@ -34,7 +34,9 @@ impl DrainObservers {
 
     pub(super) fn on_completed(&mut self, node: NodeId) {
         self.completed.insert(node, ());
-        self.waiting.extract_if(.., |(awaited, _)| *awaited == node).for_each(|(_, stream)| confirm(stream));
+        for (_, stream) in self.waiting.extract_if(.., |(awaited, _)| *awaited == node) {
+            confirm(stream);
+        }
     }
 }
 

@@ -76,7 +76,9 @@ mod tests {
     /// A node with a lease of 13 s that has not renewed it for this time.
     fn after(seconds: u64) -> FenceCore {
         let mut core = FenceCore::new(13_000);
-        (0..=seconds).for_each(|second| core.on_check(Millis(second * 1_000), Millis(0)));
+        for second in 0..=seconds {
+            core.on_check(Millis(second * 1_000), Millis(0));
+        }
         core
     }
 
@@ -94,7 +96,9 @@ mod tests {
         let mut core = after(59);
         core.on_check(Millis(60_000), Millis(59_500));
         assert_eq!(core.judge(60_000, &[]), LeaseHealth::Good);
-        (61..100).for_each(|second| core.on_check(Millis(second * 1_000), Millis(59_500)));
+        for second in 61..100 {
+            core.on_check(Millis(second * 1_000), Millis(59_500));
+        }
         assert_eq!(core.judge(60_000, &[]), LeaseHealth::CutOff, "the first wait does not count");
     }
 

@@ -196,8 +196,11 @@ impl GlobalSchedulerCore {
             may_shift: true,
         });
         if spilled.revision >= asked.last.revision {
-            (asked.last, asked.received_at, asked.due) = (spilled, now, true);
-            (asked.has_fallen_back, asked.may_shift) = (false, true);
+            asked.last = spilled;
+            asked.received_at = now;
+            asked.due = true;
+            asked.has_fallen_back = false;
+            asked.may_shift = true;
             self.effort.on_arrived(key);
         }
     }
@@ -213,7 +216,8 @@ impl GlobalSchedulerCore {
         let mut planned: Vec<_> =
             planned.filter_map(|(key, comparison)| Some((order(self.asked.get(&key)?), key, comparison))).collect();
         planned.order();
-        let (mut kinds, mut holders) = (Kinds::default(), None);
+        let mut kinds = Kinds::default();
+        let mut holders = None;
         let has_actors =
             planned.iter().any(|(_, (owner, _), comparison)| owner.is_manager() && *comparison == Comparison::AllNodes);
         let mut actors = place::WaitingActors::of(self.asked.values().take_while(|_| has_actors));
@@ -328,7 +332,8 @@ fn note_unschedulable(
     effects: &mut Vec<GlobalSchedulerEffect>,
 ) {
     if service != Service::Unschedulable {
-        (asked.unschedulable_since, asked.notified_unschedulable) = (None, false);
+        asked.unschedulable_since = None;
+        asked.notified_unschedulable = false;
         return;
     }
     let since = *asked.unschedulable_since.get_or_insert(now);
@@ -354,7 +359,8 @@ fn fall_back(asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>)
             .iter()
             .map(|labels| ClassSpec { labels: settings.with_conditions(labels), ..asked.last.spec.clone() });
         let Some(spec) = specs.find(is_met) else { return };
-        (asked.last.spec, asked.has_fallen_back) = (spec, true);
+        asked.last.spec = spec;
+        asked.has_fallen_back = true;
     }
     asked.placed.retain(|node, _| nodes.get(node).is_none_or(|known| known.can_hold(&asked.last.spec)));
 }
@@ -411,7 +417,9 @@ fn shrink(asked: &mut PendingDemand) {
     }
     let mut fullest: BinaryHeap<_> = asked.placed.iter().map(|(node, count)| (*count, *node)).collect();
     for _ in 0..over {
-        fullest.peek_mut().into_iter().for_each(|mut first| first.0 -= 1);
+        if let Some(mut first) = fullest.peek_mut() {
+            first.0 -= 1;
+        }
     }
     asked.placed = fullest.into_iter().map(|(count, node)| (node, count)).collect();
 }

@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_small_worker_is_not_killed_for_a_large_one() {
-        let (large, small) = (worker(1, 1_000, Some((90, true, 1))), worker(2, 10, Some((90, true, 2))));
+        let large = worker(1, 1_000, Some((90, true, 1)));
+        let small = worker(2, 10, Some((90, true, 2)));
         assert_eq!(killed(vec![large, small]), Some(1));
     }
 

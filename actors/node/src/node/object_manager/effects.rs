@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn effects_that_follow_from_others_do_not_nest() {
-        let (mut queue, mut done) = (EffectQueue::default(), Vec::new());
+        let mut queue = EffectQueue::default();
+        let mut done = Vec::new();
         carry_out(&mut queue, vec![0, 1], 0, &mut done);
         assert!(done.iter().copied().eq(0..=100_001), "effects are carried out in the order of the decisions");
         carry_out(&mut queue, vec![200_000], 0, &mut done);

@@ -179,7 +179,8 @@ impl Handler<ObjectEvent> for ObjectManager {
     type Result = ();
 
     fn handle(&mut self, event: ObjectEvent, ctx: &mut Context<Self>) {
-        let (now, mut effects) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut effects = Vec::new();
         match event {
             ObjectEvent::Ask(process, ask) => return self.on_request(process, ask, ctx),
             ObjectEvent::Frame(from, frame) => return self.on_message(Some(from), frame, ctx),

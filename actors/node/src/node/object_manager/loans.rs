@@ -58,7 +58,8 @@ impl ObjectManager {
         let Reader::Loan(SharedMapping { to, .. }) = reader else { return Ok(place) };
         if !self.loans.mapping_locks.contains_key(&to) {
             self.loans.invited += 1;
-            let (folder, name) = (self.shared.folder.path(), format!("guests-{}", self.loans.invited));
+            let folder = self.shared.folder.path();
+            let name = format!("guests-{}", self.loans.invited);
             let mapping_lock = MappingLock::invite(folder, &name)
                 .map_err(|error| format!("cannot create a lock file for shared mappings: {error}"))?;
             self.loans.mapping_locks.insert(to, mapping_lock);

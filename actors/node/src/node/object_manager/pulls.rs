@@ -106,7 +106,8 @@ impl ObjectManager {
     }
 
     fn source(&mut self, node: NodeId) -> Option<&TransferClient> {
-        let (shared, served) = (&self.shared, &self.served);
+        let shared = &self.shared;
+        let served = &self.served;
         self.connections.client_of(node, |arbiters| {
             let address = shared.address_of(node)?;
             Some(TransferClient::start(arbiters, shared.spec.id, &address, &shared.membership, served))

@@ -160,7 +160,9 @@ impl TransferClient {
         for stream in 0..STREAMS {
             let Some(arbiter) = arbiters.get(stream % arbiters.len().max(1)) else { break };
             let stream = TransferStream { me, address: address.to_owned(), membership: membership.clone(), open: None };
-            let (asked, served, is_open) = (asked.clone(), served.clone(), is_open.clone());
+            let asked = asked.clone();
+            let served = served.clone();
+            let is_open = is_open.clone();
             arbiter.spawn_fn(move || drop(spawn::local(stream.run(asked, served, is_open))));
         }
         Self { jobs, _open: open }

@@ -48,7 +48,9 @@ impl PlacementGroupCore {
         for (id, group) in &mut self.groups {
             if group.find_leaving(&self.draining) && group.is_placed() {
                 abort(*id, group, effects);
-                (group.next, group.refusals, group.refused_by) = (Millis(0), 0, None);
+                group.next = Millis(0);
+                group.refusals = 0;
+                group.refused_by = None;
             }
         }
     }

@@ -100,7 +100,9 @@ impl Group {
                     let mut usable = known.claimable(priority);
                     let ending =
                         known.pinned.iter().filter(|(job, share, _)| may_end(*job) && share.priority <= priority);
-                    ending.for_each(|(.., held)| usable.add(held));
+                    for (.., held) in ending {
+                        usable.add(held);
+                    }
                     usable.min_with(&limit(known));
                     NodeResources::new(usable)
                 };
@@ -111,7 +113,9 @@ impl Group {
         let plan = plan_within(&ReportedResources::attainable)
             .or_else(|| has_lasting().then(|| plan_within(&|known| known.total.clone()))?)?;
         let mut needs = Needs::new();
-        plan.into_iter().for_each(|(index, node)| needs.entry(node).or_default().add(&self.bundles[index]));
+        for (index, node) in plan {
+            needs.entry(node).or_default().add(&self.bundles[index]);
+        }
         Some(needs)
     }
 }

@@ -298,7 +298,9 @@ fn a_waiting_group_follows_a_removed_one_at_once() {
 fn a_job_requests_room_on_each_node_with_another_job() {
     for (holder, expected) in [(JobId(1), 1), (JobId(2), 2)] {
         let mut kit = kit(&[]);
-        [GROUP, LATER].into_iter().for_each(|id| kit.create_with_id(id, &[1.0], PlacementStrategy::Pack));
+        for id in [GROUP, LATER] {
+            kit.create_with_id(id, &[1.0], PlacementStrategy::Pack);
+        }
         let holders = vec![(holder, JobShare::default(), cpus(4.0))];
         let load = NodeLoad { recallable: cpus(4.0), holders, ..NodeLoad::default() };
         let nodes = [1, 2].map(|node| (NodeId(node), ReportedResources::of(&load, &cpus(4.0))));
@@ -317,7 +319,9 @@ fn the_owner_of_a_group_that_stays_incomplete_is_warned_once() {
     kit.free.insert(NodeId(3), ResourceSet::new());
     kit.create(&[1.0, 1.0], PlacementStrategy::StrictSpread);
     let (_, round) = prepared(&kit.pass(0));
-    [1, 2].into_iter().for_each(|node| drop(kit.answer(1, node, round, true)));
+    for node in [1, 2] {
+        drop(kit.answer(1, node, round, true));
+    }
     kit.free.remove(&NodeId(2));
     kit.core.on_node_died(Millis(0), NodeId(2), &mut Vec::new());
     let updates = [100, INCOMPLETE_MS, 2 * INCOMPLETE_MS].map(|now| updates_in(&kit.pass(now)).len());

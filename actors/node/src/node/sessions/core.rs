@@ -46,7 +46,8 @@ impl NodeSessionsCore {
             (Ordering::Equal, true) => ConnectionUse::Resume,
             (Ordering::Greater, true) => ConnectionUse::EndFormer,
             (_, false) => {
-                (count.ended, count.is_open) = (number, true);
+                count.ended = number;
+                count.is_open = true;
                 ConnectionUse::Open
             }
         }
@@ -54,7 +55,8 @@ impl NodeSessionsCore {
 
     pub(super) fn on_ended(&mut self, node: NodeId) {
         let count = self.nodes.entry(node).or_default();
-        (count.ended, count.is_open) = (count.ended.saturating_add(1), false);
+        count.ended = count.ended.saturating_add(1);
+        count.is_open = false;
     }
 
     pub(super) fn on_declared_dead(&mut self, node: NodeId) {

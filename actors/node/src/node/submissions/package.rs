@@ -107,7 +107,9 @@ fn each_entry(
 
 /// Writes the package for an upload.
 pub(super) fn write(upload: impl Read, launch: &Launch, to: &mut dyn Write) -> io::Result<()> {
-    let (mut package, mut entries, mut bytes) = (Builder::new(to), 0, 0_u64);
+    let mut package = Builder::new(to);
+    let mut entries = 0;
+    let mut bytes = 0_u64;
     each_entry(upload, |path, file, content| {
         entries += 1;
         bytes = bytes.saturating_add(file.map_or(0, |(bytes, _)| bytes));
@@ -198,7 +200,8 @@ mod tests {
     #[test]
     fn an_unpacked_file_is_private_and_the_launch_is_the_requested_one() {
         let root = tempfile::tempdir().unwrap();
-        let (package, folder) = (root.path().join("package"), root.path().join("folder"));
+        let package = root.path().join("package");
+        let folder = root.path().join("folder");
         let launch = Launch { command: vec!["./a".into()], ..Launch::default() };
         let upload = [&archive("./a", EntryType::Regular, 0)[..512], &archive(LAUNCH, EntryType::Regular, 0)].concat();
         write(&upload[..], &launch, &mut File::create(&package).unwrap()).unwrap();

@@ -178,7 +178,9 @@ pub(super) fn change(
 fn prune(gcs: &GcsPort) -> io::Result<()> {
     let mut ended = records(gcs, all_of(ENDED))?;
     ended.order_by_key(|record| std::cmp::Reverse(record.ended_at_us));
-    let (mut deletes, mut puts, mut log_bytes) = (Vec::new(), Vec::new(), 0);
+    let mut deletes = Vec::new();
+    let mut puts = Vec::new();
+    let mut log_bytes = 0;
     for (newer, record) in ended.into_iter().enumerate() {
         log_bytes += record.log_bytes;
         if newer >= ENDED_MAX {

@@ -67,7 +67,8 @@ impl Upload {
             let mut excluded: Vec<Exclusion<'_>> = excluded.iter().map(|given| Exclusion::new(given)).collect();
             upload.add_folder(Path::new(""), folder, &mut excluded, &mut Vec::new())?;
             for unused in excluded.iter().filter(|exclusion| !exclusion.has_matched) {
-                let (given, folder) = (unused.given.display(), folder.display());
+                let given = unused.given.display();
+                let folder = folder.display();
                 actinic_actors_base::report::warn(&format!("the exclusion `{given}` matches nothing in {folder}"));
             }
         }
@@ -117,9 +118,12 @@ impl Upload {
         above.push(source.canonicalize()?);
         for entry in fs::read_dir(source).map_err(unreadable(source))? {
             let name = entry?.file_name();
-            let (path, source) = (path.join(&name), source.join(&name));
+            let path = path.join(&name);
+            let source = source.join(&name);
             let mut is_excluded = false;
-            excluded.iter_mut().for_each(|exclusion| is_excluded |= exclusion.matches(&path, &source));
+            for exclusion in excluded.iter_mut() {
+                is_excluded |= exclusion.matches(&path, &source);
+            }
             // Cargo marks its folder `target` as a cache.
             if name == ".git" || is_excluded || source.join("CACHEDIR.TAG").exists() {
                 continue;

@@ -148,7 +148,8 @@ impl TakeoverCore {
     /// Starts a pass, if one is due.
     pub fn begin_pass(&mut self, now: Millis) -> Option<Pass> {
         self.deadline().filter(|deadline| *deadline <= now)?;
-        (self.next_pass, self.pause_ms) = (None, PAUSE_MS);
+        self.next_pass = None;
+        self.pause_ms = PAUSE_MS;
         self.orphans.extend(std::mem::take(&mut self.new_orphans));
         self.is_listing = std::mem::take(&mut self.is_list_due);
         let takeovers = self.taking.iter().map(|(actor, from)| (*actor, *from)).collect();
@@ -162,7 +163,8 @@ impl TakeoverCore {
 
     /// The detached actors were listed. `alive` lists the living nodes, the oldest first.
     pub fn on_list(&mut self, actors: &[ListedActor], alive: &[NodeId], effects: &mut Vec<TakeoverEffect>) {
-        (self.is_listing, self.pause_ms) = (false, PAUSE_MS.max(actors.len() as u64 / LISTED_PER_MS));
+        self.is_listing = false;
+        self.pause_ms = PAUSE_MS.max(actors.len() as u64 / LISTED_PER_MS);
         let living: SortedSet<NodeId> = alive.iter().copied().collect();
         let mut orphans = SortedMap::new();
         for actor in actors {
@@ -185,7 +187,8 @@ impl TakeoverCore {
         self.keep_executables(actors, effects);
         if !self.orphans.is_empty() {
             // An orphan must end soon after its actor restarts elsewhere.
-            (self.is_list_due, self.pause_ms) = (true, self.pause_ms.min(PAUSE_MS));
+            self.is_list_due = true;
+            self.pause_ms = self.pause_ms.min(PAUSE_MS);
         }
     }
 

@@ -170,7 +170,10 @@ pub struct WorkerPoolCore {
 impl WorkerPoolCore {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        let (workers, jobs, fetches, keeps) = (SortedMap::new(), SortedMap::new(), SortedMap::new(), SortedMap::new());
+        let workers = SortedMap::new();
+        let jobs = SortedMap::new();
+        let fetches = SortedMap::new();
+        let keeps = SortedMap::new();
         let connected = SortedSet::new();
         Self {
             workers,
@@ -272,7 +275,10 @@ impl WorkerPoolCore {
         found.phase = WorkerPhase::Idle(now);
         let job = found.job;
         match self.jobs.get_mut(&job) {
-            Some(job) => (job.failures, job.rounds) = (0, 0),
+            Some(job) => {
+                job.failures = 0;
+                job.rounds = 0;
+            }
             None => return effects.push(WorkerPoolEffect::Stop(worker)),
         }
         self.serve(job, effects);
@@ -282,14 +288,17 @@ impl WorkerPoolCore {
 
     /// A lease has ended. Its worker becomes idle or retires, or the lease no longer waits for one.
     pub fn on_ended(&mut self, now: Millis, lease: LeaseId, end: LeaseEnd, effects: &mut Vec<WorkerPoolEffect>) {
-        self.jobs.values_mut().for_each(|job| job.waiting.retain(|(waiting, _)| *waiting != lease));
+        for job in self.jobs.values_mut() {
+            job.waiting.retain(|(waiting, _)| *waiting != lease);
+        }
         let serves = |phase: &WorkerPhase| match phase {
             WorkerPhase::Serving(own) | WorkerPhase::Hosting(own) | WorkerPhase::Alone(own) => *own == lease,
             WorkerPhase::Sharing(leases, _) => leases.contains(&lease),
             WorkerPhase::Starting | WorkerPhase::Idle(_) | WorkerPhase::Clearing | WorkerPhase::Retired(_) => false,
         };
         let Some((id, worker)) = self.workers.iter_mut().find(|(_, worker)| serves(&worker.phase)) else { return };
-        let (id, job) = (*id, worker.job);
+        let id = *id;
+        let job = worker.job;
         let is_spent = match worker.phase {
             // Another task or actor must not find state that the actor left in its process.
             WorkerPhase::Hosting(_) => true,
@@ -397,7 +406,8 @@ impl WorkerPoolCore {
             let Some((_, looks)) = &mut job.suspended else { continue };
             *looks -= 1;
             if *looks == 0 {
-                (job.suspended, job.failures) = (None, 0);
+                job.suspended = None;
+                job.failures = 0;
                 effects.push(WorkerPoolEffect::Fit(*id));
             }
         }
@@ -423,7 +433,9 @@ impl WorkerPoolCore {
                 ended.push(*id);
             }
         }
-        ended.into_iter().for_each(|id| self.ask_to_exit(id, effects));
+        for id in ended {
+            self.ask_to_exit(id, effects);
+        }
     }
 
     fn ask_to_exit(&mut self, id: WorkerId, effects: &mut Vec<WorkerPoolEffect>) {

@@ -161,7 +161,8 @@ mod tests {
     use super::*;
 
     fn forwarded(parts: &[(&str, &str)]) -> Vec<String> {
-        let (mut lines, mut forwarded) = (LineBuffer::default(), Vec::new());
+        let mut lines = LineBuffer::default();
+        let mut forwarded = Vec::new();
         let mut forward = |written: Written<'_>| {
             let text = String::from_utf8_lossy(written.bytes).into_owned();
             forwarded.push(format!("{}: {text:?}", written.name.unwrap_or_default()));

@@ -61,17 +61,23 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         let LoadedActor { mut new, args, root, saved } = loaded;
-        let (actor, me) = (new.spec.id, ProcessId::manager(self.me));
+        let actor = new.spec.id;
+        let me = ProcessId::manager(self.me);
         if self.actors.contains_key(&actor) {
             return;
         }
-        (new.owner, new.spec.owner) = (me, info.spec.owner);
+        new.owner = me;
+        new.spec.owner = info.spec.owner;
         // A request that has arrived before the actor was answered after a time limit.
         self.dead.remove(&actor);
         let counted = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
         let mut record = self.new_record(me, new, root.code, effects);
-        (record.args, record.saved, record.incarnation) = (args, saved, info.incarnation);
-        (0..info.incarnation).take_while(|_| counted).for_each(|_| record.restarts.on_restart(Duration::ZERO));
+        record.args = args;
+        record.saved = saved;
+        record.incarnation = info.incarnation;
+        for _ in (0..info.incarnation).take_while(|_| counted) {
+            record.restarts.on_restart(Duration::ZERO);
+        }
         record.ties.links = root.links.into_iter().collect();
         let is_alive = info.state == ActorState::Alive;
         record.life = if is_alive { ActorPhase::Alive } else { ActorPhase::Creating };

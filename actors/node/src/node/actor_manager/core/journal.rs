@@ -185,7 +185,8 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     let SavedState { checkpoint, log, answers, journal, .. } = &mut record.saved;
     let journal = journal.as_mut().filter(|journal| journal.under_way.is_none())?;
     let due = journal.due.take()?;
-    let (mut added, mut deleted) = (Vec::new(), std::mem::take(&mut journal.unused));
+    let mut added = Vec::new();
+    let mut deleted = std::mem::take(&mut journal.unused);
     if journal.parts.creation.is_empty() {
         journal.parts.creation = journal.add(&encoded(&(&record.new, &record.args)), &mut added);
     }
@@ -213,7 +214,9 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
 
 /// Divides a save into writes of a bounded size. A small one is a single write.
 fn writes(added: Vec<(u64, Option<Bytes>)>, root: Bytes, deleted: Vec<u64>) -> Vec<RecordChange> {
-    let (mut writes, mut current, mut bytes) = (Vec::new(), RecordChange::default(), 0);
+    let mut writes = Vec::new();
+    let mut current = RecordChange::default();
+    let mut bytes = 0;
     let mut root = Some(root);
     for part in added.into_iter().chain(deleted.into_iter().map(|number| (number, None))) {
         let size = part.1.as_ref().map_or(0, Bytes::len);

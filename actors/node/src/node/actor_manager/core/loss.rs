@@ -36,7 +36,9 @@ impl ActorManagerCore {
 
     /// The host of an actor is about to end, to complete a restart.
     pub fn on_stuck(&mut self, actor: ActorId, lease: LeaseId) {
-        self.held(actor, lease).into_iter().for_each(|record| record.ties.is_stuck = true);
+        if let Some(record) = self.held(actor, lease) {
+            record.ties.is_stuck = true;
+        }
     }
 
     /// Another node connected.
@@ -57,7 +59,8 @@ impl ActorManagerCore {
     pub fn on_node_died(&mut self, now: Millis, node: NodeId, reason: &str, effects: &mut Vec<ActorManagerEffect>) {
         self.phases.remove_node(node);
         self.of_process.retain(|(process, _)| process.node != node);
-        let (actors, reason) = (self.actors.keys().copied().collect(), format!("its node was lost: {reason}"));
+        let actors = self.actors.keys().copied().collect();
+        let reason = format!("its node was lost: {reason}");
         self.lost(now, actors, &|process| process.node == node, &reason, effects);
         self.lose_links(node, effects);
         for actor in self.placing.values() {
@@ -88,7 +91,8 @@ impl ActorManagerCore {
         reason: &str,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
-        let (mut ended, mut hostless) = (Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut hostless = Vec::new();
         for actor in actors {
             let Some(record) = self.actors.get_mut(&actor) else { continue };
             record.watchers.retain(|watcher| !is_lost(*watcher));
@@ -206,7 +210,9 @@ impl ActorManagerCore {
             effects.extend([ActorManagerEffect::Release(record.code.exe), ActorManagerEffect::Announce]);
         }
         for watcher in &record.watchers {
-            let (reason, exit, host_answers) = (reason.to_owned(), exit.clone(), record.ended_in_host);
+            let reason = reason.to_owned();
+            let exit = exit.clone();
+            let host_answers = record.ended_in_host;
             let place = ActorStatus::Dead { reason, exit, host_answers };
             effects.push(ActorManagerEffect::Tell(*watcher, actor, place));
         }

@@ -89,7 +89,9 @@ impl Record {
             if std::mem::take(&mut self.saved.has_refs) {
                 effects.push(ActorManagerEffect::Notify(self.new.owner, self.new.spec.id, ActorNotice::ReleaseRefs));
             }
-            self.saved.journal.iter_mut().for_each(|journal| journal.on_state());
+            if let Some(journal) = &mut self.saved.journal {
+                journal.on_state();
+            }
             self.save(|_| (), effects);
         }
     }
@@ -142,7 +144,8 @@ impl ActorManagerCore {
             return;
         }
         self.next_class = self.next_class.wrapping_add(1);
-        let (round, step) = (self.next_class, MoveStep::Pausing(record.watchers.clone()));
+        let round = self.next_class;
+        let step = MoveStep::Pausing(record.watchers.clone());
         let mut next = Move { lease, round, failures, obstacle, until: now, step };
         next.until = now.after(next.limit_ms());
         record.set_round(Some(round), effects);
@@ -185,11 +188,16 @@ impl ActorManagerCore {
             current.map(|at| at.lease).and_then(|lease| Some((lease, self.held(actor, lease)?)))
         else {
             effects.extend(stay);
-            return state.iter().for_each(|state| super::saved::refuse(actor, host, state, effects));
+            if let Ok(state) = &state {
+                super::saved::refuse(actor, host, state, effects);
+            }
+            return;
         };
         // The former host runs `stopping`, so the actor must not start again.
         if record.is_ending() {
-            state.iter().for_each(|state| super::saved::refuse(actor, host, state, effects));
+            if let Ok(state) = &state {
+                super::saved::refuse(actor, host, state, effects);
+            }
             effects.extend(stay);
             return self.cancel_move(actor, effects);
         }
@@ -208,7 +216,8 @@ impl ActorManagerCore {
         if !record.watchers.contains(&host) && record.new.owner != host {
             self.of_process.remove(&(host, actor));
         }
-        (record.ties.is_moving, record.ties.postponed) = (true, Some(Vec::new()));
+        record.ties.is_moving = true;
+        record.ties.postponed = Some(Vec::new());
         self.phases.turn(actor, record, phase);
         record.save(|_| (), effects);
         notify_all_watchers(actor, record, effects);
@@ -220,8 +229,10 @@ impl ActorManagerCore {
     /// A round has failed. Its target is released, since a running call may wait for those resources.
     fn rest(&mut self, now: Millis, actor: ActorId, obstacle: String, effects: &mut Vec<ActorManagerEffect>) {
         let (Some(record), Some(current)) = (self.actors.get_mut(&actor), self.moves.get_mut(&actor)) else { return };
-        (current.step, current.until) = (MoveStep::Resting, now.after(current.limit_ms()));
-        (current.failures, current.obstacle) = (current.failures + 1, Some(obstacle));
+        current.until = now.after(current.limit_ms());
+        current.step = MoveStep::Resting;
+        current.failures += 1;
+        current.obstacle = Some(obstacle);
         record.set_round(None, effects);
         self.release_target(actor, effects);
     }
@@ -238,7 +249,9 @@ impl ActorManagerCore {
     pub(super) fn check_moves(&mut self, now: Millis, effects: &mut Vec<ActorManagerEffect>) {
         let late: Vec<_> =
             self.targets.arrivals.iter().filter(|(_, until)| now >= **until).map(|(actor, _)| *actor).collect();
-        late.into_iter().for_each(|actor| self.apply_postponed(actor, effects));
+        for actor in late {
+            self.apply_postponed(actor, effects);
+        }
         self.moves.retain(|actor, at| {
             at.step != MoveStep::Resting || self.targets.contains(*actor) || now < at.until.after(10 * ROUND_MS)
         });

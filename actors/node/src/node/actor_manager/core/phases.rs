@@ -180,7 +180,9 @@ impl Phases {
 
     /// Asserts that the indices match the phases of all actors.
     pub(super) fn sanity_check<'a>(&self, all: impl Iterator<Item = (ActorId, &'a Record)>) {
-        let (mut waiting, mut leases, mut counts) = (SortedSet::new(), SortedMap::new(), SortedMap::new());
+        let mut waiting = SortedSet::new();
+        let mut leases = SortedMap::new();
+        let mut counts = SortedMap::new();
         let mut queues: SortedMap<ClassSpec, Queue> = SortedMap::new();
         for (actor, record) in all {
             let requirements = || record.requirements.clone();
@@ -195,7 +197,9 @@ impl Phases {
                 }
                 HostingPhase::Declared => {}
             }
-            counted_node(record).iter().for_each(|node| *counts.entry(*node).or_insert(0) += 1);
+            if let Some(node) = &counted_node(record) {
+                *counts.entry(*node).or_insert(0) += 1;
+            }
         }
         assert_eq!(
             (&queues, &waiting, &leases, &counts),

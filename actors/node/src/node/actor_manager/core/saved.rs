@@ -40,7 +40,8 @@ impl Record {
 
         effects: &mut Vec<ActorManagerEffect>,
     ) -> bool {
-        let (actor, saved) = (self.new.spec.id, &mut self.saved);
+        let actor = self.new.spec.id;
+        let saved = &mut self.saved;
         match update {
             StateUpdate::Checkpoint(state) => {
                 let refs = CheckpointHeader::of(&state).and_then(|header| header.keeper.and(Some(header.refs)));
@@ -49,12 +50,17 @@ impl Record {
                         ActorNotice::KeepRefs { host, refs: Box::new(refs.unwrap_or_default()), is_current: true };
                     effects.push(ActorManagerEffect::Notify(self.new.owner, actor, notice));
                 }
-                (saved.checkpoint, saved.log) = (Some(state), Vec::new());
-                saved.journal.iter_mut().for_each(|journal| journal.on_state());
+                saved.checkpoint = Some(state);
+                saved.log = Vec::new();
+                if let Some(journal) = &mut saved.journal {
+                    journal.on_state();
+                }
             }
             StateUpdate::Call { position, call } if position as usize == saved.log.len() => {
                 saved.log.push(call);
-                saved.journal.iter_mut().for_each(|journal| journal.on_call());
+                if let Some(journal) = &mut saved.journal {
+                    journal.on_call();
+                }
             }
             StateUpdate::Call { position, .. } => return (position as usize) < saved.log.len(),
         }
@@ -83,8 +89,12 @@ impl ActorManagerCore {
         };
 
         if updates.into_iter().all(|update| record.update(host, update, effects)) {
-            record.saved.journal.iter_mut().for_each(|journal| journal.on_answers(answers.len()));
-            answers.into_iter().for_each(|answer| record.saved.answers.add(answer));
+            if let Some(journal) = &mut record.saved.journal {
+                journal.on_answers(answers.len());
+            }
+            for answer in answers {
+                record.saved.answers.add(answer);
+            }
             if record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects) {
                 return;
             }

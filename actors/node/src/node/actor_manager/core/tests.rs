@@ -158,7 +158,9 @@ fn an_actor_gets_its_own_lease_and_its_watchers_a_notice() {
 fn light_actors_are_spread_over_the_nodes() {
     let mut world = World::new();
     world.core.on_node(THERE);
-    (1..=10).for_each(|id| world.make(id, Some(0)));
+    for id in 1..=10 {
+        world.make(id, Some(0));
+    }
     let leases = world.grant(5);
     assert_eq!(leases.iter().filter(|lease| lease.node == HERE).count(), 5);
 }
@@ -169,7 +171,9 @@ fn actors_that_no_node_can_serve_delay_no_others() {
     let mut world = World::new();
     let one = |name| ResourceSet::new().with(name, 1.0);
     let count = PLACING_MAX as u128 + 100;
-    (1..=count).for_each(|id| world.make_with(id, Some(0), one(GPU)));
+    for id in 1..=count {
+        world.make_with(id, Some(0), one(GPU));
+    }
     world.make_with(count + 1, Some(0), one(CPU));
     world.make(count + 2, Some(0));
     let demands: Vec<ResourceSet> = world
@@ -374,7 +378,9 @@ fn the_executable_of_a_detached_actor_is_kept_until_its_end() {
     let mut detached = new(1, Some(0));
     detached.spec.lifetime = Lifetime::Detached;
     // A repeated declaration changes nothing.
-    (0..2).for_each(|_| world.core.on_declare(owner(), detached.clone(), code(), &mut world.effects));
+    for _ in 0..2 {
+        world.core.on_declare(owner(), detached.clone(), code(), &mut world.effects);
+    }
     let keeps = world.take().into_iter().filter(|effect| matches!(effect, ActorManagerEffect::Keep(_)));
     assert_eq!(keeps.count(), 1);
     world.core.on_end(ActorId(1), "it was killed", false, &mut world.effects);
@@ -440,7 +446,9 @@ fn an_actor_with_a_revoked_lease_ends_without_restart() {
 fn a_process_that_ends_concerns_only_its_actors() {
     const COUNT: u128 = 10_000;
     let mut world = World::new();
-    (1..=COUNT).for_each(|id| world.make(id, Some(0)));
+    for id in 1..=COUNT {
+        world.make(id, Some(0));
+    }
     world.core.on_watch(Millis(0), ActorId(5), process(THERE, 1), &mut world.effects);
     world.take();
     for worker in 1..10_000 {

@@ -166,9 +166,11 @@ fn without_a_node_list_the_membership_stays() {
 /// Runs the leaders of shards that began on node 1 until they rest. Returns the groups, and the number of voters that were added.
 fn spread_over(node_count: u64, shards: usize, wanted: usize) -> (Vec<ReplicaStatus>, usize) {
     let numbers: Vec<u64> = (1..=node_count).collect();
-    let (nodes, in_folders) = (&nodes(&numbers), &numbers.iter().copied().map(ReplicaId).collect());
+    let nodes = &nodes(&numbers);
+    let in_folders = &numbers.iter().copied().map(ReplicaId).collect();
     let mut groups: Vec<_> = (0..shards).map(|_| (GcsMembershipCore::default(), group(&[1], &[]))).collect();
-    let (mut added, mut calm_rounds) = (0, 0);
+    let mut added = 0;
+    let mut calm_rounds = 0;
     for _ in 0..2_000 {
         let listed = |status: &ReplicaStatus| status.voters.iter().map(|voter| (*voter, String::new())).collect();
         let voters: &Vec<Addresses> = &groups.iter().map(|(_, status)| listed(status)).collect();
@@ -181,7 +183,10 @@ fn spread_over(node_count: u64, shards: usize, wanted: usize) -> (Vec<ReplicaSta
                 calm_rounds = 0;
                 match step {
                     MembershipStep::Hold(_) => {}
-                    MembershipStep::Transfer(to) => (status.id, *core) = (to, GcsMembershipCore::default()),
+                    MembershipStep::Transfer(to) => {
+                        status.id = to;
+                        *core = GcsMembershipCore::default();
+                    }
                     MembershipStep::Change(MembershipChange::AddLearner(id, _)) => status.learners.push(id),
                     MembershipStep::Change(MembershipChange::AddVoter(id, _)) => {
                         status.learners.clear();
@@ -215,7 +220,8 @@ fn votes_and_leaders_are_spread_over_the_folders() {
             let count = |has: &dyn Fn(&ReplicaStatus, ReplicaId) -> bool| -> Vec<usize> {
                 (1..=nodes).map(|node| groups.iter().filter(|group| has(group, ReplicaId(node))).count()).collect()
             };
-            let (votes, led) = (count(&|group, id| group.voters.contains(&id)), count(&|group, id| group.id == id));
+            let votes = count(&|group, id| group.voters.contains(&id));
+            let led = count(&|group, id| group.id == id);
             let case = format!("{shards} × {wanted} on {nodes}: votes {votes:?}, leaders {led:?}, {added} added");
             assert!(groups.iter().all(|group| group.voters.len() == wanted), "{case}");
             assert!(votes.iter().max().unwrap() - votes.iter().min().unwrap() <= 1, "{case}");
@@ -232,7 +238,8 @@ fn no_vote_moves_without_folders_or_while_a_voter_is_absent() {
     let with_fifth: Addresses = [1, 2, 5].map(|id| (ReplicaId(id), String::new())).into();
     let steps = |voters: &[Addresses], folders: &[u64]| {
         let in_folders = &folders.iter().copied().map(ReplicaId).collect();
-        let (nodes, spread) = (&nodes(&[1, 2, 3, 4]), Spread { shard: 1, voters });
+        let nodes = &nodes(&[1, 2, 3, 4]);
+        let spread = Spread { shard: 1, voters };
         let roster = Roster { wanted: 3, nodes, in_folders, is_ending: false, spread };
         GcsMembershipCore::default().next(&group(&[1, 2, 3], &[]), &roster)
     };

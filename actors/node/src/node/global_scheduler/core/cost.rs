@@ -45,7 +45,10 @@ impl NodeEstimate {
 
     /// A new load report arrived.
     pub fn on_load(&mut self, load: NodeLoad) {
-        (self.load, self.promised, self.promised_us, self.promised_count) = (load, ResourceSet::new(), 0, 0);
+        self.load = load;
+        self.promised = ResourceSet::new();
+        self.promised_us = 0;
+        self.promised_count = 0;
     }
 
     /// A lease was placed on this node.

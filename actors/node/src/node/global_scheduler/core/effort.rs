@@ -64,7 +64,8 @@ impl Effort {
         let first = all.partition_point(|(key, _)| Some(*key) <= self.compared);
         all.rotate_left(first);
         for (key, comparison) in all.iter_mut().take(COMPARED_MAX) {
-            (self.compared, *comparison) = (Some(*key), Comparison::AllNodes);
+            self.compared = Some(*key);
+            *comparison = Comparison::AllNodes;
         }
         all
     }
@@ -75,7 +76,8 @@ impl Effort {
         demand: &PendingDemand,
         nodes: &SortedMap<NodeId, NodeEstimate>,
     ) -> SortedSet<NodeId> {
-        let (from, len) = (self.cursor.unwrap_or(NodeId(0)), SAMPLE_NODES + demand.missing() as usize);
+        let from = self.cursor.unwrap_or(NodeId(0));
+        let len = SAMPLE_NODES + demand.missing() as usize;
         let mut next = nodes.range(from..).chain(nodes.range(..from)).map(|(node, _)| *node);
         let with_inputs = demand.last.work.inputs.on.iter().map(|(node, _)| *node);
         let sample = next.by_ref().take(len).chain(with_inputs).collect();

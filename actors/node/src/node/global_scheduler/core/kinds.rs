@@ -53,7 +53,8 @@ pub(super) struct Kinds {
 impl Kinds {
     /// Whether the cluster can serve a demand.
     pub(super) fn service(&mut self, asked: &PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) -> Service {
-        let (spec, job) = (&asked.last.spec, asked.last.code.job);
+        let spec = &asked.last.spec;
+        let job = asked.last.code.job;
         let known = self.services.iter().find(|(of, by, _)| *by == job && of == spec);
         if let Some((_, _, service)) = known {
             return *service;
@@ -69,7 +70,9 @@ impl Kinds {
     pub(super) fn on_unplaced(&mut self, asked: &PendingDemand) {
         if self.unplaced.len() < KINDS_MAX {
             let last = &asked.last;
-            let (spec, inputs, since) = (last.spec.clone(), last.work.inputs.clone(), asked.since);
+            let spec = last.spec.clone();
+            let inputs = last.work.inputs.clone();
+            let since = asked.since;
             self.unplaced.push(Unplaced { spec, job: last.code.job, home: last.owner.node, inputs, since });
         }
     }

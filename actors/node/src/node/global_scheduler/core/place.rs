@@ -114,7 +114,9 @@ pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut SortedMap<Nod
         let moved = u64::from(asked.placed[donor]).min(known.free_slots(&spec.demand)) as u32;
         asked.placed.entry(*donor).and_modify(|placed| *placed -= moved);
         *asked.placed.entry(known.id()).or_insert(0) += moved;
-        (0..moved).for_each(|_| known.promise(&spec.demand, work.task_us));
+        for _ in 0..moved {
+            known.promise(&spec.demand, work.task_us);
+        }
     }
 }
 
@@ -132,7 +134,8 @@ pub(super) fn jobs_with_resources(nodes: &SortedMap<NodeId, NodeEstimate>) -> So
 
 /// Places missing and queued leases on nodes where other jobs hold more than their share. These nodes then recall leases.
 pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
-    let (spec, code) = (&asked.last.spec, &asked.last.code);
+    let spec = &asked.last.spec;
+    let code = &asked.last.code;
     if now.since(asked.since) < CLAIM_AFTER_MS {
         return;
     }
@@ -148,7 +151,8 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<No
         Some((*node, u64::from(*placed).checked_sub(kept)? as u32))
     };
     let donors: Vec<_> = asked.placed.iter().filter_map(surplus).collect();
-    let (missing, mut claimed) = (asked.missing(), 0);
+    let missing = asked.missing();
+    let mut claimed = 0;
     let movable = missing + donors.iter().map(|(_, surplus)| surplus).sum::<u32>();
     // Each actor has a class of its own, and begins at another node.
     let first = asked.last.class.0 as usize % nodes.len().max(1);
@@ -198,7 +202,9 @@ impl WaitingActors {
 
     pub(super) fn of<'a>(all: impl Iterator<Item = &'a PendingDemand>) -> Self {
         let mut counts = Self::default();
-        all.filter_map(Self::key).for_each(|key| *counts.0.entry(key).or_default() += 1);
+        for key in all.filter_map(Self::key) {
+            *counts.0.entry(key).or_default() += 1;
+        }
         counts
     }
 
@@ -208,7 +214,8 @@ impl WaitingActors {
     pub(super) fn spread(&mut self, now: Millis, asked: &mut PendingDemand, nodes: &SortedMap<NodeId, NodeEstimate>) {
         let count = |key: &_| self.0.get(key).copied().unwrap_or(0);
         let Some((job, from)) = Self::key(asked).filter(|_| now.since(asked.since) >= CLAIM_AFTER_MS) else { return };
-        let (present, is_queue_long) = (from.and_then(|from| nodes.get(&from)), count(&(job, from)) > Self::ON_NODE);
+        let present = from.and_then(|from| nodes.get(&from));
+        let is_queue_long = count(&(job, from)) > Self::ON_NODE;
         let waiting = present.filter(|known| known.load.waiting > 0);
         let prospect = waiting.map_or(Prospect::BelowShare, |known| Prospect::of(known, asked));
         if present.is_some_and(|known| known.load.free.covers(&asked.last.spec.demand))
@@ -224,7 +231,9 @@ impl WaitingActors {
             asked.may_use(known) && count(&(job, Some(**node))) < Self::ON_NODE && is_better(known)
         });
         let Some((target, _)) = target else { return };
-        asked.placed.values_mut().for_each(|placed| *placed = 0);
+        for placed in asked.placed.values_mut() {
+            *placed = 0;
+        }
         asked.placed.insert(*target, 1);
         self.0.entry((job, from)).and_modify(|count| *count = count.saturating_sub(1));
         *self.0.entry((job, Some(*target))).or_default() += 1;
@@ -247,7 +256,8 @@ impl Prospect {
         if claimable(known, asked, false) == 0 {
             return Self::NothingToRecall;
         }
-        let (load, total) = (&known.load, &known.spec.resources);
+        let load = &known.load;
+        let total = &known.spec.resources;
         let share_of = |job: JobId| -> u128 {
             let held = load.holders.iter().chain(&load.pinned).filter(|(other, ..)| *other == job);
             held.map(|(_, share, held)| share.dominant_share(held, total)).sum()
@@ -268,7 +278,8 @@ impl Prospect {
 /// The number of leases that would be the share of a demand's job on a node. Zero if no other job would have to return any.
 /// `with_pinned` includes the resources of actors and bundles.
 fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> u32 {
-    let (job, own) = (asked.last.code.job, JobShare { priority: asked.last.priority(), ..asked.last.code.share });
+    let job = asked.last.code.job;
+    let own = JobShare { priority: asked.last.priority(), ..asked.last.code.share };
     let pinned = || known.load.pinned.iter().filter(|_| with_pinned);
     let holders = || known.load.holders.iter().chain(pinned()).filter(|(_, share, _)| share.priority <= own.priority);
     if holders().all(|(other, ..)| *other == job) {

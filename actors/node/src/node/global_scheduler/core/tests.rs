@@ -26,7 +26,8 @@ fn node(id: u128, cpus: f64) -> NodeSpec {
 
 fn spilled(want: u32, cpus: f64, strategy: SchedulingStrategy, revision: u64) -> SpilledDemand {
     let owner = ProcessId { node: NodeId(1), worker: WorkerId(1) };
-    let (exe, namespace) = (ExecutableHash([0; 32]), "default".to_owned());
+    let exe = ExecutableHash([0; 32]);
+    let namespace = "default".to_owned();
     let code = JobCode {
         job: JobId(1),
         exe,
@@ -54,7 +55,9 @@ fn spilled(want: u32, cpus: f64, strategy: SchedulingStrategy, revision: u64) ->
 
 fn core(nodes: &[(u128, f64)]) -> GlobalSchedulerCore {
     let mut core = GlobalSchedulerCore::new();
-    nodes.iter().for_each(|(id, cpus)| core.on_node(node(*id, *cpus)));
+    for (id, cpus) in nodes {
+        core.on_node(node(*id, *cpus));
+    }
     core
 }
 
@@ -107,7 +110,8 @@ fn queued_leases_move_to_a_node_that_joins() {
 
 #[test]
 fn the_only_lease_of_a_demand_leaves_a_node_that_does_not_grant_it() {
-    let (mut core, demand) = (core(&[(1, 0.0), (2, 2.0)]), spilled(1, 1.0, SchedulingStrategy::Default, 1));
+    let mut core = core(&[(1, 0.0), (2, 2.0)]);
+    let demand = spilled(1, 1.0, SchedulingStrategy::Default, 1);
     core.on_spilled(Millis(0), demand.clone());
     assert_eq!(placed(&mut core, 0), [(2, 1)]);
     let unserved = vec![(demand.owner, demand.class)];
@@ -136,7 +140,9 @@ fn spilled_by(worker: u32) -> SpilledDemand {
 #[test]
 fn equal_demands_get_free_resources_in_their_order() {
     let mut core = core(&[(1, 2.0), (2, 2.0)]);
-    (1..=4).for_each(|worker| core.on_spilled(Millis(0), spilled_by(worker)));
+    for worker in 1..=4 {
+        core.on_spilled(Millis(0), spilled_by(worker));
+    }
     let owners = |core: &mut GlobalSchedulerCore, now| -> Vec<u32> {
         let mut effects = Vec::new();
         core.place(Millis(now), &mut effects);
@@ -159,8 +165,12 @@ fn equal_demands_are_compared_with_the_nodes_once() {
     for (node, _) in &nodes {
         core.on_load(NodeId(*node), NodeLoad { revision: 1, ..NodeLoad::default() });
     }
-    (1..=1_000).for_each(|worker| core.on_spilled(Millis(0), spilled_by(worker)));
-    (0..100).for_each(|now| assert_eq!(placed(&mut core, now), [], "all nodes are busy"));
+    for worker in 1..=1_000 {
+        core.on_spilled(Millis(0), spilled_by(worker));
+    }
+    for now in 0..100 {
+        assert_eq!(placed(&mut core, now), [], "all nodes are busy");
+    }
 }
 
 #[test]
@@ -342,7 +352,9 @@ fn an_unschedulable_demand_is_reported_once_to_its_owner() {
     let mut core = core(&[(1, 2.0)]);
     core.on_spilled(Millis(0), spilled(1, 4.0, SchedulingStrategy::Default, 1));
     let mut effects = Vec::new();
-    (0..HOPELESS_MS).step_by(100).for_each(|now| core.place(Millis(now), &mut effects));
+    for now in (0..HOPELESS_MS).step_by(100) {
+        core.place(Millis(now), &mut effects);
+    }
     assert_eq!(effects, []);
     core.place(Millis(HOPELESS_MS), &mut effects);
     core.place(Millis(HOPELESS_MS + 1), &mut effects);
@@ -455,7 +467,9 @@ fn an_actor_leaves_a_node_on_which_its_job_has_its_share() {
     core.on_spilled(Millis(0), SpilledDemand { owner, ..spilled(1, 1.0, SchedulingStrategy::Default, 1) });
     assert_eq!(placed(&mut core, 0), [(2, 1)]);
     core.on_node(node(3, 2.0));
-    [2, 3].into_iter().for_each(|node| core.on_load(NodeId(node), load(1.0, held(1, 1.0), 1)));
+    for node in [2, 3] {
+        core.on_load(NodeId(node), load(1.0, held(1, 1.0), 1));
+    }
     assert_eq!(placed(&mut core, 500), []);
     core.on_load(NodeId(3), load(2.0, Vec::new(), 2));
     assert_eq!(placed(&mut core, 1_000), [(2, 0), (3, 1)]);
@@ -476,7 +490,9 @@ fn a_demand_inherits_the_priority_that_another_node_reports() {
         core.on_load(NodeId(3), load);
         core.on_spilled(Millis(0), demand);
         let mut effects = Vec::new();
-        [0, 500].into_iter().for_each(|now| core.place(Millis(now), &mut effects));
+        for now in [0, 500] {
+            core.place(Millis(now), &mut effects);
+        }
         let Some(GlobalSchedulerEffect::Place(node, placed)) = effects.pop() else { panic!("{effects:?}") };
         assert_eq!((node.0, placed.want, placed.priority()), (target, 1, 1));
     }

@@ -64,7 +64,9 @@ impl LocalSchedulerCore {
         // The wait begins again when the lasting work has ended.
         let since = if obstacle.is_some() { now } else { since };
         let is_blocked_elsewhere = obstacle == Some(Obstacle::Elsewhere);
-        let (share, patience_ms, expires) = (job.share, patience_ms.max(EXPECT_MS_MAX), now.after(REPEAT_MS_MAX));
+        let share = job.share;
+        let patience_ms = patience_ms.max(EXPECT_MS_MAX);
+        let expires = now.after(REPEAT_MS_MAX);
         let group =
             WaitingGroup { id, share, resources, since, fits_since, is_blocked_elsewhere, patience_ms, expires };
         self.groups.waiting.insert(job.id, group);
@@ -83,7 +85,8 @@ impl LocalSchedulerCore {
         let actors = self.leases.values().filter(|lease| lease.key.owner.is_manager() && lease.has_node_resources());
         let actors = actors.filter_map(|lease| {
             let wanted = self.wanted.get(&lease.key)?;
-            let (job, share) = (wanted.code.job, wanted.code.share);
+            let job = wanted.code.job;
+            let share = wanted.code.share;
             Some(Pinned { job, share, resources: &wanted.spec.demand, since: lease.since })
         });
         actors.chain(self.groups.pinned())
@@ -111,7 +114,9 @@ impl LocalSchedulerCore {
         let is_long = |at| now.since(at) > self.recalls.task_patience.ms(URGENT_EXPECT_MS_MAX);
         let tasks = self.recallable_leases().filter(|(_, lease, _)| lease.recalled.is_some_and(is_long));
         let mut lasting = ResourceSet::new();
-        pinned.map(|pinned| pinned.resources).chain(tasks.map(|(.., held)| held)).for_each(|held| lasting.add(held));
+        for held in pinned.map(|pinned| pinned.resources).chain(tasks.map(|(.., held)| held)) {
+            lasting.add(held);
+        }
         lasting
     }
 
@@ -180,11 +185,16 @@ impl LocalSchedulerCore {
         let tasks = self.recallable_leases().filter(|(_, lease, _)| is_short(lease));
         let tasks = tasks.filter_map(|(_, lease, _)| self.wanted.get(&lease.key));
         let mut expected = ResourceSet::new();
-        self.loans.of_retired.values().for_each(|ending| expected.add(ending.demand()));
-        (recent.map(|pinned| (pinned.job, pinned.share, pinned.resources)))
-            .chain(tasks.map(|wanted| (wanted.code.job, wanted.code.share, &wanted.spec.demand)))
-            .filter(|(other, share, _)| *other != job && share.priority <= priority)
-            .for_each(|(.., resources)| expected.add(resources));
+        for ending in self.loans.of_retired.values() {
+            expected.add(ending.demand());
+        }
+        let recent = recent.map(|pinned| (pinned.job, pinned.share, pinned.resources));
+        let tasks = tasks.map(|wanted| (wanted.code.job, wanted.code.share, &wanted.spec.demand));
+        for (other, share, resources) in recent.chain(tasks) {
+            if other != job && share.priority <= priority {
+                expected.add(resources);
+            }
+        }
         expected
     }
 

@@ -16,7 +16,8 @@ impl LocalSchedulerCore {
         let waiting = self.wanted.active().filter(|(key, wanted)| key.placed && wanted.held == 0 && wanted.unmet() > 0);
         let mut due: Vec<_> = waiting
             .filter_map(|(key, wanted)| {
-                let (group, since) = (group_of(wanted)?, wanted.unmet_since?);
+                let group = group_of(wanted)?;
+                let since = wanted.unmet_since?;
                 let begin = since.after(starvation::reserved_since(now.since(since))?);
                 Some((since, *key, begin, group, &wanted.spec.demand))
             })
@@ -25,7 +26,8 @@ impl LocalSchedulerCore {
             return;
         }
         due.order_by_key(|(since, key, ..)| (*since, *key));
-        let (mut leases, mut recalled) = (self.recallable_in_bundles(), Vec::new());
+        let mut leases = self.recallable_in_bundles();
+        let mut recalled = Vec::new();
         for (since, key, begin, group, demand) in due {
             let needed = |(_, place)| Some((place, self.leases_to_end(place, leases.get(&place)?, demand, begin)?));
             let Some((place, needed)) = self.groups.places(group, demand).into_iter().find_map(needed) else {
@@ -35,14 +37,18 @@ impl LocalSchedulerCore {
             recalled.extend(needed.into_iter().filter(|number| self.recalls.candidates().contains(number)));
             self.groups.kept.insert(place, (key, since.after(starvation::next_change(now.since(since)))));
         }
-        recalled.into_iter().for_each(|number| self.recall_lease(now, number, effects));
+        for number in recalled {
+            self.recall_lease(now, number, effects);
+        }
     }
 
     /// The leases of running tasks in each bundle.
     fn recallable_in_bundles(&self) -> SortedMap<PlacementGroupId, Vec<u64>> {
         let mut leases: SortedMap<_, Vec<_>> = SortedMap::new();
         for (number, lease) in self.leases.iter().filter(|(_, lease)| !lease.key.owner.is_manager() && !lease.lends) {
-            lease.bundle.into_iter().for_each(|place| leases.entry(place).or_default().push(*number));
+            if let Some(place) = lease.bundle {
+                leases.entry(place).or_default().push(*number);
+            }
         }
         leases
     }
@@ -55,7 +61,8 @@ impl LocalSchedulerCore {
         demand: &ResourceSet,
         begin: Millis,
     ) -> Option<Vec<u64>> {
-        let (mut free, mut needed) = (self.placement.free_in_group(place, None)?, Vec::new());
+        let mut free = self.placement.free_in_group(place, None)?;
+        let mut needed = Vec::new();
         for number in leases {
             let lease = self.leases.get(number).filter(|lease| lease.recalled.is_none_or(|at| at >= begin));
             let Some(held) = lease.and_then(|lease| Some(&self.wanted.get(&lease.key)?.spec.demand)) else { continue };

@@ -108,7 +108,9 @@ impl Groups {
     /// The number of bundles of each group.
     pub(super) fn bundle_counts(&self) -> SortedMap<PlacementGroupId, usize> {
         let mut counts = SortedMap::new();
-        self.bundles.keys().for_each(|(group, _)| *counts.entry(*group).or_default() += 1);
+        for (group, _) in self.bundles.keys() {
+            *counts.entry(*group).or_default() += 1;
+        }
         counts
     }
 
@@ -160,11 +162,15 @@ impl LocalSchedulerCore {
             PlacementGroupMessage::Commit(group) => {
                 let ours =
                     self.groups.bundles.iter_mut().filter(|((of, _), bundle)| *of == group && bundle.home == from);
-                ours.for_each(|(_, bundle)| bundle.committed = true);
+                for (_, bundle) in ours {
+                    bundle.committed = true;
+                }
             }
             PlacementGroupMessage::Release(group, bundles) => {
                 self.groups.handover = Some((from, now.after(HANDOVER_MS)));
-                bundles.into_iter().for_each(|index| self.release_bundle(now, (group, index)))
+                for index in bundles {
+                    self.release_bundle(now, (group, index));
+                }
             }
             PlacementGroupMessage::Where(site) => {
                 // A group's home sends no location after the removal of the group. So if it counts as gone here, only the connection was
@@ -210,7 +216,9 @@ impl LocalSchedulerCore {
             return true;
         }
         let mut demand = ResourceSet::new();
-        bundles.iter().for_each(|(_, bundle)| demand.add(bundle));
+        for (_, bundle) in bundles {
+            demand.add(bundle);
+        }
         let kept = self.groups.room.as_ref().and_then(|request| request.kept_against(job.share.priority));
         let protected = self.protected_from(now, job.id, job.share.priority, true);
         let is_refused = protected.iter().chain(kept).any(|other| self.takes_from(&demand, other));
@@ -235,12 +243,15 @@ impl LocalSchedulerCore {
             // Reserved by an earlier attempt that failed.
             self.release_bundle(now, key);
             let place = PlacementGroupId(u128::from(self.number()));
-            let (bundles, strategy) = (vec![demand.clone()], PlacementStrategy::Pack);
+            let bundles = vec![demand.clone()];
+            let strategy = PlacementStrategy::Pack;
             let request = GroupRequest { id: place, bundles, strategy, wait_for_nodes: false };
             let made = self.placement.create(request, &mut Vec::new());
             if !matches!(made, Ok(true)) {
                 self.placement.remove_group(place, true, &mut Vec::new());
-                taken.into_iter().for_each(|key| self.release_bundle(now, key));
+                for key in taken {
+                    self.release_bundle(now, key);
+                }
                 return false;
             }
             let resources = demand.clone();
@@ -287,17 +298,23 @@ impl LocalSchedulerCore {
         let ours = self.groups.bundles.iter().filter(|(_, bundle)| bundle.home == node);
         let ending = ours.filter(|((group, _), bundle)| !bundle.committed || !self.groups.is_detached(*group));
         let lost: Vec<_> = ending.map(|(key, _)| *key).collect();
-        lost.into_iter().for_each(|key| self.release_bundle(now, key));
+        for key in lost {
+            self.release_bundle(now, key);
+        }
         let of_node = self.groups.sites.values().filter(|site| site.home == node && !site.is_detached);
         let gone: Vec<_> = of_node.map(|site| site.group).collect();
-        gone.into_iter().for_each(|group| self.group_removed(group, effects));
+        for group in gone {
+            self.group_removed(group, effects);
+        }
     }
 
     /// Releases bundles that were not committed in time.
     pub(super) fn forget_uncommitted(&mut self, now: Millis) {
         let late = |bundle: &Bundle| !bundle.committed && now.0 >= bundle.since.0 + PREPARED_MS_MAX;
         let late: Vec<_> = self.groups.bundles.iter().filter(|(_, bundle)| late(bundle)).map(|(key, _)| *key).collect();
-        late.into_iter().for_each(|key| self.release_bundle(now, key));
+        for key in late {
+            self.release_bundle(now, key);
+        }
     }
 
     /// Sends demands for placement groups to the nodes of their bundles.
@@ -367,7 +384,8 @@ impl LocalSchedulerCore {
         if candidates.is_empty() {
             return Err("no bundle that it can use is large enough".to_owned());
         }
-        let (settings, all) = (RunSettings::of(&wanted.spec.labels), site.bundles.iter().map(|(bundle, _)| bundle));
+        let settings = RunSettings::of(&wanted.spec.labels);
+        let all = site.bundles.iter().map(|(bundle, _)| bundle);
         settings.group_refusal(all, bundle, &wanted.spec.demand, key.owner.is_manager()).map_or(Ok(()), Err)?;
         let mut capacities: SortedMap<NodeId, u128> = SortedMap::new();
         for (bundle, node) in candidates {
@@ -384,7 +402,9 @@ impl LocalSchedulerCore {
 impl ClassDemand {
     fn share_of(&self, key: DemandKey, share: Option<u32>, revision: u64) -> SpilledDemand {
         let want = share.unwrap_or(0);
-        let (code, spec, work) = (self.code.clone(), self.spec.clone(), self.work.share(want, self.want));
+        let code = self.code.clone();
+        let spec = self.spec.clone();
+        let work = self.work.share(want, self.want);
         SpilledDemand { owner: key.owner, code, class: key.class, spec, want, work, revision, inherited_priority: None }
     }
 }

@@ -124,7 +124,9 @@ impl Demands {
     }
 
     pub(super) fn remove_owner(&mut self, owner: ProcessId) {
-        self.keys_of(owner).iter().for_each(|key| self.remove(key));
+        for key in &self.keys_of(owner) {
+            self.remove(key);
+        }
     }
 
     /// As [`Demands::remove_owner`], but a demand with leases remains until they end.
@@ -170,14 +172,18 @@ impl Demands {
     /// After a pass: removes finished demands, and marks those at rest as inactive.
     pub(super) fn settle(&mut self) {
         let over: Vec<DemandKey> = self.active().filter(|(_, wanted)| wanted.is_over()).map(|(key, _)| *key).collect();
-        over.iter().for_each(|key| self.remove(key));
+        for key in &over {
+            self.remove(key);
+        }
         let Self { all, active, .. } = self;
         active.retain(|key| all.get(key).is_some_and(|wanted| !wanted.is_at_rest()));
     }
 
     pub(super) fn sanity_check(&self) {
         let awake = self.all.iter().filter(|(_, wanted)| !wanted.is_at_rest());
-        awake.for_each(|(key, _)| assert!(self.active.contains(key), "a demand that is not at rest is active"));
+        for (key, _) in awake {
+            assert!(self.active.contains(key), "a demand that is not at rest is active");
+        }
         assert!(self.active.iter().all(|key| self.all.contains_key(key)), "an active demand exists");
         let timed = self.all.iter().filter(|(_, wanted)| wanted.work.task_us > 0).map(|(key, _)| *key);
         assert!(timed.eq(self.timed.iter().copied()), "`timed` lists the demands with a known task duration");

@@ -38,11 +38,13 @@ impl LocalSchedulerCore {
                 .map(|owner| (None, format!("process {owner} does not return a lease; is it suspended?"))),
         );
         for number in self.leases.keys().copied().collect::<Vec<u64>>() {
-            let (lease, granted) = (LeaseId { node: self.node, number }, &self.leases[&number]);
+            let lease = LeaseId { node: self.node, number };
+            let granted = &self.leases[&number];
             if granted.bundle.is_some_and(|place| reserved.contains(&place)) {
                 continue;
             }
-            let (owner, has_worker) = (granted.key.owner, granted.worker.is_some());
+            let owner = granted.key.owner;
+            let has_worker = granted.worker.is_some();
             let demand = self.wanted.get(&granted.key).map(|wanted| &wanted.spec.demand);
             let text = match demand.filter(|demand| owner.is_manager() && !self.peers.has_room_for(demand)) {
                 Some(demand) => format!("an actor needs {demand}, which no other node has"),

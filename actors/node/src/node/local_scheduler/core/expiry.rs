@@ -65,7 +65,9 @@ impl LocalSchedulerCore {
         let is_owned = |number: &u64| self.leases.get(number).is_some_and(|other| other.key.owner == owner);
         let unrecalled: Vec<_> =
             held.filter(|number| is_owned(number) && self.recalls.candidates().contains(number)).collect();
-        unrecalled.into_iter().for_each(|number| self.recall_lease(now, number, effects));
+        for number in unrecalled {
+            self.recall_lease(now, number, effects);
+        }
         self.end(lease.number);
         self.recalls.expiry.workers.insert((owner, lease.number), worker);
     }

@@ -226,7 +226,9 @@ pub(super) fn summed_by_job<'a>(
     held: impl Iterator<Item = (JobId, JobShare, &'a ResourceSet)>,
 ) -> Vec<(JobId, JobShare, ResourceSet)> {
     let mut sums: SortedMap<(JobId, JobShare), ResourceSet> = SortedMap::new();
-    held.for_each(|(job, share, resources)| sums.entry((job, share)).or_default().add(resources));
+    for (job, share, resources) in held {
+        sums.entry((job, share)).or_default().add(resources);
+    }
     sums.into_iter().take(HOLDERS_MAX).map(|((job, share), sum)| (job, share, sum)).collect()
 }
 
@@ -281,10 +283,15 @@ impl LocalSchedulerCore {
         };
         for (key, wanted) in waiting().filter(|(_, wanted)| group_of(wanted).is_none()) {
             let usage = shares.usage(wanted.code.job, wanted.code.share);
-            (usage.waits, usage.has_waiting_tasks) = (true, usage.has_waiting_tasks || !key.owner.is_manager());
+            usage.waits = true;
+            usage.has_waiting_tasks = usage.has_waiting_tasks || !key.owner.is_manager();
         }
-        self.groups.waiting.iter().for_each(|(job, group)| shares.usage(*job, group.share).waits = true);
-        self.groups.pinned().for_each(|bundle| shares.usage(bundle.job, bundle.share).held.add(bundle.resources));
+        for (job, group) in &self.groups.waiting {
+            shares.usage(*job, group.share).waits = true;
+        }
+        for bundle in self.groups.pinned() {
+            shares.usage(bundle.job, bundle.share).held.add(bundle.resources);
+        }
         for (job, usage) in &mut shares.jobs {
             usage.past_use = self.recalls.task_use.of(*job, usage.share.priority);
         }
@@ -303,7 +310,8 @@ impl LocalSchedulerCore {
     }
 
     fn deferred_demands(&self, now: Millis) -> SortedMap<DemandKey, Millis> {
-        let (mut waiting, mut with_children) = (SortedSet::new(), SortedSet::new());
+        let mut waiting = SortedSet::new();
+        let mut with_children = SortedSet::new();
         for (key, wanted) in self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && !key.owner.is_manager())
         {
             waiting.insert(wanted.code.job);
@@ -313,7 +321,8 @@ impl LocalSchedulerCore {
         let mut parents: SortedMap<DemandKey, (u64, Millis)> = SortedMap::new();
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none() && !lease.key.owner.is_manager()) {
             let (blocked, latest) = parents.entry(lease.key).or_default();
-            (*blocked, *latest) = (*blocked + u64::from(lease.lends), lease.turn_ends());
+            *blocked += u64::from(lease.lends);
+            *latest = lease.turn_ends();
         }
         let cpus = (self.total_cpus().0 / Quantity::UNIT).max(1);
         let ends = parents.into_iter().filter_map(|(key, (blocked, latest))| {
@@ -404,17 +413,23 @@ impl LocalSchedulerCore {
         let plan = claimants.iter().take(CLAIMANTS_MAX).find_map(|(.., key)| self.plan(now, key, shares.clone()));
         let Some((reserved, recalled)) = plan else { return };
         shares.reserved = Some(reserved);
-        recalled.into_iter().for_each(|number| self.recall_for_other_job(now, number, effects));
+        for number in recalled {
+            self.recall_for_other_job(now, number, effects);
+        }
     }
 
     /// The resources that a demand can claim, and the leases that must end for it. `None` if no lease must or may.
     fn plan(&self, now: Millis, key: &DemandKey, mut shares: Shares) -> Option<(Reservation, Vec<u64>)> {
         let wanted = self.wanted.get(key)?;
-        let (job, demand, is_actor) = (wanted.code.job, &wanted.spec.demand, key.owner.is_manager());
+        let job = wanted.code.job;
+        let demand = &wanted.spec.demand;
+        let is_actor = key.owner.is_manager();
         let mut available = self.placement.node(self.node)?.free().clone();
-        let (mut victims, mut reserved, mut recalled) =
-            (self.victims(now, &wanted.code), ResourceSet::new(), Vec::new());
-        let (priority, mut needed) = (shares.next_priority(job, is_actor), 0);
+        let mut victims = self.victims(now, &wanted.code);
+        let mut reserved = ResourceSet::new();
+        let mut recalled = Vec::new();
+        let priority = shares.next_priority(job, is_actor);
+        let mut needed = 0;
         'leases: for _ in 0..wanted.unmet().min(PLANNED_MAX) {
             let claim = shares.rank(job, is_actor);
             while !available.covers(demand) {

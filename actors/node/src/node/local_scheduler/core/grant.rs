@@ -140,7 +140,8 @@ impl LocalSchedulerCore {
             let Some((&(job, is_actor), turns)) = best else { return };
             let Some(Reverse((_, _, ticket, key))) = turns.pop() else { return };
             let Some(wanted) = self.wanted.get(&key) else { continue };
-            let (group, demand) = (group_of(wanted), &wanted.spec.demand);
+            let group = group_of(wanted);
+            let demand = &wanted.spec.demand;
             let protect = || self.protected_from(now, job, shares.next_priority(job, is_actor), is_actor);
             let waiting = (shares.is_contested() && !self.keeps_room_for(key))
                 .then(|| &*protected.entry((job, is_actor)).or_insert_with(protect));
@@ -232,7 +233,8 @@ impl LocalSchedulerCore {
             |lease: &&GrantedLease| !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager();
         let busy: SortedSet<_> = self.leases.values().filter(computes).filter_map(|lease| lease.bundle).collect();
         let has_room = |place| {
-            let (mut free, total) = (self.placement.free_in_group(place, None)?, self.placement.bundles(place).next()?);
+            let mut free = self.placement.free_in_group(place, None)?;
+            let total = self.placement.bundles(place).next()?;
             free.set(CPU, total.of(CPU));
             free.covers(&spec.demand).then_some(place)
         };
@@ -249,7 +251,9 @@ impl LocalSchedulerCore {
         effects: &mut Vec<LocalSchedulerEffect>,
     ) -> bool {
         let Some(wanted) = self.wanted.get(&key) else { return false };
-        let (demand, group, job) = (wanted.spec.demand.clone(), group_of(wanted), wanted.code.job);
+        let demand = wanted.spec.demand.clone();
+        let group = group_of(wanted);
+        let job = wanted.code.job;
         // Only leases for tasks are paced on lent CPUs: actors are not requested again and again, as tasks are.
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
@@ -277,7 +281,8 @@ impl LocalSchedulerCore {
                 None => return false,
             },
         };
-        let (mut cpu_demand, mut rest) = (ResourceSet::new(), demand.clone());
+        let mut cpu_demand = ResourceSet::new();
+        let mut rest = demand.clone();
         cpu_demand.set(CPU, demand.of(CPU));
         rest.set(CPU, Quantity::default());
         let mut take = |part: &ResourceSet| match bundle {
@@ -308,7 +313,10 @@ impl LocalSchedulerCore {
         }
         self.of_process.insert((key.owner, number));
         self.recalls.latest_leases.insert(job, number);
-        let (lends, worker, recalled, yields) = (false, None, None, false);
+        let lends = false;
+        let worker = None;
+        let recalled = None;
+        let yields = false;
         let granted = GrantedLease {
             key,
             rest,
@@ -347,7 +355,9 @@ impl LocalSchedulerCore {
         if granted.key.owner.is_manager() && granted.has_node_resources() {
             self.recalls.pinned_patience.on_ended(granted.since);
         }
-        granted.recalled.into_iter().for_each(|at| self.recalls.task_patience.on_ended(at));
+        if let Some(at) = granted.recalled {
+            self.recalls.task_patience.on_ended(at);
+        }
         let lent = granted.lends.then(|| granted.lendable_cpus());
         let rest = match user.filter(|_| !granted.rest.demand().is_empty()) {
             Some(worker) => self.loans.of_retired.insert(worker, granted.rest),
@@ -369,7 +379,9 @@ impl LocalSchedulerCore {
             if granted.recalled.is_some() {
                 // The freed resources are meant for another demand. So this demand goes to the end of the line, and its waiting time starts
                 // anew.
-                (wanted.recalled, wanted.ticket, wanted.unmet_since) = (false, last_in_line, None);
+                wanted.recalled = false;
+                wanted.ticket = last_in_line;
+                wanted.unmet_since = None;
             }
         }
         true
@@ -390,7 +402,8 @@ impl LocalSchedulerCore {
         let waits = |wanted: &ClassDemand| wanted.held == 0 && wanted.unmet() > 0;
         let is_due =
             |wanted: &ClassDemand| wanted.shortage_sent_at.is_none_or(|sent_at| now.0 >= sent_at.0 + SHORT_AGAIN_MS);
-        let (mut over, mut short) = (Vec::new(), Vec::new());
+        let mut over = Vec::new();
+        let mut short = Vec::new();
         let mut held: SortedMap<ProcessId, SortedSet<&str>> = SortedMap::new();
         for (key, wanted) in self.wanted.active().filter(|(key, _)| !key.owner.is_manager()) {
             if !waits(wanted) {
@@ -411,10 +424,14 @@ impl LocalSchedulerCore {
             }
         }
         for key in over {
-            self.wanted.change(&key).into_iter().for_each(|wanted| wanted.shortage_sent_at = None);
+            if let Some(wanted) = self.wanted.change(&key) {
+                wanted.shortage_sent_at = None;
+            }
         }
         for (key, lacking) in short {
-            self.wanted.change(&key).into_iter().for_each(|wanted| wanted.shortage_sent_at = Some(now));
+            if let Some(wanted) = self.wanted.change(&key) {
+                wanted.shortage_sent_at = Some(now);
+            }
             effects.push(LocalSchedulerEffect::ResourceShortage(key.owner, key.class, lacking));
         }
     }

@@ -40,7 +40,8 @@ impl LocalSchedulerCore {
 
     /// Notifies the workers of leases that were not returned in time.
     pub(super) fn end_revoked(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
-        let (leases, node) = (&self.leases, self.node);
+        let leases = &self.leases;
+        let node = self.node;
         self.groups.revoked.retain(|number, until| {
             let Some(worker) = leases.get(number).and_then(|granted| granted.worker) else { return false };
             if now >= *until.get_or_insert(now.after(DOOMED_MS)) {

@@ -46,7 +46,9 @@ impl SpareWorkers {
                 self.awaited.remove(&job);
             }
         }
-        worker.into_iter().for_each(|worker| self.remove(worker));
+        if let Some(worker) = worker {
+            self.remove(worker);
+        }
     }
 
     /// The lease of a worker has ended, and it can get another one.
@@ -133,7 +135,8 @@ impl CpuLoans {
     }
 
     fn end_loan(&mut self, cpus: Quantity) {
-        (self.is_moving, self.has_just_moved) = (true, true);
+        self.is_moving = true;
+        self.has_just_moved = true;
         self.lent -= 1;
         self.cpus.0 -= cpus.0;
     }
@@ -165,14 +168,16 @@ impl CpuLoans {
         if self.spare.has_one(job) {
             return;
         }
-        let (cpus, lent) = ((total.0 / Quantity::UNIT).max(1), self.lent as u64);
+        let cpus = (total.0 / Quantity::UNIT).max(1);
+        let lent = self.lent as u64;
         let shortest = (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX);
         let pause = match std::mem::take(&mut self.is_moving) || self.is_machine_busy {
             // The blocked tasks may all wait for one that has no worker yet.
             false => shortest,
             true => (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX),
         };
-        (self.next_grant, self.still_since) = (now.after(pause), now);
+        self.next_grant = now.after(pause);
+        self.still_since = now;
         self.next_blocking_grant = now.after(shortest);
     }
 
@@ -229,7 +234,9 @@ impl CpuLoans {
     pub(super) fn remove(&mut self, lease: u64, lent: Option<Quantity>) {
         self.owed.remove(&lease);
         self.keeping.remove(&lease);
-        lent.into_iter().for_each(|cpus| self.end_loan(cpus));
+        if let Some(cpus) = lent {
+            self.end_loan(cpus);
+        }
     }
 
     /// Asserts that this is consistent with the leases that wait for their CPUs, and with those that lend them.

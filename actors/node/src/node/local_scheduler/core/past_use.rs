@@ -61,7 +61,8 @@ impl PastUse {
         let elapsed = u128::from(now.since(std::mem::replace(&mut self.updated, now)));
         let mut limits: SortedMap<i32, (bool, u128)> = SortedMap::new();
         for account in self.accounts.values_mut().filter(|account| account.activity.is_active()) {
-            (account.used, account.active_at) = (account.used_after(elapsed), now);
+            account.used = account.used_after(elapsed);
+            account.active_at = now;
             if account.activity.share > 0 {
                 let own = (!account.activity.waits, account.used_after(LEAD_MS_MAX));
                 limits.entry(account.activity.priority).and_modify(|limit| *limit = own.min(*limit)).or_insert(own);
@@ -79,7 +80,8 @@ impl PastUse {
         let jobs = jobs.filter(|(_, activity)| activity.is_active());
         let jobs: Vec<_> = jobs.map(|(job, activity)| (job, activity, self.of(job, activity.priority))).collect();
         for Account { activity, .. } in self.accounts.values_mut() {
-            (activity.share, activity.waits) = (0, false);
+            activity.share = 0;
+            activity.waits = false;
         }
         for (job, activity, used) in jobs {
             let new = Account { activity, used, active_at: self.updated, unserved_at: Millis(0) };

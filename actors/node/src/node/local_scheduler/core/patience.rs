@@ -30,7 +30,8 @@ impl Patience {
         let began = self.ended.take().zip(self.waits_since).map(|(began, waits_since)| began.max(waits_since));
         let twice_ms = began.map(|began| now.since(began).saturating_mul(2));
         if let Some(twice_ms) = twice_ms.filter(|twice_ms| *twice_ms >= self.learned_ms) {
-            (self.learned_ms, self.until) = (twice_ms, now.after(twice_ms.saturating_mul(2)));
+            self.learned_ms = twice_ms;
+            self.until = now.after(twice_ms.saturating_mul(2));
         }
     }
 

@@ -56,11 +56,13 @@ impl LocalSchedulerCore {
         resources: ResourceSet,
         priority: i32,
     ) {
-        let (expires, next_exception) = (now.after(REPEAT_MS_MAX), now.after(HOLD_MS_MIN));
+        let expires = now.after(REPEAT_MS_MAX);
+        let next_exception = now.after(HOLD_MS_MIN);
         let claimant = Claimant::Group(group);
         match &mut self.groups.room {
             Some(request) if request.claimant == claimant => {
-                (request.resources, request.expires) = (resources, expires)
+                request.resources = resources;
+                request.expires = expires;
             }
             Some(RoomRequest { claimant: Claimant::Group(_), priority: served, .. }) if *served >= priority => {}
             room => {
@@ -97,7 +99,9 @@ impl LocalSchedulerCore {
             .into_iter()
             .find(|(_, key, begin, demand)| self.is_overtaken(demand, *begin) && !self.fits_in_share(key, demand))?;
         let expires = since.after(starvation::next_change(now.since(since)));
-        let (claimant, resources, priority) = (Claimant::Demand(key), demand.clone(), self.priority_of(&key));
+        let claimant = Claimant::Demand(key);
+        let resources = demand.clone();
+        let priority = self.priority_of(&key);
         Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
     }
 
@@ -117,7 +121,8 @@ impl LocalSchedulerCore {
 
     /// Whether smaller leases hold what the demand lacks. Those that were recalled before `begin` do not count: their tasks may be long.
     fn is_overtaken(&self, demand: &ResourceSet, begin: Millis) -> bool {
-        let (mut held, mut has_smaller) = (ResourceSet::new(), false);
+        let mut held = ResourceSet::new();
+        let mut has_smaller = false;
         for (_, lease, other) in self.recallable_leases() {
             if lease.recalled.is_none_or(|at| at >= begin) {
                 held.add(other);
@@ -130,8 +135,12 @@ impl LocalSchedulerCore {
     /// The resources that would be free after a recall of all leases, and the end of retired workers.
     pub(super) fn recallable(&self) -> ResourceSet {
         let mut all = ResourceSet::new();
-        self.recallable_leases().for_each(|(_, _, demand)| all.add(demand));
-        self.loans.of_retired.values().for_each(|ending| all.add(ending.demand()));
+        for (_, _, demand) in self.recallable_leases() {
+            all.add(demand);
+        }
+        for ending in self.loans.of_retired.values() {
+            all.add(ending.demand());
+        }
         all
     }
 
@@ -170,8 +179,11 @@ impl LocalSchedulerCore {
         if request.is_ignored {
             request.next_exception = now.after(now.since(request.since));
         }
-        let (resources, priority) = (request.resources.clone(), request.priority);
-        let (lacking, mut expected, mut chosen) = (self.lacking(&resources), ResourceSet::new(), Vec::new());
+        let resources = request.resources.clone();
+        let priority = request.priority;
+        let lacking = self.lacking(&resources);
+        let mut expected = ResourceSet::new();
+        let mut chosen = Vec::new();
         let leases = || self.recallable_leases().filter(|(_, lease, _)| self.priority_of(&lease.key) <= priority);
         for (_, lease, demand) in leases() {
             if lease.recalled.is_some_and(|at| now.since(at) < RECALL_AGAIN_MS) {

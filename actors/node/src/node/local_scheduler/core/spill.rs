@@ -66,7 +66,8 @@ impl SpillRecord {
     fn set_leases(&mut self, now: Millis, leases: u32) -> bool {
         self.owed = leases > 0 && self.leases > 0 && now.0.saturating_sub(self.at.0) < TELL_EVERY_MS;
         if !self.owed {
-            (self.leases, self.at) = (leases, now);
+            self.leases = leases;
+            self.at = now;
         }
         !self.owed
     }
@@ -247,7 +248,8 @@ impl LocalSchedulerCore {
             .chain(self.groups.waiting.values().map(|group| group.expires))
             .chain(self.groups.kept.values().map(|(_, until)| *until))
             .min();
-        let (next_grant, next_recall) = (self.loans.next_grant(), self.recalls.next_overdue(now));
+        let next_grant = self.loans.next_grant();
+        let next_recall = self.recalls.next_overdue(now);
         let next_turn = LazyCell::new(|| {
             self.recallable_leases().map(|(_, lease, _)| lease.turn_ends()).filter(|at| *at > now).min()
         });
@@ -268,13 +270,19 @@ impl LocalSchedulerCore {
                 }
                 if !served_elsewhere && self.wanted.has_several_jobs() {
                     at(since.0 + RECALL_AFTER_MS);
-                    next_recall.into_iter().for_each(|next| at(next.0));
-                    self.recalls.next_expired(now).into_iter().chain(*next_turn).for_each(|next| at(next.0));
+                    if let Some(next) = next_recall {
+                        at(next.0);
+                    }
+                    for next in self.recalls.next_expired(now).into_iter().chain(*next_turn) {
+                        at(next.0);
+                    }
                 }
                 if !served_elsewhere && wanted.held == 0 {
                     // Also the time after which this node serves a demand that prefers another one.
                     at(since.0 + RECALL_AFTER_MS.min(LOCALITY_MS));
-                    next_recall.into_iter().for_each(|next| at(next.0));
+                    if let Some(next) = next_recall {
+                        at(next.0);
+                    }
                     if !self.recalls.candidates().is_empty() {
                         at(since.0 + starvation::next_change(now.since(since)));
                     }

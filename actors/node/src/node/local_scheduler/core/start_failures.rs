@@ -23,7 +23,8 @@ impl LocalSchedulerCore {
     /// The worker pool has no worker for a lease: the lease ends, and the demand spills.
     pub fn on_no_worker(&mut self, lease: LeaseId, reason: &str, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get(&lease.number) else { return };
-        let (key, is_withdrawn) = (granted.key, self.wanted.get(&granted.key).is_some_and(|wanted| wanted.want == 0));
+        let key = granted.key;
+        let is_withdrawn = self.wanted.get(&granted.key).is_some_and(|wanted| wanted.want == 0);
         let is_unfit = self.wanted.get(&key).is_some_and(|wanted| self.start_failures.contains_key(&wanted.code.job));
         self.end(lease.number);
         if !is_unfit && !is_withdrawn {
@@ -82,7 +83,8 @@ impl LocalSchedulerCore {
     /// Reports an error for demands that no node can serve.
     pub(super) fn unbind(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         self.peers.forget_late(now);
-        let (mut infeasible, mut elsewhere) = (Vec::new(), Vec::new());
+        let mut infeasible = Vec::new();
+        let mut elsewhere = Vec::new();
         for (key, wanted) in self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0) {
             if !key.placed {
                 infeasible.extend(self.nowhere(now, &wanted.code.job, &wanted.spec).map(|why| (*key, why)));
@@ -102,7 +104,9 @@ impl LocalSchedulerCore {
             self.give_up(key, why, effects);
         }
         for (key, job) in elsewhere {
-            self.wanted.change(&key).into_iter().for_each(|wanted| wanted.want = 0);
+            if let Some(wanted) = self.wanted.change(&key) {
+                wanted.want = 0;
+            }
             effects.push(LocalSchedulerEffect::CannotRunJob(key.owner.node, job));
         }
     }

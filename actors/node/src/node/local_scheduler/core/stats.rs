@@ -39,7 +39,10 @@ impl LocalSchedulerCore {
         let free = self.placement.node(self.node).map(|node| node.free().clone()).unwrap_or_default();
         // A demand for a placement group is counted on the nodes of its bundles.
         let counted = |(key, wanted): &(&DemandKey, &ClassDemand)| key.placed || group_of(wanted).is_none();
-        let (mut waiting, mut tasks, mut known, mut known_us) = (0, 0_u64, 0_u64, 0_u64);
+        let mut waiting = 0;
+        let mut tasks = 0_u64;
+        let mut known = 0_u64;
+        let mut known_us = 0_u64;
         for (_, wanted) in self.wanted.active().filter(counted) {
             waiting += wanted.unmet();
             tasks = tasks.saturating_add(wanted.work.share(wanted.unmet(), wanted.want).tasks);
@@ -54,7 +57,8 @@ impl LocalSchedulerCore {
             (*job, if n < UNFIT_TOLD_MAX { why.clone() } else { String::new() })
         };
         let start_failures = self.start_failures.iter().enumerate().map(reason).collect();
-        let (recallable, bandwidth) = (self.recallable(), self.peers.bandwidth());
+        let recallable = self.recallable();
+        let bandwidth = self.peers.bandwidth();
         let draining = self.is_draining().then(Vec::new);
         let unserved = self.wanted.active().filter(|(key, wanted)| match key.owner.is_manager() {
             true => key.placed && self.groups.choices.has_no_room(now, wanted),
@@ -106,7 +110,8 @@ impl LocalSchedulerCore {
         let unmet = self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0);
         unmet
             .map(|(key, wanted)| {
-                let (spec, missing) = (&wanted.spec, wanted.unmet());
+                let spec = &wanted.spec;
+                let missing = wanted.unmet();
                 let why = match self.placement.can_ever_fit(&spec.demand) {
                     Err(never) if self.peers.is_empty() => format!("; {never}; it starts when such a node joins"),
                     Err(never) => format!("; not on this node: {never}"),

@@ -63,8 +63,10 @@ impl Kit {
 
     fn ask(&mut self, now: u64, owner: u32, spec: ClassSpec, want: u32) -> Vec<LocalSchedulerEffect> {
         self.revision += 1;
-        let (owner, revision) = (process(1, owner), self.revision);
-        let (elsewhere, work) = (self.elsewhere, self.work.clone());
+        let owner = process(1, owner);
+        let revision = self.revision;
+        let elsewhere = self.elsewhere;
+        let work = self.work.clone();
         let demand = Demand { class: ClassId(0), spec, want, elsewhere, work, revision };
         self.core.on_demand(Millis(now), owner, &code(owner), demand, &mut self.effects);
         self.pass(now)
@@ -142,7 +144,9 @@ fn a_late_message_is_ignored() {
     let mut kit = kit(1.0);
     kit.demand(0, 1, 1.0, 0);
     let owner = process(1, 1);
-    let (class, spec, work) = (ClassId(0), spec(1.0, SchedulingStrategy::Default), Workload::default());
+    let class = ClassId(0);
+    let spec = spec(1.0, SchedulingStrategy::Default);
+    let work = Workload::default();
     let late = Demand { class, spec, want: 1, elsewhere: 0, work, revision: 9 };
     let older = Demand { want: 0, revision: 8, ..late.clone() };
     kit.core.on_demand(Millis(0), owner, &code(owner), late, &mut kit.effects);
@@ -227,12 +231,16 @@ fn an_expired_demand_with_leases_gets_no_further_ones() {
 fn a_resource_shortage_is_reported_once_to_an_owner() {
     let mut kit = kit(2.0);
     let first = needed(&kit.demand(0, 1, 1.0, 2));
-    first.iter().for_each(|number| kit.core.on_worker(lease(*number), process(1, 50), &mut kit.effects));
+    for number in &first {
+        kit.core.on_worker(lease(*number), process(1, 50), &mut kit.effects);
+    }
     kit.pass(0);
-    let (owner, code) = (process(1, 1), code(process(1, 1)));
+    let owner = process(1, 1);
+    let code = code(process(1, 1));
     let other = |kit: &mut Kit, now, want, revision| {
         let spec = ClassSpec { demand: ResourceSet::new().with(CPU, 0.5), ..ClassSpec::default() };
-        let (class, work) = (ClassId(7), Workload::default());
+        let class = ClassId(7);
+        let work = Workload::default();
         let demand = Demand { class, spec, want, elsewhere: 0, work, revision };
         kit.core.on_demand(Millis(now), owner, &code, demand, &mut kit.effects);
         let short = |effect: &LocalSchedulerEffect| matches!(effect, LocalSchedulerEffect::ResourceShortage(to, ClassId(7), _) if *to == owner);
@@ -288,7 +296,9 @@ fn an_owner_that_returns_a_lease_is_served_last() {
 fn a_starving_owner_gets_a_lease_of_the_largest_holder() {
     let mut kit = kit(2.0);
     let first = needed(&kit.demand(0, 1, 1.0, 2));
-    first.iter().for_each(|number| kit.core.on_worker(lease(*number), process(1, 50), &mut kit.effects));
+    for number in &first {
+        kit.core.on_worker(lease(*number), process(1, 50), &mut kit.effects);
+    }
     kit.pass(0);
     kit.demand(0, 2, 1.0, 1);
     let effects = kit.pass(RECALL_AFTER_MS);
@@ -317,7 +327,8 @@ fn an_ended_owner_has_no_leases_and_no_demands() {
 #[test]
 fn the_worker_of_a_lost_owner_is_not_reused() {
     let mut kit = kit(4.0);
-    let (owner, worker) = (process(1, 1), |number: u64| process(1, 50 + number as u32));
+    let owner = process(1, 1);
+    let worker = |number: u64| process(1, 50 + number as u32);
     let leases = needed(&kit.demand(0, 1, 1.0, 4));
     for number in &leases[..3] {
         kit.core.on_worker(lease(*number), worker(*number), &mut kit.effects);
@@ -351,7 +362,8 @@ fn placed(owner: ProcessId, want: u32, revision: u64) -> SpilledDemand {
 fn a_late_demand_of_an_ended_owner_is_ignored() {
     let mut kit = kit(2.0);
     kit.peer(2);
-    let (remote, local) = (process(2, 1), process(1, 1));
+    let remote = process(2, 1);
+    let local = process(1, 1);
     kit.core.on_process_died(remote, &mut kit.effects);
     kit.core.on_place(Millis(0), placed(remote, 1, 9));
     assert_eq!(kit.pass(0), []);
@@ -435,7 +447,9 @@ fn a_demand_without_cpus_has_few_leases_without_a_worker() {
 fn a_long_pause_for_lent_cpus_ends_if_no_lease_continues() {
     let mut loans = CpuLoans::default();
     loans.set_machine_busy(true);
-    (0..100).for_each(|lease| loans.on_lent(lease, Quantity::ONE));
+    for lease in 0..100 {
+        loans.on_lent(lease, Quantity::ONE);
+    }
     loans.on_grant(Millis(0), JobId(1), Quantity::ONE);
     assert_eq!(loans.next_grant(), Millis(STILL_MS));
     loans.on_unblocked(0, Some(Quantity::ONE));

@@ -61,7 +61,9 @@ impl GatherCore {
     /// For an object store of this capacity.
     #[must_use]
     pub fn new(capacity_bytes: u64) -> Self {
-        let (gathers, by_object, deferred) = (SortedMap::new(), SortedSet::new(), SortedMap::new());
+        let gathers = SortedMap::new();
+        let by_object = SortedSet::new();
+        let deferred = SortedMap::new();
         Self { capacity_bytes, gathers, by_object, deferred, admitted_bytes: 0, first_waiting: 0, next: 0 }
     }
 
@@ -156,7 +158,9 @@ impl GatherCore {
         if late.is_empty() {
             return;
         }
-        late.into_iter().for_each(|(number, stored)| self.forget_object(number, stored));
+        for (number, stored) in late {
+            self.forget_object(number, stored);
+        }
         self.admit(now, released);
     }
 
@@ -191,7 +195,9 @@ impl GatherCore {
             if self.admitted_bytes > 0 && all > self.capacity_bytes {
                 return;
             }
-            (self.admitted_bytes, self.first_waiting, gather.admitted) = (all, number + 1, Some(now));
+            self.admitted_bytes = all;
+            self.first_waiting = number + 1;
+            gather.admitted = Some(now);
             for stored in &gather.missing {
                 released.extend(self.deferred.remove(&(gather.process, *stored)).into_iter().flatten());
             }

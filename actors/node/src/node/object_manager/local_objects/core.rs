@@ -174,8 +174,11 @@ pub struct LocalObjectsCore {
 impl LocalObjectsCore {
     #[must_use]
     pub fn new(me: NodeId) -> Self {
-        let (entries, indices, orphans) = (SortedMap::new(), Indices::default(), SortedMap::new());
-        let (gone, mapping) = (DeadProcesses::default(), SortedSet::new());
+        let entries = SortedMap::new();
+        let indices = Indices::default();
+        let orphans = SortedMap::new();
+        let gone = DeadProcesses::default();
+        let mapping = SortedSet::new();
         Self { me, next: 1, uses: 0, entries, indices, orphans, lost: SortedSet::new(), gone, mapping }
     }
 
@@ -424,7 +427,9 @@ impl LocalObjectsCore {
         self.forget(objects, |process| process.node == node, Some(node), now, effects);
         let [first, last] = [0, u64::MAX].map(|serial| StoredId { node, serial });
         let copies: Vec<StoredId> = self.entries.range(first..=last).map(|(stored, _)| *stored).collect();
-        copies.into_iter().for_each(|stored| self.keep(stored, effects));
+        for stored in copies {
+            self.keep(stored, effects);
+        }
     }
 
     fn forget(
@@ -457,7 +462,8 @@ impl LocalObjectsCore {
                 let pins = entry.pins.remove(&reader).unwrap_or(0);
                 effects.extend((0..pins).map(|_| LocalObjectsEffect::Unpin(stored, reader)));
             }
-            let (of_the_gone, is_written) = (gone(entry.owner), maps(entry.owner));
+            let of_the_gone = gone(entry.owner);
+            let is_written = maps(entry.owner);
             match entry.phase {
                 LocalObjectPhase::Reserved if of_the_gone && !is_written => {
                     self.drop_unsealed(stored, "the process that computed it has ended", effects);

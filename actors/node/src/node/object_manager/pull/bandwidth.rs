@@ -25,7 +25,8 @@ impl BandwidthMeter {
     /// A chunk was requested.
     pub fn on_asked(&mut self, now_us: u64) {
         if self.under_way == 0 {
-            (self.since_us, self.bytes) = (now_us, 0);
+            self.since_us = now_us;
+            self.bytes = 0;
         }
         self.under_way += 1;
     }
@@ -39,7 +40,8 @@ impl BandwidthMeter {
             return None;
         }
         let came = TransferSample { bytes: self.bytes, took_us: now_us.saturating_sub(self.since_us).max(1) };
-        (self.since_us, self.bytes) = (now_us, 0);
+        self.since_us = now_us;
+        self.bytes = 0;
         Some(came)
     }
 }

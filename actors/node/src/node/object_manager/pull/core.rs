@@ -163,8 +163,10 @@ pub struct PullCore {
 impl PullCore {
     #[must_use]
     pub fn new(limits: PullLimits) -> Self {
-        let (pulls, neighbours) = (SortedMap::new(), SortedSet::new());
-        let (queue, ready) = (SortedMap::new(), SortedMap::new());
+        let pulls = SortedMap::new();
+        let neighbours = SortedSet::new();
+        let queue = SortedMap::new();
+        let ready = SortedMap::new();
         Self { limits, pulls, neighbours, queue, ready, last: 0, admitted_bytes: 0, chunks: 0, next: 1 }
     }
 
@@ -261,7 +263,8 @@ impl PullCore {
         match from {
             Ok(node) if self.neighbours.contains(&node) && !pull.far && !pull.is_begun() => {
                 if !was_silent {
-                    (pull.admitted, pull.has_room) = (false, false);
+                    pull.admitted = false;
+                    pull.has_room = false;
                     self.admitted_bytes -= pull.bytes;
                     effects.push(PullEffect::GiveBack(stored));
                 }
@@ -271,7 +274,8 @@ impl PullCore {
                 self.admit(effects);
             }
             Ok(node) => {
-                (pull.source, pull.asked) = (Some(node), None);
+                pull.source = Some(node);
+                pull.asked = None;
                 if was_silent {
                     self.queue.insert(pull.number, stored);
                     return self.admit(effects);
@@ -376,7 +380,9 @@ impl PullCore {
         for (stored, pull) in &mut self.pulls {
             let waits = pull.has_room && pull.source.is_none() && pull.under_way.is_empty();
             if waits && now.0 >= pull.asked.get_or_insert(now).0 + SILENCE_MS_MAX {
-                (pull.is_silent, pull.admitted, pull.has_room) = (true, false, false);
+                pull.is_silent = true;
+                pull.admitted = false;
+                pull.has_room = false;
                 pull.missing = chunks_of(pull.bytes);
                 self.admitted_bytes -= pull.bytes;
                 effects.push(PullEffect::GiveBack(*stored));
@@ -398,7 +404,8 @@ impl PullCore {
     /// The shared mapping was refused: fetches the object.
     fn fetch_after_all(&mut self, stored: StoredId, effects: &mut Vec<PullEffect>) {
         let Some(pull) = self.pulls.get_mut(&stored) else { return };
-        (pull.borrowing, pull.far) = (None, true);
+        pull.borrowing = None;
+        pull.far = true;
         self.queue.insert(pull.number, stored);
         self.admit(effects);
     }
@@ -407,7 +414,9 @@ impl PullCore {
     fn locate(&mut self, stored: StoredId, effects: &mut Vec<PullEffect>) {
         let Some(pull) = self.pulls.get_mut(&stored).filter(|pull| pull.awaits_source()) else { return };
         pull.asked = None;
-        let (owner, failed, near) = (pull.owner, pull.failed, near(&self.neighbours, pull));
+        let owner = pull.owner;
+        let failed = pull.failed;
+        let near = near(&self.neighbours, pull);
         effects.push(PullEffect::Locate { stored, owner, failed, near });
     }
 
@@ -417,7 +426,8 @@ impl PullCore {
         if pull.source != Some(source) {
             return;
         }
-        (pull.source, pull.failed) = (None, Some(source));
+        pull.source = None;
+        pull.failed = Some(source);
         self.ready.remove(&pull.number);
         pull.failures += 1;
         if pull.failures > FAILURES_MAX {

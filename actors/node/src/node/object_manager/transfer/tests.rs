@@ -72,14 +72,17 @@ fn a_byte_changed_in_transit_is_detected() {
     on_a_runtime(async {
         let (_store, served) = served();
         let (client, server) = Tls::of_identity(Identity::make().unwrap()).unwrap().configs().unwrap();
-        let ((local, mut wire_local), (mut wire_remote, remote)) = (duplex(64 << 10), duplex(64 << 10));
+        let (local, mut wire_local) = duplex(64 << 10);
+        let (mut wire_remote, remote) = duplex(64 << 10);
         actix_rt::spawn(async move {
             let remote = tokio_rustls::TlsAcceptor::from(server.unwrap()).accept(remote).await.unwrap();
             serve(remote, served).await;
         });
         // A proxy between the two changes one byte, long after the handshake.
         actix_rt::spawn(async move {
-            let (mut passed, mut from_local, mut from_remote) = (0, vec![0; 4_096], vec![0; 4_096]);
+            let mut passed = 0;
+            let mut from_local = vec![0; 4_096];
+            let mut from_remote = vec![0; 4_096];
             loop {
                 tokio::select! {
                     Ok(read @ 1..) = wire_local.read(&mut from_local) => {
@@ -128,13 +131,15 @@ fn requests_to_a_lost_source_fail_at_once() {
     let arbiter = Arbiter::new();
     // A source that does not answer.
     let source = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, membership) = (source.local_addr().unwrap().to_string(), Membership::new(7, None).unwrap());
+    let address = source.local_addr().unwrap().to_string();
+    let membership = Membership::new(7, None).unwrap();
     let client = TransferClient::start(&[arbiter.handle()], NodeId(1), &address, &membership, &Arc::default());
     let store = ObjectStore::open(StoreConfig { capacity_bytes: 4 << 20, ..StoreConfig::default() }).unwrap();
     let filling = store.room(100).unwrap().fill().unwrap();
     let (done, results) = std::sync::mpsc::channel();
     for offset in 0..10 {
-        let (part, done) = (filling.part(offset..offset + 1).unwrap(), done.clone());
+        let part = filling.part(offset..offset + 1).unwrap();
+        let done = done.clone();
         let then = Box::new(move |_, came| done.send(came).unwrap());
         client.fetch(Job { chunk: chunk(offset as u64, 1), part, then });
     }

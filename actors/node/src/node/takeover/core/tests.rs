@@ -15,7 +15,10 @@ fn host(node: u128) -> (ProcessId, LeaseId) {
 }
 
 fn actor(manager: u128, host_node: u128) -> ListedActor {
-    let (namespace, cwd, env, driver) = (String::new(), String::new(), Vec::new(), host(1).0);
+    let namespace = String::new();
+    let cwd = String::new();
+    let env = Vec::new();
+    let driver = host(1).0;
     let code = JobCode {
         job: JobId(1),
         exe: EXE,
@@ -43,7 +46,8 @@ fn begin(core: &mut TakeoverCore) -> Pass {
 }
 
 fn answer_list(core: &mut TakeoverCore, actors: &[ListedActor], alive: &[u128]) -> Vec<TakeoverEffect> {
-    let (alive, mut effects): (Vec<_>, _) = (alive.iter().copied().map(NodeId).collect(), Vec::new());
+    let alive: Vec<_> = alive.iter().copied().map(NodeId).collect();
+    let mut effects = Vec::new();
     core.on_list(actors, &alive, &mut effects);
     core.end_pass(Millis(0));
     effects
@@ -85,7 +89,9 @@ fn a_failed_pass_is_repeated_after_a_pause() {
 
 #[test]
 fn an_orphaned_lease_ends_when_its_record_names_another() {
-    let (mut core, alive, (worker, lease)) = (TakeoverCore::new(NodeId(4)), [1, 2, 3, 4], host(4));
+    let mut core = TakeoverCore::new(NodeId(4));
+    let alive = [1, 2, 3, 4];
+    let (worker, lease) = host(4);
     assert!(matches!(list(&mut core, &[actor(1, 4)], &alive).0[..], [TakeoverEffect::Keep(_)]));
     core.on_orphaned(lease, worker);
     assert_eq!(list(&mut core, &[actor(1, 4)], &alive), (vec![], true));
@@ -96,7 +102,8 @@ fn an_orphaned_lease_ends_when_its_record_names_another() {
 
 #[test]
 fn a_list_does_not_end_a_lease_that_was_orphaned_later() {
-    let (mut core, (worker, lease)) = (TakeoverCore::new(NodeId(4)), host(4));
+    let mut core = TakeoverCore::new(NodeId(4));
+    let (worker, lease) = host(4);
     core.on_nodes_changed();
     begin(&mut core);
     core.on_orphaned(lease, worker);
@@ -106,7 +113,8 @@ fn a_list_does_not_end_a_lease_that_was_orphaned_later() {
 
 #[test]
 fn every_node_keeps_each_executable_once() {
-    let (mut core, actors) = (TakeoverCore::new(NodeId(2)), [actor(1, 1), actor(1, 2)]);
+    let mut core = TakeoverCore::new(NodeId(2));
+    let actors = [actor(1, 1), actor(1, 2)];
     assert!(matches!(list(&mut core, &actors, &[1, 3, 4, 2]).0[..], [TakeoverEffect::Keep(_)]));
     assert_eq!(list(&mut core, &actors[..1], &[1, 3, 4, 2]).0, []);
     assert_eq!(list(&mut core, &[], &[1, 3, 4, 2]).0, [TakeoverEffect::Release(EXE)]);
@@ -114,7 +122,8 @@ fn every_node_keeps_each_executable_once() {
 
 #[test]
 fn the_pause_grows_with_the_length_of_the_list() {
-    let (mut core, actors) = (TakeoverCore::new(NodeId(1)), (0..10_000).map(|_| actor(1, 1)).collect::<Vec<_>>());
+    let mut core = TakeoverCore::new(NodeId(1));
+    let actors = (0..10_000).map(|_| actor(1, 1)).collect::<Vec<_>>();
     list(&mut core, &actors, &[1]);
     core.on_actors_changed(&[NodeId(1)]);
     assert_eq!(core.deadline(), Some(Millis(1_000)));
@@ -122,7 +131,9 @@ fn the_pause_grows_with_the_length_of_the_list() {
 
 #[test]
 fn requests_wait_for_a_connected_managing_node() {
-    let (mut core, from, mut effects) = (TakeoverCore::new(NodeId(3)), host(3).0, Vec::new());
+    let mut core = TakeoverCore::new(NodeId(3));
+    let from = host(3).0;
+    let mut effects = Vec::new();
     core.on_request(Millis(0), from, ACTOR, ActorRequest::Watch(ACTOR));
     assert_eq!(begin(&mut core).rows, [ACTOR]);
     for found in [None, Some(row(1, None)), Some(row(2, None))] {
@@ -134,7 +145,9 @@ fn requests_wait_for_a_connected_managing_node() {
 
 #[test]
 fn a_kill_reaches_the_manager_although_the_row_is_dead() {
-    let (mut core, from, mut effects) = (TakeoverCore::new(NodeId(3)), host(3).0, Vec::new());
+    let mut core = TakeoverCore::new(NodeId(3));
+    let from = host(3).0;
+    let mut effects = Vec::new();
     let end = || ActorRequest::End { actor: ACTOR, reason: String::new(), drain: false };
     core.on_request(Millis(0), from, ACTOR, end());
     core.on_row(Millis(0), ACTOR, Some(&row(2, Some(ActorDeath::Killed))), |_| true, &mut effects);

@@ -154,7 +154,9 @@ impl WorkerPoolCore {
             };
             let spare = self.workers.iter().rev().filter(|(_, worker)| is_spare(worker));
             let surplus: Vec<WorkerId> = spare.skip(SPECIAL_IDLE_MAX * self.hosts_max).map(|(id, _)| *id).collect();
-            surplus.into_iter().for_each(|id| self.ask_to_exit(id, effects));
+            for id in surplus {
+                self.ask_to_exit(id, effects);
+            }
             let worker = self.number();
             self.workers
                 .insert(worker, Worker { job, phase: WorkerPhase::Starting, variables, used: false, asked: None });

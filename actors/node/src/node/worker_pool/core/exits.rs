@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn the_end_of_a_worker_is_reported_once_after_its_messages() {
-        let (mut exits, reason) = (Exits::default(), || "signal 6".to_owned());
+        let mut exits = Exits::default();
+        let reason = || "signal 6".to_owned();
         assert_eq!(exits.on_exit(WORKER, reason(), true), None);
         assert_eq!(exits.on_closed(WORKER), Some(reason()));
         assert_eq!(exits.on_closed(WORKER), None);

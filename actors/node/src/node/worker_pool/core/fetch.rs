@@ -86,7 +86,9 @@ impl WorkerPoolCore {
                 None => {}
             }
         }
-        due.into_iter().for_each(|code| self.want(None, code, effects));
+        for code in due {
+            self.want(None, code, effects);
+        }
     }
 
     /// A sentence for each executable of detached actors that could not be fetched.
@@ -215,7 +217,9 @@ impl WorkerPoolCore {
         is_over: impl Fn(Option<WorkerId>, &JobCode) -> bool,
         effects: &mut Vec<WorkerPoolEffect>,
     ) {
-        self.fetches.values_mut().for_each(|fetch| fetch.starts.retain(|(worker, code)| !is_over(*worker, code)));
+        for fetch in self.fetches.values_mut() {
+            fetch.starts.retain(|(worker, code)| !is_over(*worker, code));
+        }
         let empty = self.fetches.iter().filter(|(_, fetch)| fetch.starts.is_empty()).map(|(exe, _)| *exe);
         for exe in empty.collect::<Vec<_>>() {
             self.end_fetch(exe, false, effects);
@@ -244,7 +248,9 @@ impl WorkerPoolCore {
                 self.no_code(fetch.starts, &why, effects);
             }
             None => {
-                starts.iter().filter_map(|(worker, _)| *worker).for_each(|worker| drop(self.workers.remove(&worker)))
+                for worker in starts.iter().filter_map(|(worker, _)| *worker) {
+                    self.workers.remove(&worker);
+                }
             }
         }
     }

@@ -109,15 +109,22 @@ mod tests {
     #[test]
     fn complete_copies_serve_others_and_lost_nodes_block_none() {
         let mut spread = Spread::default();
-        let first =
-            assigned(|effects| (1..=8).for_each(|node| spread.on_wanted(EXE, NodeId(node), NodeId(0), effects)));
+        let first = assigned(|effects| {
+            for node in 1..=8 {
+                spread.on_wanted(EXE, NodeId(node), NodeId(0), effects);
+            }
+        });
         assert_eq!(first, [(1, 0), (2, 0)]);
         assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(1), true, effects)), [(3, 0), (4, 1), (5, 1)]);
         assert_eq!(assigned(|effects| spread.on_node_died(NodeId(2), effects)), [(6, 0)]);
         assert_eq!(assigned(|effects| spread.on_node_died(NodeId(1), effects)), []);
         assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(7), false, effects)), []);
         assert_eq!(assigned(|effects| spread.on_ended(EXE, NodeId(4), true, effects)), [(8, 4)]);
-        assigned(|effects| [3, 5, 6, 8].into_iter().for_each(|node| spread.on_ended(EXE, NodeId(node), true, effects)));
+        assigned(|effects| {
+            for node in [3, 5, 6, 8] {
+                spread.on_ended(EXE, NodeId(node), true, effects);
+            }
+        });
         assert!(spread.0.is_empty());
     }
 }

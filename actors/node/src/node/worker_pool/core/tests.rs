@@ -55,7 +55,8 @@ fn started(effects: &[WorkerPoolEffect]) -> Vec<u32> {
 
 #[test]
 fn workers_are_started_ahead_of_demand_and_reused() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_job(&code(1), 2, &mut effects);
     assert_eq!(started(&take(&core, &mut effects)), [1, 2]);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
@@ -68,8 +69,11 @@ fn workers_are_started_ahead_of_demand_and_reused() {
 
 #[test]
 fn the_pool_starts_one_worker_for_each_waiting_lease() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
-    (0..3).for_each(|number| core.on_need(lease(number), LeaseFor::Tasks, &code(1), &mut effects));
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
+    for number in 0..3 {
+        core.on_need(lease(number), LeaseFor::Tasks, &code(1), &mut effects);
+    }
     assert_eq!(started(&take(&core, &mut effects)).len(), 3);
     core.on_ready(Millis(0), WorkerId(2), &mut effects);
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Assign(lease(0), WorkerId(2))]);
@@ -77,7 +81,8 @@ fn the_pool_starts_one_worker_for_each_waiting_lease() {
 
 #[test]
 fn a_worker_serves_its_own_job_only() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_job(&code(1), 1, &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     take(&core, &mut effects);
@@ -87,7 +92,8 @@ fn a_worker_serves_its_own_job_only() {
 
 #[test]
 fn a_job_without_working_workers_receives_the_reason() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Tasks, &code(1), &mut effects);
     for worker in 1..=FAILURES_MAX {
         core.on_exit(WorkerId(worker), "exit status 127", &mut effects);
@@ -98,7 +104,8 @@ fn a_job_without_working_workers_receives_the_reason() {
 
 #[test]
 fn an_idle_worker_ends() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Tasks, &code(1), &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     core.on_ended(Millis(5), lease(1), LeaseEnd::Idle, &mut effects);
@@ -113,7 +120,8 @@ fn an_idle_worker_ends() {
 
 #[test]
 fn a_worker_with_needed_objects_or_new_tasks_stays() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Tasks, &code(1), &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     core.on_ended(Millis(0), lease(1), LeaseEnd::Idle, &mut effects);
@@ -139,14 +147,19 @@ fn a_worker_with_needed_objects_or_new_tasks_stays() {
 
 #[test]
 fn a_job_with_failed_workers_may_try_again_later() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Tasks, &code(1), &mut effects);
-    (1..=FAILURES_MAX).for_each(|worker| core.on_exit(WorkerId(worker), "no space", &mut effects));
+    for worker in 1..=FAILURES_MAX {
+        core.on_exit(WorkerId(worker), "no space", &mut effects);
+    }
     let why = format!("{FAILURES_MAX} workers in a row ended before they were ready; the last: no space");
     let told = take(&core, &mut effects);
     let last = [WorkerPoolEffect::CannotRunJob(JobId(1), why.clone()), WorkerPoolEffect::NoWorker(lease(1), why)];
     assert!(told.ends_with(&last), "{told:?}");
-    (1..UNFIT_LOOKS).for_each(|look| core.on_time(Millis(u64::from(look)), &mut effects));
+    for look in 1..UNFIT_LOOKS {
+        core.on_time(Millis(u64::from(look)), &mut effects);
+    }
     assert_eq!(take(&core, &mut effects), []);
     core.on_time(Millis(0), &mut effects);
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Fit(JobId(1))]);
@@ -156,7 +169,8 @@ fn a_job_with_failed_workers_may_try_again_later() {
 
 #[test]
 fn workers_end_with_their_job() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_job(&code(1), 2, &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     take(&core, &mut effects);
@@ -175,18 +189,24 @@ fn workers_end_with_their_job() {
 
 #[test]
 fn workers_beyond_the_start_limit_are_started_in_turn() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let count = STARTING_MAX as u64 + 3;
-    (0..count).for_each(|number| core.on_need(lease(number), LeaseFor::Tasks, &code(1), &mut effects));
+    for number in 0..count {
+        core.on_need(lease(number), LeaseFor::Tasks, &code(1), &mut effects);
+    }
     let first = started(&take(&core, &mut effects));
     assert_eq!(first.len(), STARTING_MAX);
-    first.iter().for_each(|worker| core.on_ready(Millis(0), WorkerId(*worker), &mut effects));
+    for worker in &first {
+        core.on_ready(Millis(0), WorkerId(*worker), &mut effects);
+    }
     assert_eq!(started(&take(&core, &mut effects)).len(), 3);
 }
 
 /// Starts workers like the shell on a node without their executables.
 fn start_without_code(core: &mut WorkerPoolCore, effects: &mut Vec<WorkerPoolEffect>) -> Vec<WorkerPoolEffect> {
-    let (mut left, mut done) = (take(core, effects), Vec::new());
+    let mut left = take(core, effects);
+    let mut done = Vec::new();
     while !left.is_empty() {
         for effect in left {
             match effect {
@@ -209,7 +229,8 @@ fn start_without_code(core: &mut WorkerPoolCore, effects: &mut Vec<WorkerPoolEff
 // `a_node_that_connects_is_notified_of_ended_jobs`.
 #[test]
 fn failed_starts_are_repeated_when_the_driver_s_node_returns() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     core.on_node(NodeId(2), &mut effects);
     core.on_need(lease(1), LeaseFor::Tasks, &code_of(1, NodeId(2)), &mut effects);
@@ -227,7 +248,8 @@ fn failed_starts_are_repeated_when_the_driver_s_node_returns() {
 
 #[test]
 fn an_executable_is_fetched_from_another_driver_s_node_if_needed() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     for node in 2..=4 {
         core.on_node(NodeId(node), &mut effects);
@@ -249,7 +271,8 @@ fn an_executable_is_fetched_from_another_driver_s_node_if_needed() {
 
 #[test]
 fn without_the_driver_s_node_other_nodes_provide_the_executable() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     let lacks = || "no such file".to_owned();
     core.on_node(NodeId(3), &mut effects);
@@ -267,7 +290,8 @@ fn without_the_driver_s_node_other_nodes_provide_the_executable() {
 
 #[test]
 fn an_executable_missing_on_all_nodes_fails_the_job() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     core.on_node(NodeId(2), &mut effects);
     core.on_node(NodeId(3), &mut effects);
@@ -289,7 +313,8 @@ fn an_executable_missing_on_all_nodes_fails_the_job() {
 
 #[test]
 fn the_managing_node_fetches_a_detached_actor_s_executable_early() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     core.on_node(NodeId(2), &mut effects);
     core.on_keep(code_of(1, NodeId(2)), false, &mut effects);
@@ -303,9 +328,12 @@ fn the_managing_node_fetches_a_detached_actor_s_executable_early() {
 
 #[test]
 fn an_executable_is_released_after_the_last_detached_actor() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let detached = JobCode { driver: ProcessId::manager(NodeId(1)), ..code(3) };
-    (0..2).for_each(|_| core.on_keep(detached.clone(), true, &mut effects));
+    for _ in 0..2 {
+        core.on_keep(detached.clone(), true, &mut effects);
+    }
     core.on_need(lease(1), LeaseFor::Actor, &detached, &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     take(&core, &mut effects);
@@ -321,7 +349,8 @@ fn an_executable_is_released_after_the_last_detached_actor() {
 
 #[test]
 fn a_node_releases_the_executable_of_a_detached_actor_that_left() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let detached = JobCode { driver: ProcessId::manager(NodeId(2)), ..code(3) };
     core.on_need(lease(1), LeaseFor::Actor, &detached, &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
@@ -339,7 +368,8 @@ fn a_node_releases_the_executable_of_a_detached_actor_that_left() {
 
 #[test]
 fn the_transfer_of_an_ended_detached_actor_s_executable_stops() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     core.on_node(NodeId(2), &mut effects);
     core.on_keep(code_of(1, NodeId(2)), false, &mut effects);
@@ -350,7 +380,8 @@ fn the_transfer_of_an_ended_detached_actor_s_executable_stops() {
 
 #[test]
 fn the_transfer_of_an_unused_executable_stops() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     core.on_node(NodeId(2), &mut effects);
     core.on_need(lease(1), LeaseFor::Tasks, &code_of(1, NodeId(2)), &mut effects);
@@ -371,7 +402,8 @@ fn the_transfer_of_an_unused_executable_stops() {
 
 #[test]
 fn an_unavailable_executable_fails_all_waiting_leases() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let exe = ExecutableHash([0; 32]);
     core.on_node(NodeId(2), &mut effects);
     core.on_need(lease(1), LeaseFor::Tasks, &code_of(1, NodeId(2)), &mut effects);
@@ -392,7 +424,8 @@ fn an_unavailable_executable_fails_all_waiting_leases() {
 
 #[test]
 fn a_job_ends_with_its_driver_s_node_but_not_with_a_lost_connection() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let both = SortedSet::from([NodeId(1), NodeId(2)]);
     let one = SortedSet::from([NodeId(1)]);
     core.on_need(lease(1), LeaseFor::Tasks, &code_of(1, NodeId(2)), &mut effects);
@@ -400,13 +433,19 @@ fn a_job_ends_with_its_driver_s_node_but_not_with_a_lost_connection() {
     let detached = JobCode { driver: ProcessId::manager(NodeId(2)), ..code(3) };
     core.on_need(lease(3), LeaseFor::Actor, &detached, &mut effects);
     take(&core, &mut effects);
-    (0..3).for_each(|_| core.on_alive(&both, &mut effects));
+    for _ in 0..3 {
+        core.on_alive(&both, &mut effects);
+    }
     core.on_alive(&one, &mut effects);
     core.on_node(NodeId(2), &mut effects);
-    (0..3).for_each(|_| core.on_alive(&one, &mut effects));
+    for _ in 0..3 {
+        core.on_alive(&one, &mut effects);
+    }
     assert_eq!(take(&core, &mut effects), [], "disconnected, missing in one list, or connected: alive");
     core.on_node_died(NodeId(2), &mut effects);
-    (0..2).for_each(|_| core.on_alive(&one, &mut effects));
+    for _ in 0..2 {
+        core.on_alive(&one, &mut effects);
+    }
     let ended = [WorkerPoolEffect::Stop(WorkerId(1)), no_worker(1), WorkerPoolEffect::JobEnded(JobId(1))];
     assert_eq!(take(&core, &mut effects), ended);
     assert_eq!(core.len(), 2, "workers of other jobs and of detached actors remain");
@@ -414,7 +453,8 @@ fn a_job_ends_with_its_driver_s_node_but_not_with_a_lost_connection() {
 
 #[test]
 fn an_actor_gets_a_worker_without_foreign_objects_or_tasks() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Tasks, &code(1), &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     core.on_ended(Millis(0), lease(1), LeaseEnd::Idle, &mut effects);
@@ -432,7 +472,8 @@ fn an_actor_gets_a_worker_without_foreign_objects_or_tasks() {
 
 #[test]
 fn the_worker_of_an_ended_actor_stays_while_its_objects_are_needed() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Actor, &code(1), &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     take(&core, &mut effects);
@@ -451,7 +492,8 @@ fn the_worker_of_an_ended_actor_stays_while_its_objects_are_needed() {
 
 #[test]
 fn a_worker_with_tasks_of_a_lost_owner_gets_no_other() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Tasks, &code(1), &mut effects);
     core.on_ready(Millis(0), WorkerId(1), &mut effects);
     take(&core, &mut effects);
@@ -463,7 +505,8 @@ fn a_worker_with_tasks_of_a_lost_owner_gets_no_other() {
 
 #[test]
 fn an_ended_job_gets_no_worker() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     core.on_need(lease(1), LeaseFor::Actor, &code(1), &mut effects);
     take(&core, &mut effects);
     core.on_job_ended(JobId(1), &mut effects);
@@ -474,9 +517,12 @@ fn an_ended_job_gets_no_worker() {
 
 #[test]
 fn an_interrupted_fetch_for_a_detached_actor_is_repeated() {
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
     let detached = JobCode { driver: ProcessId::manager(NodeId(2)), ..code(3) };
-    [2, 3].into_iter().for_each(|node| core.on_node(NodeId(node), &mut effects));
+    for node in [2, 3] {
+        core.on_node(NodeId(node), &mut effects);
+    }
     core.on_keep(detached.clone(), false, &mut effects);
     core.on_node_died(NodeId(2), &mut effects);
     core.on_need(lease(1), LeaseFor::Actor, &detached, &mut effects);
@@ -484,7 +530,9 @@ fn an_interrupted_fetch_for_a_detached_actor_is_repeated() {
     core.on_refused(detached.exe, "no such file".to_owned(), &mut effects);
     assert!(core.missing_executables()[0].contains("no connected node has it"));
     take(&core, &mut effects);
-    (1..5).for_each(|second| core.on_time(Millis(1_000 * second), &mut effects));
+    for second in 1..5 {
+        core.on_time(Millis(1_000 * second), &mut effects);
+    }
     assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Fetch(detached.exe, NodeId(3))]);
     core.on_code(detached.exe, &mut effects);
     assert_eq!(started(&take(&core, &mut effects)), [2]);
@@ -494,9 +542,14 @@ fn an_interrupted_fetch_for_a_detached_actor_is_repeated() {
 #[test]
 fn a_fetch_uses_its_source_then_the_driver_s_node_and_reports_its_end() {
     use WorkerPoolEffect::{Fetch, Spread};
-    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
-    let (exe, driver, source) = (ExecutableHash([0; 32]), NodeId(2), NodeId(3));
-    [driver, source].into_iter().for_each(|node| core.on_node(node, &mut effects));
+    let mut core = WorkerPoolCore::new(NodeId(1));
+    let mut effects = Vec::new();
+    let exe = ExecutableHash([0; 32]);
+    let driver = NodeId(2);
+    let source = NodeId(3);
+    for node in [driver, source] {
+        core.on_node(node, &mut effects);
+    }
     core.on_keep(code_of(1, driver), false, &mut effects);
     core.on_spread(driver, exe, SpreadMessage::Source(source), &mut effects);
     core.on_piece(exe, &mut effects);

@@ -60,13 +60,16 @@ impl Stored {
 }
 
 fn alive_row() -> ActorInfo {
-    let (spec, state) = (new(1, None).spec, ActorState::Alive);
+    let spec = new(1, None).spec;
+    let state = ActorState::Alive;
     ActorInfo { spec, state, incarnation: 0, location: None, death: None, since: Millis(0) }
 }
 
 /// A detached actor that is up in a worker of [`HERE`].
 fn started(max_restarts: Option<u32>) -> (World, Stored, LeaseId) {
-    let (mut world, mut stored, mut actor) = (World::new(), Stored::default(), new(1, max_restarts));
+    let mut world = World::new();
+    let mut stored = Stored::default();
+    let mut actor = new(1, max_restarts);
     actor.spec.lifetime = Lifetime::Detached;
     world.core.on_declare(owner(), actor, code(), &mut world.effects);
     world.core.on_construct(ACTOR, Vec::new(), &mut world.effects);

@@ -6,7 +6,8 @@ fn place(kit: &mut Kit, now: u64, class: u32, want: u32) {
     kit.revision += 1;
     let owner = ProcessId::manager(NodeId(2));
     let spec = ClassSpec { demand: ResourceSet::new(), ..spec(0.0, SchedulingStrategy::Default) };
-    let (work, revision) = (Workload::default(), kit.revision);
+    let work = Workload::default();
+    let revision = kit.revision;
     let placed = SpilledDemand {
         owner,
         code: code(owner),
@@ -76,7 +77,8 @@ fn a_freed_cpu_goes_to_a_higher_priority_before_a_debtor() {
     let stream = lease(needed(&kit.demand(0, 1, 1.0, 1))[0]);
     kit.core.on_worker(stream, process(1, 50), &mut Vec::new());
     kit.core.on_blocked(stream);
-    let (owner, spec) = (process(1, 2), spec(1.0, SchedulingStrategy::Default));
+    let owner = process(1, 2);
+    let spec = spec(1.0, SchedulingStrategy::Default);
     let share = actinic_actors_wire::protocol::JobShare { priority: 1, ..Default::default() };
     let demand = Demand { class: ClassId(0), spec, want: 9, elsewhere: 0, work: Workload::default(), revision: 1 };
     kit.core.on_demand(Millis(0), owner, &JobCode { job: JobId(2), share, ..code(owner) }, demand, &mut kit.effects);

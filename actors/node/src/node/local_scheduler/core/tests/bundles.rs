@@ -131,7 +131,9 @@ fn the_latest_removed_groups_are_remembered() {
     let mut kit = kit(4.0);
     // Ids are hashes, so their order has no meaning.
     let earlier = (0..GONE_MAX as u128).map(|number| PlacementGroupId(u128::MAX - number));
-    earlier.for_each(|group| kit.group(0, PlacementGroupMessage::Gone(group)));
+    for group in earlier {
+        kit.group(0, PlacementGroupMessage::Gone(group));
+    }
     kit.group(0, PlacementGroupMessage::Gone(GROUP));
     let effects = kit.ask_in(0, Some(0), 1);
     assert!(matches!(&effects[..], [LocalSchedulerEffect::Infeasible(.., why)] if why.contains("removed")));
@@ -145,7 +147,9 @@ fn leases_in_a_removed_group_are_revoked_soon() {
     kit.locate();
     let granted = needed(&kit.ask_in(0, Some(0), 3));
     assert_eq!(granted.len(), 3);
-    let (idle, busy, starting) = (lease(granted[0]), lease(granted[1]), lease(granted[2]));
+    let idle = lease(granted[0]);
+    let busy = lease(granted[1]);
+    let starting = lease(granted[2]);
     for (held, worker) in [(idle, 7), (busy, 8)] {
         kit.core.on_worker(held, process(1, worker), &mut kit.effects);
     }
@@ -161,7 +165,9 @@ fn leases_in_a_removed_group_are_revoked_soon() {
     kit.core.on_return(idle, LeaseEnd::Idle, &mut kit.effects);
     assert_eq!(kit.core.deadline(), Some(Millis(2 + DOOMED_MS)));
     assert!(kit.pass(2 + DOOMED_MS).contains(&LocalSchedulerEffect::Revoke(process(1, 8), busy)));
-    [idle, busy].into_iter().for_each(|lease| kit.core.on_expendable(lease, &mut kit.effects));
+    for lease in [idle, busy] {
+        kit.core.on_expendable(lease, &mut kit.effects);
+    }
     let effects = kit.pass(2 + DOOMED_MS);
     let killed: Vec<_> = effects.iter().filter(|effect| matches!(effect, LocalSchedulerEffect::Kill(..))).collect();
     assert!(
@@ -180,7 +186,8 @@ fn a_shared_actor_worker_survives_the_removal_of_a_group() {
     kit.locate();
     let managing_node = ProcessId::manager(NodeId(1));
     let strategy = SchedulingStrategy::PlacementGroup { group: GROUP, bundle: Some(0) };
-    let (work, class) = (Workload::default(), ClassId(0));
+    let work = Workload::default();
+    let class = ClassId(0);
     let demand = Demand { class, spec: spec(1.0, strategy), want: 1, elsewhere: 0, work, revision: 1 };
     kit.core.on_demand(Millis(0), managing_node, &code(managing_node), demand, &mut kit.effects);
     let granted = lease(needed(&kit.pass(0))[0]);
@@ -198,7 +205,9 @@ fn a_shared_actor_worker_survives_the_removal_of_a_group() {
 fn busy_node() -> (Kit, Vec<LeaseId>) {
     let mut kit = kit(2.0);
     let leases: Vec<LeaseId> = needed(&kit.demand(0, 1, 1.0, 8)).into_iter().map(lease).collect();
-    leases.iter().zip(7..).for_each(|(lease, worker)| kit.core.on_worker(*lease, process(1, worker), &mut kit.effects));
+    for (lease, worker) in leases.iter().zip(7..) {
+        kit.core.on_worker(*lease, process(1, worker), &mut kit.effects);
+    }
     kit.pass(0);
     (kit, leases)
 }
@@ -248,7 +257,9 @@ fn a_bundle_is_kept_for_a_starving_demand() {
     let bundles = vec![(cpus(2.0), Some(NodeId(1)))];
     kit.group(0, PlacementGroupMessage::Where(Site { group: GROUP, home: HOME, bundles, is_detached: false }));
     let leases: Vec<_> = needed(&kit.ask_in(0, None, 8)).into_iter().map(lease).collect();
-    leases.iter().zip(100..).for_each(|(new, worker)| kit.core.on_worker(*new, process(1, worker), &mut kit.effects));
+    for (new, worker) in leases.iter().zip(100..) {
+        kit.core.on_worker(*new, process(1, worker), &mut kit.effects);
+    }
     kit.ask(0, 2, spec(2.0, SchedulingStrategy::PlacementGroup { group: GROUP, bundle: None }), 1);
     let recalls = kit.pass(480).into_iter().filter(|effect| matches!(effect, LocalSchedulerEffect::Recall(..)));
     assert_eq!(recalls.count(), 2);

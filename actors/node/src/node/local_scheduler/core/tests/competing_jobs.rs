@@ -61,20 +61,23 @@ impl Contest {
 
     fn demand(&mut self, index: usize, owner: ProcessId, class: ClassId, want: u32) {
         let SimulatedJob { cpus, share, .. } = self.jobs[index];
-        let (spec, revision) = (spec(cpus, SchedulingStrategy::Default), self.next_number().into());
+        let spec = spec(cpus, SchedulingStrategy::Default);
+        let revision = self.next_number().into();
         let demand = Demand { class, spec, want, elsewhere: 0, work: Workload::default(), revision };
         let code = JobCode { job: JobId(index as u32), share, ..code(owner) };
         self.kit.core.on_demand(self.now, owner, &code, demand, &mut self.kit.effects);
     }
 
     fn submit(&mut self, index: usize) {
-        let (SimulatedJob { work, cpus, share, .. }, process) = (self.jobs[index], process(1, index as u32 + 1));
+        let SimulatedJob { work, cpus, share, .. } = self.jobs[index];
+        let process = process(1, index as u32 + 1);
         let number = self.next_number();
         match work {
             Work::Tasks => self.demand(index, process, ClassId(0), 1_000),
             Work::Actors => self.demand(index, ProcessId::manager(NODE), ClassId(number), 1),
             Work::Groups => {
-                let (id, bundles) = (PlacementGroupId(number.into()), vec![ResourceSet::new().with(CPU, cpus)]);
+                let id = PlacementGroupId(number.into());
+                let bundles = vec![ResourceSet::new().with(CPU, cpus)];
                 let request = GroupRequest { id, bundles, strategy: PlacementStrategy::Pack, wait_for_nodes: true };
                 let job = GroupJob { id: JobId(index as u32), share };
                 self.planner.on_create(Requester { process, job }, request, &mut self.planned);
@@ -160,13 +163,20 @@ fn fractions(cpus: u32, jobs: &[SimulatedJob], seconds: u64, seed: u64) -> Vec<f
         random: fastrand::Rng::with_seed(seed),
     };
     for index in 0..jobs.len() {
-        (0..BACKLOG).for_each(|_| contest.submit(index));
-        (0..40).for_each(|_| contest.step());
+        for _ in 0..BACKLOG {
+            contest.submit(index);
+        }
+        for _ in 0..40 {
+            contest.step();
+        }
     }
-    let (mut held, steps) = (vec![0.0; jobs.len()], seconds * 1_000 / STEP_MS);
+    let mut held = vec![0.0; jobs.len()];
+    let steps = seconds * 1_000 / STEP_MS;
     for _ in 0..steps {
         contest.step();
-        contest.running.iter().for_each(|(index, ..)| held[*index] += jobs[*index].cpus);
+        for (index, ..) in &contest.running {
+            held[*index] += jobs[*index].cpus;
+        }
     }
     held.into_iter().map(|held| held / f64::from(cpus) / steps as f64).collect()
 }

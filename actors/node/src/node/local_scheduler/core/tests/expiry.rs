@@ -50,7 +50,8 @@ fn a_lease_of_a_higher_priority_can_expire_without_a_recall() {
     let mut kit = kit(1.0);
     let held = lease(needed(&kit.demand(0, 1, 1.0, 9))[0]);
     kit.core.on_worker(held, process(1, 50), &mut Vec::new());
-    let (owner, spec) = (process(1, 2), spec(1.0, SchedulingStrategy::Default));
+    let owner = process(1, 2);
+    let spec = spec(1.0, SchedulingStrategy::Default);
     let share = actinic_actors_wire::protocol::JobShare { priority: -1, ..Default::default() };
     let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
     kit.core.on_demand(Millis(0), owner, &JobCode { job: JobId(2), share, ..code(owner) }, demand, &mut kit.effects);

@@ -28,7 +28,8 @@ impl Busy {
     fn demand(&mut self, owner: u32, (priority, weight): (i32, u32), cpus: f64) {
         let share = JobShare { priority, weight: NonZeroU32::new(weight).unwrap() };
         let code = JobCode { job: JobId(owner / 100), share, ..code(process(1, owner)) };
-        let (spec, work) = (spec(cpus, SchedulingStrategy::Default), Workload::default());
+        let spec = spec(cpus, SchedulingStrategy::Default);
+        let work = Workload::default();
         let demand = Demand { class: ClassId(0), spec, want: 1_000, elsewhere: 0, work, revision: 1 };
         self.kit.core.on_demand(Millis(self.now), process(1, owner), &code, demand, &mut self.kit.effects);
     }
@@ -73,7 +74,9 @@ fn jobs_hold_cpus_in_the_ratio_of_their_weights() {
 #[test]
 fn a_job_gains_no_share_by_more_owners() {
     let mut busy = Busy::new(8.0);
-    (100..120).for_each(|owner| busy.join(owner, (0, 1), 1.0));
+    for owner in 100..120 {
+        busy.join(owner, (0, 1), 1.0);
+    }
     busy.join(200, (0, 1), 1.0);
     let [many, one] = busy.run(500);
     assert!(many > 3.5 && one > 3.5, "{many} and {one}");
@@ -116,7 +119,8 @@ fn tasks_that_need_the_whole_node_get_equal_turns() {
 
 #[test]
 fn a_parent_yields_to_another_job_after_an_old_recall() {
-    let (mut kit, parent) = (kit(1.0), process(1, 50));
+    let mut kit = kit(1.0);
+    let parent = process(1, 50);
     let number = needed(&kit.demand(0, 1, 1.0, 1))[0];
     kit.core.on_worker(lease(number), parent, &mut kit.effects);
     kit.demand(0, 50, 1.0, 100);
@@ -181,7 +185,8 @@ fn a_reservation_does_not_delay_a_higher_priority() {
 #[test]
 fn the_last_task_of_a_job_does_not_yield_to_an_equal_actor() {
     let (Busy { mut kit, .. }, long) = with_long_task(1.0);
-    let (manager, spec) = (ProcessId::manager(NodeId(1)), spec(1.0, SchedulingStrategy::Default));
+    let manager = ProcessId::manager(NodeId(1));
+    let spec = spec(1.0, SchedulingStrategy::Default);
     let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
     kit.core.on_demand(Millis(0), manager, &JobCode { job: JobId(2), ..code(manager) }, demand, &mut kit.effects);
     let effects: Vec<_> = (0..20).flat_map(|second| kit.pass(second * 1_000)).collect();
@@ -202,7 +207,9 @@ fn the_share_of_a_job_goes_to_wide_children_before_parents() {
     let mut busy = Busy::new(4.0);
     busy.join(200, (0, 1), 1.0);
     busy.demand(100, (0, 1), 1.0);
-    let (Busy { mut kit, now: began, .. }, mut parents, mut held) = (busy, 0, [0.0; 2]);
+    let Busy { mut kit, now: began, .. } = busy;
+    let mut parents = 0;
+    let mut held = [0.0; 2];
     for now in (began..began + 20_000).step_by(20) {
         let recalled = kit.core.leases.iter().find(|(_, lease)| lease.recalled.is_some() && !lease.lends);
         if let Some(number) = recalled.map(|(number, _)| *number) {
@@ -213,7 +220,8 @@ fn the_share_of_a_job_goes_to_wide_children_before_parents() {
             kit.core.on_worker(lease(number), worker, &mut kit.effects);
             if kit.core.leases[&number].key.owner == process(1, 100) {
                 // Each parent waits for endless children.
-                let (spec, work) = (spec(2.0, SchedulingStrategy::Default), Workload::default());
+                let spec = spec(2.0, SchedulingStrategy::Default);
+                let work = Workload::default();
                 let children = Demand { class: ClassId(0), spec, want: 4, elsewhere: 0, work, revision: 1 };
                 kit.core.on_demand(Millis(now), worker, &code(process(1, 100)), children, &mut kit.effects);
                 kit.core.on_blocked(lease(number));
@@ -232,13 +240,17 @@ fn tasks_that_all_block_leave_the_cpus_to_a_lower_priority() {
     let mut busy = Busy::new(4.0);
     busy.join(200, (0, 1), 1.0);
     busy.demand(100, (1, 1), 1.0);
-    let (mut blocked, mut of_other) = (0.0, 0.0);
+    let mut blocked = 0.0;
+    let mut of_other = 0.0;
     for _ in 0..500 {
         let held = busy.run(1);
-        (blocked, of_other) = (held[0], of_other + held[1] / 500.0);
+        blocked = held[0];
+        of_other += held[1] / 500.0;
         let own = busy.kit.core.leases.iter().filter(|(_, lease)| lease.key.owner == process(1, 100));
         let own: Vec<_> = own.map(|(number, _)| lease(*number)).collect();
-        own.into_iter().for_each(|lease| busy.kit.core.on_blocked(lease));
+        for lease in own {
+            busy.kit.core.on_blocked(lease);
+        }
     }
     assert!(blocked < 50.0 && of_other > 1.0, "{blocked} blocked, {of_other} CPUs for the other job");
 }
@@ -246,7 +258,8 @@ fn tasks_that_all_block_leave_the_cpus_to_a_lower_priority() {
 #[test]
 fn short_actors_do_not_starve_a_wide_task_with_priority() {
     let mut busy = Busy::new(2.0);
-    let (manager, spec) = (ProcessId::manager(NodeId(1)), spec(1.0, SchedulingStrategy::Default));
+    let manager = ProcessId::manager(NodeId(1));
+    let spec = spec(1.0, SchedulingStrategy::Default);
     let actors = Demand { class: ClassId(0), spec, want: 100, elsewhere: 0, work: Workload::default(), revision: 1 };
     busy.kit.core.on_demand(Millis(0), manager, &code(manager), actors, &mut Vec::new());
     busy.kit.pass(0);
@@ -304,7 +317,8 @@ fn short_actors_leave_whole_gpus_to_a_higher_priority() {
         let gpus = |units| ResourceSet::new().with(GPU, units);
         let mut kit = Kit { core: LocalSchedulerCore::new(NodeId(1), NodeResources::new(gpus(2.0))), ..kit(0.0) };
         let mut submit = |owner, priority: i32, units| {
-            let (spec, work) = (ClassSpec { demand: gpus(units), ..ClassSpec::default() }, Workload::default());
+            let spec = ClassSpec { demand: gpus(units), ..ClassSpec::default() };
+            let work = Workload::default();
             let demand = Demand { class: ClassId(0), spec, want: 100, elsewhere: 0, work, revision: 1 };
             let share = JobShare { priority, ..JobShare::default() };
             let code = JobCode { job: JobId(priority as u32), share, ..code(owner) };
@@ -332,7 +346,8 @@ fn short_actors_leave_whole_gpus_to_a_higher_priority() {
 impl Busy {
     /// A job with the highest priority requests the GPU of [`with_starved_parent`].
     fn wait_for_gpu(&mut self, spec: ClassSpec) {
-        let (owner, share) = (process(1, 300), JobShare { priority: 2, ..JobShare::default() });
+        let owner = process(1, 300);
+        let share = JobShare { priority: 2, ..JobShare::default() };
         let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
         let code = JobCode { job: JobId(3), share, ..code(owner) };
         self.kit.core.on_demand(Millis(self.now), owner, &code, demand, &mut Vec::new());
@@ -351,7 +366,8 @@ impl Busy {
 #[test]
 fn new_actors_inherit_a_priority_one_after_the_other() {
     let (mut busy, _, gpu) = with_starved_parent();
-    let (manager, spec) = (ProcessId::manager(NodeId(1)), spec(1.0, SchedulingStrategy::Default));
+    let manager = ProcessId::manager(NodeId(1));
+    let spec = spec(1.0, SchedulingStrategy::Default);
     let actors = Demand { class: ClassId(0), spec, want: 2, elsewhere: 0, work: Workload::default(), revision: 1 };
     // The parent waits for no task.
     busy.kit.core.wanted.remove_owner(process(1, 150));
@@ -387,7 +403,8 @@ fn spilled_demands_pass_an_inherited_priority_on() {
 
 #[test]
 fn a_placed_demand_gets_one_lease_by_its_inherited_priority() {
-    let (mut busy, owner) = (Busy::new(4.0), process(2, 1));
+    let mut busy = Busy::new(4.0);
+    let owner = process(2, 1);
     busy.kit.core.on_peer(NodeId(2), ResourceSet::new().with(CPU, 1.0));
     busy.join(200, (1, 1), 1.0);
     for (revision, inherited_priority, leases) in [(1, None, 0), (2, Some(InheritedPriority::new(2)), 1), (3, None, 0)]
@@ -399,7 +416,8 @@ fn a_placed_demand_gets_one_lease_by_its_inherited_priority() {
 
 #[test]
 fn the_children_of_a_placed_task_inherit_its_priority() {
-    let (mut busy, owner) = (Busy::new(2.0), process(2, 1));
+    let mut busy = Busy::new(2.0);
+    let owner = process(2, 1);
     busy.kit.core.on_peer(NodeId(2), ResourceSet::new().with(CPU, 1.0));
     busy.join(200, (1, 1), 1.0);
     let parent = SpilledDemand { inherited_priority: Some(InheritedPriority::new(2)), ..placed(owner, 1, 1) };

@@ -25,12 +25,14 @@ struct Nodes {
 impl Nodes {
     /// The first node runs an actor or a task of `owner`, which is 20 s old. A group of a higher priority needs two whole nodes.
     fn with_blocked_group(count: usize, owner: ProcessId) -> Self {
-        let (kits, planner) = ((0..count).map(|_| kit(CPUS)).collect(), PlacementGroupCore::new(NodeId(0)));
+        let kits = (0..count).map(|_| kit(CPUS)).collect();
+        let planner = PlacementGroupCore::new(NodeId(0));
         let mut nodes = Self { kits, planner, planned: Vec::new(), now: Millis(0), is_placed: false };
         assert!(nodes.start(0, owner).is_some());
         nodes.now = Millis(20_000);
         let job = GroupJob { id: JobId(2), share: JobShare { priority: 1, ..JobShare::default() } };
-        let (bundles, strategy) = (vec![ResourceSet::new().with(CPU, CPUS); 2], PlacementStrategy::StrictSpread);
+        let bundles = vec![ResourceSet::new().with(CPU, CPUS); 2];
+        let strategy = PlacementStrategy::StrictSpread;
         let request = GroupRequest { id: PlacementGroupId(1), bundles, strategy, wait_for_nodes: true };
         nodes.planner.on_create(Requester { process: process(1, 2), job }, request, &mut nodes.planned);
         nodes
@@ -39,7 +41,8 @@ impl Nodes {
     fn demand(&mut self, node: usize, owner: ProcessId, class: ClassId, want: u32) -> Vec<u64> {
         let kit = &mut self.kits[node];
         kit.revision += 1;
-        let (spec, work) = (spec(1.0, SchedulingStrategy::Default), Workload::default());
+        let spec = spec(1.0, SchedulingStrategy::Default);
+        let work = Workload::default();
         let demand = Demand { class, spec, want, elsewhere: 0, work, revision: kit.revision };
         kit.core.on_demand(self.now, owner, &code(owner), demand, &mut kit.effects);
         needed(&kit.pass(self.now.0))
@@ -68,7 +71,8 @@ impl Nodes {
 
     fn step(&mut self) {
         self.now = self.now.after(STEP_MS);
-        let (now, total) = (self.now, ResourceSet::new().with(CPU, CPUS));
+        let now = self.now;
+        let total = ResourceSet::new().with(CPU, CPUS);
         let report =
             |(node, kit): (u128, &Kit)| (NodeId(node), ReportedResources::of(&kit.core.load(now, 0, 0), &total));
         self.planner.pass(now, || (0..).zip(&self.kits).map(report).collect(), &mut self.planned);
@@ -134,10 +138,13 @@ fn a_waiting_group_prefers_nodes_without_old_actors() {
 fn a_group_gets_its_nodes_from_a_stream_of_long_work() {
     for (owner, life_ms) in [(ACTORS, 12_000), (ACTORS, 300_000), (process(1, 1), 300_000)] {
         let mut nodes = Nodes::with_blocked_group(2, owner);
-        let (began, mut starts) = (nodes.now, 0);
+        let began = nodes.now;
+        let mut starts = 0;
         while !nodes.is_placed {
             assert!(nodes.now.since(began) < 3 * life_ms, "{owner} with lives of {life_ms} ms");
-            (0..2).for_each(|node| nodes.end_older(node, life_ms));
+            for node in 0..2 {
+                nodes.end_older(node, life_ms);
+            }
             // The lives are staggered, so no node becomes empty by itself.
             if nodes.now.since(began) >= starts * life_ms / 8 {
                 nodes.start(starts as usize % 2, owner);

@@ -162,7 +162,10 @@ impl World {
                     }
                     LocalSchedulerEffect::Ended(lease, _) => {
                         let serves = self.workers.values_mut().find(|worker| worker.serving == Some(lease));
-                        serves.into_iter().for_each(|worker| (worker.serving, worker.told) = (None, false));
+                        if let Some(worker) = serves {
+                            worker.serving = None;
+                            worker.told = false;
+                        }
                     }
                     LocalSchedulerEffect::Grant { owner, class, lease, worker, .. } => {
                         let now = Millis(self.now);
@@ -238,11 +241,15 @@ impl World {
             self.submit_core(owner, |core, effects| core.on_tasks_stolen(now, lease, &tasks, effects));
         }
         let owners: Vec<ProcessId> = self.owners.keys().copied().collect();
-        owners.into_iter().for_each(|owner| self.submit_core(owner, |core, effects| core.on_time(now, effects)));
+        for owner in owners {
+            self.submit_core(owner, |core, effects| core.on_time(now, effects));
+        }
         let mut workers: Vec<ProcessId> = self.workers.keys().copied().collect();
         let first = self.random(workers.len().max(1) as u64) as usize;
         workers.rotate_left(first);
-        workers.into_iter().for_each(|worker| self.work(worker));
+        for worker in workers {
+            self.work(worker);
+        }
         self.core.dispatch(now, &mut self.effects);
         self.local_effects();
         self.core.sanity_check();
@@ -260,7 +267,8 @@ fn random_trees_of_mixed_demands_end_on_two_cpus() {
         let all = trees * ((2 << DEPTH) - 1);
         while world.done < all {
             world.step();
-            let (done, waiting) = (world.done, || world.core.waiting());
+            let done = world.done;
+            let waiting = || world.core.waiting();
             assert!(world.now < LONGEST_MS, "seed {seed}: {done} of {all} tasks have ended; {:#?}", waiting());
         }
     }
@@ -286,12 +294,13 @@ fn a_lease_that_blocks_again_without_a_cpu_is_owed_none() {
 #[test]
 fn leases_on_lent_cpus_are_granted_slower_the_more_there_are() {
     let mut kit = kit(1.0);
-    let (mut granted, mut times) = (needed(&kit.demand(0, 1, 1.0, 100)), vec![0]);
+    let mut granted = needed(&kit.demand(0, 1, 1.0, 100));
+    let mut times = vec![0];
     for now in 1..1_000 {
-        granted.iter().for_each(|number| {
+        for number in &granted {
             kit.core.on_worker(lease(*number), process(1, 50 + *number as u32), &mut kit.effects);
             kit.core.on_blocked(lease(*number));
-        });
+        }
         granted = needed(&kit.pass(now));
         times.extend(granted.iter().map(|_| now));
     }
@@ -302,13 +311,14 @@ fn leases_on_lent_cpus_are_granted_slower_the_more_there_are() {
 #[test]
 fn processes_multiply_slower_while_blocked_tasks_continue() {
     let mut kit = kit(1.0);
-    let (mut granted, mut count) = (needed(&kit.demand(0, 1, 1.0, 1_000)), 0);
+    let mut granted = needed(&kit.demand(0, 1, 1.0, 1_000));
+    let mut count = 0;
     for now in 1..10_000 {
         count += granted.len();
-        granted.iter().for_each(|number| {
+        for number in &granted {
             kit.core.on_worker(lease(*number), process(1, 50 + *number as u32), &mut kit.effects);
             kit.core.on_blocked(lease(*number));
-        });
+        }
         let first = kit.core.leases.keys().next().copied().expect("one was granted");
         kit.core.on_unblocked(lease(first));
         kit.core.on_blocked(lease(first));
@@ -320,7 +330,8 @@ fn processes_multiply_slower_while_blocked_tasks_continue() {
 #[test]
 fn a_worker_without_a_lease_is_used_at_once_although_cpus_are_lent() {
     let mut kit = kit(1.0);
-    let (mut held, mut now) = (needed(&kit.demand(0, 1, 1.0, 100)), 0);
+    let mut held = needed(&kit.demand(0, 1, 1.0, 100));
+    let mut now = 0;
     // The last lease of the list gets this worker, and all its tasks are blocked.
     let block = |kit: &mut Kit, held: &[u64], worker: u64| {
         let number = *held.last().expect("one was granted");
@@ -350,7 +361,9 @@ fn a_worker_without_a_lease_is_used_at_once_although_cpus_are_lent() {
 fn a_lease_beyond_the_bound_lends_its_cpu_once_another_resumes() {
     let mut kit = kit(LENT_MAX as f64 + 1.0);
     let all = needed(&kit.demand(0, 1, 1.0, LENT_MAX as u32 + 1));
-    all.iter().for_each(|number| kit.core.on_blocked(lease(*number)));
+    for number in &all {
+        kit.core.on_blocked(lease(*number));
+    }
     kit.pass(0);
     assert_eq!(kit.core.load(Millis(0), 0, 0).free.of(CPU).units(), LENT_MAX as f64);
     kit.demand(1, 1, 1.0, 0);

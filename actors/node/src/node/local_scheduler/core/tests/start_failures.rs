@@ -101,7 +101,9 @@ fn soft_affinity_to_a_node_that_cannot_start_workers_is_ignored() {
 #[test]
 fn an_unavailable_node_does_not_cause_repeated_scheduling() {
     let mut kit = kit(1.0);
-    (2..=3).for_each(|node| kit.peer(node));
+    for node in 2..=3 {
+        kit.peer(node);
+    }
     kit.ask(0, 1, to(2, true, 1.0), 1);
     kit.ask(0, 2, to(3, false, 1.0), 1);
     kit.core.on_peer_died(Millis(1_000), NodeId(2), &mut kit.effects);

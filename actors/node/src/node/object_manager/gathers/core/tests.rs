@@ -15,7 +15,8 @@ fn stored(worker: u32, number: u64) -> StoredId {
 }
 
 fn pin(worker: u32, number: u64) -> PinRequest {
-    let (process, stored) = (process(worker), stored(worker, number));
+    let process = process(worker);
+    let stored = stored(worker, number);
     PinRequest { process, request: number, stored, owner: process, bytes: 20 }
 }
 
@@ -45,8 +46,11 @@ impl Store {
 #[test]
 fn gathers_that_fit_only_one_after_the_other_all_complete() {
     let mut store = Store::new();
-    let (mut pinned, mut running) = (SortedMap::<ProcessId, u64>::new(), 0);
-    (1..=5).for_each(|worker| store.gather(worker, 3));
+    let mut pinned = SortedMap::<ProcessId, u64>::new();
+    let mut running = 0;
+    for worker in 1..=5 {
+        store.gather(worker, 3);
+    }
     let requests = (0..3).flat_map(|number| (1..=5).map(move |worker| pin(worker, number)));
     let mut granted: Vec<PinRequest> = requests.filter(|pin| store.core.on_pin(*pin)).collect();
     while let Some(pin) = granted.pop() {
@@ -92,7 +96,9 @@ fn a_gather_is_admitted_when_the_process_before_it_ends() {
 #[test]
 fn gathers_of_the_same_objects_complete_together() {
     let mut store = Store::new();
-    (1..=3).for_each(|worker| store.gather(worker, 3));
+    for worker in 1..=3 {
+        store.gather(worker, 3);
+    }
     store.gather(2, 3);
     store.gather(4, 3);
     for number in (0..3).chain(0..3) {
@@ -102,7 +108,9 @@ fn gathers_of_the_same_objects_complete_together() {
     store.core.on_process_died(Millis(0), process(1), &mut store.released);
     let released = std::mem::take(&mut store.released);
     assert_eq!(released.len(), 6);
-    released.into_iter().for_each(|pin| store.answer(pin));
+    for pin in released {
+        store.answer(pin);
+    }
     assert_eq!(store.released, [pin(3, 0)]);
     store.core.on_process_died(Millis(0), process(3), &mut store.released);
     assert_eq!(store.released, [pin(3, 0), pin(4, 0)]);
@@ -152,7 +160,9 @@ fn a_gather_with_a_stalled_transfer_delays_no_other() {
     store.gather(2, 3);
     assert!(store.core.is_waiting() && !store.core.on_pin(pin(2, 0)));
     assert!((0..3).all(|number| store.core.on_pin(pin(1, number))));
-    (0..2).for_each(|number| store.answer(pin(1, number)));
+    for number in 0..2 {
+        store.answer(pin(1, number));
+    }
     store.core.on_stalled(Millis(0), &[stored(1, 2)].into(), &mut store.released);
     assert_eq!(store.released, [pin(2, 0)]);
     assert!(!store.core.is_waiting());
@@ -162,7 +172,9 @@ fn a_gather_with_a_stalled_transfer_delays_no_other() {
 #[test]
 fn gathers_with_several_stalled_transfers_delay_no_other() {
     let mut store = Store::new();
-    (1..=3).for_each(|worker| store.gather(worker, 2));
+    for worker in 1..=3 {
+        store.gather(worker, 2);
+    }
     store.gather(4, 5);
     assert!(!store.core.on_pin(pin(4, 0)));
     assert!((1..=2).all(|worker| (0..2).all(|number| store.core.on_pin(pin(worker, number)))));

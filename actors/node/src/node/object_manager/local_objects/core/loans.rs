@@ -28,7 +28,8 @@ impl LocalObjectsCore {
     /// A node on the same machine requests a shared mapping.
     pub fn on_borrow(&mut self, stored: StoredId, loan: SharedMapping, effects: &mut Vec<LocalObjectsEffect>) {
         self.uses += 1;
-        let (reader, request) = (Reader::Loan(loan), loan.number);
+        let reader = Reader::Loan(loan);
+        let request = loan.number;
         let why = match self.entries.get_mut(&stored) {
             None => FREED,
             Some(Entry { borrowed: Some(_), .. }) => "this node reads it through a shared mapping itself",

@@ -48,7 +48,8 @@ impl Bench {
 fn an_object_passes_from_its_writer_to_its_owner_which_frees_it() {
     for claim_first in [false, true] {
         let mut bench = Bench::new();
-        let (maker, owner) = (process(1), process(2));
+        let maker = process(1);
+        let owner = process(2);
         let stored = bench.sealed_by(maker);
         if claim_first {
             bench.act(|core, effects| core.on_claim(stored, owner, effects));
@@ -69,7 +70,8 @@ fn an_object_passes_from_its_writer_to_its_owner_which_frees_it() {
 #[test]
 fn an_object_stays_until_its_reader_releases_it_or_ends() {
     let mut bench = Bench::new();
-    let (maker, reader) = (process(1), process(2));
+    let maker = process(1);
+    let reader = process(2);
     let stored = bench.sealed_by(maker);
     bench.act(|core, effects| core.on_pin(stored, reader, 7, (maker, 100), effects));
     bench.act(|core, effects| core.on_pin(stored, reader, 8, (maker, 100), effects));
@@ -89,7 +91,8 @@ fn an_object_stays_until_its_reader_releases_it_or_ends() {
 #[test]
 fn a_writer_that_ends_before_sealing_leaves_no_reservation() {
     let mut bench = Bench::new();
-    let (maker, reader) = (process(1), process(2));
+    let maker = process(1);
+    let reader = process(2);
     let stored = bench.core.on_reserved(maker, 100).unwrap();
     bench.act(|core, effects| core.on_pin(stored, reader, 7, (maker, 100), effects));
     bench.act(|core, effects| core.on_process_died(Millis(0), maker, effects));
@@ -106,7 +109,8 @@ fn a_writer_that_ends_before_sealing_leaves_no_reservation() {
 #[test]
 fn a_disconnected_process_keeps_what_it_reads_and_writes() {
     let mut bench = Bench::new();
-    let (driver, other) = (process(1), process(2));
+    let driver = process(1);
+    let other = process(2);
     let [read, unread] = [(); 2].map(|()| bench.sealed_by(driver));
     bench.act(|core, effects| core.on_pin(read, driver, 1, (driver, 100), effects));
     bench.act(|core, effects| core.on_pin(remote(1), driver, 2, (other, 100), effects));
@@ -128,7 +132,8 @@ fn a_disconnected_process_keeps_what_it_reads_and_writes() {
 #[test]
 fn reads_of_an_unsealed_object_are_answered_when_it_is_sealed() {
     let mut bench = Bench::new();
-    let (maker, reader) = (process(1), process(2));
+    let maker = process(1);
+    let reader = process(2);
     let stored = bench.core.on_reserved(maker, 100).unwrap();
     bench.act(|core, effects| core.on_pin(stored, reader, 7, (maker, 100), effects));
     bench.act(|core, effects| core.on_seal(stored, reader, effects));
@@ -141,8 +146,10 @@ fn reads_of_an_unsealed_object_are_answered_when_it_is_sealed() {
 #[test]
 fn objects_passed_by_a_dead_process_expire() {
     let mut bench = Bench::new();
-    let (maker, owner) = (process(1), process(2));
-    let (claimed, lost) = (bench.sealed_by(maker), bench.sealed_by(maker));
+    let maker = process(1);
+    let owner = process(2);
+    let claimed = bench.sealed_by(maker);
+    let lost = bench.sealed_by(maker);
     for stored in [claimed, lost] {
         bench.act(|core, effects| core.on_pass(stored, maker, owner, effects));
     }
@@ -157,7 +164,9 @@ fn objects_passed_by_a_dead_process_expire() {
 #[test]
 fn one_pull_serves_all_readers_and_its_copy_stays_until_freed() {
     let mut bench = Bench::new();
-    let (first, second, owner) = (process(1), process(2), ProcessId { node: OTHER, worker: WorkerId(9) });
+    let first = process(1);
+    let second = process(2);
+    let owner = ProcessId { node: OTHER, worker: WorkerId(9) };
     let stored = remote(1);
     bench.act(|core, effects| core.on_pin(stored, first, 1, (owner, 100), effects));
     bench.act(|core, effects| core.on_pin(stored, second, 2, (owner, 100), effects));
@@ -177,7 +186,8 @@ fn one_pull_serves_all_readers_and_its_copy_stays_until_freed() {
 #[test]
 fn a_pull_ends_with_its_last_waiter_or_its_owner() {
     let mut bench = Bench::new();
-    let (reader, owner) = (process(1), ProcessId { node: OTHER, worker: WorkerId(9) });
+    let reader = process(1);
+    let owner = ProcessId { node: OTHER, worker: WorkerId(9) };
     bench.act(|core, effects| core.on_pin(remote(1), reader, 1, (owner, 100), effects));
     bench.act(|core, effects| core.on_pin(remote(2), process(2), 2, (owner, 100), effects));
     bench.take();
@@ -216,9 +226,11 @@ fn unread_copies_are_evicted_oldest_first_and_reported() {
 // Also tested by `copies_without_readers_are_not_spilled_in_the_background`.
 #[test]
 fn a_copy_of_a_lost_node_is_freed_only_by_its_owner() {
-    let (reader, owner) = (process(1), process(2));
+    let reader = process(1);
+    let owner = process(2);
     for is_lost_before in [false, true] {
-        let (mut bench, stored) = (Bench::new(), remote(1));
+        let mut bench = Bench::new();
+        let stored = remote(1);
         bench.act(|core, effects| core.on_pin(stored, reader, 1, (owner, 100), effects));
         if is_lost_before {
             bench.act(|core, effects| core.on_node_died(Millis(0), OTHER, effects));
@@ -242,7 +254,8 @@ fn a_copy_of_a_lost_node_is_freed_only_by_its_owner() {
 #[test]
 fn a_copy_that_is_read_again_is_evicted_later() {
     let mut bench = Bench::new();
-    let (reader, owner) = (process(1), ProcessId { node: OTHER, worker: WorkerId(9) });
+    let reader = process(1);
+    let owner = ProcessId { node: OTHER, worker: WorkerId(9) };
     for serial in 1..=2 {
         bench.act(|core, effects| core.on_pin(remote(serial), reader, serial, (owner, 100), effects));
         bench.act(|core, effects| core.on_pulled(remote(serial), true, effects));
@@ -258,7 +271,8 @@ fn a_copy_that_is_read_again_is_evicted_later() {
 #[test]
 fn events_cost_nothing_for_objects_that_they_do_not_concern() {
     const COUNT: usize = 100_000;
-    let (mut core, mut effects) = (LocalObjectsCore::new(ME), Vec::new());
+    let mut core = LocalObjectsCore::new(ME);
+    let mut effects = Vec::new();
     for _ in 0..COUNT {
         let stored = core.on_reserved(process(1), 100).unwrap();
         core.on_seal(stored, process(1), &mut effects);

@@ -24,7 +24,8 @@ fn fetches(effects: &mut Vec<PullEffect>) -> Vec<(Chunk, NodeId)> {
 
 /// A pull with this number of chunks, with reserved memory and node 2 as its source.
 fn fetching(chunks: u64) -> (PullCore, Vec<(Chunk, NodeId)>) {
-    let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
+    let mut core = PullCore::new(LIMITS);
+    let mut effects = Vec::new();
     core.on_wanted(STORED, OWNER, chunks * CHUNK_BYTES, &mut effects);
     assert_eq!(effects, [PullEffect::Reserve { stored: STORED, pull: 1, bytes: chunks * CHUNK_BYTES }]);
     effects.clear();
@@ -40,7 +41,8 @@ fn fetching(chunks: u64) -> (PullCore, Vec<(Chunk, NodeId)>) {
 fn an_object_is_complete_once_each_chunk_was_received() {
     let (mut core, mut asked) = fetching(6);
     assert_eq!(asked.len(), 4, "chunks under way are limited");
-    let (mut effects, mut offsets) = (Vec::new(), Vec::new());
+    let mut effects = Vec::new();
+    let mut offsets = Vec::new();
     while let Some((chunk, from)) = asked.pop() {
         offsets.push(chunk.offset);
         core.on_chunk(chunk, from, true, &mut effects);
@@ -71,7 +73,9 @@ fn a_lost_source_is_replaced_and_received_chunks_are_kept() {
     );
     // The last chunk from the old source arrives late.
     core.on_chunk(asked[3].0, NodeId(2), true, &mut effects);
-    again.iter().for_each(|(chunk, from)| core.on_chunk(*chunk, *from, true, &mut effects));
+    for (chunk, from) in &again {
+        core.on_chunk(*chunk, *from, true, &mut effects);
+    }
     assert_eq!(effects, [PullEffect::Complete(STORED, OWNER)]);
 }
 
@@ -90,7 +94,8 @@ fn inputs_that_never_fit_into_memory_together_are_refused() {
 #[test]
 fn a_repeatedly_failing_source_is_retried_after_pauses() {
     let (mut core, mut asked) = fetching(1);
-    let (mut effects, mut pauses) = (Vec::new(), Vec::new());
+    let mut effects = Vec::new();
+    let mut pauses = Vec::new();
     while let Some((chunk, from)) = asked.pop() {
         core.on_chunk(chunk, from, false, &mut effects);
         core.sanity_check();
@@ -151,7 +156,8 @@ fn a_chunk_of_an_earlier_pull_does_not_count_for_a_later() {
 
 #[test]
 fn an_object_of_a_neighbour_node_is_mapped_without_a_reservation() {
-    let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
+    let mut core = PullCore::new(LIMITS);
+    let mut effects = Vec::new();
     core.on_neighbour(STORED.node);
     core.on_wanted(STORED, OWNER, 9 * CHUNK_BYTES, &mut effects);
     let from = MappingSource { node: STORED.node, number: 1 };
@@ -172,7 +178,8 @@ fn an_object_of_a_neighbour_node_is_mapped_without_a_reservation() {
 #[test]
 fn an_object_that_cannot_be_mapped_is_transferred() {
     for gone in [false, true] {
-        let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
+        let mut core = PullCore::new(LIMITS);
+        let mut effects = Vec::new();
         core.on_neighbour(STORED.node);
         core.on_wanted(STORED, OWNER, CHUNK_BYTES, &mut effects);
         effects.clear();
@@ -189,7 +196,8 @@ fn an_object_that_cannot_be_mapped_is_transferred() {
 
 #[test]
 fn a_copy_on_the_same_machine_replaces_the_reservation() {
-    let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
+    let mut core = PullCore::new(LIMITS);
+    let mut effects = Vec::new();
     core.on_neighbour(NodeId(7));
     core.on_wanted(STORED, OWNER, CHUNK_BYTES, &mut effects);
     core.on_room(STORED, 1, Ok(()), &mut effects);
@@ -208,7 +216,9 @@ fn an_object_is_transferred_to_a_machine_once() {
     const CHUNKS: u64 = 10;
     for seed in 0..100 {
         let mut world = World::new(seed, 16, 0).on_machines(4);
-        (1..16).for_each(|node| world.want(node, CHUNKS * CHUNK_BYTES));
+        for node in 1..16 {
+            world.want(node, CHUNKS * CHUNK_BYTES);
+        }
         while world.step() {}
         let served = world.complete.iter().zip(&world.borrowed).all(|(complete, borrowed)| *complete || *borrowed);
         assert!(served, "seed {seed}");
@@ -221,7 +231,9 @@ fn refused_mappings_and_lost_nodes_are_recovered_on_shared_machines() {
     const CHUNKS: u64 = 6;
     for seed in 0..200 {
         let mut world = World::new(seed, 9, 5).on_machines(3);
-        (1..9).for_each(|node| world.want(node, CHUNKS * CHUNK_BYTES));
+        for node in 1..9 {
+            world.want(node, CHUNKS * CHUNK_BYTES);
+        }
         while world.directory.places(STORED).len() < 3 {
             assert!(world.step(), "seed {seed}");
         }
@@ -253,7 +265,9 @@ fn cancelled_and_repeated_pulls_leave_nothing_behind() {
         }
         world = world.on_machines_of(of);
         while world.step() {}
-        (1..22).for_each(|node| world.later(Event::Want(node, BYTES)));
+        for node in 1..22 {
+            world.later(Event::Want(node, BYTES));
+        }
         while world.step() {}
         let served = (0..22).all(|node| world.complete[node] || world.borrowed[node]);
         assert!(served, "seed {seed}: {:?} {:?}", world.complete, world.borrowed);
@@ -264,7 +278,8 @@ fn cancelled_and_repeated_pulls_leave_nothing_behind() {
 
 #[test]
 fn admitted_pulls_are_bounded_but_the_first_always_runs() {
-    let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
+    let mut core = PullCore::new(LIMITS);
+    let mut effects = Vec::new();
     let of = |serial| StoredId { node: NodeId(1), serial };
     core.on_wanted(of(1), OWNER, LIMITS.admitted_bytes_max * 2, &mut effects);
     core.on_wanted(of(2), OWNER, 1, &mut effects);
@@ -284,7 +299,8 @@ fn admitted_pulls_are_bounded_but_the_first_always_runs() {
 fn pulls_without_a_source_cost_others_nothing() {
     const COUNT: u64 = 20_000;
     let limits = PullLimits { admitted_bytes_max: u64::MAX, ..LIMITS };
-    let (mut core, mut effects) = (PullCore::new(limits), Vec::new());
+    let mut core = PullCore::new(limits);
+    let mut effects = Vec::new();
     let of = |serial| StoredId { node: NodeId(1), serial };
     for serial in 1..=COUNT {
         core.on_wanted(of(serial), OWNER, 1, &mut effects);
@@ -295,14 +311,17 @@ fn pulls_without_a_source_cost_others_nothing() {
     core.on_source(of(1), Ok(NodeId(2)), &mut effects);
     let asked = fetches(&mut effects);
     assert_eq!(asked.iter().map(|(chunk, _)| chunk.stored.serial).collect::<Vec<_>>(), [COUNT, 1]);
-    (2..COUNT).for_each(|serial| core.on_unwanted(of(serial), &mut effects));
+    for serial in 2..COUNT {
+        core.on_unwanted(of(serial), &mut effects);
+    }
     core.sanity_check();
     assert_eq!(core.len(), 2);
 }
 
 #[test]
 fn pulls_fetch_their_chunks_in_turn() {
-    let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
+    let mut core = PullCore::new(LIMITS);
+    let mut effects = Vec::new();
     let of = |serial| StoredId { node: NodeId(1), serial };
     for serial in 1..=3 {
         core.on_wanted(of(serial), OWNER, 5 * CHUNK_BYTES, &mut effects);
@@ -312,7 +331,9 @@ fn pulls_fetch_their_chunks_in_turn() {
     // The first pull had no competitors.
     let asked = fetches(&mut effects);
     assert!(asked.iter().all(|(chunk, _)| chunk.stored == of(1)));
-    asked.into_iter().for_each(|(chunk, from)| core.on_chunk(chunk, from, true, &mut effects));
+    for (chunk, from) in asked {
+        core.on_chunk(chunk, from, true, &mut effects);
+    }
     core.sanity_check();
     let next: Vec<u64> = fetches(&mut effects).iter().map(|(chunk, _)| chunk.stored.serial).collect();
     assert_eq!(next, [2, 3, 1, 2]);
@@ -322,7 +343,8 @@ fn pulls_fetch_their_chunks_in_turn() {
 // Also tested by `a_gather_with_a_stalled_transfer_delays_no_other`.
 #[test]
 fn a_stopped_owner_delays_no_transfer_of_others() {
-    let (mut core, mut effects) = (PullCore::new(LIMITS), Vec::new());
+    let mut core = PullCore::new(LIMITS);
+    let mut effects = Vec::new();
     let of = |serial| StoredId { node: NodeId(1), serial };
     let bytes = LIMITS.admitted_bytes_max - CHUNK_BYTES;
     core.on_wanted(of(1), OWNER, bytes, &mut effects);
@@ -430,7 +452,9 @@ impl World {
         for (at, node) in self.nodes.iter_mut().enumerate() {
             let machine = at / of * of;
             let others = (machine..(machine + of).min(all)).filter(|other| *other != at);
-            others.for_each(|other| node.on_neighbour(id(other)));
+            for other in others {
+                node.on_neighbour(id(other));
+            }
         }
         self
     }
@@ -518,7 +542,8 @@ impl World {
     fn step(&mut self) -> bool {
         let Some(((at, _), event)) = self.events.pop_first() else { return false };
         self.now = at;
-        let (mut pulled, mut directed) = (Vec::new(), Vec::new());
+        let mut pulled = Vec::new();
+        let mut directed = Vec::new();
         let node = match event {
             Event::Chunk(node, chunk, from, came) => {
                 self.nodes[node].on_chunk(chunk, from, came, &mut pulled);
@@ -582,7 +607,9 @@ fn a_broadcast_spreads_as_a_tree() {
     const CHUNKS: u64 = 10;
     for seed in 0..50 {
         let mut world = World::new(seed, 16, 0);
-        (1..16).for_each(|node| world.want(node, CHUNKS * CHUNK_BYTES));
+        for node in 1..16 {
+            world.want(node, CHUNKS * CHUNK_BYTES);
+        }
         while world.step() {}
         assert!(world.complete.iter().all(|complete| *complete), "seed {seed}");
         assert_eq!(world.sent.iter().sum::<u64>(), 15 * CHUNKS, "seed {seed}: no chunk is sent twice");
@@ -603,7 +630,9 @@ fn lost_chunks_and_lost_nodes_are_recovered() {
         while world.directory.places(STORED).len() < 2 {
             assert!(world.step(), "seed {seed}");
         }
-        (2..6).for_each(|node| world.want(node, CHUNKS * CHUNK_BYTES));
+        for node in 2..6 {
+            world.want(node, CHUNKS * CHUNK_BYTES);
+        }
         for _ in 0..30 {
             world.step();
         }

@@ -258,7 +258,9 @@ impl World {
         self.to_borrower.clear();
         let now = Millis(self.now);
         self.by_lender(&mut |core, effects| core.on_node_died(now, ME, effects));
-        self.read.iter_mut().for_each(|(_, _, number)| *number = None);
+        for (_, _, number) in &mut self.read {
+            *number = None;
+        }
         self.by_borrower(&mut |core, effects| core.on_node_died(now, OTHER, effects));
         self.by_pulls(&mut |pulls, effects| pulls.on_node_died(OTHER, effects));
     }
@@ -268,8 +270,8 @@ impl World {
         let now = Millis(self.now);
         match self.below(12) {
             0..=2 => {
-                let (stored, reader) =
-                    (StoredId { node: OTHER, serial: self.below(6) as u64 + 1 }, process(self.below(3) as u32));
+                let stored = StoredId { node: OTHER, serial: self.below(6) as u64 + 1 };
+                let reader = process(self.below(3) as u32);
                 self.by_borrower(&mut |core, effects| core.on_pin(stored, reader, 1, (OWNER, 100), effects));
             }
             3..=5 if !self.read.is_empty() => {
@@ -307,7 +309,9 @@ fn mappings_are_held_while_read_and_released_after_any_events() {
     let mut granted = 0;
     for seed in 0..300 {
         let mut world = World::new(seed);
-        (0..400).for_each(|_| world.step());
+        for _ in 0..400 {
+            world.step();
+        }
         granted += world.granted;
         // At the end, all reads have finished and all messages are delivered.
         for (stored, reader, _) in std::mem::take(&mut world.read) {
