@@ -39,7 +39,8 @@ pub(super) enum Timer {
 /// ```
 /// # use std::{sync::Arc, time::Duration};
 /// # use actinic_actors_supervision::{ActorSpec, Effect, Exit, MemberId, SupervisionCore, SupervisorSpec};
-/// let (actor, mut effects) = (MemberId(1), Vec::new());
+/// let actor = MemberId(1);
+/// let mut effects = Vec::new();
 /// let mut core = SupervisionCore::new(SupervisorSpec::default(), 42);
 /// core.add_child(actor, None, Arc::new(ActorSpec::default()))?;
 /// core.on_exit(Duration::ZERO, actor, Exit::Failed("it panicked".to_owned()), &mut effects);

@@ -96,7 +96,8 @@ impl SupervisionCore {
 }
 
 fn struck(tree: &Tree, links: &Pairs, origin: MemberId) -> Vec<Strike> {
-    let (mut strikes, mut seen) = (Vec::new(), BTreeSet::from([origin]));
+    let mut strikes = Vec::new();
+    let mut seen = BTreeSet::from([origin]);
     let mut failing = VecDeque::from([origin]);
     while let Some(failed) = failing.pop_front() {
         let partners = after(&links.forward, failed).chain(after(&links.backward, failed));

@@ -255,7 +255,8 @@ mod tests {
         let backoff = Backoff { jitter: 0.5, ..Backoff::default() };
         let whole = Backoff { jitter: 0.0, ..Backoff::default() };
         for attempt in 0..40 {
-            let (wait, full) = (backoff.delay(attempt, 1, 9), whole.delay(attempt, 1, 9));
+            let wait = backoff.delay(attempt, 1, 9);
+            let full = whole.delay(attempt, 1, 9);
             assert!(wait <= full && wait >= full / 2 - Duration::from_nanos(2));
             assert_eq!(wait, backoff.delay(attempt, 1, 9));
         }

@@ -51,7 +51,9 @@ impl RestartStreak {
 
     /// The actor has completed a call or message since its last start, so it does not fail in a row.
     pub fn end(&mut self) {
-        (self.count, self.waited, self.rapid) = (0, Duration::ZERO, 0);
+        self.count = 0;
+        self.waited = Duration::ZERO;
+        self.rapid = 0;
     }
 }
 
@@ -185,7 +187,8 @@ mod tests {
     // Guarantee: An actor that fails again and again does not keep a CPU busy, even without back-off.
     #[test]
     fn restarts_without_back_off_are_slowed_when_they_follow_in_a_row() {
-        let (mut record, ms) = (RestartStreak::default(), Duration::from_millis(1));
+        let mut record = RestartStreak::default();
+        let ms = Duration::from_millis(1);
         let mut now = Duration::ZERO;
         for _ in 0..1_000 {
             let due = record.due(now, &Backoff::NONE, 0, 0);
@@ -213,7 +216,8 @@ mod tests {
     #[test]
     fn a_life_that_is_long_compared_with_the_wait_ends_the_back_off() {
         let backoff = Backoff { jitter: 0.0, ..Backoff::default() };
-        let (mut record, mut now) = (RestartStreak::default(), Duration::ZERO);
+        let mut record = RestartStreak::default();
+        let mut now = Duration::ZERO;
         let mut crash_after = |life: Duration| {
             now += life;
             let due = record.due(now, &backoff, 0, 0);

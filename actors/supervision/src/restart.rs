@@ -28,7 +28,8 @@ impl SupervisionCore {
     /// Handles the end of `actor` with `exit`: restarts the actor, or ends it for ever. `fire` tells whether its links fire.
     pub(super) fn fail(&mut self, now: Duration, actor: MemberId, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
-        let (spec, supervisor) = (Arc::clone(&member.spec), member.supervisor);
+        let spec = Arc::clone(&member.spec);
+        let supervisor = member.supervisor;
         member.record.get_or_insert_default().failure = matches!(exit, Exit::Failed(_)).then(|| exit.clone());
         if spec.role != Role::Alone {
             effects.push(Effect::Report { actor, exit: exit.clone(), is_requested: !fire });
@@ -59,7 +60,8 @@ impl SupervisionCore {
     fn restart(&mut self, now: Duration, actor: MemberId, effects: &mut Vec<Effect>) {
         let seed = self.seed;
         let member = self.tree.member_mut(actor);
-        let (supervisor, order) = (member.supervisor, member.order);
+        let supervisor = member.supervisor;
+        let order = member.order;
         let at = member.record.get_or_insert_default().streak.due(now, &member.spec.backoff, seed, actor.0);
         member.phase = Phase::Waiting(at);
         let branch = self.tree.branch_mut(supervisor);
@@ -124,15 +126,22 @@ impl SupervisionCore {
     }
 
     /// Stops the children of `of` from start order `from` on, to restart them at `at` or later.
-    fn begin_round(&mut self, now: Duration, of: SupervisorId, from: u64, at: Duration, effects: &mut Vec<Effect>) {
+    fn begin_round(
+        &mut self,
+        now: Duration,
+        of: SupervisorId,
+        mut from: u64,
+        mut at: Duration,
+        effects: &mut Vec<Effect>,
+    ) {
         let outer = self.tree.branches[&of].parent.and_then(|(parent, order)| self.tree.covering(parent, order));
         let of = outer.unwrap_or(of);
-        let (mut from, mut at) = (from, at);
         if outer.is_some() {
             from = u64::MAX;
         }
         if let Some(old) = self.take_round(of) {
-            (from, at) = (from.min(old.from), at.max(old.at));
+            from = from.min(old.from);
+            at = at.max(old.at);
         }
         let (actors, supervisors) = self.tree.below(of, from);
         for inner in supervisors {
@@ -214,7 +223,10 @@ impl SupervisionCore {
         effects: &mut Vec<Effect>,
     ) {
         let member = self.tree.member_mut(actor);
-        let (supervisor, order, policy, role) = (member.supervisor, member.order, member.spec.policy, member.spec.role);
+        let supervisor = member.supervisor;
+        let order = member.order;
+        let policy = member.spec.policy;
+        let role = member.spec.role;
         member.phase = Phase::Stopped;
         let round = self.tree.covering(supervisor, order);
         if let Some(round) = round.and_then(|of| self.tree.branch_mut(of).round.as_mut()) {

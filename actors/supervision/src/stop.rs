@@ -62,7 +62,9 @@ impl SupervisionCore {
     /// Tells a running actor to stop, or changes what follows the stop of one that is stopping.
     pub(super) fn request_stop(&mut self, actor: MemberId, fate: Fate, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
-        let (supervisor, order, was) = (member.supervisor, member.order, member.phase);
+        let supervisor = member.supervisor;
+        let order = member.order;
+        let was = member.phase;
         member.phase = Phase::Stopping(fate);
         if was.is_up() {
             effects.push(Effect::Stop { actor });

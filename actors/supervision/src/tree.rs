@@ -163,7 +163,8 @@ impl Tree {
     /// Adds a supervisor as the last child of `parent`, which must exist.
     pub(super) fn add_branch(&mut self, parent: SupervisorId, spec: SupervisorSpec) -> SupervisorId {
         let number = self.next_number();
-        let (id, depth) = (SupervisorId(number), self.branches[&parent].depth + 1);
+        let id = SupervisorId(number);
+        let depth = self.branches[&parent].depth + 1;
         self.branches.insert(id, Branch::new(Some((parent, number)), depth, spec));
         self.branch_mut(parent).children.insert(number, Child::Supervisor(id));
         id
@@ -193,7 +194,8 @@ impl Tree {
     /// All actors below the children of `supervisor` from start order `from` on, in start order, and all supervisors among them,
     /// each before its own children.
     pub(super) fn below(&self, supervisor: SupervisorId, from: u64) -> (Vec<MemberId>, Vec<SupervisorId>) {
-        let (mut actors, mut supervisors) = (Vec::new(), Vec::new());
+        let mut actors = Vec::new();
+        let mut supervisors = Vec::new();
         self.collect(supervisor, from, &mut actors, &mut supervisors);
         (actors, supervisors)
     }
@@ -263,7 +265,9 @@ impl Tree {
 
 impl Branch {
     fn new(parent: Option<(SupervisorId, u64)>, depth: usize, spec: SupervisorSpec) -> Self {
-        let (children, record, escalations) = (BTreeMap::new(), Record::default(), Record::default());
+        let children = BTreeMap::new();
+        let record = Record::default();
+        let escalations = Record::default();
         Self { parent, depth, spec, children, record, escalations, round: None, life: Life::Open }
     }
 }

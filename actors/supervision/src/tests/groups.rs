@@ -7,7 +7,9 @@ use crate::{Cause, Refusal};
 fn four(strategy: Strategy, failures: u32) -> (Shell, SupervisorId) {
     let mut shell = Shell::new(1);
     let supervisor = shell.supervisor(ROOT, strategy, failures);
-    (1..=4).for_each(|actor| shell.add(actor, supervisor, eager()));
+    for actor in 1..=4 {
+        shell.add(actor, supervisor, eager());
+    }
     (shell, supervisor)
 }
 
@@ -87,7 +89,9 @@ fn an_actor_killed_during_a_round_stays_dead() {
     shell.kill(2);
     shell.kill(4);
     assert_eq!(shell.pending(), "stop 4, stop 3, stop 1, dead 2 Killed");
-    [4, 3, 1].into_iter().for_each(|actor| shell.exit(actor, Exit::Normal));
+    for actor in [4, 3, 1] {
+        shell.exit(actor, Exit::Normal);
+    }
     assert_eq!(shell.carry_out(), "dead 4 Killed, restart 1, restart 3");
 }
 
@@ -106,7 +110,9 @@ fn a_child_added_during_a_round_that_is_killed_holds_the_round_up() {
     shell.exit(2, failed());
     shell.add(5, supervisor, eager());
     shell.kill(5);
-    [4, 3, 1].into_iter().for_each(|actor| shell.exit(actor, Exit::Normal));
+    for actor in [4, 3, 1] {
+        shell.exit(actor, Exit::Normal);
+    }
     assert_eq!(shell.pending(), "stop 4, stop 3, stop 1, stop 5");
     shell.exit(5, Exit::Normal);
     assert_eq!(shell.pending(), "dead 5 Killed, restart 1, restart 2, restart 3, restart 4");
@@ -204,7 +210,9 @@ fn a_supervisor_over_the_limit_of_the_root_ends_alone() {
     shell.exit(2, failed());
     let down = format!("failed {0}, stop 4, stop 3, stop 1, dead 2 SupervisorFailed", supervisor.0);
     assert_eq!(shell.pending(), down);
-    [4, 3, 1].into_iter().for_each(|actor| shell.exit(actor, Exit::Normal));
+    for actor in [4, 3, 1] {
+        shell.exit(actor, Exit::Normal);
+    }
     let cause = "SupervisorFailed";
     let dead = format!("dead 4 {cause}, dead 3 {cause}, tell 100 of 3, dead 1 {cause}, gone {}", supervisor.0);
     assert_eq!(shell.pending(), dead);
@@ -233,7 +241,9 @@ fn a_limit_over_the_whole_life_is_not_reset_by_escalation() {
 #[test]
 fn failures_of_its_own_actors_never_bring_the_root_down() {
     let mut shell = Shell::new(0);
-    (1..=20).for_each(|actor| shell.add(actor, ROOT, ActorSpec { limit: RestartLimit::in_all(1), ..eager() }));
+    for actor in 1..=20 {
+        shell.add(actor, ROOT, ActorSpec { limit: RestartLimit::in_all(1), ..eager() });
+    }
     for actor in 1..=20 {
         shell.fails(actor);
         assert_eq!(shell.fails(actor), format!("dead {actor} OverLimit"));
@@ -256,7 +266,9 @@ fn default_limits_escalate_repeated_failures() {
     let mut shell = Shell::new(9);
     let supervisor = shell.core.add_supervisor(ROOT, SupervisorSpec::default()).expect("the root is open");
     shell.add(1, supervisor, ActorSpec { backoff: Backoff::NONE, ..ActorSpec::default() });
-    (0..5).for_each(|_| assert_eq!(shell.fails(1), "restart 1"));
+    for _ in 0..5 {
+        assert_eq!(shell.fails(1), "restart 1");
+    }
     assert_eq!(shell.fails(1), format!("escalate {} to 0", supervisor.0));
     assert_eq!(shell.pass(MS), "restart 1");
     assert_eq!(shell.fails(1), "restart 1", "failures within the window no longer count");
@@ -275,8 +287,11 @@ fn a_stopped_supervisor_ends_its_children_in_reverse_order() {
     assert_eq!(shell.core.stop_supervisor(supervisor, &mut shell.effects), Ok(()));
     shell.core.sanity_check();
     assert_eq!(shell.pending(), "dead 4 SupervisorStopped, dead 1 SupervisorStopped");
-    [5, 3, 2].into_iter().for_each(|actor| shell.exit(actor, failed()));
-    let (outer, inner) = (supervisor.0, inner.0);
+    for actor in [5, 3, 2] {
+        shell.exit(actor, failed());
+    }
+    let outer = supervisor.0;
+    let inner = inner.0;
     let deaths = format!("dead 5 SupervisorStopped, gone {inner}, dead 3 SupervisorStopped, dead 2 SupervisorStopped");
     assert_eq!(shell.carry_out(), format!("{deaths}, gone {outer}"));
     assert_eq!(shell.core.exit_of(MemberId(5)), Some(&Exit::Normal));
@@ -298,9 +313,11 @@ fn empty_supervisors_end_at_once() {
 #[test]
 fn the_depth_of_a_supervision_tree_is_bounded() {
     let mut shell = Shell::new(0);
-    let (mut parent, mut levels) = (ROOT, 1);
+    let mut parent = ROOT;
+    let mut levels = 1;
     while let Ok(next) = shell.core.add_supervisor(parent, SupervisorSpec::default()) {
-        (parent, levels) = (next, levels + 1);
+        parent = next;
+        levels += 1;
     }
     assert_eq!(levels, 64);
     let refused = shell.core.add_supervisor(parent, SupervisorSpec::default());

@@ -111,7 +111,8 @@ impl Model {
                 let limit = RestartLimit { max_restarts: limit, window: windowed.then_some(MS * 20) };
                 let backoff = if backoff { Backoff::default() } else { Backoff::NONE };
                 let spec = ActorSpec { policy, limit, backoff, trap_exits: traps, ..ActorSpec::default() };
-                let (actor, parent) = (MemberId(self.states.len() as u128), parent % self.supervisors.len());
+                let actor = MemberId(self.states.len() as u128);
+                let parent = parent % self.supervisors.len();
                 let parent = self.supervisors[parent];
                 if self.shell.core.add_child(actor, Some(parent), Arc::new(spec)).is_ok() {
                     self.actors.push(actor);
@@ -272,7 +273,9 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..150),
     ) {
         let mut model = Model::new(seed);
-        steps.iter().for_each(|step| model.take(step));
+        for step in &steps {
+            model.take(step);
+        }
         model.settle();
     }
 

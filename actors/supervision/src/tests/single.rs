@@ -168,7 +168,8 @@ fn an_id_is_used_once_until_its_death_is_forgotten() {
 #[test]
 fn a_hundred_thousand_actors_fail_and_come_back() {
     let mut shell = Shell::new(0);
-    let (spec, count) = (Arc::new(ActorSpec::default()), 100_000_u32);
+    let spec = Arc::new(ActorSpec::default());
+    let count = 100_000_u32;
     let mut effects = Vec::new();
     for n in 0..count {
         shell.core.add_child(MemberId(u128::from(n)), None, spec.clone()).expect("the root is open");

@@ -5,7 +5,9 @@ use crate::{policy::Role, Refusal};
 
 fn actors(count: u128) -> Shell {
     let mut shell = Shell::new(0);
-    (1..=count).for_each(|actor| shell.add(actor, ROOT, eager()));
+    for actor in 1..=count {
+        shell.add(actor, ROOT, eager());
+    }
     shell
 }
 
@@ -32,7 +34,9 @@ fn a_linked_actor_that_is_never_restarted_dies_with_the_other() {
 #[test]
 fn a_failure_travels_along_links_and_around_a_ring_once() {
     let mut shell = actors(5);
-    [(1, 2), (2, 3), (3, 4), (4, 1)].into_iter().for_each(|(one, other)| shell.link(one, other));
+    for (one, other) in [(1, 2), (2, 3), (3, 4), (4, 1)] {
+        shell.link(one, other);
+    }
     assert_eq!(shell.fails(1), "restart 1, stop 2, stop 4, stop 3, restart 2, restart 4, restart 3");
 }
 
@@ -41,7 +45,9 @@ fn an_actor_that_traps_exits_is_notified_and_stops_the_chain() {
     let mut shell = actors(2);
     shell.add(3, ROOT, ActorSpec { trap_exits: true, ..eager() });
     shell.add(4, ROOT, eager());
-    [(1, 2), (2, 3), (1, 3), (3, 4)].into_iter().for_each(|(one, other)| shell.link(one, other));
+    for (one, other) in [(1, 2), (2, 3), (1, 3), (3, 4)] {
+        shell.link(one, other);
+    }
     assert_eq!(shell.fails(1), "restart 1, stop 2, warn 3 of 1, restart 2");
 }
 
@@ -107,7 +113,9 @@ fn a_watch_on_a_dead_actor_is_notified_at_once() {
 #[test]
 fn a_dead_or_removed_watcher_is_not_notified() {
     let mut shell = actors(4);
-    [2, 3, 4, 77].into_iter().for_each(|watcher| shell.watch(watcher, 1));
+    for watcher in [2, 3, 4, 77] {
+        shell.watch(watcher, 1);
+    }
     shell.exit(2, Exit::Normal);
     assert!(shell.core.unwatch(MemberId(3), MemberId(1)));
     assert!(!shell.core.unwatch(MemberId(3), MemberId(1)));
@@ -120,7 +128,9 @@ fn a_dead_or_removed_watcher_is_not_notified() {
 fn links_with_dead_unknown_and_the_same_actor_are_refused() {
     let mut shell = actors(2);
     shell.exit(2, Exit::Normal);
-    let (one, two, nine) = (MemberId(1), MemberId(2), MemberId(9));
+    let one = MemberId(1);
+    let two = MemberId(2);
+    let nine = MemberId(9);
     assert_eq!(shell.core.link(one, one), Err(Refusal::SameActor(one)));
     assert_eq!(shell.core.link(one, two), Err(Refusal::DeadActor(two)));
     assert_eq!(shell.core.link(nine, one), Err(Refusal::UnknownActor(nine)));
