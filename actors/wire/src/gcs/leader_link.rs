@@ -177,7 +177,8 @@ impl ShardLink {
 
     fn connect(&mut self, attempt: u64, address: String, ctx: &mut Context<Self>) {
         let LinkSetup { shard, client, membership, .. } = &self.setup;
-        let (membership, purpose) = (membership.clone(), Purpose::Client { shard: *shard, client: *client });
+        let membership = membership.clone();
+        let purpose = Purpose::Client { shard: *shard, client: *client };
         let outgoing = Rc::new(FrameWriter::new(OUTGOING_BYTES_MAX));
         let of_line = outgoing.clone();
         // A weak address, so that the link ends with its client.

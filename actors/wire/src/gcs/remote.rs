@@ -81,7 +81,8 @@ impl RemoteGcs {
         if let Some(shard) = empty.or(shards.is_empty().then_some(0)) {
             return Err(NetError::NoAddress { shard });
         }
-        let (count, membership) = (shards.len(), membership.clone());
+        let count = shards.len();
+        let membership = membership.clone();
         let host = Arc::new(Host { id: fresh_id(), port: GcsPort::default() });
         let (news, received) = mpsc::channel();
         let (started, starting) = mpsc::sync_channel(1);
@@ -108,7 +109,8 @@ impl RemoteGcs {
 fn start_client(host: Arc<Host>, membership: &Membership, shards: Vec<Vec<String>>, news: &mpsc::Sender<LinkUpdate>) {
     let client = ClientId(host.id.0);
     let link = |(shard, addresses)| {
-        let (membership, news) = (membership.clone(), Some(news.clone()));
+        let membership = membership.clone();
+        let news = Some(news.clone());
         ShardLink::new(LinkSetup { shard, addresses, membership, client, news, on_demand: None }).start().recipient()
     };
     let links = shards.into_iter().enumerate().map(link).collect();

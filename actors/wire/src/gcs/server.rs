@@ -156,7 +156,9 @@ impl GcsServer {
         let refused = Arc::new(RejectionLog::default());
         let (started, starting) = mpsc::sync_channel(1);
         let common = Common::new(config.membership.clone());
-        let (thread_places, thread_refused, of_thread) = (places.clone(), refused.clone(), common.clone());
+        let thread_places = places.clone();
+        let thread_refused = refused.clone();
+        let of_thread = common.clone();
         let thread = thread::Builder::new().name("actinic-gcs-net".to_owned());
         let thread = thread
             .spawn(move || {
@@ -184,7 +186,8 @@ impl GcsServer {
     pub fn status(&self) -> ServerStatus {
         let shards = self.common.shards();
         let looked = self.run(move || async move {
-            let (mut replicas, mut failures) = (BTreeMap::new(), BTreeMap::new());
+            let mut replicas = BTreeMap::new();
+            let mut failures = BTreeMap::new();
             for (index, shard) in shards {
                 replicas.insert(index, shard.send(GetStatus).await.ok().flatten());
                 failures.extend(shard.send(GetFailure).await.ok().flatten().map(|failure| (index, failure)));
@@ -258,7 +261,8 @@ impl fmt::Debug for GcsServer {
 
 fn check(config: &ServerConfig) -> Result<(), ServerError> {
     let ServerConfig { listen, membership, shards, .. } = config;
-    let (tls, beyond) = (&membership.tls, is_beyond_loopback(*listen));
+    let tls = &membership.tls;
+    let beyond = is_beyond_loopback(*listen);
     if beyond && membership.token.is_none() && !tls.demands_certificates() {
         return Err(ServerError::OpenToAll(*listen));
     }

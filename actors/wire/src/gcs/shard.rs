@@ -211,7 +211,9 @@ impl GcsShard {
                 }
             }
         }
-        self.admin.drain(..).for_each(|answer| drop(answer.send(Err(AdminError::Closed))));
+        for answer in self.admin.drain(..) {
+            drop(answer.send(Err(AdminError::Closed)));
+        }
         self.send_all(&AnswerFrame::NotLeader { leader: None });
         self.disk = None;
         ctx.run_later(REOPEN_AFTER, |this, ctx| this.open(ctx));
@@ -256,7 +258,9 @@ impl GcsShard {
                 return self.step_aside(&failure, ctx);
             }
             let mut effects = std::mem::take(&mut self.effects);
-            effects.drain(..).for_each(|effect| self.carry_out(effect, out, ctx));
+            for effect in effects.drain(..) {
+                self.carry_out(effect, out, ctx);
+            }
             effects.shrink_to(EFFECTS_KEPT_MAX);
             self.effects = effects;
             self.hasten_ticks(ctx);
@@ -345,9 +349,13 @@ impl GcsShard {
                     "the control store's leader has changed"
                 );
                 if led {
-                    self.admin.drain(..).for_each(|answer| drop(answer.send(Err(AdminError::Unknown))));
+                    for answer in self.admin.drain(..) {
+                        drop(answer.send(Err(AdminError::Unknown)));
+                    }
                     let frame = self.not_leader();
-                    self.clients.keys().for_each(|client| out.entry(*client).or_default().push(frame.clone()));
+                    for client in self.clients.keys() {
+                        out.entry(*client).or_default().push(frame.clone());
+                    }
                 }
             }
             ReplicaEffect::Members(members) => {
@@ -356,8 +364,12 @@ impl GcsShard {
                 }
                 let addresses = members.values().filter(|address| !address.is_empty()).cloned().collect();
                 let frame = AnswerFrame::Members(addresses);
-                self.clients.keys().for_each(|client| out.entry(*client).or_default().push(frame.clone()));
-                self.admin.drain(..).for_each(|answer| drop(answer.send(Ok(()))));
+                for client in self.clients.keys() {
+                    out.entry(*client).or_default().push(frame.clone());
+                }
+                for answer in self.admin.drain(..) {
+                    drop(answer.send(Ok(())));
+                }
             }
             ReplicaEffect::Timer { number, after_ms } => self.set_timer(number, Duration::from_millis(after_ms), ctx),
             ReplicaEffect::Removed => {

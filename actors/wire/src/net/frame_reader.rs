@@ -122,7 +122,8 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         if self.bytes.is_empty() {
             return Ok(());
         }
-        let (got, took) = (self.bytes.len(), self.began.get_or_insert_with(Instant::now).elapsed());
+        let got = self.bytes.len();
+        let took = self.began.get_or_insert_with(Instant::now).elapsed();
         if took > allowed(got, silence) {
             return Err(ReadError::Slow { got, took });
         }

@@ -70,7 +70,8 @@ impl<C: Origin> PendingHandshakes<C> {
     pub fn admit(&mut self, caller: C, handshake: impl Future<Output = ()> + 'static) -> Option<C> {
         let gone = self.make_room();
         self.number += 1;
-        let (number, callers) = (self.number, self.callers.clone());
+        let number = self.number;
+        let callers = self.callers.clone();
         let task = spawn::local(async move {
             handshake.await;
             let mut callers = callers.borrow_mut();
@@ -88,7 +89,9 @@ impl<C: Origin> PendingHandshakes<C> {
             return None;
         }
         let mut shares: SortedMap<IpAddr, usize> = SortedMap::new();
-        callers.iter().for_each(|waiting| *shares.entry(waiting.caller.origin()).or_default() += 1);
+        for waiting in callers.iter() {
+            *shares.entry(waiting.caller.origin()).or_default() += 1;
+        }
         let largest = shares.values().copied().max()?;
         let oldest = callers.iter().position(|waiting| shares[&waiting.caller.origin()] == largest)?;
         let Waiting { caller, task, .. } = callers.remove(oldest)?;

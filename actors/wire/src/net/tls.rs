@@ -148,7 +148,8 @@ impl Tls {
         let of_client = WebPkiClientVerifier::builder_with_provider(roots, provider()?).build()?;
         let server = ServerConfig::builder_with_provider(provider()?).with_protocol_versions(&[&TLS13])?;
         let server = server.with_client_cert_verifier(of_client).with_single_cert(chain, key)?;
-        let (connector, acceptor) = (TlsConnector::from(Arc::new(client)), Some(acceptor_of(server)));
+        let connector = TlsConnector::from(Arc::new(client));
+        let acceptor = Some(acceptor_of(server));
         Ok(Self(Some(Arc::new(Inside { connector, acceptor, kind: Kind::Files }))))
     }
 

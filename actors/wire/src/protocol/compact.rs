@@ -114,12 +114,18 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
     if !gpus.is_empty() || name.is_some() || trace.is_some() || inputs.len() > RunTask::INPUTS_MAX {
         return None;
     }
-    [id.0, parent.0, function.0].iter().for_each(|id| out.extend_from_slice(&id.to_le_bytes()));
-    [attempt, num_returns].iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+    for id in &[id.0, parent.0, function.0] {
+        out.extend_from_slice(&id.to_le_bytes());
+    }
+    for number in &[attempt, num_returns] {
+        out.extend_from_slice(&number.to_le_bytes());
+    }
     let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
     let flags = flag(HAS_CPU, *has_cpu) | flag(IS_ADDITIONAL, *is_additional) | flag(HAS_CALLER, caller.is_some());
     out.push(flags | (inputs.len() as u8) << INPUTS_SHIFT);
-    caller.iter().for_each(|caller| out.extend_from_slice(&caller.0.to_le_bytes()));
+    if let Some(caller) = caller {
+        out.extend_from_slice(&caller.0.to_le_bytes());
+    }
     for input in inputs {
         out.extend_from_slice(&input.task.0.to_le_bytes());
         out.extend_from_slice(&input.index.to_le_bytes());
@@ -184,11 +190,14 @@ impl Input<'_> {
             [RUN] => WorkerToWorker::Run(self.lease()?, self.task()?),
             [CALL] => WorkerToWorker::Call(ActorId(self.id()?), self.task()?),
             [DONE] => {
-                let (lease, task, ran_us) = (self.lease()?, TaskId(self.id()?), self.u64()?);
+                let lease = self.lease()?;
+                let task = TaskId(self.id()?);
+                let ran_us = self.u64()?;
                 WorkerToWorker::Done { lease, task, ran_us, outcomes: self.values(WireOutcome::Ok)? }
             }
             [ANSWER] => {
-                let (actor, task) = (ActorId(self.id()?), TaskId(self.id()?));
+                let actor = ActorId(self.id()?);
+                let task = TaskId(self.id()?);
                 WorkerToWorker::Answer { actor, task, outcomes: self.values(WireOutcome::Ok)? }
             }
             _ => return None,
@@ -196,16 +205,24 @@ impl Input<'_> {
     }
 
     fn task(&mut self) -> Option<Box<RunTask>> {
-        let (id, parent, function) = (TaskId(self.id()?), TaskId(self.id()?), FunctionId(self.id()?));
-        let (attempt, num_returns, [flags]) = (self.u32()?, self.u32()?, self.take()?);
+        let id = TaskId(self.id()?);
+        let parent = TaskId(self.id()?);
+        let function = FunctionId(self.id()?);
+        let attempt = self.u32()?;
+        let num_returns = self.u32()?;
+        let [flags] = self.take()?;
         let caller = if flags & HAS_CALLER == 0 { None } else { Some(TaskId(self.id()?)) };
         let mut inputs = Vec::new();
         for _ in 0..flags >> INPUTS_SHIFT {
             inputs.push(ObjectId { task: TaskId(self.id()?), index: self.u32()? });
         }
-        let (has_cpu, is_additional) = (flags & HAS_CPU != 0, flags & IS_ADDITIONAL != 0);
+        let has_cpu = flags & HAS_CPU != 0;
+        let is_additional = flags & IS_ADDITIONAL != 0;
         let payload = Payload::from_slice(self.bytes()?);
-        let (args, gpus, name, trace) = (self.values(WireArg::Value)?, Vec::new(), None, None);
+        let args = self.values(WireArg::Value)?;
+        let gpus = Vec::new();
+        let name = None;
+        let trace = None;
         let run = RunTask {
             id,
             parent,
@@ -252,7 +269,8 @@ mod tests {
     fn any_message() -> impl Strategy<Value = WorkerToWorker> {
         let fields = (0..4_u8, any::<[u128; 5]>(), any::<[u32; 3]>(), any::<[bool; 4]>());
         (fields, prop::collection::vec(any_value(), 0..3)).prop_map(|((kind, ids, numbers, flags), values)| {
-            let (lease, task) = (LeaseId { node: NodeId(ids[0]), number: numbers[0].into() }, TaskId(ids[1]));
+            let lease = LeaseId { node: NodeId(ids[0]), number: numbers[0].into() };
+            let task = TaskId(ids[1]);
             let run = Box::new(RunTask {
                 inputs: vec![ObjectId::of_return(task, 1); numbers[0] as usize % 20],
                 trace: None,

@@ -314,7 +314,11 @@ mod tests {
         let run = tempfile::tempdir().unwrap();
         let folder = NodeRunDir::make_in(run.path(), NodeId(7)).unwrap();
         let card = r#"{"node":"","pid":1,"address":"","head":"","cluster":"","token":"","is_head":true}"#;
-        let publish = || (0..100).for_each(|_| folder.publish(|| serde_json::from_str(card).unwrap()).unwrap());
+        let publish = || {
+            for _ in 0..100 {
+                folder.publish(|| serde_json::from_str(card).unwrap()).unwrap();
+            }
+        };
         std::thread::scope(|scope| {
             scope.spawn(publish);
             publish();

@@ -26,7 +26,9 @@ impl InputBytes {
     #[must_use]
     pub fn new(total: u64, on: impl IntoIterator<Item = (NodeId, u64)>) -> Self {
         let mut by_node: SortedMap<NodeId, u64> = SortedMap::new();
-        on.into_iter().for_each(|(node, bytes)| *by_node.entry(node).or_insert(0) += bytes);
+        for (node, bytes) in on {
+            *by_node.entry(node).or_insert(0) += bytes;
+        }
         let mut on: Vec<(NodeId, u64)> = by_node.into_iter().filter(|(_, bytes)| *bytes > 0).collect();
         on.order_by_key(|(node, bytes)| (u64::MAX - *bytes, *node));
         on.truncate(INPUT_NODES_MAX);

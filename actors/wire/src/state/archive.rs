@@ -97,7 +97,9 @@ impl ArchiveWriter {
     pub fn create(root: &Path, cluster: NodeId, node: NodeId) -> io::Result<Self> {
         let ended =
             archives(root).into_iter().filter(|folder| !is_written(folder) && FORMAT.check_folder(folder).is_ok());
-        ended.skip(ENDED_MAX).for_each(|folder| _ = fs::remove_dir_all(folder));
+        for folder in ended.skip(ENDED_MAX) {
+            let _ = fs::remove_dir_all(folder);
+        }
         let folder = root.join(format!("{PREFIX}{}", cluster.short()));
         FORMAT.check_folder(&folder)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
@@ -182,7 +184,9 @@ impl Archive {
     pub fn report(&self, want: &Want) -> Report {
         let gcs = if want.has_usage() { self.gcs.clone() } else { GcsRows::default() };
         let mut report = Report { gcs, warnings: self.warnings.clone(), ..Report::default() };
-        self.nodes.iter().for_each(|node| report.merge(node.report(want), want));
+        for node in &self.nodes {
+            report.merge(node.report(want), want);
+        }
         report
     }
 }
@@ -256,7 +260,9 @@ mod tests {
         let create = |cluster: u128| ArchiveWriter::create(root.path(), NodeId(cluster << 96), NodeId(1)).unwrap();
         let running = create(1);
         fs::create_dir(root.path().join("history-of-rome")).unwrap();
-        (2..30).for_each(|cluster| drop(create(cluster)));
+        for cluster in 2..30 {
+            drop(create(cluster));
+        }
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), ENDED_MAX + 3);
         assert!(running.tasks.path.exists());
     }

@@ -41,7 +41,9 @@ impl Permission {
 
 fn hex(bytes: &[u8]) -> String {
     let mut text = String::new();
-    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
+    for byte in bytes {
+        let _ = write!(text, "{byte:02x}");
+    }
     text
 }
 
@@ -147,7 +149,8 @@ impl RateLimit {
     }
 
     pub fn admits(&self) -> bool {
-        let (mut left, now) = (self.left.lock(), Instant::now());
+        let mut left = self.left.lock();
+        let now = Instant::now();
         let tokens = (left.0 + (now - left.1).as_secs_f64() * self.per_second).min(2.0 * self.per_second);
         *left = (if tokens >= 1.0 { tokens - 1.0 } else { tokens }, now);
         tokens >= 1.0
@@ -160,8 +163,10 @@ mod tests {
 
     #[test]
     fn credentials_expire_and_serve_only_their_purpose() {
-        let (server, keys) = (Authenticator::new("secret", "one"), Keys::new("one"));
-        let (code, now) = (keys.login_code(Permission::Read), now_us());
+        let server = Authenticator::new("secret", "one");
+        let keys = Keys::new("one");
+        let code = keys.login_code(Permission::Read);
+        let now = now_us();
         assert_eq!(server.permission(&code, now), None);
         assert_eq!(server.log_in(&code, now + CODE_SECONDS * 1_000_001), None);
         assert_eq!(server.log_in(&code.replace("read", "full"), now), None);

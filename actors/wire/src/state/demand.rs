@@ -55,5 +55,7 @@ pub fn settle(nodes: &mut [NodeDemand]) {
             left -= served;
         }
     }
-    nodes.iter_mut().for_each(|node| node.waiting.retain(|(_, count)| *count > 0));
+    for node in nodes.iter_mut() {
+        node.waiting.retain(|(_, count)| *count > 0);
+    }
 }

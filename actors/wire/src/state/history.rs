@@ -150,7 +150,9 @@ impl History {
             add("tasks_timed_total", "Attempts with a measured duration.", &[function], row.timed as f64);
             add("tasks_timed_seconds_total", "The duration of these attempts.", &[function], row.timed_us as f64 / 1e6);
         }
-        all.iter_mut().for_each(|(series, _)| _ = series.labels.insert("node".to_owned(), node.short()));
+        for (series, _) in &mut all {
+            series.labels.insert("node".to_owned(), node.short());
+        }
         all
     }
 
@@ -170,7 +172,8 @@ impl History {
             }
             _ => {}
         }
-        (report.tasks.dropped, report.logs.dropped) = (self.dropped_tasks, self.dropped_logs);
+        report.tasks.dropped = self.dropped_tasks;
+        report.logs.dropped = self.dropped_logs;
         report
     }
 }

@@ -50,7 +50,8 @@ static LOAD: Mutex<Option<LoadMeter>> = Mutex::new(None);
 /// The metrics `actinic_machine_*`, without those that cannot be measured. The disk is that of `spill_folder`.
 #[must_use]
 pub fn metrics(node: NodeId, spill_folder: &Path) -> Vec<(Series, Sample)> {
-    let (mut all, node) = (Vec::new(), node.short());
+    let mut all = Vec::new();
+    let node = node.short();
     let mut add = |name, help, value| all.push(Series::of_runtime(name, help, &[("node", &node)], value));
     if let Some(Processors { cpus, busy_seconds }) = processors(Path::new("/")) {
         add("machine_cpus", "The CPUs that the node may use.", cpus);
@@ -115,7 +116,8 @@ fn allowed_processors(root: &Path) -> Option<Processors> {
 
 /// The cgroups (v1 and v2) around this process that have a quota.
 fn quotas(root: &Path) -> Vec<Processors> {
-    let (top, mut all) = (root.join("sys/fs/cgroup"), Vec::new());
+    let top = root.join("sys/fs/cgroup");
+    let mut all = Vec::new();
     let number = |text: &str| text.trim().parse::<f64>().ok().filter(|number| *number >= 0.0);
     let version_2 = |group: &Path| {
         let limit = read(&top.join(group).join("cpu.max"));

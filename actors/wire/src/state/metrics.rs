@@ -55,7 +55,9 @@ impl Sample {
         let bounds = |sample: &Self| sample.buckets.iter().map(|(bound, _)| *bound).collect::<Vec<_>>();
         if self.of == other.of && bounds(self) == bounds(other) {
             self.value += factor * other.value;
-            self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, other)| own.1 += factor * other.1);
+            for (own, other) in self.buckets.iter_mut().zip(&other.buckets) {
+                own.1 += factor * other.1;
+            }
         }
     }
 }

@@ -70,7 +70,8 @@ impl StateQuery {
     pub fn after(mut self, cursor: impl Into<String>) -> Self {
         let cursor = cursor.into();
         let (position, at_us) = cursor.split_once('.').unwrap_or((&cursor, ""));
-        (self.cursor, self.at_us) = (Some(position.to_owned()), at_us.parse().ok());
+        self.cursor = Some(position.to_owned());
+        self.at_us = at_us.parse().ok();
         self
     }
 
@@ -184,7 +185,8 @@ impl Condition {
         let found = OPERATORS.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
         let (operator, operand) = found.ok_or_else(|| QueryError::NoOperator(text.to_owned()))?;
         let column = column_of(columns, name)?;
-        let (of, operand) = (columns[column].of, operand.trim().to_lowercase());
+        let of = columns[column].of;
+        let operand = operand.trim().to_lowercase();
         let typed = |operand: &str| match (operand, of) {
             ("null", _) => Ok(Value::Null),
             (_, ColumnType::Integer) => match operand.parse::<f64>() {
@@ -280,8 +282,12 @@ fn position_of(cursor: &str) -> Option<Position> {
 
 fn cursor_of(position: &Position, at_us: Option<u64>) -> String {
     let mut cursor = String::new();
-    serde_json::to_vec(position).unwrap_or_default().iter().for_each(|byte| _ = write!(cursor, "{byte:02x}"));
-    at_us.iter().for_each(|at_us| _ = write!(cursor, ".{at_us}"));
+    for byte in &serde_json::to_vec(position).unwrap_or_default() {
+        let _ = write!(cursor, "{byte:02x}");
+    }
+    if let Some(at_us) = &at_us {
+        let _ = write!(cursor, ".{at_us}");
+    }
     cursor
 }
 
@@ -387,19 +393,25 @@ impl<R: Row> RowPage<R> {
         R: 'a,
     {
         let mut selection = Selection::new(query)?;
-        rows.into_iter().for_each(|row| selection.offer(row));
+        for row in rows {
+            selection.offer(row);
+        }
         Ok(selection.finish())
     }
 
     /// Adds the page that the same query has selected from other rows.
     pub(super) fn merge(&mut self, other: Self, query: &StateQuery) {
         let Ok(mut selection) = Selection::new(query) else { return };
-        self.rows.iter().chain(&other.rows).for_each(|row| selection.add(row));
+        for row in self.rows.iter().chain(&other.rows) {
+            selection.add(row);
+        }
         let RowPage { rows, next, .. } = selection.finish();
         let is_cut = next.or(self.next.take()).or(other.next).is_some();
         let sort = QueryPlan::new(query, R::COLUMNS, R::SORT).map_or(0, |plan| plan.sort);
         self.next = rows.last().filter(|_| is_cut).map(|row| cursor_of(&(row.cell(sort), row.key()), query.at_us));
-        (self.rows, self.total, self.dropped) = (rows, self.total + other.total, self.dropped + other.dropped);
+        self.rows = rows;
+        self.total += other.total;
+        self.dropped += other.dropped;
     }
 }
 

@@ -80,7 +80,9 @@ impl PendingActorStates {
 
     /// A new actor that the tables do not have.
     pub(super) fn add(&mut self, spec: Box<ActorSpec>) {
-        let (actor, max_restarts, prompt) = (spec.id, spec.max_restarts, is_prompt(&spec));
+        let actor = spec.id;
+        let max_restarts = spec.max_restarts;
+        let prompt = is_prompt(&spec);
         self.insert(actor, max_restarts, prompt, Some(spec));
         self.mark_due(actor);
     }
@@ -131,7 +133,8 @@ impl PendingActorStates {
         match happening {
             ActorTransition::Checkpoint(calls, state) => {
                 let details = entry.details.get_or_insert_default();
-                (details.calls, details.checkpoint) = (calls, Some(Box::new(state)));
+                details.calls = calls;
+                details.checkpoint = Some(Box::new(state));
             }
             ActorTransition::Pending if entry.state != ActorState::DependenciesUnready => return,
             ActorTransition::Restarting => {
@@ -148,7 +151,8 @@ impl PendingActorStates {
             }
             ActorTransition::Dead(cause) => {
                 let details = entry.details.get_or_insert_default();
-                (details.death, details.checkpoint) = (Some(Box::new(cause)), None);
+                details.death = Some(Box::new(cause));
+                details.checkpoint = None;
             }
             ActorTransition::Pending | ActorTransition::Alive => {}
         }
@@ -217,7 +221,8 @@ impl PendingActorStates {
             out.push(ActorWrite::Register { spec, if_exists: IfExists::Fail }.into());
         }
         let mut step = |incarnation, step| out.push(ActorWrite::Step { actor, incarnation, step }.into());
-        let (mut written, mut incarnation) = (entry.written_state, details.written_incarnation);
+        let mut written = entry.written_state;
+        let mut incarnation = details.written_incarnation;
         if written == ActorState::DependenciesUnready
             && !matches!(entry.state, ActorState::Dead | ActorState::DependenciesUnready)
         {
@@ -239,7 +244,8 @@ impl PendingActorStates {
         if let (ActorState::Dead, Some(cause)) = (entry.state, details.death.take().map(|cause| *cause)) {
             step(incarnation, ActorStep::Dead(cause));
         }
-        (entry.written_state, details.written_incarnation) = (entry.state, incarnation);
+        entry.written_state = entry.state;
+        details.written_incarnation = incarnation;
         if let Some(state) = details.checkpoint.take().map(|state| *state) {
             // Calls are not logged within a node, so the checkpoint precedes an empty log.
             let state = CheckpointState::Inline(state);

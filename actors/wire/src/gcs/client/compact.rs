@@ -62,7 +62,8 @@ impl FrameDecoder {
         if namespace != self.namespace.as_bytes() {
             self.namespace = std::str::from_utf8(namespace).ok()?.into();
         }
-        let (namespace, key) = (self.namespace.clone(), Bytes::copy_from_slice(field(&mut rest)?));
+        let namespace = self.namespace.clone();
+        let key = Bytes::copy_from_slice(field(&mut rest)?);
         let what = match kind {
             GET => Request::Read(KeyValueRead::Get { namespace, key }.into()),
             PUT | PUT_IF_ABSENT => {

@@ -98,7 +98,8 @@ impl GcsPort {
     /// Stores a checkpoint that was taken after `calls` calls. It is skipped if it is larger than [`limits::CHECKPOINT_BYTES_MAX`].
     pub fn checkpoint(&self, actor: ActorId, calls: u64, state: &[u8]) {
         if state.len() > limits::CHECKPOINT_BYTES_MAX {
-            let (bytes, max) = (state.len(), limits::CHECKPOINT_BYTES_MAX);
+            let bytes = state.len();
+            let max = limits::CHECKPOINT_BYTES_MAX;
             actinic_actors_base::log!(warn, %actor, calls, bytes, max, "a checkpoint is too large for the control store and was skipped");
             return;
         }
@@ -120,7 +121,8 @@ impl GcsPort {
     /// # Errors
     /// [`GcsError`].
     pub fn find_actor(&self, namespace: &str, name: &str) -> Result<Option<ActorInfo>, GcsError> {
-        let (namespace, name) = (Arc::from(namespace), Arc::from(name));
+        let namespace = Arc::from(namespace);
+        let name = Arc::from(name);
         let reply = self.read(ActorRead::ByName { namespace, name })?;
         expect_reply!(reply, "find an actor", Reply::Actor(info) => info.map(|info| *info))
     }

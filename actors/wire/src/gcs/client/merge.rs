@@ -80,7 +80,8 @@ fn pages<T>(
 
 /// Puts the answers for several ids at their places.
 fn merge_places(places: &[Vec<usize>], replies: Vec<Reply>) -> Result<Reply, GcsError> {
-    let (mut tasks, mut objects) = (Vec::new(), Vec::new());
+    let mut tasks = Vec::new();
+    let mut objects = Vec::new();
     for reply in replies {
         match reply {
             Reply::Tasks(part) => tasks.push(part),

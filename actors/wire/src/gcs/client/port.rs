@@ -253,7 +253,9 @@ impl GcsPort {
             return Pending(Err(GcsError::Callback));
         }
         self.unanswered.add_one();
-        let (outcome, is_filled, unanswered) = (Mutex::default(), Condvar::new(), self.unanswered.clone());
+        let outcome = Mutex::default();
+        let is_filled = Condvar::new();
+        let unanswered = self.unanswered.clone();
         let slot = Arc::new(OutcomeSlot { outcome, is_filled, unanswered });
         self.push(event(Answer { slot: Some(slot.clone()) }));
         Pending(Ok(slot))
@@ -314,10 +316,18 @@ mod tests {
     #[test]
     fn answers_make_room_for_as_many_requests() {
         let unanswered = Unanswered::default();
-        (0..UNANSWERED_MAX).for_each(|_| unanswered.add_one());
+        for _ in 0..UNANSWERED_MAX {
+            unanswered.add_one();
+        }
         thread::scope(|scope| {
-            scope.spawn(|| (0..3).for_each(|_| unanswered.add_one()));
-            (0..3).for_each(|_| unanswered.remove_one());
+            scope.spawn(|| {
+                for _ in 0..3 {
+                    unanswered.add_one();
+                }
+            });
+            for _ in 0..3 {
+                unanswered.remove_one();
+            }
         });
         assert_eq!((*unanswered.room.lock(), *unanswered.answered.count.lock()), (0, 0));
     }

@@ -71,7 +71,8 @@ impl<S: Store> PreviousRun<S> {
         list: impl Fn(PageRequest) -> actinic_gcs::tables::Read,
         page_of: impl Fn(Reply) -> Option<Page<T>>,
     ) -> Result<Vec<T>, FolderError> {
-        let (mut items, mut after): (Vec<T>, Option<Bytes>) = (Vec::new(), None);
+        let mut items: Vec<T> = Vec::new();
+        let mut after: Option<Bytes> = None;
         loop {
             let asked = list(PageRequest { after, ..PageRequest::default() });
             let page = page_of(self.ask(asked)?).ok_or(FolderError::Unexpected)?;
@@ -92,7 +93,8 @@ impl<S: Store> PreviousRun<S> {
             },
         )?;
         let died = |node: &NodeInfo| {
-            let (node, cause) = (node.spec.id, NodeDeath::ConnectionLost);
+            let node = node.spec.id;
+            let cause = NodeDeath::ConnectionLost;
             NodeWrite::MarkDead { node, cause, lease_until: None }.into()
         };
         // Before the nodes: afterwards, their jobs are listed as finished although the rows are not.

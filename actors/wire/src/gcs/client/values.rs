@@ -19,7 +19,9 @@ impl GcsPort {
         value: impl Into<Bytes>,
         overwrite: bool,
     ) -> Result<bool, GcsError> {
-        let (namespace, key, value) = (Arc::from(namespace), key.into(), value.into());
+        let namespace = Arc::from(namespace);
+        let key = key.into();
+        let value = value.into();
         let reply = self.write(KeyValueWrite::Put { namespace, key, value, overwrite })?;
         expect_reply!(reply, "put a value", Reply::Stored(stored) => stored)
     }
@@ -53,7 +55,8 @@ impl GcsPort {
         expected: Option<Bytes>,
         new: Option<Bytes>,
     ) -> Result<bool, GcsError> {
-        let (namespace, key) = (Arc::from(namespace), key.into());
+        let namespace = Arc::from(namespace);
+        let key = key.into();
         let reply = self.write(KeyValueWrite::CompareAndSwap { namespace, key, expected, new })?;
         expect_reply!(reply, "compare and swap a value", Reply::Stored(stored) => stored)
     }
@@ -63,7 +66,8 @@ impl GcsPort {
     /// # Errors
     /// [`GcsError`].
     pub fn kv_keys(&self, namespace: &str, prefix: impl Into<Bytes>) -> Result<Vec<Bytes>, GcsError> {
-        let (namespace, prefix): (Arc<str>, Bytes) = (Arc::from(namespace), prefix.into());
+        let namespace: Arc<str> = Arc::from(namespace);
+        let prefix: Bytes = prefix.into();
         let read = |page| KeyValueRead::List { namespace: namespace.clone(), prefix: prefix.clone(), page };
         self.all_pages(read, |reply| expect_reply!(reply, "list keys", Reply::Keys(page) => page))
     }

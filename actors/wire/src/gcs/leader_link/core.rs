@@ -108,7 +108,8 @@ pub(super) struct LinkCore {
 impl LinkCore {
     /// `seed` determines the random part of the pauses. The first deadline has already passed.
     pub(super) fn new(addresses: Vec<String>, seed: u64) -> Self {
-        let (book, search) = (Book::new(addresses, seed), Some(Search::first()));
+        let book = Book::new(addresses, seed);
+        let search = Some(Search::first());
         Self { book, leader: None, search, held: Vec::new(), stale: false, demand: None }
     }
 
@@ -258,7 +259,8 @@ impl LinkCore {
             search.on_time(now, &mut self.book, effects);
         }
         let Some(leader) = &mut self.leader else { return };
-        let (attempt, place) = (leader.attempt, leader.place);
+        let attempt = leader.attempt;
+        let place = leader.place;
         match leader.on_time(now) {
             None => {}
             Some(Due::Ping) => effects.push(LinkEffect::Ping { attempt }),

@@ -221,7 +221,9 @@ impl Actor for ServerConnection {
         self.number = number;
         let (reader, mut writer) = stream.split();
         let incoming = FrameReader::new(reader, FRAME_BYTES_MAX);
-        let (outgoing, to_shard, newest) = (self.outgoing.clone(), to.clone(), newest.clone());
+        let outgoing = self.outgoing.clone();
+        let to_shard = to.clone();
+        let newest = newest.clone();
         let reader = Reader { incoming, outgoing, to: to_shard, limits: *limits, newest, me: (*shard, *peer), number };
         let answers = ctx.address().recipient();
         let peer = *peer;
@@ -244,7 +246,8 @@ impl Actor for ServerConnection {
             }
             Err(Ended::Failed(error)) => this.cut_off(&error.to_string(), ctx),
         }));
-        let (outgoing, stall) = (self.outgoing.clone(), limits.stall_max);
+        let outgoing = self.outgoing.clone();
+        let stall = limits.stall_max;
         let writing = async move { outgoing.write_to(&mut writer, None, stall).await };
         ctx.spawn(writing.into_actor(self).map(|error, this, ctx| match error.kind() {
             std::io::ErrorKind::TimedOut => this.cut_off("it does not read", ctx),

@@ -76,7 +76,8 @@ impl GcsServer {
         if leaving.is_empty() {
             return;
         }
-        let (membership, until) = (self.common.membership.clone(), Instant::now() + HAND_OVER_MAX);
+        let membership = self.common.membership.clone();
+        let until = Instant::now() + HAND_OVER_MAX;
         let (done, all_done) = mpsc::sync_channel(1);
         // A thread of its own, because a request to an unreachable host can take longer than the limit.
         let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned()).spawn(move || {
@@ -135,7 +136,8 @@ mod tests {
 
     /// A replica of shard 0 in a group of the replicas 1 and 2, and the learner 3.
     fn replica(id: u64, leader: u64) -> ReplicaSummary {
-        let (voters, learners) = (vec![ReplicaId(1), ReplicaId(2)], vec![ReplicaId(3)]);
+        let voters = vec![ReplicaId(1), ReplicaId(2)];
+        let learners = vec![ReplicaId(3)];
         ReplicaSummary {
             leader: Some(ReplicaId(leader)),
             voters,

@@ -221,7 +221,10 @@ impl Admission {
             Purpose::Tool => Destination::Inbound(self.connection_sink()?, InboundConnection::Tool),
             Purpose::Client { shard, client } => Destination::Shard(*shard, PeerKind::Client(*client), route(*shard)?),
             Purpose::Peer { shard, from, to, address } => {
-                let (shard, from, to, route) = (*shard, *from, *to, route(*shard)?);
+                let shard = *shard;
+                let from = *from;
+                let to = *to;
+                let route = route(shard)?;
                 if route.replica != to {
                     return Err(Refusal::Replica { shard, asked: to, here: route.replica });
                 }
@@ -263,7 +266,8 @@ impl Admission {
             }
         };
         let stream = stream.leave()?;
-        let (limits, newest) = (self.limits, self.newest.clone());
+        let limits = self.limits;
+        let newest = self.newest.clone();
         route.arbiter.spawn_fn(move || match stream.arrive() {
             Ok(stream) => {
                 let setup = ConnectionSetup { shard, peer, to: route.shard, limits, newest };

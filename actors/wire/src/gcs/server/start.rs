@@ -96,9 +96,11 @@ pub(super) fn serve(
         let listener =
             tokio::net::TcpListener::from_std(listener).map_err(|source| ServerError::Listen { address, source })?;
         config.shards.into_iter().try_for_each(|spec| common.start(spec).map(drop))?;
-        let (routes, replica_addresses) = (common.routes.clone(), common.replica_addresses.clone());
+        let routes = common.routes.clone();
+        let replica_addresses = common.replica_addresses.clone();
         let newest = Arc::new(NewestConnections::default());
-        let (membership, limits) = (config.membership, config.limits);
+        let membership = config.membership;
+        let limits = config.limits;
         Listener::new(
             listener,
             Admission { membership, routes, limits, places, refused, newest, replica_addresses, connection_sink },

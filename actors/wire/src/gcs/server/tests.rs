@@ -112,7 +112,8 @@ impl Cluster {
 }
 
 fn put(key: &str, value: &str) -> KeyValueWrite {
-    let (key, value) = (Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(value.as_bytes()));
+    let key = Bytes::copy_from_slice(key.as_bytes());
+    let value = Bytes::copy_from_slice(value.as_bytes());
     KeyValueWrite::Put { namespace: "default".into(), key, value, overwrite: true }
 }
 

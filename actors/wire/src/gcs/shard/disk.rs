@@ -182,7 +182,9 @@ fn work_until_closed<S: Store>(
         ran?;
         disk.flush(&mut done)?;
         notify(done, opening, to);
-        views.into_iter().for_each(|TakeView(answer)| drop(answer.send(disk.shard().store().view())));
+        for TakeView(answer) in views {
+            drop(answer.send(disk.shard().store().view()));
+        }
     }
     Ok(())
 }

@@ -19,7 +19,9 @@ struct Reports(mpsc::UnboundedSender<Option<Bytes>>);
 
 impl FrameHandler for Reports {
     fn frames(&mut self, frames: Vec<Bytes>) -> Result<(), FrameError> {
-        frames.into_iter().for_each(|frame| self.0.send(Some(frame)).unwrap());
+        for frame in frames {
+            self.0.send(Some(frame)).unwrap();
+        }
         Ok(())
     }
 
@@ -38,7 +40,8 @@ fn the_last_frames_of_an_ended_process_arrive() {
                 remote.write_all(&[1, 0, 0, 0, number]).await.unwrap();
             }
             drop(remote);
-            let (sender, (reports, mut reported)) = (FrameSender::new(), mpsc::unbounded_channel());
+            let sender = FrameSender::new();
+            let (reports, mut reported) = mpsc::unbounded_channel();
             sender.send(&7).unwrap();
             Connection::start_on(unix_halves(local), sender, Reports(reports));
             for expected in [Some(&[1][..]), Some(&[2][..]), None] {

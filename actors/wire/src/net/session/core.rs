@@ -111,7 +111,9 @@ impl SessionCore {
 
     /// Further segments take another path. Those on the former one may be lost, or arrive late.
     pub fn on_new_path(&mut self) {
-        (self.sent, self.is_segment_due, self.silent_ticks) = (self.acknowledged, true, 0);
+        self.sent = self.acknowledged;
+        self.is_segment_due = true;
+        self.silent_ticks = 0;
         self.idle_ticks = 0;
     }
 
@@ -152,8 +154,9 @@ impl SessionCore {
             if header == RESET {
                 return Err(SessionError::Reset);
             }
-            let (length, offset, acknowledged) =
-                (header.get_u32_le() as usize, header.get_u64_le(), header.get_u64_le());
+            let length = header.get_u32_le() as usize;
+            let offset = header.get_u64_le();
+            let acknowledged = header.get_u64_le();
             if length > PAYLOAD_BYTES_MAX {
                 return Err(SessionError::Invalid);
             }
@@ -290,7 +293,8 @@ mod tests {
 
     #[test]
     fn a_full_window_opens_when_the_other_end_reads() {
-        let (mut one, mut other) = (End::new(), End::new());
+        let mut one = End::new();
+        let mut other = End::new();
         assert_eq!(one.core.write(&vec![0; WINDOW_BYTES + 1]), WINDOW_BYTES);
         one.deliver_all(&mut other);
         other.deliver_all(&mut one);

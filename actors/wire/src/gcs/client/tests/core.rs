@@ -62,7 +62,8 @@ impl Cluster {
 }
 
 fn put(key: &str) -> Write {
-    let (key, value) = (Bytes::copy_from_slice(key.as_bytes()), Bytes::from_static(b"value"));
+    let key = Bytes::copy_from_slice(key.as_bytes());
+    let value = Bytes::from_static(b"value");
     KeyValueWrite::Put { namespace: "default".into(), key, value, overwrite: true }.into()
 }
 
@@ -78,10 +79,13 @@ fn numbers(sent: &[(usize, Vec<Frame>)]) -> Vec<u64> {
 fn a_listing_of_all_shards_gives_every_key_once_and_in_order() {
     let mut cluster = Cluster::new(5);
     let keys: Vec<String> = (0..100).map(|n| format!("{n:03}")).collect();
-    keys.iter().for_each(|key| cluster.client.write(put(key), 0));
+    for key in &keys {
+        cluster.client.write(put(key), 0);
+    }
     cluster.run();
     assert!(cluster.shards.iter().all(|shard| shard.applied() > 0), "keys are spread");
-    let (mut seen, mut after) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut after = None;
     loop {
         let page = PageRequest { after, limit: 7 };
         let read = KeyValueRead::List { namespace: "default".into(), prefix: Bytes::new(), page };
@@ -162,7 +166,9 @@ fn a_record_is_sent_until_it_is_answered() {
 #[test]
 fn a_caller_does_not_wait_for_ever_behind_records() {
     let mut cluster = Cluster::new(1);
-    (0..=WINDOW as u64).for_each(|_| cluster.client.record(put("a"), 0));
+    for _ in 0..=WINDOW as u64 {
+        cluster.client.record(put("a"), 0);
+    }
     cluster.client.write(put("b"), 1);
     for attempt in 0..ATTEMPTS_MAX {
         assert!(cluster.effects.is_empty());
@@ -180,7 +186,9 @@ fn a_caller_does_not_wait_for_ever_behind_records() {
 fn a_shard_is_sent_no_more_than_its_window() {
     let mut cluster = Cluster::new(1);
     let count = 3 * WINDOW as u64;
-    (0..count).for_each(|n| cluster.client.write(put("a"), n));
+    for n in 0..count {
+        cluster.client.write(put("a"), n);
+    }
     let first = cluster.client.frames(Millis(0));
     assert_eq!(numbers(&first).len(), WINDOW);
     assert!(cluster.client.frames(Millis(0)).is_empty());
@@ -237,7 +245,9 @@ fn a_reopened_shard_loses_no_change_and_no_request() {
 fn a_subscription_receives_changes_of_all_shards_until_it_ends() {
     let mut cluster = Cluster::new(3);
     cluster.client.subscribe(SubscriptionId(1), Filter::values("default", b""));
-    (0..30).for_each(|n| cluster.client.write(put(&n.to_string()), n));
+    for n in 0..30 {
+        cluster.client.write(put(&n.to_string()), n);
+    }
     cluster.run();
     assert_eq!(cluster.changes().len(), 30);
     cluster.client.unsubscribe(SubscriptionId(1));
@@ -293,7 +303,9 @@ fn one_unanswered_part_fails_the_whole_read() {
 #[test]
 fn an_unanswered_request_stays_within_the_shard_s_window() {
     let mut cluster = Cluster::new(1);
-    (0..2 * SPAN_MAX).for_each(|n| cluster.client.write(put("a"), n));
+    for n in 0..2 * SPAN_MAX {
+        cluster.client.write(put("a"), n);
+    }
     let mut sent = cluster.client.frames(Millis(0)).remove(0).1;
     // The first request never arrives; all others are answered.
     let lost = sent.remove(0);
@@ -328,7 +340,9 @@ fn messages_of_an_older_connection_are_ignored() {
     let mut cluster = Cluster::new(1);
     cluster.client.subscribe(SubscriptionId(1), Filter::values("default", b""));
     let first = cluster.step();
-    (1..=3).for_each(|n| cluster.client.write(put("a"), n));
+    for n in 1..=3 {
+        cluster.client.write(put("a"), n);
+    }
     let lost = cluster.client.frames(Millis(0));
     let mut told: Vec<AnswerFrame> =
         lost[0].1.iter().flat_map(|frame| answer(&mut cluster.shards[0], frame.clone())).collect();
@@ -343,8 +357,9 @@ fn messages_of_an_older_connection_are_ignored() {
     assert!(cluster.changes().is_empty());
     let again = cluster.step();
     assert_eq!([subscribed(&first).len(), subscribed(&renewed).len(), subscribed(&again).len()], [1, 1, 1]);
-    let ((first, _), (second, from), (third, still)) =
-        (subscribed(&first)[0], subscribed(&renewed)[0], subscribed(&again)[0]);
+    let (first, _) = subscribed(&first)[0];
+    let (second, from) = subscribed(&renewed)[0];
+    let (third, still) = subscribed(&again)[0];
     assert!(first != second && second != third && first != third, "each has a number of its own");
     assert_eq!((from, still), (Some(0), Some(0)), "it continues after the latest received change");
     // A key that has changed three times is reported once, with its current value.

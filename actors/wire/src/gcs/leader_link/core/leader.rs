@@ -103,7 +103,8 @@ impl Leader {
         if matches!(self.doubt, Doubt::Silent(_)) {
             self.calm_at = self.calm_at.max(now).after(CALM_MS).min(now.after(DOUBLINGS_MAX * CALM_MS));
         }
-        (self.quiet_since, self.doubt) = (now, Doubt::No);
+        self.quiet_since = now;
+        self.doubt = Doubt::No;
     }
 
     /// A request was answered, by any replica.

@@ -88,7 +88,8 @@ impl Search {
 
     /// A search that continues after this address. Start it with [`Search::go_on`].
     pub(super) fn from(at: usize) -> Self {
-        let (state, tried) = (State::Waiting { until: Millis(0), then: at }, SortedSet::new());
+        let state = State::Waiting { until: Millis(0), then: at };
+        let tried = SortedSet::new();
         Self { state, at, attempt: 0, tried, tips: 0, rounds: 0, beside: None }
     }
 
@@ -157,7 +158,8 @@ impl Search {
             self.tips += 1;
             return self.connect(now, tip, book, effects);
         }
-        let (at, beside) = (self.at, self.beside);
+        let at = self.at;
+        let beside = self.beside;
         let mut others = (1..=all).map(|step| (at + step) % all).filter(|place| Some(*place) != beside);
         if let Some(next) = others.clone().find(|place| !self.tried.contains(place)) {
             return self.connect(now, next, book, effects);

@@ -288,7 +288,9 @@ fn a_replica_that_ignores_the_probe_is_dropped() {
 fn more_requests_than_the_queue_holds_cause_a_reopen() {
     let mut world = World::new(&[("a", Replica::Gone)]);
     world.run_until(0);
-    (0..=HELD_MAX as u64).for_each(|n| world.give(n));
+    for n in 0..=HELD_MAX as u64 {
+        world.give(n);
+    }
     world.replicas.insert("a", Replica::Leads);
     world.run_until(PAUSE_MS_MIN);
     assert_eq!(world.delivered, [AnswerFrame::Reopened]);

@@ -101,7 +101,8 @@ fn without_a_majority_requests_fail_with_an_error() {
     let mut cluster = Cluster::start(3, 1, NetLimits::default());
     cluster.leader();
     (cluster.servers[1], cluster.servers[2]) = (None, None);
-    let (single_replica, within) = (vec![cluster.addresses[0].to_string()], Duration::from_millis(500));
+    let single_replica = vec![cluster.addresses[0].to_string()];
+    let within = Duration::from_millis(500);
     let refused = RemoteGcs::connect_within(&membership(), vec![single_replica], within).unwrap_err();
     assert!(matches!(refused, NetError::NoLeader { shard: 0, .. }), "{refused}");
 }
@@ -110,7 +111,8 @@ fn without_a_majority_requests_fail_with_an_error() {
 fn many_large_values_can_be_read_and_written_at_once() {
     let cluster = Cluster::start(1, 1, NetLimits { outgoing_bytes_max: 8 << 20, ..NetLimits::default() });
     let client = cluster.client();
-    let (value, since) = ("x".repeat(1 << 20), Instant::now());
+    let value = "x".repeat(1 << 20);
+    let since = Instant::now();
     let writes: Vec<_> = (0..100).map(|n| client.submit(put(&n.to_string(), &value).into())).collect();
     assert!(writes.into_iter().all(|write| write.wait() == Ok(Reply::Stored(true))));
     let reads: Vec<_> = (0..100).map(|n| client.submit(Request::Read(get(&n.to_string()).into()))).collect();

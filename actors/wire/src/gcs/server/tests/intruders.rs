@@ -115,7 +115,8 @@ fn a_listener_that_relays_a_handshake_to_a_node_is_not_trusted() {
     let node = cluster.addresses[0];
     let (address, relay) = impostor(move |mut caller| {
         let mut node = TcpStream::connect(node).unwrap();
-        let (mut from_node, mut to_caller) = (node.try_clone().unwrap(), caller.try_clone().unwrap());
+        let mut from_node = node.try_clone().unwrap();
+        let mut to_caller = caller.try_clone().unwrap();
         let back = thread::spawn(move || {
             let _ = std::io::copy(&mut from_node, &mut to_caller);
             let _ = to_caller.shutdown(std::net::Shutdown::Both);

@@ -21,7 +21,8 @@ fn a_replica_joins_and_another_leaves_while_clients_write() {
     cluster.addresses.push(socket.local_addr().unwrap());
     let joined = GcsServer::start_on(socket, cluster.config(1, Bootstrap::Join)).unwrap();
     cluster.servers.push(Some(joined));
-    let (first, second) = (cluster.addresses[0], cluster.addresses[1]);
+    let first = cluster.addresses[0];
+    let second = cluster.addresses[1];
     for change in [
         MembershipChange::AddLearner(ReplicaId(2), second.to_string()),
         MembershipChange::AddVoter(ReplicaId(2), second.to_string()),

@@ -196,7 +196,8 @@ fn connections_beyond_loopback_are_always_encrypted() {
     let cluster = Cluster::start_as(encrypted(identity.clone()), &at.to_string(), 1, 1, NetLimits::default());
     cluster.client().write(put("a", "1")).unwrap();
     let mut config = cluster.config(0, Bootstrap::Found(cluster.members()));
-    (config.listen, config.membership) = (at, membership());
+    config.listen = at;
+    config.membership = membership();
     let refused = GcsServer::start(config.clone()).unwrap_err();
     assert!(matches!(refused, ServerError::Unencrypted(_)), "{refused}");
     config.membership = caller(identity.fingerprint());

@@ -40,7 +40,8 @@ fn a_silent_leader_is_kept_until_another_one_leads() {
 fn other_replicas_are_probed_sooner_if_a_reply_is_pending() {
     for (owes_permits, within) in [(true, SUSPECTED_MS), (false, PING_IDLE_MS + ASK_OTHERS_MS)] {
         let mut world = led_by_a();
-        let (attempt, now) = (world.attempt(), world.now);
+        let attempt = world.attempt();
+        let now = world.now;
         world.core.on_answers(now, attempt, Vec::new(), &mut Vec::new());
         world.replicas.insert("a", Replica::Paused);
         if owes_permits {
@@ -137,7 +138,9 @@ fn a_late_client_does_not_suspect_the_leader() {
 fn an_idle_link_pings_seldom() {
     let mut world = led_by_a();
     world.replicas.insert("a", Replica::Slow);
-    (1..=3).for_each(|n| world.request(n));
+    for n in 1..=3 {
+        world.request(n);
+    }
     world.passes(1_000);
     assert!(world.pings.len() > 10, "pings are sent while requests are unanswered");
     world.core.on_unsendable(RequestId(1));
